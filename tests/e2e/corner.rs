@@ -211,6 +211,13 @@ cases! {
     clang_assembler.needs("clang").all_thunks();
     clang_split.needs("clang");
     ccache_in_recipe.needs("ccache");
+    fortran.needs("gfortran").all_thunks().lines(&[
+        "make fortran",
+        "echo '! the same module' >> fortran/shapes.f90",
+        "make fortran",
+        "sed -i s/4/5/ fortran/sides.inc",
+        "make fortran",
+    ]);
     nasm.needs("nasm").all_thunks().lines(&[
         "make nasm",
         "echo '%define TABLE_BYTES 3' > search/late/table.inc",
@@ -235,7 +242,8 @@ cases! {
     preprocess;
     assembly;
     save_temps.all_thunks();
-    standard_input;
+    standard_input.all_thunks();
+    symbols.all_thunks();
     versions;
     date_fixed;
     date.stamped(&["out/date/when", "out/date/when.o"]).clocked();

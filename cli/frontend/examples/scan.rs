@@ -33,7 +33,7 @@ fn calls(units: &[String], options: &[String]) -> Result<Vec<Call>, Box<dyn Erro
     let program = gcc().ok_or("no gcc in PATH")?;
     let working_directory = std::env::current_dir()?;
     let environment = std::env::vars().collect();
-    let call = Call { program, arguments: Vec::new(), working_directory, environment };
+    let call = Call { program, arguments: Vec::new(), working_directory, environment, input: None };
     let call_of = |unit: &String| {
         let object = format!("{}.o", Path::new(unit).file_stem()?.to_str()?);
         let mut arguments = vec!["gcc".to_owned()];

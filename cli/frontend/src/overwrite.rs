@@ -25,6 +25,9 @@ pub enum OverwriteMode {
     /// because another process may have reserved its name (`bfd_open_file` in `bfd/cache.c`):
     /// assembler, linker.
     ReplaceUnlessEmpty,
+    /// Like [`OverwriteMode::Replace`], but leaves a file with the same content alone, so that
+    /// `make` does not compile its users again: modules of gfortran.
+    ReplaceIfChanged,
     /// Writes into the existing file: GCC's `-S` and `-E`, dependency files, archives, `strip`.
     InPlace,
 }
@@ -33,7 +36,7 @@ impl OverwriteMode {
     /// Returns true if the tool writes into an existing file with this metadata.
     pub fn writes_in_place(self, existing: &Metadata) -> bool {
         match self {
-            Self::Replace => false,
+            Self::Replace | Self::ReplaceIfChanged => false,
             Self::ReplaceUnlessEmpty => existing.len() == 0,
             Self::InPlace => true,
         }

@@ -48,6 +48,8 @@ pub struct Call {
     pub working_directory: PathBuf,
     /// Environment of the call.
     pub environment: BTreeMap<String, String>,
+    /// Content of standard input. The caller provides it after [`LocalReason::StandardInput`].
+    pub input: Option<String>,
 }
 
 /// Source of a host file's bytes.

@@ -7,7 +7,7 @@ use std::path::Path;
 /// A tool that has a model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Tool {
-    /// A compiler driver for C.
+    /// A compiler driver for C or Fortran.
     CompilerC,
     /// A compiler driver for C++.
     CompilerCxx,
@@ -21,6 +21,10 @@ pub enum Tool {
     Ranlib,
     /// The copier of object files.
     Objcopy,
+    /// The lister of symbols.
+    Nm,
+    /// The lister of the sizes of sections.
+    Size,
     /// The symbol remover.
     Strip,
     /// The assembler NASM.
@@ -36,6 +40,9 @@ const NAMES: &[(&str, Tool)] = &[
     ("gcc", Tool::CompilerC),
     ("cc", Tool::CompilerC),
     ("clang", Tool::CompilerC),
+    ("gfortran", Tool::CompilerC),
+    ("f95", Tool::CompilerC),
+    ("f77", Tool::CompilerC),
     ("g++", Tool::CompilerCxx),
     ("c++", Tool::CompilerCxx),
     ("clang++", Tool::CompilerCxx),
@@ -46,6 +53,8 @@ const NAMES: &[(&str, Tool)] = &[
     ("ld.gold", Tool::Linker),
     ("ranlib", Tool::Ranlib),
     ("objcopy", Tool::Objcopy),
+    ("nm", Tool::Nm),
+    ("size", Tool::Size),
     ("strip", Tool::Strip),
     ("nasm", Tool::Nasm),
     ("yasm", Tool::Yasm),
@@ -191,7 +200,6 @@ mod tests {
             "",
             "-",
             "-12",
-            "nm",
             "objdump",
             "colorgcc",
             "clang-format",

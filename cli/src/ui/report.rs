@@ -52,6 +52,8 @@ pub(crate) struct Report {
     bytes_in: u64,
     /// Size of the outputs that were written.
     bytes_out: u64,
+    /// Largest resident memory of this process, without the build's own.
+    memory_peak_bytes: u64,
 }
 
 /// Calls that were answered before their tools had run.
@@ -122,6 +124,7 @@ impl Report {
             infer_ms: milliseconds(infer),
             bytes_in,
             bytes_out,
+            memory_peak_bytes: mesh_supervisor::memory_peak_bytes(),
         }
     }
 

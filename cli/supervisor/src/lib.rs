@@ -37,6 +37,7 @@ pub use output::console::Console;
 pub use pass::{ExecutionMode, SANDBOX_FAILED};
 pub use prediction::{PredictedStep, predict};
 pub use process::signal::{end_by, outlive_file_limit};
+pub use process::state::memory_peak_bytes;
 pub use project::root_of;
 pub use recorder::{
     Footprint, OnlyHere, PathUse, Prediction, RecordOptions, RecordedCommand, RecordedEnd,

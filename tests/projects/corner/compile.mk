@@ -281,3 +281,17 @@ out/option-tests/answers:
 	  if $(CC) -Werror -Wall -c -x c /dev/null -o $(@D)/.tmp_$$$$/tmp; then echo yes > $@; fi; \
 	  rm -r $(@D)/.tmp_$$$$
 	$(CC) -Wa,-v -c -o /dev/null -x assembler /dev/null 2>> $@
+
+# gfortran leaves a module file alone if its content stays the same. Its users are then not compiled again.
+SPECIAL += fortran
+FORTRAN = gfortran -O2 -Wall -fopenmp -Jout/fortran
+fortran: out/fortran/main
+out/fortran/shapes.o: fortran/shapes.f90 fortran/sides.inc
+	$(DIR)
+	$(FORTRAN) -c -o $@ $<
+out/fortran/shapes.mod: out/fortran/shapes.o ;
+out/fortran/square.o: fortran/square.f out/fortran/shapes.mod
+	$(FORTRAN) -c -o $@ $<
+out/fortran/main: fortran/main.F90 out/fortran/shapes.o out/fortran/square.o
+	$(FORTRAN) -o $@ $^
+	$@

@@ -118,3 +118,14 @@ out/background/greet: main.c greet.c greet.h
 	$(CC) $(CFLAGS) -c -o $(@D)/greet.o greet.c & \
 	wait
 	$(CC) -o $@ $(@D)/main.o $(@D)/greet.o
+
+LOOKS += symbols
+symbols: out/symbols/sizes
+out/symbols/sizes: greet.c
+	$(DIR)
+	$(CC) -c -o $(@D)/greet.o greet.c
+	ar rcT $(@D)/thin.a $(@D)/greet.o
+	nm -gP -t d $(@D)/greet.o
+	gcc-nm --defined-only $(@D)/thin.a > $(@D)/names
+	gcc --version && cc -dumpmachine && ld -v && nm --version
+	size -A $(@D)/greet.o > $@

@@ -98,6 +98,8 @@ standard-input: out/standard-input/greet
 out/standard-input/greet: main.c greet.c greet.h
 	$(DIR)
 	$(CC) $(CFLAGS) -x c -c -o $(@D)/greet.o - < greet.c
+	echo __GNUC__ | { $(CC) -E -P -; echo left: $$(cat); }
+	echo nop | $(CC) -c -x assembler -o /dev/null -
 	cat main.c | $(CC) $(CFLAGS) -x c - -x none $(@D)/greet.o -o $@
 
 # The name by which the driver was called and the flags of make are all that may differ.

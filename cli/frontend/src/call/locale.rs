@@ -14,6 +14,8 @@ use crate::toolchain::probe::ToolBinary;
 const CTYPE: &[&str] = &["LC_ALL", "LC_CTYPE", "LANG"];
 /// Variables that select the language of messages. The first one that is set counts.
 const MESSAGES: &[&str] = &["LC_ALL", "LC_MESSAGES", "LANG"];
+/// Variables that select the order of texts. The first one that is set counts.
+const COLLATE: &[&str] = &["LC_ALL", "LC_COLLATE", "LANG"];
 
 const LOCALES: &str = "/usr/lib/locale";
 const CATALOGUES: &str = "/usr/share/locale";
@@ -41,6 +43,11 @@ pub(crate) fn variables(context: &mut Context<'_>, is_gcc: bool) -> Vec<(String,
         if add_locale(context, &locale, "LC_CTYPE") {
             variables.push(("LC_CTYPE".to_owned(), locale));
         }
+    }
+    if let Some(locale) = chosen(context, COLLATE).filter(|it| context.sorts && it != UTF_8)
+        && add_locale(context, &locale, "LC_COLLATE")
+    {
+        variables.push(("LC_COLLATE".to_owned(), locale));
     }
     variables
 }

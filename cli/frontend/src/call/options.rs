@@ -5,6 +5,9 @@ use super::assembler;
 use super::table::{self, Form, Meaning, PATH_LIKE};
 use crate::reason::{LocalReason, PlanResult};
 
+/// Name of a source that comes from standard input.
+pub(crate) const STANDARD_INPUT: &str = "-";
+
 /// Last stage that the driver runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) enum Mode {
@@ -28,9 +31,16 @@ pub(crate) enum Language {
     CxxPreprocessed,
     Assembler,
     AssemblerWithCpp,
+    Fortran,
+    FortranWithCpp,
 }
 
 impl Language {
+    /// Returns true for Fortran, with or without preprocessing.
+    pub(crate) fn is_fortran(self) -> bool {
+        matches!(self, Self::Fortran | Self::FortranWithCpp)
+    }
+
     /// Returns true for assembler text, with or without preprocessing.
     pub(crate) fn is_assembler(self) -> bool {
         matches!(self, Self::Assembler | Self::AssemblerWithCpp)
@@ -130,6 +140,10 @@ pub(crate) struct Invocation {
     /// File of `-MJ`.
     pub(crate) database: Option<String>,
     pub(crate) time_trace: bool,
+    /// Directory of `-J`.
+    pub(crate) module_directory: Option<String>,
+    /// True for `-cpp`, false for `-nocpp`.
+    pub(crate) fortran_cpp: Option<bool>,
 }
 
 impl Invocation {
@@ -178,9 +192,8 @@ impl Parser<'_> {
     fn run(&mut self) -> PlanResult<()> {
         while let Some(word) = self.words.next() {
             match word.strip_prefix('-') {
-                Some("") => return Err(LocalReason::StandardInput.into()),
+                None | Some("") => self.file(word)?,
                 Some(_) => self.option(word)?,
-                None => self.file(word)?,
             }
         }
         Ok(())
@@ -298,6 +311,8 @@ impl Parser<'_> {
                 // It contains the command line.
                 call.records = true;
             }
+            M::ModuleDirectory => call.module_directory = Some(value),
+            M::FortranCpp => call.fortran_cpp = Some(given.name == "-cpp"),
             M::TimeTrace => call.time_trace = true,
             M::PrecompiledHeader => call.precompiled = Some(value),
             M::CompilerWord => return self.compiler_word(&value),
@@ -605,6 +620,8 @@ fn language_option(name: &str) -> PlanResult<Option<InputLanguage>> {
         "c++-cpp-output" => Language::CxxPreprocessed.into(),
         "assembler" => Language::Assembler.into(),
         "assembler-with-cpp" => Language::AssemblerWithCpp.into(),
+        "f77" | "f95" => Language::Fortran.into(),
+        "f77-cpp-input" | "f95-cpp-input" => Language::FortranWithCpp.into(),
         "c-header" => header(Language::C),
         "c++-header" => header(Language::Cxx),
         other => return Err(LocalReason::Language(format!("-x {other}")).into()),
@@ -613,6 +630,9 @@ fn language_option(name: &str) -> PlanResult<Option<InputLanguage>> {
 
 /// Returns the language of a file by its suffix, or `None` for an input of the linker.
 fn language_of(path: &str, is_cxx: bool) -> PlanResult<Option<InputLanguage>> {
+    if path == STANDARD_INPUT {
+        return Ok(Some(Language::C.into()));
+    }
     let name = path.rsplit('/').next().unwrap_or(path);
     let Some((_, suffix)) = name.rsplit_once('.') else { return Ok(None) };
     let header = |language| InputLanguage { language, is_header: true };
@@ -627,8 +647,11 @@ fn language_of(path: &str, is_cxx: bool) -> PlanResult<Option<InputLanguage>> {
         "S" | "sx" => Language::AssemblerWithCpp.into(),
         "h" if !is_cxx => header(Language::C),
         "h" | "hh" | "H" | "hp" | "hxx" | "hpp" | "HPP" | "h++" | "tcc" => header(Language::Cxx),
-        "m" | "mi" | "mm" | "M" | "mii" | "f" | "for" | "ftn" | "F" | "FOR" | "fpp" | "FPP"
-        | "FTN" | "f90" | "f95" | "f03" | "f08" | "F90" | "F95" | "F03" | "F08" | "go" | "d"
+        "f" | "for" | "ftn" | "f90" | "f95" | "f03" | "f08" => Language::Fortran.into(),
+        "F" | "FOR" | "fpp" | "FPP" | "FTN" | "F90" | "F95" | "F03" | "F08" => {
+            Language::FortranWithCpp.into()
+        }
+        "m" | "mi" | "mm" | "M" | "mii" | "go" | "d"
         | "di" | "dd" | "adb" | "ads" | "r" | "brig" | "cu" | "cl" | "bc" | "ll" | "cppm"
         | "ixx" | "gch" | "pch" | "pcm" | "mod" => {
             return Err(LocalReason::Language(path.to_owned()).into());

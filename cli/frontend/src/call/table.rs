@@ -97,6 +97,10 @@ pub(crate) enum Meaning {
     PrecompiledHeader,
     /// `-Xclang`: an option of clang's compiler proper.
     CompilerWord,
+    /// `-J`: the directory for modules of Fortran.
+    ModuleDirectory,
+    /// `-cpp`, `-nocpp`: selects whether Fortran is preprocessed.
+    FortranCpp,
 }
 
 /// Row of the table: option, form of its value, meaning.
@@ -334,6 +338,15 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-fwide-exec-charset=", Prefix, M::Local),
     ("-fanalyzer", Exact, M::Plain),
     ("-wa", Prefix, M::Local),
+    // Fortran.
+    ("-J", Either, M::ModuleDirectory),
+    ("-cpp", Exact, M::FortranCpp),
+    ("-nocpp", Exact, M::FortranCpp),
+    ("-fmodule-private", Exact, M::Plain),
+    ("-fintrinsic-modules-path", Prefix, M::Local),
+    ("-fpre-include=", Prefix, M::Local),
+    ("-fd-lines-as-", Prefix, M::Local),
+    ("-static-libgfortran", Exact, M::LinkPlain),
     // The linker.
     ("-L", Either, M::LibraryDirectory),
     ("-l", Either, M::Library),

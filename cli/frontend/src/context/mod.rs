@@ -112,6 +112,8 @@ pub(crate) struct Context<'a> {
     pub(crate) has_typographic_quotes: bool,
     /// True if a source or header may use the time of the build.
     pub(crate) names_clock: bool,
+    /// True if the tool sorts its output by the rules of the locale.
+    pub(crate) sorts: bool,
     /// Dependence of the output on the path of the project.
     path_dependence: PathDependence,
     map_paths: bool,
@@ -161,6 +163,7 @@ impl<'a> Context<'a> {
             file_name_uses: FileNameUses::default(),
             has_typographic_quotes: false,
             names_clock: false,
+            sorts: false,
             path_dependence: PathDependence::No,
             map_paths: settings.map_paths,
         })
@@ -479,6 +482,8 @@ impl<'a> Context<'a> {
         }
         let trees = |path: &AbsPath| inputs.contains_key(path);
         directories.extend(self.output_directories.into_iter().filter(|path| !trees(path)));
+        let stdin = self.call.input.as_ref().map(|text| self.view.files.put(text.as_bytes()));
+        let stdin = stdin.transpose().map_err(|error| LocalReason::of_io("its input", &error))?;
         let spec = ThunkSpec {
             function: Function {
                 executable: abs(program)?,
@@ -490,7 +495,7 @@ impl<'a> Context<'a> {
             symlinks,
             directories,
             outputs,
-            stdin: None,
+            stdin: stdin.map(Source::Value),
             limits: Limits::for_platform(platform),
         };
         Ok(PlannedThunk {

@@ -4,6 +4,7 @@
 //! continued lines, and reads every directive, whatever `#if` surrounds it. Trigraphs are not
 //! supported: `??=include` is missed, and the compiler then fails in its sandbox.
 
+pub(crate) mod fortran;
 pub(crate) mod has_include_macros;
 pub(crate) mod macros;
 pub(crate) mod nasm;

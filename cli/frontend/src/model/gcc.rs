@@ -1,9 +1,10 @@
-//! Model of the compiler drivers: gcc, g++, cc, c++, clang, clang++.
+//! Model of the compiler drivers: gcc, g++, cc, c++, clang, clang++, gfortran.
 //!
 //! One call becomes one thunk, whether it preprocesses to a file, compiles, assembles, links, or
 //! does all of it at once. The thunk runs the driver itself with the arguments of the call, so that
 //! dependency files and diagnostics are the same.
 
+mod fortran;
 mod linking;
 mod named_files;
 
@@ -18,7 +19,7 @@ use super::{check_probe, check_temporary};
 use crate::call::environment::{ToolClass, environment};
 use crate::call::locale;
 use crate::call::location::{self, Found};
-use crate::call::options::{self, Invocation, Language, Mode};
+use crate::call::options::{self, Invocation, Language, Mode, STANDARD_INPUT};
 use crate::call::outputs::{self, Expected};
 use crate::call::table::{self, Form, Meaning};
 use crate::context::{Context, Draft, HeaderDiscovery};
@@ -82,7 +83,9 @@ pub(super) fn plan(
     add_specs(&mut context, &call)?;
     add_read_files(&mut context, &call)?;
     headers(&mut context, &compiler, kind, &call, &words)?;
+    fortran::add_sources(&mut context, &compiler, &call, &words)?;
     let has_plain_quotes = kind == CompilerKind::Gcc
+        && !call.sources.iter().any(|source| source.language.is_fortran())
         && !context.has_typographic_quotes
         && words.iter().all(|word| word.is_ascii())
         && locale::use_utf_8(&mut context, &mut environment);
@@ -108,6 +111,9 @@ pub(super) fn plan(
         match location::path_dependence(&call, &words, context.file_name_uses, relocation) {
             Found::Nothing => {}
             Found::Dependence(reason) => context.depend_on_path(PathDependence::Yes(reason)),
+            Found::FileName if context.call.input.is_some() => {
+                context.depend_on_path(PathDependence::Yes("__FILE__".to_owned()));
+            }
             Found::FileName => {
                 let arguments = preprocessing(&words, &call, None);
                 let arguments = arguments.into_iter().chain(["-E", "-P"]);
@@ -168,6 +174,9 @@ fn describe(call: &Invocation) -> String {
         _ if call.sources.iter().all(|source| source.language == Language::Cxx) => {
             format!("c++ {}", sources.join(" "))
         }
+        _ if call.sources.iter().all(|source| source.language.is_fortran()) => {
+            format!("fortran {}", sources.join(" "))
+        }
         _ => format!("cc {}", sources.join(" ")),
     }
 }
@@ -175,13 +184,17 @@ fn describe(call: &Invocation) -> String {
 fn check_sources(context: &Context<'_>, call: &Invocation) -> PlanResult<()> {
     let objects = call.link_words.iter().filter(|word| !word.starts_with('-'));
     objects.map(String::as_str).try_for_each(check_probe)?;
-    let sources = call.sources.iter().map(|source| &source.path);
-    let sources = sources.filter(|path| *path != option_test::NOTHING);
-    sources.into_iter().try_for_each(|path| check_temporary(context, path))
+    let is_readable = context.call.input.is_some() && call.sources.len() == 1 && !call.precompiles;
+    call.sources.iter().try_for_each(|source| match source.path.as_str() {
+        option_test::NOTHING => Ok(()),
+        STANDARD_INPUT if is_readable && !source.language.is_fortran() => Ok(()),
+        STANDARD_INPUT => Err(LocalReason::StandardInput.into()),
+        path => check_temporary(context, path),
+    })
 }
 
 /// Replaces a launcher found on `PATH` by the compiler behind it.
-fn skip_launchers(context: &mut Context<'_>) -> PlanResult<()> {
+pub(super) fn skip_launchers(context: &mut Context<'_>) -> PlanResult<()> {
     let name = context.program.file_name().map(ToOwned::to_owned).unwrap_or_default();
     if !is_launcher(&context.program) {
         return Ok(());
@@ -251,6 +264,9 @@ impl CompilerKind {
         }
         if self == Self::Clang && call.precompiles {
             return Err(LocalReason::TimesInHeader.into());
+        }
+        if self == Self::Clang && call.sources.iter().any(|source| source.language.is_fortran()) {
+            return Err(LocalReason::Unclear("clang passes Fortran to another compiler").into());
         }
         let is_single = call.mode != Mode::Link && call.sources.len() == 1;
         if call.saved_files.is_some() && !is_single && call.mode != Mode::Preprocess {
@@ -334,6 +350,7 @@ fn headers(
         check_clock(context, definition)?;
         given.push_str(&macros::directive_of_option(definition));
     }
+    given.extend(context.call.input.as_deref());
     let mut searches: Vec<(SearchLanguage, SearchPath)> = Vec::new();
     for source in &call.sources {
         let (language, syntax, preprocessed) = match source.language {
@@ -346,6 +363,7 @@ fn headers(
                 (SearchLanguage::C, SourceSyntax::C, false)
             }
             Language::Assembler => (SearchLanguage::Assembler, SourceSyntax::Assembler, false),
+            Language::Fortran | Language::FortranWithCpp => continue,
         };
         if !searches.iter().any(|(known, _)| *known == language) {
             let search = if preprocessed {
@@ -371,7 +389,7 @@ fn headers(
         } else if syntax == SourceSyntax::C && call.mode != Mode::Preprocess && !call.precompiles {
             scan = scan.with_precompiled();
         }
-        if source.path != option_test::NOTHING {
+        if ![option_test::NOTHING, STANDARD_INPUT].contains(&source.path.as_str()) {
             scan.source(&source.path, syntax)?;
         }
         if preprocessed {
@@ -383,6 +401,7 @@ fn headers(
         let path = source.path.clone();
         scan.run(|context, query| match path.as_str() {
             option_test::NOTHING if call.forced.is_empty() => Ok(String::new()),
+            STANDARD_INPUT => Err(LocalReason::ComputedInclude("standard input".to_owned()).into()),
             path => ask_compiler(context, words, call, path, query),
         })?;
     }
@@ -489,6 +508,7 @@ fn ask_compiler(
     match (query, &call.precompiled) {
         (Query::Dependencies, None) => arguments.push("-M"),
         (Query::Text, _) => arguments.extend(["-E", "-P"]),
+        (Query::MarkedText, _) => arguments.push("-E"),
         // Only a compile validates the precompiled header.
         (Query::Dependencies, Some(_)) => {
             arguments.retain(|word| *word != source);
@@ -575,6 +595,9 @@ fn toolchain(
             }
             Language::C | Language::CPreprocessed | Language::AssemblerWithCpp => {
                 program(context, compiler, call, "cc1")?;
+            }
+            Language::Fortran | Language::FortranWithCpp => {
+                program(context, compiler, call, "f951")?;
             }
             Language::Assembler => {}
         }

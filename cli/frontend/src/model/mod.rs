@@ -6,11 +6,13 @@ mod configure_probe;
 mod gcc;
 mod ld;
 mod nasm;
+mod nm;
 mod objcopy;
 mod option_test;
 mod ranlib;
 mod rustc;
 mod strip;
+mod version;
 
 use crate::call::environment::{ToolClass, environment};
 use crate::call::response;
@@ -34,6 +36,7 @@ pub(crate) fn plan(tool: Tool, context: Context<'_>) -> PlanResult<PlannedThunk>
     }
     let words = response::expand(&context, words)?;
     match tool {
+        _ if version::is_asked(tool, &words) => version::plan(context, words),
         Tool::CompilerC => gcc::plan(context, words, false),
         Tool::CompilerCxx => gcc::plan(context, words, true),
         Tool::Archiver => ar::plan(context, words),
@@ -41,6 +44,7 @@ pub(crate) fn plan(tool: Tool, context: Context<'_>) -> PlanResult<PlannedThunk>
         Tool::Linker => ld::plan(context, words),
         Tool::Ranlib => ranlib::plan(context, words),
         Tool::Objcopy => objcopy::plan(context, words),
+        Tool::Nm | Tool::Size => nm::plan(tool, context, words),
         Tool::Strip => strip::plan(context, words),
         Tool::Nasm | Tool::Yasm => nasm::plan(tool, context, words),
         Tool::Rustc => rustc::plan(context, words),

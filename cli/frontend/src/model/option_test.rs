@@ -5,7 +5,7 @@
 //! memo has the answer the next time.
 
 use super::configure_probe::check_probe;
-use crate::call::options::{Invocation, Mode};
+use crate::call::options::{Invocation, Mode, STANDARD_INPUT};
 use crate::reason::{LocalReason, PlanResult};
 
 /// Source of such a compile.
@@ -30,7 +30,9 @@ pub(super) fn place_output(call: &Invocation, words: &mut [String]) -> PlanResul
     let output = call.output.as_deref();
     let has_others =
         call.dependencies || call.coverage_notes || call.stack_usage || call.split_debug;
-    let is_alone = matches!(&call.sources[..], [source] if source.path == NOTHING);
+    let is_simple = !has_others && matches!(call.mode, Mode::Object | Mode::Assembly);
+    let is_test = |path: &str| path == NOTHING || path == STANDARD_INPUT && output == Some(NOTHING);
+    let is_alone = matches!(&call.sources[..], [source] if is_test(&source.path));
     if !is_alone {
         let mut paths = call.sources.iter().map(|source| &source.path).chain(&call.output);
         paths.try_for_each(|path| check_probe(path))?;
@@ -39,7 +41,7 @@ pub(super) fn place_output(call: &Invocation, words: &mut [String]) -> PlanResul
     if call.prints() {
         return Ok(OutputPlace::Same);
     }
-    if has_others || !matches!(call.mode, Mode::Object | Mode::Assembly) {
+    if !is_simple {
         return Err(LocalReason::Conftest.into());
     }
     let mut pairs = words.iter().zip(words.iter().skip(1));

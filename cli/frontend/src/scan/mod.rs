@@ -34,6 +34,9 @@ use crate::view::{DirId, ResolvedPath, View};
 /// Parts of the paths of headers that belong to a compiler.
 const COMPILERS_OWN: &[&str] = &["/include/c++/", "/lib/gcc/", "/lib/clang/"];
 
+/// Name of the text that is in no file.
+const GIVEN: &str = "the command line or standard input";
+
 /// Search path for headers. It contains only existing directories, each once.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SearchPath {
@@ -54,13 +57,15 @@ pub(crate) enum Query {
     Dependencies,
     /// The preprocessed text.
     Text,
+    /// The same with markers that name the files from which the lines come.
+    MarkedText,
 }
 
 /// Scan of one translation unit.
 pub(crate) struct Scan<'s, 'a> {
     context: &'s mut Context<'a>,
     search: &'s SearchPath,
-    /// Definitions of the command line, written as directives.
+    /// Definitions of the command line, written as directives, and a source from standard input.
     given: &'s str,
     waiting: Vec<(DirId, Rc<str>, FileSource, SourceSyntax)>,
     reached: HashSet<(DirId, Rc<str>)>,
@@ -202,7 +207,7 @@ impl<'s, 'a> Scan<'s, 'a> {
         let given = lex::directives(self.given.as_bytes(), SourceSyntax::C);
         let cwd = self.context.cwd;
         let mut is_asked = self.is_compiler_asked;
-        self.apply_directives(cwd, "the command line", &given)?;
+        self.apply_directives(cwd, GIVEN, &given)?;
         loop {
             while let Some((directory, real, file, syntax)) = self.waiting.pop() {
                 self.follow(directory, &real, &file, syntax)?;
@@ -309,7 +314,10 @@ impl<'s, 'a> Scan<'s, 'a> {
         if directives.once_elsewhere || (self.computed_pragma && self.names_once) {
             self.merged = Merged::All;
         }
-        self.is_first_possible = self.main.as_ref().is_some_and(|(main, _)| **main == *real);
+        self.is_first_possible = match &self.main {
+            Some((main, _)) => **main == *real,
+            None => real == GIVEN,
+        };
         self.tested_files.extend(directives.tested_files.iter().cloned());
         self.has_include_macros.extend(directives.has_include_macros.iter().cloned());
         for (directive, operand) in &directives.includes {

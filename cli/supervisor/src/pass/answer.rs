@@ -17,7 +17,7 @@ use mesh_protocol::thunk::{Reduction, is_cut};
 use mesh_store::{ObjectReader, Store};
 
 use super::transaction::Transaction;
-use super::{ExecutionMode, Pass, Reduced, file_of};
+use super::{ExecutionMode, Pass, Reduced, file_of, stdin};
 use crate::error::{BuildError, ErrorKind};
 use crate::interpose::interposer;
 use crate::interpose::protocol::{Done, Request, Streams};
@@ -94,7 +94,7 @@ impl Pass {
             return CallReply::Done(Done { stdout: vec![], stderr, status: 127 });
         };
         let key = CallKey { arguments: arguments.clone(), working_directory };
-        let call = Call { program, arguments, working_directory: directory, environment };
+        let call = Call { program, arguments, working_directory: directory, environment, input: None };
         if let Some(reason) = self.needs_real_tool(umask, pid) {
             self.context.console.local_call(&call.arguments, &reason);
             return CallReply::Local(text(&call.program));
@@ -103,8 +103,30 @@ impl Pass {
         if let Some(reason) = self.context.failure_reason(&key) {
             return self.answer_failed(&call, &origin, reason);
         }
-        match self.plan(&call, pid, Frontends::plan) {
-            Ok(planned) => self.step(&call, Asked { key, planned, origin }),
+        let planned = self.plan(&call, pid, Frontends::plan);
+        if matches!(planned, Err(Refusal::Local(LocalReason::StandardInput)))
+            && let Some(text) = stdin::peek(&streams[0], self.input)
+        {
+            let call = Call { input: Some(text), ..call };
+            let planned = self.plan(&call, pid, Frontends::plan);
+            let reply = self.answer_planned(&call, key, planned, origin);
+            if matches!(reply, CallReply::Done(_)) {
+                stdin::consume(&streams[0]);
+            }
+            return reply;
+        }
+        self.answer_planned(&call, key, planned, origin)
+    }
+
+    fn answer_planned(
+        self: &Arc<Self>,
+        call: &Call,
+        key: CallKey,
+        planned: Result<PlannedThunk, Refusal>,
+        origin: CallerInfo,
+    ) -> CallReply {
+        match planned {
+            Ok(planned) => self.step(call, Asked { key, planned, origin }),
             Err(Refusal::Local(reason)) => {
                 self.context.console.local_call(&call.arguments, &reason.to_string());
                 let error = match reason {
@@ -321,7 +343,7 @@ impl Pass {
                     !streams.must_wait && !is_timed(pid) && self.has_little_to_lose()
                 }
             }
-            && !step.outputs.iter().any(|output| self.keeps_file(output));
+            && !step.outputs.iter().any(|output| self.keeps_file(output) || may_stay(output));
         if may_be_early {
             if let Some(reduced) = self.reduce_cautiously(&step, pid) {
                 return self.answer_reduced(call, &step, &origin, reduced);
@@ -470,6 +492,10 @@ impl Pass {
         for output in outputs {
             let Some(object) = reduction.outputs.get(&output.tag) else { continue };
             let (name, executable) = file_of(object)?;
+            let is_there = || self.context.store.hash_file(&output.path).is_ok_and(|it| it.name == name);
+            if may_stay(output) && is_there() {
+                continue;
+            }
             let bytes = self.context.store.open_checked(name.digest())?;
             // Decided before the old file is saved, which creates another link to it.
             let mode = materialise::mode_for(output, executable, umask);
@@ -591,6 +617,11 @@ impl Pass {
         })?;
         Ok((stdout, stderr))
     }
+}
+
+/// Returns true if the tool may leave an existing file as it is. No placeholder can stand for that.
+fn may_stay(output: &PlannedOutput) -> bool {
+    output.overwrite == OverwriteMode::ReplaceIfChanged
 }
 
 /// Returns true if an output is in a directory that the sandbox does not share with the host.

@@ -3,6 +3,12 @@
 use super::ancestors::status_of;
 use crate::slots::Pid;
 
+/// Returns the largest resident memory that this process has had (proc_pid_status(5)).
+pub fn memory_peak_bytes() -> u64 {
+    let peak = super::ancestors::status_of("self", "VmHWM");
+    peak.and_then(|peak| peak.strip_suffix(" kB")?.parse::<u64>().ok()).unwrap_or(0) * 1024
+}
+
 /// Limits that stop a compiler: those of `ulimit -t`, `-f`, `-d` and `-v`.
 const LIMITS: &[&str] = &["Max cpu time", "Max file size", "Max data size", "Max address space"];
 

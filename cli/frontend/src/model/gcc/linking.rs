@@ -75,6 +75,9 @@ pub(super) fn link(
             },
         }
     }
+    if all.iter().any(|word| word == "-lgfortran") {
+        gcc_file(context, compiler, call, "libgfortran.spec")?;
+    }
     let mut parsed = ldargs::parse(&all)?;
     // The driver's plugin belongs to the toolchain.
     let plugins = parsed.inputs.extract_if(.., |path| is_plugin(path));

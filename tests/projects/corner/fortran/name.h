@@ -1,0 +1,1 @@
+#define NAME by_macro

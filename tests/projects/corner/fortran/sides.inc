@@ -1,0 +1,1 @@
+  integer, parameter :: sides = 4
