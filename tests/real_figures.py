@@ -1,0 +1,87 @@
+#!/usr/bin/env python3
+"""Evaluates the files that tests/real leaves.
+
+real_figures.py tables DIRECTORY…    prints the tables of docs/performance.md; each directory is one package
+real_figures.py compiles TRACE       prints the number of compiles that ran in a build
+"""
+
+import json
+import sys
+from pathlib import Path
+
+
+class Package:
+    """The measurements of one package. A method raises FileNotFoundError if its build has not run."""
+
+    def __init__(self, directory):
+        self.directory = Path(directory)
+
+    def read(self, name):
+        return (self.directory / name).read_text()
+
+    def report(self, build):
+        return json.loads(self.read(f"{build}.json"))
+
+    def times(self, build):
+        """Returns wall and CPU time, in seconds."""
+        wall, user, system = map(float, self.read(f"{build}.time").split())
+        return wall, user + system
+
+    def against_plain(self, build):
+        ratios = (own / plain for own, plain in zip(self.times(build), self.times("plain")))
+        return " / ".join(f"{ratio:.2f}" if ratio >= 0.1 else f"{ratio:.3f}" for ratio in ratios)
+
+    def requester_share(self):
+        return (self.times("members")[1] + float(self.read("members.node"))) / self.times("plain")[1]
+
+
+def mebibytes(count):
+    return f"{count / 2**20:.0f} MiB"
+
+
+REUSE = {
+    "thunks": lambda it: it.report("cold")["thunks"],
+    "local calls": lambda it: it.report("cold")["local_count"],
+    "path-bound": lambda it: sum(it.report("cold")["path_bound"].values()),
+    "run in a second build": lambda it: it.report("warm")["executed"],
+    "after a comment in a header": lambda it: it.report("cold.commented")["executed"],
+    "at another path": lambda it: it.report("copy")["executed"],
+    "with `--map-paths`": lambda it: it.report("mapped.copy")["executed"],
+}
+TIMES = {
+    "plain": lambda it: "{:.1f} s / {:.1f} s".format(*it.times("plain")),
+    **{
+        f"{tool}, {state}": lambda it, build=prefix + build: it.against_plain(build)
+        for state, build in [("empty", "cold"), ("full", "warm")]
+        for tool, prefix in [("mesh", ""), ("ccache", "ccache."), ("sccache", "sccache.")]
+    },
+}
+REQUESTER = {
+    "CPU time with five members": lambda it: f"{100 * it.requester_share():.1f} %",
+    "sent to them": lambda it: mebibytes(sum(peer["bytes_in"] for peer in it.report("members")["peers"])),
+    "peak memory": lambda it: mebibytes(it.report("cold")["memory_peak_bytes"]),
+    "thunks planned per second": lambda it: 1000 * it.report("warm")["thunks"] // max(it.report("warm")["infer_ms"], 1),
+}
+
+
+def cell(column, package):
+    try:
+        return column(package)
+    except FileNotFoundError:
+        return ""
+
+
+def tables(*directories):
+    for columns in REUSE, TIMES, REQUESTER:
+        print("\n| package |", " | ".join(columns), "|\n" + "|---" * (len(columns) + 1) + "|")
+        for package in map(Package, directories):
+            cells = (str(cell(column, package)) for column in columns.values())
+            print(f"| {package.directory.name} |", " | ".join(cells), "|")
+
+
+def compiles(trace):
+    runs = (event for event in json.loads(Path(trace).read_text())["traceEvents"] if event.get("cat") == "run")
+    print(len({run["args"]["thunk"] for run in runs if run["name"].split()[0] in ("cc", "c++")}))
+
+
+{"tables": tables, "compiles": compiles}[sys.argv[1]](*sys.argv[2:])
