@@ -33,8 +33,9 @@ const KINDS: &[&str] = &["error: ", "warning: ", "note: ", "Error: ", "Warning: 
 /// Texts of the assembler's errors about files that it cannot read or write.
 const FILE_TROUBLE: &[&str] = &["can't ", "file not found"];
 
-/// Part of an error about an option, which depends only on the compiler.
-const UNKNOWN_OPTION: &str = ": error: unrecognized command-line option ";
+/// Parts of errors about an option, which depend only on the compiler.
+const UNKNOWN_OPTION: [&str; 2] =
+    [": error: unrecognized command-line option ", ": error: unrecognized argument "];
 
 /// End of the line between GCC's diagnostics and those of its assembler.
 const ASSEMBLER: &str = ": Assembler messages:";
@@ -86,7 +87,7 @@ impl DiagnosticFormat {
 fn classify_gcc(words: &str) -> Option<StaleObject> {
     let mut has_error = false;
     for line in words.lines().filter(|line| !is_context(line)) {
-        if line.contains(UNKNOWN_OPTION) {
+        if UNKNOWN_OPTION.iter().any(|part| line.contains(part)) {
             has_error = true;
             continue;
         }

@@ -13,7 +13,7 @@ pub enum LocalReason {
     /// similar options.
     #[error("asks the tool about itself ({0})")]
     Question(String),
-    /// The result goes to standard output: `-S -o -`, `ar p`.
+    /// The result goes to standard output: `-c -o -`, `-MF -`.
     #[error("writes its result to standard output ({0})")]
     StandardOutput(String),
     /// The call reads its source from standard input (`-`).
@@ -127,6 +127,17 @@ pub enum LocalReason {
 }
 
 impl LocalReason {
+    /// Returns true if the result of the call contains a time.
+    pub fn is_about_time(&self) -> bool {
+        matches!(
+            self,
+            Self::Clock { .. }
+                | Self::Timestamp(_)
+                | Self::TimesInHeader
+                | Self::NotDeterministic(_)
+        )
+    }
+
     /// Returns the reason for an error at a path.
     pub(crate) fn of_io(path: &str, error: &io::Error) -> Self {
         let text = format!("{path}: {error}");

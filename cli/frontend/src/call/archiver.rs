@@ -1,11 +1,13 @@
-//! Parser for the command line of the archiver (GNU ar manual). Accepts the operations `r`, `q` and
-//! `s`, which write an archive from objects and its previous members.
+//! Parser for the command line of the archiver (GNU ar manual). Accepts all operations but `x`.
 
 use std::collections::BTreeSet;
 
 use object::read::archive::{ArchiveFile, ArchiveKind};
 
 use crate::reason::{LocalReason, PlanResult};
+
+/// Modifiers with an argument: the member beside which others are placed.
+const POSITIONS: [char; 3] = ['a', 'b', 'i'];
 
 /// Parsed call of the archiver.
 #[derive(Debug, PartialEq, Eq)]
@@ -45,11 +47,38 @@ pub(crate) fn parse(words: &[String]) -> PlanResult<Arguments> {
         _ => None,
     });
     check_letters(&letters)?;
+    if letters.contains(POSITIONS) {
+        words.next();
+    }
     let archive = words.next().ok_or(LocalReason::Unclear("ar without an archive"))?.clone();
     Ok(Arguments { archive, members: words.cloned().collect(), letters, deterministic })
 }
 
 impl Arguments {
+    /// Returns true if the call only prints members or their names.
+    pub(crate) fn prints(&self) -> bool {
+        self.letters.contains(['t', 'p'])
+    }
+
+    /// Returns the files that the call adds. Other operations name members of the archive.
+    pub(crate) fn files(&self) -> &[String] {
+        if self.letters.contains(['d', 'm', 't', 'p']) { &[] } else { &self.members }
+    }
+
+    /// Returns true if the call deletes members. It leaves the archive alone if they are missing.
+    pub(crate) fn deletes(&self) -> bool {
+        self.letters.contains('d')
+    }
+
+    /// Returns true if this archive has one of the members that the call names.
+    pub(crate) fn names_member_of(&self, archive: &[u8]) -> bool {
+        let is_named = |name: &[u8]| self.members.iter().any(|member| member.as_bytes() == name);
+        let parsed = ArchiveFile::parse(archive);
+        parsed.is_ok_and(|it| {
+            it.members().map_while(Result::ok).any(|member| is_named(member.name()))
+        })
+    }
+
     /// Returns true if the archive will be thin: it names its members, but does not contain them.
     pub(crate) fn is_thin(&self) -> bool {
         self.letters.contains('T')
@@ -62,7 +91,11 @@ impl Arguments {
         // Without `c`, it reports that it creates the archive; `v` reports whether members are
         // replaced or added; `P` and `f` match other names.
         let is_silent = self.letters.contains('c') && !self.letters.contains('v');
-        if !self.letters.contains('r') || !is_silent || self.letters.contains(['P', 'f', 'q']) {
+        if !self.letters.contains('r')
+            || !is_silent
+            || self.letters.contains(['P', 'f', 'q'])
+            || self.letters.contains(POSITIONS)
+        {
             return false;
         }
         let given = self.members.iter().map(|member| base_name(member));
@@ -93,16 +126,16 @@ fn check_letters(letters: &str) -> PlanResult<()> {
     if has('x') {
         return reason("ar x writes the members as files");
     }
-    if has('t') || has('p') {
-        return Err(LocalReason::StandardOutput(format!("ar {letters}")).into());
+    if (has('t') || has('p')) && (has('v') || has('s')) {
+        return reason("ar prints times in the local zone, or writes while it prints");
     }
-    if !has('r') && !has('q') && !has('s') {
+    if !letters.contains(['r', 'q', 's', 'd', 'm', 't', 'p']) {
         return reason("ar operation is not modelled");
     }
-    // `o` preserves times, and `a`, `b`, `i`, `N`, `M` and `l` take more arguments. `u` compares
+    // `o` preserves times, and `N`, `M` and `l` take more arguments. `u` compares
     // times, but is ignored with a message if the archive has none; calls that write times are
     // local anyway.
-    if !letters.chars().all(|letter| "rqscSTDUvPfu".contains(letter)) {
+    if !letters.chars().all(|letter| "rqsdmtpabicSTDUvPfu".contains(letter)) {
         return reason("ar modifier is not modelled");
     }
     Ok(())

@@ -74,7 +74,8 @@ pub(crate) fn path_dependence(
         return Found::Dependence(reason);
     }
     // `-M` breaks lines by their length.
-    let writes_paths = call.mode == Mode::Preprocess && words.iter().any(|it| relocation.is_in(it));
+    let writes_paths = (call.mode == Mode::Preprocess || call.prints())
+        && words.iter().any(|it| relocation.is_in(it));
     if writes_paths && !is_mapped(MACRO_MAPS) {
         return Found::Dependence("-E".to_owned());
     }

@@ -147,9 +147,21 @@ pub(crate) struct Invocation {
 }
 
 impl Invocation {
-    /// Returns true if the driver prints its result (`-E` or `-M` without `-o`).
+    /// Returns true if the call uses files whose names follow from that of its output.
+    fn has_named_outputs(&self) -> bool {
+        self.coverage_notes
+            || self.stack_usage
+            || self.split_debug
+            || self.uses_profile
+            || self.saved_files.is_some()
+            || self.time_trace
+            || self.dependencies && self.dependency_file.is_none()
+    }
+
+    /// Returns true if the driver prints its result (`-E` or `-M` without `-o`, or `-o -`).
     pub(crate) fn prints(&self) -> bool {
         self.mode == Mode::Preprocess && self.output.is_none()
+            || self.output.as_deref() == Some("-")
     }
 }
 
@@ -392,7 +404,11 @@ impl Parser<'_> {
         {
             return Err(LocalReason::Option(format!("-d{letters}")).into());
         }
-        if call.output.as_deref() == Some("-") || call.dependency_file.as_deref() == Some("-") {
+        // Other outputs would be named after `-`.
+        let is_text_alone = call.mode >= Mode::Assembly && !call.has_named_outputs();
+        if call.output.as_deref() == Some("-") && !is_text_alone
+            || call.dependency_file.as_deref() == Some("-")
+        {
             return Err(LocalReason::StandardOutput("-".to_owned()).into());
         }
         if call.dependency_file.is_some() && !call.dependencies {
@@ -409,16 +425,10 @@ impl Parser<'_> {
             return Err(LocalReason::Unclear("linker input file unused").into());
         }
         self.check_headers()?;
-        let call = &self.invocation;
-        let has_names = call.coverage_notes
-            || call.stack_usage
-            || call.split_debug
-            || call.uses_profile
-            || call.saved_files.is_some()
-            || call.time_trace
-            || call.dependencies && call.dependency_file.is_none();
         match self.dump_name {
-            Some(option) if has_names => Err(LocalReason::Option(option).into()),
+            Some(option) if self.invocation.has_named_outputs() => {
+                Err(LocalReason::Option(option).into())
+            }
             _ => Ok(self.invocation),
         }
     }
@@ -651,9 +661,8 @@ fn language_of(path: &str, is_cxx: bool) -> PlanResult<Option<InputLanguage>> {
         "F" | "FOR" | "fpp" | "FPP" | "FTN" | "F90" | "F95" | "F03" | "F08" => {
             Language::FortranWithCpp.into()
         }
-        "m" | "mi" | "mm" | "M" | "mii" | "go" | "d"
-        | "di" | "dd" | "adb" | "ads" | "r" | "brig" | "cu" | "cl" | "bc" | "ll" | "cppm"
-        | "ixx" | "gch" | "pch" | "pcm" | "mod" => {
+        "m" | "mi" | "mm" | "M" | "mii" | "go" | "d" | "di" | "dd" | "adb" | "ads" | "r"
+        | "brig" | "cu" | "cl" | "bc" | "ll" | "cppm" | "ixx" | "gch" | "pch" | "pcm" | "mod" => {
             return Err(LocalReason::Language(path.to_owned()).into());
         }
         _ => return Ok(None),

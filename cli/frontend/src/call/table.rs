@@ -3,6 +3,9 @@
 //! Sources: GCC's manual, "Option Summary"; clang's "Command Line Argument Reference". The longest
 //! row that matches an argument wins.
 
+use std::cmp::Reverse;
+use std::sync::LazyLock;
+
 /// Form of an option and its value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Form {
@@ -398,11 +401,17 @@ pub(crate) const PATH_LIKE: &[&str] = &[
 
 /// Returns the row that matches an argument, and the value that is joined to the option.
 pub(crate) fn row(word: &str) -> Option<(Row, &str)> {
-    let fits = |row: &&Row| match row.1 {
+    /// Rows by their second character, the longest first.
+    static ROWS: LazyLock<[Vec<Row>; 256]> = LazyLock::new(|| {
+        let mut rows = [const { Vec::new() }; 256];
+        OPTIONS.iter().for_each(|row| rows[usize::from(row.0.as_bytes()[1])].push(*row));
+        rows.iter_mut().for_each(|rows| rows.sort_by_key(|row: &Row| Reverse(row.0.len())));
+        rows
+    });
+    let best = ROWS[usize::from(*word.as_bytes().get(1)?)].iter().find(|row| match row.1 {
         Form::Exact | Form::Separate => word == row.0,
         Form::Prefix | Form::Either => word.starts_with(row.0),
-    };
-    let best = OPTIONS.iter().filter(fits).max_by_key(|row| row.0.len())?;
+    })?;
     Some((*best, &word[best.0.len()..]))
 }
 

@@ -136,7 +136,7 @@ pub(crate) fn plan(
         return Err(LocalReason::Unclear("no command").into());
     };
     let mut call = Call {
-input: None,
+        input: None,
         program: PathBuf::from(name),
         arguments: line.words.clone(),
         working_directory: line.working_directory.clone(),

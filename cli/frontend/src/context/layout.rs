@@ -17,7 +17,7 @@ use crate::plan::FileSource;
 use crate::reason::{LocalReason, PlanResult};
 use crate::toolchain::closure::Closure;
 use crate::view::trees::TreeStore;
-use crate::view::{View, is_below};
+use crate::view::{View, ViewFile, is_below};
 
 /// Minimum number of headers in a tree. Fewer are separate inputs, because a tree is one more
 /// object to transfer.
@@ -44,17 +44,13 @@ pub(crate) fn place(
     for (path, name) in &view.trees {
         result.inputs.insert(abs(path)?, Input::tree(*name));
     }
-    let groups = groups(view, closure, system_directories);
+    let (groups, singles) = groups(view, closure, system_directories);
     for (directory, members) in &groups {
         let name = put_group(view, directory, members, trees)?;
         result.inputs.insert(abs(directory)?, Input::tree(name));
     }
-    let is_grouped = |path: &str| groups.values().any(|members| members.contains(path));
-    for (path, view_file) in &view.regular_files {
-        let in_tree = view_file.groupable && (is_grouped(path) || view.is_in_tree(path));
-        if !closure.contains(path) && !in_tree {
-            result.inputs.insert(abs(path)?, input(&view_file.file));
-        }
+    for (path, file) in singles {
+        result.inputs.insert(abs(path)?, input(file));
     }
     for (path, target) in &view.links {
         let in_tree = groups.keys().any(|directory| is_below(path, directory));
@@ -71,31 +67,39 @@ pub(crate) fn place(
     Ok(result)
 }
 
-type Groups<'v> = BTreeMap<String, BTreeSet<&'v str>>;
+/// Files with their real paths.
+type Members<'v> = Vec<(&'v str, &'v FileSource)>;
 
-fn groups<'v>(view: &'v View<'_>, closure: &Closure, system_directories: &[Rc<str>]) -> Groups<'v> {
-    let mut groups = Groups::new();
-    let mut others: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for (path, view_file) in &view.regular_files {
-        let is_value = matches!(view_file.file.source, Source::Value(_));
-        if !view_file.groupable || !is_value || closure.contains(path) || view.is_in_tree(path) {
+/// Returns the groups by their directories, and the files that are separate inputs.
+fn groups<'v>(
+    view: &'v View<'_>,
+    closure: &Closure,
+    system_directories: &'v [Rc<str>],
+) -> (BTreeMap<&'v str, Members<'v>>, Members<'v>) {
+    let [mut groups, mut others] = [const { BTreeMap::<&str, Members<'_>>::new() }; 2];
+    let mut singles = Members::new();
+    for (path, ViewFile { file, groupable }) in &view.regular_files {
+        if closure.contains(path) || *groupable && view.is_in_tree(path) {
             continue;
         }
-        match system_directories.iter().filter(|d| is_below(path, d)).min_by_key(|d| d.len()) {
-            Some(directory) => {
-                groups.entry(directory.to_string()).or_default().insert(path);
-            }
-            None => others.entry(top_of(path, view.root())).or_default().push(path),
-        }
+        let system = system_directories.iter().filter(|d| is_below(path, d));
+        let members = match system.min_by_key(|d| d.len()) {
+            _ if !groupable || View::is_placeholder(file) => &mut singles,
+            Some(directory) => groups.entry(directory).or_default(),
+            None => others.entry(top_of(path, view.root())).or_default(),
+        };
+        members.push((path, file));
     }
     for members in others.into_values() {
-        if let Some(directory) = common_directory(&members) {
+        match common_directory(&members) {
             // If the directory is that of a system group, the headers join that group.
-            groups.entry(directory).or_default().extend(members);
+            Some(directory) => groups.entry(directory).or_default().extend(members),
+            None => singles.extend(members),
         }
     }
-    groups.retain(|_, members| members.len() >= GROUP_MIN);
-    groups
+    let small = groups.extract_if(.., |_, members| members.len() < GROUP_MIN);
+    singles.extend(small.flat_map(|(_, members)| members));
+    (groups, singles)
 }
 
 /// Returns the root of the project for a path in it, and the first component of any other path,
@@ -108,35 +112,26 @@ fn top_of<'p>(path: &'p str, root: Option<&str>) -> &'p str {
     }
 }
 
-/// Returns the deepest common directory, or `None` if it is the root.
-fn common_directory(paths: &[&str]) -> Option<String> {
-    let mut directories = paths.iter().map(|path| path.rsplit_once('/').map_or("", |(d, _)| d));
-    let mut common: Vec<&str> = directories.next()?.split('/').collect();
-    for directory in directories {
-        let shared = common.iter().zip(directory.split('/')).take_while(|(a, b)| *a == b).count();
-        common.truncate(shared);
-    }
-    (common.len() > 1).then(|| common.join("/"))
+/// Returns the deepest common directory of sorted files, or `None` if it is the root.
+fn common_directory<'v>(members: &Members<'v>) -> Option<&'v str> {
+    let (first, last) = (members.first()?.0, members.last()?.0);
+    let mut directories = first.rmatch_indices('/').map(|(at, _)| &first[..at]);
+    directories.find(|directory| !directory.is_empty() && is_below(last, directory))
 }
 
 fn put_group(
     view: &View<'_>,
     directory: &str,
-    members: &BTreeSet<&str>,
+    members: &Members<'_>,
     trees: &TreeStore,
 ) -> PlanResult<ValueName> {
-    let below = |path: &str| path[directory.len() + 1..].to_owned();
-    let mut paths: Vec<(String, Leaf<'_>)> = Vec::new();
-    for path in members {
-        if let Some(view_file) = view.regular_files.get(*path)
-            && let Source::Value(name) = view_file.file.source
-        {
-            paths.push((below(path), Leaf::File { name, executable: view_file.file.executable }));
-        }
-    }
+    let files = members.iter().filter_map(|(path, file)| match file.source {
+        Source::Value(name) => Some((*path, Leaf::File { name, executable: file.executable })),
+        Source::Output(_) => None,
+    });
     let links = view.links.iter().filter(|(path, _)| is_below(path, directory));
-    paths.extend(links.map(|(path, target)| (below(path), Leaf::Link(target))));
-    let leaves: Vec<(&str, Leaf<'_>)> = paths.iter().map(|(p, leaf)| (p.as_str(), *leaf)).collect();
+    let all = files.chain(links.map(|(path, target)| (&**path, Leaf::Link(target))));
+    let leaves: Vec<_> = all.map(|(path, leaf)| (&path[directory.len() + 1..], leaf)).collect();
     trees.put(view.files, &leaves)
 }
 

@@ -2,12 +2,13 @@
 
 pub(crate) mod layout;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
+use foldhash::HashMap;
 use mesh_protocol::name::{Tag, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Function, Limits, Output, Platform, Source, Thunk, ThunkSpec};
@@ -16,6 +17,7 @@ use crate::call::location::FileNameUses;
 use crate::diagnostics::DiagnosticFormat;
 use crate::lex::has_include_macros::{self, Uses};
 use crate::lex::macros::{self, Macros};
+use crate::lex::nasm::{self, NasmDirectives};
 use crate::lex::{self, Directives, SourceSyntax};
 use crate::link::crates::ContentCache;
 use crate::overwrite::{self, OutputKind, OverwriteMode};
@@ -52,6 +54,7 @@ pub(crate) struct Caches {
     pub(crate) sysroots: SysrootCache,
     directives: ByContent<Directives>,
     macros: ByContent<Macros>,
+    nasm: ByContent<NasmDirectives>,
     uses: ByContent<Uses>,
     file_names: ByContent<BTreeSet<Box<str>>>,
     pub(crate) dependency_runs: AtomicU64,
@@ -393,6 +396,12 @@ impl<'a> Context<'a> {
             lex::directives(bytes, syntax)
         };
         self.by_content(&self.caches.directives, real, file, syntax, make)
+    }
+
+    /// Returns the directives of a source for NASM, cached by its content.
+    pub(crate) fn nasm_directives(&self, real: &str) -> PlanResult<Arc<NasmDirectives>> {
+        let file = self.view.source(real)?;
+        self.by_content(&self.caches.nasm, real, &file, SourceSyntax::Assembler, nasm::directives)
     }
 
     /// Returns the macros that a file defines, cached by its content.

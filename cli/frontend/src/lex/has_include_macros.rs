@@ -3,7 +3,7 @@
 //! Such a macro may be called in any file. If there is one, the directives of all files are read
 //! for the arguments of macro calls, and for the macros that each definition uses.
 
-use std::collections::{HashMap, HashSet};
+use foldhash::{HashMap, HashSet};
 
 use super::macros::for_each_directive;
 use super::{Operand, is_word_char as is_word};
@@ -79,7 +79,7 @@ impl Uses {
 /// Returns all arguments that `macros` may get, directly or through other macros.
 /// Returns `None` if that cannot be determined.
 pub(crate) fn arguments(all: &[&Uses], macros: &HashSet<Box<str>>) -> Option<Vec<Operand>> {
-    let mut known: HashSet<&str> = HashSet::new();
+    let mut known: HashSet<&str> = HashSet::default();
     let mut next: Vec<&str> = macros.iter().map(AsRef::as_ref).collect();
     let mut operands = Vec::new();
     while let Some(name) = next.pop() {

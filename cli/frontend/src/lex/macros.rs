@@ -3,7 +3,7 @@
 //! They are read only if there is a computed include. All definitions of a file are kept, including
 //! those whose value cannot be a header or another macro.
 
-use std::collections::{HashMap, HashSet};
+use foldhash::{HashMap, HashSet};
 
 use super::{Operand, is_word_char};
 
@@ -15,7 +15,7 @@ const MACROS_MAX: usize = 1024;
 
 /// Returns every macro that `bytes` define.
 pub(crate) fn macros(bytes: &[u8]) -> Macros {
-    let mut found = Macros::new();
+    let mut found = Macros::default();
     for_each_directive(bytes, |word, rest| {
         if word == "define" && rest.starts_with([' ', '\t']) {
             define(&mut found, rest.trim_start());
@@ -99,7 +99,7 @@ pub(crate) fn macro_value(all: &[&Macros], name: &str) -> MacroValue {
         return MacroValue::Undefined;
     }
     let mut headers = Vec::new();
-    match collect(all, name, &mut headers, &mut HashSet::new()) {
+    match collect(all, name, &mut headers, &mut HashSet::default()) {
         Some(()) if !headers.is_empty() => MacroValue::Headers(headers),
         _ => MacroValue::Unclear,
     }

@@ -19,7 +19,18 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
         None => is_deterministic(&context, "[D]")?,
     }
     require_plugins(&mut context);
-    for member in &arguments.members {
+    if arguments.prints() {
+        let (resolved, file) = context.input(&arguments.archive)?;
+        thin_archive::add_members(&mut context, &resolved, &file)?;
+        return finish_utility(context, words, "ar", &arguments.archive);
+    }
+    if arguments.deletes()
+        && !arguments
+            .names_member_of(&context.view.read(&context.resolve(&arguments.archive)?.real)?)
+    {
+        return Err(LocalReason::Unclear("ar has nothing to delete").into());
+    }
+    for member in arguments.files() {
         check_probe(member)?;
         let (resolved, file) = context.input(member)?;
         thin_archive::add_members(&mut context, &resolved, &file)?;

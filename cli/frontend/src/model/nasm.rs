@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use super::{check_probe, check_temporary, finish_utility};
 use crate::context::Context;
-use crate::lex::nasm::{NasmDirectives, directives};
+use crate::lex::nasm::NasmDirectives;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::{PathDependence, PlannedThunk};
 use crate::reason::{LocalReason, PlanResult, check_process_file};
@@ -206,7 +206,7 @@ impl Scan<'_, '_> {
             if !self.reached.insert(Rc::clone(&file.real)) {
                 continue;
             }
-            let found = directives(&self.context.view.read(&file.real)?);
+            let found = self.context.nasm_directives(&file.real)?;
             self.check(&file.real, &found)?;
             for (names, is_text) in [(&found.includes, true), (&found.binaries, false)] {
                 for name in names {

@@ -42,7 +42,8 @@ pub(super) fn plan(
     mut context: Context<'_>,
     words: Vec<String>,
 ) -> PlanResult<PlannedThunk> {
-    let (verb, letters) = if tool == Tool::Nm { ("nm", NM_LETTERS) } else { ("size", SIZE_LETTERS) };
+    let (verb, letters) =
+        if tool == Tool::Nm { ("nm", NM_LETTERS) } else { ("size", SIZE_LETTERS) };
     let mut files = Vec::new();
     let mut rest = take_plugin(&mut context, &words)?.into_iter();
     while let Some(word) = rest.next() {

@@ -30,7 +30,7 @@ pub(super) fn place_output(call: &Invocation, words: &mut [String]) -> PlanResul
     let output = call.output.as_deref();
     let has_others =
         call.dependencies || call.coverage_notes || call.stack_usage || call.split_debug;
-    let is_simple = !has_others && matches!(call.mode, Mode::Object | Mode::Assembly);
+    let is_simple = !has_others && call.mode != Mode::Link;
     let is_test = |path: &str| path == NOTHING || path == STANDARD_INPUT && output == Some(NOTHING);
     let is_alone = matches!(&call.sources[..], [source] if is_test(&source.path));
     if !is_alone {

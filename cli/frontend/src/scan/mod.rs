@@ -14,11 +14,11 @@
 
 pub(crate) mod search;
 
-use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use foldhash::{HashMap, HashSet};
 use mesh_protocol::name::ValueName;
 use mesh_protocol::thunk::Source;
 
@@ -69,8 +69,8 @@ pub(crate) struct Scan<'s, 'a> {
     given: &'s str,
     waiting: Vec<(DirId, Rc<str>, FileSource, SourceSyntax)>,
     reached: HashSet<(DirId, Rc<str>)>,
-    /// Includes that were looked up already: directory, directive and operand.
-    looked_up: HashSet<(Option<DirId>, Directive, Operand)>,
+    /// Includes that were looked up already, by directive and, for `"…"`, by directory.
+    looked_up: HashMap<(Option<DirId>, Directive), HashSet<Box<str>>>,
     computed: Vec<(DirId, Directive, Operand)>,
     /// File with an assembler directive whose file name comes from a macro.
     computed_assembler: Option<String>,
@@ -113,7 +113,7 @@ enum Merged {
 impl Merged {
     fn add(&mut self, content: ValueName) {
         match self {
-            Self::None => *self = Self::Of(HashSet::from([content])),
+            Self::None => *self = Self::Of(HashSet::from_iter([content])),
             Self::Of(contents) => drop(contents.insert(content)),
             Self::All => {}
         }
@@ -141,12 +141,12 @@ impl<'s, 'a> Scan<'s, 'a> {
             search,
             given,
             waiting: Vec::new(),
-            reached: HashSet::new(),
-            looked_up: HashSet::new(),
+            reached: HashSet::default(),
+            looked_up: HashMap::default(),
             computed: Vec::new(),
             computed_assembler: None,
-            tested_files: HashSet::new(),
-            has_include_macros: HashSet::new(),
+            tested_files: HashSet::default(),
+            has_include_macros: HashSet::default(),
             files: Vec::new(),
             clock_allowed,
             merged: Merged::None,
@@ -245,7 +245,7 @@ impl<'s, 'a> Scan<'s, 'a> {
 
     /// Rejects a pair of files that the compiler would take for one in a sandbox, but not here.
     fn check_duplicates(&self) -> PlanResult<()> {
-        let mut known: HashMap<ValueName, &Rc<str>> = HashMap::new();
+        let mut known: HashMap<ValueName, &Rc<str>> = HashMap::default();
         for (real, file) in &self.files {
             let Source::Value(content) = file.source else { continue };
             if !self.merged.contains(&content) {
@@ -286,8 +286,10 @@ impl<'s, 'a> Scan<'s, 'a> {
         match &**real {
             "/usr/include/assert.h" => uses.has_assert = true,
             // Its own headers use `__FILE__` only in their own functions.
-            real if COMPILERS_OWN.iter().any(|directory| real.contains(directory)) => {}
-            _ => uses.is_named |= directives.names_file,
+            real if directives.names_file => {
+                uses.is_named |= !COMPILERS_OWN.iter().any(|directory| real.contains(directory));
+            }
+            _ => {}
         }
         if syntax == SourceSyntax::Assembler && directives.assembler.contains(&AsmFile::Opaque) {
             return Err(LocalReason::ComputedInclude(real.to_string()).into());
@@ -440,11 +442,11 @@ impl<'s, 'a> Scan<'s, 'a> {
         if self.is_first_possible && self.is_precompiled_used && directive == Directive::Include {
             self.precompiled(from, name)?;
         }
-        let key = (from, directive, operand.clone());
-        if self.looked_up.contains(&key) || name.is_empty() {
+        let looked_up = self.looked_up.entry((from, directive)).or_default();
+        if looked_up.contains(name) || name.is_empty() {
             return Ok(());
         }
-        self.looked_up.insert(key);
+        looked_up.insert(name.clone());
         check_process_file(name)?;
         let search = self.search;
         let embed = if directive == Directive::Embed { &search.embed[..] } else { &[] };
@@ -469,7 +471,8 @@ impl<'s, 'a> Scan<'s, 'a> {
     /// Looks up a file in one directory of the path.
     fn look(&self, directory: DirId, name: &str) -> Option<ResolvedPath> {
         let view = &self.context.view;
-        if !name.contains('/') && view.kind(directory, name).is_none() {
+        let first = name.split_once('/').map_or(name, |(first, _)| first);
+        if !matches!(first, "" | "." | "..") && view.kind(directory, first).is_none() {
             return None;
         }
         view.resolve(directory, name).filter(|resolved| !resolved.is_directory)
@@ -599,7 +602,7 @@ pub(crate) fn dependencies_in(rule: &str) -> Vec<String> {
 pub(crate) fn without_repeats(view: &View<'_>, user: Vec<DirId>, system: Vec<DirId>) -> Vec<DirId> {
     let is_system: HashSet<Rc<str>> = system.iter().map(|id| view.path_of(*id)).collect();
     let user = user.into_iter().filter(|id| !is_system.contains(&view.path_of(*id)));
-    let mut seen = HashSet::new();
+    let mut seen = HashSet::default();
     user.chain(system.iter().copied()).filter(|id| seen.insert(*id)).collect()
 }
 

@@ -3,11 +3,12 @@
 //! The search for includes tests hundreds of times per translation unit whether a directory
 //! contains a certain header, and mostly it does not. One listing answers all these tests.
 
-use std::collections::HashMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
+
+use foldhash::HashMap;
 
 use super::identity::FileStamp;
 
@@ -58,7 +59,7 @@ impl Listing {
     fn read(path: &Path) -> Option<Self> {
         let stamp = FileStamp::at(path)?;
         let settled = stamp.is_settled();
-        let mut listing = Self { stamp, settled, entries: HashMap::new(), has_gch: false };
+        let mut listing = Self { stamp, settled, entries: HashMap::default(), has_gch: false };
         for entry in fs::read_dir(path).ok()? {
             let entry = entry.ok()?;
             let kind = EntryKind::of(entry.file_type().ok()?);

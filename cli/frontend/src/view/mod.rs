@@ -10,12 +10,15 @@ pub(crate) mod listing;
 pub(crate) mod store_files;
 pub(crate) mod trees;
 
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::relocation::Relocation;
 use mesh_protocol::thunk::Source;
@@ -176,8 +179,8 @@ impl<'a> View<'a> {
         interned.directories.push(Directory {
             path: Rc::clone(&path),
             listing,
-            asked: HashMap::new(),
-            children: HashMap::new(),
+            asked: HashMap::default(),
+            children: HashMap::default(),
         });
         interned.by_path.insert(path, id);
         id
@@ -271,23 +274,19 @@ impl<'a> View<'a> {
         groupable: bool,
     ) -> PlanResult<FileSource> {
         self.add_traversed(resolved);
-        if let Some(known) = self.regular_files.get_mut(&resolved.real) {
-            known.groupable &= groupable;
-            return Ok(known.file.clone());
-        }
-        let file = self.source(&resolved.real)?;
-        let view_file = ViewFile { file: file.clone(), groupable };
-        self.regular_files.insert(Rc::clone(&resolved.real), view_file);
-        Ok(file)
+        let known = match self.regular_files.entry(Rc::clone(&resolved.real)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) => {
+                place.insert(ViewFile { file: source_of(self.files, &resolved.real)?, groupable })
+            }
+        };
+        known.groupable &= groupable;
+        Ok(known.file.clone())
     }
 
     /// Returns the content of a file without adding it.
     pub(crate) fn source(&self, real: &str) -> PlanResult<FileSource> {
-        match self.files.source(Path::new(real)) {
-            Ok(Some(file)) => Ok(file),
-            Ok(None) => Err(LocalReason::Missing(real.to_owned()).into()),
-            Err(error) => Err(LocalReason::of_io(real, &error).into()),
-        }
+        source_of(self.files, real)
     }
 
     /// Reads a file. Planning stops at a placeholder until it has been forced.
@@ -318,17 +317,22 @@ impl<'a> View<'a> {
     }
 }
 
+fn source_of(files: &dyn Files, real: &str) -> PlanResult<FileSource> {
+    match files.source(Path::new(real)) {
+        Ok(Some(file)) => Ok(file),
+        Ok(None) => Err(LocalReason::Missing(real.to_owned()).into()),
+        Err(error) => Err(LocalReason::of_io(real, &error).into()),
+    }
+}
+
 /// Returns true if `path` is strictly inside `directory`, which is not the root.
 pub(crate) fn is_below(path: &str, directory: &str) -> bool {
     path.strip_prefix(directory).is_some_and(|rest| rest.starts_with('/'))
 }
 
 pub(crate) fn join(directory: &str, name: &str) -> Rc<str> {
-    if directory.len() == 1 {
-        format!("/{name}").into()
-    } else {
-        format!("{directory}/{name}").into()
-    }
+    let directory = if directory.len() == 1 { "" } else { directory };
+    [directory, "/", name].concat().into()
 }
 
 /// Resolution of one path, as done by the kernel.
@@ -336,7 +340,7 @@ struct Walk<'v, 'a> {
     view: &'v View<'a>,
     /// Remaining components in reverse order. The flag is true for components of the text, and
     /// false for those of a link's target.
-    rest: Vec<(Box<str>, bool)>,
+    rest: Vec<(Cow<'v, str>, bool)>,
     at: DirId,
     includer: DirId,
     links: usize,
@@ -346,11 +350,10 @@ struct Walk<'v, 'a> {
 }
 
 impl<'v, 'a> Walk<'v, 'a> {
-    fn new(view: &'v View<'a>, base: DirId, text: &str) -> Self {
+    fn new(view: &'v View<'a>, base: DirId, text: &'v str) -> Self {
         let (at, text) = if text.starts_with('/') { view.start_of(text) } else { (base, text) };
         let names_root = view.root().is_some_and(|root| text.contains(root));
-        let mut rest = Vec::new();
-        push_components(&mut rest, text, true);
+        let rest = components(text).map(|name| (name.into(), true)).collect();
         let traversed = TraversedPath::default();
         Self { view, rest, at, includer: at, links: 0, names_root, traversed }
     }
@@ -398,7 +401,7 @@ impl<'v, 'a> Walk<'v, 'a> {
         if target.starts_with('/') {
             (self.at, text) = self.view.start_of(&target);
         }
-        push_components(&mut self.rest, text, false);
+        self.rest.extend(components(text).map(|name| (name.to_owned().into(), false)));
         self.traversed.links.push((path, target));
         Some(())
     }
@@ -408,13 +411,11 @@ impl<'v, 'a> Walk<'v, 'a> {
     }
 }
 
-fn push_components(rest: &mut Vec<(Box<str>, bool)>, text: &str, of_text: bool) {
+/// Returns the components of a path in reverse order.
+fn components(text: &str) -> impl Iterator<Item = &str> {
     // A trailing slash requires a directory. An additional `.` has the same effect.
-    if text.ends_with('/') {
-        rest.push((".".into(), of_text));
-    }
-    let components = text.split('/').rev().filter(|component| !component.is_empty());
-    rest.extend(components.map(|component| (component.into(), of_text)));
+    let end = text.ends_with('/').then_some(".");
+    end.into_iter().chain(text.rsplit('/').filter(|component| !component.is_empty()))
 }
 
 #[cfg(test)]

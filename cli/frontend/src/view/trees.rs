@@ -1,10 +1,10 @@
 //! Construction of trees from files whose contents are in the store.
 
-use std::collections::HashSet;
 use std::sync::{Mutex, PoisonError};
 
+use foldhash::{HashMap, HashSet};
 use mesh_protocol::codec::Message;
-use mesh_protocol::name::ValueName;
+use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::tree::{self, Entries, Leaf, Tree};
 
 use crate::plan::Files;
@@ -14,6 +14,8 @@ use crate::reason::{LocalReason, PlanResult};
 #[derive(Debug, Default)]
 pub(crate) struct TreeStore {
     put: Mutex<HashSet<ValueName>>,
+    /// Trees by the digest of their leaves. Many compiles have the same system headers.
+    built: Mutex<HashMap<Digest, ValueName>>,
 }
 
 impl TreeStore {
@@ -24,7 +26,15 @@ impl TreeStore {
         files: &dyn Files,
         leaves: &[(&str, Leaf<'_>)],
     ) -> PlanResult<ValueName> {
-        tree::build(leaves.iter().copied(), &mut |entries| self.put_tree(files, entries))
+        let built = || self.built.lock().unwrap_or_else(PoisonError::into_inner);
+        let key = digest_of(leaves);
+        if let Some(name) = built().get(&key) {
+            return Ok(*name);
+        }
+        let name =
+            tree::build(leaves.iter().copied(), &mut |entries| self.put_tree(files, entries))?;
+        built().insert(key, name);
+        Ok(name)
     }
 
     fn put_tree(&self, files: &dyn Files, entries: Entries) -> PlanResult<ValueName> {
@@ -43,4 +53,19 @@ impl TreeStore {
     fn lock(&self) -> std::sync::MutexGuard<'_, HashSet<ValueName>> {
         self.put.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn digest_of(leaves: &[(&str, Leaf<'_>)]) -> Digest {
+    let mut bytes = Vec::with_capacity(leaves.len() * 64);
+    for (path, leaf) in leaves {
+        let (kind, content): (u8, &[u8]) = match leaf {
+            Leaf::File { name, executable } => (u8::from(*executable), &name.0.sha256),
+            Leaf::Link(target) => (2, target.as_bytes()),
+            Leaf::Directory => (3, &[]),
+        };
+        for part in [path.as_bytes(), &[0, kind], content, &[0]] {
+            bytes.extend_from_slice(part);
+        }
+    }
+    Digest::of(&bytes)
 }

@@ -135,7 +135,7 @@ impl Relocation {
 
     /// Returns true if a text, such as an argument, contains a path in the project.
     pub fn is_in(&self, text: &str) -> bool {
-        self.text(text) != text
+        text.contains(self.root.as_str()) && self.text(text) != text
     }
 
     /// Replaces [`COMMON_ROOT`] in a printed text by the root of this project. Returns `None` if
