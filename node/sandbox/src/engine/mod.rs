@@ -23,7 +23,7 @@ pub use launcher::run_launcher_if_asked;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -102,6 +102,12 @@ impl SandboxEngine {
         Ok(Self(Arc::new(EngineState { store, options, control_groups, launcher })))
     }
 
+    /// Ends the launcher with all jobs, whatever clones remain, and waits for it. Only then does the CPU time of
+    /// the jobs count as that of this process's children, for time(1).
+    pub fn stop(&self) {
+        self.0.launcher.stop();
+    }
+
     /// Returns the limits that control groups enforce here. mesh polls the others.
     pub fn control_groups(&self) -> &[String] {
         &self.0.control_groups
@@ -163,16 +169,24 @@ fn launch(state: &EngineState, job: &SandboxJob) -> Result<Running, EngineError>
 /// The engine's handle of the launcher.
 struct LauncherHandle {
     control: OwnedFd,
-    monitor: Option<JoinHandle<()>>,
+    monitor: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl LauncherHandle {
+    fn stop(&self) {
+        // The launcher sees the end of the socket, and ends with all remaining jobs.
+        let _ = rustix::net::shutdown(self.control.as_fd(), rustix::net::Shutdown::Both);
+        if let Some(monitor) = self.monitor.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            let _ = monitor.join();
+        }
+    }
+
     fn start(config: &LauncherConfig) -> Result<(Self, Vec<String>), EngineError> {
         let (near, far) = ipc::socket_pair().map_err(system)?;
         let monitor = spawn_launcher(far)?;
         ipc::send(&near, config, &[]).map_err(|_| EngineError::Died)?;
         let reply = ipc::receive::<LauncherReply>(&near).map_err(system)?;
-        let launcher = Self { control: near, monitor: Some(monitor) };
+        let launcher = Self { control: near, monitor: Mutex::new(Some(monitor)) };
         match reply {
             Some((LauncherReply::Yes { control_groups }, _)) => Ok((launcher, control_groups)),
             Some((LauncherReply::No(error), _)) => Err(EngineError::Start(error.into())),
@@ -215,10 +229,6 @@ fn spawn_launcher(socket: OwnedFd) -> Result<JoinHandle<()>, EngineError> {
 
 impl Drop for LauncherHandle {
     fn drop(&mut self) {
-        // The launcher sees the end of the socket, and ends with all remaining jobs.
-        let _ = rustix::net::shutdown(self.control.as_fd(), rustix::net::Shutdown::Both);
-        if let Some(monitor) = self.monitor.take() {
-            let _ = monitor.join();
-        }
+        self.stop();
     }
 }

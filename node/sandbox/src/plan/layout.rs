@@ -10,8 +10,8 @@ use mesh_protocol::tree::TreeEntry;
 
 use super::resolve::{PathResolver, relative, value};
 use super::{
-    COPY_FILE_BYTES, COPY_TREE_ENTRIES, COPY_TWICE_BYTES, Entry, Layer, Lower, Mount, MountKind,
-    PlanError,
+    COPY_FILE_BYTES, COPY_TREE_BYTES, COPY_TREE_ENTRIES, COPY_TREE_FILE_BYTES, COPY_TWICE_BYTES,
+    Entry, Layer, Lower, Mount, MountKind, PlanError,
 };
 
 /// Directories that exist in every sandbox.
@@ -228,7 +228,7 @@ impl LayerPlanner<'_> {
 
     /// Returns the number of entries of a tree, or `None` if it has too many or large files.
     fn entries_if_small(&self, root: ValueName) -> Result<Option<usize>, PlanError> {
-        let (mut todo, mut entries) = (vec![root], 0);
+        let (mut todo, mut entries, mut bytes) = (vec![root], 0, 0);
         while let Some(name) = todo.pop() {
             let tree = self.resolver.tree(name)?;
             entries += 1 + tree.entries().len();
@@ -237,8 +237,12 @@ impl LayerPlanner<'_> {
             }
             for (_, entry) in tree.entries() {
                 match entry {
-                    TreeEntry::File { name, .. } if name.digest().length > COPY_FILE_BYTES => {
-                        return Ok(None);
+                    TreeEntry::File { name, .. } => {
+                        let length = name.digest().length;
+                        if length > COPY_TREE_FILE_BYTES.min(COPY_TREE_BYTES - bytes) {
+                            return Ok(None);
+                        }
+                        bytes += length;
                     }
                     TreeEntry::Directory(name) => todo.push(*name),
                     _ => {}

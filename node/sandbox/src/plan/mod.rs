@@ -34,9 +34,13 @@ pub trait Trees {
 /// takes 8 microseconds, and a mount 11. A copy of 64 KiB takes slightly longer than a mount.
 pub const COPY_FILE_BYTES: u64 = 64 * 1024;
 
-/// Maximum number of entries of a tree that is copied. Its files must be small, too, and no earlier job had
-/// the tree.
-pub const COPY_TREE_ENTRIES: usize = 256;
+/// Maximum number of entries of a tree that is copied if no earlier job had it. Most compiles have a set of
+/// headers of their own, and a directory of links on the disk costs several times as much as a copy in memory.
+pub const COPY_TREE_ENTRIES: usize = 2048;
+
+/// Maximum size of a file in such a tree, and of all its files.
+const COPY_TREE_FILE_BYTES: u64 = 1024 * 1024;
+const COPY_TREE_BYTES: u64 = 16 * 1024 * 1024;
 
 /// Maximum total size of larger files that one sandbox copies because they are inputs at several paths.
 pub const COPY_TWICE_BYTES: u64 = 64 * 1024 * 1024;

@@ -113,12 +113,12 @@ fn fill(index: usize, layer: &LayerSpec, packed: &mut Packed<'_>) -> Result<(), 
             }
             EntrySpec::Packed { mode, offset, length } => {
                 packed.read(*offset, *length, &mut buffer).step_at("read", &full)?;
-                make_file(&full, *mode, &mut buffer.as_slice())?;
+                make_file(&full, *mode, |file| file.write_all(&buffer))?;
             }
             EntrySpec::Stored { mode, path } => {
                 let from = format!("{}/{path}", namespaces::STORE);
                 let mut from = File::open(&from).step_at("open", &from)?;
-                make_file(&full, *mode, &mut from)?;
+                make_file(&full, *mode, |file| std::io::copy(&mut from, file).map(drop))?;
             }
         }
     }
@@ -157,18 +157,16 @@ fn make_directory(path: &str, mode: u32) -> Result<(), StepError> {
     rustix::fs::mkdir(path, Mode::from_raw_mode(mode)).step_at("create directory", path)
 }
 
-fn make_file(path: &str, mode: u32, from: &mut (impl Read + ?Sized)) -> Result<(), StepError> {
+fn make_file(
+    path: &str,
+    mode: u32,
+    write: impl FnOnce(&mut File) -> std::io::Result<()>,
+) -> Result<(), StepError> {
     let flags = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NOFOLLOW;
     let file = rustix::fs::open(path, flags, Mode::from_raw_mode(mode)).step_at("create", path)?;
     let mut file = File::from(file);
-    let mut buffer = vec![0; 64 * 1024];
-    loop {
-        let length = from.read(&mut buffer).step_at("read the content of", path)?;
-        if length == 0 {
-            return rustix::fs::futimens(&file, &TIMES).step_at("set the times of", path);
-        }
-        file.write_all(&buffer[..length]).step_at("write", path)?;
-    }
+    write(&mut file).step_at("write", path)?;
+    rustix::fs::futimens(&file, &TIMES).step_at("set the times of", path)
 }
 
 fn mount_all(spec: &SandboxSpec) -> Result<(), StepError> {
