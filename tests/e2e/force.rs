@@ -291,3 +291,18 @@ fn a_thunk_with_an_input_that_exists_nowhere_is_not_tried() {
     let forced = mesh.run_with(["force", "-"], thunk.to_string().as_bytes());
     assert_eq!(forced.code, Some(66), "{forced:?}");
 }
+
+#[test]
+fn an_input_may_be_a_nested_thunk() {
+    let mesh = MeshHome::new();
+    let shell = shell(&mesh);
+    let inner =
+        script(&shell, "echo 1 > /out; echo 20 > /more", json!({"outputs": {"more": "/more"}}));
+    let doubled =
+        |input: Value| script(&shell, "read n; echo $((2 * n)) > /out", json!({"stdin": input}));
+    let middle = doubled(json!({"source": {"thunk": inner}, "tag": "more"}));
+    let wrong = doubled(json!({"source": {"thunk": inner}, "tag": "less"}));
+    let (results, _) = force(&mesh, &[wrong, doubled(json!({"source": {"thunk": middle}}))]);
+    assert!(results[0]["error"].as_str().unwrap().ends_with("more, out"), "{}", results[0]);
+    assert_eq!(content(&mesh, &results[1]), "80");
+}

@@ -13,19 +13,22 @@
 //! default working directory is `/`. The default limits are one core for one day on this platform.
 //!
 //! Short content can be part of the text: `{ "source": { "text": "…" } }` or `{ "source": { "base64": "…" } }`.
-//! [`Thunk::with_contents`] returns it, so that the caller can store it.
+//! So can another thunk: `{ "source": { "thunk": { … } }, "tag": "out" }`. [`Thunk::with_contents`] returns both, so
+//! that the caller can store them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Formatter};
 use std::marker::PhantomData;
 
 use data_encoding::BASE64;
+use serde::de::value::{MapAccessDeserializer, StrDeserializer};
 use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
 
 use super::spec::{Function, Input, InputMode, Limits, Output, Platform, Source, ThunkSpec};
 use super::{Thunk, ThunkError};
+use crate::codec::CodecError;
 use crate::limits;
 use crate::name::{ObjectName, OutputRef, Tag, ValueName};
 use crate::path::AbsPath;
@@ -46,8 +49,14 @@ pub enum JsonError {
     #[error("{0} names a whole thunk; name one of its outputs as T…#tag")]
     Untagged(String),
     /// The text contains content of inputs, which this caller does not store.
-    #[error("`text` and `base64` are not possible here; name a stored value")]
+    #[error("`text`, `base64` and `thunk` are not possible here; name a stored object")]
     Content,
+    /// An input does not select an output of its nested thunk.
+    #[error("`tag` must name an output of the nested thunk: {0}")]
+    Tag(String),
+    /// A nested thunk is too large.
+    #[error("a nested thunk: {0}")]
+    Nested(#[from] CodecError),
     /// The content of an input is not valid Base64.
     #[error("`base64`: {0}")]
     Base64(#[from] data_encoding::DecodeError),
@@ -82,19 +91,50 @@ struct JsonFunction {
     working_directory: AbsPath,
 }
 
+/// A string, or an object that says more.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Form<S, F> {
+    Short(S),
+    Full(F),
+}
+
+type JsonInput = Form<String, FullInput>;
+type JsonOutput = Form<AbsPath, FullOutput>;
+
+/// Selects the form first. An untagged enum would try both, and lose the error with its key and its position.
+impl<'de, S: Deserialize<'de>, F: Deserialize<'de>> Deserialize<'de> for Form<S, F> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Either<S, F>(PhantomData<(S, F)>);
+
+        impl<'de, S: Deserialize<'de>, F: Deserialize<'de>> Visitor<'de> for Either<S, F> {
+            type Value = Form<S, F>;
+
+            fn expecting(&self, f: &mut Formatter<'_>) -> std::fmt::Result {
+                f.write_str("a string or an object")
+            }
+
+            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Self::Value, E> {
+                S::deserialize(StrDeserializer::new(text)).map(Form::Short)
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, access: A) -> Result<Self::Value, A::Error> {
+                F::deserialize(MapAccessDeserializer::new(access)).map(Form::Full)
+            }
+        }
+
+        deserializer.deserialize_any(Either(PhantomData))
+    }
+}
+
 #[derive(Serialize, Deserialize)]
-#[serde(
-    untagged,
-    deny_unknown_fields,
-    expecting = "an input is a name, or `source` (value, output, text or base64), perhaps `mode`, and nothing else"
-)]
-enum JsonInput {
-    File(String),
-    Full {
-        source: JsonSource,
-        #[serde(default = "file")]
-        mode: InputMode,
-    },
+#[serde(deny_unknown_fields)]
+struct FullInput {
+    source: JsonSource,
+    #[serde(default = "file")]
+    mode: InputMode,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    tag: Option<Tag>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -104,23 +144,18 @@ enum JsonSource {
     Output(OutputRef),
     Text(String),
     Base64(String),
+    /// serde_json limits the depth.
+    Thunk(Box<JsonThunk>),
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(
-    untagged,
-    deny_unknown_fields,
-    expecting = "an output is a path, or `path`, `required`, `dynamic` and nothing else"
-)]
-enum JsonOutput {
-    Path(AbsPath),
-    Full {
-        path: AbsPath,
-        #[serde(default = "yes")]
-        required: bool,
-        #[serde(default)]
-        dynamic: bool,
-    },
+#[serde(deny_unknown_fields)]
+struct FullOutput {
+    path: AbsPath,
+    #[serde(default = "yes")]
+    required: bool,
+    #[serde(default)]
+    dynamic: bool,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -198,22 +233,43 @@ fn text_of(source: &Source) -> String {
 impl JsonInput {
     /// Returns the input, and adds content that the text contains to `contents`.
     fn read(self, contents: &mut Vec<Vec<u8>>) -> Result<Input, JsonError> {
-        let (source, mode) = match self {
-            Self::File(text) => return Ok(Input { source: source_of(&text)?, mode: file() }),
-            Self::Full { source, mode } => (source, mode),
+        let FullInput { source, mode, tag } = match self {
+            Self::Short(text) => return Ok(Input { source: source_of(&text)?, mode: file() }),
+            Self::Full(full) => full,
         };
-        let content = match source {
-            JsonSource::Value(name) => return Ok(Input { source: Source::Value(name), mode }),
-            JsonSource::Output(output) => {
-                return Ok(Input { source: Source::Output(output), mode });
-            }
-            JsonSource::Text(text) => text.into_bytes(),
-            JsonSource::Base64(text) => BASE64.decode(text.as_bytes())?,
+        let mut value = |content: Vec<u8>| {
+            let name = ValueName::of(&content);
+            contents.push(content);
+            Source::Value(name)
         };
-        let source = Source::Value(ValueName::of(&content));
-        contents.push(content);
+        let source = match source {
+            JsonSource::Thunk(json) => Source::Output(nested(*json, tag, contents)?),
+            _ if tag.is_some() => return Err(JsonError::Tag("the source is no thunk".to_owned())),
+            JsonSource::Value(name) => Source::Value(name),
+            JsonSource::Output(output) => Source::Output(output),
+            JsonSource::Text(text) => value(text.into_bytes()),
+            JsonSource::Base64(text) => value(BASE64.decode(text.as_bytes())?),
+        };
         Ok(Input { source, mode })
     }
+}
+
+/// Adds a thunk to `contents`, and returns its output with this tag, or else its primary one.
+fn nested(
+    json: JsonThunk,
+    tag: Option<Tag>,
+    contents: &mut Vec<Vec<u8>>,
+) -> Result<OutputRef, JsonError> {
+    let thunk = Thunk::from_form(json, contents)?;
+    let outputs = &thunk.spec().outputs;
+    let tag =
+        tag.or_else(|| thunk.primary_output().cloned()).filter(|tag| outputs.contains_key(tag));
+    let tag = tag.ok_or_else(|| {
+        JsonError::Tag(Vec::from_iter(outputs.keys().map(Tag::as_str)).join(", "))
+    })?;
+    let (thunk, bytes) = thunk.encode()?;
+    contents.push(bytes);
+    Ok(OutputRef { thunk, tag })
 }
 
 impl Thunk {
@@ -238,8 +294,10 @@ impl Thunk {
         let stdin = json.stdin.map(|given| given.read(contents)).transpose()?;
         let inputs = json.inputs.into_iter().map(|(path, given)| Ok((path, given.read(contents)?)));
         let output = |output| match output {
-            JsonOutput::Path(path) => Output::required(path),
-            JsonOutput::Full { path, required, dynamic } => Output { path, required, dynamic },
+            Form::Short(path) => Output::required(path),
+            Form::Full(FullOutput { path, required, dynamic }) => {
+                Output { path, required, dynamic }
+            }
         };
         let platform = json.limits.platform.or_else(Platform::host).ok_or(JsonError::Platform)?;
         let spec = ThunkSpec {
@@ -268,19 +326,19 @@ impl Thunk {
     pub fn to_json(&self, pretty: bool) -> Result<String, JsonError> {
         let spec = self.spec();
         let input = |input: &Input| match input.mode {
-            InputMode::File => JsonInput::File(text_of(&input.source)),
+            InputMode::File => Form::Short(text_of(&input.source)),
             mode => {
                 let source = match input.source.clone() {
                     Source::Value(name) => JsonSource::Value(name),
                     Source::Output(output) => JsonSource::Output(output),
                 };
-                JsonInput::Full { source, mode }
+                Form::Full(FullInput { source, mode, tag: None })
             }
         };
         let output = |output: &Output| match (output.required, output.dynamic) {
-            (true, false) => JsonOutput::Path(output.path.clone()),
+            (true, false) => Form::Short(output.path.clone()),
             (required, dynamic) => {
-                JsonOutput::Full { path: output.path.clone(), required, dynamic }
+                Form::Full(FullOutput { path: output.path.clone(), required, dynamic })
             }
         };
         let json = JsonThunk {
@@ -294,7 +352,7 @@ impl Thunk {
             symlinks: spec.symlinks.clone(),
             directories: spec.directories.clone(),
             outputs: spec.outputs.iter().map(|(tag, o)| (tag.clone(), output(o))).collect(),
-            stdin: spec.stdin.as_ref().map(|source| JsonInput::File(text_of(source))),
+            stdin: spec.stdin.as_ref().map(|source| Form::Short(text_of(source))),
             limits: JsonLimits {
                 timeout_ms: Some(spec.limits.timeout_ms),
                 memory_bytes: spec.limits.memory_bytes,
