@@ -15,12 +15,14 @@ mod leave;
 mod log;
 mod ls;
 mod manual;
+mod pool;
 mod put;
 mod revoke;
 mod run;
 mod service;
 mod sim;
 mod store;
+mod test;
 mod thunk;
 mod toolchain;
 mod values;
@@ -46,6 +48,7 @@ pub(crate) use leave::LeaveArgs;
 pub(crate) use log::LogArgs;
 pub(crate) use ls::LsArgs;
 pub(crate) use manual::ManualArgs;
+pub(crate) use pool::PoolArgs;
 pub(crate) use put::PutArgs;
 pub(crate) use revoke::RevokeArgs;
 pub(crate) use run::RunArgs;
@@ -55,6 +58,7 @@ pub(crate) use sim::{
     SimSweepArgs, SimValidateArgs,
 };
 pub(crate) use store::StoreCommand;
+pub(crate) use test::TestArgs;
 pub(crate) use thunk::{ThunkCommand, ThunkCreateArgs, ThunkGraphArgs, ThunkShowArgs};
 pub(crate) use toolchain::{ToolchainCommand, ToolchainExportArgs, ToolchainImportArgs};
 pub(crate) use values::{PERCENT_MAX, SLOTS, parse_size};
@@ -153,6 +157,17 @@ pub(crate) enum Command {
   find . -name '*.wav' | mesh xargs ffmpeg -y -i {} {.}.flac
   mesh xargs 'sort {} | uniq -c > {.}.counts' ::: *.txt")]
     Xargs(XargsArgs),
+    /// Run a test suite on all cores of the mesh, without the tests that have passed with the same inputs
+    ///
+    /// mesh learns which files the tests look at. After an edit, only those that looked at a changed file run again.
+    /// The first word may name the kind of suite, which mesh otherwise finds by itself: gtest (programs with
+    /// GoogleTest), libtest (Cargo packages, or their test programs), pytest, or lines (files with one shell command
+    /// on each line).
+    #[command(after_help = "Examples:
+  mesh test
+  mesh test --junit report.xml build/unit_tests
+  mesh test --explain pytest tests/ -- -m 'not slow'")]
+    Test(TestArgs),
     /// Store files or directories, and print the names of the stored objects
     #[command(after_help = "Examples:\n  mesh put notes.txt src\n  tar c src | mesh put -")]
     Put(PutArgs),
@@ -342,6 +357,7 @@ impl Command {
             Self::Infer(args) => &args.start,
             Self::Run(args) => &args.start,
             Self::Xargs(args) => &args.start,
+            Self::Test(args) => &args.start,
             Self::Force(args) => &args.start,
             _ => return None,
         };

@@ -11,6 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_store::files;
 use mesh_supervisor::FinishedStep;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::config::home;
@@ -56,12 +57,7 @@ impl History {
     pub(crate) fn of(file: &Path) -> Result<Option<Self>, CliError> {
         let directory = home::directory()?.join(DIRECTORY);
         let candidates = file.ancestors().skip(1).map(|root| place(&directory, root));
-        Ok(candidates.into_iter().find(|path| path.exists()).map(|path| Self::read(&path)))
-    }
-
-    fn read(path: &Path) -> Self {
-        let bytes = files::read(path, FILE_BYTES).unwrap_or_default();
-        serde_json::from_slice(&bytes).unwrap_or_default()
+        Ok(candidates.into_iter().find(|path| path.exists()).map(|path| read(&path)))
     }
 
     fn add(&mut self, steps: Vec<FinishedStep>, local: &[LocalCall], at_s: u64) {
@@ -96,28 +92,43 @@ pub(crate) fn record(
     if steps.is_empty() && local.is_empty() {
         return Ok(());
     }
-    let directory = home::directory()?.join(DIRECTORY);
-    files::create_private_directory(&directory).map_err(CliError::io(&directory))?;
-    let path = place(&directory, root);
-    let mut history = History::read(&path);
+    let path = place(&home::directory()?.join(DIRECTORY), root);
+    let mut history: History = read(&path);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
     history.add(steps, local, now);
-    let fresh = directory.join(format!(".{}", std::process::id()));
-    let json = serde_json::to_vec(&history).unwrap_or_default();
-    fs::write(&fresh, json)
-        .and_then(|()| fs::rename(&fresh, &path))
-        .map_err(CliError::io(&path))?;
-    remove_oldest(&directory).map_err(CliError::io(&directory))
+    write(&path, &history, PROJECTS_MAX)
 }
 
-fn remove_oldest(directory: &Path) -> std::io::Result<()> {
+/// Reads a file about earlier runs. A missing or damaged one counts as empty.
+pub(crate) fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
+    let bytes = files::read(path, FILE_BYTES).unwrap_or_default();
+    serde_json::from_slice(&bytes).unwrap_or_default()
+}
+
+/// Replaces such a file, and keeps at most `files_max` in its directory.
+pub(crate) fn write(
+    path: &Path,
+    content: &impl Serialize,
+    files_max: usize,
+) -> Result<(), CliError> {
+    let directory = path.parent().unwrap_or(path);
+    files::create_private_directory(directory).map_err(CliError::io(directory))?;
+    let fresh = directory.join(format!(".{}", std::process::id()));
+    let json = serde_json::to_vec(content).unwrap_or_default();
+    fs::write(&fresh, json).and_then(|()| fs::rename(&fresh, path)).map_err(CliError::io(path))?;
+    // Another process may be doing the same.
+    let _ = remove_oldest(directory, files_max);
+    Ok(())
+}
+
+fn remove_oldest(directory: &Path, files_max: usize) -> std::io::Result<()> {
     let mut known = Vec::new();
     for entry in fs::read_dir(directory)?.flatten() {
         let modified = entry.metadata().and_then(|found| found.modified())?;
         known.push((modified, entry.path()));
     }
     known.sort();
-    let too_many = known.len().saturating_sub(PROJECTS_MAX);
+    let too_many = known.len().saturating_sub(files_max);
     known.into_iter().take(too_many).try_for_each(|(_, path)| fs::remove_file(path))
 }
 

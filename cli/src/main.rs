@@ -70,6 +70,10 @@ fn dispatch(command: Command) -> Result<u8, CliError> {
             args.no_memo |= config::must_rerun();
             return with_store(|store| commands::xargs::run(store, &args));
         }
+        Command::Test(mut args) => {
+            args.no_memo |= config::must_rerun();
+            return with_store(|store| commands::test::run(store, &args));
+        }
         Command::Put(args) => with_store(|store| commands::put::run(store, &args)),
         Command::Get(args) => with_store(|store| commands::get::run(store, &args)),
         Command::Find(args) => commands::find::run(&args),

@@ -244,6 +244,7 @@ cases! {
     save_temps.all_thunks();
     standard_input.all_thunks();
     symbols.all_thunks();
+    watched;
     versions;
     date_fixed;
     date.stamped(&["out/date/when", "out/date/when.o"]).clocked();

@@ -55,6 +55,30 @@ const COMMANDS: &[(&str, &str)] = &[
     ("git", "git hash-object text"),
     ("env", "env LC_ALL=C.UTF-8 TZ=Europe/Berlin sort text"),
     ("id", "id -u; cat text"),
+    ("iconv", "iconv -f ISO-8859-15 -t UTF-16LE text | od -c"),
+    ("getent", "getent passwd root; cat text"),
+    ("perl", "TZ=Asia/Tokyo perl -MPOSIX -lne 'print strftime(q(%H %Z), localtime length)' text"),
+    ("grep", "echo Ü | LC_ALL=C.UTF-8 grep -ic ü - text"),
+    ("cat", "cat text > './-a b*ü'; wc -c ./-a*"),
+    ("cat", ": > empty; cat empty text"),
+    ("readlink", "ln -sfn tree/sub down && cat down/../../text && readlink down"),
+    ("chmod", "cat text > private && chmod 600 private"),
+    ("bzip2", "bzip2 < text | bzip2 -d"),
+    ("xargs", "echo text tree/text | xargs -n1 sha256sum"),
+    ("m4", "m4 -Db=B text"),
+    ("openssl", "openssl dgst -sha3-256 text"),
+    (
+        "python3",
+        "python3 -c 'import sqlite3, decimal; print(decimal.Decimal(len(open(\"text\").read())))'",
+    ),
+    (
+        "rustc",
+        "echo 'pub static T: &str = include_str!(\"text\");' | rustc --crate-type lib --emit asm -o - -",
+    ),
+    ("java", "java -XX:-UsePerfData Count.java"),
+    ("pandoc", "pandoc -f markdown -t html text"),
+    ("optipng", "optipng -quiet -clobber -out small.png image.ppm; cat text"),
+    ("sox", "sox -R -t u8 -r 8000 -c 1 text sound.wav"),
 ];
 
 fn lay_out(directory: &Path) {
@@ -72,6 +96,11 @@ fn lay_out(directory: &Path) {
     fs::set_permissions(directory.join("script"), Permissions::from_mode(0o755)).unwrap();
     write("hello.c", "#include <stdio.h>\nint main(void) {\n#include \"lines\"\n}\n");
     write("lines", "return puts(\"hello\") < 0;\n");
+    let count = "System.out.println(new java.io.File(\"text\").length());";
+    write(
+        "Count.java",
+        &format!("class Count {{ public static void main(String[] a) {{ {count} }} }}"),
+    );
     write("Makefile", "out: text\n\tsort text > out; cat out\n");
     write("script.cmake", "file(READ text TEXT)\nmessage(\"${TEXT}\")\n");
     write("image.ppm", "P3\n2 1\n255\n255 0 0 0 0 255\n");
@@ -212,5 +241,36 @@ fn a_compiled_module_does_not_hide_a_change_of_the_same_length() {
             let output = command.output().unwrap();
             assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{answer}\n"));
         }
+    }
+}
+
+#[test]
+fn a_single_command_runs_on_a_distant_member_with_the_files_of_its_last_run() {
+    let Some(mut members) = TestMesh::networked(2) else { return };
+    if !members.network().delay(1, 25) {
+        return skip::unable("links cannot have a delay");
+    }
+    let place = tempfile::tempdir().unwrap();
+    lay_out(place.path());
+    for (number, (name, sorted, counts)) in [
+        ("text", "a\nb\nb\n", "1 run, "),
+        ("./text", "a\nb\nb\n", "1 run by n1, "),
+        ("./text", "a\nb\nb\n", "0 run, "),
+        // The other member does not have this file.
+        ("tree/text", "b\n", "1 run, "),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        fs::write(place.path().join("name"), name).unwrap();
+        let line = "sort $(cat name) | tee sorted; printf \"$OTHER\"";
+        let mut command =
+            members.home(0).command(["run", "--remote-only", "--env-only", "--", "sh", "-c", line]);
+        let done = mesh_tests::finished(
+            command.env("OTHER", number.to_string()).current_dir(&place).output().unwrap(),
+        );
+        assert!(done.stdout == sorted && done.stderr.contains(counts), "{done:?}");
+        assert_eq!(fs::read_to_string(place.path().join("sorted")).unwrap(), sorted);
+        fs::remove_file(place.path().join("sorted")).unwrap();
     }
 }

@@ -67,6 +67,10 @@ const SCRIPTS: &[(&str, &str)] = &[
         "times that a program writes down",
         "echo 1 >a; for t in 1600000000 1500000000; do touch -d @$t a; $M gzip -c a | md5sum; $M python3 -c 'import shutil; shutil.copy2(\"a\", \"b\")'; stat -c %Y b; done",
     ),
+    (
+        "a server of another program",
+        "get='import socket; print(socket.create_connection((\"127.0.0.1\", int(open(\"port\").read()))).recv(1))'; python3 -c 'import socket; s = socket.create_server((\"127.0.0.1\", 0)); s.settimeout(60); print(s.getsockname()[1], flush=True); [s.accept()[0].send(b) for b in (b\"1\", b\"2\")]' >port & while ! test -s port; do :; done; $M python3 -c \"$get\"; $M python3 -c \"$get\"",
+    ),
     ("mesh in mesh", "$M $M echo hi"),
     ("a full device", "$M echo a >/dev/full 2>/dev/null; echo $?"),
     ("a file that is read and appended to", "echo 1 >big; LC_ALL=C $M cat big >>big; cat big"),

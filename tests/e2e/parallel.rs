@@ -2,11 +2,19 @@
 
 use std::thread::available_parallelism;
 
-use mesh_tests::{MeshHome, ProcessCounter, Project, With, binary, skip};
+use mesh_tests::{MeshHome, ProcessCounter, Project, TestMesh, With, binary, skip};
 
 /// Runs `mesh` with `arguments`, and returns the maximum number of processes in `names` that ran at once.
 fn most_at_once(project: &Project, arguments: &[&str], names: &'static [&'static str]) -> usize {
-    let mesh = MeshHome::new();
+    most_at_once_in(&MeshHome::new(), project, arguments, names)
+}
+
+fn most_at_once_in(
+    mesh: &MeshHome,
+    project: &Project,
+    arguments: &[&str],
+    names: &'static [&'static str],
+) -> usize {
     let mut command = project.command(binary());
     let mut command = command.env("MESH_HOME", mesh.home()).args(arguments).spawn().unwrap();
     let most = ProcessCounter::new(&command, names).until_end(&mut command);
@@ -49,4 +57,12 @@ fn make_j_runs_no_more_commands_than_slots() {
         let most = most_at_once(&project, line, WORKERS);
         assert!((1..=2).contains(&most), "{most} at once under {line:?}");
     }
+}
+
+/// Each call that waits keeps one core of the mesh busy.
+#[test]
+fn in_a_mesh_more_calls_wait_than_this_machine_has_slots() {
+    let (project, members) = (Project::own("slow"), TestMesh::on_loopback(2));
+    let line = ["build", "--eager", "--slots", "1", "--", "make", "-j3"];
+    assert_eq!(most_at_once_in(members.home(0), &project, &line, &["gcc"]), 3);
 }

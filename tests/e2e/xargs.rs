@@ -115,3 +115,25 @@ fn results_and_tags_tell_which_item_wrote_what() {
     assert_eq!(read("out/1/1.txt/2/a\\_b/stdout"), "1\na\n");
     assert_eq!(read("out/1/1.txt/2/a\\_b/stderr"), "a/b\n");
 }
+
+#[test]
+fn failures_are_remembered_only_on_request() {
+    let bench = Bench::new();
+    let remember = "--remember-failures";
+    for (option, counts) in [(remember, "1 run"), (remember, "0 run"), ("--eta", "1 run")] {
+        let done = bench.run(&[option, "grep", "-c", "x"], "1.txt");
+        assert_eq!((done.code, done.stdout.as_str()), (Some(1), "0\n"), "{done:?}");
+        assert!(done.stderr.contains(counts), "{done:?}");
+    }
+    fs::write(bench.path().join("1.txt"), "x").unwrap();
+    assert_eq!(bench.run(&[remember, "grep", "-c", "x"], "1.txt").stdout, "1\n");
+}
+
+#[test]
+fn a_command_is_retried_until_it_succeeds() {
+    let bench = Bench::new();
+    let line = "echo >> {}; test $(wc -l < {}) = 3";
+    assert_eq!(bench.run(&["--retries", "2", line], "a").code, Some(1));
+    assert_eq!(bench.run(&["--retries", "5", line], "b").code, Some(0));
+    assert_eq!(fs::read(bench.path().join("b")).unwrap().len(), 3);
+}

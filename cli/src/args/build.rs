@@ -60,6 +60,11 @@ pub(crate) struct BuildArgs {
     /// debuggers in the root directory of the project.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) map_paths: Option<bool>,
+    /// Remember the results of this tool, such as protoc or bison, by following its system calls
+    ///
+    /// Its results must not depend on the time or on random numbers. The build has to find it through PATH.
+    #[arg(long, value_name = "TOOL", value_delimiter = ',')]
+    pub(crate) watch: Vec<String>,
     /// Print only errors, and the output of the build and its tools
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) quiet: Option<bool>,

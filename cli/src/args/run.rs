@@ -9,6 +9,9 @@ use mesh_protocol::time::Span;
 use super::StartArgs;
 use super::values::{parse_seconds, parse_size};
 
+/// Arguments that select a sandbox with the given inputs.
+const PLANNED: [&str; 7] = ["sandbox", "json", "inputs", "outputs", "stdin", "timeout", "memory"];
+
 #[derive(Args, Debug)]
 pub(crate) struct RunArgs {
     #[command(flatten)]
@@ -25,8 +28,20 @@ pub(crate) struct RunArgs {
     pub(crate) sandbox: bool,
     /// Run the command again if an input has another modification time. mesh knows that `tar`, `make` and some
     /// other programs look at it
-    #[arg(long, conflicts_with_all = ["sandbox", "inputs", "outputs"])]
+    #[arg(long, conflicts_with_all = PLANNED)]
     pub(crate) times: bool,
+    /// Also remember and repeat the result if the command exits with an error, such as grep without a match
+    #[arg(long, conflicts_with_all = PLANNED)]
+    pub(crate) remember_failures: bool,
+    /// Let another member run the command, with the files that it used last time. It gets no standard input
+    #[arg(long, conflicts_with_all = PLANNED, conflicts_with = "local")]
+    pub(crate) remote_only: bool,
+    /// Let that member read this file or directory, besides those of the project and the system
+    #[arg(long, value_name = "PATH", requires = "remote_only")]
+    pub(crate) share: Vec<PathBuf>,
+    /// Pass on only PATH and the variables that --env names, so that others do not matter for the result
+    #[arg(long)]
+    pub(crate) env_only: bool,
     /// Environment variable for the command; without a value, mesh passes on the current value
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) env: Vec<OsString>,

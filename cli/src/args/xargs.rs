@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use clap::Args;
 use mesh_protocol::time::Span;
 
-use super::StartArgs;
 use super::values::parse_seconds;
+use super::{PoolArgs, StartArgs};
 
 #[derive(Args, Debug)]
 pub(crate) struct XargsArgs {
@@ -26,9 +26,8 @@ pub(crate) struct XargsArgs {
     /// Number of items per command
     #[arg(short = 'n', long = "max-args", visible_short_alias = 'L', value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) items: u32,
-    /// Number of commands that run at the same time (default: the number of cores)
-    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) jobs: Option<u32>,
+    #[command(flatten)]
+    pub(crate) pool: PoolArgs,
     /// Print the output in the order of the items; this is the default
     #[arg(short, long, conflicts_with = "unordered")]
     pub(crate) keep_order: bool,
@@ -68,15 +67,12 @@ pub(crate) struct XargsArgs {
     /// Run commands again if an input has another modification time
     #[arg(long)]
     pub(crate) times: bool,
-    /// Run all commands on this machine
-    #[arg(long, conflicts_with = "remote_only")]
-    pub(crate) local: bool,
-    /// Run no command on this machine that another member can run; the first one always runs here
+    /// Also remember and repeat the result of a command that exits with an error, such as grep without a match
+    #[arg(long, conflicts_with = "retries")]
+    pub(crate) remember_failures: bool,
+    /// Read all items first, and show on a terminal how long the rest will take
     #[arg(long)]
-    pub(crate) remote_only: bool,
-    /// Let other members read this file or directory, besides those of the project and the system
-    #[arg(long, value_name = "PATH")]
-    pub(crate) share: Vec<PathBuf>,
+    pub(crate) eta: bool,
     /// Print only errors, and the output of the commands
     #[arg(short, long)]
     pub(crate) quiet: bool,

@@ -54,6 +54,7 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     let targets = Some(&args.targets_only).filter(|targets| !targets.is_empty());
     let mut settings = BuildSettings::of(&Config::of_home()?, args.into());
     settings.prefer.value = args.prefer.clone().or(settings.prefer.value);
+    settings.watch.value.extend_from_slice(&args.watch);
     let default = options(args.command.clone(), &settings)?;
     let mode = if targets.is_some() { ExecutionMode::OnUse } else { default.mode };
     let root = args.root.clone().or(default.root);
@@ -104,7 +105,14 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         Err(error) if error.code() == exit::UNAVAILABLE => None,
         Err(error) => return Err(error),
     };
+    if let Some(path) =
+        settings.watch.value.iter().find(|name| name.is_empty() || name.contains('/'))
+    {
+        let error = CliError::new(exit::USAGE, format!("cannot watch {path:?}"));
+        return Err(error.hint("give the name by which the build finds the tool in PATH"));
+    }
     Ok(BuildOptions {
+        watched: settings.watch.value.clone(),
         command,
         mode: if settings.eager.value { ExecutionMode::Eager } else { ExecutionMode::Lazy },
         targets: None,

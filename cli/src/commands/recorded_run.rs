@@ -1,44 +1,79 @@
-//! `mesh run` without inputs and outputs: the command runs here, and mesh learns what it depends on.
+//! `mesh run` without inputs and outputs: mesh learns what the command depends on.
 
+use std::io;
 use std::time::Instant;
 
 use mesh_store::Store;
 use mesh_supervisor::{RecordOptions, RecordedCommand, RecordedEnd, Recorder};
 
+use super::pool::{Pool, Task};
 use super::run::variable_of;
 use super::runtime;
-use crate::args::RunArgs;
+use crate::args::{PoolArgs, RunArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
+use crate::exit;
 use crate::ui::stderr;
 
 pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     let settings = BuildSettings::of(&Config::of_home()?, args.into());
-    let mut environment: std::collections::BTreeMap<_, _> = std::env::vars_os().collect();
+    let directory = std::env::current_dir().unwrap_or_else(|_| ".".into());
+    let mut command = RecordedCommand::new(args.command.clone(), directory);
+    command.compares_times = args.times;
+    command.environment.retain(|name, _| !args.env_only || name == "PATH");
     for variable in &args.env {
         let (name, value) = variable_of(variable)?;
-        environment.extend(value.map(|value| (name.into(), value.into())));
+        command.environment.extend(value.map(|value| (name.into(), value.into())));
     }
-    let command = RecordedCommand {
-        words: args.command.clone(),
-        directory: std::env::current_dir().unwrap_or_else(|_| ".".into()),
-        environment,
-        compares_times: args.times,
+    let options = RecordOptions {
+        is_new: args.no_memo,
+        remembers_failure: args.remember_failures,
+        ..RecordOptions::default()
     };
-    let started = Instant::now();
-    let recorder = Recorder::new(store.clone(), &home::directory()?);
-    let options = RecordOptions { is_new: args.no_memo, ..RecordOptions::default() };
-    let run = recorder.run(command, options);
-    let RecordedEnd { code, is_reused, doubt, .. } = runtime::start()?.block_on(run)?;
+    let (started, runtime) = (Instant::now(), runtime::start()?);
+    let (end, member) = if args.remote_only {
+        let task = Task { tag: (), command, options, items: Vec::new() };
+        runtime.block_on(run_elsewhere(store, task, args, settings.quiet.value))?
+    } else {
+        let recorder = Recorder::new(store.clone(), &home::directory()?);
+        (runtime.block_on(recorder.run(command, options))?, None)
+    };
     if !settings.quiet.value {
-        let (run, reused) = if is_reused { (0, 1) } else { (1, 0) };
+        let counts = match member {
+            _ if end.is_reused => "0 run, 1 reused".to_owned(),
+            Some(member) => format!("1 run by {member}, 0 reused"),
+            None => "1 run, 0 reused".to_owned(),
+        };
         let seconds = started.elapsed().as_secs_f64();
-        stderr::write_line(format_args!(
-            "mesh: 1 command, {run} run, {reused} reused, {seconds:.1} s"
-        ));
-        if let Some(doubt) = doubt {
+        stderr::write_line(format_args!("mesh: 1 command, {counts}, {seconds:.1} s"));
+        if let Some(doubt) = end.doubt {
             stderr::write_line(format_args!("mesh: the next call runs it again: {doubt}"));
         }
     }
-    Ok(code)
+    Ok(end.code)
+}
+
+/// Runs a command on another member if that is possible, and prints its output. Also returns the name of the member.
+async fn run_elsewhere(
+    store: &Store,
+    task: Task<()>,
+    args: &RunArgs,
+    is_quiet: bool,
+) -> Result<(RecordedEnd, Option<String>), CliError> {
+    let place = PoolArgs { remote_only: true, share: args.share.clone(), ..PoolArgs::default() };
+    let mut pool = Pool::open(store, &task.command.directory, &place).await?;
+    pool.start(task);
+    while !pool.is_idle() {
+        let Some(finished) = pool.next(true).await? else { continue };
+        let mut end = finished.end?;
+        if let Some([stdout, stderr]) = &mut end.output {
+            io::copy(stderr, &mut io::stderr()).map_err(CliError::io("standard error"))?;
+            io::copy(stdout, &mut io::stdout()).map_err(CliError::io("standard output"))?;
+        }
+        if !is_quiet {
+            pool.explain_refusals();
+        }
+        return Ok((end, finished.member));
+    }
+    Err(CliError::new(pool.signalled.unwrap_or(exit::INTERNAL), "the command was interrupted"))
 }

@@ -194,6 +194,7 @@ pub(crate) struct BuildSettings {
     pub(crate) bind: Setting<bool>,
     pub(crate) root: Setting<Option<PathBuf>>,
     pub(crate) map_paths: Setting<bool>,
+    pub(crate) watch: Setting<Vec<String>>,
     /// Name or id of the member that gets thunks first.
     pub(crate) prefer: Setting<Option<String>>,
     pub(crate) quiet: Setting<bool>,
@@ -215,6 +216,7 @@ impl BuildSettings {
             bind: bind(config, flags.no_bind),
             root: Setting::pick(None, &keys.root, || None),
             map_paths: Setting::pick(flags.map_paths, &keys.map_paths, || false),
+            watch: Setting::pick(None, &keys.watch, Vec::new),
             prefer: match std::env::var(PREFER_VARIABLE) {
                 Ok(name) if !name.is_empty() => {
                     Setting { value: Some(name), origin: Origin::Environment(PREFER_VARIABLE) }
@@ -250,6 +252,7 @@ impl BuildSettings {
             self.bind.row("build.bind", plain),
             self.root.row("build.root", |root| json!(root.clone().unwrap_or_default())),
             self.map_paths.row("build.map-paths", plain),
+            self.watch.row("build.watch", |names| json!(names)),
             self.prefer.row("build.prefer", |member| json!(member.clone().unwrap_or_default())),
             self.quiet.row("build.quiet", plain),
         ]

@@ -19,6 +19,9 @@ use crate::ui::logging;
 
 const SIZE: &str = "bytes, or text such as \"8G\": a whole number with K, M, G or T";
 
+/// Maximum number of watched tools.
+const TOOLS_MAX: usize = 256;
+
 /// Maximum number of addresses to listen on.
 const ADDRESSES_MAX: usize = 16;
 
@@ -64,6 +67,7 @@ pub(super) struct BuildKeys {
     pub(super) bind: Key<bool>,
     pub(super) root: Key<Option<PathBuf>>,
     pub(super) map_paths: Key<bool>,
+    pub(super) watch: Key<Vec<String>>,
     pub(super) prefer: Key<Option<String>>,
     pub(super) quiet: Key<bool>,
 }
@@ -159,6 +163,7 @@ impl BuildKeys {
             bind: flag(&table, "bind")?,
             root: root(&table)?,
             map_paths: flag(&table, "map-paths")?,
+            watch: watch(&table)?,
             prefer: prefer(&table)?,
             quiet: flag(&table, "quiet")?,
         };
@@ -175,11 +180,19 @@ fn quota(table: Section<'_>) -> Result<Key<u64>, ConfigError> {
 
 fn listen(table: &Section<'_>) -> Result<Key<Vec<String>>, ConfigError> {
     let allowed = "an array of multiaddresses, such as [\"/ip4/0.0.0.0/tcp/6374\"]";
-    let Some(addresses) = table.texts("listen", ADDRESSES_MAX, allowed)? else { return Ok(None) };
+    let Some(addresses) = table.texts("listen", 1..=ADDRESSES_MAX, allowed)? else {
+        return Ok(None);
+    };
     if let Some(bad) = addresses.iter().find(|address| check_address(address).is_err()) {
         return Err(table.wrong("listen", format_args!("{bad:?} is not an address"), allowed));
     }
     Ok(keep(table, "listen", Some(addresses.into_iter().map(str::to_owned).collect())))
+}
+
+fn watch(table: &Section<'_>) -> Result<Key<Vec<String>>, ConfigError> {
+    let names =
+        table.texts("watch", 0..=TOOLS_MAX, "an array of names of tools, such as [\"protoc\"]")?;
+    Ok(keep(table, "watch", names.map(|names| names.into_iter().map(str::to_owned).collect())))
 }
 
 fn root(table: &Section<'_>) -> Result<Key<Option<PathBuf>>, ConfigError> {

@@ -186,6 +186,11 @@ impl BuildProgress {
         }
     }
 
+    pub(super) fn watched(&mut self, is_reused: bool) {
+        self.summary.watched += 1;
+        self.summary.watched_reused += u64::from(is_reused);
+    }
+
     pub(super) fn local(&mut self, now: Instant, argv: &[String], reason: &str) {
         if let Some(trace) = &mut self.trace {
             trace.local(now, argv, reason);

@@ -40,6 +40,9 @@ pub(crate) struct Report {
     peers: Vec<Peer>,
     /// Thunks that ran and whose results other copies of the project cannot use, by reason.
     path_bound: BTreeMap<String, u64>,
+    /// Calls of watched tools, and those of them whose results were repeated.
+    watched: u64,
+    watched_reused: u64,
     /// Number of local calls. `local` has the first of them.
     local_count: u64,
     local: Vec<LocalCall>,
@@ -117,6 +120,8 @@ impl Report {
             ahead,
             peers,
             path_bound: summary.path_bound.clone(),
+            watched: summary.watched,
+            watched_reused: summary.watched_reused,
             local_count: summary.local,
             local: summary.calls.clone(),
             wall_ms: milliseconds(summary.elapsed),

@@ -20,6 +20,8 @@ fn report() -> Report {
         shares: std::collections::BTreeMap::new(),
         learned: [(None, 1)].into(),
         path_bound: [("-g".to_owned(), 2)].into(),
+        watched: 4,
+        watched_reused: 3,
         local: 1,
         elapsed: Duration::from_micros(38_200_900),
         cpu_time: Span::from_us(1_999),
@@ -49,7 +51,7 @@ fn expected() -> Value {
         "peers": [{"peer": "ab", "name": null, "executed": 2, "busy_ms": 4, "bytes_in": 5, "bytes_out": 6}],
         "path_bound": {"-g": 2}, "local_count": 1, "local": [{"argv": ["sed", "s/a/b/"], "reason": "why"}],
         "wall_ms": 38_200, "cpu_ms": 1, "infer_ms": 7, "bytes_in": 11, "bytes_out": 13,
-        "memory_peak_bytes": 17,
+        "memory_peak_bytes": 17, "watched": 4, "watched_reused": 3,
     })
 }
 

@@ -79,6 +79,9 @@ pub(crate) struct Summary {
     pub(crate) learned: BTreeMap<Option<PeerId>, u64>,
     /// Thunks that ran and whose results other copies of the project cannot use, by reason.
     pub(crate) path_bound: BTreeMap<String, u64>,
+    /// Calls of watched tools, and those of them whose results were repeated.
+    pub(crate) watched: u64,
+    pub(crate) watched_reused: u64,
     pub(crate) local: u64,
     /// Calls by the name of their tool.
     pub(crate) tools: BTreeMap<String, ToolCounts>,
@@ -155,7 +158,16 @@ impl fmt::Display for Summary {
         }
         let path_bound: u64 = self.path_bound.values().sum();
         if path_bound > 0 {
-            write!(f, "{path_bound} path-bound (see --map-paths), ")?;
+            let is_mappable =
+                ["-g", "-E", "__FILE__"].iter().any(|it| self.path_bound.contains_key(*it));
+            write!(
+                f,
+                "{path_bound} path-bound{}, ",
+                if is_mappable { " (see --map-paths)" } else { "" }
+            )?;
+        }
+        if self.watched > 0 {
+            write!(f, "{} watched ({} reused), ", self.watched, self.watched_reused)?;
         }
         write!(f, "{} local, {:.1} s", self.local, self.elapsed.as_secs_f64())
     }

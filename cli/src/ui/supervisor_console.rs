@@ -34,6 +34,10 @@ impl mesh_supervisor::Console for BuildConsole {
         Self::local_call(self, argv, reason);
     }
 
+    fn watched_call(&self, is_reused: bool) {
+        self.update(|state, _| state.watched(is_reused));
+    }
+
     fn on_progress(&self, progress: &Progress) {
         Self::on_progress(self, progress);
     }

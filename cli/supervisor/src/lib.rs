@@ -40,8 +40,9 @@ pub use process::signal::{end_by, outlive_file_limit};
 pub use process::state::memory_peak_bytes;
 pub use project::root_of;
 pub use recorder::{
-    Footprint, OnlyHere, PathUse, Prediction, RecordOptions, RecordedCommand, RecordedEnd,
-    Recorder, RemoteCommand, RemotePlanner, Use, command_of,
+    Footprint, InputChecker, Inputs, OnlyHere, PathUse, Prediction, RecordOptions, RecordedCommand,
+    RecordedEnd, Recorder, RemoteCommand, RemotePlanner, SECTION_MARK, SectionInputs, Use,
+    command_of,
 };
 pub use step::driver::{DriverOptions, ExecutionResources};
 pub use supervisor::{

@@ -36,6 +36,7 @@ use crate::pass::transaction::Transaction;
 use crate::pass::{ExecutionMode, Parts, Pass, syscall_handler};
 use crate::placeholder::Placeholders;
 use crate::process::child::{RunningCommand, Signals, code_of, run_to_end, signal_of};
+use crate::slots::Slots;
 use crate::slots::build_command::{BuildCommand, Client};
 use crate::slots::jobserver::Jobserver;
 use crate::slots::slot_manager::SlotManager;
@@ -92,6 +93,8 @@ pub struct BuildOptions {
     pub root: Option<PathBuf>,
     /// Replaces the path of the project by `.` in debug information and `__FILE__`.
     pub map_paths: bool,
+    /// Names of tools whose calls are recorded if no model covers them.
+    pub watched: Vec<String>,
     /// Runs each step once even if its result is known, and replaces that result.
     pub rerun: bool,
     /// Answers calls from outside instead of running the build command.
@@ -161,17 +164,20 @@ pub fn run(
             Ok(engine) => Arc::new(engine),
             Err(error) => return plain(options, &**console, &error).await,
         };
-        let context = BuildContext::new(store.clone(), engine, Arc::clone(console), home, options);
+        let context =
+            BuildContext::new(store.clone(), engine.clone(), Arc::clone(console), home, options);
         let context = match context {
             Ok(context) => Arc::new(context),
             Err(error) => return plain(options, &**console, &error).await,
         };
         let build =
             Build { options, context, home, builds: &builds, open_files: raise_open_files() };
-        match &options.service {
+        let ended = match &options.service {
             Some(service) => build.serve(service).await,
             None => build.passes().await,
-        }
+        };
+        engine.stop();
+        ended
     });
     // The remaining threads wait for processes that outlive the build.
     runtime.shutdown_background();
@@ -397,8 +403,9 @@ impl Build<'_> {
         let jobserver = Jobserver::create(&pipe, slots).map_err(BuildError::io(&pipe))?;
         let shared = jobserver.shared().try_clone().map_err(BuildError::io(&pipe))?;
         let driver = Pass::driver(&self.context, self.home, self.options.resources).await;
-        let has_clients = command.client != Client::No;
-        let slot_manager = SlotManager::start(driver.0.clone(), jobserver, slots, has_clients);
+        let jobs = if driver.0.has_leasing() { command.jobs } else { 0 };
+        let slots = Slots::new(slots, command.client != Client::No).with_jobs(jobs);
+        let slot_manager = SlotManager::start(driver.0.clone(), jobserver, slots);
         let socket = place.path().join(SOCKET);
         let listener = UnixListener::bind(&socket).map_err(BuildError::io(&socket))?;
         let transaction = (mode != ExecutionMode::Eager).then(|| {

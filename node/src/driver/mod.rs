@@ -95,6 +95,7 @@ enum DriverRequest {
 pub struct Driver {
     requests: mpsc::Sender<DriverRequest>,
     load: watch::Receiver<Load>,
+    has_leasing: bool,
 }
 
 impl Driver {
@@ -146,6 +147,11 @@ impl Driver {
         event_loop.apply(Input::Slots(limits::LEASE_POOL_CORES));
         event_loop.set_slots(slots);
         event_loop.spawn()
+    }
+
+    /// Returns true if the driver was started with a node, so that other members may run its thunks.
+    pub fn has_leasing(&self) -> bool {
+        self.has_leasing
     }
 
     /// Returns a channel with the current load.
@@ -220,8 +226,9 @@ impl DriverLoop {
     fn spawn(self) -> Driver {
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
         let load = self.load.subscribe();
+        let has_leasing = matches!(self.runner, Runner::Leasing(_));
         tokio::spawn(self.serve(inbox));
-        Driver { requests, load }
+        Driver { requests, load, has_leasing }
     }
 
     async fn serve(mut self, mut inbox: mpsc::Receiver<DriverRequest>) {

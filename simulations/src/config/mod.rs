@@ -79,10 +79,10 @@ mod tests {
         let parse = |key| root.parsed(key, "a digit", |text| text.parse::<u8>());
         assert_eq!((parse("a"), parse("b"), parse("f")), (Ok(Some(7)), Ok(Some(8)), Ok(None)));
         assert_eq!(parse("c").unwrap_err().to_string(), "a.toml:3: c: a number; allowed: a digit");
-        assert_eq!(root.texts("d", 2, ""), Ok(Some(vec!["x", "y"])));
-        let mixed = root.texts("e", 2, "texts").unwrap_err().to_string();
+        assert_eq!(root.texts("d", 1..=2, ""), Ok(Some(vec!["x", "y"])));
+        let mixed = root.texts("e", 1..=2, "texts").unwrap_err().to_string();
         assert_eq!(mixed, "a.toml:5: e: an integer in the array; allowed: texts");
-        let many = root.texts("d", 1, "one text").unwrap_err().to_string();
+        let many = root.texts("d", 1..=1, "one text").unwrap_err().to_string();
         assert_eq!(many, "a.toml:4: d: 2 items; allowed: one text");
         assert_eq!((root.line("d"), root.line("f")), (Some(4), None));
         document.set("b=x").unwrap();

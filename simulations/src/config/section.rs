@@ -178,11 +178,11 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Reads an array of one to `most` texts.
+    /// Reads an array of texts, whose length is in `counts`.
     pub fn texts(
         &self,
         key: &'static str,
-        most: usize,
+        counts: RangeInclusive<usize>,
         allowed: &str,
     ) -> Result<Option<Vec<&'a str>>, ConfigError> {
         let items = match self.get(key).map(|entry| &entry.value) {
@@ -190,7 +190,7 @@ impl<'a> Section<'a> {
             Some(Value::Array(items)) => items,
             Some(other) => return Err(self.wrong(key, other.kind(), allowed)),
         };
-        if items.is_empty() || items.len() > most {
+        if !counts.contains(&items.len()) {
             return Err(self.wrong(key, format!("{} items", items.len()), allowed));
         }
         let texts = items.iter().map(|entry| match &entry.value {

@@ -181,7 +181,7 @@ impl PolicyChoice {
 
 fn read_invocation(section: &Section<'_>) -> Result<Invocation, ConfigError> {
     let allowed = "an array of the program and its arguments, such as [\"python3\", \"policy.py\"]";
-    let command = section.texts("command", WORDS_MAX, allowed)?;
+    let command = section.texts("command", 1..=WORDS_MAX, allowed)?;
     let command = section.need("command", command, allowed)?;
     let timeout = section.number("timeout", Unit::Seconds, 1e-3..=TIMEOUT_MAX_S)?;
     Ok(Invocation {

@@ -128,4 +128,17 @@ out/symbols/sizes: greet.c
 	nm -gP -t d $(@D)/greet.o
 	gcc-nm --defined-only $(@D)/thin.a > $(@D)/names
 	gcc --version && cc -dumpmachine && ld -v && nm --version
+	ld -v --gc-sections -z noexecstack && gcc -E -x c /dev/null -o /dev/null && gcc -S greet.c -o -
+	ar rc $(@D)/all.a greet.c main.c && ar rb main.c $(@D)/all.a greet.h && ar m $(@D)/all.a greet.c
+	ar t $(@D)/all.a && ar d $(@D)/all.a main.c && ar p $(@D)/all.a && ar t $(@D)/thin.a
 	size -A $(@D)/greet.o > $@
+
+# Calls that no model covers. The last one reads a pipe.
+LOOKS += watched
+watched: out/watched/lines
+out/watched/lines: greet.c
+	$(DIR)
+	awk '{ print > "$(@D)/copy.c" }' greet.c
+	gcc -I. -fcallgraph-info -c -o $(@D)/copy.o $(@D)/copy.c
+	awk 'END { print NR }' $(@D)/copy.ci > $@
+	cat $@ | awk 1

@@ -7,11 +7,9 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::Path;
 
 use crate::args::XargsArgs;
+use crate::commands::pool::item::Items;
 use crate::error::CliError;
 use crate::exit;
-
-/// Items of one command.
-pub(super) type Items = Vec<OsString>;
 
 /// Items of all commands, read when they are needed.
 pub(super) type AllItems = Box<dyn Iterator<Item = Result<Items, CliError>>>;

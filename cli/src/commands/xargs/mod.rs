@@ -1,33 +1,27 @@
 //! `mesh xargs`: runs one command for many items, several at a time.
 
-mod elsewhere;
-mod experience;
 mod items;
 mod records;
 mod template;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use mesh_store::Store;
-use mesh_supervisor::{
-    BuildError, OnlyHere, Prediction, RecordOptions, RecordedCommand, RecordedEnd, Recorder,
-};
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::task::JoinSet;
+use mesh_supervisor::{RecordOptions, RecordedCommand};
 
-use self::elsewhere::{OtherMembers, has_changed};
-use self::items::{AllItems, Items};
+use self::items::AllItems;
 use self::records::{JobLog, write_results};
 use self::template::{Template, quoted};
-use super::{counted, members, print_line, runtime};
+use super::pool::item::Items;
+use super::pool::{Finished, Pool, Task};
+use super::{counted, print_line, runtime};
 use crate::args::{Halt, XargsArgs};
-use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::{JobLine, Verbosity, stderr};
@@ -38,57 +32,17 @@ const WAITING_MAX: usize = 10_000;
 /// Maximum exit code that counts failures, as in GNU parallel.
 const FAILURES_MAX: u64 = 101;
 
-/// Items of one command.
-#[derive(Clone)]
-struct Task {
+/// Place of a command among all, and number of its attempt. Both begin with 1.
+struct Turn {
     number: u64,
-    items: Items,
+    attempt: u32,
 }
 
 /// One command that has ended.
-pub(super) struct Job {
-    pub(super) number: u64,
-    pub(super) items: Items,
-    /// The command as a person would type it.
-    pub(super) line: String,
-    pub(super) started: SystemTime,
-    pub(super) time: Duration,
-    pub(super) end: Result<RecordedEnd, BuildError>,
-    /// True if another member ran it.
-    pub(super) is_remote: bool,
-}
+type Job = Finished<Turn>;
 
-/// A command that runs, and its times.
-struct JobClock {
-    task: Task,
-    line: String,
-    started: SystemTime,
-    begin: Instant,
-}
-
-impl JobClock {
-    fn start(task: Task, command: &RecordedCommand) -> Self {
-        let line = line_of(&command.words);
-        Self { task, line, started: SystemTime::now(), begin: Instant::now() }
-    }
-
-    fn end(self, end: Result<RecordedEnd, BuildError>, is_remote: bool) -> Job {
-        let Self { task: Task { number, items }, line, started, begin } = self;
-        Job { number, items, line, started, time: begin.elapsed(), end, is_remote }
-    }
-}
-
-/// End of the work on one command.
-enum Ended {
-    Job(Box<Job>),
-    /// It has to run on this machine, for this reason; none if it was withdrawn.
-    OnlyHere(Task, Option<OnlyHere>),
-}
-
-impl Job {
-    fn has_failed(&self) -> bool {
-        !self.end.as_ref().is_ok_and(|end| end.code == 0)
-    }
+fn has_failed(job: &Job) -> bool {
+    !job.end.as_ref().is_ok_and(|end| end.code == 0)
 }
 
 pub(crate) fn run(store: &Store, args: &XargsArgs) -> Result<u8, CliError> {
@@ -100,41 +54,41 @@ pub(crate) fn run(store: &Store, args: &XargsArgs) -> Result<u8, CliError> {
         }
         return Ok(exit::SUCCESS);
     }
-    let cores = || std::thread::available_parallelism().map_or(1, usize::from);
     let log = args.joblog.as_deref().map(|path| JobLog::open(path, args.resume)).transpose()?;
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
-    let home = home::directory()?;
-    let runtime = runtime::start()?;
-    // To run a command again means here, because other members repeat results, too. With one job, each command may depend
-    // on the previous one.
-    let is_alone = || members::connected_workers().map_or(true, |workers| workers.is_empty());
-    let others = match args.local || args.no_memo || args.jobs == Some(1) || is_alone() {
-        true => None,
-        false => runtime.block_on(OtherMembers::open(store, &home, &directory, args)),
+    let (all, total) = match args.eta {
+        true => {
+            let all: Vec<_> = all.collect();
+            let total = all.len() as u64;
+            (Box::new(all.into_iter()) as AllItems, Some(total))
+        }
+        false => (all, None),
     };
+    let runtime = runtime::start()?;
     let mut run = Run {
-        recorder: Recorder::new(store.clone(), &home),
+        pool: runtime.block_on(Pool::open(store, &directory, &args.pool))?,
         template,
         directory,
         args,
-        others,
-        jobs: args.jobs.map_or_else(cores, |jobs| jobs as usize),
         log,
         counts: Counts::default(),
         line: JobLine::new(if args.quiet { Verbosity::Quiet } else { Verbosity::Normal }),
+        results: BTreeMap::new(),
+        started: 0,
+        printed: 0,
+        total,
+        begin: Instant::now(),
     };
-    let started = Instant::now();
-    let code = runtime.block_on(run.all(all));
+    let ended = runtime.block_on(run.all(all));
     run.line.close();
-    let code = code?;
+    ended?;
     if !args.quiet {
-        let seconds = started.elapsed().as_secs_f64();
+        let seconds = run.begin.elapsed().as_secs_f64();
         stderr::write_line(format_args!("mesh: {}, {seconds:.1} s", run.counts));
-        if let Some(OnlyHere(reason)) = run.others.as_ref().and_then(OtherMembers::reason) {
-            stderr::write_line(format_args!("mesh: no other member ran a command: {reason}"));
-        }
+        run.pool.explain_refusals();
     }
-    Ok(code)
+    let failures = u8::try_from(run.counts.failed.min(FAILURES_MAX)).unwrap_or(u8::MAX);
+    Ok(run.pool.signalled.unwrap_or(failures))
 }
 
 fn line_of(words: &[OsString]) -> String {
@@ -151,6 +105,19 @@ struct Counts {
     remote: u64,
 }
 
+impl Counts {
+    fn add(&mut self, job: &Job) {
+        match &job.end {
+            Ok(end) if end.is_reused => self.reused += 1,
+            _ => {
+                self.run += 1;
+                self.remote += u64::from(job.member.is_some());
+            }
+        }
+        self.failed += u64::from(has_failed(job));
+    }
+}
+
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { run, reused, failed, remote } = self;
@@ -163,279 +130,106 @@ impl fmt::Display for Counts {
 }
 
 struct Run<'a> {
-    recorder: Recorder,
+    pool: Pool<Turn>,
     template: Template,
     directory: PathBuf,
     args: &'a XargsArgs,
-    /// Maximum number of commands that run on this machine.
-    jobs: usize,
-    others: Option<OtherMembers>,
     log: Option<JobLog>,
     counts: Counts,
     line: JobLine,
-}
-
-/// Commands that have started, and results that have not been printed.
-#[derive(Default)]
-struct Queue {
-    works: JoinSet<Ended>,
-    /// Number of commands that run here, and of those that other members run.
-    here: usize,
-    elsewhere: usize,
-    /// Commands that no other member could run.
-    returned: VecDeque<Task>,
-    /// Results by the number of the command; none if it was left out.
+    /// Results that have not been printed, by the number of the command; none if it was left out.
     results: BTreeMap<u64, Option<Job>>,
-    /// Numbers of the last command that started, and of the last one that was printed.
+    /// Numbers of the last command that started, of the last one that was printed, and of the last one of all.
     started: u64,
     printed: u64,
-    /// There are no more items.
-    is_over: bool,
-    /// No more commands start, whatever remains.
-    is_halted: bool,
-}
-
-impl Queue {
-    fn has_ended(&self) -> bool {
-        self.works.is_empty() && (self.is_halted || self.is_over && self.returned.is_empty())
-    }
+    total: Option<u64>,
+    begin: Instant,
 }
 
 impl Run<'_> {
-    async fn all(&mut self, mut items: AllItems) -> Result<u8, CliError> {
-        let listen = |kind| signal(kind).map_err(CliError::io("listening to signals"));
-        let mut interrupted = listen(SignalKind::interrupt())?;
-        let mut terminated = listen(SignalKind::terminate())?;
-        let (mut queue, mut code) = (Queue::default(), None);
+    async fn all(&mut self, mut items: AllItems) -> Result<(), CliError> {
+        let mut is_over = false;
         loop {
-            self.start_more(&mut queue, &mut items)?;
-            if queue.has_ended() {
+            while !is_over && self.results.len() < WAITING_MAX && self.pool.has_room() {
+                match tokio::task::block_in_place(|| items.next()) {
+                    Some(items) => self.start(items?)?,
+                    None => is_over = true,
+                }
+            }
+            if self.pool.is_idle() && (is_over || self.pool.is_halted()) {
                 break;
             }
-            let room = self.jobs.saturating_sub(queue.here);
-            if let Some(others) = &self.others
-                && queue.is_over
-                && room > 0
-                && !self.args.remote_only
-            {
-                others.elsewhere().withdraw(room).await;
+            if let Some(job) = self.pool.next(is_over).await? {
+                self.on_end(job).await?;
             }
-            let signal = tokio::select! {
-                ended = queue.works.join_next(), if !queue.works.is_empty() => {
-                    let ended = ended.transpose();
-                    let ended = ended.map_err(|error| CliError::new(exit::INTERNAL, error))?;
-                    self.on_end(&mut queue, ended).await?;
-                    continue;
-                }
-                () = has_changed(self.others.as_ref()) => continue,
-                _ = interrupted.recv() => 2,
-                _ = terminated.recv() => 15,
-            };
-            // Processes on this machine get the signal themselves, or from the recorder.
-            code = Some(exit::SIGNALLED + signal);
-            queue.is_halted = true;
-            self.stop_others().await;
         }
         // After an interruption, some numbers are missing.
-        for job in std::mem::take(&mut queue.results).into_values().flatten() {
+        for job in std::mem::take(&mut self.results).into_values().flatten() {
             self.line.hide_for(|| print(self.args, job))?;
-        }
-        let failures = self.counts.failed.min(FAILURES_MAX);
-        Ok(code.unwrap_or_else(|| u8::try_from(failures).unwrap_or(u8::MAX)))
-    }
-
-    /// Starts commands while there is room for them.
-    fn start_more(&mut self, queue: &mut Queue, items: &mut AllItems) -> Result<(), CliError> {
-        while !queue.is_halted
-            && queue.here < self.jobs
-            && let Some(task) = queue.returned.pop_front()
-        {
-            self.start_here(queue, task);
-        }
-        while !queue.is_halted
-            && !queue.is_over
-            && queue.results.len() < WAITING_MAX
-            && self.has_room(queue)
-        {
-            let Some(items) = tokio::task::block_in_place(|| items.next()) else {
-                queue.is_over = true;
-                break;
-            };
-            queue.started += 1;
-            let task = Task { number: queue.started, items: items? };
-            if self.log.as_ref().is_some_and(|log| log.contains(task.number)) {
-                queue.results.insert(task.number, None);
-            } else if let Some(prediction) = self.prediction(&task, queue) {
-                queue.elsewhere += 1;
-                queue.works.spawn_blocking(self.work_elsewhere(task, prediction));
-            } else if queue.here < self.jobs {
-                self.start_here(queue, task);
-            } else {
-                queue.returned.push_back(task);
-            }
-        }
-        self.print_results(queue)
-    }
-
-    fn start_here(&self, queue: &mut Queue, task: Task) {
-        queue.here += 1;
-        queue.works.spawn_blocking(self.work_here(task));
-    }
-
-    async fn on_end(&mut self, queue: &mut Queue, ended: Option<Ended>) -> Result<(), CliError> {
-        match ended {
-            Some(Ended::Job(mut job)) => {
-                let count = if job.is_remote { &mut queue.elsewhere } else { &mut queue.here };
-                *count -= 1;
-                if self.count(&mut job)? && !queue.is_halted {
-                    queue.is_halted = true;
-                    if let Halt::Now(_) = self.args.halt {
-                        self.recorder.stop_all();
-                        self.stop_others().await;
-                    }
-                }
-                let running = queue.here + queue.elsewhere;
-                self.line.draw(format_args!("{}, {running} running", self.counts));
-                let number = if self.args.unordered { queue.printed + 1 } else { job.number };
-                queue.results.insert(number, Some(*job));
-            }
-            Some(Ended::OnlyHere(task, reason)) => {
-                queue.elsewhere -= 1;
-                if let (Some(others), Some(reason)) = (&mut self.others, reason) {
-                    others.refuse(reason);
-                }
-                queue.returned.push_back(task);
-            }
-            None => {}
-        }
-        self.print_results(queue)
-    }
-
-    /// Prints the results that are next in order.
-    fn print_results(&mut self, queue: &mut Queue) -> Result<(), CliError> {
-        while let Some(job) = queue.results.remove(&(queue.printed + 1)) {
-            queue.printed += 1;
-            job.map_or(Ok(()), |job| self.line.hide_for(|| print(self.args, job)))?;
         }
         Ok(())
     }
 
-    async fn stop_others(&self) {
-        if let Some(others) = &self.others {
-            others.elsewhere().stop().await;
+    fn start(&mut self, items: Items) -> Result<(), CliError> {
+        self.started += 1;
+        let number = self.started;
+        if self.log.as_ref().is_some_and(|log| log.contains(number)) {
+            return self.print_in_order(number, None);
         }
-    }
-
-    /// Returns true if another command can start somewhere.
-    fn has_room(&self, queue: &Queue) -> bool {
-        let others = self.others.as_ref();
-        let is_wanted = !self.args.remote_only || !others.is_some_and(OtherMembers::is_useful);
-        is_wanted && queue.here < self.jobs
-            || others.is_some_and(|others| others.has_room(queue.elsewhere))
-    }
-
-    /// Returns the files that a command will use, if another member should run it.
-    fn prediction(&self, task: &Task, queue: &Queue) -> Option<Prediction> {
-        let others = self.others.as_ref()?;
-        let is_wanted = self.args.remote_only || queue.here >= self.jobs;
-        let has_room = is_wanted && others.has_room(queue.elsewhere);
-        has_room.then(|| others.predict(&task.items)).flatten()
-    }
-
-    fn command(&self, task: &Task) -> RecordedCommand {
-        RecordedCommand {
-            words: self.template.words(&task.items, task.number),
-            directory: self.directory.clone(),
-            environment: std::env::vars_os().collect(),
-            compares_times: self.args.times,
-        }
-    }
-
-    fn options(&self) -> RecordOptions {
-        RecordOptions {
+        let words = self.template.words(&items, number);
+        let mut command = RecordedCommand::new(words, self.directory.clone());
+        command.compares_times = self.args.times;
+        let options = RecordOptions {
             is_new: self.args.no_memo,
-            is_one_of_many: true,
             timeout: self.args.timeout.map(Duration::from),
-            has_footprint: self.others.is_some(),
-        }
+            remembers_failure: self.args.remember_failures,
+            ..RecordOptions::default()
+        };
+        self.pool.start(Task { tag: Turn { number, attempt: 1 }, command, options, items });
+        Ok(())
     }
 
-    /// Returns the work for one command on this machine. It blocks.
-    fn work_here(&self, task: Task) -> impl FnOnce() -> Ended + Send + 'static {
-        let (command, options) = (self.command(&task), self.options());
-        let (recorder, attempts) = (self.recorder.clone(), self.args.retries);
-        let runtime = tokio::runtime::Handle::current();
-        move || {
-            let clock = JobClock::start(task, &command);
-            let mut end = runtime.block_on(recorder.run(command.clone(), options));
-            for _ in 1..attempts {
-                if end.as_ref().is_ok_and(|end| end.code == 0) {
-                    break;
-                }
-                end = runtime.block_on(recorder.run(command.clone(), options));
-            }
-            Ended::Job(Box::new(clock.end(end, false)))
+    async fn on_end(&mut self, mut job: Job) -> Result<(), CliError> {
+        if has_failed(&job) && job.task.tag.attempt < self.args.retries && !self.pool.is_halted() {
+            job.task.tag.attempt += 1;
+            self.pool.start_here(job.task);
+            return Ok(());
         }
-    }
-
-    /// Returns the work for one command on another member. It blocks.
-    fn work_elsewhere(
-        &self,
-        task: Task,
-        prediction: Prediction,
-    ) -> impl FnOnce() -> Ended + Send + 'static {
-        let (command, options) = (self.command(&task), self.options());
-        let recorder = self.recorder.clone();
-        let elsewhere = self.others.as_ref().map(OtherMembers::elsewhere);
-        let runtime = tokio::runtime::Handle::current();
-        move || {
-            let clock = JobClock::start(task, &command);
-            let run = async {
-                if let Some(known) = recorder.repeat(&command, options)? {
-                    return Ok(Ok(known));
-                }
-                match elsewhere {
-                    Some(elsewhere) => {
-                        elsewhere.run(&recorder, command, &prediction, options).await
-                    }
-                    None => Ok(Err(None)),
-                }
-            };
-            match runtime.block_on(run) {
-                Ok(Err(reason)) => Ended::OnlyHere(clock.task, reason),
-                Ok(Ok(end)) => Ended::Job(Box::new(clock.end(Ok(end), true))),
-                Err(error) => Ended::Job(Box::new(clock.end(Err(error), true))),
-            }
-        }
-    }
-
-    /// Counts a result, and returns true if no more commands should start.
-    fn count(&mut self, job: &mut Job) -> Result<bool, CliError> {
-        match &job.end {
-            Ok(end) if end.is_reused => self.counts.reused += 1,
-            _ => {
-                self.counts.run += 1;
-                self.counts.remote += u64::from(job.is_remote);
-            }
-        }
-        if let Some(others) = &mut self.others {
-            others.learn(job);
-        }
-        self.counts.failed += u64::from(job.has_failed());
+        self.counts.add(&job);
         if let Some(log) = &mut self.log {
-            log.add(job)?;
+            log.add(&job)?;
         }
-        Ok(match self.args.halt {
-            Halt::Never => false,
-            Halt::Soon(failures) | Halt::Now(failures) => self.counts.failed >= failures,
-        })
+        match self.args.halt {
+            Halt::Soon(failures) if self.counts.failed >= failures => self.pool.halt(),
+            Halt::Now(failures) if self.counts.failed >= failures => self.pool.stop().await,
+            _ => {}
+        }
+        let running = self.pool.running() as u64;
+        let left = self.total.map_or_else(String::new, |total| {
+            let each = self.begin.elapsed().as_secs_f64() / self.counts.run.max(1) as f64;
+            let left = total - self.started + running;
+            format!(", {left} left, about {:.0} s", each * left as f64)
+        });
+        self.line.draw(format_args!("{}, {running} running{left}", self.counts));
+        self.print_in_order(job.task.tag.number, Some(job))
+    }
+
+    /// Adds a result, and prints those that are next in order.
+    fn print_in_order(&mut self, number: u64, job: Option<Job>) -> Result<(), CliError> {
+        self.results.insert(if self.args.unordered { self.printed + 1 } else { number }, job);
+        while let Some(job) = self.results.remove(&(self.printed + 1)) {
+            self.printed += 1;
+            job.map_or(Ok(()), |job| self.line.hide_for(|| print(self.args, job)))?;
+        }
+        Ok(())
     }
 }
 
 /// Prints the output of a command, and how it failed.
 fn print(args: &XargsArgs, job: Job) -> Result<(), CliError> {
-    let has_failed = job.has_failed();
-    let Job { items, line, end, .. } = job;
+    let has_failed = has_failed(&job);
+    let Job { task: Task { command, items, .. }, end, .. } = job;
+    let line = line_of(&command.words);
     let end = match end {
         Ok(end) => end,
         Err(error) => {
@@ -443,6 +237,7 @@ fn print(args: &XargsArgs, job: Job) -> Result<(), CliError> {
             return Ok(());
         }
     };
+    let how = end.status();
     if let Some([mut stdout, mut stderr]) = end.output {
         if let Some(directory) = &args.results {
             write_results(directory, &items, [&mut stdout, &mut stderr])?;
@@ -453,10 +248,6 @@ fn print(args: &XargsArgs, job: Job) -> Result<(), CliError> {
         copy(&mut stdout, &mut io::stdout(), tag.as_deref()).map_err(failed())?;
     }
     if has_failed && !args.quiet {
-        let how = match end.signal {
-            Some(signal) => format!("ended by signal {signal}"),
-            None => format!("exit status {}", end.code),
-        };
         stderr::write_line(format_args!("mesh: {line}: {how}"));
     }
     Ok(())

@@ -7,8 +7,8 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-use super::Job;
-use super::items::Items;
+use super::{Job, line_of};
+use crate::commands::pool::item::Items;
 use crate::error::CliError;
 
 const HEADER: &str = "Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n";
@@ -54,10 +54,11 @@ impl JobLog {
         };
         let started = job.started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let line = format!(
-            "{}\t:\t{started:.3}\t{:10.3}\t0\t0\t{code}\t{signal}\t{}\n",
-            job.number,
+            "{}\t{}\t{started:.3}\t{:10.3}\t0\t0\t{code}\t{signal}\t{}\n",
+            job.task.tag.number,
+            job.member.as_deref().unwrap_or(":"),
             job.time.as_secs_f64(),
-            job.line.replace('\n', " "),
+            line_of(&job.task.command.words).replace('\n', " "),
         );
         self.file.write_all(line.as_bytes()).map_err(CliError::io(&self.path))
     }

@@ -2,38 +2,11 @@
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
-use std::path::Path;
+
+use crate::commands::pool::item::Part;
 
 /// Characters with a meaning for the shell. A command of one word that contains one is run by a shell.
 const SHELL_CHARACTERS: &[u8] = b" \t\n|&;<>()$`\\\"'*?[#~%";
-
-/// Part of an item.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) enum Part {
-    Whole,
-    WithoutExtension,
-    Name,
-    Directory,
-    NameWithoutExtension,
-}
-
-impl Part {
-    pub(super) fn of(self, item: &OsStr) -> OsString {
-        let path = Path::new(item);
-        let without_extension = |path: &Path| path.with_extension("").into_os_string();
-        let name = || path.file_name().unwrap_or(item);
-        match self {
-            Self::Whole => item.to_owned(),
-            Self::WithoutExtension => without_extension(path),
-            Self::Name => name().to_owned(),
-            Self::NameWithoutExtension => without_extension(Path::new(name())),
-            Self::Directory => match path.parent() {
-                Some(parent) if !parent.as_os_str().is_empty() => parent.into(),
-                _ => ".".into(),
-            },
-        }
-    }
-}
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Piece {

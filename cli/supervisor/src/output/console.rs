@@ -27,6 +27,9 @@ pub trait Console: Send + Sync {
     /// Reports a call that runs locally, with the reason.
     fn local_call(&self, argv: &[String], reason: &str);
 
+    /// Reports a call of a watched tool, which ran or whose result was repeated.
+    fn watched_call(&self, is_reused: bool);
+
     /// Receives an event of the driver. Never waits for the terminal.
     fn on_progress(&self, progress: &Progress);
 

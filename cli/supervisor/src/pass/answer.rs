@@ -94,10 +94,10 @@ impl Pass {
             return CallReply::Done(Done { stdout: vec![], stderr, status: 127 });
         };
         let key = CallKey { arguments: arguments.clone(), working_directory };
-        let call = Call { program, arguments, working_directory: directory, environment, input: None };
+        let call =
+            Call { program, arguments, working_directory: directory, environment, input: None };
         if let Some(reason) = self.needs_real_tool(umask, pid) {
-            self.context.console.local_call(&call.arguments, &reason);
-            return CallReply::Local(text(&call.program));
+            return self.local(&call, &reason);
         }
         let origin = CallerInfo { streams: CallerStreams::of(&streams, &self.output), umask, pid };
         if let Some(reason) = self.context.failure_reason(&key) {
@@ -115,7 +115,22 @@ impl Pass {
             }
             return reply;
         }
+        // The recorder would not notice that the result depends on the time.
+        if matches!(&planned, Err(Refusal::Local(reason)) if !reason.is_about_time())
+            && self.watches(&call)
+        {
+            return match self.watch(&call, &origin, &streams[0]) {
+                Ok(done) => CallReply::Done(done),
+                Err(reason) => self.local(&call, &reason),
+            };
+        }
         self.answer_planned(&call, key, planned, origin)
+    }
+
+    /// Counts a local call, and lets the real tool take over.
+    fn local(&self, call: &Call, reason: &str) -> CallReply {
+        self.context.console.local_call(&call.arguments, reason);
+        CallReply::Local(text(&call.program))
     }
 
     fn answer_planned(
@@ -260,7 +275,7 @@ impl Pass {
     }
 
     /// Blocks until `what` completes. Thunks may use the caller's slot meanwhile.
-    fn waiting<T>(&self, pid: Pid, what: impl Future<Output = T>) -> T {
+    pub(super) fn waiting<T>(&self, pid: Pid, what: impl Future<Output = T>) -> T {
         self.runtime.block_on(async {
             self.slot_manager.begin_wait(pid).await;
             let got = what.await;
@@ -492,7 +507,8 @@ impl Pass {
         for output in outputs {
             let Some(object) = reduction.outputs.get(&output.tag) else { continue };
             let (name, executable) = file_of(object)?;
-            let is_there = || self.context.store.hash_file(&output.path).is_ok_and(|it| it.name == name);
+            let is_there =
+                || self.context.store.hash_file(&output.path).is_ok_and(|it| it.name == name);
             if may_stay(output) && is_there() {
                 continue;
             }

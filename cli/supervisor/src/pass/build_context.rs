@@ -33,6 +33,10 @@ pub(crate) struct BuildContext {
     pub(crate) store: Store,
     pub(crate) engine: Arc<dyn Engine>,
     pub(crate) frontends: Frontends,
+    /// Directory of this user's state.
+    pub(super) home: PathBuf,
+    /// Names of tools whose calls are recorded if no model covers them.
+    pub(super) watched: Vec<String>,
     /// Root directory of the project.
     pub(crate) root: PathBuf,
     /// Relocation of the project, so that its path does not matter.
@@ -80,9 +84,15 @@ impl BuildContext {
         let named = options.command.iter().chain(&variables).map(OsString::as_os_str);
         let bound = [directories.clone(), named_directories(named)].concat();
         let binding = real.and_then(|real| Binding::new(&bound, interposer.path(), real));
+        // A link would make a missing tool look installed.
+        let mut watched = options.watched.clone();
+        watched.retain(|name| {
+            !Frontends::is_modelled(name) && directories.iter().any(|it| it.join(name).is_file())
+        });
         let links = match &binding {
-            Some(binding) => Links::of(home, binding.uncovered(&directories)),
-            None => Links::all(home, &directories),
+            Some(binding) => Links::of(home, [binding.uncovered(&directories), watched].concat()),
+            None if watched.is_empty() => Links::all(home, &directories),
+            None => Links::of(home, [tool_names_in(&directories), watched].concat()),
         };
         links.make(interposer.path()).map_err(BuildError::io(&links.directory))?;
         let start = std::env::current_dir().unwrap_or_default();
@@ -99,6 +109,8 @@ impl BuildContext {
             store,
             engine,
             frontends: Frontends::new(settings),
+            home: home.to_owned(),
+            watched: options.watched.clone(),
             root,
             relocation,
             console,
@@ -162,6 +174,11 @@ impl BuildContext {
         self.infer_us.fetch_add(Span::from(took).us(), Ordering::Relaxed);
         let mut inputs = self.inputs.lock().unwrap_or_else(PoisonError::into_inner);
         inputs.extend(thunk.values());
+    }
+
+    /// Returns true if every step has to run again.
+    pub(super) fn reruns(&self) -> bool {
+        self.revoked.is_some()
     }
 
     /// Revokes the earlier result of a thunk if every step has to run again. A result of this build stays valid.

@@ -21,6 +21,7 @@ pub(crate) mod recipes;
 pub(crate) mod stdin;
 pub(crate) mod syscall_handler;
 pub(crate) mod transaction;
+mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;

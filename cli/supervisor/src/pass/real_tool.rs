@@ -55,12 +55,13 @@ impl ToolCaller {
     /// Returns `PATH` without our directory of links, if the call came through it.
     fn path_without_links(&self, context: &BuildContext) -> Option<String> {
         let (path, links) = (self.path.as_ref()?, context.links.as_ref()?);
-        if self.is_bound {
-            return None;
-        }
-        let others = path.split(':').filter(|place| Path::new(place) != links);
-        Some(others.collect::<Vec<_>>().join(":"))
+        (!self.is_bound).then(|| path_without(path, links))
     }
+}
+
+/// Removes a directory from the value of `PATH`.
+pub(super) fn path_without(path: &str, directory: &Path) -> String {
+    path.split(':').filter(|place| Path::new(place) != directory).collect::<Vec<_>>().join(":")
 }
 
 fn is_script(program: &Path) -> bool {

@@ -127,7 +127,9 @@ impl SyscallHandler {
             },
             SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
             SystemCall::Stat(path) => self.shared.stat(path),
-            SystemCall::List { .. } | SystemCall::Identify => Requirements::default(),
+            SystemCall::List { .. } | SystemCall::Identify | SystemCall::Lock(_) => {
+                Requirements::default()
+            }
             SystemCall::Change(change) => {
                 self.shared.change(change, self.recipe_runners.contains(&pid))
             }
@@ -339,7 +341,7 @@ impl HandlerContext {
                     || !path.exists()
                     || self.pass.is_born(path)
             }
-            Peer::Other => false,
+            Peer::Loopback(_) | Peer::Other => false,
         };
         match is_harmless {
             true => Requirements::default(),

@@ -6,4 +6,5 @@ pub(crate) mod exits;
 pub(crate) mod interpreter;
 pub(crate) mod processes;
 pub(crate) mod signal;
+pub(crate) mod sockets;
 pub(crate) mod state;

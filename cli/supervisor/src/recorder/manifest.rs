@@ -23,7 +23,7 @@ use crate::error::{BuildError, ErrorKind};
 /// Maximum size of a manifest.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 
-const MANIFEST: Format = Format { magic: *b"\x89MMANIF\x01", bytes_max: MANIFEST_BYTES_MAX };
+const MANIFEST: Format = Format { magic: *b"\x89MMANIF\x02", bytes_max: MANIFEST_BYTES_MAX };
 const OBSERVATIONS: Format = Format { magic: *b"\x89MSEEN\0\x01", bytes_max: MANIFEST_BYTES_MAX };
 const NAMES: Format = Format { magic: *b"\x89MNAMES\x01", bytes_max: 4096 };
 
@@ -51,6 +51,8 @@ pub(super) struct Manifest {
     pub(super) stderr: Digest,
     /// Position of standard input in its file at the end.
     pub(super) input_end: Option<u64>,
+    /// Its exit status.
+    pub(super) code: u8,
 }
 
 impl Manifest {
@@ -60,7 +62,7 @@ impl Manifest {
         seen: BTreeMap<PathBuf, Observation>,
         changes: Changes,
         [stdout, stderr]: [Digest; 2],
-        input_end: Option<u64>,
+        (input_end, code): (Option<u64>, u8),
     ) -> Result<Self, BuildError> {
         // What different commands read there is mostly the same, so it is stored once.
         let (system, seen): (BTreeMap<_, _>, BTreeMap<_, _>) =
@@ -68,14 +70,13 @@ impl Manifest {
         let by_name = |seen: BTreeMap<PathBuf, Observation>| -> Observations {
             seen.into_iter().map(|(path, seen)| (path.into(), seen)).collect()
         };
-        let system = codec::encode(OBSERVATIONS, &by_name(system)).map_err(internal)?;
-        let system = store.put_bytes(&system)?;
-        Ok(Self { system, seen: by_name(seen), changes, stdout, stderr, input_end })
+        let system = put_observations(store, &by_name(system))?;
+        Ok(Self { system, seen: by_name(seen), changes, stdout, stderr, input_end, code })
     }
 
     /// Returns the paths that the command used.
     pub(super) fn footprint(&self, store: &Store) -> Footprint {
-        let system: Option<Observations> = read(store, OBSERVATIONS, self.system);
+        let system = read_observations(store, self.system);
         let seen = self.seen.iter().chain(system.iter().flatten());
         let mut footprint: Footprint =
             seen.filter_map(|(path, seen)| Some((path.into(), seen.use_made()?))).collect();
@@ -103,8 +104,16 @@ impl Manifest {
             && self.changes.values().all(is_there)
             && store.contains(self.stdout)
             && store.contains(self.stderr)
-            && read(store, OBSERVATIONS, self.system).is_some_and(|system| holds(&system))
+            && read_observations(store, self.system).is_some_and(|system| holds(&system))
     }
+}
+
+pub(super) fn put_observations(store: &Store, seen: &Observations) -> Result<Digest, BuildError> {
+    Ok(store.put_bytes(&codec::encode(OBSERVATIONS, seen).map_err(internal)?)?)
+}
+
+pub(super) fn read_observations(store: &Store, digest: Digest) -> Option<Observations> {
+    read(store, OBSERVATIONS, digest)
 }
 
 fn internal(error: codec::CodecError) -> BuildError {
@@ -133,9 +142,12 @@ impl Manifests {
 
     /// Returns the earlier result of a command that it would have again.
     pub(super) fn find(&self, store: &Store, command: Digest) -> Option<Manifest> {
-        let names = self.names(command).into_iter();
-        let mut manifests = names.filter_map(|name| read::<Manifest>(store, MANIFEST, name));
-        manifests.find(|manifest| manifest.holds(store))
+        self.all(store, command).find(|manifest| manifest.holds(store))
+    }
+
+    /// Returns the earlier results of a command, the latest first.
+    pub(super) fn all(&self, store: &Store, command: Digest) -> impl Iterator<Item = Manifest> {
+        self.names(command).into_iter().filter_map(|name| read(store, MANIFEST, name))
     }
 
     /// Adds a result of a command, in place of its oldest one if there are too many.

@@ -18,8 +18,10 @@
 mod changes;
 mod copier;
 mod elsewhere;
+mod inputs;
 mod manifest;
 mod observation;
+mod recording;
 mod system;
 mod trace;
 
@@ -27,13 +29,11 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{File, Metadata};
 use std::io::{self, IsTerminal, Read, Seek, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, mpsc};
+use std::process::{Child, ExitStatus};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use mesh_protocol::codec::{self, Format};
@@ -41,26 +41,27 @@ use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
 use mesh_store::Store;
 use rustix::fs::OFlags;
-use rustix::process::{Resource, Signal, getpgrp, getrlimit};
+use rustix::process::{Signal, getpgrp};
 use rustix::termios::tcgetpgrp;
 use serde::Serialize;
 use tempfile::SpooledTempFile;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use self::copier::Copier;
 pub(crate) use self::elsewhere::run_if_asked;
 pub use self::elsewhere::{
     Footprint, OnlyHere, PathUse, Prediction, RemoteCommand, RemotePlanner, Use, command_of,
 };
+pub use self::inputs::{InputChecker, Inputs, SECTION_MARK, SectionInputs};
 use self::manifest::{Manifest, Manifests};
+use self::recording::{Recording, RecordingPlan};
 use self::trace::Trace;
 use crate::error::{BuildError, ErrorKind};
-use crate::output::{Stream, is_same, metadata_of};
+use crate::output::{is_same, metadata_of};
 use crate::process::ancestors::status_of;
 use crate::process::child::{RunningCommand, Signals, code_of, signal_of};
+use crate::step::streams::is_null;
 use crate::watch as watcher;
-use crate::watch::{Listener, SpawnOptions, WatchedCalls, orphan_handler};
 
 const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x01", bytes_max: 64 << 20 };
 
@@ -72,6 +73,9 @@ const FOREIGN_MAX: usize = 100;
 
 /// Time between the two signals that end a command.
 const GRACE: Duration = Duration::from_secs(1);
+
+/// First exit status by which timeout(1) and shells report that a program did not end by itself.
+const NOT_ITS_OWN: u8 = 124;
 
 /// Reason why a result is not remembered.
 const TOO_LONG: &str = "it printed more than mesh keeps";
@@ -124,19 +128,30 @@ pub struct RecordOptions {
     /// It is one of many: it gets no input and a process group of its own, and its output is returned instead of
     /// printed.
     pub is_one_of_many: bool,
+    /// It is one of many, but has the standard input and the process group of this process.
+    pub has_input: bool,
+    /// It is one of many, and its standard error goes to standard output.
+    pub is_joined: bool,
     /// Time after which it is ended.
     pub timeout: Option<Duration>,
     /// The paths that it used are returned.
     pub has_footprint: bool,
+    /// Its result is also remembered and repeated if it exits with an error.
+    pub remembers_failure: bool,
+    /// It is one of many, and runs tests. It always runs, standard error goes to standard output, and a failure on
+    /// another member is a result. Its caller gets the [`Inputs`], and remembers the verdicts itself.
+    pub is_test: bool,
 }
 
 /// End of a recorded command.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct RecordedEnd {
     /// Exit status, as a shell reports it.
     pub code: u8,
     /// Signal that ended it.
     pub signal: Option<i32>,
+    /// True if mesh ended it at its time limit.
+    pub is_timed_out: bool,
     /// True if an earlier result was repeated.
     pub is_reused: bool,
     /// Reason why the result will not be repeated.
@@ -145,6 +160,24 @@ pub struct RecordedEnd {
     pub output: Option<[SpooledTempFile; 2]>,
     /// Paths that it used, if the result is remembered.
     pub footprint: Option<Footprint>,
+    /// Inputs of a test; empty if there is a doubt.
+    pub inputs: SectionInputs,
+}
+
+impl RecordedEnd {
+    /// Describes how the command ended.
+    pub fn status(&self) -> String {
+        match self.signal {
+            _ if self.is_timed_out => "timed out".to_owned(),
+            Some(signal) => format!("ended by signal {signal}"),
+            None => format!("exit status {}", self.code),
+        }
+    }
+
+    fn of(status: ExitStatus) -> Self {
+        let signal = signal_of(status).map(Signal::as_raw);
+        Self { code: code_of(status), signal, ..Self::default() }
+    }
 }
 
 /// Standard input of a command.
@@ -170,8 +203,7 @@ impl Input {
                 _ => Self::Stream,
             };
         }
-        let null = std::fs::metadata("/dev/null").map(|null| null.rdev());
-        if null.is_ok_and(|null| null == found.rdev()) { Self::Constant } else { Self::Stream }
+        if is_null(&found) { Self::Constant } else { Self::Stream }
     }
 }
 
@@ -219,13 +251,17 @@ fn doubt_about_descriptors() -> Option<&'static str> {
 /// Returns the open files that a command gets from the caller of mesh, besides the standard streams and the
 /// jobserver of `make`.
 fn foreign_descriptors() -> Vec<u32> {
-    let flags = std::env::var("MAKEFLAGS").unwrap_or_default();
-    let jobserver = flags.split_once("--jobserver-auth=").map_or("", |(_, pipe)| pipe);
+    descriptors_of("self", &std::env::var("MAKEFLAGS").unwrap_or_default())
+}
+
+/// Returns the same for a child of any process.
+pub(crate) fn descriptors_of(process: &str, makeflags: &str) -> Vec<u32> {
+    let jobserver = makeflags.split_once("--jobserver-auth=").map_or("", |(_, pipe)| pipe);
     let jobserver: Vec<&str> = jobserver.split([' ', ',']).take(2).collect();
-    let open = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    let open = std::fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
     let names = open.filter_map(|entry| entry.file_name().into_string().ok());
     let is_passed_on = |number: &u32| {
-        let info = std::fs::read_to_string(format!("/proc/self/fdinfo/{number}"));
+        let info = std::fs::read_to_string(format!("/proc/{process}/fdinfo/{number}"));
         let info = info.unwrap_or_default();
         let flags = info.lines().find_map(|line| line.strip_prefix("flags:"));
         let flags = flags.and_then(|flags| i32::from_str_radix(flags.trim(), 8).ok());
@@ -236,6 +272,11 @@ fn foreign_descriptors() -> Vec<u32> {
 }
 
 impl RecordedCommand {
+    /// Returns a command with the environment of this process.
+    pub fn new(words: Vec<OsString>, directory: PathBuf) -> Self {
+        Self { words, directory, environment: std::env::vars_os().collect(), compares_times: false }
+    }
+
     /// Removes the variables that the command does not get.
     fn without_dropped_variables(mut self) -> Self {
         self.environment.retain(|name, _| {
@@ -248,9 +289,14 @@ impl RecordedCommand {
         self
     }
 
-    /// Returns the key of a command that is one of many.
-    fn key_of_many(&self) -> Result<Digest, BuildError> {
-        self.key(Input::Constant, [Sink::Pipe; 2], false, &foreign_descriptors())
+    /// Returns the digest of a command that is one of many, with everything that it inherits from this process.
+    pub fn key_of_many(&self) -> Result<Digest, BuildError> {
+        self.clone().without_dropped_variables().key(
+            Input::Constant,
+            [Sink::Pipe; 2],
+            false,
+            &foreign_descriptors(),
+        )
     }
 
     fn key(
@@ -301,20 +347,22 @@ impl Recorder {
     ) -> Result<RecordedEnd, BuildError> {
         let command = command.without_dropped_variables();
         let is_many = options.is_one_of_many;
-        let input = if is_many { Input::Constant } else { Input::own(&self.store) };
-        let is_joined = !is_many && is_same(&io::stdout(), &io::stderr());
+        let is_detached = is_many && !options.has_input;
+        let input = if is_detached { Input::Constant } else { Input::own(&self.store) };
+        let is_test = options.is_test;
+        let is_joined =
+            is_test || options.is_joined || !is_many && is_same(&io::stdout(), &io::stderr());
         let sinks = match is_many {
             true => [Sink::Pipe; 2],
             false => [Sink::of(&io::stdout()), Sink::of(&io::stderr())],
         };
-        let mut foreign = foreign_descriptors();
+        let mut foreign = if is_test { Vec::new() } else { foreign_descriptors() };
         let key = command.key(input, sinks, is_joined, &foreign)?;
-        let mut doubt = doubt_about_descriptors();
+        let mut doubt = if is_many { None } else { doubt_about_descriptors() };
         if command.directory.is_relative() {
             doubt = Some("its working directory was removed");
         }
-        if !options.is_new
-            && doubt.is_none()
+        if doubt.is_none()
             && let Some(end) = self.recall(key, options)?
         {
             return Ok(end);
@@ -327,39 +375,49 @@ impl Recorder {
             doubt = Some("its caller has left too many files open");
             foreign.truncate(FOREIGN_MAX);
         }
-        let started = SystemTime::now();
-        let plan = RecordingPlan { input, sinks, is_joined, is_many, is_watched };
+        let (started, begin) = (SystemTime::now(), Instant::now());
+        let plan =
+            RecordingPlan { input, sinks, is_joined, is_many, is_detached, is_test, is_watched };
         let (recording, child) = Recording::start(&self.store, &command, plan, foreign)?;
         let stopped = self.is_stopped.subscribe();
-        let (status, was_signalled) = run_until(child, options.timeout, is_many, stopped).await?;
+        let (status, was_signalled) =
+            run_until(child, options.timeout, is_detached, stopped).await?;
         if was_signalled {
             doubt = Some("it received a signal");
         }
         let (trace, mut output) = recording.finish()?;
-        let remembered = match (trace, doubt) {
-            _ if !status.success() => None,
-            (_, Some(doubt)) => Some(Err(doubt.to_owned())),
-            (Err(doubt), _) => Some(Err(doubt)),
+        let is_timed_out = was_signalled && options.timeout.is_some_and(|it| begin.elapsed() >= it);
+        let mut end = RecordedEnd { is_timed_out, ..RecordedEnd::of(status) };
+        let is_result = end.code == 0 || options.remembers_failure && end.code < NOT_ITS_OWN;
+        match (trace, doubt) {
+            _ if !is_result && !is_test => {}
+            (_, Some(doubt)) => end.doubt = Some(doubt.to_owned()),
+            (Err(doubt), _) => end.doubt = Some(doubt),
+            (Ok(mut trace), None) if is_test => {
+                let sections = trace.end_test(&command.directory);
+                end.inputs = Inputs::of_sections(&self.store, &trace.seen, sections)?;
+            }
             (Ok(trace), None) => {
                 let input_end = matches!(input, Input::File(..))
                     .then(|| rustix::fs::tell(io::stdin()).ok())
                     .flatten();
-                Some(self.remember(key, trace, started, &mut output, input_end)?)
+                match self.remember(key, trace, started, &mut output, (input_end, end.code))? {
+                    Ok(manifest) => {
+                        end.footprint =
+                            options.has_footprint.then(|| manifest.footprint(&self.store));
+                    }
+                    Err(doubt) => end.doubt = Some(doubt),
+                }
             }
-        };
-        let (doubt, footprint) = match remembered {
-            None => (None, None),
-            Some(Err(doubt)) => (Some(doubt), None),
-            Some(Ok(manifest)) => {
-                (None, options.has_footprint.then(|| manifest.footprint(&self.store)))
-            }
-        };
-        let output = match is_many {
-            true => Some(output.map(|stream| stream.unwrap_or_default().0)),
-            false => None,
-        };
-        let (code, signal) = (code_of(status), signal_of(status).map(|signal| signal.as_raw()));
-        Ok(RecordedEnd { code, signal, is_reused: false, doubt, output, footprint })
+        }
+        end.output = is_many.then(|| output.map(|stream| stream.unwrap_or_default().0));
+        Ok(end)
+    }
+
+    /// Returns the paths that a command, which is one of many, used when it last ran.
+    pub fn last_footprint(&self, command: &RecordedCommand) -> Option<Footprint> {
+        let last = self.manifests.all(&self.store, command.key_of_many().ok()?).next()?;
+        Some(last.footprint(&self.store))
     }
 
     /// Repeats the result of a command that is one of many, if it is known.
@@ -368,9 +426,7 @@ impl Recorder {
         command: &RecordedCommand,
         options: RecordOptions,
     ) -> Result<Option<RecordedEnd>, BuildError> {
-        let command = command.clone().without_dropped_variables();
-        let key = command.key_of_many()?;
-        if options.is_new { Ok(None) } else { self.recall(key, options) }
+        self.recall(command.key_of_many()?, options)
     }
 
     fn recall(
@@ -378,7 +434,12 @@ impl Recorder {
         key: Digest,
         options: RecordOptions,
     ) -> Result<Option<RecordedEnd>, BuildError> {
-        let Some(manifest) = self.manifests.find(&self.store, key) else { return Ok(None) };
+        if options.is_new || options.is_test {
+            return Ok(None);
+        }
+        let found = self.manifests.find(&self.store, key);
+        let found = found.filter(|manifest| manifest.code == 0 || options.remembers_failure);
+        let Some(manifest) = found else { return Ok(None) };
         // From now on, a signal does not end this process in the middle of a file.
         let _signals = Signals::listen()?;
         // If that is impossible, the command itself shows why.
@@ -387,8 +448,8 @@ impl Recorder {
         }
         let output = self.print(&manifest, options.is_one_of_many)?;
         let footprint = options.has_footprint.then(|| manifest.footprint(&self.store));
-        let (code, signal, is_reused, doubt) = (0, None, true, None);
-        Ok(Some(RecordedEnd { code, signal, is_reused, doubt, output, footprint }))
+        let code = manifest.code;
+        Ok(Some(RecordedEnd { code, is_reused: true, output, footprint, ..RecordedEnd::default() }))
     }
 
     /// Stores the result of a command, or returns the reason why that is impossible.
@@ -398,7 +459,7 @@ impl Recorder {
         mut trace: Trace,
         started: SystemTime,
         output: &mut [Option<Kept>; 2],
-        input_end: Option<u64>,
+        ending: (Option<u64>, u8),
     ) -> Result<Result<Manifest, String>, BuildError> {
         trace.check();
         if let Some(doubt) = trace.doubt {
@@ -412,9 +473,20 @@ impl Recorder {
         let streams = [stdout.put(&self.store)?, stderr.put(&self.store)?];
         let [Some(stdout), Some(stderr)] = streams else { return Ok(Err(TOO_LONG.to_owned())) };
         let streams = [stdout, stderr];
-        let manifest = Manifest::new(&self.store, trace.seen, changes, streams, input_end)?;
+        let manifest = Manifest::new(&self.store, trace.seen, changes, streams, ending)?;
         self.manifests.add(&self.store, key, &manifest)?;
         Ok(Ok(manifest))
+    }
+
+    /// Returns stored output in the form of that of a run.
+    fn output(&self, [stdout, stderr]: [Digest; 2]) -> Result<[SpooledTempFile; 2], BuildError> {
+        let kept = |name| {
+            let (bytes, Kept(mut file)) =
+                (self.store.read(name, limits::STREAM_BYTES)?, Kept::default());
+            let written = file.write_all(&bytes).and_then(|()| file.rewind());
+            written.map(|()| file).map_err(BuildError::io("a temporary file"))
+        };
+        Ok([kept(stdout)?, kept(stderr)?])
     }
 
     /// Prints the output of an earlier run, or returns it for a command that is one of many.
@@ -423,16 +495,11 @@ impl Recorder {
         manifest: &Manifest,
         is_many: bool,
     ) -> Result<Option<[SpooledTempFile; 2]>, BuildError> {
+        if is_many {
+            return self.output([manifest.stdout, manifest.stderr]).map(Some);
+        }
         let read = |name: Digest| self.store.read(name, limits::STREAM_BYTES);
         let [stdout, stderr] = [read(manifest.stdout)?, read(manifest.stderr)?];
-        if is_many {
-            let kept = |bytes: &[u8]| {
-                let mut kept = Kept::default();
-                kept.0.write_all(bytes).and_then(|()| kept.0.rewind()).map(|()| kept.0)
-            };
-            let failed = || BuildError::io("a temporary file");
-            return Ok(Some([kept(&stdout).map_err(failed())?, kept(&stderr).map_err(failed())?]));
-        }
         print(&mut io::stdout(), &stdout).map_err(BuildError::io("standard output"))?;
         print(&mut io::stderr(), &stderr).map_err(BuildError::io("standard error"))?;
         if let Some(end) = manifest.input_end {
@@ -501,14 +568,6 @@ fn print(stream: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
     stream.write_all(bytes).and_then(|()| stream.flush())
 }
 
-/// State that the thread of the listener shares with the others.
-#[derive(Default)]
-struct Shared {
-    descriptor: OnceLock<Arc<OwnedFd>>,
-    /// The command has ended, and another process answers for those that it left.
-    is_left: AtomicBool,
-}
-
 /// Output of a command. It is in memory as long as it is short.
 struct Kept(SpooledTempFile);
 
@@ -531,165 +590,4 @@ impl Kept {
             false => Ok(Some(store.put_bytes(&bytes)?)),
         }
     }
-}
-
-/// Connections of a command to its surroundings.
-#[derive(Clone, Copy, Debug)]
-struct RecordingPlan {
-    input: Input,
-    sinks: [Sink; 2],
-    /// Standard output and standard error are the same file.
-    is_joined: bool,
-    is_many: bool,
-    is_watched: bool,
-}
-
-/// A command that runs and is watched.
-struct Recording {
-    shared: Arc<Shared>,
-    trace: mpsc::Receiver<Trace>,
-    streams: [Option<Copier>; 2],
-    /// Positions in output files at the start.
-    starts: [u64; 2],
-    plan: RecordingPlan,
-}
-
-impl Recording {
-    fn start(
-        store: &Store,
-        recorded: &RecordedCommand,
-        plan: RecordingPlan,
-        foreign: Vec<u32>,
-    ) -> Result<(Self, Child), BuildError> {
-        let mut command = Command::new(&recorded.words[0]);
-        command
-            .args(&recorded.words[1..])
-            .current_dir(&recorded.directory)
-            .env_clear()
-            .envs(&recorded.environment);
-        if plan.is_many {
-            command.stdin(Stdio::null()).process_group(0);
-        }
-        let failed = || BuildError::io("a pipe");
-        let mut pipes = [None, None];
-        if plan.sinks[0] == Sink::Pipe {
-            let (out, theirs) = io::pipe().map_err(failed())?;
-            pipes[0] = Some((OwnedFd::from(out), Stream::Out));
-            if plan.is_joined {
-                command.stderr(theirs.try_clone().map_err(failed())?);
-            }
-            command.stdout(theirs);
-        }
-        if plan.sinks[1] == Sink::Pipe && !plan.is_joined {
-            let (err, theirs) = io::pipe().map_err(failed())?;
-            pipes[1] = Some((err.into(), Stream::Err));
-            command.stderr(theirs);
-        }
-        let starts = [position(&io::stdout()), position(&io::stderr())];
-        let open_files = getrlimit(Resource::Nofile);
-        let (sender, trace) = mpsc::channel();
-        let shared = Arc::new(Shared::default());
-        let own = Trace::new(Box::new(store.clone()), recorded.compares_times, &foreign);
-        let listening = Arc::clone(&shared);
-        let serve = move |listener: Listener| {
-            if let Some(trace) = listen(&listener, &listening, own) {
-                let _ = sender.send(trace);
-            }
-        };
-        let options = SpawnOptions { inherited: Vec::new(), foreign, mounts: None, open_files };
-        let child = match (plan.is_watched, plan.input) {
-            (false, _) => watcher::spawn_unwatched(&mut command, options),
-            (true, Input::Stream) => {
-                watcher::spawn(&mut command, WatchedCalls::AllAndInput, options, serve)
-            }
-            (true, _) => watcher::spawn(&mut command, WatchedCalls::All, options, serve),
-        };
-        let child = child.map_err(|error| cannot_start(&recorded.words[0], &error))?;
-        // The pipes end with the last process that has them.
-        drop(command);
-        let copier = |pipe: Option<(OwnedFd, Stream)>| {
-            pipe.map(|(pipe, to)| Copier::start(pipe, to, !plan.is_many)).transpose()
-        };
-        let [out, err] = pipes.map(copier);
-        let failed = || BuildError::io("a thread");
-        let streams = [out.map_err(failed())?, err.map_err(failed())?];
-        Ok((Self { shared, trace, streams, starts, plan }, child))
-    }
-
-    /// Collects the trace and both streams, or the reason why there is no trace.
-    #[allow(clippy::type_complexity)] // the two parts are taken apart at once
-    fn finish(self) -> Result<(Result<Trace, String>, [Option<Kept>; 2]), BuildError> {
-        let trace = match self.plan.is_watched {
-            true => self.trace.recv_timeout(END).map_err(|_| {
-                self.shared.is_left.store(true, Ordering::SeqCst);
-                if let Some(listener) = self.shared.descriptor.get() {
-                    // If this fails, the system calls of the remaining processes fail.
-                    let _ = orphan_handler::start(listener);
-                }
-                "it left programs running".to_owned()
-            }),
-            false => Err(String::new()),
-        };
-        let is_over = trace.is_ok() || !self.plan.is_watched;
-        let [out, err] = self.streams;
-        let collect = |copier: Option<Copier>, sink, start, stream: &dyn Fn() -> u64, path| match (
-            copier, sink,
-        ) {
-            (Some(copier), _) => copier.finish(is_over),
-            (None, Sink::File) => Ok(region(path, start, stream())),
-            (None, _) => Ok(Some(Kept::default())),
-        };
-        let [out_sink, err_sink] = self.plan.sinks;
-        let [out_start, err_start] = self.starts;
-        let out =
-            collect(out, out_sink, out_start, &|| position(&io::stdout()), "/proc/self/fd/1")?;
-        let err = match self.plan.is_joined {
-            true => Some(Kept::default()),
-            false => {
-                collect(err, err_sink, err_start, &|| position(&io::stderr()), "/proc/self/fd/2")?
-            }
-        };
-        Ok((trace, [out, err]))
-    }
-}
-
-/// Returns the position in a file that is an output stream.
-fn position(stream: &impl AsFd) -> u64 {
-    rustix::fs::tell(stream).unwrap_or(0)
-}
-
-/// Reads what a command has written to a file.
-fn region(path: &str, start: u64, end: u64) -> Option<Kept> {
-    let mut file = File::open(path).ok()?;
-    let length = end.checked_sub(start).filter(|length| *length <= limits::STREAM_BYTES)?;
-    file.seek(io::SeekFrom::Start(start)).ok()?;
-    let mut kept = Kept::default();
-    let copied = io::copy(&mut file.take(length), &mut kept.0).ok()?;
-    kept.0.rewind().ok()?;
-    (copied == length).then_some(kept)
-}
-
-fn cannot_start(program: &OsString, error: &io::Error) -> BuildError {
-    let kind = match error.kind() {
-        io::ErrorKind::NotFound => ErrorKind::NoCommand,
-        _ => ErrorKind::NotExecutable,
-    };
-    BuildError::new(kind, format_args!("{}: {error}", program.display()))
-}
-
-/// Answers system calls until no process is left. Returns nothing if another process goes on with that.
-fn listen(listener: &Listener, shared: &Shared, mut trace: Trace) -> Option<Trace> {
-    let _ = shared.descriptor.set(listener.descriptor());
-    while let Ok(Some(notification)) = listener.next(|_| true) {
-        let is_left = shared.is_left.load(Ordering::SeqCst);
-        if !is_left {
-            trace.call(notification.pid, &notification.call);
-        }
-        // The caller may have died.
-        let _ = listener.allow(&notification);
-        if is_left {
-            return None;
-        }
-    }
-    Some(trace)
 }

@@ -1,6 +1,6 @@
 //! Paths and programs that belong to the running system, and what it means for a result to depend on them.
 
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 /// Effect of looking at a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,6 +20,20 @@ pub(super) const DIRECTORIES: &[&str] =
 /// Returns true for a path in a directory of the system.
 pub(super) fn owns(path: &Path) -> bool {
     DIRECTORIES.iter().any(|directory| path.starts_with(directory))
+}
+
+/// Directory in which Python keeps compiled modules.
+pub(super) const PYTHON_CACHE: &str = "__pycache__";
+
+/// Returns true for a path in such a directory. Python checks these files against their sources.
+pub(super) fn is_python_cache(path: &Path) -> bool {
+    path.iter().any(|step| step == PYTHON_CACHE)
+}
+
+/// Returns the directories for temporary files.
+pub(super) fn temporary_directories() -> impl Iterator<Item = PathBuf> {
+    let all = ["/tmp".into(), "/var/tmp".into(), std::env::temp_dir()];
+    all.into_iter().filter_map(|directory| directory.canonicalize().ok())
 }
 
 /// Devices that give the same to every command, or that nobody expects to repeat.

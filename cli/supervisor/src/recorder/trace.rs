@@ -19,10 +19,11 @@ use mesh_frontend::loader_of;
 use mesh_protocol::name::Digest;
 use rustix::fs::{Access, AtFlags, CWD, StatxFlags, statx};
 
+use super::inputs::{SECTION_MARK, Section};
 use super::observation::{Contents, Look, Observation, Status, digest_of, entries_of};
 use super::system::{self, Effect, Habits, Times};
 use crate::process::ancestors::{parent_of, process_of};
-use crate::process::interpreter;
+use crate::process::{interpreter, sockets};
 use crate::slots::Pid;
 use crate::watch::{Change, Peer, SystemCall, read_arguments};
 
@@ -99,6 +100,8 @@ pub(super) struct Trace {
     is_in_sandbox: bool,
     /// Paths that the command tried to change, but may not in this sandbox.
     refused: BTreeSet<PathBuf>,
+    /// Parts of the trace of a test; none for other commands.
+    sections: Vec<Section>,
     /// Reason why the result cannot be remembered.
     pub(super) doubt: Option<String>,
 }
@@ -121,6 +124,7 @@ impl Trace {
             programs: BTreeMap::new(),
             is_in_sandbox: false,
             refused: BTreeSet::new(),
+            sections: Vec::new(),
             doubt: None,
         }
     }
@@ -130,8 +134,47 @@ impl Trace {
         Self { is_in_sandbox: true, ..Self::new(contents, false, &[]) }
     }
 
+    /// Begins the first or the next section of the trace of a test.
+    pub(super) fn begin_section(&mut self) {
+        if let Some(last) = self.sections.last_mut() {
+            last.doubt = self.doubt.take();
+        }
+        // The new section depends on the same links.
+        self.ways.clear();
+        self.sections.push(Section::default());
+    }
+
+    /// Ends the trace of a test that ran in `directory`, and forgets its temporary files.
+    pub(super) fn end_test(&mut self, directory: &Path) -> Vec<Section> {
+        self.begin_section();
+        self.sections.pop();
+        let places: Vec<PathBuf> = system::temporary_directories().collect();
+        // A project may itself be below such a directory.
+        let is_temporary = |path: &Path| {
+            let is_inside =
+                |place: &PathBuf| !path.starts_with(directory) || place.starts_with(directory);
+            places.iter().any(|place| path.starts_with(place) && is_inside(place))
+        };
+        let new = self.own.iter().filter(|(path, own)| own.before.is_none() && is_temporary(path));
+        let new: BTreeSet<PathBuf> = new.map(|(path, _)| path.clone()).collect();
+        let is_kept = |path: &Path| !path.ancestors().any(|above| new.contains(above));
+        self.seen.retain(|path, _| is_kept(path));
+        self.own.retain(|path, _| is_kept(path));
+        self.refused.retain(|path| is_kept(path));
+        self.check();
+        if let Some(first) = self.sections.first_mut() {
+            first.doubt = first.doubt.take().or(self.doubt.take());
+        }
+        std::mem::take(&mut self.sections)
+    }
+
     /// Records a call that a process is about to make.
     pub(super) fn call(&mut self, pid: Pid, call: &SystemCall) {
+        if !self.sections.is_empty()
+            && matches!(call, SystemCall::Stat(path) if path == SECTION_MARK)
+        {
+            return self.begin_section();
+        }
         if self.doubt.is_some() {
             return;
         }
@@ -141,7 +184,8 @@ impl Trace {
             SystemCall::Stat(path) => self.look(pid, path, Look::Metadata),
             SystemCall::List { path, .. } => self.look(pid, path, Look::Content),
             SystemCall::Change(change) => self.change(pid, change),
-            SystemCall::Connect(peer) => self.connect(peer),
+            SystemCall::Lock(path) => self.lock(path),
+            SystemCall::Connect(peer) => self.connect(pid, peer),
             SystemCall::Affect(whom) => self.affect(*whom),
             SystemCall::Identify => {}
             SystemCall::ReadInput => self.doubt("it read input that cannot be read again"),
@@ -414,8 +458,22 @@ impl Trace {
         }
     }
 
-    fn connect(&mut self, peer: &Peer) {
-        let Peer::Path(path) = peer else { return self.doubt("it made a connection") };
+    /// Accepts a lock in a directory that the command has created, which no other program knows.
+    fn lock(&mut self, path: &Path) {
+        let place = absolute(path).unwrap_or_default();
+        let is_new = |above: &Path| self.own.get(above).is_some_and(|own| own.before.is_none());
+        if !place.ancestors().skip(1).any(is_new) {
+            self.doubt("it made a lock on a file");
+        }
+    }
+
+    fn connect(&mut self, pid: Pid, peer: &Peer) {
+        let processes = self.programs.keys().copied().chain([pid]);
+        let path = match peer {
+            Peer::Path(path) => path,
+            Peer::Loopback(port) if sockets::is_served_by(pid, *port, processes) => return,
+            Peer::Loopback(_) | Peer::Other => return self.doubt("it made a connection"),
+        };
         let Some(place) = self.place(path, true) else { return };
         if !place.exists() {
             self.observe(&place, Look::Kind, NONE);
@@ -492,6 +550,9 @@ impl Trace {
     }
 
     fn observe(&mut self, place: &Path, look: Look, habits: Habits) {
+        if let Some(section) = self.sections.last_mut() {
+            section.paths.insert(place.into());
+        }
         if self.is_own(place) {
             return;
         }

@@ -16,6 +16,8 @@ pub(crate) struct BuildCommand {
     pub(crate) makeflags: String,
     /// The command's access to the jobserver.
     pub(crate) client: Client,
+    /// Number of jobs that it may run through the jobserver.
+    pub(crate) jobs: u32,
 }
 
 /// Access of a command to the jobserver.
@@ -29,12 +31,8 @@ pub(crate) enum Client {
     Path,
 }
 
-/// Number of jobs in the arguments of a `make`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Jobs {
-    One,
-    Many,
-}
+/// Number of jobs of a command that sets no limit. Each call that waits is a process and a thread.
+const JOBS_MAX: u32 = 256;
 
 impl BuildCommand {
     /// Reads a command. `makeflags` is the variable of that name, and `version` returns the line
@@ -48,8 +46,9 @@ impl BuildCommand {
         if !name.is_some_and(|name| name == "make" || name == "gmake") {
             let is_ninja = name.is_some_and(|name| name == "ninja");
             let knows = || version(&words[0]).is_some_and(|line| knows_jobserver(&line));
-            let client = if is_ninja && knows() { Client::Path } else { Client::No };
-            return Self { words, makeflags: String::new(), client };
+            let (client, jobs) =
+                if is_ninja && knows() { (Client::Path, JOBS_MAX) } else { (Client::No, 0) };
+            return Self { words, makeflags: String::new(), client, jobs };
         }
         let inherited = makeflags.and_then(OsStr::to_str).unwrap_or_default();
         let mut found = Arguments::default();
@@ -60,11 +59,9 @@ impl BuildCommand {
         let mut kept: Vec<OsString> = words.by_ref().take(1).collect();
         let rest: Vec<OsString> = words.collect();
         kept.extend(if has_server { rest } else { found.take_jobs(rest) });
-        let client = match found.jobs {
-            Some(Jobs::Many) if !has_server => Client::Descriptors,
-            _ => Client::No,
-        };
-        Self { words: kept, makeflags, client }
+        let jobs = if has_server { 0 } else { found.jobs };
+        let client = if jobs > 1 { Client::Descriptors } else { Client::No };
+        Self { words: kept, makeflags, client, jobs }
     }
 }
 
@@ -76,7 +73,7 @@ fn knows_jobserver(version: &str) -> bool {
 
 #[derive(Default)]
 struct Arguments {
-    jobs: Option<Jobs>,
+    jobs: u32,
 }
 
 impl Arguments {
@@ -159,7 +156,7 @@ impl Arguments {
     }
 
     fn asked(&mut self, number: Option<&str>) {
-        self.jobs = Some(if number == Some("1") { Jobs::One } else { Jobs::Many });
+        self.jobs = number.and_then(|number| number.parse().ok()).unwrap_or(JOBS_MAX);
     }
 }
 

@@ -24,6 +24,8 @@ pub(crate) struct Jobserver {
     own: Receiver,
     /// End for returned slots.
     back: Arc<File>,
+    /// Number of tokens that exist in addition to those of the slots.
+    loans: u32,
 }
 
 /// A slot taken from the pool. Dropping it returns it.
@@ -45,7 +47,7 @@ impl Jobserver {
             (&*back).write_all(b"+")?;
         }
         let own = Receiver::from_file(open(OFlags::NONBLOCK)?)?;
-        Ok(Self { shared, own, back })
+        Ok(Self { shared, own, back, loans: 0 })
     }
 
     /// Waits until a slot may be free.
@@ -55,10 +57,26 @@ impl Jobserver {
 
     /// Takes a slot if one is free.
     pub(crate) fn try_take(&self) -> io::Result<Option<Slot>> {
-        let mut byte = [0];
-        match self.own.try_read(&mut byte) {
-            Ok(_) => Ok(Some(Slot(Arc::clone(&self.back)))),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(None),
+        Ok(self.try_read()?.then(|| Slot(Arc::clone(&self.back))))
+    }
+
+    /// Adds or removes tokens until there are this many more than slots. Returns false if clients
+    /// still have some that are to be removed.
+    pub(crate) fn set_loans(&mut self, wanted: u32) -> io::Result<bool> {
+        while self.loans < wanted {
+            (&*self.back).write_all(b"+")?;
+            self.loans += 1;
+        }
+        while self.loans > wanted && self.try_read()? {
+            self.loans -= 1;
+        }
+        Ok(self.loans == wanted)
+    }
+
+    fn try_read(&self) -> io::Result<bool> {
+        match self.own.try_read(&mut [0]) {
+            Ok(_) => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
             Err(error) => Err(error),
         }
     }

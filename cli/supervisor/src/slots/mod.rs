@@ -4,6 +4,9 @@
 //! core is idle because the build waits. A command that waits for a thunk lends its slot. One thunk
 //! may always run, so that no command waits forever.
 //!
+//! In a mesh, the thunk of a waiting call may run elsewhere. The build then gets a further token for
+//! each such call, a *loan*, so that it keeps more cores busy than this machine has.
+//!
 //! Non-goals: shells, `make` and similar programs are not counted, because they mostly wait.
 //! Commands that start while another runs do not wait for a slot. They may be parts of one
 //! pipeline, in which the other would wait for them forever.
@@ -40,6 +43,8 @@ pub(crate) struct Slots {
     tokens: u32,
     /// Number of tokens in the pipe.
     free_tokens: u32,
+    /// Maximum number of loans.
+    loans_max: u32,
     running: u32,
     wanted: u32,
     held: VecDeque<Pid>,
@@ -57,11 +62,27 @@ impl Slots {
             waiting: 0,
             tokens: 0,
             free_tokens: total.max(1) - 1,
+            loans_max: 0,
             running: 0,
             wanted: 0,
             held: VecDeque::new(),
             ended: false,
         }
+    }
+
+    /// Allows loans until the build runs this number of jobs.
+    pub(crate) fn with_jobs(self, jobs: u32) -> Self {
+        Self { loans_max: jobs.saturating_sub(self.total), ..self }
+    }
+
+    /// Returns the number of tokens that should exist in addition to those of the slots.
+    pub(crate) fn loans_wanted(&self) -> u32 {
+        self.waiting.min(self.loans_max)
+    }
+
+    /// Returns true if thunks get their slots by tokens.
+    fn counts_tokens(&self) -> bool {
+        self.has_clients && self.loans_wanted() == 0
     }
 
     /// Updates the number of running thunks, and of ready ones that wait for a slot.
@@ -106,10 +127,10 @@ impl Slots {
 
     /// Returns the number of tokens to take.
     pub(crate) fn tokens_wanted(&self) -> u32 {
-        if self.ended || !self.has_clients {
+        if self.ended || !self.counts_tokens() {
             return 0;
         }
-        let beside = self.lent() + self.implicit();
+        let beside = self.lent();
         (self.running + self.wanted).saturating_sub(beside).min(self.total - 1)
     }
 
@@ -118,8 +139,8 @@ impl Slots {
         if self.ended {
             return self.total;
         }
-        let slots = if self.has_clients {
-            self.tokens + self.lent() + self.implicit()
+        let slots = if self.counts_tokens() {
+            self.tokens + self.lent()
         } else {
             self.total.saturating_sub(self.active())
         };
@@ -131,7 +152,8 @@ impl Slots {
     /// Returns the next command that may start.
     pub(crate) fn release(&mut self) -> Option<Pid> {
         let others = self.commands.len() - self.held.len();
-        let has_room = self.running <= self.thunk_slots();
+        // Other members would wait, too, for the calls that follow the command.
+        let has_room = self.running <= self.thunk_slots() || self.loans_wanted() > 0;
         if others > 0 || has_room { self.held.pop_front() } else { None }
     }
 
@@ -147,15 +169,11 @@ impl Slots {
         u32::try_from(active).unwrap_or(u32::MAX)
     }
 
-    /// Returns 1 for the slot that needs no token, unless a command uses it.
-    fn implicit(&self) -> u32 {
-        u32::from(self.active() == 0)
-    }
-
-    /// Returns the number of slots that belong to waiting commands.
+    /// Returns the number of slots that the build has and does not use: that of each job that waits,
+    /// and the implicit one while no command is active. In `nm a.o | awk …`, awk only looks active.
     fn lent(&self) -> u32 {
-        let theirs = (self.total - 1).saturating_sub(self.tokens + self.free_tokens);
-        self.waiting.min(theirs)
+        let theirs = (self.total - 1).saturating_sub(self.tokens + self.free_tokens) + 1;
+        (self.waiting + u32::from(self.active() == 0)).min(theirs)
     }
 }
 
@@ -202,6 +220,34 @@ mod tests {
         slots.tokens(2, 1);
         slots.load(1, 0);
         assert_eq!(slots.tokens_wanted(), 0, "what is not used goes back");
+    }
+
+    #[test]
+    fn a_command_that_reads_from_a_waiting_call_does_not_keep_its_slot() {
+        let mut slots = Slots::new(2, true);
+        slots.tokens(0, 0);
+        slots.begin_wait(1);
+        slots.command(2);
+        assert_eq!(slots.thunk_slots(), 1, "one job compiles, and the other runs a command");
+        slots.begin_wait(3);
+        assert_eq!(slots.thunk_slots(), 2);
+    }
+
+    #[test]
+    fn waiting_calls_get_loans_up_to_the_number_of_jobs() {
+        let mut slots = Slots::new(2, true).with_jobs(5);
+        slots.load(2, 3);
+        for (pid, loans) in (1..).zip([1, 2, 3, 3, 3]) {
+            slots.begin_wait(pid);
+            assert_eq!(
+                (slots.loans_wanted(), slots.tokens_wanted(), slots.thunk_slots()),
+                (loans, 0, 2)
+            );
+        }
+        slots.command(9);
+        assert_eq!((slots.release(), slots.thunk_slots()), (Some(9), 1));
+        (1..=5).for_each(|pid| slots.end_wait(pid));
+        assert_eq!(slots.loans_wanted(), 0);
     }
 
     #[test]

@@ -51,19 +51,14 @@ impl Busy {
 
 impl SlotManager {
     /// Starts the task on the current tokio runtime. It ends with its last handle.
-    pub(crate) fn start(
-        driver: Driver,
-        jobserver: Jobserver,
-        total: u32,
-        has_clients: bool,
-    ) -> Self {
+    pub(crate) fn start(driver: Driver, jobserver: Jobserver, slots: Slots) -> Self {
         let (events, inbox) = mpsc::channel(EVENTS_MAX);
         let task = SlotTask {
             load: driver.load(),
             driver,
             pipe: jobserver,
             tokens: Vec::new(),
-            slots: Slots::new(total, has_clients),
+            slots,
             held: BTreeMap::new(),
             given: None,
             busy: Arc::default(),
@@ -127,8 +122,9 @@ struct SlotTask {
 impl SlotTask {
     async fn serve(mut self, mut inbox: mpsc::Receiver<SlotEvent>) {
         loop {
+            let Ok(is_repaid) = self.pipe.set_loans(self.slots.loans_wanted()) else { return };
             self.settle().await;
-            let wants_token = self.slots.tokens_wanted() > self.count();
+            let wants_token = is_repaid && self.slots.tokens_wanted() > self.count();
             tokio::select! {
                 event = inbox.recv() => match event {
                     Some(event) => self.on_event(event),
@@ -139,6 +135,7 @@ impl SlotTask {
                         return;
                     }
                 }
+                Ok(()) = self.pipe.readable(), if !is_repaid => {}
                 ready = self.pipe.readable(), if wants_token => {
                     match ready.and_then(|()| self.pipe.try_take()) {
                         Ok(token) => self.tokens.extend(token),

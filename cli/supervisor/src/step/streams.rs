@@ -58,7 +58,7 @@ impl CallerStreams {
         let kind = |stream| match metadata_of(stream) {
             Ok(found) => match output.stream_to(&found) {
                 Some(own) => Kind::Own(own),
-                None if found.file_type().is_char_device() && is_null(found.rdev()) => Kind::Null,
+                None if is_null(&found) => Kind::Null,
                 None => Kind::Other,
             },
             // A closed stream has no reader.
@@ -116,8 +116,10 @@ pub(crate) fn with_plain_quotes(messages: &[u8]) -> Option<Vec<u8>> {
     Some(plain)
 }
 
-fn is_null(device: u64) -> bool {
-    std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == device)
+/// Returns true for `/dev/null`.
+pub(crate) fn is_null(found: &std::fs::Metadata) -> bool {
+    found.file_type().is_char_device()
+        && std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == found.rdev())
 }
 
 #[cfg(test)]

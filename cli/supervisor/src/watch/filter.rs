@@ -100,6 +100,19 @@ pub(crate) fn spawn_unwatched(command: &mut Command, options: SpawnOptions) -> i
     command.spawn()
 }
 
+/// Keeps a command from inheriting other open files than its standard streams.
+pub(crate) fn inherit_only_streams(command: &mut Command) {
+    // SAFETY: close_range(2) takes three numbers, and with this flag closes nothing before the exec.
+    unsafe {
+        command.pre_exec(|| {
+            match libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) {
+                0 => Ok(()),
+                _ => Err(io::Error::last_os_error()),
+            }
+        });
+    }
+}
+
 /// Everything that a command gets besides its arguments.
 #[derive(Debug)]
 pub(crate) struct SpawnOptions {

@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use directory_entry::DirectoryEntry;
 pub use filter::can_listen;
-pub(crate) use filter::{SpawnOptions, is_available, spawn, spawn_unwatched};
+pub(crate) use filter::{SpawnOptions, inherit_only_streams, is_available, spawn, spawn_unwatched};
 pub(crate) use metadata::{MetadataChange, writes_asked};
 pub(crate) use system_calls::{Change, Peer, SystemCall, read_arguments};
 

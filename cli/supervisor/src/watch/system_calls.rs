@@ -1,6 +1,7 @@
 //! The watched system calls, and their meaning.
 
 use std::ffi::OsString;
+use std::net::IpAddr;
 use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -39,6 +40,8 @@ pub(crate) enum SystemCall {
     },
     /// Changes something that has a path.
     Change(Change),
+    /// Locks an open file.
+    Lock(PathBuf),
     /// Connects to a socket.
     Connect(Peer),
     /// Affects a process or thread, for example by a signal.
@@ -79,6 +82,8 @@ pub(crate) enum Change {
 pub(crate) enum Peer {
     /// A socket in the file system.
     Path(PathBuf),
+    /// This port of the same machine.
+    Loopback(u16),
     /// Anything else.
     Other,
 }
@@ -141,6 +146,7 @@ enum CallKind {
     /// The same for a descriptor.
     AttributesOf(usize),
     OwnerOf(usize),
+    Lock,
     Bind,
     Connect,
     /// Affects the process whose id is in this argument.
@@ -343,8 +349,8 @@ const ANSWERS: &[Watched] = &[
 
 /// Calls whose effect depends on other programs.
 const LOCKS: &[Watched] = &[
-    watched(libc::SYS_flock, CallKind::Final(LOCK)),
-    unless(libc::SYS_fcntl, Unless::IsNoneOf(1, SET_LOCK), CallKind::Final(LOCK)),
+    watched(libc::SYS_flock, CallKind::Lock),
+    unless(libc::SYS_fcntl, Unless::IsNoneOf(1, SET_LOCK), CallKind::Lock),
     // Also without a signal: the call tells whether the process runs.
     watched(libc::SYS_kill, CallKind::Affect(0)),
 ];
@@ -352,7 +358,6 @@ const LOCKS: &[Watched] = &[
 /// `F_SETLK`, `F_SETLKW`, and the same for open file descriptions (fcntl(2)).
 const SET_LOCK: &[u32] = &[6, 7, 37, 38];
 
-const LOCK: &str = "a lock on a file";
 const FOREIGN: &str = "use of a file that its caller had opened";
 
 /// Reads of input that cannot be read again.
@@ -512,9 +517,10 @@ pub(super) fn decode(raw: &libc::seccomp_notif, caller: &CallingProcess) -> Opti
         CallKind::Owner(at, follow) => Change::Owner(path(at)?, follows(follow)),
         CallKind::AttributesOf(at) => Change::Attributes(of_descriptor(at), true),
         CallKind::OwnerOf(at) => Change::Owner(of_descriptor(at), true),
+        CallKind::Lock => return Some(SystemCall::Lock(of_descriptor(0))),
         CallKind::Bind => match caller.address(arguments)? {
             Peer::Path(path) => Change::Make(path),
-            Peer::Other => return None,
+            Peer::Loopback(_) | Peer::Other => return None,
         },
         CallKind::Connect => return Some(SystemCall::Connect(caller.address(arguments)?)),
         CallKind::Affect(at) => return Some(SystemCall::Affect(arguments[at] as i32)),
@@ -589,8 +595,17 @@ impl CallingProcess {
         const FAMILY: usize = size_of::<libc::sa_family_t>();
         let family = memory::read::<FAMILY>(self.pid, arguments[1])?;
         let length = usize::try_from(arguments[2]).unwrap_or(usize::MAX);
-        if i32::from(libc::sa_family_t::from_ne_bytes(family)) != libc::AF_UNIX {
-            return Some(Peer::Other);
+        // `sockaddr_in` and `sockaddr_in6` of ip(7) and ipv6(7).
+        let at = |offset: u64| arguments[1] + offset;
+        let of_internet = |address: IpAddr| {
+            let port = u16::from_be_bytes(memory::read(self.pid, at(2))?);
+            Some(if address.is_loopback() { Peer::Loopback(port) } else { Peer::Other })
+        };
+        match i32::from(libc::sa_family_t::from_ne_bytes(family)) {
+            libc::AF_UNIX => {}
+            libc::AF_INET => return of_internet(memory::read::<4>(self.pid, at(4))?.into()),
+            libc::AF_INET6 => return of_internet(memory::read::<16>(self.pid, at(8))?.into()),
+            _ => return Some(Peer::Other),
         }
         let most = length.min(size_of::<libc::sockaddr_un>()).checked_sub(FAMILY)?;
         let path = memory::bytes(self.pid, arguments[1] + FAMILY as u64, most)?;

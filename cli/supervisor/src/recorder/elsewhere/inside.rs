@@ -51,6 +51,7 @@ fn run(words: &[OsString]) -> io::Result<ExitCode> {
     let umask = umask.to_str().and_then(|umask| u32::from_str_radix(umask, 8).ok());
     rustix::process::umask(Mode::from_raw_mode(umask.unwrap_or(0o022)));
     let view = view();
+    let is_test = view.test_run.is_some();
     view.set_times();
     let started = SystemTime::now();
     let (sender, traces) = mpsc::channel();
@@ -64,15 +65,26 @@ fn run(words: &[OsString]) -> io::Result<ExitCode> {
     let options = SpawnOptions { inherited, foreign, mounts: None, open_files };
     let mut command = Command::new(program);
     command.args(arguments);
+    if is_test {
+        command.stderr(io::stdout());
+    }
     let status =
         watcher::spawn(&mut command, WatchedCalls::AllInSandbox, options, serve)?.wait()?;
-    if !status.success() {
+    if !status.success() && !is_test {
         // The command runs again on the requester's machine, so nobody needs the report.
         let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
         return Ok(u8::try_from(code).unwrap_or(u8::MAX).into());
     }
     let report = match traces.recv_timeout(END) {
-        Ok(trace) => report(trace, started),
+        Ok(mut trace) if is_test => {
+            let sections = trace.end_test(&std::env::current_dir()?);
+            trace.doubt = sections.iter().find_map(|section| section.doubt.clone());
+            Report { status: status.into_raw(), sections, ..report(trace, started) }
+        }
+        Ok(mut trace) => {
+            trace.check();
+            report(trace, started)
+        }
         Err(_) => Report::of_doubt("it left programs running"),
     };
     let bytes = codec::encode(REPORT_FORMAT, &report).map_err(io::Error::other)?;
@@ -124,6 +136,9 @@ fn answer_look(
 /// Answers system calls until no process is left.
 fn listen(listener: &Listener, mut view: View, file_systems: &File) -> Trace {
     let mut trace = Trace::in_sandbox(Box::new(Results));
+    if view.test_run.is_some() {
+        trace.begin_section();
+    }
     let mut listings = Listings::new(std::mem::take(&mut view.order));
     while let Ok(Some(notification)) = listener.next(|_| true) {
         let pid = notification.pid;
@@ -164,7 +179,8 @@ fn listen(listener: &Listener, mut view: View, file_systems: &File) -> Trace {
             }
         };
     }
-    if let Some(directory) = listings.unknown {
+    // Tests list their temporary directories, whose order differs between file systems in any case.
+    if let Some(directory) = listings.unknown.filter(|_| view.test_run.is_none()) {
         trace.doubt(format_args!("it listed {}, whose order is unknown", directory.display()));
     }
     trace
@@ -175,7 +191,6 @@ fn result() -> std::path::PathBuf {
 }
 
 fn report(mut trace: Trace, started: SystemTime) -> Report {
-    trace.check();
     if let Some(doubt) = trace.doubt {
         return Report::of_doubt(doubt);
     }
@@ -188,7 +203,7 @@ fn report(mut trace: Trace, started: SystemTime) -> Report {
             seen: trace.seen.into_iter().map(|(path, seen)| (path.into(), seen)).collect(),
             changes,
             refused,
-            doubt: None,
+            ..Report::default()
         },
         Err(doubt) => Report::of_doubt(doubt),
     }

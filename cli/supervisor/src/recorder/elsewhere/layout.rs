@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::{self, File};
+use std::hash::{BuildHasher, RandomState};
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
@@ -214,6 +215,11 @@ impl Layout {
             self.leaves.insert(text_of(place)?.to_owned(), leaf);
         }
         Ok(())
+    }
+
+    /// Tells the recorder in the sandbox that the command runs tests.
+    pub(super) fn mark_as_test(&mut self) {
+        self.view.test_run = Some(RandomState::new().hash_one(()));
     }
 
     /// Adds the description of the files as a file of this name.

@@ -32,7 +32,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Component, Path, PathBuf};
+use std::process::ExitStatus;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mesh_protocol::codec::{self, Format};
@@ -51,10 +53,11 @@ use self::installation::Installation;
 use self::layout::{Layout, text_of};
 use self::sharing::Sharing;
 use super::changes::{self, Changes};
+use super::inputs::{Inputs, Section};
 use super::manifest::{Manifest, Observations};
 use super::observation::Observation;
 use super::trace::is_writable;
-use super::{RecordOptions, RecordedCommand, RecordedEnd, Recorder, TOO_LONG};
+use super::{RecordOptions, RecordedCommand, RecordedEnd, Recorder, TOO_LONG, system};
 use crate::error::BuildError;
 use crate::process::ancestors::status_of;
 
@@ -70,7 +73,10 @@ const REPORT: &str = "report";
 /// Maximum size of a report. It may come from a dishonest member.
 const REPORT_BYTES_MAX: u64 = 16 << 20;
 
-const REPORT_FORMAT: Format = Format { magic: *b"\x89MREPRT\x01", bytes_max: REPORT_BYTES_MAX };
+/// Maximum number of sections of a report, each of which becomes an object here.
+const SECTIONS_MAX: usize = 1000;
+
+const REPORT_FORMAT: Format = Format { magic: *b"\x89MREPRT\x02", bytes_max: REPORT_BYTES_MAX };
 
 /// Names of the files that describe the files of this machine: those that commands have in common, and others.
 const VIEWS: [&str; 2] = ["view", "own-view"];
@@ -78,11 +84,8 @@ const VIEWS: [&str; 2] = ["view", "own-view"];
 /// Name of an output that no command creates. It makes its directory writable.
 const NO_FILE: &str = ".mesh-no-file";
 
-/// Directory in which Python keeps compiled modules.
-const CACHE: &str = "__pycache__";
-
 /// Observations and changes of a command in a sandbox.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 struct Report {
     seen: Observations,
     changes: Changes,
@@ -90,12 +93,15 @@ struct Report {
     refused: Vec<OsString>,
     /// Reason why the result may be another one on the requester's machine.
     doubt: Option<String>,
+    /// End of a test, as wait(2) encodes it. Other commands have a report only if they succeed.
+    status: i32,
+    /// Parts of the trace of a test.
+    sections: Vec<Section>,
 }
 
 impl Report {
     fn of_doubt(doubt: impl Into<String>) -> Self {
-        let doubt = Some(doubt.into());
-        Self { seen: BTreeMap::new(), changes: BTreeMap::new(), refused: Vec::new(), doubt }
+        Self { doubt: Some(doubt.into()), ..Self::default() }
     }
 }
 
@@ -169,6 +175,7 @@ pub struct RemoteCommand {
     layout: Layout,
     /// Paths that the command may change.
     writable: BTreeSet<PathBuf>,
+    is_test: bool,
 }
 
 /// Turns commands into thunks.
@@ -217,12 +224,18 @@ impl RemotePlanner {
         let directory = Footprint::from([(command.directory.clone(), Use::Exists.into())]);
         layout.add_all(&directory, &self.store, &sharing)?;
         layout.add_all(&prediction.own, &self.store, &sharing)?;
+        let is_test = options.is_test;
+        if is_test {
+            layout.mark_as_test();
+        }
         layout.add_view(VIEWS[1], &self.store)?;
         let written = prediction.common.iter().chain(&prediction.own);
         let written = written.filter(|(_, used)| used.kind >= Use::Written);
         let writable: BTreeSet<PathBuf> = written.map(|(path, _)| path.clone()).collect();
         let tag: Tag = RESULT.parse().map_err(only_here)?;
-        let mut spec = self.spec(&command, common.tree, &layout, &writable)?;
+        let temporary = system::temporary_directories().filter(|_| is_test);
+        let in_sandbox = temporary.map(|it| it.join(NO_FILE)).chain(writable.clone()).collect();
+        let mut spec = self.spec(&command, common.tree, &layout, &in_sandbox)?;
         spec.outputs.insert(tag.clone(), Output::required(path_in_own(RESULT)?));
         layout.add_to(&mut spec)?;
         if let Some(timeout) = options.timeout {
@@ -231,7 +244,7 @@ impl RemotePlanner {
         let thunk = Thunk::try_from(spec).map_err(only_here)?;
         let (name, bytes) = thunk.encode().map_err(only_here)?;
         self.store.put_bytes(&bytes).map_err(only_here)?;
-        Ok(RemoteCommand { name, thunk: Arc::new(thunk), tag, key, layout, writable })
+        Ok(RemoteCommand { name, thunk: Arc::new(thunk), tag, key, layout, writable, is_test })
     }
 
     fn common(&self, footprint: &Arc<Footprint>, sharing: &Sharing) -> Result<Common, OnlyHere> {
@@ -340,47 +353,53 @@ impl Recorder {
         reduction: &Reduction,
         is_reused: bool,
     ) -> Result<Result<RecordedEnd, OnlyHere>, BuildError> {
-        let (manifest, streams) = match self.check(command, reduction) {
+        let streams = [reduction.stdout.digest(), reduction.stderr.digest()];
+        if streams.iter().any(|stream| stream.length > limits::STREAM_BYTES) {
+            return Ok(Err(only_here(TOO_LONG)));
+        }
+        let report = self.report(reduction.outputs.get(&command.tag));
+        let (seen, report) = match report.and_then(|report| self.check(command, report)) {
             Ok(checked) => checked,
             Err(reason) => return Ok(Err(reason)),
         };
-        let manifest = Manifest::new(&self.store, manifest.0, manifest.1, streams, None)?;
+        let output = Some(self.output(streams)?);
+        if command.is_test {
+            let inputs = Inputs::of_sections(&self.store, &seen, report.sections)?;
+            let end = RecordedEnd::of(ExitStatus::from_raw(report.status));
+            return Ok(Ok(RecordedEnd { output, inputs, ..end }));
+        }
+        let manifest = Manifest::new(&self.store, seen, report.changes, streams, (None, 0))?;
         if let Err(error) = changes::repeat(&manifest.changes, &self.store) {
             // The command itself shows why.
             return Ok(Err(only_here(error)));
         }
         self.manifests.add(&self.store, command.key, &manifest)?;
-        let output = self.print(&manifest, true)?;
         let footprint = Some(manifest.footprint(&self.store));
-        let (code, signal, doubt) = (0, None, None);
-        Ok(Ok(RecordedEnd { code, signal, is_reused, doubt, output, footprint }))
+        Ok(Ok(RecordedEnd { is_reused, output, footprint, ..RecordedEnd::default() }))
     }
 
     /// Compares a report with this machine. Returns the observations that the command would have made here.
-    #[allow(clippy::type_complexity)] // the parts of a manifest
     fn check(
         &self,
         command: &RemoteCommand,
-        reduction: &Reduction,
-    ) -> Result<((BTreeMap<PathBuf, Observation>, Changes), [Digest; 2]), OnlyHere> {
-        let streams = [reduction.stdout.digest(), reduction.stderr.digest()];
-        if streams.iter().any(|stream| stream.length > limits::STREAM_BYTES) {
-            return Err(only_here(TOO_LONG));
-        }
-        let report = self.report(reduction.outputs.get(&command.tag))?;
+        mut report: Report,
+    ) -> Result<(BTreeMap<PathBuf, Observation>, Report), OnlyHere> {
         if let Some(doubt) = report.doubt {
             return Err(OnlyHere(doubt));
         }
+        if report.sections.len() > SECTIONS_MAX {
+            return Err(only_here("its report has too many sections"));
+        }
         // Python writes its cache if it can, but nothing depends on that.
-        let is_cache = |path: &Path| path.components().any(|step| step.as_os_str() == CACHE);
-        let refused = report.refused.iter().map(Path::new).filter(|path| !is_cache(path));
+        let refused = report.refused.iter().map(Path::new);
+        let refused = refused.filter(|path| !system::is_python_cache(path));
         for path in refused {
             if is_writable(path, true) || is_writable(path, false) {
                 return Err(OnlyHere(format!("it tried to change {}", path.display())));
             }
         }
         let mut seen = BTreeMap::new();
-        for (path, observation) in report.seen {
+        for (path, observation) in std::mem::take(&mut report.seen) {
             let path = PathBuf::from(path);
             if path.starts_with(OWN) {
                 continue;
@@ -392,14 +411,13 @@ impl Recorder {
             };
             seen.insert(path, here);
         }
-        let mut changes = report.changes;
-        for (path, change) in &mut changes {
+        for (path, change) in &mut report.changes {
             let path = Path::new(path);
             if !is_expected(path, &command.writable) || !change.adopt() {
                 return Err(OnlyHere(format!("it changed {}", path.display())));
             }
         }
-        Ok(((seen, changes), streams))
+        Ok((seen, report))
     }
 
     fn report(&self, output: Option<&OutputObject>) -> Result<Report, OnlyHere> {

@@ -52,8 +52,7 @@ impl Bench {
         Report {
             seen: [(self.path("work/in").into(), seen)].into(),
             changes: [(self.path("work/out").into(), Change::of_new_file(content, 0o644))].into(),
-            refused: Vec::new(),
-            doubt: None,
+            ..Report::default()
         }
     }
 

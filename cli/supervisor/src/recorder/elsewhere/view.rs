@@ -25,6 +25,8 @@ pub(super) struct View {
     /// Names in directories, in the order in which the machine lists them.
     pub(super) order: BTreeMap<OsString, Vec<OsString>>,
     pub(super) files: BTreeMap<OsString, FileView>,
+    /// A random number if the command runs tests. Its thunk succeeds whatever their verdicts are, so no memo may know it.
+    pub(super) test_run: Option<u64>,
 }
 
 /// Metadata of a file or directory.
@@ -55,7 +57,7 @@ impl FileView {
 impl View {
     /// Adds the files of another view.
     pub(super) fn extend(&mut self, other: Self) {
-        self.user = other.user;
+        (self.user, self.test_run) = (other.user, other.test_run);
         self.order.extend(other.order);
         self.files.extend(other.files);
     }

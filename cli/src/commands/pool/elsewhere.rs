@@ -1,4 +1,4 @@
-//! Commands of `mesh xargs` on other members.
+//! Commands of a pool on other members.
 //!
 //! The first commands run on this machine and show which files the others will use. Later ones are offered to other
 //! members while this machine is busy.
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use mesh_node::control::BuildSession;
 use mesh_node::driver::{Driver, Offload, Progress, Watcher};
 use mesh_protocol::name::{OutputRef, ThunkName};
+use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_sandbox::{Engine, EngineError, RunFuture, SandboxJob};
 use mesh_store::Store;
@@ -20,10 +21,10 @@ use mesh_supervisor::{
 };
 use tokio::sync::Notify;
 
-use super::Job;
+use super::Finished;
 use super::experience::Experience;
-use super::items::Items;
-use crate::args::XargsArgs;
+use crate::args::PoolArgs;
+use crate::commands::{members, short};
 
 /// Time for which no command is offered after nobody has claimed one.
 const PAUSE: Duration = Duration::from_secs(20);
@@ -40,7 +41,7 @@ const TIME_MIN: Duration = Duration::from_millis(20);
 /// Decides which commands other members run.
 pub(super) struct OtherMembers {
     elsewhere: Elsewhere,
-    experience: Experience,
+    pub(super) experience: Experience,
     /// Commands that other members ran, and those that came back.
     accepted: u64,
     refused: u64,
@@ -57,7 +58,7 @@ impl OtherMembers {
         store: &Store,
         home: &Path,
         directory: &Path,
-        args: &XargsArgs,
+        args: &PoolArgs,
     ) -> Option<Self> {
         let elsewhere = Elsewhere::open(store, home, directory, &args.share).await?;
         let experience = Experience::new(directory.to_owned());
@@ -79,31 +80,34 @@ impl OtherMembers {
 
     /// Returns true if other members run the commands, as far as anybody knows.
     pub(super) fn is_useful(&self) -> bool {
-        let (count, time) = self.here;
-        let is_worth_it = self.is_forced || time > TIME_MIN * count;
-        let is_accepted = self.refused < REFUSALS_MAX + self.accepted;
-        is_worth_it && is_accepted && !self.experience.is_empty() && !self.elsewhere.is_paused()
+        self.has_room(0)
     }
 
     /// Returns true if another command may be offered while `offered` have not ended.
     pub(super) fn has_room(&self, offered: usize) -> bool {
-        self.is_useful() && offered < 2 * lock(&self.elsewhere.workers).running.len() + AHEAD
+        !self.experience.is_empty() && self.accepts(offered)
     }
 
-    pub(super) fn predict(&self, items: &Items) -> Option<Prediction> {
-        self.experience.predict(items)
+    /// Returns the same for a command whose files are known.
+    pub(super) fn accepts(&self, offered: usize) -> bool {
+        let (count, time) = self.here;
+        let is_worth_it = self.is_forced || time > TIME_MIN * count;
+        let is_accepted = self.refused < REFUSALS_MAX + self.accepted;
+        let running = lock(&self.elsewhere.workers).running.len();
+        is_worth_it && is_accepted && !self.elsewhere.is_paused() && offered < 2 * running + AHEAD
     }
 
     /// Learns from a command that has ended.
-    pub(super) fn learn(&mut self, job: &mut Job) {
-        let Ok(end) = &mut job.end else { return };
-        if let Some(footprint) = end.footprint.take() {
-            self.experience.learn(&job.items, footprint);
+    pub(super) fn learn<T>(&mut self, finished: &mut Finished<T>) {
+        let Ok(end) = &mut finished.end else { return };
+        let of_tests = end.inputs.iter().flatten().map(|it| it.footprint(&self.elsewhere.store));
+        for footprint in end.footprint.take().into_iter().chain(of_tests) {
+            self.experience.learn(&finished.task.items, footprint);
         }
-        match job.is_remote {
+        match finished.member {
             _ if end.is_reused => {}
-            true => self.accepted += 1,
-            false => self.here = (self.here.0 + 1, self.here.1 + job.time),
+            Some(_) => self.accepted += 1,
+            None => self.here = (self.here.0 + 1, self.here.1 + finished.time),
         }
     }
 
@@ -146,6 +150,9 @@ struct Workers {
     offered: BTreeSet<ThunkName>,
     /// Offered commands that this machine runs instead.
     withdrawn: BTreeSet<ThunkName>,
+    /// The member that last started each command, and the names of all members.
+    places: BTreeMap<ThunkName, PeerId>,
+    names: BTreeMap<PeerId, String>,
     /// Reasons why commands came back.
     failures: BTreeMap<ThunkName, Arc<str>>,
     /// Time at which they are asked again, because nobody claimed a command.
@@ -165,7 +172,8 @@ impl Elsewhere {
     ) -> Option<Self> {
         let session = BuildSession::open(home).await.ok()??;
         let planner = RemotePlanner::new(store.clone(), home, directory, shared).ok()?;
-        let (workers, started) = (Arc::default(), Arc::new(Notify::new()));
+        let workers = Workers { names: members::names().unwrap_or_default(), ..Workers::default() };
+        let (workers, started) = (Arc::new(Mutex::new(workers)), Arc::new(Notify::new()));
         // A command that nobody else runs is recorded on this machine, without a sandbox.
         let policy =
             ForcePolicy { machine_attempts: 1, keep_going: true, ..ForcePolicy::default() };
@@ -210,15 +218,15 @@ impl Elsewhere {
         }
     }
 
-    /// Runs a command on another member, and makes its changes here. Returns why this machine has to run it; no reason
-    /// if it was withdrawn.
+    /// Runs a command on another member, and makes its changes here. Returns its end and the name of the member, or
+    /// why this machine has to run it; no reason if it was withdrawn.
     pub(super) async fn run(
         &self,
         recorder: &Recorder,
         command: RecordedCommand,
         prediction: &Prediction,
         options: RecordOptions,
-    ) -> Result<Result<RecordedEnd, Option<OnlyHere>>, BuildError> {
+    ) -> Result<Result<(RecordedEnd, String), Option<OnlyHere>>, BuildError> {
         let command = match self.planner.plan(command, prediction, options) {
             Ok(command) => command,
             Err(reason) => return Ok(Err(Some(reason))),
@@ -230,6 +238,10 @@ impl Elsewhere {
         let answer = self.driver.demand(output).await;
         let mut workers = lock(&self.workers);
         workers.offered.remove(&command.name);
+        let member = match workers.places.remove(&command.name) {
+            Some(peer) => workers.names.get(&peer).cloned().unwrap_or_else(|| short(peer)),
+            None => "another member".to_owned(),
+        };
         if let Err(error) = answer {
             let reason = workers.failures.remove(&command.name).unwrap_or(error.reason);
             let is_withdrawn = workers.withdrawn.remove(&command.name);
@@ -237,7 +249,10 @@ impl Elsewhere {
         }
         drop(workers);
         match self.store.find_reduction(command.name)? {
-            Some(reduction) => Ok(recorder.adopt(&command, &reduction, is_reused)?.map_err(Some)),
+            Some(reduction) => {
+                let adopted = recorder.adopt(&command, &reduction, is_reused)?;
+                Ok(adopted.map(|end| (end, member)).map_err(Some))
+            }
             None => Ok(Err(Some(OnlyHere("its result disappeared from the store".to_owned())))),
         }
     }
@@ -248,7 +263,8 @@ fn watcher(workers: Arc<Mutex<Workers>>, started: Arc<Notify>) -> Watcher {
     Box::new(move |progress| {
         let mut workers = lock(&workers);
         match progress {
-            Progress::Started(name, ..) => {
+            Progress::Started(name, _, at) => {
+                workers.places.extend(at.map(|at| (name, at)));
                 workers.running.insert(name);
                 started.notify_one();
             }

@@ -8,8 +8,7 @@ use std::sync::Arc;
 
 use mesh_supervisor::{Footprint, PathUse, Prediction, Use};
 
-use super::items::Items;
-use super::template::Part;
+use super::item::{Items, Part};
 
 /// Maximum number of paths that are remembered.
 const PATHS_MAX: usize = 50_000;
@@ -72,14 +71,19 @@ impl Experience {
         }
     }
 
-    /// Predicts the files for other items. Returns nothing if no command has succeeded yet, or if all of them write
-    /// to the same file.
-    pub(super) fn predict(&self, items: &Items) -> Option<Prediction> {
+    /// Predicts the files for other items, whose command used the `last` ones in an earlier call. Returns nothing if
+    /// no command has succeeded yet, or if all of them write to the same file.
+    pub(super) fn predict(&self, items: &Items, last: Option<Footprint>) -> Option<Prediction> {
         let is_shared = self.common.values().any(|used| used.kind >= Use::Written);
+        // Only a single command is sure not to write to the files of another one.
+        if self.is_empty() && items.is_empty() {
+            return last.map(|last| Prediction { common: Arc::new(last), own: Footprint::new() });
+        }
         if self.is_empty() || is_shared {
             return None;
         }
-        let mut own = Footprint::new();
+        let mut own = last.unwrap_or_default();
+        own.retain(|path, used| self.common.get(path) != Some(used));
         for (pattern, used) in &self.patterns {
             let path = PathBuf::from(OsString::from_vec(render(pattern, items)));
             let known = own.entry(path).or_insert(*used);
@@ -157,7 +161,7 @@ mod tests {
     #[test]
     fn files_that_contain_the_item_are_those_of_other_items() {
         let mut experience = Experience::new("/home/u".into());
-        assert!(experience.predict(&items(&["in/b.wav"])).is_none());
+        assert!(experience.predict(&items(&["in/b.wav"]), None).is_none());
         let used = footprint(&[
             ("/usr/lib/a.so", Use::Read),
             ("/home/u/in/a.wav", Use::Read),
@@ -165,7 +169,7 @@ mod tests {
             ("/home/u/data", Use::Read),
         ]);
         experience.learn(&items(&["in/a.wav"]), used);
-        let predicted = experience.predict(&items(&["in/b.wav"])).unwrap();
+        let predicted = experience.predict(&items(&["in/b.wav"]), None).unwrap();
         let common = footprint(&[("/usr/lib/a.so", Use::Read), ("/home/u/data", Use::Read)]);
         assert_eq!(*predicted.common, common);
         let own =
@@ -173,7 +177,7 @@ mod tests {
         assert_eq!(predicted.own, own);
         // Nothing new was learned, so the common part is the same object.
         experience.learn(&items(&["in/b.wav"]), own);
-        let again = experience.predict(&items(&["c"])).unwrap();
+        let again = experience.predict(&items(&["c"]), None).unwrap();
         assert!(Arc::ptr_eq(&again.common, &predicted.common));
     }
 
@@ -182,7 +186,7 @@ mod tests {
         let mut experience = Experience::new("/w".into());
         let used = footprint(&[("/lib/c", Use::Read), ("/w/7-small.txt", Use::Written)]);
         experience.learn(&items(&["7", "small"]), used);
-        let predicted = experience.predict(&items(&["8", "large"])).unwrap();
+        let predicted = experience.predict(&items(&["8", "large"]), None).unwrap();
         assert_eq!(predicted.own, footprint(&[("/w/8-large.txt", Use::Written)]));
     }
 
@@ -191,6 +195,6 @@ mod tests {
         let mut experience = Experience::new("/w".into());
         let used = footprint(&[("/lib/c", Use::Read), ("/w/log", Use::Changed)]);
         experience.learn(&items(&["a"]), used);
-        assert!(experience.predict(&items(&["b"])).is_none());
+        assert!(experience.predict(&items(&["b"]), None).is_none());
     }
 }

@@ -1,0 +1,22 @@
+//! Arguments of the commands that run many others: `mesh xargs` and `mesh test`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+#[derive(Args, Debug, Default)]
+pub(crate) struct PoolArgs {
+    /// Number of commands that run on this machine at the same time (default: the number of cores); with 1, no other
+    /// member runs any
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) jobs: Option<u32>,
+    /// Run everything on this machine
+    #[arg(long, conflicts_with = "remote_only")]
+    pub(crate) local: bool,
+    /// Run nothing on this machine that another member can run, once mesh knows which files it needs
+    #[arg(long)]
+    pub(crate) remote_only: bool,
+    /// Let other members read this file or directory, besides those of the project and the system
+    #[arg(long, value_name = "PATH")]
+    pub(crate) share: Vec<PathBuf>,
+}

@@ -1,0 +1,291 @@
+//! Runs recorded commands on the cores of this machine and on other members, several at a time.
+
+mod elsewhere;
+mod experience;
+pub(super) mod item;
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::time::{Duration, Instant, SystemTime};
+
+use mesh_store::Store;
+use mesh_supervisor::{
+    BuildError, Footprint, OnlyHere, Prediction, RecordOptions, RecordedCommand, RecordedEnd,
+    Recorder,
+};
+use tokio::runtime::Handle;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinSet;
+
+use self::elsewhere::{Elsewhere, OtherMembers, has_changed};
+use self::item::Items;
+use super::members;
+use crate::args::PoolArgs;
+use crate::config::home;
+use crate::error::CliError;
+use crate::exit;
+use crate::ui::stderr;
+
+/// A command to run.
+pub(super) struct Task<T> {
+    /// Data by which the caller knows it.
+    pub(super) tag: T,
+    pub(super) command: RecordedCommand,
+    pub(super) options: RecordOptions,
+    /// Words in which it differs from the other commands, and which may name its files.
+    pub(super) items: Items,
+}
+
+/// A command that has ended.
+pub(super) struct Finished<T> {
+    pub(super) task: Task<T>,
+    pub(super) started: SystemTime,
+    pub(super) time: Duration,
+    pub(super) end: Result<RecordedEnd, BuildError>,
+    /// Name of the other member that ran it.
+    pub(super) member: Option<String>,
+}
+
+/// End of the work on one command.
+enum Ended<T> {
+    Here(Finished<T>),
+    Elsewhere(Finished<T>),
+    /// It has to run on this machine, for this reason; none if it was withdrawn.
+    Returned(Task<T>, Option<OnlyHere>),
+}
+
+/// The commands that have not ended, and the places at which they run.
+pub(super) struct Pool<T> {
+    recorder: Recorder,
+    others: Option<OtherMembers>,
+    /// Maximum number of commands that run on this machine.
+    jobs: usize,
+    is_remote_only: bool,
+    works: JoinSet<Ended<T>>,
+    /// Number of commands that run here, and of those that are offered to other members.
+    here: usize,
+    elsewhere: usize,
+    /// Commands that wait for this machine.
+    waiting: VecDeque<Task<T>>,
+    /// No more commands start.
+    is_halted: bool,
+    interrupted: Signal,
+    terminated: Signal,
+    /// Exit code for the signal that this process has received.
+    pub(super) signalled: Option<u8>,
+}
+
+impl<T: Send + 'static> Pool<T> {
+    /// Creates a pool for commands in the project around `directory`.
+    pub(super) async fn open(
+        store: &Store,
+        directory: &Path,
+        args: &PoolArgs,
+    ) -> Result<Self, CliError> {
+        let home = home::directory()?;
+        let is_alone = || members::connected_workers().map_or(true, |workers| workers.is_empty());
+        // With one job, each command may depend on the previous one.
+        let others = match args.local || args.jobs == Some(1) || is_alone() {
+            true => None,
+            false => OtherMembers::open(store, &home, directory, args).await,
+        };
+        let cores = || std::thread::available_parallelism().map_or(1, usize::from);
+        let listen = |kind| signal(kind).map_err(CliError::io("listening to signals"));
+        Ok(Self {
+            recorder: Recorder::new(store.clone(), &home),
+            others,
+            jobs: args.jobs.map_or_else(cores, |jobs| jobs as usize),
+            is_remote_only: args.remote_only,
+            works: JoinSet::new(),
+            here: 0,
+            elsewhere: 0,
+            waiting: VecDeque::new(),
+            is_halted: false,
+            interrupted: listen(SignalKind::interrupt())?,
+            terminated: listen(SignalKind::terminate())?,
+            signalled: None,
+        })
+    }
+
+    /// Returns the number of commands that have started and not ended.
+    pub(super) fn running(&self) -> usize {
+        self.here + self.elsewhere
+    }
+
+    /// Returns the number of commands that can run at the same time, as far as it is known.
+    pub(super) fn width(&self) -> usize {
+        self.jobs + self.elsewhere
+    }
+
+    /// Returns true if another command can start somewhere.
+    pub(super) fn has_room(&self) -> bool {
+        let others = self.others.as_ref();
+        let is_wanted = !self.is_remote_only || !others.is_some_and(OtherMembers::is_useful);
+        let has_room = is_wanted && self.here < self.jobs
+            || others.is_some_and(|others| others.has_room(self.elsewhere));
+        has_room && !self.is_halted && self.waiting.len() < self.jobs
+    }
+
+    /// Adds files that all commands may use. Calls `footprint` only if there are other members.
+    pub(super) fn expect(&mut self, footprint: impl FnOnce() -> Footprint) {
+        if let Some(others) = &mut self.others {
+            others.experience.learn(&Items::new(), footprint());
+        }
+    }
+
+    /// Starts a command: here if a core is free, and otherwise on another member if its files are known.
+    pub(super) fn start(&mut self, mut task: Task<T>) {
+        task.options.is_one_of_many = true;
+        task.options.has_footprint = self.others.is_some();
+        // Other members repeat results, too.
+        let is_wanted = (self.is_remote_only || self.here >= self.jobs) && !task.options.is_new;
+        let others = self.others.as_ref().filter(|it| is_wanted && it.accepts(self.elsewhere));
+        let offer = others.and_then(|others| {
+            let last = self.recorder.last_footprint(&task.command);
+            Some((others.elsewhere(), others.experience.predict(&task.items, last)?))
+        });
+        match offer {
+            Some(offer) => {
+                self.elsewhere += 1;
+                self.spawn(task, Some(offer));
+            }
+            None => self.start_here(task),
+        }
+    }
+
+    /// Starts a command on this machine, as soon as it has room.
+    pub(super) fn start_here(&mut self, mut task: Task<T>) {
+        task.options.is_one_of_many = true;
+        self.waiting.push_back(task);
+        self.start_waiting();
+    }
+
+    fn start_waiting(&mut self) {
+        while !self.is_halted
+            && self.here < self.jobs
+            && let Some(task) = self.waiting.pop_front()
+        {
+            self.here += 1;
+            self.spawn(task, None);
+        }
+    }
+
+    fn spawn(&mut self, task: Task<T>, offer: Option<(Elsewhere, Prediction)>) {
+        let (recorder, runtime) = (self.recorder.clone(), Handle::current());
+        self.works.spawn_blocking(move || runtime.block_on(run(&recorder, task, offer)));
+    }
+
+    /// Returns true if no command runs, and none will.
+    pub(super) fn is_idle(&self) -> bool {
+        self.works.is_empty() && (self.is_halted || self.waiting.is_empty())
+    }
+
+    /// Waits until a command has ended, or until there may be room for another one. With `is_last`, no more commands
+    /// follow, so that free cores take back those that no member has started.
+    pub(super) async fn next(&mut self, is_last: bool) -> Result<Option<Finished<T>>, CliError> {
+        self.start_waiting();
+        if let Some(others) = self.others.as_ref().filter(|_| is_last && !self.is_remote_only) {
+            others.elsewhere().withdraw(self.jobs - self.here).await;
+        }
+        let signal = tokio::select! {
+            biased;
+            _ = self.interrupted.recv() => 2,
+            _ = self.terminated.recv() => 15,
+            ended = self.works.join_next() => {
+                let ended = ended.transpose().map_err(|error| CliError::new(exit::INTERNAL, error))?;
+                return Ok(ended.and_then(|ended| self.on_end(ended)));
+            }
+            () = has_changed(self.others.as_ref()) => return Ok(None),
+        };
+        // Processes on this machine get the signal from the recorder.
+        self.signalled = Some(exit::SIGNALLED + signal);
+        self.halt();
+        self.stop_others().await;
+        Ok(None)
+    }
+
+    fn on_end(&mut self, ended: Ended<T>) -> Option<Finished<T>> {
+        let mut finished = match ended {
+            Ended::Here(finished) => {
+                self.here -= 1;
+                finished
+            }
+            Ended::Elsewhere(finished) => {
+                self.elsewhere -= 1;
+                finished
+            }
+            Ended::Returned(task, reason) => {
+                self.elsewhere -= 1;
+                if let (Some(others), Some(reason)) = (&mut self.others, reason) {
+                    others.refuse(reason);
+                }
+                self.start_here(task);
+                return None;
+            }
+        };
+        if let Some(others) = &mut self.others {
+            others.learn(&mut finished);
+        }
+        Some(finished)
+    }
+
+    /// Starts no more commands.
+    pub(super) fn halt(&mut self) {
+        self.is_halted = true;
+    }
+
+    /// Returns true if no more commands start.
+    pub(super) fn is_halted(&self) -> bool {
+        self.is_halted
+    }
+
+    /// Starts no more commands, and ends those that run.
+    pub(super) async fn stop(&mut self) {
+        self.halt();
+        self.recorder.stop_all();
+        self.stop_others().await;
+    }
+
+    async fn stop_others(&self) {
+        if let Some(others) = &self.others {
+            others.elsewhere().stop().await;
+        }
+    }
+
+    /// Prints the reason why this machine ran all commands, if others were asked.
+    pub(super) fn explain_refusals(&self) {
+        if let Some(OnlyHere(reason)) = self.others.as_ref().and_then(OtherMembers::reason) {
+            stderr::write_line(format_args!("mesh: no other member ran a command: {reason}"));
+        }
+    }
+}
+
+/// Ends the commands that an error leaves behind. The runtime would wait for them.
+impl<T> Drop for Pool<T> {
+    fn drop(&mut self) {
+        self.recorder.stop_all();
+    }
+}
+
+async fn run<T>(
+    recorder: &Recorder,
+    task: Task<T>,
+    offer: Option<(Elsewhere, Prediction)>,
+) -> Ended<T> {
+    let (started, begin) = (SystemTime::now(), Instant::now());
+    let finished =
+        |task, end, member| Finished { task, started, time: begin.elapsed(), end, member };
+    let (command, options) = (task.command.clone(), task.options);
+    let Some((elsewhere, prediction)) = offer else {
+        let end = recorder.run(command, options).await;
+        return Ended::Here(finished(task, end, None));
+    };
+    if let Some(known) = recorder.repeat(&command, options).transpose() {
+        return Ended::Elsewhere(finished(task, known, None));
+    }
+    match elsewhere.run(recorder, command, &prediction, options).await {
+        Ok(Ok((end, member))) => Ended::Elsewhere(finished(task, Ok(end), Some(member))),
+        Ok(Err(reason)) => Ended::Returned(task, reason),
+        Err(error) => Ended::Elsewhere(finished(task, Err(error), None)),
+    }
+}

@@ -1,0 +1,365 @@
+//! `mesh test`: runs test suites, and remembers the verdict of each test with its inputs.
+//!
+//! ```text
+//!   suite ─list─▶ tests ─▶ same inputs as in the record? ─yes─────────────────────▶ report
+//!                                     │ no                                            ▲
+//!                                     ▼                                               │
+//!                                  shards ─▶ pool ─▶ transcript ─▶ blame ─▶ record ───┘
+//!                                     ▲                              │
+//!                                     └──── the rest, and retries ───┘
+//! ```
+
+mod blame;
+mod record;
+mod report;
+mod runner;
+mod shards;
+
+use std::collections::BTreeMap;
+use std::io::Read;
+use std::time::Duration;
+
+use mesh_store::Store;
+use mesh_supervisor::{InputChecker, RecordOptions, RecordedCommand, RecordedEnd};
+
+use self::blame::ShardEnd;
+use self::record::{LastRun, Record};
+use self::report::{Report, TestResult};
+use self::runner::{Suite, Test, Verdict};
+use self::shards::Shards;
+use super::pool::{Finished, Pool, Task};
+use super::{counted, print_line, runtime};
+use crate::args::TestArgs;
+use crate::error::CliError;
+use crate::exit;
+use crate::ui::stderr;
+
+/// Longest start of a program that is assumed. The listing, which gives the estimate, may load much more.
+const START_MAX: Duration = Duration::from_millis(500);
+
+/// Maximum size of the output of one test that is kept. The middle of a longer one is left out.
+const OUTPUT_BYTES_MAX: usize = 256 * 1024;
+
+/// Number of tests that `--explain` names for each reason, unless it is `--verbose`.
+const NAMES_SHOWN: usize = 5;
+
+/// Position of a suite, and positions of some of its tests; none for the listing.
+type Shard = (usize, Vec<usize>);
+
+/// A suite while its tests run.
+struct SuiteRun {
+    suite: Suite,
+    record: Record,
+    /// The record has to be written.
+    has_changed: bool,
+    shards: Shards,
+    /// Tests that have run and will run again, by position.
+    attempts: BTreeMap<usize, Attempts>,
+}
+
+/// Runs of one test in this call.
+#[derive(Default)]
+struct Attempts {
+    runs: u32,
+    failures: u32,
+    /// Output of the last failure.
+    output: String,
+}
+
+struct Run<'a> {
+    args: &'a TestArgs,
+    store: &'a Store,
+    suites: Vec<SuiteRun>,
+    pool: Pool<Shard>,
+    report: Report<'a>,
+    code: u8,
+}
+
+pub(crate) fn run(store: &Store, args: &TestArgs) -> Result<u8, CliError> {
+    let directory = std::env::current_dir().map_err(CliError::io("."))?;
+    let report = Report::new(args)?;
+    let suites = runner::suites(args, &directory)?.into_iter().map(|suite| {
+        let record = Record::of(&suite.listing)?;
+        let (shards, attempts) = Default::default();
+        Ok(SuiteRun { suite, record, has_changed: false, shards, attempts })
+    });
+    let suites = suites.collect::<Result<_, CliError>>()?;
+    runtime::start()?.block_on(async {
+        let pool = Pool::open(store, &directory, &args.pool).await?;
+        let mut run = Run { args, store, suites, pool, report, code: exit::SUCCESS };
+        let ended = run.all().await;
+        // Verdicts are kept whatever has ended the run.
+        run.suites.iter().filter(|it| it.has_changed).try_for_each(|it| it.record.write())?;
+        ended.map(|()| run.pool.signalled.unwrap_or(run.code))
+    })
+}
+
+impl Run<'_> {
+    async fn all(&mut self) -> Result<(), CliError> {
+        self.list().await?;
+        if self.pool.is_halted() {
+            return Ok(());
+        }
+        let selected = self.select();
+        if self.args.list {
+            let names = self.suites.iter().zip(&selected);
+            let mut names =
+                names.flat_map(|(run, all)| all.iter().map(|at| &run.record.tests[*at].name));
+            return names.try_for_each(print_line);
+        }
+        self.report.total = selected.iter().map(Vec::len).sum();
+        if self.report.total == 0 && self.args.shard.is_none() {
+            self.code =
+                self.suites.first().map_or(exit::SUCCESS, |it| it.suite.runner.empty_code());
+        }
+        let mut checker = InputChecker::new(self.store.clone());
+        for (suite, positions) in selected.iter().enumerate() {
+            self.queue(suite, positions, &mut checker)?;
+        }
+        self.run_shards().await?;
+        self.report.close()?;
+        if !self.args.quiet {
+            self.pool.explain_refusals();
+        }
+        Ok(())
+    }
+
+    /// Lists the tests of the suites whose lists may have changed.
+    async fn list(&mut self) -> Result<(), CliError> {
+        let mut checker = InputChecker::new(self.store.clone());
+        for (at, SuiteRun { suite, record, .. }) in self.suites.iter().enumerate() {
+            match record.listing.filter(|it| !self.args.no_memo && checker.change(it).is_none()) {
+                Some(inputs) => self.pool.expect(|| inputs.footprint(self.store)),
+                None => self.pool.start_here(task((at, Vec::new()), suite.listing.clone(), None)),
+            }
+        }
+        while !self.pool.is_idle() {
+            let finished = self.pool.next(true).await?.filter(|_| !self.pool.is_halted());
+            let Some(Finished { task, end, time, .. }) = finished else { continue };
+            let (run, mut end) = (&mut self.suites[task.tag.0], end?);
+            let output = output_of(&mut end)?;
+            if end.code != 0 {
+                stderr::write(runner::for_people(&output));
+                let text = format!("cannot list the tests of {}: {}", run.suite.name, end.status());
+                return Err(CliError::new(end.code, text));
+            }
+            run.record.set_tests(run.suite.runner.tests(&output));
+            run.record.listing = end.inputs.pop().and_then(Result::ok);
+            (run.record.listing_time, run.has_changed) = (time, true);
+        }
+        Ok(())
+    }
+
+    /// Returns the positions of the tests that the command line selects, for each suite.
+    fn select(&self) -> Vec<Vec<usize>> {
+        let (filter, (part, parts)) = (&self.args.filter, self.args.shard.unwrap_or((1, 1)));
+        let is_wanted =
+            |test: &Test| filter.is_empty() || filter.iter().any(|it| test.name.contains(it));
+        let mut turns = (1..=parts).cycle();
+        let select = |SuiteRun { record: Record { tests, .. }, .. }: &SuiteRun| {
+            let wanted: Vec<usize> = (0..tests.len()).filter(|at| is_wanted(&tests[*at])).collect();
+            let own = shards::units(tests, &wanted).filter(|_| turns.next() == Some(part));
+            own.flatten().copied().collect()
+        };
+        self.suites.iter().map(select).collect()
+    }
+
+    /// Reports the tests whose verdicts are known, and queues the others.
+    fn queue(
+        &mut self,
+        suite: usize,
+        positions: &[usize],
+        checker: &mut InputChecker,
+    ) -> Result<(), CliError> {
+        let (args, run) = (self.args, &mut self.suites[suite]);
+        let (record, tests) = (&run.record, &run.record.tests);
+        let mut reason = |at: &usize| match args.no_memo || args.repeat.is_some() {
+            true => Some("the command line asks for it".to_owned()),
+            false => record.reason_to_run(&tests[*at], args.remember_failures, checker),
+        };
+        let (mut known, mut due, mut reasons) =
+            (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
+        for unit in shards::units(tests, positions) {
+            match unit.iter().find_map(&mut reason) {
+                Some(reason) => {
+                    due.extend(unit);
+                    reasons.entry(reason).or_default().extend(unit.iter().map(|at| &tests[*at]));
+                }
+                None => known.extend(unit),
+            }
+        }
+        if args.explain {
+            reasons.iter().for_each(|(reason, tests)| explain(&run.suite, reason, tests, args));
+        }
+        // Other members need what these tests used last time.
+        let earlier = due
+            .iter()
+            .filter_map(|at: &usize| record.runs.get(&tests[*at].name)?.inputs.clone().ok());
+        for inputs in earlier.collect::<std::collections::BTreeSet<_>>() {
+            self.pool.expect(|| inputs.footprint(self.store));
+        }
+        let start = run.suite.runner.runs_several().then(|| record.listing_time.min(START_MAX));
+        run.shards =
+            Shards::new(tests, &due, start, |test| Some(record.runs.get(&test.name)?.time));
+        known.into_iter().try_for_each(|at| self.conclude(suite, at))
+    }
+
+    async fn run_shards(&mut self) -> Result<(), CliError> {
+        loop {
+            if self.args.fail_fast && self.code != exit::SUCCESS && !self.pool.is_halted() {
+                self.pool.stop().await;
+            }
+            while self.pool.has_room()
+                && let Some(task) = self.next_shard()
+            {
+                self.pool.start(task);
+            }
+            if self.pool.is_idle() {
+                return Ok(());
+            }
+            self.report.draw(self.pool.running());
+            let is_last = self.suites.iter().all(|run| run.shards.urgency().is_none());
+            match self.pool.next(is_last).await? {
+                // A test that was interrupted has not failed.
+                Some(finished) if !self.pool.is_halted() => self.on_end(finished)?,
+                _ => {}
+            }
+        }
+    }
+
+    fn next_shard(&mut self) -> Option<Task<Shard>> {
+        let (suite, run) =
+            self.suites.iter_mut().enumerate().max_by_key(|(_, run)| run.shards.urgency())?;
+        let shard = run.shards.take(self.pool.width())?;
+        let words = run.suite.runner.run(&run.tests(&shard));
+        let command = RecordedCommand { words, ..run.suite.listing.clone() };
+        Some(task((suite, shard), command, self.args.timeout.map(Duration::from)))
+    }
+
+    fn on_end(&mut self, finished: Finished<Shard>) -> Result<(), CliError> {
+        let Finished { task: Task { tag: (suite, shard), .. }, end, time, member, .. } = finished;
+        let (run, mut end) = (&mut self.suites[suite], end?);
+        let blame = run.blame(&shard, &mut end)?;
+        run.shards.fixed.extend(blame.again);
+        let mean = time.div_f64(blame.ended.len().max(1) as f64);
+        let (mut again, mut concluded) = (Vec::new(), Vec::new());
+        for (at, case) in blame.ended {
+            let inputs = match end.inputs.get(case.section) {
+                _ if case.verdict.is_none() => Err("the last run did not end regularly".to_owned()),
+                Some(inputs) => inputs.clone(),
+                None => {
+                    Err(end.doubt.clone().unwrap_or_else(|| "its inputs are not known".to_owned()))
+                }
+            };
+            let verdict = case.verdict.unwrap_or(Verdict::Failed);
+            let output =
+                if verdict == Verdict::Failed { shortened(case.output) } else { String::new() };
+            let time = case.time.map_or(mean, |own| own.min(time));
+            let runs =
+                run.add(at, LastRun { verdict, time, output, member: member.clone(), inputs });
+            let is_retried = verdict == Verdict::Failed && runs <= self.args.retries;
+            match is_retried || self.args.repeat.is_some_and(|count| runs < count) {
+                true => again.push(at),
+                false => concluded.push(at),
+            }
+        }
+        run.shards.fixed.extend(Some(again).filter(|again| !again.is_empty()));
+        concluded.into_iter().try_for_each(|at| self.conclude(suite, at))
+    }
+
+    /// Reports a test that does not run again.
+    fn conclude(&mut self, suite: usize, at: usize) -> Result<(), CliError> {
+        let run = &mut self.suites[suite];
+        let name = run.record.tests[at].name.clone();
+        let last = &run.record.runs[&name];
+        let Attempts { runs, failures, output } = run.attempts.remove(&at).unwrap_or_default();
+        let verdict =
+            if failures > 0 && self.args.repeat.is_some() { Verdict::Failed } else { last.verdict };
+        if verdict == Verdict::Failed {
+            self.code = run.suite.runner.failure_code();
+        }
+        self.report.add(TestResult {
+            suite: run.suite.name.clone(),
+            name,
+            verdict,
+            cached: runs == 0,
+            runs,
+            failures,
+            seconds: last.time.as_secs_f64(),
+            worker: last.member.clone(),
+            output: if runs == 0 { last.output.clone() } else { output },
+        })
+    }
+}
+
+impl SuiteRun {
+    fn tests(&self, positions: &[usize]) -> Vec<&Test> {
+        positions.iter().map(|at| &self.record.tests[*at]).collect()
+    }
+
+    fn blame(&self, shard: &[usize], end: &mut RecordedEnd) -> Result<blame::Blame, CliError> {
+        let (output, runner, is_timed_out) =
+            (&output_of(end)?, &self.suite.runner, end.is_timed_out);
+        let code = (end.signal.is_none() && !is_timed_out).then_some(end.code);
+        let transcript = runner.transcript(&self.tests(shard), output, code);
+        // If a command is one test, its status is the verdict.
+        let has_failed = code.is_none_or(|code| code != 0 && runner.runs_several());
+        let end = ShardEnd { failure: has_failed.then(|| end.status()), is_timed_out, output };
+        Ok(blame::assign(&self.record.tests, shard, transcript, &end))
+    }
+
+    /// Records a run of a test, and returns how often the test has run.
+    fn add(&mut self, at: usize, mut run: LastRun) -> u32 {
+        let attempts = self.attempts.entry(at).or_default();
+        attempts.runs += 1;
+        if run.verdict == Verdict::Failed {
+            attempts.failures += 1;
+            attempts.output.clone_from(&run.output);
+        }
+        if (1..attempts.runs).contains(&attempts.failures) {
+            run.inputs = Err("the last run was flaky".to_owned());
+        }
+        self.shards.measure(run.time);
+        self.record.runs.insert(self.record.tests[at].name.clone(), run);
+        self.has_changed = true;
+        attempts.runs
+    }
+}
+
+fn task(tag: Shard, command: RecordedCommand, timeout: Option<Duration>) -> Task<Shard> {
+    let options = RecordOptions { is_test: true, timeout, ..RecordOptions::default() };
+    Task { tag, command, options, items: Vec::new() }
+}
+
+fn output_of(end: &mut RecordedEnd) -> Result<String, CliError> {
+    let mut bytes = Vec::new();
+    if let Some([output, _]) = &mut end.output {
+        output.read_to_end(&mut bytes).map_err(CliError::io("a temporary file"))?;
+    }
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn shortened(mut output: String) -> String {
+    if output.len() > OUTPUT_BYTES_MAX {
+        let half = OUTPUT_BYTES_MAX / 2;
+        let middle =
+            output.floor_char_boundary(half)..output.ceil_char_boundary(output.len() - half);
+        let note = format!("\nmesh: {} left out\n", counted(middle.len(), "byte"));
+        output.replace_range(middle, &note);
+    }
+    output
+}
+
+fn explain(suite: &Suite, reason: &str, tests: &[&Test], args: &TestArgs) {
+    stderr::write_line(format_args!(
+        "mesh: running {} of {}: {reason}",
+        counted(tests.len(), "test"),
+        suite.name
+    ));
+    let (shown, more) =
+        tests.split_at(if args.verbose { tests.len() } else { tests.len().min(NAMES_SHOWN) });
+    shown.iter().for_each(|test| stderr::write_line(format_args!("  {}", test.name)));
+    if !more.is_empty() {
+        stderr::write_line(format_args!("  and {} more", more.len()));
+    }
+}

@@ -1,0 +1,93 @@
+//! Verdicts and durations of earlier runs.
+//!
+//! Each suite has one file in `MESH_HOME/tests`. Nothing depends on these files: without them, tests run again.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use mesh_protocol::name::Digest;
+use mesh_supervisor::{InputChecker, Inputs, RecordedCommand};
+use serde::{Deserialize, Serialize};
+
+use super::runner::{Test, Verdict};
+use crate::config::home;
+use crate::error::CliError;
+use crate::history;
+
+/// Maximum number of suites. The files of others are removed, the oldest first.
+const SUITES_MAX: usize = 1000;
+
+/// Everything that is known about one suite.
+#[derive(Default, Serialize, Deserialize)]
+pub(super) struct Record {
+    #[serde(skip)]
+    path: PathBuf,
+    /// Digest of the environment and of all else that its commands inherit.
+    surroundings: Option<Digest>,
+    pub(super) tests: Vec<Test>,
+    /// Inputs and duration of the command that listed them.
+    pub(super) listing: Option<Inputs>,
+    pub(super) listing_time: Duration,
+    pub(super) runs: BTreeMap<String, LastRun>,
+}
+
+/// The last run of a test.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct LastRun {
+    pub(super) verdict: Verdict,
+    pub(super) time: Duration,
+    /// Its output, if it failed.
+    pub(super) output: String,
+    /// Name of the other member that ran it.
+    pub(super) member: Option<String>,
+    /// Inputs with which the verdict holds, or the reason why the test has to run again.
+    pub(super) inputs: Result<Inputs, String>,
+}
+
+impl Record {
+    /// Reads the record of the suite that this command lists.
+    pub(super) fn of(listing: &RecordedCommand) -> Result<Self, CliError> {
+        let name = Digest::of(format!("{:?}", (&listing.directory, &listing.words)).as_bytes());
+        let path = home::directory()?.join("tests").join(name.hex());
+        let mut record = Self { path: path.clone(), ..history::read(&path) };
+        let surroundings = listing.key_of_many()?;
+        if record.surroundings.replace(surroundings) != Some(surroundings) {
+            record.listing = None;
+            for run in record.runs.values_mut() {
+                run.inputs =
+                    Err("the environment or the limits of the process have changed".to_owned());
+            }
+        }
+        Ok(record)
+    }
+
+    /// Replaces the list of tests, and forgets those that no longer exist.
+    pub(super) fn set_tests(&mut self, mut tests: Vec<Test>) {
+        let mut names = std::collections::BTreeSet::new();
+        tests.retain(|test| names.insert(test.name.clone()));
+        self.runs.retain(|name, _| names.contains(name));
+        self.tests = tests;
+    }
+
+    /// Returns the reason why a test has to run, if there is one.
+    pub(super) fn reason_to_run(
+        &self,
+        test: &Test,
+        keeps_failures: bool,
+        checker: &mut InputChecker,
+    ) -> Option<String> {
+        match self.runs.get(&test.name) {
+            None => Some("no earlier run is known".to_owned()),
+            Some(run) if run.verdict == Verdict::Failed && !keeps_failures => {
+                Some("the last run failed".to_owned())
+            }
+            Some(LastRun { inputs: Err(doubt), .. }) => Some(doubt.clone()),
+            Some(LastRun { inputs: Ok(inputs), .. }) => checker.change(inputs),
+        }
+    }
+
+    pub(super) fn write(&self) -> Result<(), CliError> {
+        history::write(&self.path, self, SUITES_MAX)
+    }
+}

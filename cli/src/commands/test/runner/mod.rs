@@ -1,0 +1,203 @@
+//! Test runners: how each lists its tests, runs some of them, and reports their verdicts.
+
+mod gtest;
+mod libtest;
+mod lines;
+mod pytest;
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use mesh_supervisor::RecordedCommand;
+use serde::{Deserialize, Serialize};
+
+use crate::args::TestArgs;
+use crate::error::CliError;
+use crate::exit;
+
+/// One test.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Test {
+    pub(super) name: String,
+    /// The file that has to be loaded for it, if a suite has several. Tests of one file stay in their order.
+    pub(super) file: Option<String>,
+    /// It shares a fixture with the previous test, so that they only run together.
+    pub(super) is_tied: bool,
+}
+
+impl Test {
+    pub(super) fn named(name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..Self::default() }
+    }
+}
+
+/// End of a test.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Verdict {
+    Passed,
+    Skipped,
+    Failed,
+}
+
+/// A test that has begun, according to the output of its runner.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Case {
+    pub(super) name: String,
+    /// None if the runner ended first.
+    pub(super) verdict: Option<Verdict>,
+    pub(super) time: Option<Duration>,
+    pub(super) output: String,
+    /// Its section of the trace.
+    pub(super) section: usize,
+}
+
+/// Output of a runner.
+#[derive(Clone, PartialEq, Debug, Default)]
+pub(super) struct Transcript {
+    pub(super) cases: Vec<Case>,
+    /// Something has failed outside of all tests, such as a shared fixture.
+    pub(super) has_stray_failure: bool,
+}
+
+/// A kind of test suite. Its commands print everything to one stream.
+pub(super) trait Runner {
+    /// Returns the command that lists the tests.
+    fn list(&self) -> Vec<OsString>;
+
+    /// Parses the output of that command.
+    fn tests(&self, output: &str) -> Vec<Test>;
+
+    /// Returns the command that runs these tests, one after the other.
+    fn run(&self, tests: &[&Test]) -> Vec<OsString>;
+
+    /// Parses the output of that command. `code` is its exit status, unless a signal ended it.
+    fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript;
+
+    /// Returns true if one command can run several tests.
+    fn runs_several(&self) -> bool {
+        true
+    }
+
+    /// Returns the exit status of a run in which a test has failed.
+    fn failure_code(&self) -> u8 {
+        exit::FOUND_WRONG
+    }
+
+    /// Returns the exit status of a run without tests.
+    fn empty_code(&self) -> u8 {
+        exit::SUCCESS
+    }
+}
+
+/// The tests of one program.
+pub(super) struct Suite {
+    pub(super) name: String,
+    pub(super) runner: Box<dyn Runner>,
+    /// The command that lists the tests. Those that run them have the same directory and environment.
+    pub(super) listing: RecordedCommand,
+}
+
+impl Suite {
+    fn new(name: &Path, runner: impl Runner + 'static, directory: &Path) -> Self {
+        let listing = RecordedCommand::new(runner.list(), directory.to_owned());
+        Self { name: name.display().to_string(), runner: Box::new(runner), listing }
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Gtest,
+    Libtest,
+    Pytest,
+    Lines,
+}
+
+const KINDS: [(&str, Kind); 4] = [
+    ("gtest", Kind::Gtest),
+    ("libtest", Kind::Libtest),
+    ("pytest", Kind::Pytest),
+    ("lines", Kind::Lines),
+];
+
+/// Returns the suites that the command line names. Cargo builds those of a package.
+pub(super) fn suites(args: &TestArgs, directory: &Path) -> Result<Vec<Suite>, CliError> {
+    let named = KINDS.iter().find(|(name, _)| args.paths.first().is_some_and(|it| it == *name));
+    let given = &args.paths[usize::from(named.is_some())..];
+    let here = [PathBuf::from(".")];
+    let (mut suites, mut of_pytest) = (Vec::new(), Vec::new());
+    for path in if given.is_empty() { &here } else { given } {
+        let (file, arguments) = (directory.join(path), &args.arguments[..]);
+        match named.map_or_else(|| kind_of(path), |(_, kind)| Ok(*kind))? {
+            Kind::Pytest => of_pytest.push(path.into()),
+            Kind::Libtest if path.is_dir() => suites.extend(libtest::of_package(path, args)?),
+            _ if path.metadata().map_err(CliError::io(path))?.is_dir() => {
+                let text = format!("{} is a directory", path.display());
+                return Err(CliError::new(exit::USAGE, text).hint("name a file with tests"));
+            }
+            Kind::Libtest => {
+                suites.push(Suite::new(path, libtest::Libtest::new(file, arguments), directory))
+            }
+            Kind::Gtest => {
+                suites.push(Suite::new(path, gtest::Gtest::new(file, arguments), directory))
+            }
+            Kind::Lines => {
+                suites.push(Suite::new(path, lines::Lines::new(file, arguments), directory))
+            }
+        }
+    }
+    if !of_pytest.is_empty() {
+        // Without paths, the configuration of pytest selects them.
+        of_pytest.truncate(given.len());
+        let runner = pytest::Pytest::new([&of_pytest[..], &args.arguments].concat());
+        suites.push(Suite::new("pytest".as_ref(), runner, directory));
+    }
+    Ok(suites)
+}
+
+/// Recognises a suite without running it: a program that is none may do anything.
+fn kind_of(path: &Path) -> Result<Kind, CliError> {
+    let text = path.to_string_lossy();
+    let kind = if text.ends_with(".py") || text.contains(".py::") {
+        Some(Kind::Pytest)
+    } else if path.is_dir() {
+        let path = path.canonicalize().map_err(CliError::io(path))?;
+        path.ancestors().find_map(|directory| {
+            let is_package = directory.join("Cargo.toml").exists();
+            is_package.then_some(Kind::Libtest).or(pytest::is_in(directory).then_some(Kind::Pytest))
+        })
+    } else {
+        let program = std::fs::read(path).map_err(CliError::io(path))?;
+        let marks = [
+            ("gtest_", Kind::Gtest),
+            ("_ZN7testing4Test", Kind::Gtest),
+            ("RUST_TEST_THREADS", Kind::Libtest),
+        ];
+        let is_marked =
+            |(mark, _): &(&str, Kind)| memchr::memmem::find(&program, mark.as_bytes()).is_some();
+        marks
+            .into_iter()
+            .rfind(is_marked)
+            .map(|(_, kind)| kind)
+            .filter(|_| program.starts_with(b"\x7fELF"))
+    };
+    kind.ok_or_else(|| {
+        CliError::new(exit::USAGE, format!("cannot recognise a test suite in {text}"))
+            .hint("name its kind and its path: mesh test gtest|libtest|pytest|lines PATH")
+    })
+}
+
+/// Returns the words of a command, followed by more.
+fn followed_by<T: Into<OsString>>(
+    words: &[OsString],
+    more: impl IntoIterator<Item = T>,
+) -> Vec<OsString> {
+    words.iter().cloned().chain(more.into_iter().map(Into::into)).collect()
+}
+
+/// Returns the output of a runner without the lines that are meant for mesh.
+pub(super) fn for_people(output: &str) -> String {
+    output.split_inclusive('\n').filter(|line| !line.contains(pytest::EVENT)).collect()
+}

@@ -1,0 +1,134 @@
+"""Lists or runs tests for `mesh test`: python -c THIS MARK COUNT [FILE NAME]… ARGUMENT…
+
+With a COUNT of 0, lists the tests. Otherwise, each file runs in a copy of this process, so that its tests depend only
+on the modules that they import themselves. Events are lines of JSON after a record separator (RFC 7464).
+"""
+
+import sys
+
+# As with the program `pytest`, the working directory is not searched for modules.
+if sys.path[:1] == [""]:
+    del sys.path[0]
+
+import json
+import os
+import pathlib
+import shutil
+import tempfile
+
+import pytest
+
+# pytest redirects the standard streams.
+EVENTS = os.fdopen(os.dup(1), "w")
+
+
+def emit(event, value):
+    sys.stdout.flush()
+    print("\x1e" + json.dumps({event: value}), file=EVENTS, flush=True)
+
+
+class Plugin:
+    def __init__(self, scratch):
+        self.scratch = scratch
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_cmdline_main(self, config):
+        # The usual directories are shared with other runs, which would change the inputs of this one.
+        config.option.basetemp = os.path.join(self.scratch, "tmp")
+        if hasattr(config.option, "numprocesses"):
+            config.option.numprocesses = 0
+        yield
+
+
+class Lister(Plugin):
+    def pytest_collection_finish(self, session):
+        shared = {owner for item in session.items for owner in fixture_owners(item)}
+        previous = set()
+        for item in session.items:
+            owners = shared.intersection(item.listchain())
+            emit("test", {"name": item.nodeid, "file": str(item.path), "is_tied": bool(owners & previous)})
+            previous = owners
+
+
+def fixture_owners(item):
+    """Yields the class or the file of a test if its fixtures live longer than the test."""
+    fixtures = getattr(getattr(item, "_fixtureinfo", None), "name2fixturedefs", {})
+    for *_, fixture in fixtures.values():
+        if fixture.scope != "function" and fixture.argname not in ("tmp_path_factory", "pytestconfig"):
+            yield fixture.scope == "class" and item.getparent(pytest.Class) or item.getparent(pytest.File)
+
+
+class Reporter(Plugin):
+    def __init__(self, scratch, file, names):
+        super().__init__(scratch)
+        self.file, self.names, self.reports = file, names, []
+        # pytest searches all directories named `test*` for a conftest.py. If it looked at the other files of that
+        # name, this one would depend on them.
+        self.patch, is_dir = pytest.MonkeyPatch(), pathlib.Path.is_dir
+        self.patch.setattr(pathlib.Path, "is_dir", lambda path, **how: path.suffix != ".py" and is_dir(path, **how))
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection(self, session):
+        self.patch.undo()
+        session.config.args[:] = [self.file]
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_ignore_collect(self, collection_path):
+        # Otherwise, pytest looks at each file beside this one.
+        return not (self.file + "/").startswith(f"{collection_path}/")
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_collection_modifyitems(self, items):
+        items[:] = [item for item in items if item.nodeid in self.names]
+
+    def pytest_runtest_logstart(self, nodeid):
+        self.reports = []
+        emit("begin", nodeid)
+
+    def pytest_runtest_logreport(self, report):
+        self.reports.append(report)
+
+    def pytest_runtest_logfinish(self):
+        failures = [report.longreprtext + "\n" for report in self.reports if report.failed]
+        captured = [f"--- {title}\n{text}" for report in self.reports[-1:] for title, text in report.sections]
+        # A subtest that is skipped has a context, and says nothing about its test.
+        is_skipped = any(report.skipped and not hasattr(report, "context") for report in self.reports)
+        verdict = "failed" if failures else "skipped" if is_skipped else "passed"
+        seconds = sum(report.duration for report in self.reports)
+        emit("end", [verdict, seconds, "".join(failures + captured) if failures else ""])
+
+
+def run_pytest(arguments, plugin, *more):
+    scratch = tempfile.mkdtemp(prefix="mesh-pytest-")
+    try:
+        return int(pytest.main([*arguments, "-q", "-o", f"cache_dir={scratch}/cache"], [plugin(scratch, *more)]))
+    finally:
+        shutil.rmtree(scratch, ignore_errors=True)
+
+
+def main(mark, count, *rest):
+    pairs, arguments = rest[: 2 * int(count)], rest[2 * int(count) :]
+    sys.argv = ["pytest", *arguments]
+    if not pairs:
+        status = run_pytest([*arguments, "--collect-only", "-qq"], Lister)
+        return 0 if status == pytest.ExitCode.NO_TESTS_COLLECTED else status
+    # The listing has compiled the modules.
+    sys.dont_write_bytecode = True
+    files = {}
+    for file, name in zip(pairs[::2], pairs[1::2]):
+        files.setdefault(file, set()).add(name)
+    for file, names in files.items():
+        os.path.exists(mark)
+        emit("file", None)
+        if not (child := os.fork()):
+            return run_pytest(arguments, Reporter, file, names)
+        status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+        if status < 0:
+            os.kill(os.getpid(), -status)
+        if status:
+            # mesh shows the failure, and runs the other files with another command.
+            return status
+    return 0
+
+
+sys.exit(main(*sys.argv[1:]))

@@ -1,0 +1,106 @@
+//! Suites of pytest 7 or newer. `pytest.py` runs it, and reports events.
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use mesh_supervisor::SECTION_MARK;
+use serde::Deserialize;
+
+use super::{Case, Runner, Test, Transcript, Verdict, followed_by};
+
+const DRIVER: &str = include_str!("pytest.py");
+
+/// Character before each event.
+pub(super) const EVENT: char = '\x1e';
+
+/// Exit status of pytest without tests.
+const NO_TESTS: u8 = 5;
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Event {
+    Test(Test),
+    /// The tests of another file follow.
+    File,
+    Begin(String),
+    /// Verdict, seconds and output.
+    End(Verdict, f64, String),
+}
+
+/// Returns true if a directory has the configuration of pytest, or tests for it.
+pub(super) fn is_in(directory: &Path) -> bool {
+    let names_it = |name: &&str| {
+        fs::read_to_string(directory.join(name)).is_ok_and(|it| it.contains("pytest"))
+    };
+    let entries = [".", "test", "tests"].map(|name| fs::read_dir(directory.join(name)));
+    let mut names = entries
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|it| it.ok()?.file_name().into_string().ok());
+    ["pyproject.toml", "setup.cfg", "tox.ini"].iter().any(names_it)
+        || names.any(|name| {
+            matches!(&*name, "pytest.ini" | "conftest.py")
+                || name.starts_with("test_") && name.ends_with(".py")
+        })
+}
+
+/// Paths and arguments of the user.
+pub(super) struct Pytest(Vec<OsString>);
+
+impl Pytest {
+    pub(super) fn new(arguments: Vec<OsString>) -> Self {
+        Self(arguments)
+    }
+}
+
+impl Runner for Pytest {
+    fn list(&self) -> Vec<OsString> {
+        self.run(&[])
+    }
+
+    fn tests(&self, output: &str) -> Vec<Test> {
+        let events = output.lines().filter_map(event_in);
+        events
+            .filter_map(|event| if let Event::Test(test) = event { Some(test) } else { None })
+            .collect()
+    }
+
+    fn run(&self, tests: &[&Test]) -> Vec<OsString> {
+        let start =
+            ["python3", "-c", DRIVER, SECTION_MARK, &tests.len().to_string()].map(OsString::from);
+        let pairs =
+            tests.iter().flat_map(|test| [test.file.as_deref().unwrap_or_default(), &test.name]);
+        followed_by(&followed_by(&start, pairs), &self.0)
+    }
+
+    fn transcript(&self, _: &[&Test], output: &str, _: Option<u8>) -> Transcript {
+        let (mut cases, mut section) = (Vec::<Case>::new(), 0);
+        for line in output.split_inclusive('\n') {
+            match (event_in(line), cases.last_mut().filter(|case| case.verdict.is_none())) {
+                (Some(Event::File), _) => section += 1,
+                (Some(Event::Begin(name)), _) => {
+                    cases.push(Case { name, section, ..Case::default() })
+                }
+                (Some(Event::End(verdict, seconds, output)), Some(case)) => {
+                    (case.verdict, case.time) =
+                        (Some(verdict), Duration::try_from_secs_f64(seconds).ok());
+                    case.output.push_str(&output);
+                }
+                (None, Some(case)) => case.output.push_str(line),
+                _ => {}
+            }
+        }
+        Transcript { cases, has_stray_failure: false }
+    }
+
+    fn empty_code(&self) -> u8 {
+        NO_TESTS
+    }
+}
+
+fn event_in(line: &str) -> Option<Event> {
+    serde_json::from_str(line.rsplit_once(EVENT)?.1).ok()
+}

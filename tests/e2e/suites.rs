@@ -1,0 +1,196 @@
+//! `mesh test` with the suites of `tests/projects/suites`.
+
+use std::collections::BTreeMap;
+use std::io::{BufRead, BufReader};
+use std::process::{Command, Stdio};
+
+use mesh_tests::{Finished, MeshHome, Project, TestMesh, binary, finished, skip, target};
+use serde_json::Value;
+
+/// Result of one call, with the results of its tests by name.
+struct Tested(Finished, BTreeMap<String, Value>);
+
+impl Tested {
+    fn names(&self, key: &str, value: impl Into<Value>) -> Vec<&str> {
+        let value = value.into();
+        self.1.iter().filter(|(_, test)| test[key] == value).map(|(name, _)| &**name).collect()
+    }
+
+    fn failed(&self) -> Vec<&str> {
+        self.names("verdict", "failed")
+    }
+
+    fn ran(&self) -> Vec<&str> {
+        self.names("cached", false)
+    }
+
+    fn output(&self, name: &str) -> &str {
+        self.1[name]["output"].as_str().unwrap()
+    }
+}
+
+fn command(project: &Project, mesh: &MeshHome, line: &str) -> Command {
+    let mut command = project.command(binary());
+    let path = format!("{}/python/bin:{}", target().display(), std::env::var("PATH").unwrap());
+    let rust =
+        ["RUSTUP_HOME", "RUSTUP_TOOLCHAIN"].map(|name| Some((name, std::env::var_os(name)?)));
+    command.env("MESH_HOME", mesh.home()).env("PATH", path).envs(rust.into_iter().flatten());
+    command.args(["test", "--json", "--explain"]).args(line.split_whitespace());
+    command
+}
+
+fn test(project: &Project, mesh: &MeshHome, line: &str) -> Tested {
+    let done = finished(command(project, mesh, line).output().unwrap());
+    eprintln!("mesh test {line}\n{}", done.stderr);
+    let tests = done.stdout.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let tests: BTreeMap<_, _> =
+        tests.map(|it| (it["name"].as_str().unwrap().to_owned(), it)).collect();
+    assert_eq!(tests.len(), done.stdout.lines().count(), "a test was reported twice");
+    Tested(done, tests)
+}
+
+#[test]
+fn each_failure_of_a_gtest_program_is_blamed_on_its_test() {
+    let (project, mesh) = (Project::own("suites"), MeshHome::new());
+    project.edit("g++ gtest.cc -lgtest -lgtest_main -o unit");
+    let line = "--junit report.xml unit -- --gtest_filter=-Hung.*";
+    let bad = [
+        "Bad.Crashes",
+        "Bad.Exits",
+        "Bad.Fails",
+        "Bad.FailsAtExit",
+        "BadFixture.NeverRuns",
+        "Many/Numbers.AreSmall/29",
+    ];
+    let first = test(&project, &mesh, line);
+    assert_eq!((first.0.code, first.failed(), first.ran().len()), (Some(1), bad.to_vec(), 40));
+    assert_eq!(first.names("verdict", "skipped"), ["Good.DISABLED_Fails", "Good.Skips"]);
+    assert_eq!(
+        first.output("Bad.Crashes"),
+        "last words\nmesh: ended by signal 6 during the test\n"
+    );
+    assert_eq!(test(&project, &mesh, line).ran(), bad);
+    project.edit(
+        "python3 -c 'import xml.etree.ElementTree as x; r = x.parse(\"report.xml\"); \
+         assert len(r.findall(\".//failure\")) == 6 and len(r.findall(\".//*[@value=\\\"true\\\"]\")) == 34'",
+    );
+    project.edit("echo no > data");
+    let edited = test(&project, &mesh, line);
+    assert!(
+        edited.failed().contains(&"Good.Reads") && edited.0.stderr.contains("data has changed")
+    );
+
+    let hung = test(&project, &mesh, "--timeout 2 -f Hung -f Good.Passes -f AreSmall/1 unit");
+    assert_eq!((hung.failed(), hung.1.len()), (vec!["Hung.Waits"], 13));
+    assert!(hung.output("Hung.Waits").contains("timed out"));
+    let parts =
+        ["1/2", "2/2"].map(|part| test(&project, &mesh, &format!("--shard {part} -f Many unit")));
+    assert!(parts.iter().all(|part| part.1.len() == 15));
+    assert!(parts[0].1.keys().all(|name| !parts[1].1.contains_key(name)));
+}
+
+#[test]
+fn the_tests_of_a_crate_run_as_under_cargo() {
+    let (project, mesh) = (Project::own("suites"), MeshHome::new());
+    let bad = ["bad_assertion", "bad_crash", "bad_without_panic"];
+    let first = test(&project, &mesh, "crate");
+    assert_eq!((first.0.code, first.failed()), (Some(101), bad.to_vec()));
+    assert_eq!(first.names("verdict", "passed"), ["(whole program)", "panics", "prints", "reads"]);
+    assert!(first.output("bad_without_panic").contains("did not panic"));
+    project.edit("echo no > crate/data");
+    assert_eq!(test(&project, &mesh, "--remember-failures crate").ran(), ["bad_crash", "reads"]);
+    assert_eq!(test(&project, &mesh, "crate -- --ignored").failed(), ["ignored"]);
+}
+
+fn with_pytest() -> Option<Project> {
+    if !target().join("python/bin/pytest").exists() {
+        skip::missing("pytest is not installed: run tests/python");
+        return None;
+    }
+    Some(Project::own("suites"))
+}
+
+const BAD: [&str; 3] = [
+    "tests/test_bad.py::test_crashes",
+    "tests/test_bad.py::test_fails",
+    "tests/test_bad.py::test_lacks_a_fixture",
+];
+
+#[test]
+fn after_an_edit_pytest_runs_only_the_files_that_use_it() {
+    let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
+    let test = |line: &str| test(&project, &mesh, &format!("-C pytest {line}"));
+    let first = test("-j1");
+    assert_eq!((first.0.code, first.failed(), first.1.len()), (Some(1), BAD.to_vec(), 27));
+    assert!(["assert 1 == 2", "captured"].iter().all(|it| first.output(BAD[1]).contains(it)));
+    assert_eq!(test("").ran(), BAD);
+    project.edit("echo '# more' >> pytest/tests/test_surroundings.py");
+    assert_eq!(test("-f surroundings -f answer").ran().len(), 3);
+    project.edit("echo '# more' >> pytest/answer.py");
+    let edited = test("-j8 -f surroundings -f answer");
+    assert_eq!((edited.0.code, edited.ran().len()), (Some(0), 20));
+    assert_eq!(test("-- -k nothing").0.code, Some(5));
+    project.edit("echo 'import absent' >> pytest/answer.py");
+    let broken = test("").0;
+    assert!(broken.code == Some(2) && broken.stderr.contains("No module named 'absent'"));
+}
+
+#[test]
+fn pytest_has_the_same_verdicts_on_another_member() {
+    let Some(project) = with_pytest() else { return };
+    let members = TestMesh::on_loopback(2);
+    assert_eq!(test(&project, members.home(0), "-C pytest --local").failed(), BAD);
+    let again = test(&project, members.home(0), "-C pytest --remote-only --no-memo");
+    assert_eq!((again.failed(), again.names("worker", "n1").len()), (BAD.to_vec(), 27));
+    assert_eq!(test(&project, members.home(0), "-C pytest --local").ran(), BAD);
+}
+
+#[test]
+fn flaky_tests_are_named_and_not_remembered() {
+    let (project, mesh) = (Project::own("suites"), MeshHome::new());
+    let flaky = "rm mark || ! touch mark";
+    project.edit(&format!("printf '%s\\n' '{flaky}' '# a comment' true 'exit 77' > list"));
+    let retried = test(&project, &mesh, "--retries 2 lines list");
+    assert_eq!((retried.0.code, retried.names("runs", 2)), (Some(0), vec![flaky]));
+    assert!(retried.0.stderr.contains("3 tests, 2 passed, 1 flaky, 1 skipped, 3 run, 0 cached"));
+    assert_eq!(test(&project, &mesh, "lines list").ran(), [flaky]);
+    let repeated = test(&project, &mesh, "--repeat 3 lines list");
+    assert_eq!((repeated.failed(), repeated.names("runs", 3).len()), (vec![flaky], 3));
+    let with_variable = command(&project, &mesh, "lines list").env("NEW", "1").output().unwrap();
+    assert!(finished(with_variable).stderr.contains("3 run, 0 cached"));
+
+    project.edit("printf '%s\\n' 'sleep 3600' false > list");
+    assert!(
+        test(&project, &mesh, "-j2 --fail-fast lines list")
+            .0
+            .stderr
+            .contains("1 failed, 1 cancelled")
+    );
+    assert_eq!(test(&project, &mesh, "list").0.code, Some(64));
+    assert_eq!(test(&project, &mesh, "lines absent").0.code, Some(66));
+}
+
+#[test]
+fn a_suite_on_five_members_survives_the_death_of_one() {
+    let (project, mut members) = (Project::own("suites"), TestMesh::on_loopback(5));
+    project.edit(
+        "for i in $(seq 60); do echo \"sleep 0.2; grep -q yes data && test $i != 50\"; done > list",
+    );
+    let mut command = command(&project, members.home(0), "--remote-only lines list");
+    let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
+    let (mut count, mut failed, mut has_killed) = (0, Vec::new(), false);
+    for line in BufReader::new(child.stdout.take().unwrap()).lines() {
+        let test: Value = serde_json::from_str(&line.unwrap()).unwrap();
+        if let Some(worker) = test["worker"].as_str().filter(|_| count > 10 && !has_killed) {
+            members.take(worker[1..].parse().unwrap()).kill();
+            has_killed = true;
+        }
+        count += 1;
+        failed.extend(Some(test).filter(|test| test["verdict"] != "passed"));
+    }
+    assert_eq!(
+        (child.wait().unwrap().code(), count, failed.len(), has_killed),
+        (Some(1), 60, 1, true)
+    );
+    assert!(failed[0]["worker"].is_string(), "the failure was repeated here: {failed:?}");
+}
