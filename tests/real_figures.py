@@ -22,6 +22,10 @@ class Package:
     def report(self, build):
         return json.loads(self.read(f"{build}.json"))
 
+    def first_report(self):
+        """Returns the report of a build with an empty memo."""
+        return self.report("cold" if (self.directory / "cold.json").exists() else "members")
+
     def times(self, build):
         """Returns wall and CPU time, in seconds."""
         wall, user, system = map(float, self.read(f"{build}.time").split())
@@ -40,9 +44,9 @@ def mebibytes(count):
 
 
 REUSE = {
-    "thunks": lambda it: it.report("cold")["thunks"],
-    "local calls": lambda it: it.report("cold")["local_count"],
-    "path-bound": lambda it: sum(it.report("cold")["path_bound"].values()),
+    "thunks": lambda it: it.first_report()["thunks"],
+    "local calls": lambda it: it.first_report()["local_count"],
+    "path-bound": lambda it: sum(it.first_report()["path_bound"].values()),
     "run in a second build": lambda it: it.report("warm")["executed"],
     "after a comment in a header": lambda it: it.report("cold.commented")["executed"],
     "at another path": lambda it: it.report("copy")["executed"],
@@ -59,7 +63,7 @@ TIMES = {
 REQUESTER = {
     "CPU time with five members": lambda it: f"{100 * it.requester_share():.1f} %",
     "sent to them": lambda it: mebibytes(sum(peer["bytes_in"] for peer in it.report("members")["peers"])),
-    "peak memory": lambda it: mebibytes(it.report("cold")["memory_peak_bytes"]),
+    "peak memory": lambda it: mebibytes(it.first_report()["memory_peak_bytes"]),
     "thunks planned per second": lambda it: 1000 * it.report("warm")["thunks"] // max(it.report("warm")["infer_ms"], 1),
 }
 

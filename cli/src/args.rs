@@ -22,6 +22,7 @@ mod run;
 mod service;
 mod sim;
 mod store;
+mod submit;
 mod test;
 mod thunk;
 mod toolchain;
@@ -51,13 +52,14 @@ pub(crate) use manual::ManualArgs;
 pub(crate) use pool::PoolArgs;
 pub(crate) use put::PutArgs;
 pub(crate) use revoke::RevokeArgs;
-pub(crate) use run::RunArgs;
+pub(crate) use run::{RunArgs, SandboxArgs};
 pub(crate) use service::{ServiceCommand, ServiceInstallArgs};
 pub(crate) use sim::{
     Settings, SimCalibrateArgs, SimCommand, SimCompareArgs, SimReplayArgs, SimRunArgs,
     SimSweepArgs, SimValidateArgs,
 };
 pub(crate) use store::StoreCommand;
+pub(crate) use submit::{CancelArgs, ResultArgs, SubmitArgs};
 pub(crate) use test::TestArgs;
 pub(crate) use thunk::{ThunkCommand, ThunkCreateArgs, ThunkGraphArgs, ThunkShowArgs};
 pub(crate) use toolchain::{ToolchainCommand, ToolchainExportArgs, ToolchainImportArgs};
@@ -168,6 +170,26 @@ pub(crate) enum Command {
   mesh test --junit report.xml build/unit_tests
   mesh test --explain pytest tests/ -- -m 'not slow'")]
     Test(TestArgs),
+    /// Hand a command or a build to the mesh, which finishes it even if this machine is switched off
+    ///
+    /// Up to three members keep a copy of the job with all its inputs. One of them leads it, and another takes over
+    /// if that one is lost. This command prints the id of the job when they have it.
+    #[command(after_help = "Examples:
+  mesh submit -i in.mkv -o out.webm -- ffmpeg -i in.mkv out.webm
+  mesh infer -- make && mesh submit .")]
+    Submit(SubmitArgs),
+    /// List the jobs that this machine has submitted, or keeps for others
+    Jobs(JsonArgs),
+    /// Wait for a submitted job, and then do the same as `mesh result`; Ctrl-C leaves the job running
+    Attach(ResultArgs),
+    /// Write the files and the output of a submitted job that has ended, and remove the job
+    ///
+    /// The exit status is 75 if the job has not ended.
+    Result(ResultArgs),
+    /// Stop submitted jobs, and drop their results
+    ///
+    /// For another member's job, this only removes the copy on this machine.
+    Cancel(CancelArgs),
     /// Store files or directories, and print the names of the stored objects
     #[command(after_help = "Examples:\n  mesh put notes.txt src\n  tar c src | mesh put -")]
     Put(PutArgs),
@@ -359,6 +381,7 @@ impl Command {
             Self::Xargs(args) => &args.start,
             Self::Test(args) => &args.start,
             Self::Force(args) => &args.start,
+            Self::Submit(args) => &args.start,
             _ => return None,
         };
         start.directory.as_deref()

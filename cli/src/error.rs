@@ -8,6 +8,7 @@ use mesh_node::control::{AskError, ServeError};
 use mesh_node::net::identity::IdentityError;
 use mesh_node::net::membership::MembershipError;
 use mesh_node::node::NodeError;
+use mesh_node::submissions::SubmissionError;
 use mesh_protocol::name::NameError;
 use mesh_store::{StoreError, is_disk_full};
 use mesh_supervisor::{BuildError, ErrorKind};
@@ -174,6 +175,16 @@ impl From<MembershipError> for CliError {
             MembershipError::Identity(_) => Self::new(exit::DATA, error),
             MembershipError::Already(_) | MembershipError::Uses => Self::new(exit::USAGE, error),
             _ => Self::new(exit::FOUND_WRONG, error),
+        }
+    }
+}
+
+impl From<SubmissionError> for CliError {
+    fn from(error: SubmissionError) -> Self {
+        match error {
+            SubmissionError::Store(error) => error.into(),
+            SubmissionError::File(..) => Self::new(exit::IO, error),
+            _ => Self::new(exit::DATA, error),
         }
     }
 }

@@ -11,6 +11,7 @@
 //! | 70 | a bug in mesh |
 //! | 73 | the disk is full |
 //! | 74 | the file system reported an error |
+//! | 75 | a submitted job has not ended yet |
 //!
 //! A command that mesh runs for the user keeps its exit status. If it has none, mesh uses those of a shell
 //! and of timeout(1):
@@ -42,6 +43,8 @@ pub(crate) const INTERNAL: u8 = 70;
 pub(crate) const FULL: u8 = 73;
 /// The file system reported an error.
 pub(crate) const IO: u8 = 74;
+/// A submitted job has not ended yet.
+pub(crate) const NOT_YET: u8 = 75;
 
 /// A command exceeded its time limit; timeout(1) uses the same code.
 pub(crate) const TIMED_OUT: u8 = 124;

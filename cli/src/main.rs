@@ -14,6 +14,7 @@ use clap::Parser;
 use args::{
     Args, Command, ConfigCommand, ServiceCommand, StoreCommand, ThunkCommand, ToolchainCommand,
 };
+use commands::submissions;
 use config::home::with_store;
 use error::CliError;
 
@@ -74,6 +75,11 @@ fn dispatch(command: Command) -> Result<u8, CliError> {
             args.no_memo |= config::must_rerun();
             return with_store(|store| commands::test::run(store, &args));
         }
+        Command::Submit(args) => with_store(|store| submissions::submit::run(store, &args)),
+        Command::Jobs(args) => with_store(|store| submissions::list(store, &args)),
+        Command::Attach(args) => submissions::result::attach(&args),
+        Command::Result(args) => submissions::result::result(&args),
+        Command::Cancel(args) => submissions::cancel(&args),
         Command::Put(args) => with_store(|store| commands::put::run(store, &args)),
         Command::Get(args) => with_store(|store| commands::get::run(store, &args)),
         Command::Find(args) => commands::find::run(&args),

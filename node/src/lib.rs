@@ -6,6 +6,7 @@
 //! | [`leasing`] | leases thunks to other members, and runs theirs |
 //! | [`transfer`] | moves objects between members |
 //! | [`records`] | finds the members that have an object, and the results of thunks |
+//! | [`submissions`] | keeps jobs running while their owners are away |
 //! | [`net`] | connects members |
 //! | [`node`] | starts one node with all of these |
 //! | [`control`] | serves the commands of the machine's owner |
@@ -33,4 +34,5 @@ mod outcome;
 pub mod owner;
 pub mod records;
 mod store_renewal;
+pub mod submissions;
 pub mod transfer;

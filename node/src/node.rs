@@ -5,6 +5,7 @@
 //!   network events ──▶ route ─┬─ Claim, Offers ──▶ leasing     of peers whose role allows it
 //!                             ├─ Transfer ───────▶ transfer
 //!                             ├─ Records ────────▶ records
+//!                             ├─ Submissions ────▶ submissions
 //!                             └─ events for people ──▶ NodeEvents
 //! ```
 //!
@@ -13,6 +14,7 @@
 //! configuration, and serving the owner's commands ([`crate::control`] does).
 
 use std::hash::{BuildHasher as _, Hasher as _, RandomState};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -36,6 +38,7 @@ use crate::net::swarm::{self, StartError, Started, SwarmConfig, SwarmHandle};
 use crate::net::{BoxStream, NetworkEvent, Service, Topic};
 use crate::owner::SharingController;
 use crate::records::{MembersAndKademlia, Records, RecordsParts, SwarmRegistry};
+use crate::submissions::{SubmissionError, Submissions, SubmissionsParts};
 use crate::transfer::Transfers;
 use mesh_sandbox::{EngineError, SandboxEngine, SandboxOptions};
 
@@ -80,6 +83,19 @@ impl Default for NodeOptions {
     }
 }
 
+impl NodeOptions {
+    fn sandbox(&self) -> SandboxOptions {
+        SandboxOptions {
+            files_bytes: self.files_bytes,
+            memory_bytes: Some(self.memory_bytes.min(memory() / 16 * 15)),
+            // At normal priority, thunks would count as the owner's use of the machine.
+            nice: if self.only_when_idle { IDLE_NICENESS } else { 0 },
+            ready: self.slots,
+            ..SandboxOptions::default()
+        }
+    }
+}
+
 /// Returns the memory of this machine, in bytes.
 fn memory() -> u64 {
     let information = rustix::system::sysinfo();
@@ -101,6 +117,9 @@ pub enum NodeError {
     /// Sandboxes do not work on this machine, so that it cannot run thunks.
     #[error(transparent)]
     Engine(#[from] EngineError),
+    /// The saved jobs cannot be read.
+    #[error(transparent)]
+    Submissions(#[from] SubmissionError),
     /// No thunk can run on this platform.
     #[error("this machine cannot run thunks: mesh needs Linux on x86-64 or aarch64")]
     Platform,
@@ -124,6 +143,7 @@ pub struct Node {
     leasing: Leasing,
     transfers: Transfers,
     records: Records,
+    submissions: Submissions,
     swarm: SwarmHandle,
     own: PeerId,
     owner: SharingController,
@@ -149,18 +169,10 @@ impl Node {
         membership: Membership,
         store: Store,
         kept: RecordStore,
+        jobs_directory: PathBuf,
         options: NodeOptions,
     ) -> Result<StartedNode, NodeError> {
-        // At normal priority, thunks would count as the owner's use of the machine.
-        let nice = if options.only_when_idle { IDLE_NICENESS } else { 0 };
-        let sandbox = SandboxOptions {
-            files_bytes: options.files_bytes,
-            memory_bytes: Some(options.memory_bytes.min(memory() / 16 * 15)),
-            nice,
-            ready: options.slots,
-            ..SandboxOptions::default()
-        };
-        let engine = SandboxEngine::start(store.clone(), sandbox)?;
+        let engine = SandboxEngine::start(store.clone(), options.sandbox())?;
         let platform = Platform::host().ok_or(NodeError::Platform)?;
         let key = membership.key().clone();
         let started = swarm::start(membership, options.network)?;
@@ -182,7 +194,7 @@ impl Node {
         let leasing = Leasing::start(LeasingParts {
             store: store.clone(),
             engine: Arc::new(engine),
-            network,
+            network: Arc::clone(&network),
             transfers: transfers.clone(),
             records: Some(records.clone()),
             signer,
@@ -202,6 +214,15 @@ impl Node {
         let settings =
             SharingSettings { slots: options.slots, only_when_idle: options.only_when_idle };
         let owner = SharingController::start(settings, leasing.clone(), store.clone());
+        let submissions = Submissions::start(SubmissionsParts {
+            directory: jobs_directory,
+            store: store.clone(),
+            network,
+            swarm: handle.clone(),
+            transfers: transfers.clone(),
+            leasing: leasing.clone(),
+            sharing: owner.clone(),
+        })?;
         let connected = Arc::default();
         let policies = options.policies;
         let node = Self {
@@ -209,6 +230,7 @@ impl Node {
             leasing,
             transfers,
             records,
+            submissions,
             swarm: handle,
             own,
             owner,
@@ -240,6 +262,11 @@ impl Node {
         &self.records
     }
 
+    /// Returns the handle for submitted jobs.
+    pub(crate) fn submissions(&self) -> &Submissions {
+        &self.submissions
+    }
+
     /// Returns the handle for the network.
     pub fn swarm(&self) -> &SwarmHandle {
         &self.swarm
@@ -258,12 +285,19 @@ impl Node {
     /// Stops claiming thunks, finishes the running ones or hands them back, and disconnects. Takes
     /// little more than [`DRAIN_TIMEOUT`](mesh_protocol::limits::DRAIN_TIMEOUT) at most.
     pub async fn stop(&self) {
-        self.leasing.drain().await;
+        self.drain().await;
         self.disconnect().await;
+    }
+
+    /// Leaves submitted jobs to their other keepers, and finishes the running thunks of others.
+    pub(crate) async fn drain(&self) {
+        self.submissions.stop();
+        self.leasing.drain().await;
     }
 
     /// Disconnects from the network. An ephemeral node leaves the mesh permanently.
     pub(crate) async fn disconnect(&self) {
+        self.submissions.stop();
         if self.swarm.is_ephemeral()
             && let Err(error) = self.swarm.part().await
         {
@@ -289,7 +323,9 @@ impl Node {
                 self.on_stream(peer, service, stream).await
             }
             NetworkEvent::Gossip { from, topic: Topic::Offers, .. } => {
-                if self.may(self.own, Roles::WORKER) && self.may(from, Roles::SUBMITTER) {
+                if self.swarm.has_roles(self.own, Roles::WORKER)
+                    && self.swarm.has_roles(from, Roles::SUBMITTER)
+                {
                     self.leasing.deliver(event).await;
                 }
                 None
@@ -322,7 +358,9 @@ impl Node {
     ) -> Option<NodeEvent> {
         match service {
             Service::Claim => {
-                if !(self.may(self.own, Roles::SUBMITTER) && self.may(peer, Roles::WORKER)) {
+                if !(self.swarm.has_roles(self.own, Roles::SUBMITTER)
+                    && self.swarm.has_roles(peer, Roles::WORKER))
+                {
                     tracing::debug!(%peer, ?service, "declined");
                     return Some(NodeEvent::Declined(peer, service));
                 }
@@ -333,15 +371,15 @@ impl Node {
                 self.transfers.serve(peer, stream);
                 None
             }
+            Service::Submissions => {
+                self.submissions.serve(peer, stream);
+                None
+            }
             Service::Records => {
                 self.records.serve(peer, stream);
                 None
             }
         }
-    }
-
-    fn may(&self, peer: PeerId, roles: Roles) -> bool {
-        self.swarm.roles(peer).is_some_and(|its| its.include(roles))
     }
 }
 

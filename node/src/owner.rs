@@ -64,6 +64,11 @@ impl SharingController {
         self.apply().await;
     }
 
+    /// Returns the number of cores that the machine shares now.
+    pub(crate) fn shared_slots(&self) -> u32 {
+        self.owner().shared_slots().0
+    }
+
     /// Returns the reason why the machine shares nothing now, or `None` if it shares.
     pub fn reason(&self) -> Option<SharingLimit> {
         self.owner().shared_slots().1

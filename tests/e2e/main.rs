@@ -50,6 +50,7 @@ mod sharing;
 mod sim;
 mod single_calls;
 mod store;
+mod submitted;
 mod suites;
 mod terminal;
 mod tidy;

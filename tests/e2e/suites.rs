@@ -52,7 +52,7 @@ fn test(project: &Project, mesh: &MeshHome, line: &str) -> Tested {
 #[test]
 fn each_failure_of_a_gtest_program_is_blamed_on_its_test() {
     let (project, mesh) = (Project::own("suites"), MeshHome::new());
-    project.edit("g++ gtest.cc -lgtest -lgtest_main -o unit");
+    project.edit("g++ gtest.cc -lgtest -o unit");
     let line = "--junit report.xml unit -- --gtest_filter=-Hung.*";
     let bad = [
         "Bad.Crashes",
@@ -80,6 +80,18 @@ fn each_failure_of_a_gtest_program_is_blamed_on_its_test() {
         edited.failed().contains(&"Good.Reads") && edited.0.stderr.contains("data has changed")
     );
 
+    assert_eq!(test(&project, &mesh, "unit -- --gtest_repeat=2").0.code, Some(64));
+    project.edit("printf '#!/bin/sh\\ntest $# != 0' > other; chmod +x other");
+    assert_eq!(test(&project, &mesh, "gtest other").failed(), ["(whole program)"]);
+    for (mark, verdict) in [("skip", "skipped"), ("silent", "passed")] {
+        project.edit(&format!("rm -f skip; touch {mark}"));
+        assert_eq!(
+            test(&project, &mesh, "-f Passes unit").names("verdict", verdict),
+            ["Good.Passes"]
+        );
+    }
+    project.edit("rm silent");
+
     let hung = test(&project, &mesh, "--timeout 2 -f Hung -f Good.Passes -f AreSmall/1 unit");
     assert_eq!((hung.failed(), hung.1.len()), (vec!["Hung.Waits"], 13));
     assert!(hung.output("Hung.Waits").contains("timed out"));
@@ -100,6 +112,8 @@ fn the_tests_of_a_crate_run_as_under_cargo() {
     project.edit("echo no > crate/data");
     assert_eq!(test(&project, &mesh, "--remember-failures crate").ran(), ["bad_crash", "reads"]);
     assert_eq!(test(&project, &mesh, "crate -- --ignored").failed(), ["ignored"]);
+    project.edit("echo 'fn main() { panic!() }' > crate/tests/bare.rs");
+    assert_eq!(test(&project, &mesh, "-f whole crate").failed(), ["(whole program)"]);
 }
 
 fn with_pytest() -> Option<Project> {
@@ -116,6 +130,26 @@ const BAD: [&str; 3] = [
     "tests/test_bad.py::test_lacks_a_fixture",
 ];
 
+fn bad_file() -> [&'static str; 4] {
+    [BAD[0], BAD[1], "tests/test_bad.py::test_is_known_to_fail", BAD[2]]
+}
+
+#[test]
+fn a_red_suite_does_not_turn_green_by_itself() {
+    let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
+    let [first, second] = [(); 2].map(|()| test(&project, &mesh, "-j1 test_fragile.py"));
+    assert_eq!((first.failed().len(), first.failed()), (2, second.failed()));
+}
+
+#[test]
+fn a_test_that_looks_for_a_device_runs_here() {
+    let (project, members) = (Project::own("suites"), TestMesh::on_loopback(2));
+    project.edit("seq -f ': %g' 8 > list; echo '! test -e /sys/class/net' >> list");
+    test(&project, members.home(0), "--local lines list");
+    let done = test(&project, members.home(0), "--no-memo --remote-only lines list");
+    assert!(done.failed().len() == 1 && !done.names("worker", "n1").is_empty());
+}
+
 #[test]
 fn after_an_edit_pytest_runs_only_the_files_that_use_it() {
     let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
@@ -123,7 +157,7 @@ fn after_an_edit_pytest_runs_only_the_files_that_use_it() {
     let first = test("-j1");
     assert_eq!((first.0.code, first.failed(), first.1.len()), (Some(1), BAD.to_vec(), 27));
     assert!(["assert 1 == 2", "captured"].iter().all(|it| first.output(BAD[1]).contains(it)));
-    assert_eq!(test("").ran(), BAD);
+    assert_eq!(test("").ran(), bad_file());
     project.edit("echo '# more' >> pytest/tests/test_surroundings.py");
     assert_eq!(test("-f surroundings -f answer").ran().len(), 3);
     project.edit("echo '# more' >> pytest/answer.py");
@@ -142,7 +176,7 @@ fn pytest_has_the_same_verdicts_on_another_member() {
     assert_eq!(test(&project, members.home(0), "-C pytest --local").failed(), BAD);
     let again = test(&project, members.home(0), "-C pytest --remote-only --no-memo");
     assert_eq!((again.failed(), again.names("worker", "n1").len()), (BAD.to_vec(), 27));
-    assert_eq!(test(&project, members.home(0), "-C pytest --local").ran(), BAD);
+    assert_eq!(test(&project, members.home(0), "-C pytest --local").ran(), bad_file());
 }
 
 #[test]
@@ -159,7 +193,7 @@ fn flaky_tests_are_named_and_not_remembered() {
     let with_variable = command(&project, &mesh, "lines list").env("NEW", "1").output().unwrap();
     assert!(finished(with_variable).stderr.contains("3 run, 0 cached"));
 
-    project.edit("printf '%s\\n' 'sleep 3600' false > list");
+    project.edit("printf '%s\\n' 'trap \"\" TERM; touch deaf; sleep 3600' 'until test -e deaf; do :; done; false' > list");
     assert!(
         test(&project, &mesh, "-j2 --fail-fast lines list")
             .0

@@ -116,9 +116,12 @@ impl Answer {
 
     /// Writes the output of the tool, and returns its exit status.
     fn relay(&self, socket: &Descriptor) -> u8 {
-        for (length, stream) in self.lengths.into_iter().zip([1, 2]) {
-            // Ignore a closed reader: the caller would lose the compiler's output in the same way.
-            let _ = socket.relay(length, &Descriptor::of_number(stream));
+        let written = socket.relay(self.lengths[0], &Descriptor::of_number(1));
+        // Tools do not check whether their messages arrive, but their results must.
+        let _ = socket.relay(self.lengths[1], &Descriptor::of_number(2));
+        if written.is_err() {
+            let _ = Descriptor::of_number(2).write_all(b"mesh: cannot write to standard output\n");
+            return self.status.max(1);
         }
         self.status
     }

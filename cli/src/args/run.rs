@@ -12,16 +12,35 @@ use super::values::{parse_seconds, parse_size};
 /// Arguments that select a sandbox with the given inputs.
 const PLANNED: [&str; 7] = ["sandbox", "json", "inputs", "outputs", "stdin", "timeout", "memory"];
 
+// The sandbox of a command.
 #[derive(Args, Debug)]
-pub(crate) struct RunArgs {
-    #[command(flatten)]
-    pub(crate) start: StartArgs,
+pub(crate) struct SandboxArgs {
     /// File or directory that the command reads; for a program, mesh adds its shared libraries
     #[arg(short, long = "input", value_name = "PATH")]
     pub(crate) inputs: Vec<PathBuf>,
     /// File or directory that the command writes; a path that ends in / is a directory
     #[arg(short, long = "output", value_name = "PATH")]
     pub(crate) outputs: Vec<PathBuf>,
+    /// Environment variable for the command; without a value, mesh passes on the current value
+    #[arg(long, value_name = "NAME[=VALUE]")]
+    pub(crate) env: Vec<OsString>,
+    /// File for the command's standard input (default: empty); - passes on the standard input of mesh
+    #[arg(long, value_name = "FILE")]
+    pub(crate) stdin: Option<PathBuf>,
+    /// Time limit of the command (default: one day)
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    pub(crate) timeout: Option<Span>,
+    /// Memory limit of the command: bytes, or a number with K, M, G or T
+    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
+    pub(crate) memory: Option<u64>,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct RunArgs {
+    #[command(flatten)]
+    pub(crate) start: StartArgs,
+    #[command(flatten)]
+    pub(crate) declared: SandboxArgs,
     /// Run the command in a sandbox that contains only the program and the inputs that -i names, also if
     /// there are none
     #[arg(long)]
@@ -42,18 +61,6 @@ pub(crate) struct RunArgs {
     /// Pass on only PATH and the variables that --env names, so that others do not matter for the result
     #[arg(long)]
     pub(crate) env_only: bool,
-    /// Environment variable for the command; without a value, mesh passes on the current value
-    #[arg(long, value_name = "NAME[=VALUE]")]
-    pub(crate) env: Vec<OsString>,
-    /// File for the command's standard input (default: empty); - passes on the standard input of mesh
-    #[arg(long, value_name = "FILE")]
-    pub(crate) stdin: Option<PathBuf>,
-    /// Time limit of the command (default: one day)
-    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
-    pub(crate) timeout: Option<Span>,
-    /// Memory limit of the command: bytes, or a number with K, M, G or T
-    #[arg(long, value_name = "SIZE", value_parser = parse_size)]
-    pub(crate) memory: Option<u64>,
     /// Run the command on this machine, even if its result is stored
     #[arg(long)]
     pub(crate) no_memo: bool,
@@ -77,10 +84,10 @@ impl RunArgs {
     pub(crate) fn is_planned(&self) -> bool {
         self.sandbox
             || self.json
-            || !self.inputs.is_empty()
-            || !self.outputs.is_empty()
-            || self.stdin.is_some()
-            || self.timeout.is_some()
-            || self.memory.is_some()
+            || !self.declared.inputs.is_empty()
+            || !self.declared.outputs.is_empty()
+            || self.declared.stdin.is_some()
+            || self.declared.timeout.is_some()
+            || self.declared.memory.is_some()
     }
 }

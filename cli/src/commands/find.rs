@@ -17,7 +17,7 @@ pub(crate) fn run(args: &FindArgs) -> Result<(), CliError> {
         ObjectName::Value(value) => RecordKey::Provider(value.digest()),
     };
     let Reply::Whereabouts(found) = request_node(&Request::Find(key))? else {
-        return Err(CliError::new(exit::INTERNAL, "the node sent an unexpected reply"));
+        return Err(super::unexpected_reply());
     };
     if args.json {
         print_line(json(&found))?;

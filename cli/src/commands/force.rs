@@ -26,6 +26,7 @@ use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::{BuildConsole, Verbosity};
+pub(super) use names::{ForceTarget, fill_placeholder};
 use run_failures::RunFailures;
 
 /// State that both forms of the command share.

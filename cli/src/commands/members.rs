@@ -2,33 +2,34 @@
 
 use std::collections::BTreeMap;
 
-use mesh_node::control::{MemberInfo, Reply, Request};
+use mesh_node::control::{MemberInfo, Peers, Reply, Request};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::admission::Roles;
 
-use super::request_node;
+use super::{request_node, unexpected_reply};
 use crate::error::CliError;
 use crate::exit;
 
 /// Minimum number of digits of an id, because a revocation by mistake is permanent.
 const DIGITS_MIN: usize = 8;
 
-fn known() -> Result<Vec<MemberInfo>, CliError> {
+/// Returns this machine's node and the members that it knows.
+pub(super) fn peers() -> Result<Peers, CliError> {
     match request_node(&Request::Peers)? {
-        Reply::Peers(peers) => Ok(peers.members),
-        _ => Err(CliError::new(exit::INTERNAL, "the node sent an unexpected reply")),
+        Reply::Peers(peers) => Ok(peers),
+        _ => Err(unexpected_reply()),
     }
 }
 
 /// Returns the names of all members.
 pub(super) fn names() -> Result<BTreeMap<PeerId, String>, CliError> {
-    Ok(known()?.into_iter().map(|member| (member.peer, member.name)).collect())
+    Ok(peers()?.members.into_iter().map(|member| (member.peer, member.name)).collect())
 }
 
 /// Returns the connected members that run thunks for others.
 pub(super) fn connected_workers() -> Result<Vec<MemberInfo>, CliError> {
     let is_worker = |it: &MemberInfo| it.is_connected && it.roles.include(Roles::WORKER);
-    Ok(known()?.into_iter().filter(is_worker).collect())
+    Ok(peers()?.members.into_iter().filter(is_worker).collect())
 }
 
 /// Returns the one member with this name or id.
@@ -38,7 +39,7 @@ pub(super) fn find(meant: &str) -> Result<MemberInfo, CliError> {
         let by_id = meant.len() >= DIGITS_MIN && id.starts_with(meant);
         by_id || member.name == meant
     };
-    let mut all: Vec<MemberInfo> = known()?.into_iter().filter(is_meant).collect();
+    let mut all: Vec<MemberInfo> = peers()?.members.into_iter().filter(is_meant).collect();
     match (all.pop(), all.len()) {
         (Some(member), 0) => Ok(member),
         (found, others) => {

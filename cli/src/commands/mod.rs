@@ -41,6 +41,7 @@ pub(crate) mod stats;
 pub(crate) mod status;
 pub(crate) mod stop;
 pub(crate) mod store;
+pub(crate) mod submissions;
 pub(crate) mod test;
 pub(crate) mod thunk;
 pub(crate) mod tickets;
@@ -49,6 +50,7 @@ pub(crate) mod xargs;
 
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_node::control::{NodeStatus, Reply, Request, ask};
 use mesh_protocol::peer::PeerId;
@@ -83,9 +85,14 @@ pub(crate) fn try_node(request: &Request) -> Result<Option<Reply>, CliError> {
 pub(crate) fn node_status() -> Result<Option<NodeStatus>, CliError> {
     match try_node(&Request::Status)? {
         Some(Reply::Status(status)) => Ok(Some(*status)),
-        Some(_) => Err(CliError::new(exit::INTERNAL, "the node sent an unexpected reply")),
+        Some(_) => Err(unexpected_reply()),
         None => Ok(None),
     }
+}
+
+/// Returns the error for a reply that does not fit its request.
+pub(crate) fn unexpected_reply() -> CliError {
+    CliError::new(exit::INTERNAL, "the node sent an unexpected reply")
 }
 
 /// Returns the first 16 digits of a peer's id, for display.
@@ -121,6 +128,16 @@ pub(crate) fn counted(number: impl Display, noun: &str) -> String {
     let number = number.to_string();
     let ending = if number == "1" { "" } else { "s" };
     format!("{number} {noun}{ending}")
+}
+
+/// Formats the time until a moment in seconds since 1970, such as `3 h`.
+pub(crate) fn time_until(moment_s: u64) -> String {
+    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    match moment_s.saturating_sub(now_s) / 60 {
+        minutes @ 0..120 => format!("{minutes} min"),
+        minutes @ 120..2880 => format!("{} h", minutes / 60),
+        minutes => format!("{} d", minutes / (24 * 60)),
+    }
 }
 
 /// Formats a size, such as `1.5 GiB`.

@@ -11,13 +11,12 @@ use super::{node_status, print_line, short, try_node};
 use crate::args::JsonArgs;
 use crate::config::home;
 use crate::error::CliError;
-use crate::exit;
 use crate::ui::stderr;
 
 pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     let peers = match try_node(&Request::Peers)? {
         Some(Reply::Peers(peers)) => peers,
-        Some(_) => return Err(CliError::new(exit::INTERNAL, "the node sent an unexpected reply")),
+        Some(_) => return Err(super::unexpected_reply()),
         None => {
             let membership = Membership::open(&home::directory()?)?.ok_or(ServeError::NoMember)?;
             Peers::at_rest(&membership)

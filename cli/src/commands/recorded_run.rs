@@ -21,7 +21,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     let mut command = RecordedCommand::new(args.command.clone(), directory);
     command.compares_times = args.times;
     command.environment.retain(|name, _| !args.env_only || name == "PATH");
-    for variable in &args.env {
+    for variable in &args.declared.env {
         let (name, value) = variable_of(variable)?;
         command.environment.extend(value.map(|value| (name.into(), value.into())));
     }

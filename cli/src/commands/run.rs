@@ -26,7 +26,7 @@ use super::output_streams::{self, OutputStreams};
 use super::output_writer::OutputWriter;
 use super::run_result::{RunResult, status};
 use super::{print_bytes, print_line, recorded_run, runtime};
-use crate::args::RunArgs;
+use crate::args::{RunArgs, SandboxArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
@@ -40,7 +40,6 @@ struct CommandResult {
 }
 
 pub(crate) fn run(args: &RunArgs) -> Result<u8, CliError> {
-    // The umask can only be read by changing it, so no other thread may create files yet.
     let umask = read_umask();
     home::with_store(|store| run_in(store, args, umask))
 }
@@ -49,21 +48,17 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     if !args.is_planned() {
         return recorded_run::run(store, args).map_err(|error| match error.code() {
             // The plan says exactly what is wrong with the program.
-            exit::NO_COMMAND | exit::NOT_EXECUTABLE => plan(args, store).err().unwrap_or(error),
+            exit::NO_COMMAND | exit::NOT_EXECUTABLE => {
+                plan(&args.declared, &args.command, store).err().unwrap_or(error)
+            }
             _ => error,
         });
     }
     let settings = BuildSettings::of(&Config::of_home()?, args.into());
     let console =
         BuildConsole::new(if settings.quiet.value { Verbosity::Quiet } else { Verbosity::Normal });
-    let planned = plan(args, store)?;
-    let (thunk, bytes) = planned.thunk.encode().map_err(|e| CliError::new(exit::DATA, e))?;
-    store.put_bytes(&bytes)?;
-    for UndeclaredPath { variable, path } in &planned.undeclared_paths {
-        console.note(format_args!(
-            "{variable} names {path}, which the command cannot see; add it with -i {path}"
-        ));
-    }
+    let planned = plan(&args.declared, &args.command, store)?;
+    let thunk = put(store, &planned, |note| console.note(note))?;
     console.planned(thunk, &planned.description);
     if args.no_memo {
         store.forget(thunk)?;
@@ -77,10 +72,10 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     if args.json {
         print_json(store, thunk, &planned, &result)?;
     } else {
-        show(store, &result)?;
+        show(store, result.run.stdout, result.run.stderr)?;
     }
     console.note(summary);
-    if args.stdin.is_none() && has_input() {
+    if args.declared.stdin.is_none() && has_input() {
         console.note("the command did not get the standard input; pass it on with --stdin -");
     }
     written?;
@@ -100,7 +95,8 @@ fn has_input() -> bool {
     }
 }
 
-fn read_umask() -> u32 {
+/// Returns the umask. It can only be read by changing it, so no other thread may create files yet.
+pub(super) fn read_umask() -> u32 {
     use rustix::fs::Mode;
     use rustix::process::umask;
     let mask = umask(Mode::RWXG | Mode::RWXO);
@@ -108,8 +104,29 @@ fn read_umask() -> u32 {
     mask.bits()
 }
 
-fn plan(args: &RunArgs, store: &Store) -> Result<PlannedCommand, CliError> {
-    let line = command_line(args, store)?;
+/// Stores the thunk of a command, and reports the variables that name files outside its sandbox.
+pub(super) fn put(
+    store: &Store,
+    planned: &PlannedCommand,
+    note: impl Fn(String),
+) -> Result<ThunkName, CliError> {
+    let (thunk, bytes) = planned.thunk.encode().map_err(|e| CliError::new(exit::DATA, e))?;
+    store.put_bytes(&bytes)?;
+    for UndeclaredPath { variable, path } in &planned.undeclared_paths {
+        note(format!(
+            "{variable} names {path}, which the command cannot see; add it with -i {path}"
+        ));
+    }
+    Ok(thunk)
+}
+
+/// Turns a command with declared inputs and outputs into a thunk.
+pub(super) fn plan(
+    args: &SandboxArgs,
+    words: &[OsString],
+    store: &Store,
+) -> Result<PlannedCommand, CliError> {
+    let line = command_line(args, words, store)?;
     let hidden_directories = interposers(line.environment.get("PATH"));
     let frontends = Frontends::new(Settings { hidden_directories, ..Settings::default() });
     let files = RealFiles(StoreFiles::new(store.clone()));
@@ -157,7 +174,11 @@ impl Files for RealFiles {
     }
 }
 
-fn command_line(args: &RunArgs, store: &Store) -> Result<CommandLine, CliError> {
+fn command_line(
+    args: &SandboxArgs,
+    words: &[OsString],
+    store: &Store,
+) -> Result<CommandLine, CliError> {
     let texts = |paths: &[PathBuf]| -> Result<Vec<String>, CliError> {
         paths.iter().map(|path| text(path.as_os_str())).collect()
     };
@@ -175,7 +196,7 @@ fn command_line(args: &RunArgs, store: &Store) -> Result<CommandLine, CliError> 
         && environment.get("TERM").is_some_and(|term| term != "dumb")
         && environment.get("GCC_COLORS").is_none_or(|colours| !colours.is_empty());
     Ok(CommandLine {
-        words: args.command.iter().map(|word| text(word)).collect::<Result<_, _>>()?,
+        words: words.iter().map(|word| text(word)).collect::<Result<_, _>>()?,
         working_directory: std::env::current_dir().map_err(CliError::io("."))?,
         environment,
         passed,
@@ -192,7 +213,7 @@ fn into_text(text: OsString) -> Option<String> {
     text.into_string().ok()
 }
 
-fn text(word: &OsStr) -> Result<String, CliError> {
+pub(super) fn text(word: &OsStr) -> Result<String, CliError> {
     let problem = || {
         let problem = format!("{} is not UTF-8", word.to_string_lossy());
         CliError::new(exit::DATA, problem).hint("arguments, paths and variables must be UTF-8")
@@ -297,8 +318,8 @@ fn watcher(console: BuildConsole, outcome: Arc<Mutex<Option<Outcome>>>) -> Watch
 }
 
 /// Prints the output of the command, and then a notice if some of it was cut off.
-fn show(store: &Store, result: &CommandResult) -> Result<(), CliError> {
-    let streams = OutputStreams::read(store, result.run.stdout, result.run.stderr)?;
+pub(super) fn show(store: &Store, stdout: ValueName, stderr: ValueName) -> Result<(), CliError> {
+    let streams = OutputStreams::read(store, stdout, stderr)?;
     stderr::write_bytes(&streams.stderr.bytes)?;
     let printed = print_bytes(&streams.stdout.bytes);
     streams.notice().into_iter().for_each(stderr::write);
@@ -362,7 +383,7 @@ fn misses_programs(store: &Store, result: &CommandResult) -> bool {
 }
 
 /// Prints hints on why the result may differ from that without mesh.
-fn hints(planned: &PlannedCommand, misses_programs: bool) {
+pub(super) fn hints(planned: &PlannedCommand, misses_programs: bool) {
     for word in &planned.undeclared_inputs {
         stderr::write_line(format_args!("hint: {word} was not given with -i"));
     }

@@ -1,11 +1,9 @@
 //! `mesh tickets` and `mesh withdraw`
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use mesh_node::control::{Reply, Request, TicketInfo};
 use mesh_protocol::wire::admission::Ticket;
 
-use super::{print_line, request_node};
+use super::{print_line, request_node, time_until, unexpected_reply};
 use crate::args::{JsonArgs, WithdrawArgs};
 use crate::error::CliError;
 use crate::exit;
@@ -49,21 +47,12 @@ pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<(), CliError> {
 fn tickets() -> Result<Vec<TicketInfo>, CliError> {
     match request_node(&Request::Tickets)? {
         Reply::Tickets(tickets) => Ok(tickets),
-        other => Err(CliError::new(
-            exit::INTERNAL,
-            format_args!("the node sent an unexpected reply: {other:?}"),
-        )),
+        _ => Err(unexpected_reply()),
     }
 }
 
 fn line(ticket: &TicketInfo) -> String {
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let minutes = ticket.expires_s.saturating_sub(now_s) / 60;
-    let left = match minutes {
-        0..120 => format!("{minutes} min"),
-        120..2880 => format!("{} h", minutes / 60),
-        _ => format!("{} d", minutes / (24 * 60)),
-    };
+    let left = time_until(ticket.expires_s);
     let TicketInfo { ticket, roles, uses_left, redeemed, .. } = ticket;
     let mut line = format!("{ticket}  {roles}  {uses_left} left, expires in {left}");
     if !redeemed.is_empty() {

@@ -302,9 +302,9 @@ fn a_thunk_that_runs_again_at_its_own_path_counts_once() {
     world.thunks.insert(name, Arc::new(thunk));
     let relocation = Arc::new(Relocation::of("/p/q".parse().unwrap()).unwrap());
     for closing_line in [
-        "1 thunk, 1 run, 0 reused, 1 path-bound (see --map-paths), 0 local",
+        "1 thunk, 1 run, 0 reused, 1 path-bound, 0 local",
         // Only the result of the relocated variant is known.
-        "1 thunk, 1 run, 0 reused, 1 path-bound (see --map-paths), 0 local",
+        "1 thunk, 1 run, 0 reused, 1 path-bound, 0 local",
     ] {
         let mut state = new();
         state.planned(name, "cc a.c");

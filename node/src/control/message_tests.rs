@@ -7,6 +7,7 @@
 use std::fmt::Write as _;
 
 use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::sched::failover::{Group, Vote};
 use mesh_protocol::sched::force::FailureClass;
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::sched::policy_name::PolicyNames;
@@ -14,11 +15,13 @@ use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::thunk::{OutputObject, Usage};
 use mesh_protocol::time::Time;
 use mesh_protocol::wire::claim::Timeline;
+use mesh_protocol::wire::submission::ThunkCounts;
 use mesh_tests::Fuzz;
 
 use super::session::{TO_BUILD, TO_NODE, ToBuild, ToNode};
 use super::*;
 use crate::leasing::{LeaseTimes, LeaseUpdate};
+use crate::submissions::SavedSubmission;
 use mesh_sandbox::{Excess, Exit, Outcome};
 
 const PEER: PeerId = PeerId([7; 32]);
@@ -46,7 +49,7 @@ fn usage() -> Usage {
     Usage { wall_time: Span::from_us(1), cpu_time: Span::from_us(2), memory_peak_bytes: 3 }
 }
 
-fn requests() -> [Request; 14] {
+fn requests() -> [Request; 17] {
     // A new kind of request must also be added below.
     match Request::Peers {
         Request::Peers
@@ -61,7 +64,10 @@ fn requests() -> [Request; 14] {
         | Request::Bring(_)
         | Request::Stored(_)
         | Request::Build
-        | Request::Stop => {}
+        | Request::Stop
+        | Request::Submit(_)
+        | Request::Submissions
+        | Request::RemoveSubmission(_) => {}
     }
     [
         Request::Peers,
@@ -78,10 +84,13 @@ fn requests() -> [Request; 14] {
         Request::Stored(vec![value().digest()]),
         Request::Build,
         Request::Stop,
+        Request::Submit(SubmissionId(value())),
+        Request::Submissions,
+        Request::RemoveSubmission(SubmissionId(value())),
     ]
 }
 
-fn replies() -> [Reply; 8] {
+fn replies() -> [Reply; 10] {
     match Reply::Done {
         Reply::Peers(_)
         | Reply::Status(_)
@@ -90,7 +99,9 @@ fn replies() -> [Reply; 8] {
         | Reply::Tickets(_)
         | Reply::Done
         | Reply::Failed(_)
-        | Reply::Full(_) => {}
+        | Reply::Full(_)
+        | Reply::Submitted(_)
+        | Reply::Submissions(_) => {}
     }
     [
         Reply::Peers(peers()),
@@ -107,7 +118,22 @@ fn replies() -> [Reply; 8] {
         Reply::Done,
         Reply::Failed("reason".to_owned()),
         Reply::Full("reason".to_owned()),
+        Reply::Submitted(vec!["reason".to_owned()]),
+        Reply::Submissions(vec![submission()]),
     ]
+}
+
+fn submission() -> SubmissionInfo {
+    let saved = SavedSubmission {
+        id: SubmissionId(value()),
+        title: "title".to_owned(),
+        submitted_us: 1,
+        expires_s: 2,
+        group: Group::choose(PEER, &[]),
+        vote: Vote { term: 3, accepted: Some((4, value())), committed: Some(value()) },
+    };
+    let counts = ThunkCounts { finished: 5, left: 6 };
+    SubmissionInfo { saved, leader: Some(PEER), counts, problem: Some("reason".to_owned()) }
 }
 
 fn peers() -> Peers {

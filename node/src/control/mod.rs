@@ -28,6 +28,7 @@ use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{MeshId, Roles, TicketId};
 use mesh_protocol::wire::records::RecordKey;
+use mesh_protocol::wire::submission::SubmissionId;
 use mesh_store::files;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process};
@@ -38,6 +39,7 @@ use thiserror::Error;
 use crate::net::membership::Membership;
 pub use crate::net::membership::TicketInfo;
 pub use crate::net::swarm::{MemberInfo, RevokedBy};
+use crate::submissions::SubmissionInfo;
 
 pub use serve::{NodeNotice, ServeError, ServeOptions, serve, with_home_locked};
 pub use session::BuildSession;
@@ -45,7 +47,7 @@ pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};
 
 /// Version of the messages. Must be raised whenever one changes, which a test of their bytes
 /// detects.
-const VERSION: u8 = 6;
+const VERSION: u8 = 7;
 
 /// Format of requests. The largest one is a list of names.
 const REQUEST: Format = format(*b"\x89MASK\0\0", 64 * 1024);
@@ -101,6 +103,12 @@ pub enum Request {
     Build,
     /// Stop the node.
     Stop,
+    /// Hand a job that is in the store to its keepers.
+    Submit(SubmissionId),
+    /// Return the jobs that the node owns or keeps.
+    Submissions,
+    /// Remove a job, and cancel it if the node owns it.
+    RemoveSubmission(SubmissionId),
 }
 
 /// Reply of a node.
@@ -122,6 +130,10 @@ pub enum Reply {
     Failed(String),
     /// The request failed because the disk is full. The text names the file.
     Full(String),
+    /// The job was submitted. These members refused it, each for the reason after its name.
+    Submitted(Vec<String>),
+    /// The jobs that the node owns or keeps.
+    Submissions(Vec<SubmissionInfo>),
 }
 
 /// Locations of an object, and its reduction if it is a thunk.
@@ -147,6 +159,7 @@ impl Request {
     fn patience(&self) -> Span {
         match self {
             Self::Bring(_) => limits::FETCH_TIMEOUT,
+            Self::Submit(_) => limits::FETCH_TIMEOUT.saturating_mul(2 + limits::KEEPERS as u64),
             _ => PATIENCE,
         }
     }

@@ -26,7 +26,7 @@ use tokio::time::Instant;
 use super::{
     NodeStatus, PATIENCE, Peers, REPLY, REQUEST, Reply, Request, bounded, find, frame, session,
 };
-use crate::leasing::{JobEvent, Leasing};
+use crate::leasing::JobEvent;
 use crate::listener::accept_with_retry;
 use crate::metrics::{self, Loopback};
 use crate::net::identity::remove_unfinished;
@@ -150,7 +150,7 @@ pub async fn serve(
         Some(address) => Some(listen(address).await?),
         None => None,
     };
-    let started = Node::start(membership, store.clone(), kept, node)?;
+    let started = Node::start(membership, store.clone(), kept, home.join("jobs"), node)?;
     let listener = UnixListener::bind(&socket).map_err(at)?;
     std::fs::set_permissions(&socket, PermissionsExt::from_mode(0o600)).map_err(at)?;
     let (stop, stopped) = mpsc::channel(1);
@@ -248,7 +248,7 @@ async fn watch(
     let mut signals = ShutdownSignals::new(stopped)?;
     let (job_sender, mut jobs) = mpsc::channel(JOB_EVENTS);
     node.leasing().watch_jobs(job_sender).await;
-    let mut idle = Idleness::new(node.leasing().clone(), idle_exit);
+    let mut idle = Idleness::new(&node, idle_exit);
     let (mut listening, mut join) = (None::<Vec<String>>, None::<JoinState>);
     let (mut held, mut is_revoked) = (None, false);
     let mut ended = Ok(());
@@ -324,15 +324,15 @@ async fn watch(
 }
 
 /// Measures the time for which a node has had no work.
-struct Idleness {
-    leasing: Leasing,
+struct Idleness<'a> {
+    node: &'a Node,
     bound: Option<Duration>,
     since: Instant,
 }
 
-impl Idleness {
-    fn new(leasing: Leasing, bound: Option<Duration>) -> Self {
-        Self { leasing, bound, since: Instant::now() }
+impl<'a> Idleness<'a> {
+    fn new(node: &'a Node, bound: Option<Duration>) -> Self {
+        Self { node, bound, since: Instant::now() }
     }
 
     /// Waits until the node has been idle for the maximum time; forever if there is none.
@@ -341,8 +341,8 @@ impl Idleness {
         let Some(bound) = self.bound else { return std::future::pending().await };
         loop {
             let now = Instant::now();
-            let status = self.leasing.status().await;
-            if !status.is_idle() {
+            if !self.node.leasing().status().await.is_idle() || self.node.submissions().is_needed()
+            {
                 self.since = now;
             } else if now.duration_since(self.since) >= bound {
                 return;
@@ -359,7 +359,7 @@ async fn drain(node: &Node, signals: &mut ShutdownSignals, notify: &mut impl FnM
         notify(NodeNotice::Draining);
     }
     tokio::select! {
-        () = node.leasing().drain() => {}
+        () = node.drain() => {}
         () = signals.next() => {}
     }
 }
@@ -473,6 +473,15 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         },
         Request::Stored(names) => {
             node.records().publish_put(names).await;
+            Reply::Done
+        }
+        Request::Submit(id) => match node.submissions().submit(id).await {
+            Ok(refusals) => Reply::Submitted(refusals),
+            Err(error) => Reply::Failed(error.to_string()),
+        },
+        Request::Submissions => Reply::Submissions(node.submissions().list()),
+        Request::RemoveSubmission(id) => {
+            node.submissions().remove(id).await;
             Reply::Done
         }
         Request::Build | Request::Stop => Reply::Done,

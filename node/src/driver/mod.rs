@@ -85,6 +85,7 @@ pub enum Offload {
 enum DriverRequest {
     Add(ThunkName, Arc<Thunk>, Option<Arc<Relocation>>),
     Demand(OutputRef, oneshot::Sender<Answer>),
+    Prefetch(ThunkName),
     Slots(u32),
     Withdraw(ThunkName),
     Cancel(Arc<str>),
@@ -181,6 +182,11 @@ impl Driver {
             cause: FailureCause::Stopped,
         };
         answer.await.map_err(ended)?
+    }
+
+    /// Copies the result of a thunk from other members into the memo, in the background.
+    pub(crate) async fn prefetch(&self, thunk: ThunkName) {
+        self.send(DriverRequest::Prefetch(thunk)).await;
     }
 
     /// Sets the number of cores that may be in use.
@@ -306,6 +312,7 @@ impl DriverLoop {
                 }
                 self.apply(Input::Thunk(name, thunk));
             }
+            DriverRequest::Prefetch(thunk) => drop(self.query_memo(thunk)),
             DriverRequest::Slots(slots) => self.set_slots(slots),
             DriverRequest::Withdraw(thunk) => {
                 if let Some(run) = self.runner.withdraw(thunk) {
@@ -358,14 +365,7 @@ impl DriverLoop {
 
     fn perform(&mut self, effect: Effect) -> Option<Input> {
         match effect {
-            Effect::QueryMemo(name) => {
-                let known = self.find_outputs(name);
-                if known.is_none() && !self.is_forgotten(name) {
-                    // The answer may arrive at any time. The build does not wait for it.
-                    self.runner.look_up(name);
-                }
-                return Some(Input::MemoAnswer(name, known));
-            }
+            Effect::QueryMemo(name) => return Some(Input::MemoAnswer(name, self.query_memo(name))),
             Effect::Fetch(name) => {
                 return Some(match self.fetch(name) {
                     Some(thunk) => Input::Thunk(name, Arc::new(thunk)),
@@ -409,6 +409,16 @@ impl DriverLoop {
             }
         }
         None
+    }
+
+    /// Returns the outputs of a thunk if the memo has them, and asks other members otherwise.
+    fn query_memo(&mut self, name: ThunkName) -> Option<mesh_protocol::graph::Outputs> {
+        let known = self.find_outputs(name);
+        if known.is_none() && !self.is_forgotten(name) {
+            // The answer may arrive at any time. The build does not wait for it.
+            self.runner.look_up(name);
+        }
+        known
     }
 
     fn is_forgotten(&self, name: ThunkName) -> bool {

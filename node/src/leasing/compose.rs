@@ -62,7 +62,7 @@ impl Composer {
 }
 
 /// Returns the values that a thunk reads: files, and trees.
-pub(super) fn values(thunk: &Thunk) -> (BTreeSet<ValueName>, BTreeSet<ValueName>) {
+pub(crate) fn values(thunk: &Thunk) -> (BTreeSet<ValueName>, BTreeSet<ValueName>) {
     let (mut files, mut trees) = (BTreeSet::new(), BTreeSet::new());
     for input in thunk.spec().inputs.values() {
         if let Source::Value(name) = &input.source {

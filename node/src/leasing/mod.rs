@@ -46,7 +46,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use self::client::{Client, ClientId, LeasingRequest};
 pub use self::client::{LeaseTimes, LeaseUpdate};
-pub(crate) use self::compose::results;
+pub(crate) use self::compose::{results, values};
 pub use self::lookups::RecallCounts;
 pub(crate) use self::sign::peer_of;
 pub use self::sign::{Signer, Verifier};

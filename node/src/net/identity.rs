@@ -167,7 +167,7 @@ pub(super) fn random<const N: usize>() -> io::Result<[u8; N]> {
 
 /// Treatment of an existing file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Replace {
+pub(crate) enum Replace {
     Always,
     Never,
 }
@@ -176,7 +176,7 @@ pub(super) enum Replace {
 const UNFINISHED: &str = ".new-";
 
 /// Writes a file that only its owner can read. The file is complete and on the disk, or not there.
-pub(super) fn write_private(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()> {
+pub(crate) fn write_private(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("."));
     files::create_private_directory(directory)?;
     let unique: [u8; 8] = random()?;

@@ -43,6 +43,8 @@ pub enum Service {
     Transfer,
     /// Provider records and reductions.
     Records,
+    /// Submitted jobs ([`mesh_protocol::wire::submission`]).
+    Submissions,
 }
 
 /// Topic of gossip: soft state that may be lost.

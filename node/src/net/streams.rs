@@ -46,10 +46,11 @@ impl Channel {
     }
 }
 
-const CHANNELS: [(Channel, &str); 5] = [
+const CHANNELS: [(Channel, &str); 6] = [
     (Channel::Service(Service::Claim), "claim"),
     (Channel::Service(Service::Transfer), "transfer"),
     (Channel::Service(Service::Records), "records"),
+    (Channel::Service(Service::Submissions), "submissions"),
     (Channel::Roster, "roster"),
     (Channel::Probe, "probe"),
 ];

@@ -24,7 +24,7 @@ pub(crate) const CASES: &[Case] = &[
 ];
 
 fn large(world: &World, seed: u8) -> mesh_protocol::name::ValueName {
-    world.put(vec![seed; 300_000])
+    world.put(vec![seed; 1_100_000])
 }
 
 fn files_small_and_large() {
@@ -36,7 +36,7 @@ fn files_small_and_large() {
     spec.inputs.insert(path("/data/large"), Input::file(large(&world, b'x')));
     spec.symlinks.insert(path("/l"), "data".to_owned());
     let text = world.stdout_of(spec);
-    assert!(text.starts_with("small\n") && text.contains(" 300000\n"), "{text}");
+    assert!(text.starts_with("small\n") && text.contains(" 1100000\n"), "{text}");
     assert!(text.ends_with("small\n"), "{text}");
 }
 
@@ -144,7 +144,7 @@ fn cannot_be_changed() {
     spec.inputs.insert(path("/in/big"), Input::file(big));
     spec.inputs.insert(path("/tree"), Input::tree(tree));
     assert_eq!(world.stdout_of(spec), "");
-    assert_eq!(world.bytes(big), vec![b'x'; 300_000]);
+    assert_eq!(world.bytes(big), vec![b'x'; 1_100_000]);
 }
 
 fn trees() {
@@ -215,7 +215,7 @@ fn programs_from_a_tree() {
 
 fn changed_in_place() {
     let world = World::new();
-    for bytes in [b"x".repeat(3), b"x".repeat(300_000)] {
+    for bytes in [b"x".repeat(3), b"x".repeat(1_100_000)] {
         let name = world.put(&bytes);
         let mut spec = world.script("echo y >> /out/out", &[]);
         spec.inputs.insert(path("/out/out"), Input::executable(name));
@@ -258,7 +258,7 @@ fn standard_input() {
 
 fn missing_blob() {
     let world = World::new();
-    for bytes in [b"x".repeat(3), b"y".repeat(300_000)] {
+    for bytes in [b"x".repeat(3), b"y".repeat(1_100_000)] {
         let name = mesh_protocol::name::ValueName::of(&bytes);
         for mode in [InputMode::File, InputMode::Executable, InputMode::Tree] {
             let mut spec = world.script("true", &[]);

@@ -11,6 +11,7 @@ mod offer;
 mod records;
 mod sandbox;
 mod store;
+mod submission;
 mod thunk;
 mod transfer;
 
@@ -22,5 +23,6 @@ pub use self::offer::*;
 pub use self::records::*;
 pub use self::sandbox::*;
 pub use self::store::*;
+pub use self::submission::*;
 pub use self::thunk::*;
 pub use self::transfer::*;

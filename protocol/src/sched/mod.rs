@@ -18,6 +18,7 @@
 pub mod audit;
 pub mod claim;
 pub mod estimate;
+pub mod failover;
 pub mod force;
 pub mod lease;
 pub mod level;

@@ -18,11 +18,16 @@ use super::offer::Offer;
 use super::records::tests::{records, requests, responses};
 use super::records::{Record, RecordRequest, RecordResponse};
 use super::roster::{Roster, RosterMember};
+use super::submission::{
+    Destination, KeeperMessage, KeeperNote, Submission, SubmissionId, ThunkCounts,
+};
 use super::tests::{from_requesters, from_workers, offers, reductions, values};
 use super::transfer::{Answer, Encoding, Want, WantedRange};
 use crate::codec::{CodecError, Message};
 use crate::limits;
+use crate::name::{OutputRef, ThunkName};
 use crate::peer::PeerId;
+use crate::sched::failover::{Role, Status, Vote};
 use crate::thunk::{Reduction, Thunk};
 use crate::tree::{Tree, TreeEntry};
 
@@ -35,7 +40,7 @@ const fn kind<M: Message>(name: &'static str) -> Kind {
 
 /// All kinds: messages on streams and in gossip, and objects that are decoded on arrival. New
 /// messages must be added here.
-const KINDS: [Kind; 16] = [
+const KINDS: [Kind; 18] = [
     kind::<Offer>("offer"),
     kind::<FromWorker>("from worker"),
     kind::<FromRequester>("from requester"),
@@ -49,6 +54,8 @@ const KINDS: [Kind; 16] = [
     kind::<RecordResponse>("record response"),
     kind::<Record>("record"),
     kind::<Roster>("roster"),
+    kind::<KeeperMessage>("keeper message"),
+    kind::<Submission>("submission"),
     kind::<Tree>("tree"),
     kind::<Thunk>("thunk"),
     kind::<Reduction>("reduction"),
@@ -148,6 +155,29 @@ fn answers() -> impl Strategy<Value = Answer> {
     prop_oneof![piece, (0..limits::TRANSFER_WANTS as u32).prop_map(|item| Answer::Missing { item })]
 }
 
+fn keeper_messages() -> impl Strategy<Value = KeeperMessage> {
+    let status = (any::<u64>(), values()).prop_map(|(term, result)| {
+        let vote = Vote { term, accepted: Some((term, result)), committed: None };
+        KeeperNote::Status(Status { vote, role: Role::Leader }, ThunkCounts::default())
+    });
+    let keep =
+        vec(any::<[u8; 32]>().prop_map(PeerId), 1..=limits::KEEPERS).prop_map(KeeperNote::Keep);
+    let refusal = ".{0,20}".prop_map(|reason| KeeperNote::Answer(Err(reason)));
+    (values(), prop_oneof![status, keep, refusal])
+        .prop_map(|(id, note)| KeeperMessage(SubmissionId(id), note))
+}
+
+fn submissions() -> impl Strategy<Value = Submission> {
+    let target = "[a-z]{1,9}".prop_map(|name| {
+        let output =
+            OutputRef { thunk: ThunkName::of(name.as_bytes()), tag: name.parse().unwrap() };
+        (output, Destination::Placeholder(name))
+    });
+    ("[a-z ]{0,20}", any::<u64>(), vec(target, 0..4)).prop_map(|(title, submitted_us, targets)| {
+        Submission { title, submitted_us, life: limits::SUBMISSION_LIFE, targets }
+    })
+}
+
 fn trees() -> impl Strategy<Value = Tree> {
     let entry = prop_oneof![
         (values(), any::<bool>())
@@ -179,6 +209,8 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         requests().prop_map(encoded),
         responses().prop_map(encoded),
         records(2).prop_map(|records| records[0].encode().unwrap()),
+        keeper_messages().prop_map(encoded),
+        submissions().prop_map(encoded),
         trees().prop_map(encoded),
         reductions().prop_map(encoded),
     ]

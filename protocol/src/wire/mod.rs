@@ -10,6 +10,7 @@ pub mod offer;
 pub mod outboard;
 pub mod records;
 pub mod roster;
+pub mod submission;
 pub mod transfer;
 
 #[cfg(test)]

@@ -46,6 +46,11 @@ impl Store {
         Ok(reached)
     }
 
+    /// Returns the size of these objects and of all that are reachable from them, in bytes.
+    pub fn reachable_bytes(&self, roots: Vec<Digest>) -> Result<u64, StoreError> {
+        Ok(self.reachable(roots)?.iter().fold(0, |sum, object| object.length.saturating_add(sum)))
+    }
+
     /// Returns the type of an object, without marking it as used.
     fn type_of(&self, digest: Digest) -> Result<ObjectType, StoreError> {
         let path = self.inner().layout.blob(digest);

@@ -83,6 +83,7 @@ out/assembly/greet: main.c greet.c greet.h start.s
 	$(DIR)
 	$(CC) -O2 -S -fverbose-asm -o $(@D)/greet.s greet.c
 	$(CC) -O2 -S -o - main.c > $(@D)/main.s
+	! $(CC) -O2 -S -o - main.c > /dev/full 2> /dev/null
 	as -o $(@D)/greet.o $(@D)/greet.s
 	$(CC) -c -o $(@D)/main.o $(@D)/main.s
 	as --64 -g -I. -o $(@D)/start.o start.s

@@ -23,3 +23,15 @@ TEST_F(BadFixture, NeverRuns) {}
 struct Numbers : testing::TestWithParam<int> {};
 TEST_P(Numbers, AreSmall) { EXPECT_LT(GetParam(), 29); }
 INSTANTIATE_TEST_SUITE_P(Many, Numbers, testing::Range(0, 30));
+
+struct Everything : testing::Environment {
+  void SetUp() override { if (std::ifstream("skip")) GTEST_SKIP(); }
+};
+
+int main(int count, char **words) {
+  testing::InitGoogleTest(&count, words);
+  testing::AddGlobalTestEnvironment(new Everything);
+  auto &listeners = testing::UnitTest::GetInstance()->listeners();
+  if (std::ifstream("silent")) delete listeners.Release(listeners.default_result_printer());
+  return RUN_ALL_TESTS();
+}

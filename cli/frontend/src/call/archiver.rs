@@ -65,9 +65,9 @@ impl Arguments {
         if self.letters.contains(['d', 'm', 't', 'p']) { &[] } else { &self.members }
     }
 
-    /// Returns true if the call deletes members. It leaves the archive alone if they are missing.
-    pub(crate) fn deletes(&self) -> bool {
-        self.letters.contains('d')
+    /// Returns true if the call deletes or moves members. It leaves the archive alone if they are missing.
+    pub(crate) fn rearranges(&self) -> bool {
+        self.letters.contains(['d', 'm'])
     }
 
     /// Returns true if this archive has one of the members that the call names.
@@ -209,13 +209,13 @@ mod tests {
         for line in [
             "",
             "x l.a",
-            "t l.a",
-            "p l.a",
-            "d l.a a.o",
+            "tv l.a",
+            "ps l.a",
+            "dN 2 l.a a.o",
             "rcs",
             "--plugin x rcs l.a",
             "-M",
-            "rb x l.a a.o",
+            "ro l.a a.o",
             "--thin rcs l.a a.o",
         ] {
             assert!(parsed(line).is_err(), "{line}");

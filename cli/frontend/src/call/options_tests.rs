@@ -166,17 +166,15 @@ fn questions_and_standard_streams_are_local() {
     ] {
         assert!(matches!(local(line), LocalReason::Question(_)), "{line}");
     }
-    for line in ["-S a.c -o -", "-c a.c -MD -MF -"] {
+    for line in ["-c a.c -o -", "-c a.c -MD -MF -"] {
         assert!(matches!(local(line), LocalReason::StandardOutput(_)), "{line}");
     }
-    for line in ["-E a.c", "-M a.c", "-MM -c a.c b.c", "-E -P a.c"] {
+    for line in ["-E a.c", "-M a.c", "-MM -c a.c b.c", "-E -P a.c", "-S a.c -o -", "-E -"] {
         assert!(parsed(line).prints(), "{line}");
     }
     for line in ["-fsyntax-only a.c -o a.o", "-M a.c -o x", "-MM -MD a.c"] {
         assert!(matches!(local(line), LocalReason::Unclear(_)), "{line}");
     }
-    assert_eq!(local("-E -"), LocalReason::StandardInput);
-    assert_eq!(local("-x c -c -o a.o -"), LocalReason::StandardInput);
 }
 
 #[test]
@@ -209,7 +207,7 @@ fn unmodelled_options_are_local() {
         assert!(matches!(local(line), LocalReason::UnknownOption(_)), "{line}");
     }
     assert_eq!(local("-Xclang -emit-pch a.h"), LocalReason::TimesInHeader);
-    for line in ["-c a.f90", "-c a.m", "-x go -c a.c"] {
+    for line in ["-c a.adb", "-c a.m", "-x go -c a.c"] {
         assert!(matches!(local(line), LocalReason::Language(_)), "{line}");
     }
     for line in [

@@ -24,11 +24,11 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
         thin_archive::add_members(&mut context, &resolved, &file)?;
         return finish_utility(context, words, "ar", &arguments.archive);
     }
-    if arguments.deletes()
+    if arguments.rearranges()
         && !arguments
             .names_member_of(&context.view.read(&context.resolve(&arguments.archive)?.real)?)
     {
-        return Err(LocalReason::Unclear("ar has nothing to delete").into());
+        return Err(LocalReason::Unclear("ar has nothing to delete or move").into());
     }
     for member in arguments.files() {
         check_probe(member)?;

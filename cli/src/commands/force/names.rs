@@ -1,7 +1,7 @@
 //! `mesh force NAME|FILE…`: outputs of thunks, and placeholders.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mesh_protocol::name::{ObjectName, OutputRef, Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Thunk};
@@ -15,7 +15,7 @@ use crate::error::CliError;
 use crate::exit;
 
 /// Meaning of one argument.
-enum ForceTarget {
+pub(crate) enum ForceTarget {
     Value(ValueName),
     Output(OutputRef),
     /// A placeholder, which the output replaces.
@@ -25,7 +25,7 @@ enum ForceTarget {
 }
 
 impl ForceTarget {
-    fn read(store: &Store, text: &str) -> Result<Self, CliError> {
+    pub(crate) fn read(store: &Store, text: &str) -> Result<Self, CliError> {
         match text.parse::<ObjectName>() {
             Ok(ObjectName::Value(_)) => {
                 let name = resolve::find_anywhere(store, text)?.name();
@@ -56,12 +56,8 @@ impl ForceTarget {
             Self::Output(output) => Ok(value_of(&reduce(context, output).await?)?),
             Self::Placeholder(path, output) => {
                 let object = reduce(context, output).await?;
-                let name = value_of(&object)?;
-                let opened = context.store.open_checked(name.digest()).map_err(CliError::from);
-                let executable = matches!(object, OutputObject::File { executable: true, .. });
-                placeholder::fill_at(path, output.clone(), &mut opened?, executable)
-                    .map_err(CliError::io(path))?;
-                Ok(name)
+                fill_placeholder(&context.store, path, output, &object)?;
+                Ok(object.object())
             }
             Self::File(path) => Ok(context.store.name_file(path).map_err(CliError::from)?.name),
         }
@@ -74,6 +70,18 @@ impl ForceTarget {
             Self::Value(_) | Self::File(_) => None,
         }
     }
+}
+
+/// Replaces the placeholder of an output with its value.
+pub(crate) fn fill_placeholder(
+    store: &Store,
+    path: &Path,
+    output: &OutputRef,
+    object: &OutputObject,
+) -> Result<(), CliError> {
+    let mut content = store.open_checked(value_of(object)?.digest())?;
+    let executable = matches!(object, OutputObject::File { executable: true, .. });
+    placeholder::fill_at(path, output.clone(), &mut content, executable).map_err(CliError::io(path))
 }
 
 /// Returns the output that an argument refers to. Fails before anything runs if the thunk does not declare

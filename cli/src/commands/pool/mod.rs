@@ -69,6 +69,7 @@ pub(super) struct Pool<T> {
     waiting: VecDeque<Task<T>>,
     /// No more commands start.
     is_halted: bool,
+    is_stopped: bool,
     interrupted: Signal,
     terminated: Signal,
     /// Exit code for the signal that this process has received.
@@ -101,6 +102,7 @@ impl<T: Send + 'static> Pool<T> {
             elsewhere: 0,
             waiting: VecDeque::new(),
             is_halted: false,
+            is_stopped: false,
             interrupted: listen(SignalKind::interrupt())?,
             terminated: listen(SignalKind::terminate())?,
             signalled: None,
@@ -239,9 +241,14 @@ impl<T: Send + 'static> Pool<T> {
         self.is_halted
     }
 
+    /// Returns true if the commands that run were asked to end.
+    pub(super) fn is_stopped(&self) -> bool {
+        self.is_stopped || self.signalled.is_some()
+    }
+
     /// Starts no more commands, and ends those that run.
     pub(super) async fn stop(&mut self) {
-        self.halt();
+        (self.is_halted, self.is_stopped) = (true, true);
         self.recorder.stop_all();
         self.stop_others().await;
     }

@@ -138,13 +138,18 @@ impl Run<'_> {
             let Some(Finished { task, end, time, .. }) = finished else { continue };
             let (run, mut end) = (&mut self.suites[task.tag.0], end?);
             let output = output_of(&mut end)?;
-            if end.code != 0 {
-                stderr::write(runner::for_people(&output));
-                let text = format!("cannot list the tests of {}: {}", run.suite.name, end.status());
-                return Err(CliError::new(end.code, text));
-            }
-            run.record.set_tests(run.suite.runner.tests(&output));
-            run.record.listing = end.inputs.pop().and_then(Result::ok);
+            let tests = match (end.code, run.suite.runner.without_list()) {
+                (0, _) => run.suite.runner.tests(&output),
+                (_, Some(whole)) => vec![whole],
+                (code, None) => {
+                    stderr::write(runner::for_people(&output));
+                    let text =
+                        format!("cannot list the tests of {}: {}", run.suite.name, end.status());
+                    return Err(CliError::new(code, text));
+                }
+            };
+            run.record.set_tests(tests);
+            run.record.listing = end.inputs.pop().and_then(Result::ok).filter(|_| end.code == 0);
             (run.record.listing_time, run.has_changed) = (time, true);
         }
         Ok(())
@@ -173,9 +178,17 @@ impl Run<'_> {
     ) -> Result<(), CliError> {
         let (args, run) = (self.args, &mut self.suites[suite]);
         let (record, tests) = (&run.record, &run.record.tests);
+        // Alone, a test might pass only because another one has not changed the state of their module.
+        let failed_files = record.files_with_failures(positions);
+        let beside_failure = |test: &Test| {
+            (!args.remember_failures && failed_files.contains(test.file.as_ref()?))
+                .then(|| "a test of the same file failed".to_owned())
+        };
         let mut reason = |at: &usize| match args.no_memo || args.repeat.is_some() {
             true => Some("the command line asks for it".to_owned()),
-            false => record.reason_to_run(&tests[*at], args.remember_failures, checker),
+            false => record
+                .reason_to_run(&tests[*at], args.remember_failures, checker)
+                .or_else(|| beside_failure(&tests[*at])),
         };
         let (mut known, mut due, mut reasons) =
             (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());

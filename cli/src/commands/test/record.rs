@@ -2,7 +2,7 @@
 //!
 //! Each suite has one file in `MESH_HOME/tests`. Nothing depends on these files: without them, tests run again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ impl Record {
 
     /// Replaces the list of tests, and forgets those that no longer exist.
     pub(super) fn set_tests(&mut self, mut tests: Vec<Test>) {
-        let mut names = std::collections::BTreeSet::new();
+        let mut names = BTreeSet::new();
         tests.retain(|test| names.insert(test.name.clone()));
         self.runs.retain(|name, _| names.contains(name));
         self.tests = tests;
@@ -85,6 +85,19 @@ impl Record {
             Some(LastRun { inputs: Err(doubt), .. }) => Some(doubt.clone()),
             Some(LastRun { inputs: Ok(inputs), .. }) => checker.change(inputs),
         }
+    }
+
+    /// Returns the files of those tests at these positions whose last run failed.
+    pub(super) fn files_with_failures(&self, positions: &[usize]) -> BTreeSet<&String> {
+        let has_failed = |test: &&Test| {
+            self.runs.get(&test.name).is_some_and(|run| run.verdict == Verdict::Failed)
+        };
+        positions
+            .iter()
+            .map(|at| &self.tests[*at])
+            .filter(has_failed)
+            .flat_map(|test| &test.file)
+            .collect()
     }
 
     pub(super) fn write(&self) -> Result<(), CliError> {

@@ -196,7 +196,10 @@ impl Run<'_> {
             return Ok(());
         }
         self.counts.add(&job);
-        if let Some(log) = &mut self.log {
+        // A command that was interrupted has to run again after `--resume`.
+        if let Some(log) =
+            self.log.as_mut().filter(|_| !(self.pool.is_stopped() && has_failed(&job)))
+        {
             log.add(&job)?;
         }
         match self.args.halt {

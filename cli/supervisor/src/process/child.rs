@@ -92,11 +92,10 @@ impl RunningCommand {
         Ok(status)
     }
 
-    /// Sends a signal to its process group, of which it is the leader.
+    /// Sends a signal to its process group, of which it is the leader. The group may outlive it, but its number
+    /// may be reused afterwards.
     pub(crate) fn signal_group(&self, number: Number) {
-        if self.status.is_none() {
-            let _ = kill_process_group(self.pid, number);
-        }
+        let _ = kill_process_group(self.pid, number);
     }
 
     /// Forwards a signal. If a terminal sent it to the whole process group, the command receives it

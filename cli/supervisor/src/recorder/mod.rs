@@ -380,8 +380,7 @@ impl Recorder {
             RecordingPlan { input, sinks, is_joined, is_many, is_detached, is_test, is_watched };
         let (recording, child) = Recording::start(&self.store, &command, plan, foreign)?;
         let stopped = self.is_stopped.subscribe();
-        let (status, was_signalled) =
-            run_until(child, options.timeout, is_detached, stopped).await?;
+        let (status, was_signalled) = run_until(child, options, is_detached, stopped).await?;
         if was_signalled {
             doubt = Some("it received a signal");
         }
@@ -510,10 +509,11 @@ impl Recorder {
     }
 }
 
-/// Waits for the end of a command, and forwards signals. Ends it when its time is up.
+/// Waits for the end of a command, and forwards signals. Ends it when its time is up. Of a test that was
+/// signalled, no process remains.
 async fn run_until(
     child: Child,
-    timeout: Option<Duration>,
+    RecordOptions { timeout, is_test, .. }: RecordOptions,
     has_group: bool,
     mut stopped: watch::Receiver<bool>,
 ) -> Result<(ExitStatus, bool), BuildError> {
@@ -527,6 +527,9 @@ async fn run_until(
     let mut is_asked = false;
     let mut due = timeout.map(|timeout| (Instant::now() + timeout, Signal::TERM));
     loop {
+        if is_test && was_signalled && !matches!(due, Some((_, Signal::KILL))) {
+            due = Some((Instant::now() + GRACE, Signal::KILL));
+        }
         let time_is_up = async {
             match due {
                 Some((at, _)) => tokio::time::sleep_until(at).await,
@@ -534,7 +537,12 @@ async fn run_until(
             }
         };
         tokio::select! {
-            status = running.ended() => return Ok((status?, was_signalled)),
+            status = running.ended() => {
+                if is_test && was_signalled {
+                    send(&running, Signal::KILL);
+                }
+                return Ok((status?, was_signalled));
+            }
             signal = signals.next() => {
                 was_signalled = true;
                 let is_of_terminal = [Signal::INT, Signal::QUIT].contains(&signal);

@@ -55,6 +55,18 @@ const CONSTANTS: &[&str] = &[
     "/sys/kernel/mm",
 ];
 
+/// Files of the kernel for which libraries look in any program, or which lie on the way to [`CONSTANTS`].
+const ROUTINE_LOOKS: &[&str] = &[
+    "/dev",
+    "/dev/tty",
+    "/proc",
+    "/sys",
+    "/sys/devices",
+    "/sys/devices/system",
+    "/sys/fs",
+    "/sys/fs/selinux",
+];
+
 /// Those of [`CONSTANTS`] that some programs print. Others only choose the size of buffers by them.
 const ABOUT_MACHINE: &[&str] =
     &["/proc/cgroups", "/proc/cpuinfo", "/proc/meminfo", "/proc/version"];
@@ -310,6 +322,11 @@ pub(super) fn effect_of(path: &Path) -> Effect {
         "dev" | "proc" | "sys" => Effect::Fleeting,
         _ => Effect::Seen,
     }
+}
+
+/// Returns true for a file of the kernel that another machine, or this one at another time, may not have.
+pub(super) fn may_be_absent(path: &Path) -> bool {
+    effect_of(path) == Effect::Fleeting && !ROUTINE_LOOKS.iter().any(|it| path == Path::new(it))
 }
 
 fn is_process(name: &str) -> bool {

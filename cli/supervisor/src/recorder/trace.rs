@@ -254,6 +254,8 @@ impl Trace {
         if system::effect_of(&place) == Effect::Seen {
             let habits = self.habits(pid);
             self.observe(&place, look, habits);
+        } else if system::may_be_absent(&place) {
+            self.doubt(format_args!("it looked for {}", place.display()));
         }
     }
 

@@ -120,7 +120,7 @@ fn file(name: ValueName) -> TreeEntry {
 #[test]
 fn headers_over_a_toolchain() {
     let mut world = World::default();
-    let (cc1, header) = (world.file("cc1", 900_000), world.file("header", 100));
+    let (cc1, header) = (world.file("cc1", 1_100_000), world.file("header", 100));
     let source = world.file("source", 70_000);
     let library = world.add_tree("library", &[("cc1", file(cc1)), ("same.h", file(header))]);
     let user = world.add_tree("user", &[("lib", TreeEntry::Directory(library))]);
@@ -156,7 +156,7 @@ fn a_small_tree_of_an_earlier_job_is_mounted() {
 #[test]
 fn trees_in_trees() {
     let mut world = World::default();
-    let (large, small) = (world.file("large", 900_000), world.file("small", 10));
+    let (large, small) = (world.file("large", 1_100_000), world.file("small", 10));
     let inner = world.add_tree("inner", &[("large", file(large)), ("a", file(small))]);
     let directory = world.add_tree("directory", &[("b", file(small))]);
     let outer =
@@ -174,7 +174,7 @@ fn trees_in_trees() {
 #[test]
 fn changed_in_place() {
     let mut world = World::default();
-    let (large, small) = (world.file("large", 900_000), world.file("small", 10));
+    let (large, small) = (world.file("large", 1_100_000), world.file("small", 10));
     let tree = world.add_tree("tree", &[("large", file(large)), ("small", file(small))]);
     let inputs = [("/home/prog", Input::executable(large)), ("/home/t", Input::tree(tree))];
     let mut spec = spec(&inputs, "/home/prog");
@@ -185,7 +185,7 @@ fn changed_in_place() {
 #[test]
 fn links_do_not_lead_above_the_root() {
     let mut world = World::default();
-    let (large, small) = (world.file("large", 900_000), world.file("small", 10));
+    let (large, small) = (world.file("large", 1_100_000), world.file("small", 10));
     let up = TreeEntry::Symlink("../../../../etc".to_owned());
     let tree = world.add_tree("tree", &[("large", file(large)), ("up", up)]);
     let inputs = [("/t", Input::tree(tree)), ("/t/up/passwd", Input::file(small))];
@@ -219,7 +219,7 @@ fn invalid_inputs_are_refused() {
 #[test]
 fn two_large_files_at_one_path_are_refused() {
     let mut world = World::default();
-    let (one, other) = (world.file("one", 900_000), world.file("other", 900_001));
+    let (one, other) = (world.file("one", 1_100_000), world.file("other", 900_001));
     let tree = world.add_tree("tree", &[("l", TreeEntry::Symlink("d".to_owned()))]);
     let inputs =
         [("/t", Input::tree(tree)), ("/t/d/x", Input::file(one)), ("/t/l/x", Input::file(other))];

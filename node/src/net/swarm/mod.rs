@@ -362,6 +362,11 @@ impl SwarmHandle {
         self.membership.lock().roles(peer, now_s())
     }
 
+    /// Returns true if the peer is a member with at least these roles.
+    pub fn has_roles(&self, peer: PeerId, roles: Roles) -> bool {
+        self.roles(peer).is_some_and(|its| its.include(roles))
+    }
+
     /// Returns the display name of a member.
     pub fn name_of(&self, peer: PeerId) -> Option<String> {
         let membership = self.membership.lock();

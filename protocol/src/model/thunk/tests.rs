@@ -120,7 +120,7 @@ fn json_errors_name_the_problem() {
         ),
         (
             r#"{"function": {"executable": "/t", "arguments": ["t"]}, "outputs": {"o": {"path": "/o", "optional": true}}}"#,
-            "and nothing else",
+            "expected one of `path`, `required`, `dynamic`",
         ),
     ] {
         let error = Thunk::from_json(json).unwrap_err().to_string();

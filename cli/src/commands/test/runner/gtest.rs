@@ -4,7 +4,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Case, Runner, Test, Transcript, Verdict, followed_by};
+use super::{Case, Runner, Test, Transcript, Verdict, followed_by, is_whole};
+use crate::error::CliError;
+use crate::exit;
 
 const BEGIN: &str = "[ RUN      ] ";
 const ENDS: [(&str, Verdict); 3] = [
@@ -13,14 +15,31 @@ const ENDS: [(&str, Verdict); 3] = [
     ("[  FAILED  ] ", Verdict::Failed),
 ];
 
+/// Flags of GoogleTest that apply to a whole run, and the options of mesh that take their place.
+const REPLACED: [(&str, &str); 2] =
+    [("gtest_repeat", "--repeat N"), ("gtest_output", "--junit FILE")];
+
 /// The program and the arguments of the user.
 pub(super) struct Gtest(Vec<OsString>);
 
 impl Gtest {
-    pub(super) fn new(program: PathBuf, arguments: &[OsString]) -> Self {
+    pub(super) fn new(program: PathBuf, arguments: &[OsString]) -> Result<Self, CliError> {
+        for (flag, option) in REPLACED {
+            let sets =
+                |word: &OsString| word.to_string_lossy().trim_start_matches('-').starts_with(flag);
+            let variable = flag.to_uppercase();
+            if arguments.iter().any(sets)
+                || std::env::var_os(&variable).is_some_and(|it| !it.is_empty())
+            {
+                let text = format!("--{flag} and {variable} do not work with several processes");
+                return Err(
+                    CliError::new(exit::USAGE, text).hint(format!("use mesh test {option}"))
+                );
+            }
+        }
         // That option would hide verdicts.
         let hides = |word: &&OsString| word.as_encoded_bytes().starts_with(b"--gtest_brief");
-        Self(followed_by(&[program.into()], arguments.iter().filter(|word| !hides(word))))
+        Ok(Self(followed_by(&[program.into()], arguments.iter().filter(|word| !hides(word)))))
     }
 }
 
@@ -38,10 +57,13 @@ impl Runner for Gtest {
                 _ => suite = Some(line).filter(|line| line.ends_with('.') && !line.contains(' ')),
             }
         }
-        tests
+        if tests.is_empty() { vec![Test::whole()] } else { tests }
     }
 
     fn run(&self, tests: &[&Test]) -> Vec<OsString> {
+        if is_whole(tests) {
+            return self.0.clone();
+        }
         // In a filter, `:` separates patterns and `-` negates them. `?` matches any character.
         let patterns: Vec<String> =
             tests.iter().map(|it| it.name.replace([':', '-'], "?")).collect();
@@ -52,7 +74,10 @@ impl Runner for Gtest {
         )
     }
 
-    fn transcript(&self, tests: &[&Test], output: &str, _: Option<u8>) -> Transcript {
+    fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript {
+        if is_whole(tests) {
+            return Transcript::of_whole(output, code);
+        }
         let (mut found, mut current) = (Transcript::default(), None::<Case>);
         for line in output.split_inclusive('\n') {
             let Some(case) = &mut current else {
@@ -73,20 +98,29 @@ impl Runner for Gtest {
             found.cases.extend(current.take());
         }
         found.cases.extend(current);
-        if !self.0.iter().any(|word| word == "--gtest_also_run_disabled_tests") {
+        let of_all = verdict_of_all(output).filter(|_| found.cases.is_empty() && code == Some(0));
+        let runs_disabled = self.0.iter().any(|word| word == "--gtest_also_run_disabled_tests");
+        found.cases.extend(tests.iter().filter_map(|Test { name, .. }| {
             let is_disabled =
-                |name: &str| name.split(['.', '/']).any(|it| it.starts_with("DISABLED_"));
-            let disabled =
-                tests.iter().map(|test| test.name.clone()).filter(|name| is_disabled(name));
-            let (verdict, time) = (Some(Verdict::Skipped), Some(Duration::ZERO));
-            found.cases.extend(disabled.map(|name| Case {
-                name,
+                !runs_disabled && name.split(['.', '/']).any(|it| it.starts_with("DISABLED_"));
+            let verdict = Some(is_disabled.then_some(Verdict::Skipped).or(of_all)?);
+            Some(Case {
+                name: name.clone(),
                 verdict,
-                time,
+                time: is_disabled.then_some(Duration::ZERO),
                 ..Case::default()
-            }));
-        }
+            })
+        }));
         found
+    }
+}
+
+/// Returns the verdict of the tests of a program that has succeeded without naming any: it may have replaced the
+/// printer of GoogleTest, or a global fixture may have skipped them.
+fn verdict_of_all(output: &str) -> Option<Verdict> {
+    match output.contains("[==========] ") {
+        true => output.contains(": Skipped\n").then_some(Verdict::Skipped),
+        false => Some(Verdict::Passed),
     }
 }
 

@@ -5,7 +5,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::{Case, Runner, Suite, Test, Transcript, Verdict, followed_by};
+use super::{Case, Runner, Suite, Test, Transcript, Verdict, followed_by, is_whole};
 use crate::args::TestArgs;
 use crate::error::CliError;
 use crate::exit;
@@ -13,9 +13,6 @@ use crate::exit;
 /// Setting with which Cargo prints how it would run each program: its path, its directory and its variables, each
 /// with a zero byte, and another zero byte at the end (The Cargo Book, "Configuration").
 const PRINT_ONLY: &str = r#"target.'cfg(all())'.runner = ['sh', '-c', 'printf "%s\0" "$0" "$PWD"; env -0; printf "\0"']"#;
-
-/// Name of the only test of a program that lists none (`harness = false`).
-const WHOLE: &str = "(whole program)";
 
 /// Arguments of the user that matter after the tests have been selected.
 const PASSED_ON: [&str; 2] = ["--ignored", "--include-ignored"];
@@ -90,7 +87,7 @@ impl Runner for Libtest {
             .filter_map(|it| it.strip_suffix(": test").or(it.strip_suffix(": benchmark")));
         let tests: Vec<Test> = names.map(Test::named).collect();
         let has_harness = !tests.is_empty() || output.contains("0 tests, 0 benchmarks");
-        if has_harness { tests } else { vec![Test::named(WHOLE)] }
+        if has_harness { tests } else { vec![Test::whole()] }
     }
 
     fn run(&self, tests: &[&Test]) -> Vec<OsString> {
@@ -109,15 +106,7 @@ impl Runner for Libtest {
 
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript {
         if is_whole(tests) {
-            let verdict =
-                code.map(|code| if code == 0 { Verdict::Passed } else { Verdict::Failed });
-            let case = Case {
-                name: WHOLE.to_owned(),
-                verdict,
-                output: output.to_owned(),
-                ..Case::default()
-            };
-            return Transcript { cases: vec![case], has_stray_failure: false };
+            return Transcript::of_whole(output, code);
         }
         // At the end, there are notes about the failed tests, their names, and the totals.
         let complete = output.rsplit_once("\ntest result: ").map(|(before, _)| before);
@@ -148,13 +137,14 @@ impl Runner for Libtest {
         Transcript { cases, has_stray_failure: false }
     }
 
+    fn without_list(&self) -> Option<Test> {
+        // With `harness = false`, the program runs its tests whatever its arguments are.
+        Some(Test::whole())
+    }
+
     fn failure_code(&self) -> u8 {
         FAILED
     }
-}
-
-fn is_whole(tests: &[&Test]) -> bool {
-    matches!(tests, [test] if test.name == WHOLE)
 }
 
 /// Splits output at each `test NAME ... `. The output of a case ends with its verdict.

@@ -31,6 +31,15 @@ impl Test {
     pub(super) fn named(name: impl Into<String>) -> Self {
         Self { name: name.into(), ..Self::default() }
     }
+
+    /// Returns the only test of a program that lists none. Its exit status is the verdict.
+    fn whole() -> Self {
+        Self::named("(whole program)")
+    }
+}
+
+fn is_whole(tests: &[&Test]) -> bool {
+    tests == [&Test::whole()]
 }
 
 /// End of a test.
@@ -62,6 +71,19 @@ pub(super) struct Transcript {
     pub(super) has_stray_failure: bool,
 }
 
+impl Transcript {
+    fn of_whole(output: &str, code: Option<u8>) -> Self {
+        let verdict = code.map(|code| if code == 0 { Verdict::Passed } else { Verdict::Failed });
+        let case = Case {
+            name: Test::whole().name,
+            verdict,
+            output: output.to_owned(),
+            ..Case::default()
+        };
+        Self { cases: vec![case], has_stray_failure: false }
+    }
+}
+
 /// A kind of test suite. Its commands print everything to one stream.
 pub(super) trait Runner {
     /// Returns the command that lists the tests.
@@ -75,6 +97,11 @@ pub(super) trait Runner {
 
     /// Parses the output of that command. `code` is its exit status, unless a signal ended it.
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript;
+
+    /// Returns the test that stands for all if the listing fails; none if that is an error.
+    fn without_list(&self) -> Option<Test> {
+        None
+    }
 
     /// Returns true if one command can run several tests.
     fn runs_several(&self) -> bool {
@@ -141,7 +168,7 @@ pub(super) fn suites(args: &TestArgs, directory: &Path) -> Result<Vec<Suite>, Cl
                 suites.push(Suite::new(path, libtest::Libtest::new(file, arguments), directory))
             }
             Kind::Gtest => {
-                suites.push(Suite::new(path, gtest::Gtest::new(file, arguments), directory))
+                suites.push(Suite::new(path, gtest::Gtest::new(file, arguments)?, directory))
             }
             Kind::Lines => {
                 suites.push(Suite::new(path, lines::Lines::new(file, arguments), directory))
@@ -151,8 +178,7 @@ pub(super) fn suites(args: &TestArgs, directory: &Path) -> Result<Vec<Suite>, Cl
     if !of_pytest.is_empty() {
         // Without paths, the configuration of pytest selects them.
         of_pytest.truncate(given.len());
-        let runner = pytest::Pytest::new([&of_pytest[..], &args.arguments].concat());
-        suites.push(Suite::new("pytest".as_ref(), runner, directory));
+        suites.push(pytest::suite([&of_pytest[..], &args.arguments].concat(), directory));
     }
     Ok(suites)
 }

@@ -80,6 +80,8 @@ class Reporter(Plugin):
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items):
         items[:] = [item for item in items if item.nodeid in self.names]
+        if not items:
+            print("mesh: the file no longer has these tests; their ids must be the same in every process", file=EVENTS)
 
     def pytest_runtest_logstart(self, nodeid):
         self.reports = []

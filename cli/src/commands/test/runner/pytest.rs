@@ -8,7 +8,7 @@ use std::time::Duration;
 use mesh_supervisor::SECTION_MARK;
 use serde::Deserialize;
 
-use super::{Case, Runner, Test, Transcript, Verdict, followed_by};
+use super::{Case, Runner, Suite, Test, Transcript, Verdict, followed_by};
 
 const DRIVER: &str = include_str!("pytest.py");
 
@@ -47,14 +47,18 @@ pub(super) fn is_in(directory: &Path) -> bool {
         })
 }
 
-/// Paths and arguments of the user.
-pub(super) struct Pytest(Vec<OsString>);
-
-impl Pytest {
-    pub(super) fn new(arguments: Vec<OsString>) -> Self {
-        Self(arguments)
-    }
+/// Returns the suite that these paths and arguments select.
+pub(super) fn suite(arguments: Vec<OsString>, directory: &Path) -> Suite {
+    let mut suite = Suite::new("pytest".as_ref(), Pytest(arguments), directory);
+    // Tests may be numbered in the order of a set. A name has to mean the same test in every process.
+    let seed =
+        std::env::var("PYTHONHASHSEED").ok().and_then(|it| it.parse::<u32>().ok()).unwrap_or(0);
+    suite.listing.environment.insert("PYTHONHASHSEED".into(), seed.to_string().into());
+    suite
 }
+
+/// Paths and arguments of the user.
+struct Pytest(Vec<OsString>);
 
 impl Runner for Pytest {
     fn list(&self) -> Vec<OsString> {

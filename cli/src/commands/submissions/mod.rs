@@ -1,0 +1,134 @@
+//! Commands for submitted jobs. This file has `mesh jobs` and `mesh cancel`.
+
+pub(crate) mod result;
+pub(crate) mod submit;
+
+use mesh_node::control::{Peers, Reply, Request};
+use mesh_node::submissions::{SubmissionInfo, SubmissionResult};
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::wire::submission::ThunkCounts;
+use mesh_store::Store;
+use serde_json::{Value, json};
+
+use super::{members, print_line, request_node, short, time_until, unexpected_reply};
+use crate::args::{CancelArgs, JsonArgs};
+use crate::error::CliError;
+use crate::exit;
+use crate::ui::stderr;
+
+/// The jobs of this machine's node, the oldest first, and the members that it knows.
+struct JobList {
+    jobs: Vec<SubmissionInfo>,
+    peers: Peers,
+}
+
+impl JobList {
+    fn of_node() -> Result<Self, CliError> {
+        let Reply::Submissions(mut jobs) = request_node(&Request::Submissions)? else {
+            return Err(unexpected_reply());
+        };
+        jobs.sort_by_key(|job| job.saved.submitted_us);
+        Ok(Self { jobs, peers: members::peers()? })
+    }
+
+    /// Returns the one job whose id begins with these digits.
+    fn find(&self, digits: &str) -> Result<&SubmissionInfo, CliError> {
+        let is_meant = |job: &&SubmissionInfo| {
+            !digits.is_empty() && job.saved.id.to_string().starts_with(digits)
+        };
+        let text = match Vec::from_iter(self.jobs.iter().filter(is_meant))[..] {
+            [job] => return Ok(job),
+            [] => format!("no job {digits:?}: it may have expired, or been fetched or cancelled"),
+            ref all => format!("{} jobs match {digits:?}", all.len()),
+        };
+        Err(CliError::new(exit::NOT_FOUND, text).hint("`mesh jobs` lists the jobs"))
+    }
+
+    fn is_own(&self, job: &SubmissionInfo) -> bool {
+        job.saved.group.owner == self.peers.own
+    }
+
+    fn name(&self, peer: PeerId) -> String {
+        let member = self.peers.members.iter().find(|member| member.peer == peer);
+        let own = (peer == self.peers.own).then_some(&self.peers.name);
+        own.or(member.map(|member| &member.name)).cloned().unwrap_or_else(|| short(peer))
+    }
+
+    fn keepers(&self, job: &SubmissionInfo) -> Vec<String> {
+        job.saved.group.keepers.iter().map(|peer| self.name(*peer)).collect()
+    }
+
+    /// Describes a job that has not ended.
+    fn progress(&self, job: &SubmissionInfo) -> String {
+        let ThunkCounts { finished, left } = job.counts;
+        match (&job.problem, job.leader) {
+            (Some(problem), _) => problem.replace(char::is_control, " "),
+            (None, Some(leader)) => {
+                format!(
+                    "{finished}/{} thunks, led by {}",
+                    finished.saturating_add(left),
+                    self.name(leader)
+                )
+            }
+            (None, None) => format!("waiting for a majority of {}", self.keepers(job).join(", ")),
+        }
+    }
+
+    fn line(&self, store: &Store, job: &SubmissionInfo) -> String {
+        let saved = &job.saved;
+        let mut details = vec![format!("expires in {}", time_until(saved.expires_s))];
+        if saved.vote.committed.is_none() {
+            details.insert(0, self.progress(job));
+        }
+        if !self.is_own(job) {
+            details.push(format!("kept for {}", self.name(saved.group.owner)));
+        }
+        format!("{}  {:9}  {}  ({})", saved.id, state(store, job), saved.title, details.join("; "))
+    }
+
+    fn json(&self, store: &Store, job: &SubmissionInfo) -> Value {
+        json!({
+            "job": job.saved.id.to_string(),
+            "title": job.saved.title,
+            "state": state(store, job),
+            "owner": self.name(job.saved.group.owner),
+            "keepers": self.keepers(job),
+            "leader": job.leader.filter(|_| job.saved.vote.committed.is_none()).map(|peer| self.name(peer)),
+            "finished": job.counts.finished,
+            "left": job.counts.left,
+            "expires_s": job.saved.expires_s,
+            "problem": job.problem,
+        })
+    }
+}
+
+fn state(store: &Store, job: &SubmissionInfo) -> &'static str {
+    match job.saved.vote.committed.map(|name| SubmissionResult::read(store, name)) {
+        Some(Ok(SubmissionResult { failure: None, .. })) => "succeeded",
+        Some(_) => "failed",
+        None if job.leader.is_some() => "running",
+        None => "waiting",
+    }
+}
+
+pub(crate) fn list(store: &Store, args: &JsonArgs) -> Result<(), CliError> {
+    let list = JobList::of_node()?;
+    if args.json {
+        return print_line(Value::from_iter(list.jobs.iter().map(|job| list.json(store, job))));
+    }
+    if list.jobs.is_empty() {
+        stderr::write_line("mesh: this node has no jobs; `mesh submit` creates one");
+    }
+    list.jobs.iter().try_for_each(|job| print_line(list.line(store, job)))
+}
+
+pub(crate) fn cancel(args: &CancelArgs) -> Result<(), CliError> {
+    let list = JobList::of_node()?;
+    let jobs = args.jobs.iter().map(|digits| list.find(digits));
+    for job in jobs.collect::<Result<Vec<_>, _>>()? {
+        request_node(&Request::RemoveSubmission(job.saved.id))?;
+        let done = if list.is_own(job) { "is cancelled" } else { "is no longer kept here" };
+        stderr::write_line(format_args!("mesh: job {} {done}", job.saved.id));
+    }
+    Ok(())
+}

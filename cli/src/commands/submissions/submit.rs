@@ -1,0 +1,125 @@
+//! `mesh submit`
+
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use mesh_node::control::{Reply, Request};
+use mesh_node::submissions::put_submission;
+use mesh_protocol::limits;
+use mesh_protocol::name::OutputRef;
+use mesh_protocol::time::Span;
+use mesh_protocol::wire::submission::{Destination, Submission};
+use mesh_store::Store;
+use mesh_supervisor::placeholder;
+
+use super::JobList;
+use crate::args::SubmitArgs;
+use crate::commands::force::ForceTarget;
+use crate::commands::{print_line, request_node, run, unexpected_reply};
+use crate::error::CliError;
+use crate::exit;
+use crate::ui::{JobLine, Verbosity, stderr};
+
+type Targets = Vec<(OutputRef, Destination)>;
+
+pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<(), CliError> {
+    if args.expires > limits::SUBMISSION_LIFE {
+        return Err(CliError::new(exit::USAGE, "--expires allows at most 30d"));
+    }
+    let (title, targets) = match args.command.is_empty() {
+        true => (args.names.join(" "), named_targets(store, &args.names)?),
+        false => (
+            args.command.join(" ".as_ref()).to_string_lossy().into_owned(),
+            command_targets(store, args)?,
+        ),
+    };
+    let title =
+        title.replace(char::is_control, " ").chars().take(limits::SUBMISSION_TITLE_CHARS).collect();
+    let now: Span = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().into();
+    let id = put_submission(
+        store,
+        &Submission { title, submitted_us: now.us(), life: args.expires, targets },
+    )?;
+    store.flush()?;
+    let mut line = JobLine::new(Verbosity::Normal);
+    line.draw("mesh: copying the inputs to other members");
+    let reply = request_node(&Request::Submit(id));
+    line.close();
+    let Reply::Submitted(refusals) = reply? else { return Err(unexpected_reply()) };
+    print_line(id)?;
+    let list = JobList::of_node()?;
+    let job = list.find(&id.to_string())?;
+    if job.saved.group.others(list.peers.own).len() < limits::KEEPERS {
+        for refusal in refusals {
+            stderr::write_line(format_args!("mesh: not kept by {refusal}"));
+        }
+    }
+    stderr::write_line(match job.saved.group.keepers == [list.peers.own] {
+        true => {
+            "mesh: no other member keeps the job, so it runs only while this node does".to_owned()
+        }
+        false => format!(
+            "mesh: kept by {}; you can switch this machine off",
+            list.keepers(job).join(", ")
+        ),
+    });
+    stderr::write_line(format_args!("hint: `mesh attach {id}` waits for the result"));
+    Ok(())
+}
+
+fn command_targets(store: &Store, args: &SubmitArgs) -> Result<Targets, CliError> {
+    let planned = run::plan(&args.declared, &args.command, store)?;
+    let thunk = run::put(store, &planned, |note| stderr::write_line(format_args!("mesh: {note}")))?;
+    run::hints(&planned, false);
+    let targets = planned.thunk.spec().outputs.keys().map(|tag| {
+        let destination = match planned.outputs.iter().find(|output| output.tag == *tag) {
+            Some(output) => {
+                Destination::Path { path: absolute(&output.path)?, required: output.required }
+            }
+            None => Destination::Nowhere,
+        };
+        Ok((OutputRef { thunk, tag: tag.clone() }, destination))
+    });
+    targets.collect()
+}
+
+fn named_targets(store: &Store, words: &[String]) -> Result<Targets, CliError> {
+    let mut targets = Vec::new();
+    for word in words {
+        match ForceTarget::read(store, word)? {
+            ForceTarget::Output(output) => targets.push((output, Destination::Name)),
+            ForceTarget::Placeholder(path, _) | ForceTarget::File(path) => {
+                add_placeholders(&path.canonicalize().map_err(CliError::io(&path))?, &mut targets)?;
+            }
+            ForceTarget::Value(_) => {}
+        }
+    }
+    if targets.is_empty() {
+        return Err(CliError::new(
+            exit::DATA,
+            "nothing to run: found neither thunks nor placeholders",
+        )
+        .hint("`mesh infer -- make` writes placeholders; a command follows after --"));
+    }
+    Ok(targets)
+}
+
+/// Adds the placeholders at and below a path, without following symbolic links.
+fn add_placeholders(path: &Path, targets: &mut Targets) -> Result<(), CliError> {
+    let found = path.symlink_metadata().map_err(CliError::io(path))?;
+    if found.is_dir() {
+        for entry in path.read_dir().map_err(CliError::io(path))? {
+            add_placeholders(&entry.map_err(CliError::io(path))?.path(), targets)?;
+        }
+    } else if found.is_file()
+        && (placeholder::BYTES_MIN..=placeholder::BYTES_MAX).contains(&found.len())
+        && let Some(output) = placeholder::read(path).map_err(CliError::io(path))?
+    {
+        targets.push((output, Destination::Placeholder(absolute(path)?)));
+    }
+    Ok(())
+}
+
+fn absolute(path: &Path) -> Result<String, CliError> {
+    run::text(std::path::absolute(path).map_err(CliError::io(path))?.as_os_str())
+}

@@ -1,0 +1,247 @@
+//! The task of one job: performs the effects of its [`Replica`].
+
+use std::ops::ControlFlow;
+
+use mesh_protocol::limits;
+use mesh_protocol::name::ValueName;
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::failover::{Effect, Input, Replica, Role, Vote};
+use mesh_protocol::sched::force::ForcePolicy;
+use mesh_protocol::time::Time;
+use mesh_protocol::wire::admission::Roles;
+use mesh_protocol::wire::submission::{KeeperMessage, KeeperNote, ThunkCounts};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::forcing::{Tally, force};
+use super::links::QUEUE_MAX;
+use super::{JobHandle, SavedSubmission, SubmissionError, SubmissionInfo, Submissions};
+use crate::driver::{Driver, Watcher};
+use crate::in_place::in_place;
+use crate::net::membership::now_s;
+use crate::transfer::Sources;
+
+const START: Time = Time::from_us(0);
+
+/// At most one task that leads to a result. Replacing the set stops it.
+type ResultTask = JoinSet<Result<ValueName, SubmissionError>>;
+
+/// Starts the task of a saved job.
+pub(super) fn spawn(submissions: &Submissions, saved: SavedSubmission) -> JobHandle {
+    let (inbox, mut notes) = mpsc::channel(QUEUE_MAX);
+    let (shown, info) = watch::channel(SubmissionInfo {
+        saved,
+        leader: None,
+        counts: ThunkCounts::default(),
+        problem: None,
+    });
+    let submissions = submissions.clone();
+    tokio::spawn(async move {
+        let mut is_failing = false;
+        while let Err(error) =
+            JobLoop::new(&submissions, &shown, is_failing).serve(&mut notes).await
+        {
+            tracing::warn!(job = %shown.borrow().saved.id, %error, "cannot continue a job");
+            shown.send_modify(|info| (info.leader, info.problem) = (None, Some(error.to_string())));
+            is_failing = true;
+        }
+    });
+    JobHandle { inbox, info }
+}
+
+struct JobLoop<'a> {
+    submissions: &'a Submissions,
+    shown: &'a watch::Sender<SubmissionInfo>,
+    saved: SavedSubmission,
+    own: PeerId,
+    /// Start of the replica's clock. The replica gets no statuses before.
+    began: Instant,
+    replica: Replica,
+    /// Forces the graph on the leader, and copies the results of thunks on other keepers.
+    driver: Option<Driver>,
+    tally: Tally,
+    forcing: ResultTask,
+    fetching: ResultTask,
+}
+
+impl<'a> JobLoop<'a> {
+    fn new(
+        submissions: &'a Submissions,
+        shown: &'a watch::Sender<SubmissionInfo>,
+        is_failing: bool,
+    ) -> Self {
+        let (saved, own) = (shown.borrow().saved.clone(), submissions.parts.swarm.own());
+        // After an error, such as a full disk, this node stays silent until another keeper can take over.
+        let silence = limits::LEADER_TIMEOUT.saturating_mul(if is_failing { 2 } else { 0 });
+        Self {
+            submissions,
+            shown,
+            own,
+            began: Instant::now() + silence.into(),
+            replica: Replica::new(START, own, saved.group.clone(), saved.vote),
+            saved,
+            driver: None,
+            tally: Tally::default(),
+            forcing: JoinSet::new(),
+            fetching: JoinSet::new(),
+        }
+    }
+
+    /// Runs until the job is removed or the node stops.
+    async fn serve(
+        mut self,
+        notes: &mut mpsc::Receiver<(PeerId, KeeperNote)>,
+    ) -> Result<(), SubmissionError> {
+        let mut checks = tokio::time::interval(limits::KEEPER_HEARTBEAT.into());
+        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            let deadline =
+                self.replica.next_deadline().map(|due| self.began + (due - START).into());
+            let mut effects = Vec::new();
+            let input = tokio::select! {
+                () = crate::deadline::sleep_until(deadline) => {
+                    self.replica.handle_timeout(self.now(), &mut effects);
+                    None
+                }
+                _ = checks.tick() => self.check().await,
+                note = notes.recv() => match note {
+                    Some((peer, note)) => self.on_note(peer, note).await,
+                    None => return Ok(()),
+                },
+                Some(Ok(forced)) = self.forcing.join_next() => Some(Input::Forced(forced?)),
+                Some(Ok(fetched)) = self.fetching.join_next() => {
+                    let problem = fetched.as_ref().err().map(ToString::to_string);
+                    self.shown.send_modify(|info| info.problem = problem);
+                    Some(fetched.map_or(Input::NotFetched, Input::Fetched))
+                }
+            };
+            if notes.is_closed() {
+                return Ok(());
+            }
+            if let Some(input) = input {
+                self.replica.handle(self.now(), input, &mut effects);
+            }
+            for effect in effects {
+                if self.perform(effect)?.is_break() {
+                    return Ok(());
+                }
+            }
+            self.shown.send_modify(|info| {
+                info.leader = self.replica.leader();
+                if info.leader == Some(self.own) {
+                    info.counts = self.tally.counts();
+                }
+            });
+        }
+    }
+
+    fn now(&self) -> Time {
+        START + self.began.elapsed().into()
+    }
+
+    /// Follows the sharing policy, and cancels a job that has expired or whose owner is no longer a member.
+    async fn check(&self) -> Option<Input> {
+        if let Some(driver) = &self.driver {
+            driver.set_slots(self.slots()).await;
+        }
+        let owner = self.saved.group.owner;
+        let has_owner =
+            owner == self.own || self.submissions.parts.swarm.has_roles(owner, Roles::SUBMITTER);
+        (!has_owner || now_s() > self.saved.expires_s).then_some(Input::Unknown(owner))
+    }
+
+    fn slots(&self) -> u32 {
+        match self.saved.group.owner == self.own {
+            true => crate::node::cores(),
+            false => self.submissions.parts.sharing.shared_slots(),
+        }
+    }
+
+    async fn on_note(&mut self, peer: PeerId, note: KeeperNote) -> Option<Input> {
+        let is_leader = self.replica.leader() == Some(peer);
+        match note {
+            KeeperNote::Unknown => return Some(Input::Unknown(peer)),
+            KeeperNote::Status(status, counts) if self.began <= Instant::now() => {
+                if is_leader && status.role == Role::Leader {
+                    self.shown.send_modify(|info| info.counts = counts);
+                }
+                return Some(Input::Status(peer, status));
+            }
+            KeeperNote::Finished(thunk) if is_leader && self.saved.vote.result().is_none() => {
+                let driver =
+                    self.driver.take().unwrap_or_else(|| self.start_driver(Box::new(drop)));
+                self.driver.insert(driver).prefetch(thunk).await;
+            }
+            _ => {}
+        }
+        None
+    }
+
+    fn perform(&mut self, effect: Effect) -> Result<ControlFlow<()>, SubmissionError> {
+        match effect {
+            Effect::Save(vote) => self.save(vote)?,
+            Effect::Send(peer, status) => {
+                self.send(peer, KeeperNote::Status(status, self.tally.counts()))
+            }
+            Effect::Force => self.start_forcing(),
+            Effect::Stop => (self.driver, self.forcing) = (None, JoinSet::new()),
+            Effect::Fetch(result, hints) => {
+                let transfers = self.submissions.parts.transfers.clone();
+                self.fetching = JoinSet::new();
+                self.fetching.spawn(async move {
+                    transfers
+                        .fetch_trees([result].into(), &Sources { origin: None, hints })
+                        .await?;
+                    Ok(result)
+                });
+            }
+            Effect::Remove => {
+                in_place(|| self.saved.remove(&self.submissions.parts));
+                self.submissions.jobs().as_mut().and_then(|jobs| jobs.remove(&self.saved.id));
+                for peer in self.saved.group.others(self.own) {
+                    self.send(peer, KeeperNote::Unknown);
+                }
+                return Ok(ControlFlow::Break(()));
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    }
+
+    fn save(&mut self, vote: Vote) -> Result<(), SubmissionError> {
+        self.saved.vote = vote;
+        in_place(|| self.saved.write(&self.submissions.parts))?;
+        self.shown.send_modify(|info| (info.saved.vote, info.problem) = (vote, None));
+        self.driver.take_if(|_| vote.result().is_some());
+        Ok(())
+    }
+
+    fn send(&self, peer: PeerId, note: KeeperNote) {
+        self.submissions.links.send(peer, KeeperMessage(self.saved.id, note));
+    }
+
+    fn start_forcing(&mut self) {
+        let (id, links) = (self.saved.id, self.submissions.links.clone());
+        tracing::info!(job = %id, term = self.saved.vote.term, "forcing a submitted job");
+        let mut followers = self.saved.group.keepers.clone();
+        followers.retain(|peer| *peer != self.own);
+        self.tally = Tally::default();
+        let tally = self.tally.clone();
+        let driver = self.start_driver(Box::new(move |progress| {
+            let Some(thunk) = tally.record(progress) else { return };
+            for peer in &followers {
+                links.send(*peer, KeeperMessage(id, KeeperNote::Finished(thunk)));
+            }
+        }));
+        let store = self.submissions.parts.store.clone();
+        self.forcing.spawn(force(store, driver.clone(), self.tally.clone(), id));
+        self.driver = Some(driver);
+    }
+
+    fn start_driver(&self, watcher: Watcher) -> Driver {
+        let parts = &self.submissions.parts;
+        // Nobody is there to repair a failure, so the job gets as far as it can.
+        let policy = ForcePolicy { keep_going: true, ..ForcePolicy::default() };
+        Driver::start_in_mesh(parts.store.clone(), &parts.leasing, policy, self.slots(), watcher)
+    }
+}

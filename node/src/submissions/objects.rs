@@ -1,0 +1,144 @@
+//! Jobs and their results as trees, which the store can pin and members can fetch like any others.
+//!
+//! | tree | entry `about` | entries `0`, `1` … |
+//! |---|---|---|
+//! | job | its [`Submission`] | the thunks of its targets |
+//! | result | its [`SubmissionResult`] | the outputs and streams |
+
+use std::collections::BTreeSet;
+
+use mesh_protocol::codec::{CodecError, Format, Message};
+use mesh_protocol::limits;
+use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::thunk::OutputObject;
+use mesh_protocol::tree::{Tree, TreeEntry};
+use mesh_protocol::wire::submission::{Submission, SubmissionId};
+use mesh_sandbox::Exit;
+use mesh_store::Store;
+use serde::{Deserialize, Serialize};
+
+use super::{SubmissionError, SubmissionsParts, require};
+use crate::in_place::in_place;
+use crate::leasing::values;
+use crate::transfer::Sources;
+
+const ABOUT: &str = "about";
+
+/// Number of thunks whose inputs are fetched together.
+const THUNKS_AT_ONCE: usize = 256;
+
+/// End of a job.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SubmissionResult {
+    /// The job. No two jobs have the same result, so that each has a pin of its own.
+    pub id: SubmissionId,
+    /// Value of each target, if it has one.
+    pub outputs: Vec<Option<OutputObject>>,
+    /// Standard output and standard error of the thunk that failed, or else of the only thunk with targets.
+    pub streams: Option<[ValueName; 2]>,
+    /// First failure.
+    pub failure: Option<SubmissionFailure>,
+}
+
+/// Failure of a job.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SubmissionFailure {
+    /// Description for people.
+    pub reason: String,
+    /// End of the program, if it ran on the leader. Workers only send a reason.
+    pub exit: Option<Exit>,
+}
+
+impl Message for SubmissionResult {
+    const FORMAT: Format =
+        Format { magic: *b"\x89MJOBRS\x01", bytes_max: limits::SUBMISSION_BYTES };
+}
+
+impl SubmissionResult {
+    /// Reads a result from the store.
+    pub fn read(store: &Store, name: ValueName) -> Result<Self, SubmissionError> {
+        read(store, name)
+    }
+
+    pub(super) fn put(&self, store: &Store) -> Result<ValueName, SubmissionError> {
+        let outputs = self.outputs.iter().flatten().map(|output| match output {
+            OutputObject::Tree(name) => TreeEntry::Directory(*name),
+            other => file(other.object()),
+        });
+        put(store, self, outputs.chain(self.streams.into_iter().flatten().map(file)))
+    }
+}
+
+/// Stores a job whose thunks are in the store.
+pub fn put_submission(
+    store: &Store,
+    submission: &Submission,
+) -> Result<SubmissionId, SubmissionError> {
+    let thunks = roots(submission).into_iter().map(|thunk| file(ValueName(thunk.digest())));
+    put(store, submission, thunks).map(SubmissionId)
+}
+
+/// Reads a job from the store.
+pub fn read_submission(store: &Store, id: SubmissionId) -> Result<Submission, SubmissionError> {
+    read(store, id.0)
+}
+
+/// Returns the thunks of a job's targets.
+pub(super) fn roots(submission: &Submission) -> BTreeSet<ThunkName> {
+    submission.targets.iter().map(|(output, _)| output.thunk).collect()
+}
+
+/// Fetches a job with all its thunks and their inputs. On the owner, this checks that nothing is missing.
+pub(super) async fn fetch_graph(
+    parts: &SubmissionsParts,
+    owner: PeerId,
+    id: SubmissionId,
+) -> Result<(), SubmissionError> {
+    let SubmissionsParts { store, transfers, swarm, .. } = parts;
+    let sources = if owner == swarm.own() { Sources::default() } else { Sources::only(owner) };
+    transfers.fetch_trees([id.0].into(), &sources).await?;
+    let mut seen = roots(&in_place(|| read_submission(store, id))?);
+    let mut waiting = Vec::from_iter(seen.iter().copied());
+    while !waiting.is_empty() {
+        let (mut files, mut trees) = (BTreeSet::new(), BTreeSet::new());
+        for name in waiting.split_off(waiting.len().saturating_sub(THUNKS_AT_ONCE)) {
+            let thunk = in_place(|| store.read_thunk(name))?;
+            let (its_files, its_trees) = values(&thunk);
+            files.extend(its_files);
+            trees.extend(its_trees);
+            for output in thunk.dependencies().into_iter().filter(|it| seen.insert(it.thunk)) {
+                files.insert(ValueName(output.thunk.digest()));
+                waiting.push(output.thunk);
+            }
+            let count = seen.len().max(files.len() + trees.len());
+            require(count <= limits::SUBMISSION_THUNKS, "the graph of the job is too large")?;
+        }
+        tokio::try_join!(transfers.fetch(files, &sources), transfers.fetch_trees(trees, &sources))?;
+    }
+    Ok(())
+}
+
+fn file(name: ValueName) -> TreeEntry {
+    TreeEntry::File { name, executable: false }
+}
+
+fn put(
+    store: &Store,
+    about: &impl Message,
+    entries: impl Iterator<Item = TreeEntry>,
+) -> Result<ValueName, SubmissionError> {
+    let about = (ABOUT.to_owned(), file(ValueName(store.put_bytes(&about.encode()?)?)));
+    let entries = entries.enumerate().map(|(number, entry)| (number.to_string(), entry));
+    let tree = Tree::new(entries.chain([about]).collect());
+    Ok(store.put_tree_value(&tree.map_err(|error| CodecError::Malformed(error.to_string()))?)?)
+}
+
+fn read<M: Message>(store: &Store, tree: ValueName) -> Result<M, SubmissionError> {
+    match store.read_tree(tree)?.get(ABOUT) {
+        Some(TreeEntry::File { name, .. }) => {
+            Ok(M::decode(&store.read(name.digest(), M::FORMAT.bytes_max)?)?)
+        }
+        _ => Err(CodecError::Malformed(format!("{tree} does not belong to a job")).into()),
+    }
+}

@@ -1,0 +1,118 @@
+//! State of jobs on the disk: a file for each, and pins for its objects.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::PathBuf;
+
+use mesh_protocol::codec::{CodecError, Format, Message};
+use mesh_protocol::name::Digest;
+use mesh_protocol::sched::failover::{Group, Vote};
+use mesh_protocol::wire::submission::{SubmissionId, check_keepers};
+use mesh_store::{Store, StoreError, files};
+use serde::{Deserialize, Serialize};
+
+use super::{SubmissionError, SubmissionsParts};
+use crate::net::identity::{Replace, write_private};
+
+/// Beginning of the notes of pins, which end with the job.
+const PIN_NOTE: &str = "submitted job ";
+
+/// State of a job that survives a restart.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SavedSubmission {
+    /// Name of the job.
+    pub id: SubmissionId,
+    /// Description for people.
+    pub title: String,
+    /// Time of submission, in microseconds since 1970.
+    pub submitted_us: u64,
+    /// Time at which this node drops the job, in seconds since 1970.
+    pub expires_s: u64,
+    /// Its owner and keepers.
+    pub group: Group,
+    /// Vote of this node. Its result is the name of a [`SubmissionResult`](super::SubmissionResult).
+    pub vote: Vote,
+}
+
+impl Message for SavedSubmission {
+    const FORMAT: Format = Format { magic: *b"\x89MJOB\0\0\x01", bytes_max: 4096 };
+
+    fn check(&self) -> Result<(), CodecError> {
+        check_keepers(&self.group.keepers)
+    }
+}
+
+impl SavedSubmission {
+    /// Returns the objects from which everything that the job needs is reachable.
+    pub(super) fn pins(&self) -> impl Iterator<Item = Digest> {
+        self.vote.result().into_iter().chain([self.id.0]).map(Digest::from)
+    }
+
+    /// Writes the objects and then the state to the disk.
+    pub(super) fn write(&self, parts: &SubmissionsParts) -> Result<(), SubmissionError> {
+        let pinned = parts.store.pins()?;
+        for object in self.pins().filter(|object| !pinned.contains_key(object)) {
+            parts.store.pin(object, &self.pin_note())?;
+        }
+        parts.store.flush()?;
+        let path = self.path(parts);
+        write_private(&path, &self.encode()?, Replace::Always)
+            .map_err(|error| SubmissionError::File(path, error))
+    }
+
+    /// Removes the state and the pins. What remains after an error goes when the job expires or the node starts.
+    pub(super) fn remove(&self, parts: &SubmissionsParts) {
+        let path = self.path(parts);
+        let removed = match fs::remove_file(&path) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(SubmissionError::File(path, error))
+            }
+            _ => unpin(&parts.store, |note| note == self.pin_note()).map_err(Into::into),
+        };
+        if let Err(error) = removed {
+            tracing::warn!(job = %self.id, %error, "cannot remove a job");
+        }
+    }
+
+    fn pin_note(&self) -> String {
+        format!("{PIN_NOTE}{}", self.id.0)
+    }
+
+    fn path(&self, parts: &SubmissionsParts) -> PathBuf {
+        parts.directory.join(self.id.0.to_string())
+    }
+}
+
+/// Reads all jobs, and removes the files and pins that belong to none.
+pub(super) fn load_all(parts: &SubmissionsParts) -> Result<Vec<SavedSubmission>, SubmissionError> {
+    let failed = |error| SubmissionError::File(parts.directory.clone(), error);
+    let entries = match fs::read_dir(&parts.directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(failed)?,
+    };
+    let mut all = Vec::new();
+    for entry in entries {
+        let path = entry.map_err(failed)?.path();
+        let failed = |error| SubmissionError::File(path.clone(), error);
+        let bytes = files::read(&path, SavedSubmission::FORMAT.bytes_max).map_err(failed)?;
+        match SavedSubmission::decode(&bytes) {
+            Ok(saved) if saved.path(parts) == path => all.push(saved),
+            Err(error @ CodecError::Version(_)) => {
+                return Err(failed(std::io::Error::other(error)));
+            }
+            _ => {
+                tracing::warn!(?path, "removing the unfinished or damaged file of a job");
+                fs::remove_file(&path).map_err(failed)?;
+            }
+        }
+    }
+    let notes: BTreeSet<String> = all.iter().map(SavedSubmission::pin_note).collect();
+    unpin(&parts.store, |note| note.starts_with(PIN_NOTE) && !notes.contains(note))?;
+    Ok(all)
+}
+
+fn unpin(store: &Store, is_meant: impl Fn(&str) -> bool) -> Result<(), StoreError> {
+    let mut pins = store.pins()?.into_iter().filter(|(_, note)| is_meant(note));
+    pins.try_for_each(|(object, _)| store.unpin(object))
+}

@@ -1,0 +1,131 @@
+//! Submitted jobs, and the messages between the members that keep them.
+//!
+//! ```text
+//!   owner ── Copy ─▶ member      which fetches the graph, and answers     ┐ each on a stream
+//!   owner ── Keep ─▶ keeper      which saves the job, and answers         ┘ of its own
+//!   keeper ◀─ Status, Finished, Unknown ─▶ keeper or owner                  may be lost
+//! ```
+//!
+//! Goal: the job continues without its owner, and has one result ([`crate::sched::failover`]). Non-goal: keepers
+//! that lie. Like any worker, a keeper can return a wrong result.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec::{self, CodecError, Format, Message};
+use crate::limits;
+use crate::name::{OutputRef, ThunkName, ValueName};
+use crate::peer::PeerId;
+use crate::sched::failover::Status;
+use crate::time::Span;
+
+/// Name of the tree with a job's [`Submission`] and the thunks of its targets.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct SubmissionId(pub ValueName);
+
+/// Formats the first bytes of the hash in hexadecimal, for people.
+impl std::fmt::Display for SubmissionId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.digest().sha256[..6].iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+    }
+}
+
+/// The work of a job.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Submission {
+    /// Description for people, in one line.
+    pub title: String,
+    /// Time of submission, in microseconds since 1970. It distinguishes jobs that are otherwise equal.
+    pub submitted_us: u64,
+    /// Time after which the job and its result are dropped.
+    pub life: Span,
+    /// Outputs to force, each with its place on the owner's machine.
+    pub targets: Vec<(OutputRef, Destination)>,
+}
+
+/// Use of an output on the owner's machine. Paths are absolute.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum Destination {
+    /// The name of the value is printed.
+    Name,
+    /// The output replaces this placeholder.
+    Placeholder(String),
+    /// The output of a command goes to this path.
+    Path {
+        /// The path.
+        path: String,
+        /// True if the job fails without the output.
+        required: bool,
+    },
+    /// The output is not used: only the streams of its command are.
+    Nowhere,
+}
+
+impl Destination {
+    /// Returns true if the job fails without the output.
+    pub fn is_required(&self) -> bool {
+        !matches!(self, Self::Nowhere | Self::Path { required: false, .. })
+    }
+}
+
+impl Message for Submission {
+    const FORMAT: Format =
+        Format { magic: *b"\x89MSUBMT\x01", bytes_max: limits::SUBMISSION_BYTES };
+
+    fn check(&self) -> Result<(), CodecError> {
+        let is_line = self.title.chars().count() <= limits::SUBMISSION_TITLE_CHARS
+            && !self.title.contains(char::is_control);
+        codec::require(is_line, "the title of a job must be one short line")?;
+        codec::require(self.life <= limits::SUBMISSION_LIFE, "a job expires within 30 days")
+    }
+}
+
+/// Number of thunks that the leader of a job has found to be necessary, and their state.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ThunkCounts {
+    /// Thunks that have run, or whose result was known.
+    pub finished: u32,
+    /// All others.
+    pub left: u32,
+}
+
+/// Message about a job.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KeeperMessage(pub SubmissionId, pub KeeperNote);
+
+/// Content of a [`KeeperMessage`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum KeeperNote {
+    /// Request to fetch the job's graph with all inputs from the sender.
+    Copy,
+    /// Request to be one of these keepers. The sender is the owner.
+    Keep(Vec<PeerId>),
+    /// Answer to a request, with the reason for a refusal.
+    Answer(Result<(), String>),
+    /// State of the sender. Only a leader's counts matter.
+    Status(Status, ThunkCounts),
+    /// The leader has the result of this thunk, which the other keepers should copy.
+    Finished(ThunkName),
+    /// The sender does not have the job. If it is the owner, the job is cancelled.
+    Unknown,
+}
+
+impl Message for KeeperMessage {
+    const FORMAT: Format =
+        Format { magic: *b"\x89MKEEPR\x01", bytes_max: limits::KEEPER_MESSAGE_BYTES };
+
+    fn check(&self) -> Result<(), CodecError> {
+        match &self.1 {
+            KeeperNote::Keep(keepers) => check_keepers(keepers),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Checks that these members can be the keepers of a job.
+pub fn check_keepers(keepers: &[PeerId]) -> Result<(), CodecError> {
+    let are_valid = (1..=limits::KEEPERS).contains(&keepers.len())
+        && BTreeSet::from_iter(keepers).len() == keepers.len();
+    codec::require(are_valid, "a job has one to three different keepers")
+}

@@ -1,0 +1,125 @@
+//! Jobs that outlive the member that submitted them.
+
+use mesh_tests::{Finished, MeshHome, Project, TestMesh, With, binary, finished, wait_until};
+use serde_json::{Value, json};
+
+/// Runs a line of shell in which `mesh` has this home.
+fn shell(project: &Project, mesh: &MeshHome, line: &str) -> Finished {
+    let mut command = project.command("sh");
+    command
+        .env("MESH_HOME", mesh.home())
+        .arg("-c")
+        .arg(format!("mesh() {{ \"$0\" \"$@\"; }}; {line}"));
+    finished(command.arg(binary()).output().unwrap())
+}
+
+fn jobs(mesh: &MeshHome) -> Value {
+    serde_json::from_str(&mesh.ok(["jobs", "--json"])).unwrap()
+}
+
+fn number(name: &Value) -> usize {
+    name.as_str().unwrap()[1..].parse().unwrap()
+}
+
+/// Stores thunks that each add a random line to the output of the previous one. Returns their names.
+fn chain(project: &Project, mesh: &MeshHome, length: usize) -> Vec<String> {
+    let run = "mesh run --json -i in -o out -- \
+               bash -c 'read -t 0.5 <> <(:); echo \"$(< in)\n$SRANDOM\" > out'";
+    let first: Value = serde_json::from_str(&shell(project, mesh, run).ok()).unwrap();
+    let shown = mesh.ok(["thunk", "show", first["thunk"].as_str().unwrap()]);
+    let mut thunk: Value = serde_json::from_str(&shown).unwrap();
+    thunk["function"]["environment"]["HAS_RUN"] = json!("no");
+    let tag = thunk["outputs"].as_object().unwrap().keys().next().unwrap().clone();
+    let next = |_| {
+        std::fs::write(project.directory().join("thunk.json"), thunk.to_string()).unwrap();
+        let name = shell(project, mesh, "mesh thunk create thunk.json").ok().trim().to_owned();
+        thunk["inputs"][project.directory().join("in").to_str().unwrap()] =
+            json!(format!("{name}#{tag}"));
+        name
+    };
+    (0..length).map(next).collect()
+}
+
+#[test]
+fn a_job_survives_its_owner_and_its_leader_and_repeats_nothing() {
+    let (project, mut members) = (Project::made([("in", "")]), TestMesh::on_loopback(5));
+    let names = chain(&project, members.home(0), 16);
+    members.home(0).ok(["submit", &names[15]]);
+    assert_eq!(members.home(0).run(["result"]).code, Some(75));
+    let keepers: Vec<usize> =
+        jobs(members.home(0))[0]["keepers"].as_array().unwrap().iter().map(number).collect();
+    members.take(0).kill();
+    let follower = keepers[1];
+    wait_until("progress", || jobs(members.home(follower))[0]["finished"].as_u64() > Some(5));
+    let early = members.home(keepers[0]).ok(["force", "--local", &names[2]]);
+    let early = members.home(keepers[0]).ok(["cat", early.trim()]);
+    // It keeps its connections, and later wakes up as the leader of an old term.
+    members.node(keepers[0]).freeze();
+    assert_eq!(jobs(members.home(follower))[0]["state"], "running");
+    wait_until("the end", || jobs(members.home(follower))[0]["state"] == "succeeded");
+    members.node(keepers[0]).thaw();
+    let job = jobs(members.home(follower))[0]["job"].as_str().unwrap().to_owned();
+    assert_eq!(members.home(follower).run(["result", &job]).code, Some(64));
+    members.start(0);
+    let value = members.home(0).ok(["attach", &job[..4]]);
+    let lines = members.home(0).ok(["cat", value.trim()]);
+    assert!(lines.starts_with(&early) && lines.split_whitespace().count() == 16, "{early} {lines}");
+    wait_until("no jobs", || (0..5).all(|at| jobs(members.home(at)) == json!([])));
+}
+
+#[test]
+fn a_submitted_build_survives_restarts_and_equals_the_plain_one() {
+    let (project, mut members) = (Project::units(6), TestMesh::on_loopback(2));
+    project.build(With::Plain, "make ROUND=1").ok();
+    let plain = project.snapshot();
+    project.reset();
+    shell(&project, members.home(0), "mesh infer -- make ROUND=1 && mesh submit .").ok();
+    // After a restart of both, neither would know the port of the other.
+    members.node(0).freeze();
+    for _ in 0..2 {
+        members.take(1).kill();
+        members.home(1).ok(["gc", "--clear"]);
+        members.start(1);
+        wait_until("the end", || jobs(members.home(1))[0]["state"] == "succeeded");
+    }
+    members.node(0).thaw();
+    members.home(0).ok(["attach", "--keep"]);
+    plain.differences(&project.snapshot(), &[]).assert_none("a plain and a submitted build");
+    project.edit("for object in *.o; do echo edited > $object; done");
+    let edited = project.snapshot();
+    assert!(members.home(0).run(["result"]).stderr.contains("has changed since the submission"));
+    edited.differences(&project.snapshot(), &[]).assert_none("edited files and their results");
+}
+
+#[test]
+fn submitted_commands_succeed_fail_expire_and_are_cancelled() {
+    let (project, members) = (Project::made([("in", "b\na\n")]), TestMesh::on_loopback(3));
+    let shell = |line: &str| shell(&project, members.home(0), line);
+    let attach = |line: &str| shell(&format!("mesh attach $(mesh submit {line})"));
+    attach("-i in -o out -- sort -o out in").ok();
+    assert_eq!(attach("-i out -- cat out").stdout, "a\nb\n");
+    let failed = attach("-- sh -c 'echo said; echo why >&2; exit 3'");
+    assert_eq!((failed.code, &*failed.stdout), (Some(3), "said\n"), "{failed:?}");
+    assert_eq!(attach("-o never -- true").code, Some(1));
+    assert_eq!(shell("mesh submit in").code, Some(65));
+    assert_eq!(shell("mesh submit --expires 31d -- true").code, Some(64));
+    assert_eq!(attach("--expires 1s -- sleep 3600").code, Some(66));
+
+    let job = shell("mesh submit -- sleep 3601").ok();
+    let busy = |at: usize| {
+        let status: Value =
+            serde_json::from_str(&members.home(at).ok(["status", "--json"])).unwrap();
+        status["builds"] != 0
+    };
+    wait_until("the start", || (0..3).any(busy));
+    members.home(0).ok(["cancel", job.trim()]);
+    wait_until("the end", || (0..3).all(|at| jobs(members.home(at)) == json!([]) && !busy(at)));
+
+    for at in [1, 2] {
+        members.home(at).ok(["pause"]);
+    }
+    let alone = attach("-- echo alone");
+    assert!(
+        alone.stdout == "alone\n" && alone.stderr.contains("not kept by n1: it does not share")
+    );
+}
