@@ -73,3 +73,17 @@ fn a_program_that_opens_a_placeholder_during_inference_gets_the_file() {
         "{inferred:?}"
     );
 }
+
+#[test]
+fn a_placeholder_whose_step_fails_does_not_block_later_builds() {
+    let project =
+        Project::made([("a.c", "wrong"), ("Makefile", "CFLAGS = -MMD\na.o:\n-include a.d\n")]);
+    let user = MeshHome::new();
+    for with in [With::Lazy(&user), With::Eager(&user)] {
+        project.reset();
+        mesh(&project, &user, &["infer", "--", "make"]).ok();
+        project.edit("echo 'int a;' > a.c; touch -d yesterday a.o");
+        let built = project.build(with, "make").ok();
+        assert!(built.snapshot.files_that(is_placeholder).is_empty(), "{:?}", built.finished);
+    }
+}

@@ -89,6 +89,24 @@ fn a_submitted_build_survives_restarts_and_equals_the_plain_one() {
     let edited = project.snapshot();
     assert!(members.home(0).run(["result"]).stderr.contains("has changed since the submission"));
     edited.differences(&project.snapshot(), &[]).assert_none("edited files and their results");
+
+    project.reset();
+    project.edit("echo wrong > unit1.c; echo '#warning careful' >> unit2.c");
+    let failed = shell(
+        &project,
+        members.home(0),
+        "mesh infer -- make ROUND=1 && mesh submit . && mesh attach",
+    );
+    assert!(
+        failed.code == Some(1) && failed.stderr.contains("warning: #warning careful"),
+        "{failed:?}"
+    );
+    project.edit("test ! -e unit1.o && grep -q ELF unit2.o");
+
+    members.take(0).kill();
+    std::fs::write(members.home(0).home().join("jobs/damaged"), "").unwrap();
+    let start = members.home(0).run(["join", "--no-mdns", "--listen", "/ip4/127.0.0.1/tcp/0"]);
+    assert!(start.stderr.contains("restore this file"), "{start:?}");
 }
 
 #[test]
@@ -98,9 +116,12 @@ fn submitted_commands_succeed_fail_expire_and_are_cancelled() {
     let attach = |line: &str| shell(&format!("mesh attach $(mesh submit {line})"));
     attach("-i in -o out -- sort -o out in").ok();
     assert_eq!(attach("-i out -- cat out").stdout, "a\nb\n");
-    let failed = attach("-- sh -c 'echo said; echo why >&2; exit 3'");
+    let failed = attach("-o left -- sh -c ': > left; echo said; echo why >&2; exit 3'");
     assert_eq!((failed.code, &*failed.stdout), (Some(3), "said\n"), "{failed:?}");
-    assert_eq!(attach("-o never -- true").code, Some(1));
+    assert!(project.snapshot().contains("left"));
+    assert!(attach("-o never -- true").stderr.contains("did not write"));
+    assert_eq!(attach("-o new/ -- touch new/file; mkdir new; echo edit > new/file").code, Some(1));
+    assert_eq!(shell("cat new/file; mesh result --overwrite && cat new/file").ok(), "edit\n");
     assert_eq!(shell("mesh submit in").code, Some(65));
     assert_eq!(shell("mesh submit --expires 31d -- true").code, Some(64));
     assert_eq!(attach("--expires 1s -- sleep 3600").code, Some(66));

@@ -32,6 +32,9 @@ pub(crate) struct ResultArgs {
     /// Do not remove the job, so that you can get its result again until it expires
     #[arg(long)]
     pub(crate) keep: bool,
+    /// Write the outputs of a command even over files that have changed since the submission
+    #[arg(long)]
+    pub(crate) overwrite: bool,
 }
 
 #[derive(Args, Debug)]

@@ -4,21 +4,18 @@ mod json_lines;
 mod names;
 mod run_failures;
 
-use std::io::{self, IsTerminal};
 use std::sync::Arc;
 
-use mesh_node::ansi::strip_ansi;
 use mesh_node::driver::{Driver, Progress, Watcher};
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::{ForceError, ForcePolicy, ThunkEvent};
-use mesh_protocol::thunk::KeptStream;
 use mesh_sandbox::{Exit, Outcome, SandboxEngine};
 use mesh_store::Store;
 use mesh_supervisor::DriverOptions;
 use serde_json::{Map, Value, json};
 
-use super::output_streams::{self, OutputStreams};
+use super::output_streams;
 use super::run_result::RunResult;
 use super::runtime;
 use crate::args::ForceArgs;
@@ -111,15 +108,8 @@ fn watcher(store: Store, console: BuildConsole, failures: RunFailures) -> Watche
 
 /// Prints the standard error of a run.
 fn show(store: &Store, console: &BuildConsole, outcome: &Outcome) {
-    match output_streams::read(store, outcome.stderr) {
-        Ok(stderr) => {
-            // Compilers colour their messages in thunks, in case they go to a terminal.
-            let is_terminal = io::stderr().is_terminal();
-            let plain = (!is_terminal).then(|| strip_ansi(&stderr.bytes));
-            console.print(plain.as_ref().unwrap_or(&stderr.bytes));
-            let notice = OutputStreams { stdout: KeptStream::default(), stderr }.notice();
-            notice.into_iter().for_each(|notice| console.print(notice.as_bytes()));
-        }
+    match output_streams::messages(store, outcome.stderr) {
+        Ok(text) => console.print(&text),
         Err(error) => console.note(error),
     }
 }

@@ -1,5 +1,8 @@
 //! Standard output and standard error of a job, read from the store.
 
+use std::io::{self, IsTerminal};
+
+use mesh_node::ansi::strip_ansi;
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::thunk::{KeptStream, is_cut};
@@ -51,6 +54,15 @@ pub(crate) fn read(store: &Store, name: ValueName) -> Result<KeptStream, CliErro
     }
     let object = store.read(name.digest(), limits::STREAM_OBJECT_BYTES)?;
     Ok(KeptStream::from_object(object))
+}
+
+/// Returns the standard error of a thunk as this process prints it.
+pub(crate) fn messages(store: &Store, name: ValueName) -> Result<Vec<u8>, CliError> {
+    let streams = OutputStreams { stdout: KeptStream::default(), stderr: read(store, name)? };
+    let notice = streams.notice().unwrap_or_default();
+    let text = [streams.stderr.bytes, notice.into_bytes()].concat();
+    // Compilers colour their messages in thunks, in case they go to a terminal.
+    Ok(if io::stderr().is_terminal() { text } else { strip_ansi(&text) })
 }
 
 /// Returns the number of bytes that were cut off a stream. Reads the object only if there are any.

@@ -133,7 +133,13 @@ fn submission() -> SubmissionInfo {
         vote: Vote { term: 3, accepted: Some((4, value())), committed: Some(value()) },
     };
     let counts = ThunkCounts { finished: 5, left: 6 };
-    SubmissionInfo { saved, leader: Some(PEER), counts, problem: Some("reason".to_owned()) }
+    SubmissionInfo {
+        saved,
+        leader: Some(PEER),
+        is_lost: false,
+        counts,
+        problem: Some("reason".to_owned()),
+    }
 }
 
 fn peers() -> Peers {

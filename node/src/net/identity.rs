@@ -173,7 +173,7 @@ pub(crate) enum Replace {
 }
 
 /// Prefix of the names of files that are being written.
-const UNFINISHED: &str = ".new-";
+pub(crate) const UNFINISHED: &str = ".new-";
 
 /// Writes a file that only its owner can read. The file is complete and on the disk, or not there.
 pub(crate) fn write_private(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()> {

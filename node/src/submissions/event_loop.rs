@@ -33,6 +33,7 @@ pub(super) fn spawn(submissions: &Submissions, saved: SavedSubmission) -> JobHan
     let (shown, info) = watch::channel(SubmissionInfo {
         saved,
         leader: None,
+        is_lost: false,
         counts: ThunkCounts::default(),
         problem: None,
     });
@@ -128,7 +129,7 @@ impl<'a> JobLoop<'a> {
                 }
             }
             self.shown.send_modify(|info| {
-                info.leader = self.replica.leader();
+                (info.leader, info.is_lost) = (self.replica.leader(), self.replica.is_lost());
                 if info.leader == Some(self.own) {
                     info.counts = self.tally.counts();
                 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::sched::force::{ForceError, ThunkEvent};
-use mesh_protocol::wire::submission::{SubmissionId, ThunkCounts};
-use mesh_sandbox::Outcome;
+use mesh_protocol::wire::submission::{Destination, SubmissionId, ThunkCounts};
+use mesh_sandbox::{Exit, Outcome};
 use mesh_store::Store;
 use tokio::task::JoinSet;
 
@@ -90,29 +90,46 @@ pub(super) async fn force(
         let (driver, output) = (driver.clone(), output.clone());
         demands.spawn(async move { (index, driver.demand(output).await) });
     }
-    let mut result =
-        SubmissionResult { id, outputs: vec![None; demands.len()], streams: None, failure: None };
+    let mut result = SubmissionResult {
+        id,
+        outputs: vec![None; demands.len()],
+        streams: Vec::new(),
+        failure: None,
+    };
     while let Some(joined) = demands.join_next().await {
         let (index, answer) =
             joined.map_err(|_| SubmissionError::Refused("the node is stopping"))?;
+        let (output, destination) = &submission.targets[index];
         match answer {
-            Ok(output) => result.outputs[index] = Some(output),
-            Err(error) if error.is_absence() && !submission.targets[index].1.is_required() => {}
-            Err(error) if result.failure.is_none() => {
+            Ok(object) => result.outputs[index] = Some(object),
+            Err(error) if error.is_absence() && !destination.is_required() => {}
+            Err(error) => {
                 let run = tally.failed_run(&error);
-                result.streams = run.as_ref().map(|run| [run.stdout, run.stderr]);
-                result.failure = Some(SubmissionFailure {
-                    reason: error.to_string(),
-                    exit: run.map(|run| run.exit),
+                let failure = result.failure.get_or_insert_with(|| {
+                    result.streams.extend(run.as_ref().map(|run| [run.stdout, run.stderr]));
+                    SubmissionFailure {
+                        reason: error.to_string(),
+                        exit: run.as_ref().map(|run| run.exit),
+                    }
                 });
+                // A command leaves its files even if it fails.
+                if let (Destination::Path { path, .. }, Some(run)) = (destination, run) {
+                    result.outputs[index] = run.outputs.get(&output.tag).cloned();
+                    if run.exit == Exit::Code(0) && run.missing.contains(&output.tag) {
+                        failure.reason = format!("the command did not write {path}");
+                    }
+                }
             }
-            Err(_) => {}
         }
     }
     in_place(|| {
-        if let ([only], None) = (&Vec::from_iter(roots(&submission))[..], result.streams) {
-            result.streams = store.find_reduction(*only)?.map(|known| [known.stdout, known.stderr]);
+        for thunk in roots(&submission) {
+            let streams = store.find_reduction(thunk)?.map(|known| [known.stdout, known.stderr]);
+            result
+                .streams
+                .extend(streams.filter(|both| both.iter().any(|it| it.digest().length > 0)));
         }
+        result.streams.reverse();
         result.put(&store)
     })
 }

@@ -63,6 +63,9 @@ pub enum SubmissionError {
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
+    /// The file of a job cannot be decoded.
+    #[error("{0}: {1}; restore this file, or remove it to give up its job")]
+    Damaged(PathBuf, CodecError),
     /// A file with the state of jobs cannot be used.
     #[error("{0}: {1}")]
     File(PathBuf, #[source] io::Error),
@@ -75,6 +78,8 @@ pub struct SubmissionInfo {
     pub saved: SavedSubmission,
     /// Keeper that forces the job, if this node has recently heard from one.
     pub leader: Option<PeerId>,
+    /// True if the job cannot end, because a majority of its keepers has dropped it.
+    pub is_lost: bool,
     /// Last known progress.
     pub counts: ThunkCounts,
     /// Reason why this node could not fetch or save the result.

@@ -35,8 +35,8 @@ pub struct SubmissionResult {
     pub id: SubmissionId,
     /// Value of each target, if it has one.
     pub outputs: Vec<Option<OutputObject>>,
-    /// Standard output and standard error of the thunk that failed, or else of the only thunk with targets.
-    pub streams: Option<[ValueName; 2]>,
+    /// Standard output and standard error of the targets' thunks, and last of the thunk that failed.
+    pub streams: Vec<[ValueName; 2]>,
     /// First failure.
     pub failure: Option<SubmissionFailure>,
 }
@@ -66,7 +66,7 @@ impl SubmissionResult {
             OutputObject::Tree(name) => TreeEntry::Directory(*name),
             other => file(other.object()),
         });
-        put(store, self, outputs.chain(self.streams.into_iter().flatten().map(file)))
+        put(store, self, outputs.chain(self.streams.iter().copied().flatten().map(file)))
     }
 }
 

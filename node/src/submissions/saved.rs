@@ -13,7 +13,7 @@ use mesh_store::{Store, StoreError, files};
 use serde::{Deserialize, Serialize};
 
 use super::{SubmissionError, SubmissionsParts};
-use crate::net::identity::{Replace, write_private};
+use crate::net::identity::{Replace, UNFINISHED, write_private};
 
 /// Beginning of the notes of pins, which end with the job.
 const PIN_NOTE: &str = "submitted job ";
@@ -84,7 +84,7 @@ impl SavedSubmission {
     }
 }
 
-/// Reads all jobs, and removes the files and pins that belong to none.
+/// Reads all jobs, and removes unfinished files and the pins that belong to no job.
 pub(super) fn load_all(parts: &SubmissionsParts) -> Result<Vec<SavedSubmission>, SubmissionError> {
     let failed = |error| SubmissionError::File(parts.directory.clone(), error);
     let entries = match fs::read_dir(&parts.directory) {
@@ -95,17 +95,19 @@ pub(super) fn load_all(parts: &SubmissionsParts) -> Result<Vec<SavedSubmission>,
     for entry in entries {
         let path = entry.map_err(failed)?.path();
         let failed = |error| SubmissionError::File(path.clone(), error);
-        let bytes = files::read(&path, SavedSubmission::FORMAT.bytes_max).map_err(failed)?;
-        match SavedSubmission::decode(&bytes) {
-            Ok(saved) if saved.path(parts) == path => all.push(saved),
-            Err(error @ CodecError::Version(_)) => {
-                return Err(failed(std::io::Error::other(error)));
-            }
-            _ => {
-                tracing::warn!(?path, "removing the unfinished or damaged file of a job");
-                fs::remove_file(&path).map_err(failed)?;
-            }
+        if path
+            .file_name()
+            .is_some_and(|name| name.as_encoded_bytes().starts_with(UNFINISHED.as_bytes()))
+        {
+            fs::remove_file(&path).map_err(failed)?;
+            continue;
         }
+        let bytes = files::read(&path, SavedSubmission::FORMAT.bytes_max).map_err(failed)?;
+        // A node that started without the job would tell its keepers to drop it.
+        all.push(
+            SavedSubmission::decode(&bytes)
+                .map_err(|error| SubmissionError::Damaged(path, error))?,
+        );
     }
     let notes: BTreeSet<String> = all.iter().map(SavedSubmission::pin_note).collect();
     unpin(&parts.store, |note| note.starts_with(PIN_NOTE) && !notes.contains(note))?;

@@ -62,6 +62,7 @@ impl JobList {
     fn progress(&self, job: &SubmissionInfo) -> String {
         let ThunkCounts { finished, left } = job.counts;
         match (&job.problem, job.leader) {
+            _ if job.is_lost => "its keepers have dropped it".to_owned(),
             (Some(problem), _) => problem.replace(char::is_control, " "),
             (None, Some(leader)) => {
                 format!(
@@ -106,6 +107,7 @@ fn state(store: &Store, job: &SubmissionInfo) -> &'static str {
     match job.saved.vote.committed.map(|name| SubmissionResult::read(store, name)) {
         Some(Ok(SubmissionResult { failure: None, .. })) => "succeeded",
         Some(_) => "failed",
+        None if job.is_lost => "lost",
         None if job.leader.is_some() => "running",
         None => "waiting",
     }

@@ -1,5 +1,6 @@
 //! `mesh result` and `mesh attach`
 
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -9,6 +10,7 @@ use mesh_node::submissions::{
 };
 use mesh_protocol::name::{OutputRef, ValueName};
 use mesh_protocol::thunk::OutputObject;
+use mesh_protocol::tree::TreeEntry;
 use mesh_protocol::wire::submission::{Destination, SubmissionId};
 use mesh_store::Store;
 use mesh_supervisor::placeholder;
@@ -18,7 +20,7 @@ use crate::args::ResultArgs;
 use crate::commands::force::fill_placeholder;
 use crate::commands::output_writer::OutputWriter;
 use crate::commands::run_result::status;
-use crate::commands::{print_line, request_node, run};
+use crate::commands::{output_streams, print_line, request_node, run};
 use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
@@ -31,7 +33,7 @@ pub(crate) fn result(args: &ResultArgs) -> Result<(), CliError> {
     let list = JobList::of_node()?;
     let job = own_job(&list, args)?;
     let id = job.saved.id;
-    let result = job.saved.vote.committed.ok_or_else(|| {
+    let result = end_of(job)?.ok_or_else(|| {
         CliError::new(exit::NOT_YET, format_args!("job {id} has not ended: {}", list.progress(job)))
             .hint(format!("`mesh attach {id}` waits for it"))
     })?;
@@ -62,11 +64,24 @@ fn own_job<'a>(list: &'a JobList, args: &ResultArgs) -> Result<&'a SubmissionInf
     Ok(job)
 }
 
+/// Returns the result of a job if it has one, and an error if it never will.
+fn end_of(job: &SubmissionInfo) -> Result<Option<ValueName>, CliError> {
+    let id = job.saved.id;
+    match job.is_lost {
+        true => Err(CliError::new(
+            exit::UNAVAILABLE,
+            format_args!("the keepers of job {id} have dropped it"),
+        )
+        .hint(format!("remove it with `mesh cancel {id}`, and submit it again"))),
+        false => Ok(job.saved.vote.committed),
+    }
+}
+
 fn wait(id: SubmissionId, line: &mut JobLine) -> Result<ValueName, CliError> {
     loop {
         let list = JobList::of_node()?;
         let job = list.find(&id.to_string())?;
-        if let Some(result) = job.saved.vote.committed {
+        if let Some(result) = end_of(job)? {
             return Ok(result);
         }
         line.draw(format_args!("mesh: {}", list.progress(job)));
@@ -78,17 +93,43 @@ fn wait(id: SubmissionId, line: &mut JobLine) -> Result<ValueName, CliError> {
 fn deliver(id: SubmissionId, result: ValueName, args: &ResultArgs) -> Result<(), CliError> {
     let umask = run::read_umask();
     let failure = home::with_store(|store| {
-        let (targets, result) =
-            (read_submission(store, id)?.targets, SubmissionResult::read(store, result)?);
-        let prints_names = targets.iter().any(|(_, it)| *it == Destination::Name);
-        for ((output, destination), object) in targets.iter().zip(&result.outputs) {
-            if let Some(object) = object {
-                write(store, output, destination, object, umask)?;
+        let (submission, result) =
+            (read_submission(store, id)?, SubmissionResult::read(store, result)?);
+        let targets = || submission.targets.iter().zip(&result.outputs);
+        for ((_, destination), object) in targets().filter(|_| !args.overwrite) {
+            if let (Destination::Path { path, .. }, Some(object)) = (destination, object) {
+                let is_tree = matches!(object, OutputObject::Tree(_));
+                check_unchanged(
+                    store,
+                    path.as_ref(),
+                    object.object(),
+                    is_tree,
+                    submission.submitted_us,
+                )?;
             }
         }
-        if let Some([stdout, stderr]) = result.streams {
-            let stdout = if prints_names { ValueName(store.put_bytes(b"")?) } else { stdout };
-            run::show(store, stdout, stderr)?;
+        for ((output, destination), object) in targets() {
+            match (destination, object) {
+                (Destination::Placeholder(path), _) => {
+                    replace_placeholder(store, path.as_ref(), output, object.as_ref())?
+                }
+                (Destination::Name, Some(object)) => print_line(object.object())?,
+                (Destination::Path { path, .. }, Some(object)) => {
+                    let thunk = store.read_thunk(output.thunk)?;
+                    OutputWriter::new(store, &thunk, umask).output(object, path.as_ref())?;
+                }
+                _ => {}
+            }
+        }
+        let is_command = matches!(
+            submission.targets[..],
+            [(_, Destination::Path { .. } | Destination::Nowhere), ..]
+        );
+        for [stdout, messages] in result.streams {
+            match is_command {
+                true => run::show(store, stdout, messages)?,
+                false => stderr::write_bytes(&output_streams::messages(store, messages)?)?,
+            }
         }
         Ok(result.failure)
     })?;
@@ -103,35 +144,53 @@ fn deliver(id: SubmissionId, result: ValueName, args: &ResultArgs) -> Result<(),
     ))
 }
 
-fn write(
+/// Fails if writing an object would replace a file that has changed since this time.
+fn check_unchanged(
     store: &Store,
-    output: &OutputRef,
-    destination: &Destination,
-    object: &OutputObject,
-    umask: u32,
+    path: &Path,
+    name: ValueName,
+    is_tree: bool,
+    since_us: u64,
 ) -> Result<(), CliError> {
-    match destination {
-        Destination::Nowhere => Ok(()),
-        Destination::Name => print_line(object.object()),
-        Destination::Path { path, .. } => {
-            OutputWriter::new(store, &store.read_thunk(output.thunk)?, umask)
-                .output(object, Path::new(path))
-        }
-        Destination::Placeholder(path) => {
-            let path = Path::new(path);
-            if path.is_file()
-                && placeholder::read(path).map_err(CliError::io(path))?.as_ref() == Some(output)
-            {
-                return fill_placeholder(store, path, output, object);
-            }
-            let name = object.object();
-            if !store.name_file(path).is_ok_and(|file| file.name == name) {
-                stderr::write_line(format_args!(
-                    "mesh: {} has changed since the submission, and stays as it is; the job made {name}",
-                    path.display()
-                ));
-            }
-            Ok(())
-        }
+    let Ok(found) = path.metadata() else { return Ok(()) };
+    if is_tree && found.is_dir() {
+        return store.read_tree(name)?.entries().try_for_each(|(below, entry)| {
+            let (name, is_tree) = match entry {
+                TreeEntry::Directory(name) => (*name, true),
+                TreeEntry::File { name, .. } => (*name, false),
+                TreeEntry::Symlink(_) if path.join(below).is_symlink() => return Ok(()),
+                TreeEntry::Symlink(text) => (ValueName::of(text.as_bytes()), false),
+            };
+            check_unchanged(store, &path.join(below), name, is_tree, since_us)
+        });
     }
+    let changed_us = i128::from(found.ctime()) * 1_000_000 + i128::from(found.ctime_nsec() / 1000);
+    if found.is_file() && changed_us > since_us.into() && store.name_file(path)?.name != name {
+        let text = format!("{} has changed since the submission", path.display());
+        return Err(CliError::new(exit::FOUND_WRONG, text).hint("move it away, or add --overwrite"));
+    }
+    Ok(())
+}
+
+/// Replaces a placeholder with its value. Without one, removes it, so that the next build makes the file again.
+fn replace_placeholder(
+    store: &Store,
+    path: &Path,
+    output: &OutputRef,
+    object: Option<&OutputObject>,
+) -> Result<(), CliError> {
+    let is_there = path.is_file()
+        && placeholder::read(path).map_err(CliError::io(path))?.as_ref() == Some(output);
+    match object {
+        Some(object) if is_there => fill_placeholder(store, path, output, object)?,
+        None if is_there => std::fs::remove_file(path).map_err(CliError::io(path))?,
+        Some(object) if !store.name_file(path).is_ok_and(|file| file.name == object.object()) => {
+            let (path, name) = (path.display(), object.object());
+            stderr::write_line(format_args!(
+                "mesh: {path} has changed since the submission, and stays as it is; the job made {name}"
+            ));
+        }
+        _ => {}
+    }
+    Ok(())
 }

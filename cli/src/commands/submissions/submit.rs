@@ -26,6 +26,7 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<(), CliError> {
     if args.expires > limits::SUBMISSION_LIFE {
         return Err(CliError::new(exit::USAGE, "--expires allows at most 30d"));
     }
+    let now: Span = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().into();
     let (title, targets) = match args.command.is_empty() {
         true => (args.names.join(" "), named_targets(store, &args.names)?),
         false => (
@@ -35,7 +36,6 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<(), CliError> {
     };
     let title =
         title.replace(char::is_control, " ").chars().take(limits::SUBMISSION_TITLE_CHARS).collect();
-    let now: Span = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().into();
     let id = put_submission(
         store,
         &Submission { title, submitted_us: now.us(), life: args.expires, targets },

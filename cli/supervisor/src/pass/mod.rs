@@ -32,6 +32,7 @@ use std::time::{Duration, Instant};
 
 use mesh_frontend::{Inode, PlannedOutput};
 use mesh_node::driver::{Driver, Progress};
+use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::sched::force::{ForceError, ForcePolicy};
 use mesh_protocol::thunk::OutputObject;
@@ -207,7 +208,8 @@ impl Pass {
         }
     }
 
-    /// Fills a placeholder that another build left (`mesh infer`).
+    /// Fills a placeholder that another build left (`mesh infer`). Removes it if its step fails, so that the build
+    /// command makes the file again.
     pub(crate) async fn fill_foreign(
         &self,
         path: &Path,
@@ -221,7 +223,22 @@ impl Pass {
                 .adopt(path, inode, output)
                 .map_err(BuildError::io(path))
                 .and_then(|()| self.fill(inode, &object)),
-            Err(error) => Err(BuildError::new(ErrorKind::FoundWrong, error)),
+            Err(error) if error.cause == FailureCause::Stopped => return StepEnd::Failed,
+            Err(error) => {
+                let path = &path.canonicalize().unwrap_or_else(|_| path.to_owned());
+                let text = format!(
+                    "removed the placeholder {} of an earlier build: {error}",
+                    path.display()
+                );
+                let adopted = self
+                    .files
+                    .placeholders
+                    .adopt(path, inode, output)
+                    .map_err(BuildError::io(path));
+                adopted
+                    .and_then(|()| self.remove(inode, path))
+                    .and(Err(BuildError::new(ErrorKind::FoundWrong, text)))
+            }
         };
         match filled {
             Ok(()) => StepEnd::Done,

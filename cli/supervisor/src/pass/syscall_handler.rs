@@ -425,9 +425,19 @@ impl HandlerContext {
             let _waiting = requirements.shell.map(|shell| self.siblings.waits(shell));
             pass.slot_manager.begin_wait(pid).await;
             for (path, inode, output) in requirements.materialise {
-                if pass.materialise(&path, inode, output).await == StepEnd::Failed {
+                if pass.materialise(&path, inode, output).await != StepEnd::Failed {
+                    continue;
+                }
+                if pass.transaction.as_ref().is_some_and(|it| it.has_failed()) {
                     // The build is rolled back, which ends this process.
                     return;
+                }
+                // The placeholder is from an earlier build. Unless it was removed, it must not be read.
+                if path.exists() {
+                    pass.slot_manager.end_wait(pid).await;
+                    return drop(
+                        self.listener.reply_with_value(notification, -i64::from(libc::EIO)),
+                    );
                 }
             }
             pass.slot_manager.end_wait(pid).await;

@@ -136,6 +136,8 @@ pub struct Replica {
     status: Status,
     /// Statuses of other keepers that arrived within [`limits::LEADER_LEASE`], with the times.
     heard: BTreeMap<PeerId, (Time, Status)>,
+    /// Keepers whose last message says that they do not have the job.
+    absent: BTreeSet<PeerId>,
     /// Last time that the term had a leader, or its beginning.
     led_at: Time,
     next_heartbeat: Option<Time>,
@@ -152,6 +154,7 @@ impl Replica {
             group,
             status: Status { vote, role: Role::Follower },
             heard: BTreeMap::new(),
+            absent: BTreeSet::new(),
             led_at: now,
             next_heartbeat: Some(now),
             is_forcing: false,
@@ -162,6 +165,14 @@ impl Replica {
     /// Returns the keeper that has the lease, as far as this member knows.
     pub fn leader(&self) -> Option<PeerId> {
         self.in_term().find(|(_, status)| status.role == Role::Leader).map(|(peer, _)| peer)
+    }
+
+    /// Returns true if the job cannot end, because a majority of its keepers has dropped it.
+    pub fn is_lost(&self) -> bool {
+        // At first, keepers may not have received the job yet.
+        self.status.role == Role::Candidate
+            && self.group.is_majority(self.absent.len())
+            && self.chosen().is_none()
     }
 
     /// Applies an event.
@@ -177,7 +188,9 @@ impl Replica {
             Input::Fetched(_) => self.fetching = None,
             // The next status or heartbeat starts another attempt.
             Input::NotFetched => return self.fetching = None,
-            Input::Unknown(_) => return,
+            Input::Unknown(peer) => {
+                self.absent.extend(self.group.keepers.iter().find(|it| **it == peer))
+            }
         }
         self.advance(now, Some(input), effects);
     }
@@ -193,6 +206,7 @@ impl Replica {
     }
 
     fn on_status(&mut self, now: Time, peer: PeerId, status: Status, effects: &mut Vec<Effect>) {
+        self.absent.remove(&peer);
         let is_overtaken = self.heard.get(&peer).is_some_and(|(_, it)| it.vote > status.vote);
         if self.group.keepers.contains(&peer) && !is_overtaken {
             self.heard.insert(peer, (now, status));

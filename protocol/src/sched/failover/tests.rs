@@ -277,3 +277,14 @@ fn no_status_of_a_dishonest_keeper_causes_a_panic() {
         }
     }
 }
+
+#[test]
+fn a_job_is_lost_when_a_majority_has_dropped_it() {
+    let mut cluster = Cluster { work: Span::from_s(200), ..Cluster::new(3, 1) };
+    let is_lost = |it: &Cluster| it.members[OWNER].replica.as_ref().unwrap().is_lost();
+    cluster.remove(1);
+    cluster.kill(2);
+    assert!(!cluster.reaches(60, is_lost));
+    cluster.remove(3);
+    assert!(cluster.reaches(15, is_lost));
+}
