@@ -71,10 +71,7 @@ const COMMANDS: &[(&str, &str)] = &[
         "python3",
         "python3 -c 'import sqlite3, decimal; print(decimal.Decimal(len(open(\"text\").read())))'",
     ),
-    (
-        "rustc",
-        "echo 'pub static T: &str = include_str!(\"text\");' | rustc --crate-type lib --emit asm -o - -",
-    ),
+    ("rustc", "rustc --crate-type lib --emit asm -o - text.rs"),
     ("java", "java -XX:-UsePerfData Count.java"),
     ("pandoc", "pandoc -f markdown -t html text"),
     ("optipng", "optipng -quiet -clobber -out small.png image.ppm; cat text"),
@@ -95,6 +92,7 @@ fn lay_out(directory: &Path) {
     write("script", "#!/usr/bin/env python3\nprint(open('text').read())\n");
     fs::set_permissions(directory.join("script"), Permissions::from_mode(0o755)).unwrap();
     write("hello.c", "#include <stdio.h>\nint main(void) {\n#include \"lines\"\n}\n");
+    write("text.rs", "pub static TEXT: &str = include_str!(\"text\");\n");
     write("lines", "return puts(\"hello\") < 0;\n");
     let count = "System.out.println(new java.io.File(\"text\").length());";
     write(

@@ -168,22 +168,22 @@ fn a_build_continues_after_its_node_is_killed() {
 
 #[test]
 fn a_build_runs_locally_on_request_or_without_workers() {
-    let project = Project::own("jobs");
+    let project = Project::units(3);
     let cluster = Cluster::new(1);
-    let child = start(&project, cluster.home(), &["--local"], "make");
+    let child = start(&project, cluster.home(), &["--local"], "make ROUND=1");
     let (said, report) = end(&project, child);
     assert!(
         number(&report, "executed") > 0 && report["peers"] == serde_json::json!([]),
         "{said:?}"
     );
     // A member with the role of a worker cannot request work.
-    let child = start(&project, &cluster.workers[0].0, &[], "make");
+    let child = start(&project, &cluster.workers[0].0, &[], "make ROUND=1");
     let (_, report) = end(&project, child);
     // Its memo may have the results of thunks that it ran for the requester.
     assert!(number(&report, "thunks") > 0 && elsewhere(&report) == (0, 0), "{report}");
     // A submitter runs no thunks from others.
     let alone = Cluster::with(1, "submitter");
-    let child = start(&project, alone.home(), &["--slots", "0"], "make");
+    let child = start(&project, alone.home(), &["--slots", "0"], "make ROUND=1");
     let (said, report) = end(&project, child);
     assert!(said.stderr.contains("no worker claimed it"), "{said:?}");
     assert!(number(&report, "executed") > 0 && elsewhere(&report) == (0, 0), "{report}");

@@ -121,7 +121,7 @@ fn submitted_commands_succeed_fail_expire_and_are_cancelled() {
     assert!(project.snapshot().contains("left"));
     assert!(attach("-o never -- true").stderr.contains("did not write"));
     assert_eq!(attach("-o new/ -- touch new/file; mkdir new; echo edit > new/file").code, Some(1));
-    assert_eq!(shell("cat new/file; mesh result --overwrite && cat new/file").ok(), "edit\n");
+    assert_eq!(shell("cat new/file; mesh result --overwrite && cat new/file").ok(), "edit");
     assert_eq!(shell("mesh submit in").code, Some(65));
     assert_eq!(shell("mesh submit --expires 31d -- true").code, Some(64));
     assert_eq!(attach("--expires 1s -- sleep 3600").code, Some(66));

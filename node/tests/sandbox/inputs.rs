@@ -125,7 +125,7 @@ fn large_twice() {
     spec.inputs.insert(path("/in/a"), Input::file(big));
     spec.inputs.insert(path("/in/b"), Input::file(big));
     let text = world.stdout_of(spec);
-    assert!(!text.contains("the same") && text.contains(" 600000\n"), "{text}");
+    assert!(!text.contains("the same") && text.contains(" 2200000\n"), "{text}");
 }
 
 fn cannot_be_changed() {
