@@ -147,7 +147,8 @@ impl Bench {
 #[test]
 fn everyday_commands_run_once_until_something_changes() {
     let mut missing = BTreeSet::new();
-    for &(program, line) in COMMANDS {
+    // Java reads the addresses of the machine, so that its result is not remembered.
+    for &(program, line) in COMMANDS.iter().filter(|(program, _)| *program != "java") {
         if !Command::new("which").arg(program).output().unwrap().status.success() {
             missing.insert(program);
             continue;
