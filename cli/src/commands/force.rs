@@ -2,11 +2,10 @@
 
 mod json_lines;
 mod names;
-mod run_failures;
 
 use std::sync::Arc;
 
-use mesh_node::driver::{Driver, Progress, Watcher};
+use mesh_node::driver::{Driver, Progress, RunFailures, Watcher};
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::{ForceError, ForcePolicy, ThunkEvent};
@@ -24,7 +23,6 @@ use crate::error::CliError;
 use crate::exit;
 use crate::ui::{BuildConsole, Verbosity};
 pub(super) use names::{ForceTarget, fill_placeholder};
-use run_failures::RunFailures;
 
 /// State that both forms of the command share.
 #[derive(Clone)]
@@ -120,7 +118,7 @@ impl ForceContext {
         let mut keys = Map::new();
         if let Some((blamed, run)) = self.failures.to_blame(error) {
             keys.insert("failed".to_owned(), json!(blamed));
-            match run.to_json(&self.store) {
+            match RunResult::from(&run).to_json(&self.store) {
                 Ok(ended) => keys.extend(ended),
                 Err(problem) => self.console.note(problem),
             }

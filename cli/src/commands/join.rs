@@ -12,7 +12,7 @@ use mesh_protocol::wire::admission::{Ticket, TicketError};
 use tracing_subscriber::filter::Targets;
 
 use super::detach::{self, Starter};
-use super::runtime;
+use super::{one_line, runtime};
 use crate::args::{IdleExit, JoinArgs, Metrics};
 use crate::config::{self, Config, JoinSettings, home};
 use crate::error::CliError;
@@ -167,9 +167,4 @@ fn text(notice: &NodeNotice) -> Option<String> {
         NodeNotice::Stopping => "stopping".to_owned(),
     };
     Some(text)
-}
-
-/// Replaces control characters, so that the output of others' programs cannot control the terminal.
-fn one_line(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

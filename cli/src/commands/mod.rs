@@ -151,3 +151,8 @@ pub(crate) fn size(bytes: u64) -> String {
     }
     if unit == 0 { format!("{bytes} B") } else { format!("{amount:.1} {}", UNITS[unit]) }
 }
+
+/// Replaces control characters, so that the output of others' programs cannot control the terminal.
+fn one_line(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+}

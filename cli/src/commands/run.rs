@@ -279,9 +279,8 @@ async fn execute(
     let answer = driver.demand(OutputRef { thunk: name, tag: tag.clone() }).await;
     let finished: Option<Outcome> = outcome.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some(finished) = finished {
-        let Outcome { exit, outputs, stdout, stderr, usage, .. } = finished;
-        let run = RunResult { exit, stdout, stderr, usage };
-        return Ok(CommandResult { run, outputs, reused: false });
+        let run = RunResult::from(&finished);
+        return Ok(CommandResult { run, outputs: finished.outputs, reused: false });
     }
     match (store.find_reduction(name)?, answer) {
         (Some(known), _) => Ok(CommandResult {

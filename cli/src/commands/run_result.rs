@@ -2,7 +2,7 @@
 
 use mesh_protocol::name::ValueName;
 use mesh_protocol::thunk::Usage;
-use mesh_sandbox::Exit;
+use mesh_sandbox::{Exit, Outcome};
 use mesh_store::Store;
 use serde_json::{Map, Value, json};
 
@@ -35,6 +35,13 @@ pub(crate) struct RunResult {
     pub(crate) stdout: ValueName,
     pub(crate) stderr: ValueName,
     pub(crate) usage: Usage,
+}
+
+impl From<&Outcome> for RunResult {
+    fn from(outcome: &Outcome) -> Self {
+        let Outcome { exit, stdout, stderr, usage, .. } = *outcome;
+        Self { exit, stdout, stderr, usage }
+    }
 }
 
 impl RunResult {

@@ -7,6 +7,7 @@
 
 mod remote;
 mod restore;
+mod run_failures;
 mod runner;
 
 use std::collections::BTreeMap;
@@ -26,6 +27,7 @@ use mesh_store::{Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use self::restore::{find_result, restore_outputs};
+pub use self::run_failures::RunFailures;
 
 use self::remote::LocalFallback;
 use self::restore::restore;

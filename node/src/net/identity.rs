@@ -173,7 +173,7 @@ pub(crate) enum Replace {
 }
 
 /// Prefix of the names of files that are being written.
-pub(crate) const UNFINISHED: &str = ".new-";
+const UNFINISHED: &str = ".new-";
 
 /// Writes a file that only its owner can read. The file is complete and on the disk, or not there.
 pub(crate) fn write_private(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()> {
@@ -205,7 +205,12 @@ pub(crate) fn write_private(path: &Path, bytes: &[u8], replace: Replace) -> io::
 /// Removes files of a node's identity that a dead process did not finish, because they contain
 /// secrets. The caller must have the lock of the home.
 pub(crate) fn remove_unfinished(home: &Path) -> io::Result<()> {
-    let entries = match std::fs::read_dir(home.join("identity")) {
+    remove_unfinished_in(&home.join("identity"))
+}
+
+/// Removes the files in a directory that [`write_private`] did not finish.
+pub(crate) fn remove_unfinished_in(directory: &Path) -> io::Result<()> {
+    let entries = match std::fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         entries => entries?,
     };

@@ -1,50 +1,48 @@
 //! Forces the graph of a job on its leader.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh_protocol::name::{ThunkName, ValueName};
-use mesh_protocol::sched::force::{ForceError, ThunkEvent};
+use mesh_protocol::sched::force::ThunkEvent;
 use mesh_protocol::wire::submission::{Destination, SubmissionId, ThunkCounts};
-use mesh_sandbox::{Exit, Outcome};
+use mesh_sandbox::Exit;
 use mesh_store::Store;
 use tokio::task::JoinSet;
 
 use super::objects::roots;
 use super::{SubmissionError, SubmissionFailure, SubmissionResult, read_submission};
-use crate::driver::{Driver, Progress};
+use crate::driver::{Driver, Progress, RunFailures};
 use crate::in_place::in_place;
 
 /// Record of a driver's progress; clones share it.
 #[derive(Clone, Default)]
-pub(super) struct Tally(Arc<Mutex<TallyState>>);
+pub(super) struct Tally {
+    state: Arc<Mutex<TallyState>>,
+    failures: RunFailures,
+}
 
 #[derive(Default)]
 struct TallyState {
     left: BTreeSet<ThunkName>,
     finished: BTreeSet<ThunkName>,
-    substitutes: BTreeMap<ThunkName, ThunkName>,
-    failed: BTreeMap<ThunkName, Outcome>,
 }
 
 impl Tally {
     /// Records an event. Returns the thunk that has a result now, if any.
     pub(super) fn record(&self, progress: Progress) -> Option<ThunkName> {
+        self.failures.take(&progress);
         let mut state = self.lock();
         match progress {
             Progress::Event(ThunkEvent::Needed(name)) => state.need(name),
             Progress::Event(ThunkEvent::Substituted(name, by)) => {
                 state.left.remove(&name);
-                state.substitutes.insert(name, by);
                 state.need(by);
             }
             Progress::Event(ThunkEvent::Reused(name) | ThunkEvent::Executed(name)) => {
                 state.left.remove(&name);
                 state.finished.insert(name);
                 return Some(name);
-            }
-            Progress::Ended(name, Ok(outcome)) if !outcome.is_success() => {
-                state.failed.insert(name, outcome);
             }
             _ => {}
         }
@@ -58,14 +56,8 @@ impl Tally {
         ThunkCounts { finished, left }
     }
 
-    /// Returns the run that caused an error, if it took place on this machine.
-    fn failed_run(&self, error: &ForceError) -> Option<Outcome> {
-        let (state, name) = (self.lock(), error.path.last()?);
-        state.failed.get(state.substitutes.get(name).unwrap_or(name)).cloned()
-    }
-
     fn lock(&self) -> MutexGuard<'_, TallyState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -104,7 +96,7 @@ pub(super) async fn force(
             Ok(object) => result.outputs[index] = Some(object),
             Err(error) if error.is_absence() && !destination.is_required() => {}
             Err(error) => {
-                let run = tally.failed_run(&error);
+                let run = tally.failures.to_blame(&error).map(|(_, run)| run);
                 let failure = result.failure.get_or_insert_with(|| {
                     result.streams.extend(run.as_ref().map(|run| [run.stdout, run.stderr]));
                     SubmissionFailure {

@@ -13,7 +13,7 @@ use mesh_store::{Store, StoreError, files};
 use serde::{Deserialize, Serialize};
 
 use super::{SubmissionError, SubmissionsParts};
-use crate::net::identity::{Replace, UNFINISHED, write_private};
+use crate::net::identity::{Replace, remove_unfinished_in, write_private};
 
 /// Beginning of the notes of pins, which end with the job.
 const PIN_NOTE: &str = "submitted job ";
@@ -87,6 +87,7 @@ impl SavedSubmission {
 /// Reads all jobs, and removes unfinished files and the pins that belong to no job.
 pub(super) fn load_all(parts: &SubmissionsParts) -> Result<Vec<SavedSubmission>, SubmissionError> {
     let failed = |error| SubmissionError::File(parts.directory.clone(), error);
+    remove_unfinished_in(&parts.directory).map_err(failed)?;
     let entries = match fs::read_dir(&parts.directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(failed)?,
@@ -95,13 +96,6 @@ pub(super) fn load_all(parts: &SubmissionsParts) -> Result<Vec<SavedSubmission>,
     for entry in entries {
         let path = entry.map_err(failed)?.path();
         let failed = |error| SubmissionError::File(path.clone(), error);
-        if path
-            .file_name()
-            .is_some_and(|name| name.as_encoded_bytes().starts_with(UNFINISHED.as_bytes()))
-        {
-            fs::remove_file(&path).map_err(failed)?;
-            continue;
-        }
         let bytes = files::read(&path, SavedSubmission::FORMAT.bytes_max).map_err(failed)?;
         // A node that started without the job would tell its keepers to drop it.
         all.push(

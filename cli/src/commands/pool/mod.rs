@@ -90,12 +90,11 @@ impl<T: Send + 'static> Pool<T> {
             true => None,
             false => OtherMembers::open(store, &home, directory, args).await,
         };
-        let cores = || std::thread::available_parallelism().map_or(1, usize::from);
         let listen = |kind| signal(kind).map_err(CliError::io("listening to signals"));
         Ok(Self {
             recorder: Recorder::new(store.clone(), &home),
             others,
-            jobs: args.jobs.map_or_else(cores, |jobs| jobs as usize),
+            jobs: args.jobs.unwrap_or_else(mesh_node::node::cores) as usize,
             is_remote_only: args.remote_only,
             works: JoinSet::new(),
             here: 0,

@@ -10,7 +10,7 @@ use mesh_protocol::wire::submission::ThunkCounts;
 use mesh_store::Store;
 use serde_json::{Value, json};
 
-use super::{members, print_line, request_node, short, time_until, unexpected_reply};
+use super::{members, one_line, print_line, request_node, short, time_until, unexpected_reply};
 use crate::args::{CancelArgs, JsonArgs};
 use crate::error::CliError;
 use crate::exit;
@@ -63,7 +63,7 @@ impl JobList {
         let ThunkCounts { finished, left } = job.counts;
         match (&job.problem, job.leader) {
             _ if job.is_lost => "its keepers have dropped it".to_owned(),
-            (Some(problem), _) => problem.replace(char::is_control, " "),
+            (Some(problem), _) => one_line(problem),
             (None, Some(leader)) => {
                 format!(
                     "{finished}/{} thunks, led by {}",

@@ -20,7 +20,7 @@ use crate::args::ResultArgs;
 use crate::commands::force::fill_placeholder;
 use crate::commands::output_writer::OutputWriter;
 use crate::commands::run_result::status;
-use crate::commands::{output_streams, print_line, request_node, run};
+use crate::commands::{one_line, output_streams, print_line, request_node, run};
 use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
@@ -138,10 +138,7 @@ fn deliver(id: SubmissionId, result: ValueName, args: &ResultArgs) -> Result<(),
     }
     let Some(SubmissionFailure { reason, exit }) = failure else { return Ok(()) };
     let code = exit.map_or(exit::FOUND_WRONG, status).max(exit::FOUND_WRONG);
-    Err(CliError::new(
-        code,
-        format_args!("job {id} failed: {}", reason.replace(char::is_control, " ")),
-    ))
+    Err(CliError::new(code, format_args!("job {id} failed: {}", one_line(&reason))))
 }
 
 /// Fails if writing an object would replace a file that has changed since this time.

@@ -15,7 +15,7 @@ use mesh_supervisor::placeholder;
 use super::JobList;
 use crate::args::SubmitArgs;
 use crate::commands::force::ForceTarget;
-use crate::commands::{print_line, request_node, run, unexpected_reply};
+use crate::commands::{one_line, print_line, request_node, run, unexpected_reply};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::{JobLine, Verbosity, stderr};
@@ -34,8 +34,7 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<(), CliError> {
             command_targets(store, args)?,
         ),
     };
-    let title =
-        title.replace(char::is_control, " ").chars().take(limits::SUBMISSION_TITLE_CHARS).collect();
+    let title = one_line(&title).chars().take(limits::SUBMISSION_TITLE_CHARS).collect();
     let id = put_submission(
         store,
         &Submission { title, submitted_us: now.us(), life: args.expires, targets },

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use super::{Case, Runner, Test, Transcript, Verdict, followed_by};
+use super::{Runner, Test, Transcript, Verdict, followed_by};
 
 /// Exit status of a test that is skipped, as in Automake and Meson.
 const SKIPPED: u8 = 77;
@@ -42,13 +42,7 @@ impl Runner for Lines {
             SKIPPED => Verdict::Skipped,
             _ => Verdict::Failed,
         });
-        let case = Case {
-            name: tests[0].name.clone(),
-            verdict,
-            output: output.to_owned(),
-            ..Case::default()
-        };
-        Transcript { cases: vec![case], has_stray_failure: false }
+        Transcript::of_one(tests[0], verdict, output)
     }
 
     fn runs_several(&self) -> bool {

@@ -74,12 +74,13 @@ pub(super) struct Transcript {
 impl Transcript {
     fn of_whole(output: &str, code: Option<u8>) -> Self {
         let verdict = code.map(|code| if code == 0 { Verdict::Passed } else { Verdict::Failed });
-        let case = Case {
-            name: Test::whole().name,
-            verdict,
-            output: output.to_owned(),
-            ..Case::default()
-        };
+        Self::of_one(&Test::whole(), verdict, output)
+    }
+
+    /// Returns the transcript of a command that is one test.
+    fn of_one(test: &Test, verdict: Option<Verdict>, output: &str) -> Self {
+        let case =
+            Case { name: test.name.clone(), verdict, output: output.to_owned(), ..Case::default() };
         Self { cases: vec![case], has_stray_failure: false }
     }
 }

@@ -3,20 +3,19 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use mesh_node::driver::Progress;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::{ForceError, ThunkEvent};
 use mesh_sandbox::Outcome;
 
-use crate::commands::run_result::RunResult;
+use super::Progress;
 
-/// The failed runs of one `mesh force`, by thunk; clones share them.
+/// The failed runs of one driver, by thunk; clones share them.
 #[derive(Clone, Default)]
-pub(super) struct RunFailures(Arc<Mutex<FailureTables>>);
+pub struct RunFailures(Arc<Mutex<FailureTables>>);
 
 #[derive(Default)]
 struct FailureTables {
-    failed: BTreeMap<ThunkName, RunResult>,
+    failed: BTreeMap<ThunkName, Outcome>,
     /// For a thunk that names outputs of others, the thunk that names their values instead.
     stands_for: BTreeMap<ThunkName, ThunkName>,
 }
@@ -27,33 +26,28 @@ impl RunFailures {
     }
 
     /// Records an event of the driver.
-    pub(super) fn take(&self, progress: &Progress) {
+    pub fn take(&self, progress: &Progress) {
         match progress {
             Progress::Event(ThunkEvent::Substituted(thunk, by)) => {
                 self.lock().stands_for.insert(*thunk, *by);
             }
             Progress::Ended(name, Ok(outcome)) if !outcome.is_success() => {
-                self.lock().failed.insert(*name, run_result(outcome));
+                self.lock().failed.insert(*name, outcome.clone());
             }
             _ => {}
         }
     }
 
     /// Returns how the last failed run of a thunk ended.
-    pub(super) fn last_failure(&self, name: ThunkName) -> Option<RunResult> {
+    pub fn last_failure(&self, name: ThunkName) -> Option<Outcome> {
         let tables = self.lock();
         let by = tables.stands_for.get(&name).copied().unwrap_or(name);
-        tables.failed.get(&by).copied()
+        tables.failed.get(&by).cloned()
     }
 
     /// Returns the thunk that is to blame for an error, and how its run ended, if it ran.
-    pub(super) fn to_blame(&self, error: &ForceError) -> Option<(ThunkName, RunResult)> {
+    pub fn to_blame(&self, error: &ForceError) -> Option<(ThunkName, Outcome)> {
         let blamed = *error.path.last()?;
         Some((blamed, self.last_failure(blamed)?))
     }
-}
-
-fn run_result(outcome: &Outcome) -> RunResult {
-    let Outcome { exit, stdout, stderr, usage, .. } = *outcome;
-    RunResult { exit, stdout, stderr, usage }
 }
