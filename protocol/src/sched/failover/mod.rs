@@ -172,7 +172,7 @@ impl Replica {
         // At first, keepers may not have received the job yet.
         self.status.role == Role::Candidate
             && self.group.is_majority(self.absent.len())
-            && self.chosen().is_none()
+            && self.status.vote.committed.or(self.chosen()).is_none()
     }
 
     /// Applies an event.

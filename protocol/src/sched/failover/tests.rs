@@ -288,3 +288,17 @@ fn a_job_is_lost_when_a_majority_has_dropped_it() {
     cluster.remove(3);
     assert!(cluster.reaches(15, is_lost));
 }
+
+#[test]
+fn a_job_whose_result_has_arrived_is_not_lost() {
+    let mut owner = Cluster::new(1, 1).members.remove(OWNER).replica.unwrap();
+    let result = ValueName::of(b"result");
+    let vote = Vote { committed: Some(result), ..Vote::default() };
+    let status = Input::Status(peer(1), Status { vote, role: Role::Follower });
+    for (second, input) in
+        [(20, status), (21, Input::Fetched(result)), (40, Input::Unknown(peer(1)))]
+    {
+        owner.handle(Time::from_us(0) + Span::from_s(second), input, &mut Vec::new());
+    }
+    assert_eq!((owner.status.vote.committed, owner.is_lost()), (Some(result), false));
+}
