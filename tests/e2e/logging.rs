@@ -87,6 +87,8 @@ fn a_detached_node_rotates_its_long_log_and_a_second_one_leaves_it() {
         read("node.log.old").ends_with("mesh: accepts no thunks from others: paused by its owner\n")
     });
     mesh.ok(["resume"]);
+    // A node that stops no longer reports changes.
+    wait_until("the new log to begin", || fs::metadata(&log).is_ok_and(|it| it.len() > 0));
     mesh.ok(["stop"]);
     let rest = read("node.log");
     assert!(rest.starts_with("mesh: accepts thunks from others again\n"), "{rest}");
