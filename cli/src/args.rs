@@ -1,13 +1,16 @@
 //! Definition of the command line, with one file for each command that has options of its own.
 
 mod build;
+mod burst;
 mod completions;
 mod config;
 mod find;
 mod force;
 mod forget;
+mod function;
 mod gc;
 mod get;
+mod image;
 mod init;
 mod invite;
 mod join;
@@ -35,16 +38,19 @@ use std::path::{Path, PathBuf};
 use clap::{Args as ClapArgs, Parser, Subcommand};
 
 pub(crate) use build::{BuildArgs, InferArgs, MakeArgs};
+pub(crate) use burst::{Budget, BurstArgs, Target};
 pub(crate) use completions::CompletionsArgs;
 pub(crate) use config::{ConfigCheckArgs, ConfigCommand};
 pub(crate) use find::FindArgs;
 pub(crate) use force::ForceArgs;
 pub(crate) use forget::ForgetArgs;
+pub(crate) use function::FunctionArgs;
 pub(crate) use gc::GcArgs;
 pub(crate) use get::GetArgs;
+pub(crate) use image::{ImageBuildArgs, ImageCommand, ImageImportArgs};
 pub(crate) use init::InitArgs;
 pub(crate) use invite::InviteArgs;
-pub(crate) use join::{IdleExit, JoinArgs, Metrics, parse_idle_exit};
+pub(crate) use join::{ENGINES, IdleExit, JoinArgs, Metrics, parse_idle_exit};
 pub(crate) use leave::LeaveArgs;
 pub(crate) use log::LogArgs;
 pub(crate) use ls::LsArgs;
@@ -300,6 +306,28 @@ pub(crate) enum Command {
   mesh join --detach                       run in the background
   mesh join --slots 2 --only-when-idle     share two cores while you are away")]
     Join(JoinArgs),
+    /// Start temporary workers while builds of this machine have more work than the members can take
+    ///
+    /// This runs beside the node of an admin until it is interrupted. It starts a worker only if work is expected to
+    /// be left when the worker arrives, shows the cost so far, and stops the workers when nothing is left to do.
+    #[command(after_help = "Examples:
+  mesh burst podman --max 8
+  mesh burst slurm --max 50 --slots 4 --budget 100core-hours -- --partition=short
+  mesh burst http://functions.example.org/ --max 64 --price 0.05 --budget 0.10USD/h
+  mesh burst ssh:spare1,spare2 --max 2 --slots 16 --dry-run")]
+    Burst(BurstArgs),
+    /// Run thunks in the invocations of a function: as a custom runtime of Lambda, or over HTTP
+    ///
+    /// The event {"ticket": "…"} joins a mesh, and works until it is idle or the deadline is near. The event
+    /// {"thunks": […]} runs thunks in the JSON form and returns their outputs, without a connection. A link to mesh
+    /// with the name `bootstrap` runs this command.
+    #[command(
+        after_help = "Example:\n  MESH_FUNCTION_TOKEN=SECRET mesh function --listen 0.0.0.0:8080 --concurrency 4"
+    )]
+    Function(FunctionArgs),
+    /// Write the container image of a worker, or import images in which commands can run
+    #[command(subcommand)]
+    Image(ImageCommand),
     /// Stop this machine's node, and return when it has ended
     ///
     /// Thunks that run for other members have half a minute to finish.

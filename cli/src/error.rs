@@ -217,6 +217,8 @@ impl From<ServeError> for CliError {
             ServeError::Refused(_) => {
                 plain(exit::FOUND_WRONG).hint("ask for another ticket; `mesh invite` prints one")
             }
+            ServeError::Version(_) => plain(exit::UNAVAILABLE).hint(concat!("this is mesh ", env!("CARGO_PKG_VERSION"))),
+            ServeError::Unreachable(_) => plain(exit::UNAVAILABLE).hint("that node must be running; `mesh invite --address` writes another address into a ticket"),
             ServeError::Unsaved(unsaved) if unsaved.is_full => Self::full(&error),
             ServeError::Unsaved(_) => plain(exit::IO),
             ServeError::Start(NodeError::Network(_)) => {

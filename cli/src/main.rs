@@ -9,6 +9,9 @@ mod history;
 mod tool_call;
 mod ui;
 
+use std::ffi::OsString;
+use std::path::Path;
+
 use clap::Parser;
 
 use args::{
@@ -29,7 +32,7 @@ fn main() -> std::process::ExitCode {
         return code.into();
     }
     mesh_supervisor::unmask_tools();
-    let args = match Args::try_parse() {
+    let args = match Args::try_parse_from(words()) {
         Ok(args) => args,
         Err(error) => {
             // Help and version are data, not errors.
@@ -44,6 +47,15 @@ fn main() -> std::process::ExitCode {
             error.print();
             error.code().into()
         }
+    }
+}
+
+/// Returns the command line. Lambda starts a custom runtime as `bootstrap`, with no arguments that matter.
+fn words() -> Vec<OsString> {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    match words.first().is_some_and(|name| Path::new(name).ends_with("bootstrap")) {
+        true => vec!["mesh".into(), "function".into()],
+        false => words,
     }
 }
 
@@ -116,6 +128,9 @@ fn dispatch(command: Command) -> Result<u8, CliError> {
         Command::Init(args) => commands::init::run(&args),
         Command::Invite(args) => commands::invite::run(&args),
         Command::Join(args) => commands::join::run(&args),
+        Command::Burst(args) => commands::burst::run(&args),
+        Command::Function(args) => commands::function::run(&args),
+        Command::Image(command) => commands::image::run(&command),
         Command::Pause => commands::pause::run(true),
         Command::Resume => commands::pause::run(false),
         Command::Stop => commands::stop::run(),

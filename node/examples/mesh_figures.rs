@@ -115,7 +115,7 @@ async fn members() -> [(Started, tempfile::TempDir); 2] {
     let first = start(Membership::found(home.path(), "first", now_s).unwrap(), config()).unwrap();
     first.handle.listening().await;
     let ticket = first.handle.invite(Roles::MEMBER, 1, Span::from_s(3600)).await.unwrap();
-    let second = Membership::invited(other.path(), ticket, "second", false).unwrap();
+    let second = Membership::invited(other.path(), ticket, "second", None).unwrap();
     let second = start(second, config()).unwrap();
     second.handle.joined(|state| *state == JoinState::Joined).await.unwrap();
     [(first, home), (second, other)]
@@ -237,12 +237,7 @@ async fn member(net: &MemoryMesh, number: u8, slots: u32, store: &Store) -> Leas
         records: None,
         signer: Arc::new(Unsigned),
         verifier: Arc::new(Unsigned),
-        capabilities: Capabilities {
-            platform: Platform::X86_64Linux,
-            cores: 8,
-            memory_mib: 1024,
-            speed_permille: 1000,
-        },
+        capabilities: Capabilities::new(Platform::X86_64Linux, 8, 1024),
         slots,
         policy: LeasePolicy::default(),
         seed: 1,

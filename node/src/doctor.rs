@@ -94,6 +94,10 @@ fn check(probed: &ProbeResult) -> Check {
         }
     };
     let hint = match (status, probed.name.as_str()) {
+        (Status::Works, "the container engine") => {
+            "in a container, MESH_ENGINE=container runs jobs without sandboxes"
+        }
+        (_, "the container engine") => "it needs root with the default capabilities of a container",
         (Status::Works, _) => "",
         (_, "a private /proc") => PROC_HINT,
         (_, "overlays") => "load the overlay module: modprobe overlay",
@@ -115,6 +119,7 @@ fn severity(name: &str) -> Status {
     match name {
         "loopback"
         | "system call notification"
+        | "the container engine"
         | "memory scores"
         | "a host name"
         | "host name namespaces"

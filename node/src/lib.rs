@@ -21,7 +21,7 @@ mod deadline;
 pub mod doctor;
 pub mod driver;
 pub mod leasing;
-mod listener;
+pub mod listener;
 // Shared with the store, whose fault points fail only in its own tests.
 #[path = "../../store/src/fault/mod.rs"]
 mod fault;

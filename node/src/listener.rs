@@ -7,7 +7,7 @@ use std::time::Duration;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Waits for the next connection, and retries after errors.
-pub(crate) async fn accept_with_retry<S, A, F>(accept: impl Fn() -> F) -> S
+pub async fn accept_with_retry<S, A, F>(accept: impl Fn() -> F) -> S
 where
     F: Future<Output = io::Result<(S, A)>>,
 {

@@ -22,9 +22,11 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::lease;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::SharingSettings;
-use mesh_protocol::thunk::Platform;
+use mesh_protocol::thunk::{DeviceCounts, Isolation, Platform};
+use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Verifier as _};
 use mesh_protocol::wire::claim::Capabilities;
+use mesh_protocol::wire::roster::Profile;
 use mesh_store::Store;
 use mesh_store::record_store::RecordStore;
 use thiserror::Error;
@@ -40,7 +42,7 @@ use crate::owner::SharingController;
 use crate::records::{MembersAndKademlia, Records, RecordsParts, SwarmRegistry};
 use crate::submissions::{SubmissionError, Submissions, SubmissionsParts};
 use crate::transfer::Transfers;
-use mesh_sandbox::{EngineError, SandboxEngine, SandboxOptions};
+use mesh_sandbox::{EngineChoice, EngineError, SandboxEngine, SandboxOptions};
 
 /// Niceness of thunks on a machine that shares only when idle (nice(2)).
 const IDLE_NICENESS: u8 = 10;
@@ -65,6 +67,10 @@ pub struct NodeOptions {
     pub check_permille: u32,
     /// Policies for leasing the thunks of this machine's builds.
     pub policies: PolicyNames,
+    /// Isolation of the jobs on this machine.
+    pub engine: EngineChoice,
+    /// Weakest isolation of the members that get thunks of this machine's builds.
+    pub min_isolation: Isolation,
 }
 
 impl Default for NodeOptions {
@@ -79,6 +85,8 @@ impl Default for NodeOptions {
             only_when_idle: false,
             check_permille: 0,
             policies: PolicyNames::default(),
+            engine: EngineChoice::Only(Isolation::Sandbox),
+            min_isolation: Isolation::Container,
         }
     }
 }
@@ -91,15 +99,19 @@ impl NodeOptions {
             // At normal priority, thunks would count as the owner's use of the machine.
             nice: if self.only_when_idle { IDLE_NICENESS } else { 0 },
             ready: self.slots,
+            engine: self.engine,
             ..SandboxOptions::default()
         }
     }
 }
 
-/// Returns the memory of this machine, in bytes.
+/// Returns the memory of this machine, or of the container around this process, in bytes.
 fn memory() -> u64 {
     let information = rustix::system::sysinfo();
-    information.totalram.saturating_mul(u64::from(information.mem_unit))
+    let limits = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
+    let limits =
+        limits.iter().filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok());
+    limits.fold(information.totalram.saturating_mul(u64::from(information.mem_unit)), u64::min)
 }
 
 /// Returns the number of cores that this process may use.
@@ -148,6 +160,7 @@ pub struct Node {
     own: PeerId,
     owner: SharingController,
     policies: PolicyNames,
+    profile: Arc<Profile>,
     /// Number of connected members.
     connected: Arc<AtomicUsize>,
 }
@@ -160,6 +173,8 @@ pub struct StartedNode {
     pub events: mpsc::Receiver<NodeEvent>,
     /// Task of the network, which ends with it.
     pub network: JoinHandle<()>,
+    /// Messages about devices that are ignored.
+    pub notes: Vec<String>,
 }
 
 impl Node {
@@ -175,7 +190,16 @@ impl Node {
         let engine = SandboxEngine::start(store.clone(), options.sandbox())?;
         let platform = Platform::host().ok_or(NodeError::Platform)?;
         let key = membership.key().clone();
-        let started = swarm::start(membership, options.network)?;
+        let profile = Profile {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            isolation: engine.isolation(),
+            devices: engine.devices().counts(&store),
+        };
+        let notes = engine.devices().notes.iter().cloned().collect();
+        let started = swarm::start(
+            membership,
+            SwarmConfig { profile: Some(profile.clone()), ..options.network },
+        )?;
         let Started { network, events, handle, task } = started;
         let transfers = Transfers::new(store.clone(), Arc::clone(&network));
         let own = network.own();
@@ -200,13 +224,15 @@ impl Node {
             signer,
             verifier: Arc::new(PeerKeys),
             capabilities: Capabilities {
-                platform,
-                cores: slots,
-                memory_mib: options.memory_bytes / (1024 * 1024),
-                speed_permille: 1000,
+                isolation: profile.isolation,
+                devices: DeviceCounts::of(&profile.devices),
+                ..Capabilities::new(platform, slots, options.memory_bytes / (1024 * 1024))
             },
             slots,
-            policy: options.policies.make(chance()),
+            policy: lease::LeasePolicy {
+                isolation: options.min_isolation,
+                ..options.policies.make(chance())
+            },
             seed: chance(),
             check_permille: options.check_permille,
             watcher: Box::new(log),
@@ -235,11 +261,12 @@ impl Node {
             own,
             owner,
             policies,
+            profile: Arc::new(profile),
             connected,
         };
         let (event_sender, node_events) = mpsc::channel(EVENTS_MAX);
         tokio::spawn(node.clone().pump(events, event_sender));
-        Ok(StartedNode { node, events: node_events, network: task })
+        Ok(StartedNode { node, events: node_events, network: task, notes })
     }
 
     /// Returns the store.
@@ -282,17 +309,15 @@ impl Node {
         self.policies
     }
 
-    /// Stops claiming thunks, finishes the running ones or hands them back, and disconnects. Takes
-    /// little more than [`DRAIN_TIMEOUT`](mesh_protocol::limits::DRAIN_TIMEOUT) at most.
-    pub async fn stop(&self) {
-        self.drain().await;
-        self.disconnect().await;
+    /// Returns the description that the node advertises.
+    pub fn profile(&self) -> &Profile {
+        &self.profile
     }
 
     /// Leaves submitted jobs to their other keepers, and finishes the running thunks of others.
-    pub(crate) async fn drain(&self) {
+    pub(crate) async fn drain(&self, grace: Span) {
         self.submissions.stop();
-        self.leasing.drain().await;
+        self.leasing.drain(grace).await;
     }
 
     /// Disconnects from the network. An ephemeral node leaves the mesh permanently.

@@ -87,12 +87,7 @@ fn receipt(lease: LeaseId, thunk: ThunkName) -> FromWorker {
 }
 
 fn lease_all(thunks: &[(ThunkName, Arc<Thunk>)], workers: u64) {
-    let capabilities = Capabilities {
-        platform: Platform::X86_64Linux,
-        cores: 4,
-        memory_mib: 8192,
-        speed_permille: 1000,
-    };
+    let capabilities = Capabilities::new(Platform::X86_64Linux, 4, 8192);
     let window = Window { slots: 4, prefetch: 2 };
     let mut leases = Leases::new(LeasePolicy::default(), capabilities);
     let mut effects = Vec::new();

@@ -28,12 +28,7 @@ use mesh_protocol::wire::offer::{Offer, ResourceClass};
 const SEEDS: u64 = 60;
 const STEPS: u64 = 400;
 
-const ME: Capabilities = Capabilities {
-    platform: Platform::X86_64Linux,
-    cores: 4,
-    memory_mib: 1024,
-    speed_permille: 1000,
-};
+const ME: Capabilities = Capabilities::new(Platform::X86_64Linux, 4, 1024);
 
 fn out() -> Tag {
     "out".parse().expect("a tag")

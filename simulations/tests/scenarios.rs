@@ -258,3 +258,21 @@ fn a_simulated_mesh_on_one_machine_takes_the_measured_time() {
     let apart = run("workers", &[]).makespan_s / took;
     assert!(apart < 0.9, "{apart} of {took} s");
 }
+
+#[test]
+fn a_burst_rents_functions_as_far_as_they_pay_and_the_budget_lasts() {
+    // 2,000 s of work take 29 s on 68 cores.
+    let all = run("burst", &[]);
+    assert!(all.makespan_s < 36.0 && (1850.0..2300.0).contains(&all.burst_core_s), "{all:?}");
+    assert_eq!(run("burst", &["workload.tasks=8"]).burst_core_s, 0.0);
+    let priced = run("burst", &["workload.tasks=100"]);
+    let free = run("burst", &["workload.tasks=100", "platform.hosts.1.burst.priced=false"]);
+    assert!(
+        free.makespan_s < priced.makespan_s && free.burst_core_s > priced.burst_core_s,
+        "{free:?} {priced:?}"
+    );
+    let limited = run("burst", &["platform.hosts.1.burst.budget=1000"]);
+    assert!((900.0..=1000.0).contains(&limited.burst_core_s), "{limited:?}");
+    let short_lived = run("burst", &["platform.hosts.1.burst.lifetime=10"]);
+    assert!(short_lived.departures > 64 && short_lived.makespan_s < 70.0, "{short_lived:?}");
+}

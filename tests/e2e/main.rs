@@ -13,6 +13,7 @@ mod corner;
 mod crash;
 mod disk;
 mod documents;
+mod elastic;
 mod everyday;
 mod examples;
 mod explain;

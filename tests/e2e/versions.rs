@@ -66,3 +66,40 @@ fn a_node_answers_a_command_of_another_version_with_its_own() {
     assert!(answer[4..].starts_with(b"\x89MREPLY"), "{answer:?}");
     assert_ne!(answer[11], 0xff, "the answer must have the version of the node");
 }
+
+/// Returns a copy of the program in which all occurrences of a text are replaced by another of the same length.
+fn patched(mesh: &MeshHome, old: &str, new: &str) -> Command {
+    let copy = mesh.home().join("patched");
+    std::fs::copy(mesh_tests::binary(), &copy).unwrap();
+    let edit = Command::new("perl")
+        .args(["-0777", "-pi", "-e", &format!("s/{old}/{new}/g or die")])
+        .arg(&copy)
+        .status();
+    assert!(edit.unwrap().success());
+    let mut command = Command::new(copy);
+    command.env("MESH_HOME", mesh.home()).args(["join", "--ephemeral", "--idle-exit", "60s"]);
+    command
+}
+
+#[test]
+fn nodes_of_two_versions_work_together_or_say_which_to_upgrade() {
+    let (cluster, other) = (crate::leasing::Cluster::with(0, "worker"), MeshHome::new());
+    let desk = cluster.home();
+    let ticket = desk.ok(["invite", "--role", "worker", "--uses", "3"]);
+    for (version, advice) in [(r"\x01", "upgrade mesh on this machine"), (r"\x7f", "older version")]
+    {
+        let refused =
+            NodeProcess::start(patched(&other, r"\x89MADMIT\K.", version).arg(&ticket)).wait();
+        assert!(refused.code != Some(0) && refused.stderr.contains(advice), "{refused:?}");
+    }
+    let own = env!("CARGO_PKG_VERSION");
+    let next = own.replacen(
+        concat!(".", env!("CARGO_PKG_VERSION_MINOR")),
+        &format!(".{}", "9".repeat(env!("CARGO_PKG_VERSION_MINOR").len())),
+        1,
+    );
+    let worker = NodeProcess::start(patched(&other, &format!(r"\Q{own}\E"), &next).arg(&ticket));
+    assert_eq!(desk.ok(["run", "--remote-only", "-i", "/bin/sh", "--", "echo", "hi"]), "hi");
+    assert!(desk.ok(["peers"]).contains(&next));
+    worker.interrupt();
+}

@@ -34,7 +34,7 @@ mod tool;
 mod toolchain;
 mod view;
 
-pub use command::{CommandError, CommandLine, PlannedCommand, UndeclaredPath};
+pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
 pub use overwrite::{OverwriteMode, has_default_acl};
 pub use plan::{

@@ -5,7 +5,7 @@ use mesh_protocol::limits;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 
-use super::values::parse_span;
+use super::values::{parse_address, parse_span};
 
 #[derive(Args, Debug)]
 pub(crate) struct InviteArgs {
@@ -21,4 +21,7 @@ pub(crate) struct InviteArgs {
     /// Time until the ticket expires: a number with s, m, h or d
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_span)]
     pub(crate) expires: Span,
+    /// Address at which the new member reaches this node, if not where it listens
+    #[arg(long, value_name = "MULTIADDR", value_parser = parse_address)]
+    pub(crate) address: Option<String>,
 }

@@ -8,14 +8,17 @@ use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use mesh_node::metrics::{Loopback, NotLoopback};
 use mesh_protocol::sched::placement::PlacementName;
-use mesh_protocol::sched::policy_name::UnknownPolicy;
+use mesh_protocol::sched::policy_name;
 use mesh_protocol::sched::speculation::SpeculationName;
+use mesh_protocol::thunk::Isolation;
+use mesh_protocol::time::Span;
+use mesh_sandbox::EngineChoice;
 
 use super::values::{PERCENT_MAX, parse_size, parse_span, slots};
 
 #[derive(Args, Default, Debug)]
 pub(crate) struct JoinArgs {
-    /// Ticket from `mesh invite`; needed only to become a member
+    /// Ticket from `mesh invite`; needed only to become a member. - reads it from standard input
     #[arg(env = "MESH_TICKET", hide_env_values = true)]
     pub(crate) ticket: Option<String>,
     /// Address to listen on, as a multiaddress [default: /ip4/0.0.0.0/tcp/6374]
@@ -51,11 +54,31 @@ pub(crate) struct JoinArgs {
     #[arg(long)]
     pub(crate) detach: bool,
     /// Keep key, membership and objects in a temporary directory, which is removed at the end
+    ///
+    /// The node then listens on any free port, uses no mDNS, and has the engine auto, unless other options say so.
     #[arg(long)]
     pub(crate) ephemeral: bool,
     /// End after this time without work: a number with s, m, h or d; or never
     #[arg(long, value_name = "TIME", value_parser = parse_idle_exit)]
     pub(crate) idle_exit: Option<IdleExit>,
+    /// Hand back all work and end within this time
+    #[arg(long, value_name = "TIME", value_parser = parse_span)]
+    pub(crate) max_lifetime: Option<Span>,
+    /// Time that running thunks have to finish when the node ends (default: 30s, and 5s with --ephemeral)
+    #[arg(long, value_name = "TIME", value_parser = parse_span)]
+    pub(crate) grace: Option<Span>,
+    /// Isolation of the thunks that run on this machine (default: sandbox)
+    #[arg(long, value_name = "NAME", value_parser = named(&ENGINES, describe_engine))]
+    pub(crate) engine: Option<EngineChoice>,
+    /// Weakest isolation of the members that get thunks of this machine's builds (default: container)
+    #[arg(long, value_name = "LEVEL", value_parser = named(&Isolation::ALL, |it| describe_engine(EngineChoice::Only(it))))]
+    pub(crate) min_isolation: Option<Isolation>,
+    /// Print one JSON object in the end: the reason for it, times, and the thunks that ran for others
+    #[arg(long, conflicts_with = "detach")]
+    pub(crate) json: bool,
+    /// Set by `mesh function`, with which the node ends
+    #[arg(long, hide = true)]
+    pub(crate) with_parent: bool,
     /// Loopback address at which to serve metrics for Prometheus, or off. With port 0, the system chooses a
     /// port, which `mesh status` shows
     #[arg(long, value_name = "ADDRESS:PORT")]
@@ -70,6 +93,25 @@ pub(crate) struct JoinArgs {
     /// Set by --detach for the process that it starts
     #[arg(long, hide = true, conflicts_with = "detach")]
     pub(crate) detached: bool,
+}
+
+/// Values of `--engine`.
+pub(crate) const ENGINES: [(&str, EngineChoice); 4] = [
+    ("sandbox", EngineChoice::Only(Isolation::Sandbox)),
+    ("container", EngineChoice::Only(Isolation::Container)),
+    ("bare", EngineChoice::Only(Isolation::Bare)),
+    ("auto", EngineChoice::Auto),
+];
+
+fn describe_engine(engine: EngineChoice) -> &'static str {
+    match engine {
+        EngineChoice::Only(Isolation::Sandbox) => "Namespaces for each thunk",
+        EngineChoice::Only(Isolation::Container) => {
+            "A root, a user and Landlock for each thunk; for root in a container"
+        }
+        EngineChoice::Only(Isolation::Bare) => "A root and a user for each thunk, without Landlock",
+        EngineChoice::Auto => "sandbox where that works, and container elsewhere",
+    }
 }
 
 /// Time after which an idle node ends.
@@ -146,13 +188,13 @@ fn describe_speculation(name: SpeculationName) -> &'static str {
 
 /// Returns a parser for the policy names of a table, with a description of each policy for the help.
 fn named<T>(
-    table: &[(&'static str, T)],
+    table: &'static [(&'static str, T)],
     describe: fn(T) -> &'static str,
 ) -> impl TypedValueParser<Value = T>
 where
-    T: FromStr<Err = UnknownPolicy> + Copy + Send + Sync + 'static,
+    T: Copy + Send + Sync + 'static,
 {
     let values =
         table.iter().map(|(name, policy)| PossibleValue::new(*name).help(describe(*policy)));
-    PossibleValuesParser::new(values).try_map(|name| name.parse())
+    PossibleValuesParser::new(values).try_map(|name| policy_name::find(table, &name))
 }

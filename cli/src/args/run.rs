@@ -4,13 +4,25 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 
 use super::StartArgs;
-use super::values::{parse_seconds, parse_size};
+use super::values::{parse_device, parse_seconds, parse_size};
 
 /// Arguments that select a sandbox with the given inputs.
-const PLANNED: [&str; 7] = ["sandbox", "json", "inputs", "outputs", "stdin", "timeout", "memory"];
+const PLANNED: [&str; 10] = [
+    "sandbox",
+    "json",
+    "inputs",
+    "outputs",
+    "stdin",
+    "timeout",
+    "memory",
+    "image",
+    "devices",
+    "isolation",
+];
 
 // The sandbox of a command.
 #[derive(Args, Debug)]
@@ -33,6 +45,15 @@ pub(crate) struct SandboxArgs {
     /// Memory limit of the command: bytes, or a number with K, M, G or T
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) memory: Option<u64>,
+    /// Take the programs, libraries and variables from this image (`mesh image import`) instead of this machine
+    #[arg(long, value_name = "NAME")]
+    pub(crate) image: Option<String>,
+    /// Device that the command has for itself, such as nvidia.com/gpu; `mesh peers` shows those of the members
+    #[arg(long = "device", value_name = "KIND[=COUNT]", value_parser = parse_device)]
+    pub(crate) devices: Vec<(String, u16)>,
+    /// Weakest isolation in which the command may run: sandbox, container or bare
+    #[arg(long, value_name = "LEVEL")]
+    pub(crate) isolation: Option<Isolation>,
 }
 
 #[derive(Args, Debug)]
@@ -89,5 +110,8 @@ impl RunArgs {
             || self.declared.stdin.is_some()
             || self.declared.timeout.is_some()
             || self.declared.memory.is_some()
+            || self.declared.image.is_some()
+            || !self.declared.devices.is_empty()
+            || self.declared.isolation.is_some()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::ops::RangeInclusive;
 
+use mesh_node::net::swarm::check_address;
 use mesh_protocol::limits;
 use mesh_protocol::time::Span;
 
@@ -44,6 +45,26 @@ pub(super) fn parse_span(text: &str) -> Result<Span, String> {
         true => Ok(span),
         false => Err("a time is more than 0 and at most ten years".to_owned()),
     }
+}
+
+/// Checks a multiaddress for a ticket.
+pub(super) fn parse_address(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.contains("/tcp/")
+        && text.len() <= limits::ADDRESS_BYTES
+        && check_address(text).is_ok();
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("an address is like /ip4/192.0.2.7/tcp/6374 or /dns4/example.org/tcp/6374")
+}
+
+/// Parses `KIND` or `KIND=COUNT`.
+pub(super) fn parse_device(text: &str) -> Result<(String, u16), &'static str> {
+    let (kind, count) = text.split_once('=').unwrap_or((text, "1"));
+    let count = count.parse().ok().filter(|count| *count > 0 && kind.contains('/'));
+    Ok((
+        kind.to_owned(),
+        count.ok_or("a device is like nvidia.com/gpu, or nvidia.com/gpu=2 for two")?,
+    ))
 }
 
 /// Parses a size such as `20G`, in powers of 1024, and returns bytes.

@@ -1,18 +1,24 @@
 //! `mesh join`
 
+use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
-use mesh_node::control::{NodeNotice, RevokedBy, ServeOptions, serve};
+use mesh_node::control::{EndReason, Lifetime, NodeNotice, RevokedBy, ServeOptions, serve};
 use mesh_node::leasing::JobEvent;
 use mesh_node::net::membership::{Membership, MembershipError};
 use mesh_node::net::swarm::JoinState;
 use mesh_node::node::NodeEvent;
-use mesh_protocol::wire::admission::{Ticket, TicketError};
-
+use mesh_protocol::limits;
+use mesh_protocol::thunk::Isolation;
+use mesh_protocol::time::Span;
+use mesh_protocol::wire::admission::Ticket;
+use rustix::process::{Signal, set_parent_process_death_signal};
 use tracing_subscriber::filter::Targets;
 
 use super::detach::{self, Starter};
-use super::{one_line, runtime};
+use super::ephemeral::{self, LifeReport};
+use super::{one_line, print_line, runtime};
 use crate::args::{IdleExit, JoinArgs, Metrics};
 use crate::config::{self, Config, JoinSettings, home};
 use crate::error::CliError;
@@ -21,11 +27,16 @@ use crate::ui::logging::{self, Log};
 use crate::ui::node_log::NodeLog;
 use crate::ui::{NodeConsole, describe};
 
+/// Default grace of an ephemeral node. Docker and podman kill a container 10 s after SIGTERM.
+const EPHEMERAL_GRACE: Span = Span::from_s(5);
+
 pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
-    let ticket = args.ticket.as_deref().map(str::parse::<Ticket>).transpose();
-    let ticket = ticket.map_err(|error: TicketError| {
-        CliError::new(exit::DATA, error).hint("copy the whole line that `mesh invite` printed")
-    })?;
+    let started = Instant::now();
+    if args.with_parent {
+        // Fails only for a wrong signal.
+        let _ = set_parent_process_death_signal(Some(Signal::TERM));
+    }
+    let ticket = ticket(args)?;
     if args.ephemeral && ticket.is_none() {
         return Err(CliError::new(exit::USAGE, "an ephemeral node needs a ticket")
             .hint("mesh join --ephemeral TICKET, or set MESH_TICKET"));
@@ -37,19 +48,23 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         return detach::start(&home::directory()?, args.ephemeral);
     }
     let mut starter = Starter::new(args.detached);
-    let (home, _removed) = place(args.ephemeral)?;
+    let temporary = args.ephemeral.then(ephemeral::home).transpose()?;
+    let home = temporary.as_ref().map_or_else(home::directory, |it| Ok(it.path().to_owned()))?;
     let name = config::name(&config, args.name.as_ref()).value;
     let quota_bytes = config::quota(&config, None).value;
     let runtime = runtime::start()?;
-    let prepare = |home: &Path| membership(home, ticket, (&name, args.ephemeral));
+    let lifetime = args.ephemeral.then(|| args.max_lifetime.unwrap_or(limits::EPHEMERAL_LIFE));
+    let prepare = |home: &Path| membership(home, ticket, (&name, lifetime));
     let console = console(args.detached)?;
     let log = start_log(&filter, &console);
     let (mut is_joined, mut listens) = (false, false);
+    let mut report = LifeReport::default();
     let on_notice = |notice| {
+        report.add(started, &notice);
         console.on_event(&notice);
         let is_shown =
             console.is_live() && matches!(notice, NodeNotice::Job(_, JobEvent::Started { .. }));
-        if let Some(text) = text(&notice).filter(|_| !is_shown) {
+        for text in text(&notice).filter(|_| !is_shown).unwrap_or_default().lines() {
             let line = format!("mesh: {text}");
             console.print_line(&line);
             starter.send(&line);
@@ -63,10 +78,28 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     if args.ephemeral {
         console.print_line(&format!("mesh: the state of this node is in {}", home.display()));
     }
-    let ended = runtime.block_on(serve(options(&settings, home, quota_bytes), prepare, on_notice));
+    let ended =
+        runtime.block_on(serve(options(args, &settings, home, quota_bytes), prepare, on_notice));
     drop(log);
     console.finish();
-    Ok(ended?)
+    ended?;
+    if args.json { print_line(serde_json::json!(report)) } else { Ok(()) }
+}
+
+fn ticket(args: &JoinArgs) -> Result<Option<Ticket>, CliError> {
+    let Some(mut text) = args.ticket.clone() else { return Ok(None) };
+    if text == "-" && args.detach {
+        return Err(CliError::new(exit::USAGE, "a detached node has no standard input")
+            .hint("set MESH_TICKET"));
+    } else if text == "-" {
+        text.clear();
+        let mut stdin = std::io::stdin().lock().take(4 * limits::TICKET_BYTES);
+        stdin.read_line(&mut text).map_err(CliError::io("standard input"))?;
+    }
+    let wrong = |error| {
+        CliError::new(exit::DATA, error).hint("copy the whole line that `mesh invite` printed")
+    };
+    text.trim().parse().map(Some).map_err(wrong)
 }
 
 fn console(detached: bool) -> Result<NodeConsole, CliError> {
@@ -84,26 +117,24 @@ fn start_log(filter: &Targets, console: &NodeConsole) -> Log {
     logging::start(filter, move |line| console.print_line(line.trim_end_matches('\n')))
 }
 
-fn options(settings: &JoinSettings, home: PathBuf, quota_bytes: u64) -> ServeOptions {
-    let idle_exit = match settings.idle_exit.value {
+fn options(
+    args: &JoinArgs,
+    settings: &JoinSettings,
+    home: PathBuf,
+    quota_bytes: u64,
+) -> ServeOptions {
+    let idle = match settings.idle_exit.value {
         IdleExit::Never => None,
-        IdleExit::After(time) => Some(time),
+        IdleExit::After(time) => Some(time.into()),
     };
     let metrics = match settings.metrics.value {
         Metrics::Off => None,
         Metrics::At(address) => Some(address),
     };
-    ServeOptions { home, quota_bytes, node: settings.node(), idle_exit, metrics }
-}
-
-/// Returns the directory for the node's state and, for an ephemeral node, the guard that removes it.
-fn place(ephemeral: bool) -> Result<(PathBuf, Option<tempfile::TempDir>), CliError> {
-    if !ephemeral {
-        return Ok((home::directory()?, None));
-    }
-    let temporary = tempfile::Builder::new().prefix("mesh-node-").tempdir();
-    let temporary = temporary.map_err(CliError::io(std::env::temp_dir()))?;
-    Ok((temporary.path().to_owned(), Some(temporary)))
+    let grace =
+        args.grace.unwrap_or(if args.ephemeral { EPHEMERAL_GRACE } else { limits::DRAIN_TIMEOUT });
+    let lifetime = Lifetime { idle, max: args.max_lifetime, grace };
+    ServeOptions { home, quota_bytes, node: settings.node(), lifetime, metrics }
 }
 
 /// Returns the existing membership, or a new one from the ticket. Ignores a ticket of the mesh that this
@@ -111,7 +142,7 @@ fn place(ephemeral: bool) -> Result<(PathBuf, Option<tempfile::TempDir>), CliErr
 fn membership(
     home: &Path,
     ticket: Option<Ticket>,
-    (name, is_ephemeral): (&str, bool),
+    (name, lifetime): (&str, Option<Span>),
 ) -> Result<Option<Membership>, MembershipError> {
     let known = Membership::open(home)?;
     match (known, ticket) {
@@ -121,7 +152,7 @@ fn membership(
         {
             Ok(Some(known))
         }
-        (_, Some(ticket)) => Membership::invited(home, ticket, name, is_ephemeral).map(Some),
+        (_, Some(ticket)) => Membership::invited(home, ticket, name, lifetime).map(Some),
     }
 }
 
@@ -160,7 +191,25 @@ fn text(notice: &NodeNotice) -> Option<String> {
             format!("no result of {name:?} for {peer}: {}", one_line(reason))
         }
         NodeNotice::Job(_, JobEvent::Ended { failure: None, .. }) => return None,
-        NodeNotice::Idle => "nothing to do for as long as --idle-exit allows".to_owned(),
+        NodeNotice::Started(profile, notes) => {
+            let isolation = Some(profile.isolation).filter(|it| *it != Isolation::Sandbox);
+            let isolation = isolation
+                .map(|it| format!("thunks run with the isolation `{it}` instead of `sandbox`"));
+            let devices = profile
+                .devices
+                .iter()
+                .map(|(name, count)| format!("offering {count} of the device {name}"));
+            Vec::from_iter(isolation.into_iter().chain(devices).chain(notes.iter().cloned()))
+                .join("\n")
+        }
+        NodeNotice::Ending(EndReason::Stopped) => return None,
+        NodeNotice::Ending(EndReason::Lifetime) => "--max-lifetime is nearly over".to_owned(),
+        NodeNotice::Ending(EndReason::Dismissed) => {
+            "the member that issued the ticket no longer needs this node".to_owned()
+        }
+        NodeNotice::Ending(EndReason::Idle) => {
+            "nothing to do for as long as --idle-exit allows".to_owned()
+        }
         NodeNotice::Draining => {
             "finishing thunks from others; press Ctrl-C again to stop at once".to_owned()
         }

@@ -1,18 +1,23 @@
 //! Implementations of the commands, one file for each, and the code that they share.
 
 pub(crate) mod build;
+pub(crate) mod burst;
 pub(crate) mod cat;
 pub(crate) mod completions;
 pub(crate) mod config;
 mod detach;
+mod devices;
 pub(crate) mod doctor;
+mod ephemeral;
 pub(crate) mod explain;
 pub(crate) mod find;
 pub(crate) mod force;
 pub(crate) mod forget;
+pub(crate) mod function;
 pub(crate) mod gc;
 pub(crate) mod get;
 pub(crate) mod graph;
+pub(crate) mod image;
 pub(crate) mod init;
 pub(crate) mod install_links;
 pub(crate) mod invite;

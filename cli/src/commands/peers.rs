@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use mesh_node::control::{MemberInfo, Peers, Reply, Request, ServeError};
 use mesh_node::net::membership::Membership;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
+use mesh_protocol::wire::roster::Profile;
 
 use super::{node_status, print_line, short, try_node};
 use crate::args::JsonArgs;
@@ -51,7 +53,20 @@ fn line(member: &MemberInfo, suspicions: &Suspicions) -> String {
     let (peer, name, roles) = (short(member.peer), &member.name, member.roles);
     let suspicion = suspicions.get(&member.peer);
     let suspicion = suspicion.map_or(String::new(), |what| format!("  suspect: {what}"));
-    format!("{state:9}  {peer}  {name}  {roles}{round_trip}{suspicion}")
+    let ephemeral = if member.is_ephemeral { "  ephemeral" } else { "" };
+    let profile = member.profile.as_ref().map(peculiarities).unwrap_or_default();
+    let incompatibility = member.incompatibility.map(|why| format!("  {why}")).unwrap_or_default();
+    format!(
+        "{state:9}  {peer}  {name}  {roles}{round_trip}{ephemeral}{profile}{incompatibility}{suspicion}"
+    )
+}
+
+/// Formats whatever differs from a node of this version with sandboxes and without devices.
+pub(super) fn peculiarities(Profile { version, isolation, devices }: &Profile) -> String {
+    let version = (version != env!("CARGO_PKG_VERSION")).then(|| format!("  version {version}"));
+    let isolation = (*isolation != Isolation::Sandbox).then(|| format!("  isolation {isolation}"));
+    let devices = devices.iter().map(|(name, count)| format!("  {name}={count}"));
+    version.into_iter().chain(isolation).chain(devices).collect()
 }
 
 fn json(peers: &Peers, suspicions: &Suspicions) -> serde_json::Value {
@@ -65,6 +80,9 @@ fn json(peers: &Peers, suspicions: &Suspicions) -> serde_json::Value {
             "round_trip_us": member.round_trip.map(Span::us),
             "met_s": member.met_s,
             "seen_s": member.seen_s,
+            "ephemeral": member.is_ephemeral,
+            "profile": member.profile,
+            "incompatibility": member.incompatibility.map(|why| why.to_string()),
             "suspicion": suspicions.get(&member.peer),
         })
     };

@@ -25,7 +25,7 @@ use serde_json::{Map, Value, json};
 use super::output_streams::{self, OutputStreams};
 use super::output_writer::OutputWriter;
 use super::run_result::{RunResult, status};
-use super::{print_bytes, print_line, recorded_run, runtime};
+use super::{devices, image, print_bytes, print_line, recorded_run, runtime};
 use crate::args::{RunArgs, SandboxArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
@@ -195,8 +195,14 @@ fn command_line(
     let colour = io::stderr().is_terminal()
         && environment.get("TERM").is_some_and(|term| term != "dumb")
         && environment.get("GCC_COLORS").is_none_or(|colours| !colours.is_empty());
+    let words: Vec<String> = words.iter().map(|word| text(word)).collect::<Result<_, _>>()?;
+    let image = args.image.as_ref().zip(words.first());
+    let image = image
+        .map(|(name, program)| image::root_for(store, name, program, &mut passed))
+        .transpose()?;
+    let devices = devices::add_drivers(store, args.devices.iter().cloned().collect());
     Ok(CommandLine {
-        words: words.iter().map(|word| text(word)).collect::<Result<_, _>>()?,
+        words,
         working_directory: std::env::current_dir().map_err(CliError::io("."))?,
         environment,
         passed,
@@ -206,6 +212,9 @@ fn command_line(
         colour,
         timeout: args.timeout,
         memory_bytes: args.memory,
+        isolation: args.isolation,
+        devices: devices.map_err(|reason| CliError::new(exit::UNAVAILABLE, reason))?,
+        image,
     })
 }
 

@@ -1,6 +1,8 @@
 //! Tokio runtime of commands.
 
 use tokio::runtime::{Builder, Runtime};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 
 use crate::error::CliError;
 
@@ -14,4 +16,29 @@ pub(crate) fn start() -> Result<Runtime, CliError> {
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(cores.div_ceil(CORES_PER_WAITER)).enable_all();
     builder.build().map_err(CliError::io("starting threads"))
+}
+
+/// Remembers that SIGINT or SIGTERM has arrived.
+pub(crate) struct Termination(watch::Sender<bool>);
+
+impl Termination {
+    pub(crate) fn listen() -> Result<Self, CliError> {
+        let requested = watch::Sender::new(false);
+        for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+            let (mut signal, requested) =
+                (signal(kind).map_err(CliError::io("listening to signals"))?, requested.clone());
+            tokio::spawn(async move { requested.send_replace(signal.recv().await.is_some()) });
+        }
+        Ok(Self(requested))
+    }
+
+    pub(crate) fn is_requested(&self) -> bool {
+        *self.0.borrow()
+    }
+
+    /// Completes once a signal has arrived. Cancel-safe.
+    pub(crate) async fn requested(&self) {
+        // Cannot fail, because `self` has the sender.
+        let _ = self.0.subscribe().wait_for(|it| *it).await;
+    }
 }

@@ -24,7 +24,7 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
 fn lines(status: &NodeStatus) -> Vec<String> {
     let NodeStatus { own, name, slots, given, own_cores, others_cores, .. } = status;
     let mut lines = vec![
-        format!("{name} ({})", short(*own)),
+        format!("{name} ({}){}", short(*own), super::peers::peculiarities(&status.profile)),
         format!(
             "cores: {own_cores} busy for own builds, {others_cores} for others; {slots} in all, {given} for others"
         ),
@@ -90,6 +90,7 @@ fn json(status: &NodeStatus) -> Value {
         "running": true,
         "peer": status.own.to_string(),
         "name": status.name,
+        "profile": status.profile,
         "revoked": status.revoked.is_some(),
         "metrics": status.metrics.map(|address| address.to_string()),
         "cores": {
@@ -145,8 +146,11 @@ mod tests {
     use super::*;
     use mesh_node::control::{LeaseCounts, RecordCounts};
     use mesh_protocol::peer::PeerId;
+    use mesh_protocol::sched::burst::Backlog;
     use mesh_protocol::sched::speculation::SpeculationName;
+    use mesh_protocol::thunk::{Devices, Isolation};
     use mesh_protocol::time::Span;
+    use mesh_protocol::wire::roster::Profile;
 
     #[test]
     fn a_status_has_a_line_for_each_peer() {
@@ -154,6 +158,7 @@ mod tests {
             peer: Some(PeerId([0xab; 32])),
             name: Some("attic".to_owned()),
             works: Some((3, 2)),
+            slots: 4,
             served: None,
             succeeded: 41,
             failed: 1,
@@ -178,6 +183,12 @@ mod tests {
             builds: 1,
             leases: 4,
             wanted: 9,
+            backlog: Backlog::default(),
+            profile: Profile {
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                isolation: Isolation::Sandbox,
+                devices: Devices::default(),
+            },
             counts: LeaseCounts {
                 leased: 50,
                 put_back: 2,

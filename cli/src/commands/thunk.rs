@@ -8,7 +8,7 @@ use mesh_protocol::limits;
 use mesh_protocol::thunk::Thunk;
 use mesh_store::Store;
 
-use super::{print_line, resolve};
+use super::{devices, print_line, resolve};
 use crate::args::{ThunkCreateArgs, ThunkShowArgs};
 use crate::config::home;
 use crate::error::CliError;
@@ -20,22 +20,25 @@ pub(crate) fn create(args: &ThunkCreateArgs) -> Result<(), CliError> {
         CliError::new(exit::DATA, format_args!("{}: {error}", args.file.display()))
             .hint("`mesh thunk create --help` shows the format")
     };
-    let parsed = match args.output {
+    let name = match &args.output {
         // A thunk in a file has no store for the content of its inputs.
-        Some(_) => Thunk::from_json(&text).map(|thunk| (thunk, Vec::new())),
-        None => Thunk::with_contents(&text),
-    };
-    let (thunk, contents) = parsed.map_err(|error| wrong(&error))?;
-    let (name, bytes) = thunk.encode().map_err(|error| wrong(&error))?;
-    match &args.output {
-        Some(path) => fs::write(path, &bytes).map_err(CliError::io(path))?,
+        Some(path) => {
+            let thunk = Thunk::from_json(&text).map_err(|error| wrong(&error))?;
+            let (name, bytes) = thunk.encode().map_err(|error| wrong(&error))?;
+            fs::write(path, &bytes).map_err(CliError::io(path))?;
+            name
+        }
         None => home::with_store(|store| {
-            for content in contents.iter().chain([&bytes]) {
-                store.put_bytes(content)?;
-            }
-            Ok(())
+            let parsed = Thunk::with_contents(&text, &|wanted| devices::add_drivers(store, wanted));
+            let (thunk, contents) = parsed.map_err(|error| wrong(&error))?;
+            let (name, bytes) = thunk.encode().map_err(|error| wrong(&error))?;
+            contents
+                .iter()
+                .chain([&bytes])
+                .try_for_each(|content| store.put_bytes(content).map(drop))?;
+            Ok(name)
         })?,
-    }
+    };
     print_line(name)
 }
 

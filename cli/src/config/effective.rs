@@ -8,13 +8,14 @@ use mesh_node::node::{NodeOptions, cores};
 use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::speculation::SpeculationName;
-use mesh_sandbox::SandboxOptions;
+use mesh_protocol::thunk::Isolation;
+use mesh_sandbox::{EngineChoice, SandboxOptions};
 use mesh_supervisor::ExecutionResources;
 use serde_json::{Value, json};
 
 use super::file::Config;
 use super::setting::{Origin, Row, Setting};
-use crate::args::{BuildArgs, ForceArgs, IdleExit, InferArgs, JoinArgs, Metrics, RunArgs};
+use crate::args::{BuildArgs, ENGINES, ForceArgs, IdleExit, InferArgs, JoinArgs, Metrics, RunArgs};
 use crate::ui::logging;
 
 /// Environment variable that has the effect of `--no-bind`, with any value but the empty one.
@@ -35,6 +36,9 @@ pub(crate) const CALL_VARIABLES: [&str; 3] =
 
 /// Default address to listen on.
 const LISTEN: &str = "/ip4/0.0.0.0/tcp/6374";
+
+/// The same for ephemeral nodes, of which a machine may have several.
+const LISTEN_ANYWHERE: &str = "/ip4/0.0.0.0/tcp/0";
 
 /// Default quota of the store.
 const QUOTA_BYTES: u64 = 20 << 30;
@@ -74,6 +78,8 @@ pub(crate) struct JoinSettings {
     pub(crate) metrics: Setting<Metrics>,
     pub(crate) placement: Setting<PlacementName>,
     pub(crate) speculation: Setting<SpeculationName>,
+    engine: Setting<EngineChoice>,
+    min_isolation: Setting<Isolation>,
 }
 
 impl JoinSettings {
@@ -81,9 +87,18 @@ impl JoinSettings {
         let (keys, default) = (&config.join, NodeOptions::default());
         let listen = Some(args.listen.clone()).filter(|listen| !listen.is_empty());
         let mdns = args.no_mdns.map(|no_mdns| !no_mdns);
+        let (address, engine) = if args.ephemeral {
+            (LISTEN_ANYWHERE, EngineChoice::Auto)
+        } else {
+            (LISTEN, default.engine)
+        };
         Self {
-            listen: Setting::pick(listen, &keys.listen, || vec![LISTEN.to_owned()]),
-            mdns: Setting::pick(mdns, &keys.mdns, || true),
+            engine: Setting::pick(args.engine, &config.engine, || engine),
+            min_isolation: Setting::pick(args.min_isolation, &keys.min_isolation, || {
+                default.min_isolation
+            }),
+            listen: Setting::pick(listen, &keys.listen, || vec![address.to_owned()]),
+            mdns: Setting::pick(mdns, &keys.mdns, || !args.ephemeral),
             slots: Setting::pick(args.slots, &keys.slots, || default.slots),
             memory_bytes: Setting::pick(args.memory, &keys.memory_bytes, || default.memory_bytes),
             files_bytes: Setting::pick(args.files, &keys.files_bytes, || default.files_bytes),
@@ -114,6 +129,8 @@ impl JoinSettings {
             files_bytes: self.files_bytes.value,
             only_when_idle: self.only_when_idle.value,
             check_permille: 10 * self.check_percent.value,
+            engine: self.engine.value,
+            min_isolation: self.min_isolation.value,
             policies: PolicyNames {
                 placement: self.placement.value,
                 speculation: self.speculation.value,
@@ -127,6 +144,9 @@ impl JoinSettings {
             IdleExit::After(time) => json!(format!("{}s", time.as_secs())),
         };
         vec![
+            self.engine.row("engine", |engine| {
+                json!(ENGINES.iter().find(|(_, it)| it == engine).map(|(name, _)| name))
+            }),
             self.listen.row("join.listen", |listen| json!(listen)),
             self.mdns.row("join.mdns", plain),
             self.slots.row("join.slots", |slots| json!(slots)),
@@ -138,6 +158,7 @@ impl JoinSettings {
             self.metrics.row("join.metrics", |metrics| json!(metrics.to_string())),
             self.placement.row("join.placement", |placement| json!(placement.name())),
             self.speculation.row("join.speculation", |speculation| json!(speculation.name())),
+            self.min_isolation.row("join.min-isolation", |level| json!(level)),
         ]
     }
 }
@@ -198,6 +219,7 @@ pub(crate) struct BuildSettings {
     /// Name or id of the member that gets thunks first.
     pub(crate) prefer: Setting<Option<String>>,
     pub(crate) quiet: Setting<bool>,
+    engine: Setting<EngineChoice>,
 }
 
 impl BuildSettings {
@@ -224,6 +246,7 @@ impl BuildSettings {
                 _ => Setting::pick(None, &keys.prefer, || None),
             },
             quiet: Setting::pick(flags.quiet, &keys.quiet, || false),
+            engine: Setting::pick(None, &config.engine, || SandboxOptions::default().engine),
         }
     }
 
@@ -239,7 +262,11 @@ impl BuildSettings {
 
     /// Returns the options for sandboxes on this machine.
     pub(crate) fn sandbox(&self) -> SandboxOptions {
-        SandboxOptions { files_bytes: self.files_bytes.value, ..SandboxOptions::default() }
+        SandboxOptions {
+            files_bytes: self.files_bytes.value,
+            engine: self.engine.value,
+            ..SandboxOptions::default()
+        }
     }
 
     pub(crate) fn rows(&self) -> Vec<Row> {

@@ -7,15 +7,22 @@ use std::path::{Path, PathBuf};
 use mesh_node::net::swarm::check_address;
 use mesh_protocol::limits;
 use mesh_protocol::sched::placement::PlacementName;
+use mesh_protocol::sched::policy_name;
 use mesh_protocol::sched::speculation::SpeculationName;
+use mesh_protocol::thunk::Isolation;
+use mesh_sandbox::EngineChoice;
 use mesh_simulations::config::{ConfigError, Document, Section};
 use mesh_store::files;
 
 use super::setting::{Origin, Setting};
-use crate::args::{IdleExit, Metrics, PERCENT_MAX, SLOTS, parse_idle_exit, parse_size};
+use crate::args::{ENGINES, IdleExit, Metrics, PERCENT_MAX, SLOTS, parse_idle_exit, parse_size};
 use crate::config::home;
 use crate::error::CliError;
+use crate::exit;
 use crate::ui::logging;
+
+/// Environment variable that selects the isolation of thunks on this machine.
+pub(crate) const ENGINE_VARIABLE: &str = "MESH_ENGINE";
 
 const SIZE: &str = "bytes, or text such as \"8G\": a whole number with K, M, G or T";
 
@@ -35,6 +42,8 @@ pub(crate) struct Config {
     pub(crate) path: Option<PathBuf>,
     pub(super) name: Key<String>,
     pub(super) log: Key<String>,
+    /// From the variable, if that is set.
+    pub(super) engine: Key<EngineChoice>,
     pub(super) join: JoinKeys,
     pub(super) build: BuildKeys,
     pub(super) quota_bytes: Key<u64>,
@@ -54,6 +63,7 @@ pub(super) struct JoinKeys {
     pub(super) metrics: Key<Metrics>,
     pub(super) placement: Key<PlacementName>,
     pub(super) speculation: Key<SpeculationName>,
+    pub(super) min_isolation: Key<Isolation>,
 }
 
 /// Section `[build]`.
@@ -75,9 +85,12 @@ pub(super) struct BuildKeys {
 impl Config {
     /// Reads the configuration file of this home. Without a file, all keys are unset.
     pub(crate) fn of_home() -> Result<Self, CliError> {
-        let path = home::config_file()?;
+        // An ephemeral node needs no home. Other commands report that they have none when they use it.
+        let path = home::config_file().unwrap_or_default();
         match std::fs::metadata(&path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                Self::default().with_engine_variable()
+            }
             _ => Self::read(&path),
         }
     }
@@ -88,7 +101,21 @@ impl Config {
         let mut options = std::fs::OpenOptions::new();
         files::open_followed(path, options.read(true)).map_err(CliError::io(path))?;
         let config = Self::parse(&Document::read(path)?)?;
-        Ok(Self { path: Some(path.to_owned()), ..config })
+        Self { path: Some(path.to_owned()), ..config }.with_engine_variable()
+    }
+
+    /// Applies the one variable that can be invalid.
+    fn with_engine_variable(self) -> Result<Self, CliError> {
+        let Some(name) = std::env::var_os(ENGINE_VARIABLE).filter(|it| !it.is_empty()) else {
+            return Ok(self);
+        };
+        let value = policy_name::find(&ENGINES, &name.to_string_lossy()).map_err(|error| {
+            CliError::new(exit::DATA, format_args!("{ENGINE_VARIABLE}: {error}"))
+        })?;
+        Ok(Self {
+            engine: Some(Setting { value, origin: Origin::Environment(ENGINE_VARIABLE) }),
+            ..self
+        })
     }
 
     pub(super) fn parse(document: &Document) -> Result<Self, ConfigError> {
@@ -101,6 +128,7 @@ impl Config {
             log: text(&root, "log", logging::FILTER_FORM, |filter| {
                 logging::filter(filter).is_some()
             })?,
+            engine: keep(&root, "engine", root.choice("engine", &ENGINES)?),
             join: root.section("join")?.map_or_else(|| Ok(JoinKeys::default()), JoinKeys::read)?,
             build: root
                 .section("build")?
@@ -139,6 +167,11 @@ impl JoinKeys {
                     "\"off\", or a loopback address and a port, such as \"127.0.0.1:9474\"",
                     str::parse,
                 )?,
+            ),
+            min_isolation: keep(
+                &table,
+                "min-isolation",
+                table.choice("min-isolation", &Isolation::ALL)?,
             ),
             placement: keep(&table, "placement", table.choice("placement", &PlacementName::ALL)?),
             speculation: keep(

@@ -16,5 +16,5 @@ mod setting;
 pub(crate) use effective::{
     BuildFlags, BuildSettings, CALL_VARIABLES, JoinSettings, log_filter, must_rerun, name, quota,
 };
-pub(crate) use file::Config;
+pub(crate) use file::{Config, ENGINE_VARIABLE};
 pub(crate) use setting::{Origin, Row, Setting};

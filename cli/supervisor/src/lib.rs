@@ -36,6 +36,7 @@ pub use mesh_interposer::frame::SOCKET_VARIABLE;
 pub use output::console::Console;
 pub use pass::{ExecutionMode, SANDBOX_FAILED};
 pub use prediction::{PredictedStep, predict};
+pub use process::own_program;
 pub use process::signal::{end_by, outlive_file_limit};
 pub use process::state::memory_peak_bytes;
 pub use project::root_of;

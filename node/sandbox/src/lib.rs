@@ -8,7 +8,9 @@
 //! job may run elsewhere. The exception is [`EngineError::Refused`]: no engine can run that thunk.
 
 pub mod collect;
+pub mod devices;
 pub mod engine;
+pub mod notify;
 pub mod plan;
 
 use std::collections::BTreeMap;
@@ -18,13 +20,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
-use mesh_protocol::thunk::{OutputObject, Thunk, Usage};
+use mesh_protocol::thunk::{Isolation, OutputObject, Thunk, Usage};
 use mesh_store::StoreError;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-pub use engine::{SandboxEngine, SandboxOptions, run_launcher_if_asked};
+pub use engine::{EngineChoice, SandboxEngine, SandboxOptions, run_launcher_if_asked};
 
 /// Runs thunks.
 pub trait Engine: Send + Sync {
@@ -168,6 +170,17 @@ pub enum EngineError {
     /// The job was killed for lack of memory, but not at the limit of its thunk.
     #[error("the jobs of this node ran out of the {0} bytes of memory that they share")]
     NodeOutOfMemory(u64),
+    /// The thunk demands more isolation than the engine has.
+    #[error("it demands the isolation `{0}`, which this machine does not have")]
+    Isolation(Isolation),
+    /// The job did something that the container engine cannot answer as a sandbox does.
+    #[error("it needs a sandbox instead of a container, because it {0}")]
+    NeedsSandbox(String),
+    /// The thunk demands devices that the engine does not have.
+    #[error(
+        "this machine does not have {1} of the device {0}; `mesh peers` shows those of the members"
+    )]
+    NoDevice(String, u16),
     /// No machine can run this thunk.
     #[error("the thunk cannot be run: {0}")]
     Refused(#[source] plan::PlanError),

@@ -7,14 +7,18 @@
 use std::fmt::Write as _;
 
 use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::failover::{Group, Vote};
 use mesh_protocol::sched::force::FailureClass;
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::SharingLimit;
+use mesh_protocol::thunk::Isolation;
 use mesh_protocol::thunk::{OutputObject, Usage};
 use mesh_protocol::time::Time;
+use mesh_protocol::wire::admission::Refusal;
 use mesh_protocol::wire::claim::Timeline;
+use mesh_protocol::wire::roster::Profile;
 use mesh_protocol::wire::submission::ThunkCounts;
 use mesh_tests::Fuzz;
 
@@ -49,7 +53,7 @@ fn usage() -> Usage {
     Usage { wall_time: Span::from_us(1), cpu_time: Span::from_us(2), memory_peak_bytes: 3 }
 }
 
-fn requests() -> [Request; 17] {
+fn requests() -> [Request; 18] {
     // A new kind of request must also be added below.
     match Request::Peers {
         Request::Peers
@@ -67,7 +71,8 @@ fn requests() -> [Request; 17] {
         | Request::Stop
         | Request::Submit(_)
         | Request::Submissions
-        | Request::RemoveSubmission(_) => {}
+        | Request::RemoveSubmission(_)
+        | Request::Dismiss(_) => {}
     }
     [
         Request::Peers,
@@ -87,6 +92,7 @@ fn requests() -> [Request; 17] {
         Request::Submit(SubmissionId(value())),
         Request::Submissions,
         Request::RemoveSubmission(SubmissionId(value())),
+        Request::Dismiss(PEER),
     ]
 }
 
@@ -142,6 +148,13 @@ fn submission() -> SubmissionInfo {
     }
 }
 
+const BACKLOG: Backlog = Backlog { thunks: 1, run_time: Span::from_us(2), slots: 3 };
+
+fn profile() -> Profile {
+    let devices = [("a/gpu@1".to_owned(), 2)].into();
+    Profile { version: "0.1.0".to_owned(), isolation: Isolation::Container, devices }
+}
+
 fn peers() -> Peers {
     let member = MemberInfo {
         peer: PEER,
@@ -152,6 +165,9 @@ fn peers() -> Peers {
         round_trip: Some(Span::from_us(1)),
         met_s: 2,
         seen_s: 3,
+        is_ephemeral: true,
+        profile: Some(profile()),
+        incompatibility: Some(Refusal::Newer),
     };
     Peers {
         mesh: MeshId([1; 32]),
@@ -167,6 +183,7 @@ fn status() -> NodeStatus {
         peer: Some(PEER),
         name: Some("lab".to_owned()),
         works: Some((1, 2)),
+        slots: 2,
         served: Some((3, 4)),
         succeeded: 5,
         failed: 6,
@@ -191,6 +208,8 @@ fn status() -> NodeStatus {
         builds: 5,
         leases: 6,
         wanted: 7,
+        backlog: BACKLOG,
+        profile: profile(),
         counts: LeaseCounts {
             leased: 8,
             speculated: 9,
@@ -222,14 +241,15 @@ fn locations() -> ObjectLocations {
     }
 }
 
-fn to_node() -> [ToNode; 6] {
+fn to_node() -> [ToNode; 7] {
     match ToNode::Stop(0) {
         ToNode::Ready { .. }
         | ToNode::Levels(_)
         | ToNode::Stop(_)
         | ToNode::Slots(_)
         | ToNode::LookUp(_)
-        | ToNode::Prefer(_) => {}
+        | ToNode::Prefer(_)
+        | ToNode::Backlog(_) => {}
     }
     let level = Level { thunks: 2, run_time: Span::from_us(3) };
     [
@@ -239,6 +259,7 @@ fn to_node() -> [ToNode; 6] {
         ToNode::Slots(4),
         ToNode::LookUp(thunk()),
         ToNode::Prefer(PEER),
+        ToNode::Backlog(BACKLOG),
     ]
 }
 

@@ -14,6 +14,7 @@ mod find;
 mod message_tests;
 mod serve;
 mod session;
+mod shutdown;
 mod status;
 
 use std::io::{self, Read, Write};
@@ -43,11 +44,12 @@ use crate::submissions::SubmissionInfo;
 
 pub use serve::{NodeNotice, ServeError, ServeOptions, serve, with_home_locked};
 pub use session::BuildSession;
+pub use shutdown::{EndReason, Lifetime};
 pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};
 
 /// Version of the messages. Must be raised whenever one changes, which a test of their bytes
 /// detects.
-const VERSION: u8 = 7;
+const VERSION: u8 = 8;
 
 /// Format of requests. The largest one is a list of names.
 const REQUEST: Format = format(*b"\x89MASK\0\0", 64 * 1024);
@@ -109,6 +111,8 @@ pub enum Request {
     Submissions,
     /// Remove a job, and cancel it if the node owns it.
     RemoveSubmission(SubmissionId),
+    /// Ask an ephemeral member that this node has admitted to end.
+    Dismiss(PeerId),
 }
 
 /// Reply of a node.

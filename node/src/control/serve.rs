@@ -6,23 +6,22 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use mesh_protocol::codec::{self, CodecError};
 use mesh_protocol::limits;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
+use mesh_protocol::wire::roster::Profile;
 use mesh_store::{Store, StoreError, StoreOptions, files};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use thiserror::Error;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::Instant;
 
+use super::shutdown::{EndReason, Lifetime, Shutdown};
 use super::{
     NodeStatus, PATIENCE, Peers, REPLY, REQUEST, Reply, Request, bounded, find, frame, session,
 };
@@ -42,11 +41,6 @@ const REQUESTS_MAX: usize = 16;
 /// are only for people.
 const JOB_EVENTS: usize = 1024;
 
-/// Maximum interval at which a node that ends when idle checks whether it is. It misses work that
-/// starts and ends between two checks, so it checks often.
-const IDLE_CHECK_MAX: Duration = Duration::from_millis(500);
-const IDLE_CHECK_MIN: Duration = Duration::from_millis(10);
-
 /// Options of a running node.
 #[derive(Clone, Debug)]
 pub struct ServeOptions {
@@ -56,8 +50,8 @@ pub struct ServeOptions {
     pub quota_bytes: u64,
     /// Resources that it shares, and its network.
     pub node: NodeOptions,
-    /// Time without work after which the node ends.
-    pub idle_exit: Option<Duration>,
+    /// Limits of its life.
+    pub lifetime: Lifetime,
     /// Address of its metrics, if it serves them.
     pub metrics: Option<Loopback>,
 }
@@ -77,8 +71,10 @@ pub enum NodeNotice {
     Job(String, JobEvent),
     /// The node was revoked, according to this source.
     Revoked(RevokedBy),
-    /// The node had no work for the configured time.
-    Idle,
+    /// The node can run thunks. The texts describe devices that it ignores.
+    Started(Profile, Vec<String>),
+    /// The node has a reason to end.
+    Ending(EndReason),
     /// The node finishes its running thunks from others before it ends.
     Draining,
     /// The node ends.
@@ -97,6 +93,12 @@ pub enum ServeError {
     /// The issuer refused the ticket.
     #[error("the ticket was refused: {0}")]
     Refused(mesh_protocol::wire::admission::Refusal),
+    /// The issuer runs another version of the protocols.
+    #[error("cannot join the node that issued the ticket: {0}")]
+    Version(mesh_protocol::wire::admission::Refusal),
+    /// The node reached the end of its life before it was admitted.
+    #[error("cannot join the node that issued the ticket: {0}")]
+    Unreachable(String),
     /// The node was admitted, but could not save its certificate.
     #[error(transparent)]
     Unsaved(Unsaved),
@@ -134,7 +136,9 @@ pub async fn serve(
     prepare: impl FnOnce(&Path) -> Result<Option<Membership>, MembershipError>,
     mut notify: impl FnMut(NodeNotice),
 ) -> Result<(), ServeError> {
-    let ServeOptions { home, quota_bytes, node, idle_exit, metrics } = options;
+    let ServeOptions { home, quota_bytes, node, lifetime, metrics } = options;
+    let (stop, stopped) = mpsc::channel(1);
+    let shutdown = Shutdown::new(stopped, lifetime)?;
     let _lock = lock(&home)?;
     let membership = prepare(&home)?.ok_or(ServeError::NoMember)?;
     let socket = super::socket(&home);
@@ -153,7 +157,6 @@ pub async fn serve(
     let started = Node::start(membership, store.clone(), kept, home.join("jobs"), node)?;
     let listener = UnixListener::bind(&socket).map_err(at)?;
     std::fs::set_permissions(&socket, PermissionsExt::from_mode(0o600)).map_err(at)?;
-    let (stop, stopped) = mpsc::channel(1);
     let mut tasks = JoinSet::new();
     let at = metrics.as_ref().map(|(at, _)| *at);
     tasks.spawn(answer(listener, started.node.clone(), at, stop));
@@ -161,7 +164,7 @@ pub async fn serve(
     if let Some((_, listener)) = metrics {
         tasks.spawn(metrics::serve(listener, started.node.clone()));
     }
-    let ended = watch(started, stopped, idle_exit, &mut notify).await;
+    let ended = watch(started, shutdown, &mut notify).await;
     tasks.shutdown().await;
     let _ = std::fs::remove_file(&socket);
     store.close()?;
@@ -205,50 +208,18 @@ enum Next {
     Job(JobEvent),
     Held(Option<SharingLimit>),
     Revoked(RevokedBy),
-    Idle,
-    Stop,
-}
-
-/// Signals and requests that end a node.
-struct ShutdownSignals {
-    interrupt: Signal,
-    terminate: Signal,
-    requests: mpsc::Receiver<()>,
-}
-
-impl ShutdownSignals {
-    fn new(requests: mpsc::Receiver<()>) -> Result<Self, ServeError> {
-        let signals = |kind| {
-            let path = PathBuf::from("signals");
-            signal(kind).map_err(|source| ServeError::Io { path, source })
-        };
-        let interrupt = signals(SignalKind::interrupt())?;
-        Ok(Self { interrupt, terminate: signals(SignalKind::terminate())?, requests })
-    }
-
-    /// Waits for the next one. Cancel-safe.
-    async fn next(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-            request = self.requests.recv() => if request.is_none() {
-                std::future::pending::<()>().await;
-            }
-        }
-    }
+    End(EndReason),
 }
 
 async fn watch(
     started: StartedNode,
-    stopped: mpsc::Receiver<()>,
-    idle_exit: Option<Duration>,
+    mut shutdown: Shutdown,
     notify: &mut impl FnMut(NodeNotice),
 ) -> Result<(), ServeError> {
-    let StartedNode { node, mut events, network } = started;
-    let mut signals = ShutdownSignals::new(stopped)?;
+    let StartedNode { node, mut events, network, notes } = started;
+    notify(NodeNotice::Started(node.profile().clone(), notes));
     let (job_sender, mut jobs) = mpsc::channel(JOB_EVENTS);
     node.leasing().watch_jobs(job_sender).await;
-    let mut idle = Idleness::new(&node, idle_exit);
     let (mut listening, mut join) = (None::<Vec<String>>, None::<JoinState>);
     let (mut held, mut is_revoked) = (None, false);
     let mut ended = Ok(());
@@ -262,25 +233,24 @@ async fn watch(
             Some(job) = jobs.recv() => Next::Job(job),
             reason = node.owner().reason_other_than(held) => Next::Held(reason),
             by = swarm.wait_for_revocation(), if !is_revoked => Next::Revoked(by),
-            () = idle.wait() => Next::Idle,
-            () = signals.next() => Next::Stop,
+            reason = shutdown.wait(&node) => Next::End(reason),
         };
         match next {
             Next::Event(None) | Next::Join(None) => break,
-            Next::Stop => {
-                drain(&node, &mut signals, notify).await;
-                break;
-            }
-            Next::Idle => {
-                notify(NodeNotice::Idle);
-                drain(&node, &mut signals, notify).await;
+            Next::End(reason) => {
+                if let Some(why) = why_not_joined(join).filter(|_| reason != EndReason::Stopped) {
+                    ended = Err(ServeError::Unreachable(why));
+                    break;
+                }
+                notify(NodeNotice::Ending(reason));
+                shutdown.drain(&node, reason, notify).await;
+                std::iter::from_fn(|| jobs.try_recv().ok())
+                    .for_each(|job| notify(job_notice(&node, job)));
                 break;
             }
             Next::Job(job) => {
-                idle.since = Instant::now();
-                let (JobEvent::Started { peer, .. } | JobEvent::Ended { peer, .. }) = &job;
-                let name = node.swarm().name_of(*peer).unwrap_or_else(|| peer.to_string());
-                notify(NodeNotice::Job(name, job));
+                shutdown.record_work();
+                notify(job_notice(&node, job));
             }
             Next::Held(reason) => {
                 held = reason;
@@ -299,11 +269,18 @@ async fn watch(
             Next::Join(Some(state)) => {
                 tracing::info!(?state, "joining");
                 join = Some(state.clone());
+                if state == JoinState::Joined {
+                    shutdown.record_work();
+                }
                 // Other refusals may be temporary: an overloaded node closes the connection like
                 // one that does not know this one.
                 match state {
                     JoinState::Refused(refusal) if refusal.is_told() => {
                         ended = Err(ServeError::Refused(refusal));
+                        break;
+                    }
+                    JoinState::Refused(refusal) if refusal.is_about_version() => {
+                        ended = Err(ServeError::Version(refusal));
                         break;
                     }
                     JoinState::Unsaved(unsaved) => {
@@ -323,44 +300,17 @@ async fn watch(
     ended
 }
 
-/// Measures the time for which a node has had no work.
-struct Idleness<'a> {
-    node: &'a Node,
-    bound: Option<Duration>,
-    since: Instant,
+fn job_notice(node: &Node, job: JobEvent) -> NodeNotice {
+    let (JobEvent::Started { peer, .. } | JobEvent::Ended { peer, .. }) = &job;
+    NodeNotice::Job(node.swarm().name_of(*peer).unwrap_or_else(|| peer.to_string()), job)
 }
 
-impl<'a> Idleness<'a> {
-    fn new(node: &'a Node, bound: Option<Duration>) -> Self {
-        Self { node, bound, since: Instant::now() }
-    }
-
-    /// Waits until the node has been idle for the maximum time; forever if there is none.
-    /// Cancel-safe.
-    async fn wait(&mut self) {
-        let Some(bound) = self.bound else { return std::future::pending().await };
-        loop {
-            let now = Instant::now();
-            if !self.node.leasing().status().await.is_idle() || self.node.submissions().is_needed()
-            {
-                self.since = now;
-            } else if now.duration_since(self.since) >= bound {
-                return;
-            }
-            let next = (self.since + bound).max(now + IDLE_CHECK_MIN).min(now + IDLE_CHECK_MAX);
-            tokio::time::sleep_until(next).await;
-        }
-    }
-}
-
-/// Waits for running thunks from others, until a second request to end.
-async fn drain(node: &Node, signals: &mut ShutdownSignals, notify: &mut impl FnMut(NodeNotice)) {
-    if node.leasing().status().await.jobs.0 > 0 {
-        notify(NodeNotice::Draining);
-    }
-    tokio::select! {
-        () = node.drain() => {}
-        () = signals.next() => {}
+fn why_not_joined(state: Option<JoinState>) -> Option<String> {
+    match state {
+        Some(JoinState::Joined) => None,
+        Some(JoinState::Unreachable(why)) => Some(why),
+        Some(JoinState::Refused(why)) => Some(why.to_string()),
+        _ => Some("it did not answer".to_owned()),
     }
 }
 
@@ -482,6 +432,10 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         Request::Submissions => Reply::Submissions(node.submissions().list()),
         Request::RemoveSubmission(id) => {
             node.submissions().remove(id).await;
+            Reply::Done
+        }
+        Request::Dismiss(peer) => {
+            handle.dismiss(peer).await;
             Reply::Done
         }
         Request::Build | Request::Stop => Reply::Done,

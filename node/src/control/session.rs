@@ -22,6 +22,7 @@ use mesh_protocol::codec::{self, CodecError, Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Tag, ThunkName};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::force::{Failure, FailureClass, RunId};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::{OutputObject, Thunk};
@@ -58,6 +59,7 @@ pub(super) enum ToNode {
     Slots(u32),
     LookUp(ThunkName),
     Prefer(PeerId),
+    Backlog(Backlog),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -105,6 +107,19 @@ impl BuildSession {
             let _ = requests.try_send(LeasingRequest::Prefer(peer));
         }
         self
+    }
+
+    /// Returns a function that reports work which will become thunks when there are workers. A report may be lost.
+    pub fn backlog_reporter(&self) -> impl Fn(Backlog) + use<> {
+        let requests = match &self.client.requests {
+            LeasingSender::Remote(requests) => Some(requests.downgrade()),
+            LeasingSender::Local(_) => None,
+        };
+        move |backlog| {
+            if let Some(requests) = requests.as_ref().and_then(mpsc::WeakSender::upgrade) {
+                let _ = requests.try_send(LeasingRequest::Backlog(backlog));
+            }
+        }
     }
 
     fn over(stream: UnixStream) -> Self {
@@ -187,6 +202,7 @@ fn encode_for_node(request: LeasingRequest) -> Result<Vec<u8>, CodecError> {
         LeasingRequest::Slots(slots) => ToNode::Slots(slots),
         LeasingRequest::LookUp(name) => ToNode::LookUp(name),
         LeasingRequest::Prefer(peer) => ToNode::Prefer(peer),
+        LeasingRequest::Backlog(backlog) => ToNode::Backlog(backlog),
         // Closing the socket has the same effect.
         LeasingRequest::Leave => ToNode::Slots(0),
     };
@@ -223,6 +239,7 @@ async fn receive_from_build(
             ToNode::Slots(slots) => LeasingRequest::Slots(slots),
             ToNode::LookUp(name) => LeasingRequest::LookUp(name),
             ToNode::Prefer(peer) => LeasingRequest::Prefer(peer),
+            ToNode::Backlog(backlog) => LeasingRequest::Backlog(backlog),
         };
         let Some(permit) = requests.reserve().await else { return Ok(()) };
         permit.send(request);

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
+use mesh_protocol::wire::roster::Profile;
 use serde::{Deserialize, Serialize};
 
 use crate::leasing;
@@ -43,6 +45,10 @@ pub struct NodeStatus {
     pub leases: u64,
     /// Number of thunks that they want to run.
     pub wanted: u64,
+    /// Unfinished work, including commands that are no thunks yet.
+    pub backlog: Backlog,
+    /// Description that the node advertises.
+    pub profile: Profile,
     /// Counts of leases since the start of the node.
     pub counts: LeaseCounts,
     /// Number of the builds' memo look-ups in the mesh that wait for their turn.
@@ -90,6 +96,8 @@ pub struct PeerStatus {
     pub name: Option<String>,
     /// Number of our leases that it holds, and of its cores that they use.
     pub works: Option<(u64, u32)>,
+    /// Number of cores that it offers to us.
+    pub slots: u32,
     /// Number of its leases that we hold, and of our cores that they use.
     pub served: Option<(u64, u32)>,
     /// Number of thunks that it reduced for us.
@@ -141,6 +149,8 @@ impl NodeStatus {
             builds: status.builds as u64,
             leases: status.leases.0 as u64,
             wanted: status.leases.1 as u64,
+            backlog: status.backlog,
+            profile: node.profile().clone(),
             counts,
             recalls_waiting: status.recalls.waiting,
             recalls_dropped: status.recalls.dropped,
@@ -153,8 +163,8 @@ impl NodeStatus {
 fn peers(node: &Node, status: &leasing::LeasingStatus) -> Vec<PeerStatus> {
     let mut peers: BTreeMap<PeerId, PeerStatus> = BTreeMap::new();
     let mut of = |peer: PeerId, set: &dyn Fn(&mut PeerStatus)| set(peers.entry(peer).or_default());
-    for (peer, leases, cores, _) in &status.workers {
-        of(*peer, &|known| known.works = Some((*leases as u64, *cores)));
+    for (peer, leases, cores, slots) in &status.workers {
+        of(*peer, &|known| (known.works, known.slots) = (Some((*leases as u64, *cores)), *slots));
     }
     for (peer, leases, cores) in &status.serving {
         of(*peer, &|known| known.served = Some((*leases as u64, *cores)));
@@ -181,7 +191,8 @@ fn peers(node: &Node, status: &leasing::LeasingStatus) -> Vec<PeerStatus> {
         name: node.swarm().name_of(peer),
         ..known
     });
-    named.collect()
+    // Ephemeral workers would fill the list.
+    named.filter(|it| it.name.is_some() || it.suspicion.is_some()).collect()
 }
 
 fn text(suspicion: &Suspicion) -> String {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use mesh_protocol::graph::Outputs;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::force::{Failure, RunId};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::Thunk;
@@ -39,6 +40,8 @@ pub(crate) enum LeasingRequest {
     Prefer(PeerId),
     /// Asks other members for the result of a thunk. There is a reply only if one knows it.
     LookUp(ThunkName),
+    /// Sets the work that will become thunks when there are workers, and the slots that run it meanwhile.
+    Backlog(Backlog),
     /// The driver ended.
     Leave,
 }

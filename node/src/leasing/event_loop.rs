@@ -10,10 +10,11 @@ use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::audit::Audits;
+use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::lease::Leases;
 use mesh_protocol::sched::member::{self, CoreLimits, Effect, Member, Settings};
 use mesh_protocol::sched::{claim, lease};
-use mesh_protocol::time::Time;
+use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::offer::Offer;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -53,6 +54,8 @@ pub(super) struct LeasingLoop {
     clients: BTreeMap<ClientId, (mpsc::Sender<LeasingEvent>, u32)>,
     /// Members that drivers prefer.
     preferred: BTreeMap<ClientId, PeerId>,
+    /// Work that drivers have not turned into thunks yet.
+    backlogs: BTreeMap<ClientId, Backlog>,
     load: watch::Sender<Load>,
     offers_pending: usize,
     pub(super) lookups: ResultLookups,
@@ -104,6 +107,7 @@ impl LeasingLoop {
             members: BTreeSet::new(),
             clients: BTreeMap::new(),
             preferred: BTreeMap::new(),
+            backlogs: BTreeMap::new(),
             load,
             offers_pending: 0,
             lookups: ResultLookups::default(),
@@ -161,7 +165,7 @@ impl LeasingLoop {
             LeasingMessage::Client(client, message) => self.on_client(client, message),
             LeasingMessage::Slots(slots) => self.slots = slots,
             LeasingMessage::SharedSlots(slots) => self.shared_slots = slots,
-            LeasingMessage::Drain(drained) => self.on_drain(drained),
+            LeasingMessage::Drain(grace, drained) => self.on_drain(grace, drained),
             LeasingMessage::Watch(watcher) => self.worker.watchers.push(watcher),
             LeasingMessage::Status(sender) => {
                 // The caller may have stopped waiting.
@@ -250,6 +254,7 @@ impl LeasingLoop {
                 self.preferred.insert(client, peer);
                 self.update_preferred();
             }
+            LeasingRequest::Backlog(backlog) => drop(self.backlogs.insert(client, backlog)),
             LeasingRequest::LookUp(name) => self.look_up(client, name),
             LeasingRequest::Leave => self.on_leave(client),
         }
@@ -257,6 +262,7 @@ impl LeasingLoop {
 
     fn on_leave(&mut self, client: ClientId) {
         self.clients.remove(&client);
+        self.backlogs.remove(&client);
         if self.preferred.remove(&client).is_some() {
             self.update_preferred();
         }
@@ -273,9 +279,9 @@ impl LeasingLoop {
         self.lease(lease::Input::Prefer(connected));
     }
 
-    fn on_drain(&mut self, drained: oneshot::Sender<()>) {
+    fn on_drain(&mut self, grace: Span, drained: oneshot::Sender<()>) {
         self.drains.push(drained);
-        self.claim(claim::Input::Drain);
+        self.claim(claim::Input::Drain(grace));
         if self.worker.is_drained {
             self.on_drained();
         }
@@ -360,7 +366,9 @@ impl LeasingLoop {
 
     fn status(&self) -> LeasingStatus {
         let (leases, claims) = (self.member.leases(), self.member.claims());
+        let backlog = leases.map(|leases| leases.backlog(self.now())).unwrap_or_default();
         LeasingStatus {
+            backlog: self.backlogs.values().copied().fold(backlog, Backlog::and),
             recalls: self.lookups.counts(),
             counts: leases.map(Leases::counts).unwrap_or_default(),
             leases: leases.map(Leases::load).unwrap_or_default(),

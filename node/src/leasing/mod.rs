@@ -37,9 +37,11 @@ use std::time::Duration;
 
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::{PeerId, StreamId};
+use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::lease::{self, LeasePolicy};
 use mesh_protocol::sched::reputation::PeerReputation;
 use mesh_protocol::thunk::Thunk;
+use mesh_protocol::time::Span;
 use mesh_protocol::wire::claim::{Capabilities, FromRequester, FromWorker, Open};
 use mesh_store::Store;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -112,6 +114,8 @@ pub struct LeasingStatus {
     /// Connected workers, with their number of leases, the cores of those, and the slots in their
     /// window.
     pub workers: Vec<(PeerId, usize, u32, u32)>,
+    /// Unfinished work of own builds and commands.
+    pub backlog: Backlog,
     /// Look-ups of results for builds.
     pub recalls: RecallCounts,
     /// Number of others' thunks that ended here, by result.
@@ -183,7 +187,7 @@ pub(crate) enum LeasingMessage {
     Client(ClientId, LeasingRequest),
     Slots(u32),
     SharedSlots(u32),
-    Drain(oneshot::Sender<()>),
+    Drain(Span, oneshot::Sender<()>),
     Status(oneshot::Sender<LeasingStatus>),
     Watch(mpsc::Sender<JobEvent>),
 }
@@ -230,10 +234,10 @@ impl Leasing {
     }
 
     /// Stops claiming thunks, and waits until those of other members are finished or handed back:
-    /// at most [`DRAIN_TIMEOUT`](mesh_protocol::limits::DRAIN_TIMEOUT).
-    pub async fn drain(&self) {
+    /// at most `grace`.
+    pub async fn drain(&self, grace: Span) {
         let (sender, drained) = oneshot::channel();
-        self.send(LeasingMessage::Drain(sender)).await;
+        self.send(LeasingMessage::Drain(grace, sender)).await;
         // If the task has ended, there is nothing to drain.
         let _ = drained.await;
     }

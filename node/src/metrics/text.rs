@@ -54,7 +54,11 @@ fn cores(page: &mut Page, sample: &Sample) {
 fn requester(page: &mut Page, sample: &Sample) {
     let status = &sample.status;
     page.gauge("mesh_builds", "Builds of this machine that use the node.", status.builds as f64);
-    page.gauge("mesh_thunks_wanted", "Thunks that builds want to run.", status.leases.1 as f64);
+    page.gauge(
+        "mesh_thunks_wanted",
+        "Thunks that builds want to run.",
+        status.backlog.thunks as f64,
+    );
     page.gauge("mesh_leases", "Leases that run or wait.", status.leases.0 as f64);
     page.gauge("mesh_workers", "Workers with a claim on this node.", status.workers.len() as f64);
     let counts = &status.counts;

@@ -6,7 +6,7 @@ use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::admission::{Farewell, PeerRegistry, Revocation};
-use mesh_protocol::wire::roster::{Roster, RosterMember};
+use mesh_protocol::wire::roster::{Roster, RosterMember, RosterNote};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
@@ -22,6 +22,8 @@ pub(super) struct RosterChanges {
     pub(super) revocations: Vec<Revocation>,
     /// New farewells.
     pub(super) farewells: Vec<Farewell>,
+    /// Note of the sender.
+    pub(super) note: Option<(PeerId, RosterNote)>,
 }
 
 /// Sends a roster of any length, in as many messages as needed.
@@ -70,7 +72,8 @@ pub(super) async fn receive_roster(
 fn apply_roster(from: PeerId, roster: Roster, membership: &SharedMembership) -> RosterChanges {
     let mesh = membership.lock().mesh();
     let now_s = now_s();
-    let mut changes = RosterChanges::default();
+    let mut changes =
+        RosterChanges { note: roster.note.map(|note| (from, note)), ..RosterChanges::default() };
     for revocation in roster.revocations {
         // Most are known, and a look-up costs less than checking a signature.
         let is_known = membership.lock().is_revoked(revocation.peer);

@@ -211,10 +211,10 @@ impl ConnectionAdmission {
             for output in std::mem::take(&mut out) {
                 match output {
                     Output::Send(message) => send(io, &message).await?,
-                    Output::Redeem { ticket, name, is_ephemeral } => {
+                    Output::Redeem { ticket, name, lifetime } => {
                         // The use of the ticket is on the disk before the certificate is sent.
                         let redeem = move |membership: &mut Membership| {
-                            membership.redeem(ticket, other, (&name, is_ephemeral), context.now_s)
+                            membership.redeem(ticket, other, (&name, lifetime), context.now_s)
                         };
                         let granted = self.membership.commit(redeem).await.map(Box::new);
                         self.step(&mut machine, Input::Granted(granted), &mut out);
@@ -260,8 +260,8 @@ impl ConnectionAdmission {
         let ticket = membership.ticket().filter(|ticket| ticket.issuer == other);
         let name = membership.name().to_owned();
         ticket.map_or(Err(ConnectError::NoCredentials), |ticket| {
-            let is_ephemeral = membership.is_ephemeral();
-            Ok(Credentials::Ticket { secret: ticket.secret, name, is_ephemeral })
+            let lifetime = membership.lifetime();
+            Ok(Credentials::Ticket { secret: ticket.secret, name, lifetime })
         })
     }
 

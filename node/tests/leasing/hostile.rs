@@ -37,8 +37,7 @@ async fn receive(stream: &mut BoxStream) -> std::io::Result<FromRequester> {
 }
 
 fn open(slots: u32) -> FromWorker {
-    let capabilities =
-        Capabilities { platform: PLATFORM, cores: 8, memory_mib: 1024, speed_permille: 1000 };
+    let capabilities = Capabilities::new(PLATFORM, 8, 1024);
     let window = Window { slots, prefetch: 0 };
     FromWorker::Open(Open { capabilities, window, holds: BTreeSet::new() })
 }

@@ -176,7 +176,7 @@ async fn a_draining_worker_finishes_its_jobs_and_others_run_the_rest() {
     let building = build(&requester, &driver, thunks);
     let draining = async {
         until("the worker runs a job", || drains.engine.running() > 0).await;
-        drains.leasing.drain().await;
+        drains.leasing.drain(mesh_protocol::limits::DRAIN_TIMEOUT).await;
         drains.engine.runs()
     };
     let ((), runs) = tokio::join!(building, draining);

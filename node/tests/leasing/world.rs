@@ -291,12 +291,7 @@ impl Node {
             records: records.clone(),
             signer: Arc::new(Hashing(own)),
             verifier: Arc::new(Hashing(own)),
-            capabilities: Capabilities {
-                platform: PLATFORM,
-                cores: 8,
-                memory_mib: 1024,
-                speed_permille: 1000,
-            },
+            capabilities: Capabilities::new(PLATFORM, 8, 1024),
             slots,
             policy: LeasePolicy::default(),
             check_permille,

@@ -63,9 +63,9 @@ fn an_expired_certificate_is_refused() {
         let (secret, terms) = (Secret([5; 32]), (Roles::MEMBER, 1, Span::MAX));
         let ticket =
             founder.commit(|founder| founder.invite(secret, terms, vec![], now_s())).unwrap();
-        let mut late = Membership::invited(late_at.path(), ticket.clone(), "late", false).unwrap();
+        let mut late = Membership::invited(late_at.path(), ticket.clone(), "late", None).unwrap();
         let id = ticket.secret.id();
-        let certificate = founder.redeem(id, late.own(), ("late", false), long_ago_s).unwrap();
+        let certificate = founder.redeem(id, late.own(), ("late", None), long_ago_s).unwrap();
         late.join_granted(certificate);
         let [at, late_at] = homes;
         let founder = Node::start(at, founder, config());

@@ -57,7 +57,7 @@ impl Node {
 
     pub(crate) fn invited(ticket: Ticket, name: &str) -> Self {
         let home = tempfile::tempdir().unwrap();
-        let membership = Membership::invited(home.path(), ticket, name, false).unwrap();
+        let membership = Membership::invited(home.path(), ticket, name, None).unwrap();
         Self::start(home, membership, config())
     }
 

@@ -43,7 +43,7 @@ def check(name, f):
 type Check<'a> = (&'a str, String, Wanted);
 
 #[derive(Clone, Copy)]
-enum Wanted {
+pub(crate) enum Wanted {
     Fails(Errno),
     Gives(&'static str),
 }
@@ -60,7 +60,7 @@ impl Wanted {
 }
 
 /// Runs all checks in one job, to which `add` adds inputs.
-fn check_all(world: &World, checks: &[Check<'_>], add: impl FnOnce(&mut ThunkSpec)) {
+pub(crate) fn check_all(world: &World, checks: &[Check<'_>], add: impl FnOnce(&mut ThunkSpec)) {
     let mut script = PRELUDE.to_owned();
     for (name, what, _) in checks {
         script.push_str(&format!("check({name:?}, lambda: {what})\n"));

@@ -1,11 +1,12 @@
 //! Tests of the sandbox with real programs, as root and as an ordinary user.
 //!
 //! They have a `main` of their own, because the engine starts this program again as its launcher, and `main`
-//! has to check for that first. Each case is listed twice: `user::` runs as an ordinary user (as `nobody` if
-//! the tests run as root), and `root::` is skipped unless the tests run as root. Each case has a process of
-//! its own, so that it can count its children.
+//! has to check for that first. `user::` runs a case as an ordinary user (as `nobody` if the tests run as root).
+//! `root::` runs it as root, and `container::` with the container engine; both are skipped unless the tests run as
+//! root. Each case has a process of its own, so that it can count its children.
 #![allow(missing_docs, clippy::unwrap_used)]
 
+mod container;
 mod hostile;
 mod inputs;
 mod isolation;
@@ -18,6 +19,7 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use libtest_mimic::{Arguments, Failed, Trial};
+use mesh_protocol::thunk::Isolation;
 
 /// One case: its name and its function.
 type Case = (&'static str, fn());
@@ -42,16 +44,21 @@ fn main() {
     match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [termination::VICTIM] => return termination::be_the_victim(),
         [CASE, wanted] => {
-            let case = cases.iter().find(|(name, _)| *name == wanted);
+            let case = cases.iter().chain(container::CASES).find(|(name, _)| *name == wanted);
             return case.expect("a case of that name").1();
         }
         _ => {}
     }
     let root = rustix::process::geteuid().is_root();
     let mut trials = Vec::new();
+    let shared = cases.iter().filter(|(name, _)| !container::DIFFERENT.contains(name));
+    for &(name, _) in shared.chain(container::CASES) {
+        let contained = move || run(name, None, Isolation::Container);
+        trials.push(Trial::test(format!("container::{name}"), contained).with_ignored_flag(!root));
+    }
     for (name, _) in cases {
-        let as_root = move || run(name, None);
-        let as_user = move || run(name, root.then_some(NOBODY));
+        let as_root = move || run(name, None, Isolation::Sandbox);
+        let as_user = move || run(name, root.then_some(NOBODY), Isolation::Sandbox);
         trials.push(Trial::test(format!("root::{name}"), as_root).with_ignored_flag(!root));
         trials.push(Trial::test(format!("user::{name}"), as_user));
     }
@@ -59,9 +66,9 @@ fn main() {
 }
 
 /// Runs one case in a process of its own, as `user` or as the current one.
-fn run(name: &str, user: Option<u32>) -> Result<(), Failed> {
+fn run(name: &str, user: Option<u32>, isolation: Isolation) -> Result<(), Failed> {
     let mut command = Command::new("/proc/self/exe");
-    command.args([CASE, name]).current_dir("/");
+    command.args([CASE, name]).current_dir("/").env(world::ISOLATION, isolation.to_string());
     if let Some(user) = user {
         command.uid(user).gid(user).env_remove("TMPDIR");
     }

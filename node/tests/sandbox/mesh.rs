@@ -61,12 +61,7 @@ async fn join(
     let (network, mut events) = net.join(peer).await;
     let transfers = Transfers::new(store.clone(), Arc::clone(&network));
     let (sender, leased) = watch::channel(0);
-    let capabilities = Capabilities {
-        platform: Platform::host().unwrap(),
-        cores: 2,
-        memory_mib: 1024,
-        speed_permille: 1000,
-    };
+    let capabilities = Capabilities::new(Platform::host().unwrap(), 2, 1024);
     let leasing = Leasing::start(LeasingParts {
         store: store.clone(),
         engine,

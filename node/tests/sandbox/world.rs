@@ -9,11 +9,20 @@ use std::sync::Arc;
 use mesh_protocol::name::{Tag, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{
-    Function, Input, Limits, Output, OutputObject, Platform, Source, Thunk, ThunkSpec,
+    Function, Input, Isolation, Limits, Output, OutputObject, Platform, Source, Thunk, ThunkSpec,
 };
 use mesh_protocol::tree::{Tree, TreeEntry};
-use mesh_sandbox::{Engine, EngineError, Outcome, SandboxEngine, SandboxJob, SandboxOptions};
+use mesh_sandbox::{
+    Engine, EngineChoice, EngineError, Outcome, SandboxEngine, SandboxJob, SandboxOptions,
+};
 use mesh_store::{Store, StoreOptions};
+
+/// Variable that selects the engine of a case.
+pub(crate) const ISOLATION: &str = "MESH_TEST_ISOLATION";
+
+pub(crate) fn isolation() -> Isolation {
+    std::env::var(ISOLATION).unwrap().parse().unwrap()
+}
 
 pub(crate) struct World {
     pub(crate) store: Store,
@@ -38,6 +47,7 @@ impl World {
     pub(crate) fn with(options: SandboxOptions) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let store = Store::open(StoreOptions::new(directory.path().join("store"))).unwrap();
+        let options = SandboxOptions { engine: EngineChoice::Only(isolation()), ..options };
         let engine = SandboxEngine::start(store.clone(), options).unwrap();
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         Self { store, engine, directory, runtime }

@@ -57,7 +57,7 @@ pub const ROSTER_ENTRIES: usize = 16;
 /// Maximum number of rosters on one stream: enough for all members, revocations and farewells that
 /// a node keeps.
 pub const ROSTER_MESSAGES: usize =
-    (MEMBERS_KEPT + REVOCATIONS_KEPT + FAREWELLS_KEPT) / ROSTER_ENTRIES;
+    1 + (MEMBERS_KEPT + REVOCATIONS_KEPT + FAREWELLS_KEPT) / ROSTER_ENTRIES;
 
 /// Maximum number of members that a node remembers. Those that it has never met are evicted first.
 pub const MEMBERS_KEPT: usize = 4096;
@@ -68,3 +68,6 @@ pub const REVOCATIONS_KEPT: usize = 4096;
 
 /// Maximum number of farewells that a node keeps. The oldest are evicted first.
 pub const FAREWELLS_KEPT: usize = 1024;
+
+/// Maximum validity of the certificate of an ephemeral node: a week. Other certificates are valid for longer.
+pub const EPHEMERAL_LIFE: Span = Span::from_s(7 * 24 * 60 * 60);

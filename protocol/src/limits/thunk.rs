@@ -45,3 +45,9 @@ pub const TIMEOUT_DEFAULT: Span = Span::from_s(24 * 60 * 60);
 
 /// Maximum wall time of a job: thirty days.
 pub const TIMEOUT_MAX: Span = Span::from_s(30 * 24 * 60 * 60);
+
+/// Maximum number of kinds of devices that a thunk demands, or that a member advertises.
+pub const DEVICE_KINDS: usize = 4;
+
+/// Maximum length of a kind of device with its driver, in bytes. The vendor is a DNS name.
+pub const DEVICE_NAME_BYTES: usize = 384;

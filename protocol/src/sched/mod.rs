@@ -16,6 +16,7 @@
 //! own work and others'. Read [`force`] first, then [`lease`] and [`claim`].
 
 pub mod audit;
+pub mod burst;
 pub mod claim;
 pub mod estimate;
 pub mod failover;

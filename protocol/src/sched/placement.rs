@@ -178,12 +178,7 @@ mod tests {
     use crate::thunk::Platform;
     use crate::time::Span;
 
-    const CLAIMANT: Capabilities = Capabilities {
-        platform: Platform::X86_64Linux,
-        cores: 4,
-        memory_mib: 1024,
-        speed_permille: 1000,
-    };
+    const CLAIMANT: Capabilities = Capabilities::new(Platform::X86_64Linux, 4, 1024);
 
     fn level(thunks: u32, us: u64) -> Level {
         Level { thunks, run_time: Span::from_us(us) }

@@ -30,7 +30,11 @@ pub struct PolicyNames {
 impl PolicyNames {
     /// Returns new instances of these policies. The seed is for those that draw random numbers.
     pub fn make(self, seed: u64) -> LeasePolicy {
-        LeasePolicy { placement: self.placement.make(seed), speculation: self.speculation.make() }
+        LeasePolicy {
+            placement: self.placement.make(seed),
+            speculation: self.speculation.make(),
+            ..LeasePolicy::default()
+        }
     }
 }
 
@@ -83,7 +87,8 @@ pub fn allowed<T>(table: &[(&'static str, T)]) -> String {
     table.iter().map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
 }
 
-fn find<T: Copy>(table: &[(&'static str, T)], name: &str) -> Result<T, UnknownPolicy> {
+/// Returns the meaning of a name in a table.
+pub fn find<T: Copy>(table: &[(&'static str, T)], name: &str) -> Result<T, UnknownPolicy> {
     let known = table.iter().find(|(known, _)| *known == name).map(|(_, meaning)| *meaning);
     known.ok_or_else(|| UnknownPolicy { name: name.to_owned(), allowed: allowed(table) })
 }

@@ -25,7 +25,7 @@ use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::PeerId;
 use crate::sched::force::FailureClass;
-use crate::thunk::{Platform, Reduction};
+use crate::thunk::{DeviceCounts, Isolation, Platform, Reduction};
 use crate::time::{Span, Time};
 
 /// Description of a message that breaks a rule.
@@ -75,6 +75,18 @@ pub struct Capabilities {
     pub memory_mib: u64,
     /// Speed of one core, in thousandths of a reference machine, as the worker reports it.
     pub speed_permille: u32,
+    /// Isolation of its jobs.
+    pub isolation: Isolation,
+    /// Devices for its jobs.
+    pub devices: DeviceCounts,
+}
+
+impl Capabilities {
+    /// Returns those of a reference machine with sandboxes and without devices.
+    pub const fn new(platform: Platform, cores: u32, memory_mib: u64) -> Self {
+        let (isolation, devices) = (Isolation::Sandbox, DeviceCounts::NONE);
+        Self { platform, cores, memory_mib, speed_permille: 1000, isolation, devices }
+    }
 }
 
 /// Maximum size of a claim, in cores of the leased thunks.
@@ -185,7 +197,7 @@ pub struct Lease {
 }
 
 impl Message for FromWorker {
-    const FORMAT: Format = Format { magic: *b"\x89MCLAIM\x03", bytes_max: limits::CLAIM_BYTES };
+    const FORMAT: Format = Format { magic: *b"\x89MCLAIM\x04", bytes_max: limits::CLAIM_BYTES };
 
     fn check(&self) -> Result<(), CodecError> {
         let are_kept = match self {

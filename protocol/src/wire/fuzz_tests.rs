@@ -17,7 +17,7 @@ use super::claim::{FromRequester, FromWorker};
 use super::offer::Offer;
 use super::records::tests::{records, requests, responses};
 use super::records::{Record, RecordRequest, RecordResponse};
-use super::roster::{Roster, RosterMember};
+use super::roster::{Profile, Roster, RosterMember, RosterNote};
 use super::submission::{
     Destination, KeeperMessage, KeeperNote, Submission, SubmissionId, ThunkCounts,
 };
@@ -106,14 +106,13 @@ fn listeners() -> impl Strategy<Value = FromListener> {
 }
 
 fn dialers() -> impl Strategy<Value = FromDialer> {
-    let ticket = (any::<[u8; 16]>(), any::<[u8; 32]>(), "[a-z]{1,20}", any::<bool>()).prop_map(
-        |(id, proof, name, is_ephemeral)| FromDialer::Ticket {
+    let ticket = (any::<[u8; 16]>(), any::<[u8; 32]>(), "[a-z]{1,20}", any::<Option<u64>>())
+        .prop_map(|(id, proof, name, lifetime)| FromDialer::Ticket {
             id: TicketId(id),
             proof,
             name,
-            is_ephemeral,
-        },
-    );
+            lifetime: lifetime.map(crate::time::Span::from_us),
+        });
     let certificate = certificates().prop_map(|one| FromDialer::Certificate(Box::new(one)));
     prop_oneof![ticket, certificate]
 }
@@ -132,8 +131,18 @@ fn rosters() -> impl Strategy<Value = Roster> {
             signature,
         },
     );
-    (vec(member, 0..3), vec(revocations(), 0..3), vec(farewell, 0..3))
-        .prop_map(|(members, revocations, farewells)| Roster { members, revocations, farewells })
+    let introduction =
+        ("[a-z]/[a-z]@[0-9]", any::<Option<Vec<u8>>>()).prop_map(|(device, offer)| {
+            let (isolation, devices) = (crate::thunk::Isolation::Container, [(device, 2)].into());
+            Some(RosterNote::Introduction(
+                Profile { version: "0.1.0".to_owned(), isolation, devices },
+                offer,
+            ))
+        });
+    let note = prop_oneof![Just(None), Just(Some(RosterNote::Dismissal)), introduction];
+    (vec(member, 0..3), vec(revocations(), 0..3), vec(farewell, 0..3), note).prop_map(
+        |(members, revocations, farewells, note)| Roster { members, revocations, farewells, note },
+    )
 }
 
 fn wants() -> impl Strategy<Value = Want> {

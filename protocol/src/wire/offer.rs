@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
 use crate::name::ValueName;
-use crate::thunk::{self, Platform};
+use crate::thunk::{self, DeviceCounts, Isolation, Platform};
+use crate::wire::claim::Capabilities;
 
 /// Amount of work that a requester has. An empty offer withdraws the previous one.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -35,9 +36,18 @@ pub struct ResourceClass {
     /// Memory in MiB, as the exponent of a power of two (rounded up); `None` if the thunk sets no
     /// limit.
     pub memory_mib_log2: Option<u8>,
+    /// Weakest isolation that the thunk and its requester accept.
+    pub isolation: Isolation,
+    /// Devices that the thunk has for itself.
+    pub devices: DeviceCounts,
 }
 
 impl ResourceClass {
+    /// Returns the class of a thunk with the default limits.
+    pub fn for_platform(platform: Platform) -> Self {
+        Self::of(&thunk::Limits::for_platform(platform))
+    }
+
     /// Returns the class of a thunk with these limits.
     pub fn of(limits: &thunk::Limits) -> Self {
         let mib = |bytes: u64| bytes.div_ceil(1 << 20).max(1);
@@ -46,16 +56,21 @@ impl ResourceClass {
             platform: limits.platform,
             cores: limits.cpus,
             memory_mib_log2: limits.memory_bytes.map(|bytes| log2(mib(bytes))),
+            isolation: limits.isolation,
+            devices: DeviceCounts::of(&limits.devices),
         }
     }
 
-    /// Returns true if a machine with this platform and memory can run the class. The number of
-    /// cores does not matter: a thunk that wants more cores than the machine has gets all of them.
-    pub fn fits(&self, platform: Platform, memory_mib: u64) -> bool {
+    /// Returns true if a machine can run the class. The number of cores does not matter: a thunk
+    /// that wants more cores than the machine has gets all of them.
+    pub fn fits(&self, machine: &Capabilities) -> bool {
         let memory = self
             .memory_mib_log2
             .map_or(0, |log2| 1_u64.checked_shl(log2.into()).unwrap_or(u64::MAX));
-        self.platform == platform && memory <= memory_mib
+        self.platform == machine.platform
+            && memory <= machine.memory_mib
+            && self.isolation <= machine.isolation
+            && machine.devices.include(&self.devices)
     }
 }
 
@@ -67,7 +82,7 @@ impl Offer {
 }
 
 impl Message for Offer {
-    const FORMAT: Format = Format { magic: *b"\x89MOFFER\x01", bytes_max: limits::OFFER_BYTES };
+    const FORMAT: Format = Format { magic: *b"\x89MOFFER\x02", bytes_max: limits::OFFER_BYTES };
 
     fn check(&self) -> Result<(), CodecError> {
         let classes = self.ready.iter().all(|(class, count)| {

@@ -8,9 +8,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::admission::{Certificate, Farewell, Revocation, is_address};
+use super::admission::{Certificate, Farewell, Revocation, clean_name, is_address};
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
+use crate::thunk::{Devices, Isolation, are_valid_devices};
 
 /// One message. A stream has at most [`limits::ROSTER_MESSAGES`].
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -21,6 +22,28 @@ pub struct Roster {
     pub revocations: Vec<Revocation>,
     /// Farewells of members that left.
     pub farewells: Vec<Farewell>,
+    /// Statement of the sender, which is not passed on.
+    pub note: Option<RosterNote>,
+}
+
+/// Statement of a member to one other member.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum RosterNote {
+    /// Description of the sender, and its last encoded offer, so that a newcomer need not wait for gossip.
+    Introduction(Profile, Option<Vec<u8>>),
+    /// Request to an ephemeral node to end. Only the issuer of its ticket may send it.
+    Dismissal,
+}
+
+/// Description of a node, as it advertises itself.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Profile {
+    /// Version of the program.
+    pub version: String,
+    /// Isolation of its jobs.
+    pub isolation: Isolation,
+    /// Devices for its jobs.
+    pub devices: Devices,
 }
 
 /// A member and its addresses.
@@ -44,13 +67,19 @@ impl Roster {
         let farewells = farewells.map(|some| Self { farewells: some.to_vec(), ..Self::default() });
         let members = self.members.chunks(limits::ROSTER_ENTRIES);
         let members = members.map(|some| Self { members: some.to_vec(), ..Self::default() });
-        // Revocations and farewells first, because they matter most.
-        revocations.chain(farewells).chain(members).take(limits::ROSTER_MESSAGES).collect()
+        let note = self.note.map(|note| Self { note: Some(note), ..Self::default() });
+        // Members last, because they matter least.
+        note.into_iter()
+            .chain(revocations)
+            .chain(farewells)
+            .chain(members)
+            .take(limits::ROSTER_MESSAGES)
+            .collect()
     }
 }
 
 impl Message for Roster {
-    const FORMAT: Format = Format { magic: *b"\x89MROSTR\x02", bytes_max: limits::ROSTER_BYTES };
+    const FORMAT: Format = Format { magic: *b"\x89MROSTR\x03", bytes_max: limits::ROSTER_BYTES };
 
     fn check(&self) -> Result<(), CodecError> {
         let rules = |member: &RosterMember| {
@@ -60,7 +89,14 @@ impl Message for Roster {
         };
         let entries = self.members.len() + self.revocations.len() + self.farewells.len();
         let few = entries <= limits::ROSTER_ENTRIES;
-        let are_kept = few && self.members.iter().all(rules);
+        let is_note_valid = match &self.note {
+            Some(RosterNote::Introduction(profile, _)) => {
+                clean_name(&profile.version) == profile.version
+                    && are_valid_devices(&profile.devices)
+            }
+            Some(RosterNote::Dismissal) | None => true,
+        };
+        let are_kept = few && is_note_valid && self.members.iter().all(rules);
         codec::require(are_kept, "the roster breaks the rules of its format")
     }
 }

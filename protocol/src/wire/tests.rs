@@ -29,7 +29,11 @@ fn platforms() -> impl Strategy<Value = Platform> {
 
 pub(super) fn offers() -> impl Strategy<Value = Offer> {
     let class = (platforms(), 1_u16.., proptest::option::of(0_u8..64)).prop_map(
-        |(platform, cores, memory_mib_log2)| ResourceClass { platform, cores, memory_mib_log2 },
+        |(platform, cores, memory_mib_log2)| ResourceClass {
+            cores,
+            memory_mib_log2,
+            ..ResourceClass::for_platform(platform)
+        },
     );
     let ready = btree_map(class, 1_u32.., 0..=limits::OFFER_CLASSES);
     let trees = btree_set(values(), 0..=limits::OFFER_TREES);
@@ -95,10 +99,8 @@ fn receipts() -> impl Strategy<Value = Receipt> {
 pub(super) fn from_workers() -> impl Strategy<Value = FromWorker> {
     let capabilities = (platforms(), 1..=limits::CLAIM_CORES, any::<u64>(), 1_u32..).prop_map(
         |(platform, cores, memory_mib, speed_permille)| Capabilities {
-            platform,
-            cores,
-            memory_mib,
             speed_permille,
+            ..Capabilities::new(platform, cores, memory_mib)
         },
     );
     let open = (capabilities, windows(), btree_set(values(), 0..=limits::CLAIM_HOLDS))
@@ -151,7 +153,7 @@ fn refused(result: Result<Vec<u8>, CodecError>) -> bool {
 #[test]
 fn messages_that_break_the_rules_are_neither_encoded_nor_decoded() {
     let class =
-        |cores| ResourceClass { platform: Platform::X86_64Linux, cores, memory_mib_log2: None };
+        |cores| ResourceClass { cores, ..ResourceClass::for_platform(Platform::X86_64Linux) };
     let nobody = Offer { number: 1, ready: BTreeMap::from([(class(1), 0)]), ..Offer::default() };
     let classes = (1..=17).map(|cores| (class(cores), 1)).collect();
     let many = Offer { number: 1, ready: classes, ..Offer::default() };
@@ -196,7 +198,10 @@ fn resource_classes_round_memory_up_and_fit_machines_that_have_it() {
     assert_eq!(log2(3 << 30), Some(12));
     assert_eq!(log2(u64::MAX), Some(44));
     let class = ResourceClass::of(&limits(Some(3 << 30)));
-    assert!(class.fits(Platform::X86_64Linux, 4096) && !class.fits(Platform::X86_64Linux, 4095));
-    assert!(!class.fits(Platform::Aarch64Linux, 4096));
-    assert!(ResourceClass::of(&limits(None)).fits(Platform::X86_64Linux, 0));
+    assert!(
+        class.fits(&Capabilities::new(Platform::X86_64Linux, 1, 4096))
+            && !class.fits(&Capabilities::new(Platform::X86_64Linux, 1, 4095))
+    );
+    assert!(!class.fits(&Capabilities::new(Platform::Aarch64Linux, 1, 4096)));
+    assert!(ResourceClass::of(&limits(None)).fits(&Capabilities::new(Platform::X86_64Linux, 1, 0)));
 }

@@ -122,14 +122,13 @@ fn speculation(seed: u64) -> Box<dyn Speculation> {
 
 impl Node {
     pub(crate) fn start(now: Time, number: usize, machine: &Machine, seed: u64) -> Self {
-        let me = Capabilities {
-            platform: Platform::X86_64Linux,
-            cores: machine.slots.max(4),
-            memory_mib: machine.memory_mib,
-            speed_permille: 1000,
-        };
+        let me = Capabilities::new(Platform::X86_64Linux, machine.slots.max(4), machine.memory_mib);
         let policy = ForcePolicy { machine_attempts: 3, program_attempts: 2, keep_going: true };
-        let leases = LeasePolicy { placement: placement(seed), speculation: speculation(seed) };
+        let leases = LeasePolicy {
+            placement: placement(seed),
+            speculation: speculation(seed),
+            ..LeasePolicy::default()
+        };
         Self {
             peer: peer(number),
             slots: machine.slots,
@@ -207,7 +206,9 @@ impl Node {
                 self.slots = slots;
                 self.handle_input(now, member::Input::Share(CoreLimits::of(slots)), disk, world);
             }
-            Input::Drain => self.claim(now, claim::Input::Drain, disk, world),
+            Input::Drain => {
+                self.claim(now, claim::Input::Drain(limits::DRAIN_TIMEOUT), disk, world)
+            }
             Input::Timer => {
                 let mut effects = Vec::new();
                 self.member.handle_timeout(now, &mut effects);

@@ -99,6 +99,18 @@ impl Scenario {
             let problem = "hosts have liars, which only the protocol simulates";
             return Err(root.wrong("fidelity", problem, "protocol"));
         }
+        let bursts = scenario.platform.groups.iter().filter(|group| group.burst.is_some()).count();
+        if bursts > 0 && !is_protocol {
+            let problem = "hosts are a burst, which only the protocol simulates";
+            return Err(root.wrong("fidelity", problem, "protocol"));
+        }
+        if bursts > 1 || scenario.platform.groups[scenario.home].burst.is_some() {
+            return Err(root.wrong(
+                "platform",
+                "too many groups have a burst",
+                "one group, in which no user is",
+            ));
+        }
         if !scenario.platform.machines.is_empty() && !is_protocol {
             let problem = "the platform has machines, which only the protocol simulates";
             return Err(root.wrong("fidelity", problem, "protocol"));

@@ -31,6 +31,7 @@ impl Summary {
             ("checked_core_s", self.checked_core_s),
             ("liars_found", self.liars_found as f64),
             ("liar_found_s", self.liar_found_s),
+            ("burst_core_s", self.burst_core_s),
             ("latency_mean_s", self.latency_s.mean),
             ("latency_p50_s", self.latency_s.p50),
             ("latency_p95_s", self.latency_s.p95),

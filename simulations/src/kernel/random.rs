@@ -39,6 +39,8 @@ pub enum Purpose {
     Audit = 12,
     /// Times at which a host's owner uses it.
     Owner = 13,
+    /// Start time of a worker of a burst.
+    ColdStart = 14,
 }
 
 /// Stream of random numbers.

@@ -12,6 +12,7 @@ use mesh_protocol::time::Time;
 use mesh_protocol::wire::claim::{Capabilities, FromRequester, Lease};
 use mesh_protocol::wire::offer::{Offer, ResourceClass};
 
+use super::bursts::SimBurst;
 use super::checks::{Check, Checks, PendingReceipt};
 use super::cpu::SharedCpus;
 use super::liars::LiarTracker;
@@ -54,6 +55,7 @@ pub(super) enum MeshEvent {
     /// The owner of a host starts or stops using it.
     OwnerActive(HostId, bool),
     HostUp(HostId),
+    BurstPoll,
 }
 
 pub(super) struct MeshSim<'a> {
@@ -69,7 +71,7 @@ pub(super) struct MeshSim<'a> {
     pub(super) detected_at: Vec<SimTime>,
     pub(super) is_home: Vec<bool>,
     /// Hosts of users, in the order of their numbers.
-    homes: Vec<HostId>,
+    pub(super) homes: Vec<HostId>,
     pub(super) machines: SharedCpus,
     /// Objects on the disks of the hosts, which survive outages.
     pub(super) stored: Vec<HashSet<ObjectId>>,
@@ -89,6 +91,7 @@ pub(super) struct MeshSim<'a> {
     follows_levels: bool,
     pub(super) liars: LiarTracker,
     pub(super) checks: Checks,
+    pub(super) burst: Option<SimBurst>,
     error: Option<RunError>,
 }
 
@@ -126,6 +129,7 @@ impl<'a> MeshSim<'a> {
             follows_levels: policies.names.make(0).placement.follows_levels(),
             liars,
             checks: Checks::new(policies.check_permille, setup.seed),
+            burst: SimBurst::of(setup.platform),
             error: None,
             hosts,
             setup,
@@ -134,8 +138,11 @@ impl<'a> MeshSim<'a> {
         let all = (0..sim.hosts.len() as u32).map(HostId);
         sim.homes = all.filter(|host| sim.is_home[host.index()]).collect();
         for host in (0..sim.hosts.len() as u32).map(HostId) {
-            sim.start_host(host);
+            if sim.hosts.group(setup.platform, host).burst.is_none() {
+                sim.start_host(host);
+            }
         }
+        sim.poll_burst();
         sim.start_outages();
         if let Some(first) = setup.graph.jobs().first() {
             sim.queue.schedule(first.arrival, MeshEvent::JobArrived(JobId(0)));
@@ -167,7 +174,7 @@ impl<'a> MeshSim<'a> {
         Ok(state.outcome(self.records))
     }
 
-    fn time(&self) -> Time {
+    pub(super) fn time(&self) -> Time {
         Time::ZERO + (self.queue.now() - SimTime::ZERO).into()
     }
 
@@ -220,6 +227,7 @@ impl<'a> MeshSim<'a> {
                     self.on_outputs_fetched(receipt);
                 }
             }
+            MeshEvent::BurstPoll => self.poll_burst(),
             MeshEvent::CheckDone(check) => self.on_check_done(check),
             MeshEvent::HostDown(host) => self.on_host_down(host),
             MeshEvent::OwnerActive(host, owner_active) => self.on_owner_active(host, owner_active),
@@ -326,13 +334,11 @@ impl<'a> MeshSim<'a> {
     }
 
     /// Starts a host with new state machines. Objects on its disk remain.
-    fn start_host(&mut self, host: HostId) {
+    pub(super) fn start_host(&mut self, host: HostId) {
         let group = self.hosts.group(self.setup.platform, host);
         let me = Capabilities {
-            platform: PLATFORM,
-            cores: group.cores,
-            memory_mib: group.memory / MIB,
             speed_permille: (self.hosts.speed(host) * 1000.0) as u32,
+            ..Capabilities::new(PLATFORM, group.cores, group.memory / MIB)
         };
         let policies = (self.policies, self.is_home[host.index()]);
         let seed =
@@ -386,7 +392,7 @@ impl<'a> MeshSim<'a> {
 
     /// Takes a host down without notice, like a power failure. Its streams break when others detect
     /// the outage.
-    fn on_host_down(&mut self, host: HostId) {
+    pub(super) fn on_host_down(&mut self, host: HostId) {
         let Some(member) = self.members[host.index()].take() else { return };
         self.totals.departures += 1;
         self.incarnations[host.index()] += 1;

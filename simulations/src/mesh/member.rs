@@ -120,6 +120,10 @@ impl SimMember {
         self.handle(now, member::Input::Share(core_limits), actions);
     }
 
+    pub(super) fn leases(&self) -> Option<&lease::Leases> {
+        self.machine.leases()
+    }
+
     pub(super) fn next_deadline(&self) -> Option<Time> {
         self.machine.next_deadline()
     }

@@ -19,6 +19,7 @@
 //! of which takes the control latency and up to half as much again. It costs each host half its
 //! degree in messages.
 
+mod bursts;
 mod checks;
 mod cpu;
 mod event_loop;

@@ -69,6 +69,23 @@ pub struct HostGroup {
     pub machine: Option<usize>,
     /// Hosts that return results without executing the task.
     pub liars: Option<Liars>,
+    /// Limits of hosts that run only when a burst starts them.
+    pub burst: Option<OnDemand>,
+}
+
+/// Hosts that start without objects when `mesh burst` asks for them.
+#[derive(Clone, Copy, Debug)]
+pub struct OnDemand {
+    /// Time until a host is up, in seconds.
+    pub cold_start: Distribution,
+    /// Time without work after which it ends.
+    pub idle: SimDuration,
+    /// Time after which it ends in any case.
+    pub lifetime: SimDuration,
+    /// True if hosts cost money, so that fewer start.
+    pub is_priced: bool,
+    /// Maximum core time of all hosts.
+    pub budget: Option<SimDuration>,
 }
 
 /// Hosts of a group that return false results.

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{
-    CacheState, Churn, CpuCosts, HostGroup, Liars, Lie, Link, OutageTrace, Platform, SharedMachine,
-    Stragglers,
+    CacheState, Churn, CpuCosts, HostGroup, Liars, Lie, Link, OnDemand, OutageTrace, Platform,
+    SharedMachine, Stragglers,
 };
 use crate::config::{ConfigError, Section, Unit};
 use crate::kernel::{Distribution, SimDuration, SimTime};
@@ -101,7 +101,15 @@ fn read_group(section: &Section<'_>, machines: &[SharedMachine]) -> Result<HostG
             })
             .transpose()?,
         liars: section.section("liars")?.map(|liars| read_liars(&liars)).transpose()?,
+        burst: section.section("burst")?.map(|burst| read_burst(&burst)).transpose()?,
     };
+    if group.burst.is_some() && group.churn.is_some() {
+        return Err(section.wrong(
+            "churn",
+            "a burst starts and ends these hosts",
+            "either churn or burst",
+        ));
+    }
     section.finish()?;
     Ok(group)
 }
@@ -137,6 +145,21 @@ fn read_liars(section: &Section<'_>) -> Result<Liars, ConfigError> {
     };
     section.finish()?;
     Ok(liars)
+}
+
+fn read_burst(section: &Section<'_>) -> Result<OnDemand, ConfigError> {
+    let seconds = |key| section.number(key, Unit::Seconds, 1.0..=*SECONDS.end());
+    let burst = OnDemand {
+        cold_start: section
+            .distribution("cold_start", Unit::Seconds)?
+            .unwrap_or(Distribution::Constant(1.0)),
+        idle: SimDuration::from_seconds(seconds("idle")?.unwrap_or(5.0)),
+        lifetime: SimDuration::from_seconds(seconds("lifetime")?.unwrap_or(900.0)),
+        is_priced: section.bool("priced")?.unwrap_or(false),
+        budget: seconds("budget")?.map(SimDuration::from_seconds),
+    };
+    section.finish()?;
+    Ok(burst)
 }
 
 fn read_churn(

@@ -73,6 +73,8 @@ pub(crate) struct Totals {
     pub(crate) checks: u64,
     /// Core-seconds of these checks.
     pub(crate) checked_core_s: f64,
+    /// Core-seconds of the hosts of a burst.
+    pub(crate) burst_core_s: f64,
     /// Workers that a requester revoked.
     pub(crate) liars_found: u64,
     /// Sum of the times of these revocations, in seconds.
@@ -123,6 +125,8 @@ pub struct Summary {
     pub checks: u64,
     /// Core-seconds of these checks, on the requesters' hosts.
     pub checked_core_s: f64,
+    /// Core-seconds of the hosts of a burst, from their orders until the last result at most.
+    pub burst_core_s: f64,
     /// Number of workers that requesters revoked for a false result, counted for each requester.
     pub liars_found: u64,
     /// Mean time from the first arrival until these revocations, in seconds; 0 if there were none.
@@ -224,6 +228,7 @@ impl FinalState<'_> {
             offer_messages: self.totals.offer_messages,
             offers_sent: self.totals.offers_sent,
             lies_found: self.totals.lies_found,
+            burst_core_s: self.totals.burst_core_s,
             false_results: self.totals.false_results,
             checks: self.totals.checks,
             checked_core_s: self.totals.checked_core_s,

@@ -11,6 +11,7 @@
 //! index/sled  index/clean  data that can be rebuilt             (index.lock: the owner)
 //! sessions/…             one locked file per process that has the store open
 //! tmp/…                  files that are being written
+//! jobs/<user>/…          roots of the jobs that the container engine runs
 //! quarantine/…           damaged objects
 //! ```
 //!

@@ -63,7 +63,7 @@ impl Entered {
         let home = tempfile::tempdir().unwrap();
         let ticket: Ticket = ticket.parse().unwrap();
         let requester = ticket.issuer;
-        let membership = Membership::invited(home.path(), ticket, name, false).unwrap();
+        let membership = Membership::invited(home.path(), ticket, name, None).unwrap();
         let key = membership.key().clone();
         let listen = vec!["/ip4/127.0.0.1/tcp/0".to_owned()];
         let config = SwarmConfig { listen, mdns: false, ..SwarmConfig::default() };
@@ -104,8 +104,7 @@ impl Liar {
 
     async fn claim(&self, mut stream: BoxStream) -> io::Result<()> {
         let platform = Platform::host().unwrap();
-        let capabilities =
-            Capabilities { platform, cores: 4, memory_mib: 1 << 16, speed_permille: 1000 };
+        let capabilities = Capabilities::new(platform, 4, 1 << 16);
         let window = Window { slots: 2, prefetch: 0 };
         let open = Open { capabilities, window, holds: BTreeSet::new() };
         say(&mut stream, &FromWorker::Open(open)).await?;

@@ -291,7 +291,7 @@ impl Saboteur {
     /// Offers the maximum amount of work again and again.
     async fn offer(&self) -> io::Result<()> {
         let platform = Platform::host().unwrap();
-        let class = ResourceClass { platform, cores: 1, memory_mib_log2: None };
+        let class = ResourceClass::for_platform(platform);
         for number in 1.. {
             let ready = BTreeMap::from([(class, u32::MAX)]);
             let offer = Offer { number, ready, trees: BTreeSet::new() };
@@ -305,7 +305,7 @@ impl Saboteur {
 fn open(window: Window) -> FromWorker {
     let platform = Platform::host().unwrap();
     let capabilities =
-        Capabilities { platform, cores: 64, memory_mib: 1 << 20, speed_permille: 10_000 };
+        Capabilities { speed_permille: 10_000, ..Capabilities::new(platform, 64, 1 << 20) };
     FromWorker::Open(Open { capabilities, window, holds: BTreeSet::new() })
 }
 

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use mesh_protocol::name::ValueName;
-use mesh_protocol::thunk::{Source, Thunk};
+use mesh_protocol::thunk::{Devices, Isolation, Source, Thunk};
 use mesh_protocol::time::Span;
 use thiserror::Error;
 
@@ -25,6 +25,7 @@ use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::{Call, Files, PlannedOutput, PlannedThunk, Settings};
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 use crate::tool::Tool;
+use crate::toolchain::closure::Closure;
 use crate::view::join;
 use crate::view::listing::EntryKind;
 use directory::DirectoryKind;
@@ -53,6 +54,21 @@ pub struct CommandLine {
     pub timeout: Option<Span>,
     /// Maximum memory, in bytes.
     pub memory_bytes: Option<u64>,
+    /// Weakest isolation in which it may run.
+    pub isolation: Option<Isolation>,
+    /// Devices that it has for itself.
+    pub devices: Devices,
+    /// Root that takes the place of this machine's programs and libraries.
+    pub image: Option<ImageRoot>,
+}
+
+/// File system of a container image.
+#[derive(Debug, Clone)]
+pub struct ImageRoot {
+    /// Tree for `/`.
+    pub tree: ValueName,
+    /// Path of the command's program: absolute, or relative to the working directory.
+    pub program: String,
 }
 
 /// Command that was turned into a thunk.
@@ -142,6 +158,9 @@ pub(crate) fn plan(
         working_directory: line.working_directory.clone(),
         environment: line.environment.clone(),
     };
+    if let Some(image) = &line.image {
+        return plan_in_image(Context::new(settings, caches, &call, files)?, image, line);
+    }
     let path = program::find(&Context::new(settings, caches, &call, files)?, name)?;
     call.program = call.working_directory.join(&path);
     let given = || -> Result<Context<'_>, CommandError> {
@@ -192,7 +211,9 @@ fn add_given(context: &mut Context<'_>, line: &CommandLine) -> Result<(), Comman
             directory::add_inputs(context, text, DirectoryKind::Named)?;
         } else {
             let (_, file) = context.input(text)?;
-            program::add_dependencies(context, text, file.executable)?;
+            if line.image.is_none() {
+                program::add_dependencies(context, text, file.executable)?;
+            }
         }
     }
     Ok(line.outputs.iter().try_for_each(|text| add_output(context, text))?)
@@ -260,14 +281,33 @@ fn plan_plain(
     let launch = program::launch(&mut context, path, &line.words)?;
     context.program = launch.executable;
     let closure = context.closure()?;
-    let draft = Draft {
-        arguments: launch.arguments,
+    Ok(context.assemble(draft(launch.arguments, line), &closure)?)
+}
+
+/// Plans a command that has an image and the given inputs, and nothing else of this machine.
+fn plan_in_image(
+    mut context: Context<'_>,
+    image: &ImageRoot,
+    line: &CommandLine,
+) -> Result<PlannedCommand, CommandError> {
+    add_given(&mut context, line)?;
+    let mut undeclared_inputs = undeclared_inputs(&context, line);
+    // An absolute path probably means the file of the image.
+    undeclared_inputs.retain(|word| !word.starts_with('/'));
+    context.program = line.working_directory.join(&image.program).components().collect();
+    let planned =
+        context.assemble(draft(line.words.clone(), line), &Closure::of_image(image.tree))?;
+    finish(planned, line, Hints { undeclared_inputs, ..Hints::default() })
+}
+
+fn draft(arguments: Vec<String>, line: &CommandLine) -> Draft {
+    Draft {
+        arguments,
         environment: line.passed.clone(),
         strip_colour_unless_tty: false,
         diagnostics: None,
         description: line.words.join(" "),
-    };
-    Ok(context.assemble(draft, &closure)?)
+    }
 }
 
 /// Returns the arguments, including the values of `--option=FILE`, that are files or directories
@@ -312,6 +352,8 @@ fn finish(
     spec.stdin = line.stdin.map(Source::Value);
     spec.limits.timeout_ms = line.timeout.map_or(spec.limits.timeout_ms, Span::ms);
     spec.limits.memory_bytes = line.memory_bytes.or(spec.limits.memory_bytes);
+    spec.limits.isolation = line.isolation.unwrap_or(spec.limits.isolation);
+    spec.limits.devices.clone_from(&line.devices);
     let thunk = Thunk::try_from(spec).map_err(|error| LocalReason::Thunk(error.to_string()))?;
     let PlannedThunk { outputs, description, .. } = planned;
     let Hints { undeclared_inputs, undeclared_paths, unmodelled } = hints;

@@ -48,6 +48,12 @@ pub(crate) struct Closure {
 }
 
 impl Closure {
+    /// Returns a tree that has no file of this machine, so that every input is laid over it.
+    pub(crate) fn of_image(tree: ValueName) -> Self {
+        let (entries, stamps, library_path, library_names) = Default::default();
+        Self { tree, entries, stamps, library_path, library_names }
+    }
+
     /// Returns true if this file or link is in the tree.
     pub(crate) fn contains(&self, path: &str) -> bool {
         self.entries.contains_key(path)

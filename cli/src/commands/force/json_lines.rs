@@ -10,8 +10,8 @@ use mesh_store::Store;
 use serde_json::{Map, Value, json};
 
 use super::{ForceContext, ForceFailure};
-use crate::commands::print_line;
 use crate::commands::resolve::{self, InputCheck};
+use crate::commands::{devices, print_line};
 use crate::error::CliError;
 use crate::exit;
 
@@ -122,7 +122,9 @@ fn take_thunk(
         return Err(wrong("the line exceeds the maximum size of a thunk".to_owned()));
     }
     let text = std::str::from_utf8(line).map_err(|_| wrong("the line is not UTF-8".to_owned()))?;
-    let (thunk, contents) = Thunk::with_contents(text).map_err(|error| wrong(error.to_string()))?;
+    let (thunk, contents) =
+        Thunk::with_contents(text, &|wanted| devices::add_drivers(store, wanted))
+            .map_err(|error| wrong(error.to_string()))?;
     let (name, bytes) = thunk.encode().map_err(|error| wrong(error.to_string()))?;
     for content in contents.iter().chain([&bytes]) {
         store.put_bytes(content).map_err(CliError::from)?;

@@ -4,7 +4,7 @@
 //! members while this machine is busy.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,7 @@ use mesh_node::control::BuildSession;
 use mesh_node::driver::{Driver, Offload, Progress, Watcher};
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_sandbox::{Engine, EngineError, RunFuture, SandboxJob};
 use mesh_store::Store;
@@ -38,6 +39,9 @@ const REFUSALS_MAX: u64 = 4;
 /// Mean time of a command that is worth the way to another member and back.
 const TIME_MIN: Duration = Duration::from_millis(20);
 
+/// Interval at which the backlog is reported, and at which a pool looks whether workers have joined.
+const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
+
 /// Decides which commands other members run.
 pub(super) struct OtherMembers {
     elsewhere: Elsewhere,
@@ -50,6 +54,9 @@ pub(super) struct OtherMembers {
     /// Number and total time of the commands that ran here.
     here: (u32, Duration),
     is_forced: bool,
+    has_workers: bool,
+    updated: Instant,
+    report: Box<dyn Fn(Backlog)>,
 }
 
 impl OtherMembers {
@@ -60,10 +67,16 @@ impl OtherMembers {
         directory: &Path,
         args: &PoolArgs,
     ) -> Option<Self> {
-        let elsewhere = Elsewhere::open(store, home, directory, &args.share).await?;
+        let session = BuildSession::open(home).await.ok()??;
+        let report = Box::new(session.backlog_reporter());
+        let planner = RemotePlanner::new(store.clone(), home, directory, &args.share).ok()?;
+        let elsewhere = Elsewhere::new(store, session, planner);
         let experience = Experience::new(directory.to_owned());
         let here = (0, Duration::ZERO);
         Some(Self {
+            has_workers: elsewhere.find_workers(),
+            updated: Instant::now(),
+            report,
             elsewhere,
             experience,
             accepted: 0,
@@ -90,11 +103,33 @@ impl OtherMembers {
 
     /// Returns the same for a command whose files are known.
     pub(super) fn accepts(&self, offered: usize) -> bool {
-        let (count, time) = self.here;
-        let is_worth_it = self.is_forced || time > TIME_MIN * count;
-        let is_accepted = self.refused < REFUSALS_MAX + self.accepted;
         let running = lock(&self.elsewhere.workers).running.len();
-        is_worth_it && is_accepted && !self.elsewhere.is_paused() && offered < 2 * running + AHEAD
+        self.has_workers
+            && self.is_worth_it()
+            && !self.elsewhere.is_paused()
+            && offered < 2 * running + AHEAD
+    }
+
+    /// Returns true if the commands are long enough for other members, and do not keep coming back.
+    fn is_worth_it(&self) -> bool {
+        let (count, time) = self.here;
+        (self.is_forced || time > TIME_MIN * count) && self.refused < REFUSALS_MAX + self.accepted
+    }
+
+    /// Looks for workers from time to time, and reports the commands that they could take from `slots` own cores.
+    pub(super) fn update(&mut self, left: usize, slots: usize) {
+        if self.updated.elapsed() < UPDATE_INTERVAL {
+            return;
+        }
+        (self.updated, self.has_workers) = (Instant::now(), self.elsewhere.find_workers());
+        let (count, time) = self.here;
+        let thunks =
+            if self.is_worth_it() && self.experience.is_predictable() { left as u64 } else { 0 };
+        (self.report)(Backlog {
+            thunks,
+            run_time: (time / count.max(1)).into(),
+            slots: slots as u32,
+        });
     }
 
     /// Learns from a command that has ended.
@@ -126,7 +161,9 @@ impl OtherMembers {
 /// Completes when another command may have room.
 pub(super) async fn has_changed(others: Option<&OtherMembers>) {
     match others {
-        Some(others) => others.elsewhere.started.notified().await,
+        Some(others) => {
+            drop(tokio::time::timeout(UPDATE_INTERVAL, others.elsewhere.started.notified()).await)
+        }
         None => std::future::pending().await,
     }
 }
@@ -164,16 +201,8 @@ fn lock(workers: &Mutex<Workers>) -> MutexGuard<'_, Workers> {
 }
 
 impl Elsewhere {
-    async fn open(
-        store: &Store,
-        home: &Path,
-        directory: &Path,
-        shared: &[PathBuf],
-    ) -> Option<Self> {
-        let session = BuildSession::open(home).await.ok()??;
-        let planner = RemotePlanner::new(store.clone(), home, directory, shared).ok()?;
-        let workers = Workers { names: members::names().unwrap_or_default(), ..Workers::default() };
-        let (workers, started) = (Arc::new(Mutex::new(workers)), Arc::new(Notify::new()));
+    fn new(store: &Store, session: BuildSession, planner: RemotePlanner) -> Self {
+        let (workers, started) = (Arc::default(), Arc::default());
         // A command that nobody else runs is recorded on this machine, without a sandbox.
         let policy =
             ForcePolicy { machine_attempts: 1, keep_going: true, ..ForcePolicy::default() };
@@ -188,7 +217,19 @@ impl Elsewhere {
             1,
             watcher,
         );
-        Some(Self { store: store.clone(), driver, planner, workers, started })
+        Self { store: store.clone(), driver, planner, workers, started }
+    }
+
+    /// Returns true if any worker is connected. A new one ends a pause.
+    fn find_workers(&self) -> bool {
+        let connected = members::connected_workers().unwrap_or_default();
+        let mut workers = lock(&self.workers);
+        for member in &connected {
+            if workers.names.insert(member.peer, member.name.clone()).is_none() {
+                workers.paused_until = None;
+            }
+        }
+        !connected.is_empty()
     }
 
     /// Ends all commands that other members run.

@@ -46,6 +46,11 @@ impl Experience {
         self.common.is_empty()
     }
 
+    /// Returns true if a command has succeeded, and they do not all write to the same file.
+    pub(super) fn is_predictable(&self) -> bool {
+        !self.is_empty() && self.common.values().all(|used| used.kind < Use::Written)
+    }
+
     /// Adds the files that the command for these items has used.
     pub(super) fn learn(&mut self, items: &Items, footprint: Footprint) {
         let mut new = Vec::new();
@@ -74,12 +79,11 @@ impl Experience {
     /// Predicts the files for other items, whose command used the `last` ones in an earlier call. Returns nothing if
     /// no command has succeeded yet, or if all of them write to the same file.
     pub(super) fn predict(&self, items: &Items, last: Option<Footprint>) -> Option<Prediction> {
-        let is_shared = self.common.values().any(|used| used.kind >= Use::Written);
         // Only a single command is sure not to write to the files of another one.
         if self.is_empty() && items.is_empty() {
             return last.map(|last| Prediction { common: Arc::new(last), own: Footprint::new() });
         }
-        if self.is_empty() || is_shared {
+        if !self.is_predictable() {
             return None;
         }
         let mut own = last.unwrap_or_default();

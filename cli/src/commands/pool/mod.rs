@@ -19,7 +19,6 @@ use tokio::task::JoinSet;
 
 use self::elsewhere::{Elsewhere, OtherMembers, has_changed};
 use self::item::Items;
-use super::members;
 use crate::args::PoolArgs;
 use crate::config::home;
 use crate::error::CliError;
@@ -84,9 +83,8 @@ impl<T: Send + 'static> Pool<T> {
         args: &PoolArgs,
     ) -> Result<Self, CliError> {
         let home = home::directory()?;
-        let is_alone = || members::connected_workers().map_or(true, |workers| workers.is_empty());
         // With one job, each command may depend on the previous one.
-        let others = match args.local || args.jobs == Some(1) || is_alone() {
+        let others = match args.local || args.jobs == Some(1) {
             true => None,
             false => OtherMembers::open(store, &home, directory, args).await,
         };
@@ -125,6 +123,16 @@ impl<T: Send + 'static> Pool<T> {
         let has_room = is_wanted && self.here < self.jobs
             || others.is_some_and(|others| others.has_room(self.elsewhere));
         has_room && !self.is_halted && self.waiting.len() < self.jobs
+    }
+
+    /// Tells this machine's node that `left` more commands will start, so that a burst can find workers for them.
+    pub(super) fn report_backlog(&mut self, left: usize) {
+        if let Some(others) = &mut self.others {
+            others.update(
+                if self.is_halted { 0 } else { left },
+                if self.is_remote_only { 0 } else { self.jobs },
+            );
+        }
     }
 
     /// Adds files that all commands may use. Calls `footprint` only if there are other members.

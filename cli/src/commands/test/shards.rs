@@ -91,6 +91,14 @@ impl Shards {
         fixed.or_else(|| Some(self.estimate(self.units.front()?)))
     }
 
+    /// Estimates how many shards the waiting tests will make.
+    pub(super) fn estimated_count(&self) -> usize {
+        let left: Duration = self.units.iter().map(|unit| self.estimate(unit)).sum();
+        let shards = |start: Duration| left.div_duration_f64(LONG.max(start * STARTS)).ceil();
+        let count = self.start.map_or(usize::MAX, |start| shards(start) as usize);
+        self.fixed.len() + count.min(self.units.len())
+    }
+
     /// Removes the next shard. `width` commands can run at the same time.
     pub(super) fn take(&mut self, width: usize) -> Option<Vec<usize>> {
         if let Some(shard) = self.fixed.pop_front() {

@@ -12,7 +12,7 @@ use crate::error::CliError;
 use crate::exit;
 
 /// Items of all commands, read when they are needed.
-pub(super) type AllItems = Box<dyn Iterator<Item = Result<Items, CliError>>>;
+pub(super) type AllItems = Box<dyn Iterator<Item = Result<Items, CliError>> + Send>;
 
 /// One list of items.
 struct Source {
@@ -57,7 +57,7 @@ pub(super) fn of(args: &XargsArgs) -> Result<(Vec<OsString>, AllItems), CliError
     }
     let per_command = args.items as usize;
     let all: AllItems = match lists.len() {
-        0 => chunks(pieces(io::stdin().lock(), delimiter), per_command),
+        0 => chunks(pieces(io::BufReader::new(io::stdin()), delimiter), per_command),
         1 => chunks(lists.remove(0).items.into_iter().map(Ok), per_command),
         _ => Box::new(combinations(lists).into_iter().map(Ok)),
     };
@@ -92,7 +92,7 @@ fn pieces(text: impl BufRead, delimiter: u8) -> impl Iterator<Item = Result<OsSt
 
 /// Groups the items of one list.
 fn chunks(
-    mut items: impl Iterator<Item = Result<OsString, CliError>> + 'static,
+    mut items: impl Iterator<Item = Result<OsString, CliError>> + Send + 'static,
     count: usize,
 ) -> AllItems {
     Box::new(std::iter::from_fn(move || {

@@ -5,7 +5,7 @@ mod records;
 mod template;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::OsStr;
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::os::unix::ffi::OsStrExt;
@@ -91,8 +91,9 @@ pub(crate) fn run(store: &Store, args: &XargsArgs) -> Result<u8, CliError> {
     Ok(run.pool.signalled.unwrap_or(failures))
 }
 
-fn line_of(words: &[OsString]) -> String {
-    let words = words.iter().map(|word| quoted(word).to_string_lossy().into_owned());
+/// Formats a command for a shell.
+pub(super) fn line_of(words: &[impl AsRef<OsStr>]) -> String {
+    let words = words.iter().map(|word| quoted(word.as_ref()).to_string_lossy().into_owned());
     words.collect::<Vec<_>>().join(" ")
 }
 
@@ -147,11 +148,14 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    async fn all(&mut self, mut items: AllItems) -> Result<(), CliError> {
+    async fn all(&mut self, mut all: AllItems) -> Result<(), CliError> {
+        // Read ahead, so that a burst knows how much work there is.
+        let (sender, mut items) = tokio::sync::mpsc::channel(WAITING_MAX);
+        std::thread::spawn(move || all.all(|items| sender.blocking_send(items).is_ok()));
         let mut is_over = false;
         loop {
             while !is_over && self.results.len() < WAITING_MAX && self.pool.has_room() {
-                match tokio::task::block_in_place(|| items.next()) {
+                match items.recv().await {
                     Some(items) => self.start(items?)?,
                     None => is_over = true,
                 }
@@ -159,6 +163,7 @@ impl Run<'_> {
             if self.pool.is_idle() && (is_over || self.pool.is_halted()) {
                 break;
             }
+            self.pool.report_backlog(items.len());
             if let Some(job) = self.pool.next(is_over).await? {
                 self.on_end(job).await?;
             }

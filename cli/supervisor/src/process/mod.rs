@@ -4,6 +4,7 @@ pub(crate) mod ancestors;
 pub(crate) mod child;
 pub(crate) mod exits;
 pub(crate) mod interpreter;
+pub mod own_program;
 pub(crate) mod processes;
 pub(crate) mod signal;
 pub(crate) mod sockets;

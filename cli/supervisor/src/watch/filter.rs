@@ -1,15 +1,16 @@
-//! The system call filter of a build's processes, and the kernel's interface to its listener.
-#![allow(unsafe_code)] // seccomp(2) with a listener and its ioctls: no maintained pure-Rust crate has them.
+//! The system call filter of a build's processes.
+#![allow(unsafe_code)] // The filter is installed between fork and exec.
 
 use std::io::{self, IoSliceMut};
 use std::mem::MaybeUninit;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 use std::sync::Arc;
 
 use mesh_interposer::mark;
+use mesh_sandbox::notify::{self, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, jump, statement};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::{Resource, Rlimit, setrlimit};
 
@@ -25,13 +26,6 @@ pub(super) const AUDIT_ARCH: u32 = 0xC000_00B7;
 
 /// First call number of the x32 ABI, which has the same architecture number as x86-64.
 pub(super) const X32: i64 = 0x4000_0000;
-
-/// `SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP` (Linux 6.6).
-const SYNC_WAKE_UP: usize = 1;
-
-/// Keeps a call waiting for its answer when a signal arrives (Linux 5.19). Otherwise, each SIGCHLD
-/// restarts the opens of `make`.
-const WAIT_KILLABLE_RECV: libc::c_ulong = 1 << 5;
 
 /// Returns true if a listener can watch the build. No other one may watch this process already.
 pub(crate) fn is_available() -> bool {
@@ -158,14 +152,10 @@ fn receive_descriptor(socket: &UnixStream) -> io::Result<Option<OwnedFd>> {
     Ok(descriptors.next())
 }
 
-const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
-const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
-const JUMP_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
 const JUMP_ABOVE: u32 = libc::BPF_JMP | libc::BPF_JGE | libc::BPF_K;
 const JUMP_BITS: u32 = libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K;
 
-/// Offsets of a call's number and of its architecture in a `seccomp_data`.
-const NUMBER_AT: u32 = 0;
+/// Offset of a call's architecture in a `seccomp_data`.
 const ARCHITECTURE_AT: u32 = 4;
 
 /// Returns the offset of an argument's lower half. Both architectures are little-endian.
@@ -268,40 +258,11 @@ fn report(call: &Watched) -> Vec<libc::sock_filter> {
     }
 }
 
-fn statement(code: u32, k: u32) -> libc::sock_filter {
-    libc::sock_filter { code: code as u16, jt: 0, jf: 0, k }
-}
-
-fn jump(code: u32, k: u32, yes: u8, no: u8) -> libc::sock_filter {
-    libc::sock_filter { code: code as u16, jt: yes, jf: no, k }
-}
-
 /// Installs the filter on the calling thread and sends the listener over `socket`.
 ///
 /// Runs between fork and exec, so it must not allocate or lock.
 fn install_and_send(filter: &[libc::sock_filter], socket: RawFd) -> io::Result<()> {
-    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_ptr().cast_mut() };
-    let install = |flags: libc::c_ulong| {
-        // SAFETY: `program` and the filter behind it outlive the call, which only reads them.
-        unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &program) }
-    };
-    // SAFETY: a plain prctl(2). Without it only root may install a filter, and root loses little by
-    // it.
-    if unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // Before Linux 5.16, a filter also turns on mitigations against Spectre, which slow its
-    // processes down. This filter is no security boundary.
-    let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
-    let mut listener = install(flags | WAIT_KILLABLE_RECV);
-    if listener < 0 {
-        listener = install(flags);
-    }
-    if listener < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
-    let listener = unsafe { OwnedFd::from_raw_fd(listener as RawFd) };
+    let listener = notify::install(filter)?;
     send_descriptor(socket, listener.as_raw_fd())
 }
 
@@ -326,73 +287,5 @@ fn send_descriptor(socket: RawFd, descriptor: RawFd) -> io::Result<()> {
             1 => Ok(()),
             _ => Err(io::Error::last_os_error()),
         }
-    }
-}
-
-/// Makes the kernel switch directly to the thread that answers, and back, instead of waking another
-/// processor (Linux 6.6). Without this, each call takes some microseconds longer.
-pub(super) fn hand_over_processor(listener: &OwnedFd) {
-    let flags = SYNC_WAKE_UP as *mut libc::c_void;
-    let _ = ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_SET_FLAGS as _, flags);
-}
-
-/// Waits for a system call of the build.
-pub(super) fn receive(listener: &OwnedFd) -> io::Result<libc::seccomp_notif> {
-    // SAFETY: the kernel requires this structure to be all-zero.
-    let mut raw: libc::seccomp_notif = unsafe { std::mem::zeroed() };
-    ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_RECV as _, (&raw mut raw).cast())?;
-    Ok(raw)
-}
-
-/// Lets a call continue.
-pub(super) fn proceed(listener: &OwnedFd, id: u64) -> io::Result<()> {
-    let flags = libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32;
-    let mut answer = libc::seccomp_notif_resp { id, val: 0, error: 0, flags };
-    ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_SEND as _, (&raw mut answer).cast())
-}
-
-/// Makes a number the result of a call, instead of the kernel's own: the value, or the negative error.
-pub(super) fn send_value(listener: &OwnedFd, id: u64, value: i64) -> io::Result<()> {
-    let error = i32::try_from(value.min(0)).unwrap_or(0);
-    let mut answer = libc::seccomp_notif_resp { id, val: value.max(0), error, flags: 0 };
-    ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_SEND as _, (&raw mut answer).cast())
-}
-
-/// Makes an open file the result of a call.
-pub(super) fn send_file(
-    listener: &OwnedFd,
-    id: u64,
-    file: RawFd,
-    close_on_exec: bool,
-) -> io::Result<()> {
-    let mut given = libc::seccomp_notif_addfd {
-        id,
-        flags: libc::SECCOMP_ADDFD_FLAG_SEND as u32,
-        srcfd: file as u32,
-        newfd: 0,
-        newfd_flags: if close_on_exec { libc::O_CLOEXEC as u32 } else { 0 },
-    };
-    ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_ADDFD as _, (&raw mut given).cast())
-}
-
-/// Returns true if no process is left that could make a call.
-pub(super) fn is_abandoned(listener: &OwnedFd) -> io::Result<bool> {
-    let mut poll = libc::pollfd { fd: listener.as_raw_fd(), events: libc::POLLIN, revents: 0 };
-    // SAFETY: one valid pollfd.
-    if unsafe { libc::poll(&raw mut poll, 1, -1) } < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(poll.revents & libc::POLLHUP != 0)
-}
-
-fn ioctl(
-    listener: &OwnedFd,
-    request: libc::c_ulong,
-    argument: *mut libc::c_void,
-) -> io::Result<()> {
-    // SAFETY: each caller passes the structure that its request requires.
-    match unsafe { libc::ioctl(listener.as_raw_fd(), request as _, argument) } {
-        -1 => Err(io::Error::last_os_error()),
-        _ => Ok(()),
     }
 }

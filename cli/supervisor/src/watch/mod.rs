@@ -13,22 +13,23 @@
 
 mod directory_entry;
 mod filter;
-mod memory;
-mod metadata;
 pub(crate) mod orphan_handler;
 mod system_calls;
 
 use std::fs::File;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+pub(crate) use mesh_sandbox::notify::metadata::{MetadataChange, writes_asked};
+use mesh_sandbox::notify::{self, Answer, Call, memory, metadata, relay};
+use rustix::fs::{AtFlags, CWD};
+
 pub(crate) use directory_entry::DirectoryEntry;
 pub use filter::can_listen;
 pub(crate) use filter::{SpawnOptions, inherit_only_streams, is_available, spawn, spawn_unwatched};
-pub(crate) use metadata::{MetadataChange, writes_asked};
 pub(crate) use system_calls::{Change, Peer, SystemCall, read_arguments};
 
 /// Set of calls that a build's filter reports.
@@ -53,36 +54,18 @@ pub(crate) enum WatchedCalls {
 /// A system call that waits for an answer.
 #[derive(Debug)]
 pub(crate) struct Notification {
-    id: u64,
     /// Id of the calling thread, which is also that of the process if it has only one.
     pub(crate) pid: u32,
     /// The call that waits.
     pub(crate) call: SystemCall,
     /// Its number and arguments.
-    raw: (i64, [u64; 6]),
+    pub(crate) raw: Call,
 }
 
-impl Notification {
-    /// Returns the answer to a question for the caller's user or group, or to an attempt to set it: nothing changes if
-    /// it stays the same. Returns nothing if the kernel should answer.
-    pub(crate) fn identity(&self, (user, group): (u32, u32)) -> Option<i64> {
-        let (number, arguments) = self.raw;
-        let stays = |own: u32, count: usize| {
-            let all = arguments[..count].iter().map(|id| *id as u32);
-            all.into_iter().all(|id| id == own || id == u32::MAX).then_some(0)
-        };
-        match number {
-            libc::SYS_getuid | libc::SYS_geteuid => Some(user.into()),
-            libc::SYS_getgid | libc::SYS_getegid => Some(group.into()),
-            libc::SYS_setuid => stays(user, 1),
-            libc::SYS_setgid => stays(group, 1),
-            libc::SYS_setreuid => stays(user, 2),
-            libc::SYS_setregid => stays(group, 2),
-            libc::SYS_setresuid => stays(user, 3),
-            libc::SYS_setresgid => stays(group, 3),
-            _ => None,
-        }
-    }
+/// Returns the value of [`relay::CALLS_VARIABLE`] for a recorder.
+pub(crate) fn relayed_calls() -> String {
+    let calls = system_calls::watched_by(WatchedCalls::AllInSandbox);
+    Vec::from_iter(calls.iter().map(|call| call.number.to_string())).join(",")
 }
 
 /// Receiver of the build's system calls.
@@ -91,12 +74,20 @@ pub(crate) struct Listener {
     descriptor: Arc<OwnedFd>,
     /// Some process may have another root directory than this one.
     has_roots: AtomicBool,
+    /// The watched calls, if the descriptor is a relay of the container engine.
+    relayed: Option<Vec<&'static system_calls::Watched>>,
 }
 
 impl Listener {
     fn new(descriptor: OwnedFd) -> Self {
-        filter::hand_over_processor(&descriptor);
-        Self { descriptor: Arc::new(descriptor), has_roots: AtomicBool::new(false) }
+        notify::hand_over_processor(&descriptor);
+        Self { descriptor: Arc::new(descriptor), has_roots: AtomicBool::new(false), relayed: None }
+    }
+
+    /// Returns a listener for the calls of [`relayed_calls`].
+    pub(crate) fn of_relay(descriptor: Arc<OwnedFd>) -> Self {
+        let relayed = Some(system_calls::watched_by(WatchedCalls::AllInSandbox));
+        Self { descriptor, has_roots: AtomicBool::new(false), relayed }
     }
 
     /// Returns the descriptor, for the process that answers after this one.
@@ -111,22 +102,11 @@ impl Listener {
         stat_matters: impl Fn(u32) -> bool,
     ) -> io::Result<Option<Notification>> {
         loop {
-            let raw = match filter::receive(&self.descriptor) {
-                Ok(raw) => raw,
-                // The caller died before this process received the call, or a signal arrived.
-                Err(error) if error.raw_os_error() == Some(libc::EINTR) => continue,
-                Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {
-                    if filter::is_abandoned(&self.descriptor)? {
-                        return Ok(None);
-                    }
-                    continue;
-                }
-                Err(error) => return Err(error),
-            };
+            let Some(raw) = self.receive()? else { return Ok(None) };
             // A build that has nothing to do makes some thousands of these calls, so not even the
             // path is read.
             if system_calls::is_stat(&raw) && !stat_matters(raw.pid) {
-                self.proceed(raw.id)?;
+                self.answer(&raw, Answer::Proceed)?;
                 continue;
             }
             let caller = system_calls::CallingProcess {
@@ -138,18 +118,16 @@ impl Listener {
                     if matches!(call, SystemCall::ChangeRoot) {
                         self.has_roots.store(true, Ordering::Relaxed);
                     }
-                    let arguments = (raw.data.nr.into(), raw.data.args);
-                    let (id, pid) = (raw.id, raw.pid);
-                    return Ok(Some(Notification { id, pid, call, raw: arguments }));
+                    return Ok(Some(Notification { pid: raw.pid, call, raw }));
                 }
-                None => self.proceed(raw.id)?,
+                None => self.answer(&raw, Answer::Proceed)?,
             }
         }
     }
 
     /// Lets the call continue.
     pub(crate) fn allow(&self, notification: &Notification) -> io::Result<()> {
-        self.proceed(notification.id)
+        self.answer(&notification.raw, Answer::Proceed)
     }
 
     /// Answers an open for reading with this file, whatever is at its path.
@@ -166,10 +144,11 @@ impl Listener {
         if has(libc::O_PATH | libc::O_DIRECTORY | libc::O_NOFOLLOW) {
             return self.allow(notification);
         }
-        let number = file.as_raw_fd();
-        match filter::send_file(&self.descriptor, notification.id, number, has(libc::O_CLOEXEC)) {
-            // The caller has died, or has too many open files, or the kernel is older than Linux
-            // 5.14.
+        let send = |file: File| {
+            self.answer(&notification.raw, Answer::File(file.into(), has(libc::O_CLOEXEC)))
+        };
+        match file.try_clone().and_then(send) {
+            // The caller has too many open files, or the kernel is older than Linux 5.14.
             Err(_) => self.allow(notification),
             Ok(()) => Ok(()),
         }
@@ -184,7 +163,7 @@ impl Listener {
     ) -> io::Result<()> {
         let bytes = directory_entry::encode(entries);
         match memory::write(notification.pid, address, &bytes) {
-            true => filter::send_value(&self.descriptor, notification.id, bytes.len() as i64),
+            true => self.reply_with_value(notification, bytes.len() as i64),
             // The kernel reports the error.
             false => self.allow(notification),
         }
@@ -196,7 +175,7 @@ impl Listener {
         notification: &Notification,
         value: i64,
     ) -> io::Result<()> {
-        filter::send_value(&self.descriptor, notification.id, value)
+        self.answer(&notification.raw, Answer::Value(value))
     }
 
     /// Answers a look at a file with its metadata, of which `change` replaces some.
@@ -206,19 +185,38 @@ impl Listener {
         path: &Path,
         change: &MetadataChange,
     ) -> io::Result<()> {
-        let (number, arguments) = notification.raw;
-        let answer = metadata::answer(number, &arguments, path, change);
+        let answer = metadata::request(&notification.raw)
+            .filter(|(_, is_link_itself)| !(*is_link_itself && path.is_symlink()))
+            .and_then(|_| {
+                metadata::read(&notification.raw, (CWD, path, AtFlags::empty()), change).ok()
+            });
         match answer.is_some_and(|(at, bytes)| memory::write(notification.pid, at, &bytes)) {
             true => self.reply_with_value(notification, 0),
             false => self.allow(notification),
         }
     }
 
-    fn proceed(&self, id: u64) -> io::Result<()> {
-        match filter::proceed(&self.descriptor, id) {
-            // The caller has died.
-            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(()),
-            other => other,
+    fn receive(&self) -> io::Result<Option<Call>> {
+        loop {
+            let Some(watched) = &self.relayed else {
+                match notify::receive(&self.descriptor)? {
+                    None if !notify::is_abandoned(&self.descriptor)? => continue,
+                    call => return Ok(call),
+                }
+            };
+            match relay::receive(&self.descriptor)? {
+                Some(call) if !watched.iter().any(|it| it.matches_in_sandbox(&call)) => {
+                    self.answer(&call, Answer::Proceed)?;
+                }
+                call => return Ok(call),
+            }
+        }
+    }
+
+    fn answer(&self, call: &Call, answer: Answer) -> io::Result<()> {
+        match self.relayed {
+            Some(_) => relay::answer(&self.descriptor, call.id, answer),
+            None => notify::answer(&self.descriptor, call.id, answer),
         }
     }
 }

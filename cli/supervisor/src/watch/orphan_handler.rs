@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode, Stdio};
 
-use super::filter;
+use mesh_sandbox::notify::{self, Answer};
 
 /// Name of the process, in `argv[0]`.
 const NAME: &str = "mesh-orphans";
@@ -42,13 +42,9 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
 }
 
 fn serve(listener: &OwnedFd) -> io::Result<()> {
-    while !filter::is_abandoned(listener)? {
-        match filter::receive(listener) {
-            // The caller may have died before the answer.
-            Ok(call) => drop(filter::proceed(listener, call.id)),
-            Err(error)
-                if [Some(libc::EINTR), Some(libc::ENOENT)].contains(&error.raw_os_error()) => {}
-            Err(error) => return Err(error),
+    while !notify::is_abandoned(listener)? {
+        if let Some(call) = notify::receive(listener)? {
+            notify::answer(listener, call.id, Answer::Proceed)?;
         }
     }
     Ok(())

@@ -6,7 +6,9 @@ use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-use super::{WatchedCalls, memory};
+use mesh_sandbox::notify::{Call, memory};
+
+use super::WatchedCalls;
 
 /// A system call that a process is about to make.
 #[derive(Debug)]
@@ -428,17 +430,30 @@ pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
 }
 
 /// Returns true for a call of another architecture, whose numbers have another meaning.
-fn is_foreign(raw: &libc::seccomp_notif) -> bool {
-    raw.data.arch != super::filter::AUDIT_ARCH || i64::from(raw.data.nr) >= super::filter::X32
+fn is_foreign(raw: &Call) -> bool {
+    raw.architecture != super::filter::AUDIT_ARCH || raw.number >= super::filter::X32
 }
 
-fn watched_call(raw: &libc::seccomp_notif) -> Option<&'static Watched> {
-    let number = i64::from(raw.data.nr);
+fn watched_call(raw: &Call) -> Option<&'static Watched> {
+    let number = raw.number;
     let all = [OPENS, EXECUTIONS, CHANGES, READS, ANSWERS, LOCKS, INPUT];
     all.into_iter().flatten().find(|call| call.number == number)
 }
 
 impl Watched {
+    /// Returns true if the filter of a sandbox reports this call. A relay passes on calls by their numbers alone.
+    pub(super) fn matches_in_sandbox(&self, call: &Call) -> bool {
+        let low = |at: usize| call.arguments[at] as u32;
+        let is_exempt = match self.unless {
+            Unless::Never => false,
+            Unless::Has(at, bits) | Unless::HasOrIsMarked(at, bits) => low(at) & bits != 0,
+            Unless::Is(at, number) => low(at) == number,
+            Unless::IsNull(at) => call.arguments[at] == 0,
+            Unless::IsNoneOf(at, numbers) => !numbers.contains(&low(at)),
+        };
+        self.number == call.number && (self.is_stat() || !is_exempt)
+    }
+
     /// Returns true if the call reads the metadata of a file.
     pub(super) fn is_stat(&self) -> bool {
         matches!(self.kind, CallKind::Stat(_))
@@ -446,7 +461,7 @@ impl Watched {
 }
 
 /// Returns true if the call reads the size and times of a file.
-pub(super) fn is_stat(raw: &libc::seccomp_notif) -> bool {
+pub(super) fn is_stat(raw: &Call) -> bool {
     !is_foreign(raw) && watched_call(raw).is_some_and(Watched::is_stat)
 }
 
@@ -458,13 +473,13 @@ pub(super) struct CallingProcess {
 
 /// Decodes a call. Returns `None` if it does not matter, or if its path cannot be read, because
 /// then the call itself fails.
-pub(super) fn decode(raw: &libc::seccomp_notif, caller: &CallingProcess) -> Option<SystemCall> {
+pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> {
     if is_foreign(raw) {
         return Some(SystemCall::Final("a program of another architecture"));
     }
     // One of the calls that use a descriptor.
     let Some(call) = watched_call(raw) else { return Some(SystemCall::Final(FOREIGN)) };
-    let arguments = &raw.data.args;
+    let arguments = &raw.arguments;
     let path = |at: At| caller.path(arguments, at);
     let of_descriptor = |at: usize| PathBuf::from(caller.descriptor(arguments[at] as RawFd));
     let follows = |follow: Follow| match follow {

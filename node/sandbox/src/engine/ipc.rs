@@ -4,6 +4,7 @@
 //! and file descriptors travel over sequenced-packet sockets. The [`SandboxSpec`], which may be large, is
 //! in a memory file of its own, followed by the small files.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{IoSlice, IoSliceMut, Read, Seek, Write};
 use std::mem::MaybeUninit;
@@ -11,6 +12,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 
 use mesh_protocol::codec::{self, CodecError, Format};
 use mesh_protocol::limits;
+use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 use rustix::fs::MemfdFlags;
 use rustix::io::Errno;
@@ -33,7 +35,7 @@ const SPEC: Format = Format { magic: *b"\x89MSBORD\x01", bytes_max: limits::SAND
 /// Failure of a step in building a sandbox.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
 #[error("{step}: {}", std::io::Error::from_raw_os_error(*.errno))]
-pub(super) struct StepError {
+pub(crate) struct StepError {
     pub(super) step: String,
     pub(super) errno: i32,
 }
@@ -76,6 +78,12 @@ pub(super) struct LauncherConfig {
     pub(super) memory_bytes: Option<u64>,
     /// Number of init processes to create ahead.
     pub(super) ready: u32,
+    /// Selects the kind of launcher.
+    pub(super) isolation: Isolation,
+    /// True to build a sandbox before the reply. Some containers refuse only the steps of each job.
+    pub(super) is_tried: bool,
+    /// Files of devices.
+    pub(super) host_files: Vec<std::path::PathBuf>,
 }
 
 /// Reply of the launcher to [`LauncherConfig`].
@@ -97,6 +105,8 @@ pub(super) enum SandboxEvent {
     Started,
     /// The init process could not be created, or could not build the sandbox.
     Failed(StepError),
+    /// The job does this, which is possible only in a sandbox.
+    Declined(String),
     /// The program has ended, and so have all other processes of the job.
     Ended(ProgramExit),
     /// The init process itself was killed for lack of memory.
@@ -191,7 +201,10 @@ pub(super) enum MountSpec {
     Writable,
     /// A file or directory in the store, read-only.
     Bind(String),
-    Devices,
+    /// One of [`LauncherConfig::host_files`], read-only.
+    Host(u32),
+    /// The usual devices, and these files of the host by their relative paths.
+    Devices(BTreeMap<String, u32>),
     Processes,
 }
 
@@ -206,7 +219,7 @@ pub(super) fn socket_pair() -> Result<(OwnedFd, OwnedFd), Errno> {
 }
 
 /// Sends one message with descriptors.
-pub(super) fn send<T: Serialize>(
+pub(crate) fn send<T: Serialize>(
     socket: impl AsFd,
     message: &T,
     fds: &[BorrowedFd<'_>],
@@ -225,7 +238,7 @@ pub(super) fn send<T: Serialize>(
 }
 
 /// Receives one message and its descriptors. Returns `None` if the other end is closed.
-pub(super) fn receive<T: Serialize + DeserializeOwned>(
+pub(crate) fn receive<T: Serialize + DeserializeOwned>(
     socket: impl AsFd,
 ) -> Result<Option<(T, Vec<OwnedFd>)>, Errno> {
     let mut bytes = vec![0; limits::SANDBOX_MESSAGE_BYTES];

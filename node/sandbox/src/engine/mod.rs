@@ -6,14 +6,16 @@
 //! `docs/sandbox.md` describes what a job can see of its host, and how the processes work together.
 //!
 //! The engine (in the user's program) starts one `launcher`. The launcher creates an `init` process per job,
-//! which builds the file system and becomes the parent of the program.
+//! which builds the file system and becomes the parent of the program. Where namespaces are refused, the
+//! launcher of `container` takes its place.
 
 mod cgroup;
+mod container;
 mod filter;
 mod init;
-mod ipc;
+pub(crate) mod ipc;
 mod launcher;
-mod process;
+pub(crate) mod process;
 mod supervise;
 
 pub use cgroup::cgroup_hierarchies;
@@ -22,17 +24,29 @@ pub use launcher::run_launcher_if_asked;
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use mesh_protocol::thunk::Isolation;
 use mesh_store::Store;
 
 use self::ipc::{LauncherConfig, LauncherReply};
 use self::supervise::cache::CachedStore;
 use self::supervise::{Running, spec};
+use crate::devices::{self, DeviceEdits, DevicePool};
 use crate::{BoxError, Engine, EngineError, RunFuture, SandboxJob, StartGate};
+
+/// Isolation that the owner of a machine chooses for its jobs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum EngineChoice {
+    /// This one, or an error.
+    Only(Isolation),
+    /// Sandboxes where they work, and the container engine elsewhere.
+    Auto,
+}
 
 /// Options and resource limits of all sandboxes of an engine.
 #[derive(Clone, Debug)]
@@ -50,6 +64,10 @@ pub struct SandboxOptions {
     pub nice: u8,
     /// Number of init processes that are created ahead, for jobs to come.
     pub ready: u32,
+    /// Isolation of the jobs.
+    pub engine: EngineChoice,
+    /// Directories with descriptions of devices.
+    pub device_directories: Vec<PathBuf>,
 }
 
 impl Default for SandboxOptions {
@@ -63,6 +81,8 @@ impl Default for SandboxOptions {
             processes_max: 4096,
             nice: 0,
             ready: 0,
+            engine: EngineChoice::Only(Isolation::Sandbox),
+            device_directories: devices::directories(),
         }
     }
 }
@@ -76,6 +96,8 @@ struct EngineState {
     options: SandboxOptions,
     control_groups: Vec<String>,
     launcher: LauncherHandle,
+    isolation: Isolation,
+    devices: DevicePool,
 }
 
 impl SandboxEngine {
@@ -88,18 +110,57 @@ impl SandboxEngine {
             return Err(EngineError::Start(BoxError::from(text)));
         };
         let SandboxOptions { control_groups, files_bytes, memory_bytes, nice, ready, .. } = options;
-        let store_root = root.to_owned();
-        let config = LauncherConfig {
-            store: store_root,
-            control_groups,
-            nice,
-            files_bytes,
-            memory_bytes,
-            ready,
+        let mut devices = DevicePool::read(&options.device_directories);
+        let start = |isolation| {
+            let config = LauncherConfig {
+                store: root.to_owned(),
+                control_groups,
+                nice,
+                files_bytes,
+                memory_bytes,
+                ready,
+                isolation,
+                // A node must not claim thunks that it cannot run.
+                is_tried: ready > 0 || options.engine == EngineChoice::Auto,
+                host_files: devices.host_files.clone(),
+            };
+            LauncherHandle::start(&config).map(|started| (isolation, started))
         };
-        let (launcher, control_groups) = LauncherHandle::start(&config)?;
+        let (isolation, (launcher, control_groups)) = match options.engine {
+            EngineChoice::Only(isolation) => start(isolation)?,
+            EngineChoice::Auto => start(Isolation::Sandbox).or_else(|first| {
+                start(Isolation::Container).map_err(|second| match (first, second) {
+                    (EngineError::Start(first), EngineError::Start(second)) => EngineError::Start(
+                        format!("{first}, and the container engine cannot {second}").into(),
+                    ),
+                    (first, _) => first,
+                })
+            })?,
+        };
+        if isolation != Isolation::Sandbox && !std::mem::take(&mut devices).host_files.is_empty() {
+            devices
+                .notes
+                .insert("devices are ignored, because only sandboxes can have them".to_owned());
+        }
         let store = CachedStore::new(store);
-        Ok(Self(Arc::new(EngineState { store, options, control_groups, launcher })))
+        Ok(Self(Arc::new(EngineState {
+            store,
+            options,
+            control_groups,
+            launcher,
+            isolation,
+            devices,
+        })))
+    }
+
+    /// Returns the isolation of the jobs.
+    pub fn isolation(&self) -> Isolation {
+        self.0.isolation
+    }
+
+    /// Returns the devices that jobs can have.
+    pub fn devices(&self) -> &DevicePool {
+        &self.0.devices
     }
 
     /// Ends the launcher with all jobs, whatever clones remain, and waits for it. Only then does the CPU time of
@@ -119,17 +180,34 @@ impl Engine for SandboxEngine {
         let state = Arc::clone(&self.0);
         Box::pin(async move {
             let (cancelled, _guard) = cancellation()?;
+            let devices = state
+                .devices
+                .acquire(&job.thunk.spec().limits.devices, state.store.inner())
+                .await?;
             let start = Instant::now();
-            blocking(move || launch(&state, &job)?.finish(state.store.inner(), &cancelled, start))
-                .await
+            blocking(move || {
+                let ended = launch(&state, &job, &devices.edits)?.finish(
+                    state.store.inner(),
+                    &cancelled,
+                    start,
+                );
+                drop(devices);
+                ended
+            })
+            .await
         })
     }
 
     fn run_gated(&self, job: SandboxJob, gate: StartGate) -> RunFuture<'_> {
         let state = Arc::clone(&self.0);
         Box::pin(async move {
+            // A job that waits must not keep devices from one that may run.
+            if !job.thunk.spec().limits.devices.is_empty() {
+                gate.wait().await;
+                return self.run(job).await;
+            }
             let launches = Arc::clone(&state);
-            let launched = blocking(move || launch(&launches, &job));
+            let launched = blocking(move || launch(&launches, &job, &DeviceEdits::default()));
             let opened = async {
                 gate.wait().await;
                 Instant::now()
@@ -160,8 +238,16 @@ fn system(errno: rustix::io::Errno) -> EngineError {
 }
 
 /// Starts to build the sandbox of a job. The program waits for [`Running::finish`].
-fn launch(state: &EngineState, job: &SandboxJob) -> Result<Running, EngineError> {
-    let spec = spec::prepare(&job.thunk, &state.store, &state.options)?;
+fn launch(
+    state: &EngineState,
+    job: &SandboxJob,
+    devices: &DeviceEdits,
+) -> Result<Running, EngineError> {
+    let demanded = job.thunk.spec().limits.isolation;
+    if demanded > state.isolation {
+        return Err(EngineError::Isolation(demanded));
+    }
+    let spec = spec::prepare(&job.thunk, &state.store, &state.options, devices)?;
     let send = |fds: &[BorrowedFd<'_>]| ipc::send(&state.launcher.control, &(), fds);
     Running::launch(spec, Arc::clone(&job.thunk), state.options.memory_bytes, send)
 }

@@ -12,6 +12,9 @@ use std::ptr;
 
 use mesh_protocol::time::Span;
 use rustix::io::Errno;
+use rustix::process::{Pid, WaitOptions};
+
+use super::ipc::{self, Step, StepError};
 
 /// Proof that this process has one thread, and can be cloned safely.
 pub(super) struct SingleThreaded(());
@@ -40,7 +43,8 @@ fn last_errno() -> Errno {
     Errno::from_io_error(&std::io::Error::last_os_error()).unwrap_or(Errno::IO)
 }
 
-fn check(result: libc::c_int) -> Result<libc::c_int, Errno> {
+/// Converts the result of a function of the C library.
+pub(crate) fn check(result: libc::c_int) -> Result<libc::c_int, Errno> {
     if result < 0 { Err(last_errno()) } else { Ok(result) }
 }
 
@@ -62,6 +66,23 @@ pub(super) fn clone(flags: libc::c_int, _: &SingleThreaded) -> Result<Cloned, Er
         }
         _ => Err(last_errno()),
     }
+}
+
+/// Performs steps that cannot be undone in a child with these namespaces, and returns their result.
+pub(super) fn try_in_child(
+    flags: libc::c_int,
+    single: &SingleThreaded,
+    steps: impl FnOnce() -> Result<(), StepError>,
+) -> Result<(), StepError> {
+    let (near, far) = ipc::socket_pair().step("create a socket")?;
+    let Cloned::Parent { pid, .. } = clone(flags, single).step("create a process")? else {
+        exit(ipc::send(&far, &steps(), &[]).is_err().into());
+    };
+    // A child that a job has stopped has no result either.
+    let ended = rustix::process::waitpid(Pid::from_raw(pid), WaitOptions::UNTRACED);
+    let received =
+        ended.and(rustix::io::ioctl_fionbio(&near, true)).and_then(|()| ipc::receive(&near));
+    received.and_then(|it| it.ok_or(Errno::PIPE)).step("receive the result of a process")?.0
 }
 
 /// Creates a process that soon executes a program or exits, without copying this process. This process is
@@ -152,19 +173,20 @@ pub(super) fn reap(block: bool) -> Result<Option<Reaped>, Errno> {
 }
 
 /// Kills every process that this one may signal. Meant for the init process of a pid namespace, where these
-/// are all other processes of the namespace.
+/// are all other processes of the namespace, and for a process with the user of one job.
 pub(super) fn kill_all_others() {
     // SAFETY: the call takes no pointers. It fails if there are no other processes, which is fine.
     unsafe { libc::kill(-1, libc::SIGKILL) };
 }
 
-/// Returns a descriptor that is readable when a child has ended.
+/// Returns a descriptor that is readable when a child has ended, or after SIGTERM: signalfd(2).
 pub(super) fn child_events() -> Result<OwnedFd, Errno> {
     // SAFETY: a sigset_t of all zeros is valid, and the pointers are to this local one.
     unsafe {
         let mut set: libc::sigset_t = std::mem::zeroed();
         libc::sigemptyset(&raw mut set);
         libc::sigaddset(&raw mut set, libc::SIGCHLD);
+        libc::sigaddset(&raw mut set, libc::SIGTERM);
         check(libc::sigprocmask(libc::SIG_BLOCK, &raw const set, ptr::null_mut()))?;
         let flags = libc::SFD_CLOEXEC | libc::SFD_NONBLOCK;
         let fd = check(libc::signalfd(-1, &raw const set, flags))?;
@@ -183,6 +205,12 @@ pub(super) fn reset_signals() {
         libc::sigemptyset(&raw mut set);
         libc::sigprocmask(libc::SIG_SETMASK, &raw const set, ptr::null_mut());
     }
+}
+
+/// Ignores SIGTERM, which batch systems send to all processes of a node. The engine decides when its launcher ends.
+pub(super) fn ignore_termination() {
+    // SAFETY: SIG_IGN installs no handler.
+    unsafe { libc::signal(libc::SIGTERM, libc::SIG_IGN) };
 }
 
 /// Checks whether a filter can pass system calls to another process, which answers them.

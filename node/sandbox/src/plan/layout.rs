@@ -39,6 +39,7 @@ struct LayerPlanner<'a> {
 pub(super) fn layout(
     spec: &ThunkSpec,
     resolver: &PathResolver<'_>,
+    host_files: &BTreeMap<AbsPath, u32>,
 ) -> Result<(Vec<Layer>, Vec<Mount>), PlanError> {
     let mut planner = LayerPlanner {
         resolver,
@@ -53,6 +54,12 @@ pub(super) fn layout(
     planner.inputs(spec)?;
     for (path, target) in &spec.symlinks {
         planner.insert_entry(resolver.entry(path)?, Entry::Symlink(target.clone()))?;
+    }
+    for (path, file) in host_files {
+        let place = resolver.entry(path)?;
+        planner.entries.remove(&place);
+        planner.insert_entry(place.clone(), Entry::Stub)?;
+        planner.mounts.insert(place, MountKind::Host(*file));
     }
     let directories = spec.directories.iter().chain([&spec.function.working_directory]);
     for path in directories {

@@ -20,6 +20,8 @@ use mesh_protocol::thunk::{Platform, Thunk};
 use mesh_protocol::tree::Tree;
 use thiserror::Error;
 
+use crate::devices::DeviceEdits;
+
 /// Source of the trees that a plan reads.
 pub trait Trees {
     /// Returns the tree of that name.
@@ -138,6 +140,8 @@ pub enum MountKind {
         /// True if it may be executed.
         executable: bool,
     },
+    /// The file of a device's driver with this number, read-only.
+    Host(u32),
     /// `/dev`.
     Devices,
     /// `/proc`.
@@ -201,16 +205,27 @@ pub enum PlanError {
 impl ExecPlan {
     /// Plans the sandbox of a thunk whose sources are all values.
     pub fn new(thunk: &Thunk, trees: &dyn Trees) -> Result<Self, PlanError> {
+        Self::with_devices(thunk, trees, &DeviceEdits::default())
+    }
+
+    /// Plans the same with the files and variables of devices, which replace those of the thunk.
+    pub(crate) fn with_devices(
+        thunk: &Thunk,
+        trees: &dyn Trees,
+        devices: &DeviceEdits,
+    ) -> Result<Self, PlanError> {
         let spec = thunk.spec();
         let resolver = resolve::PathResolver::new(spec, trees)?;
-        let (layers, mounts) = layout::layout(spec, &resolver)?;
+        let (layers, mounts) = layout::layout(spec, &resolver, &devices.files)?;
         let function = &spec.function;
+        let environment =
+            BTreeMap::from_iter(function.environment.iter().chain(&devices.environment));
         Ok(Self {
             layers,
             mounts,
             executable: function.executable.clone(),
             arguments: function.arguments.clone(),
-            environment: function.environment.iter().map(|(k, v)| format!("{k}={v}")).collect(),
+            environment: environment.iter().map(|(k, v)| format!("{k}={v}")).collect(),
             working_directory: function.working_directory.clone(),
             stdin: spec.stdin.as_ref().map(resolve::value).transpose()?,
             outputs: spec.outputs.values().map(|output| output.path.clone()).collect(),

@@ -27,7 +27,7 @@ fn step(name: &str, founder: &mut Membership) -> bool {
         }
         "redeem" => {
             let ticket = ticket(founder);
-            let redeemed = founder.commit(|it| it.redeem(ticket, PEER, ("a", false), NOW_S));
+            let redeemed = founder.commit(|it| it.redeem(ticket, PEER, ("a", None), NOW_S));
             redeemed.map(drop).map_err(|_| MembershipError::UnknownTicket)
         }
         "revoke" => founder.commit(|it| it.revoke(PEER, NOW_S)).map(drop),

@@ -3,7 +3,7 @@
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::admission::{Certificate, Grant, PeerRegistry as _};
+use mesh_protocol::wire::admission::{Certificate, Grant, PeerRegistry as _, Roles};
 use mesh_protocol::wire::roster::{Roster, RosterMember};
 use serde::{Deserialize, Serialize};
 
@@ -28,9 +28,20 @@ pub struct Member {
     pub seen_s: u64,
 }
 
-/// Returns true if no node has met the member for [`FORGOTTEN_AFTER`]: it is then forgotten.
+impl Member {
+    /// Returns true for an ephemeral worker. It dials the members itself, and stores no records, so that a hundred of
+    /// them need no connections among each other.
+    pub(in crate::net) fn is_guest(&self) -> bool {
+        let grant = &self.certificate.member.grant;
+        grant.is_ephemeral() && grant.roles == Roles::WORKER
+    }
+}
+
+/// Returns true if no node has met the member for [`FORGOTTEN_AFTER`], or an ephemeral one for as long as its leases
+/// last: it is then forgotten.
 fn is_absent(grant: &Grant, seen_s: u64, now_s: u64) -> bool {
-    seen_s.max(grant.issued_s).saturating_add(FORGOTTEN_AFTER.s()) <= now_s
+    let patience = if grant.is_ephemeral() { limits::CLAIM_TIMEOUT } else { FORGOTTEN_AFTER };
+    seen_s.max(grant.issued_s).saturating_add(patience.s()) <= now_s
 }
 
 impl Membership {
@@ -52,13 +63,14 @@ impl Membership {
         Ok(())
     }
 
-    /// Removes expired and absent members, and entries that have no effect any more.
-    pub fn forget_absent(&mut self, now_s: u64) {
+    /// Removes expired and absent members, and entries that have no effect any more. Returns the members.
+    pub fn forget_absent(&mut self, now_s: u64) -> Vec<PeerId> {
         let before = self.file.members.len() + self.file.farewells.len();
-        self.file.members.retain(|_, member| {
+        let absent = self.file.members.extract_if(.., |_, member| {
             let grant = &member.certificate.member.grant;
-            grant.expires_s > now_s && !is_absent(grant, member.seen_s, now_s)
+            grant.expires_s <= now_s || is_absent(grant, member.seen_s, now_s)
         });
+        let absent = absent.map(|(peer, _)| peer).collect();
         self.file
             .farewells
             .retain(|_, farewell| farewell.at_s.saturating_add(CERTIFICATE_LIFE.s()) > now_s);
@@ -67,6 +79,7 @@ impl Membership {
             .forgotten
             .retain(|_, since_s| since_s.saturating_add(FORGOTTEN_AFTER.s()) > now_s);
         self.is_dirty |= before != self.file.members.len() + self.file.farewells.len();
+        absent
     }
 
     /// Adds a member that has just shown its own certificate.
@@ -165,10 +178,10 @@ impl Membership {
 
     /// Records that a member is still connected.
     pub fn record_seen(&mut self, peer: PeerId, now_s: u64) {
-        if let Some(member) = self.file.members.get_mut(&peer)
-            && member.met_s.saturating_add(SEEN_STEP.s()) <= now_s
-        {
-            (member.met_s, member.seen_s) = (now_s, now_s);
+        let Some(member) = self.file.members.get_mut(&peer) else { return };
+        member.seen_s = now_s;
+        if member.met_s.saturating_add(SEEN_STEP.s()) <= now_s {
+            member.met_s = now_s;
             self.is_dirty = true;
         }
     }
@@ -180,15 +193,18 @@ impl Membership {
             addresses: own_addresses.clone(),
             seen_s: now_s,
         });
-        let others = self.file.members.values().map(|member| RosterMember {
-            certificate: member.certificate.clone(),
-            addresses: member.addresses.clone(),
-            seen_s: member.seen_s,
+        let others = self.file.members.values().filter(|member| !member.is_guest()).map(|member| {
+            RosterMember {
+                certificate: member.certificate.clone(),
+                addresses: member.addresses.clone(),
+                seen_s: member.seen_s,
+            }
         });
         Roster {
             members: own.chain(others).collect(),
             revocations: self.file.revocations.values().cloned().collect(),
             farewells: self.file.farewells.values().cloned().collect(),
+            note: None,
         }
     }
 }

@@ -53,6 +53,8 @@ pub struct Membership {
     mesh_key: Option<Key>,
     file: MembershipFile,
     is_dirty: bool,
+    /// Maximum life of an ephemeral node, which is never restarted.
+    lifetime: Option<Span>,
 }
 
 /// Returns the time of this machine's clock, in seconds since 1970.
@@ -80,18 +82,20 @@ impl Membership {
         Ok(membership)
     }
 
-    /// Prepares to join by a ticket. [`Membership::join_granted`] completes it.
+    /// Prepares to join by a ticket. [`Membership::join_granted`] completes it. A node with a `lifetime` is
+    /// ephemeral.
     pub fn invited(
         home: &Path,
         ticket: Ticket,
         name: &str,
-        is_ephemeral: bool,
+        lifetime: Option<Span>,
     ) -> Result<Self, MembershipError> {
         Self::refuse_second(home)?;
         let [node, _, path] = paths(home);
         let mut membership = Self::new(path, Key::load_or_create(&node)?, None, ticket.mesh, name);
         membership.file.ticket = Some(ticket);
-        membership.file.is_ephemeral = is_ephemeral;
+        membership.file.is_ephemeral = lifetime.is_some();
+        membership.lifetime = lifetime;
         membership.write()?;
         Ok(membership)
     }
@@ -106,7 +110,7 @@ impl Membership {
         if certified.is_some_and(|peer| peer.0 != node.public()) {
             return Err(MembershipError::WrongKey(node_path));
         }
-        Ok(Some(Self { path, node, mesh_key: key, file, is_dirty: false }))
+        Ok(Some(Self { path, node, mesh_key: key, file, is_dirty: false, lifetime: None }))
     }
 
     /// Removes the membership permanently, and the key of the mesh if it is here. The node keeps
@@ -139,7 +143,7 @@ impl Membership {
 
     fn new(path: PathBuf, node: Key, mesh_key: Option<Key>, mesh: MeshId, name: &str) -> Self {
         let file = MembershipFile::new(mesh, name);
-        Self { path, node, mesh_key, file, is_dirty: false }
+        Self { path, node, mesh_key, file, is_dirty: false, lifetime: None }
     }
 
     /// Returns the id of this node.
@@ -183,6 +187,11 @@ impl Membership {
     /// Returns true if this node will leave soon for good.
     pub fn is_ephemeral(&self) -> bool {
         self.file.is_ephemeral
+    }
+
+    /// Returns the maximum life of an ephemeral node.
+    pub(super) fn lifetime(&self) -> Option<Span> {
+        self.lifetime
     }
 
     /// Returns the current roles of a member; `None` if the peer is not a member.

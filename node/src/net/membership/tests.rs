@@ -5,7 +5,6 @@ use mesh_protocol::limits;
 use mesh_protocol::wire::admission::{Farewell, Refusal};
 
 use super::members::FORGOTTEN_AFTER;
-use super::tickets::EPHEMERAL_LIFE;
 use super::*;
 
 const NOW_S: u64 = 1_800_000_000;
@@ -30,7 +29,7 @@ fn redeem(
     name: &str,
     now_s: u64,
 ) -> Result<Certificate, Refusal> {
-    issuer.commit(|issuer| issuer.redeem(ticket, peer, (name, false), now_s))
+    issuer.commit(|issuer| issuer.redeem(ticket, peer, (name, None), now_s))
 }
 
 fn reopen(home: &Path) -> Membership {
@@ -62,7 +61,7 @@ fn only_a_current_admin_can_admit_members() {
     let homes = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let mut founder = Membership::found(homes[0].path(), "founder", NOW_S).unwrap();
     let ticket = invite(&mut founder, (Roles::ADMIN, 1, 100), NOW_S).unwrap();
-    let mut admin = Membership::invited(homes[1].path(), ticket.clone(), "admin", false).unwrap();
+    let mut admin = Membership::invited(homes[1].path(), ticket.clone(), "admin", None).unwrap();
     let early = invite(&mut admin, (Roles::MEMBER, 1, 100), NOW_S);
     assert!(matches!(early, Err(MembershipError::NotAdmin)));
     let own = redeem(&mut founder, ticket.secret.id(), admin.own(), "admin", NOW_S).unwrap();
@@ -96,8 +95,8 @@ fn a_home_can_join_another_mesh_only_after_leaving() {
     let again = Membership::found(homes[0].path(), "again", NOW_S);
     assert!(matches!(again, Err(MembershipError::Already(_))));
     // A ticket that was not redeemed can be replaced.
-    let one = Membership::invited(homes[1].path(), ticket.clone(), "one", false).unwrap();
-    let two = Membership::invited(homes[1].path(), ticket, "two", false).unwrap();
+    let one = Membership::invited(homes[1].path(), ticket.clone(), "one", None).unwrap();
+    let two = Membership::invited(homes[1].path(), ticket, "two", None).unwrap();
     assert_eq!((one.own(), two.name()), (two.own(), "two"));
     assert!(Membership::leave(homes[0].path()).unwrap());
     assert!(!Membership::leave(homes[0].path()).unwrap());
@@ -178,7 +177,7 @@ fn a_member_that_left_stays_out_until_it_is_admitted_again() {
     let mut founder = Membership::found(homes[0].path(), "founder", NOW_S).unwrap();
     let ticket = invite(&mut founder, (Roles::MEMBER, 2, 100), NOW_S).unwrap();
     let id = ticket.secret.id();
-    let mut other = Membership::invited(homes[1].path(), ticket, "other", false).unwrap();
+    let mut other = Membership::invited(homes[1].path(), ticket, "other", None).unwrap();
     let old = redeem(&mut founder, id, other.own(), "other", NOW_S).unwrap();
     other.join_granted(old.clone());
     assert!(founder.learn_member(old.clone(), &[], (NOW_S, NOW_S)));
@@ -255,16 +254,19 @@ fn an_ephemeral_node_gets_a_short_certificate() {
     let home = tempfile::tempdir().unwrap();
     let mut founder = Membership::found(home.path(), "founder", NOW_S).unwrap();
     let ticket = invite(&mut founder, (Roles::WORKER, 2, 100), NOW_S).unwrap().secret.id();
-    let life = |is_ephemeral, peer| {
-        let mut founder = founder.clone();
-        let certificate = founder.redeem(ticket, peer, ("a", is_ephemeral), NOW_S).unwrap();
+    let life = |lifetime| {
+        let certificate = founder.clone().redeem(ticket, PEER, ("a", lifetime), NOW_S).unwrap();
         certificate.member.grant.expires_s - NOW_S
     };
-    assert_eq!((life(true, PEER), life(false, OTHER)), (EPHEMERAL_LIFE.s(), CERTIFICATE_LIFE.s()));
-    let certificate = founder.redeem(ticket, PEER, ("a", true), NOW_S).unwrap();
+    assert_eq!(life(None), CERTIFICATE_LIFE.s());
+    assert_eq!(life(Some(Span::MAX)), limits::EPHEMERAL_LIFE.s());
+    assert_eq!(life(Some(Span::from_s(900))), 900 + limits::CLOCK_SKEW.s());
+    let certificate = founder.redeem(ticket, PEER, ("a", Some(Span::MAX)), NOW_S).unwrap();
     founder.learn_member(certificate, &[], (NOW_S, NOW_S));
-    founder.forget_absent(NOW_S + EPHEMERAL_LIFE.s());
-    assert_eq!(founder.members().count(), 0, "it has expired");
+    assert_eq!(founder.roster(vec![], NOW_S).members.len(), 1, "others need not know it");
+    founder.record_seen(PEER, NOW_S + 100);
+    assert_eq!(founder.forget_absent(NOW_S + 109), []);
+    assert_eq!(founder.forget_absent(NOW_S + 110), [PEER]);
 }
 
 #[test]
@@ -309,7 +311,7 @@ fn an_expired_admin_cannot_revoke() {
     let homes = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let mut founder = Membership::found(homes[0].path(), "founder", NOW_S).unwrap();
     let ticket = invite(&mut founder, (Roles::ADMIN, 1, 100), NOW_S).unwrap();
-    let mut admin = Membership::invited(homes[1].path(), ticket.clone(), "admin", false).unwrap();
+    let mut admin = Membership::invited(homes[1].path(), ticket.clone(), "admin", None).unwrap();
     let own = redeem(&mut founder, ticket.secret.id(), admin.own(), "admin", NOW_S).unwrap();
     admin.join_granted(own);
     let late = admin.commit(|admin| admin.revoke(PEER, NOW_S + CERTIFICATE_LIFE.s()));

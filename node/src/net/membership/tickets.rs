@@ -10,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{CERTIFICATE_LIFE, Membership, MembershipError};
 
-/// Validity of the certificate of an ephemeral node: a week.
-pub(super) const EPHEMERAL_LIFE: Span = Span::from_s(7 * 24 * 60 * 60);
-
 /// A ticket that can still admit machines.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TicketInfo {
@@ -99,7 +96,7 @@ impl Membership {
         &mut self,
         ticket: TicketId,
         peer: PeerId,
-        (name, is_ephemeral): (&str, bool),
+        (name, lifetime): (&str, Option<Span>),
         now_s: u64,
     ) -> Result<Certificate, Refusal> {
         let issued = self.file.issued.get(&ticket).ok_or(Refusal::UnknownTicket)?;
@@ -113,7 +110,8 @@ impl Membership {
             return Err(Refusal::TicketExpired);
         }
         let uses_left = issued.uses_left.checked_sub(1).ok_or(Refusal::TicketUsedUp)?;
-        let life = if is_ephemeral { EPHEMERAL_LIFE } else { CERTIFICATE_LIFE };
+        let life = lifetime
+            .map_or(CERTIFICATE_LIFE, |it| (it + limits::CLOCK_SKEW).min(limits::EPHEMERAL_LIFE));
         let mut grant = self.grant(peer, issued.roles, name, now_s, life);
         // Must be later than the farewell, even within the same second.
         grant.issued_s = grant.issued_s.max(left.map_or(0, |farewell| farewell.at_s + 1));

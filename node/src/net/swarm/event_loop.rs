@@ -11,7 +11,8 @@ use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::time::{Span, Time};
-use mesh_protocol::wire::admission::{Farewell, MeshId, Revocation};
+use mesh_protocol::wire::admission::{Farewell, MeshId, Refusal, Revocation};
+use mesh_protocol::wire::roster::Profile;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -51,6 +52,8 @@ pub(super) enum Command {
     Part(Box<Farewell>, oneshot::Sender<usize>),
     /// The owner removed this member from the list.
     Forgotten(PeerId),
+    /// Ask this ephemeral member to end.
+    Dismiss(PeerId),
     Peers(oneshot::Sender<Vec<MemberInfo>>),
     Closest(Target, oneshot::Sender<Closest>),
     Stop,
@@ -66,6 +69,8 @@ pub(super) struct Parts {
     pub(super) addresses: watch::Sender<Vec<String>>,
     /// Source of this node's revocation.
     pub(super) revoked_by: watch::Sender<Option<RevokedBy>>,
+    /// True once the issuer of its ticket has asked this node to end.
+    pub(super) dismissed: watch::Sender<bool>,
     pub(super) seed: u64,
     pub(super) mesh: MeshId,
 }
@@ -75,6 +80,7 @@ pub(super) struct Parts {
 pub(super) struct Connected {
     pub(super) round_trip: Option<Span>,
     pub(super) usage: Usage,
+    pub(super) profile: Option<Profile>,
 }
 
 /// State of the network.
@@ -99,6 +105,10 @@ pub(super) struct SwarmLoop {
     pub(super) queries: HashMap<QueryId, (Target, oneshot::Sender<Closest>)>,
     pub(super) external: Vec<String>,
     pub(super) peers_wanted: usize,
+    pub(super) profile: Option<Profile>,
+    pub(super) last_offer: Option<Vec<u8>>,
+    /// Members whose last connection failed because of their version.
+    pub(super) incompatible: BTreeMap<PeerId, Refusal>,
     roster_changes: mpsc::Receiver<RosterChanges>,
     started: Instant,
     ticks: usize,
@@ -147,6 +157,9 @@ impl SwarmLoop {
             roster_changes,
             external: config.external.clone(),
             peers_wanted: config.peers_wanted,
+            profile: config.profile.clone(),
+            last_offer: None,
+            incompatible: BTreeMap::new(),
             started: Instant::now(),
             ticks: 0,
             parts,
@@ -207,6 +220,7 @@ impl SwarmLoop {
                 if let Some(count) = self.incoming_rosters.get_mut(&from) {
                     *count -= 1;
                 }
+                self.incoming_rosters.retain(|_, count| *count > 0);
                 self.save_in_background();
             }
             LoopEvent::RosterTaskEnded(Some(RosterResult::NotSent(peer))) => {
@@ -226,18 +240,19 @@ impl SwarmLoop {
 
     fn on_housekeeping(&mut self) {
         let (own, now_s) = (self.own(), now_s());
-        let (lapsed, members) = {
+        let (absent, lapsed, members) = {
             let mut membership = self.parts.membership.lock();
             self.connected.keys().for_each(|peer| membership.record_seen(*peer, now_s));
-            membership.forget_absent(now_s);
+            let absent = membership.forget_absent(now_s);
             let is_no_member = |peer: &PeerId| membership.roles(*peer, now_s).is_none();
             let lapsed: Vec<PeerId> = self.connected.keys().copied().filter(is_no_member).collect();
             if membership.certificate().is_some() && is_no_member(&own) {
                 tracing::error!("this node was revoked, or its certificate has expired");
             }
             let members: Vec<PeerId> = membership.members().map(|(peer, _)| peer).collect();
-            (lapsed, members)
+            (absent, lapsed, members)
         };
+        absent.into_iter().for_each(|peer| self.remove_member(peer));
         lapsed.into_iter().for_each(|peer| self.disconnect(peer));
         self.schedule_dials(members);
         for peer in std::mem::take(&mut self.roster_retries) {

@@ -12,7 +12,7 @@ use mesh_protocol::codec::Message as _;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::admission::{Farewell, PeerRegistry, Refusal, Revocation, Roles};
-use mesh_protocol::wire::roster::Roster;
+use mesh_protocol::wire::roster::{Roster, RosterNote};
 use tokio::sync::oneshot;
 
 use super::super::identity::{Ed25519, from_libp2p, to_libp2p};
@@ -49,6 +49,10 @@ impl SwarmLoop {
             Command::Revoked(revocation) => self.announce_removals(vec![*revocation], vec![]),
             Command::Part(farewell, reply) => self.part(*farewell, reply),
             Command::Forgotten(peer) => self.remove_member(peer),
+            Command::Dismiss(peer) => self.send_roster(
+                peer,
+                Roster { note: Some(RosterNote::Dismissal), ..Roster::default() },
+            ),
             Command::Peers(reply) => drop(reply.send(self.peers())),
             Command::Closest(target, reply) => self.closest(target, reply),
             Command::Stop => (),
@@ -128,6 +132,7 @@ impl SwarmLoop {
             return self.disconnect(peer);
         }
         self.reconnect.forget(peer);
+        self.incompatible.remove(&peer);
         self.parts.joined.send_if_modified(|state| {
             let was = std::mem::replace(state, JoinState::Joined);
             was != JoinState::Joined
@@ -177,6 +182,8 @@ impl SwarmLoop {
         } else if !is_known {
             self.reconnect.forget(peer);
             self.neighbours.remove(&peer);
+        } else if let Some(refusal) = refusal(error).filter(|it| it.is_about_version()) {
+            self.incompatible.insert(peer, refusal);
         }
         for request in self.waiting.remove(&peer).unwrap_or_default() {
             let _ = request.reply.send(Err(OpenError::Gone));
@@ -302,23 +309,26 @@ impl SwarmLoop {
         let topic = topic(self.parts.mesh, &message.topic);
         let author = message.source.as_ref().and_then(from_libp2p);
         let Some((topic, from)) = topic.zip(author) else { return MessageAcceptance::Reject };
+        self.on_message(from, topic, message.data)
+    }
+
+    fn on_message(&mut self, from: PeerId, topic: Topic, message: Vec<u8>) -> MessageAcceptance {
         let Some(roles) = self.parts.membership.lock().roles(from, now_s()) else {
             // The author may be a member that this node does not know yet.
             return MessageAcceptance::Ignore;
         };
-        if message.data.len() > topic.bytes_max() {
+        if message.len() > topic.bytes_max() {
             return MessageAcceptance::Reject;
         }
         match topic {
             Topic::Offers if !roles.include(Roles::SUBMITTER) => MessageAcceptance::Ignore,
             Topic::Offers => {
                 if self.outbox.len() < GOSSIP_WAITING {
-                    let message = message.data;
                     self.outbox.push_back(NetworkEvent::Gossip { from, topic, message });
                 }
                 MessageAcceptance::Accept
             }
-            Topic::Revocations => self.on_revocation(&message.data),
+            Topic::Revocations => self.on_revocation(&message),
         }
     }
 
@@ -333,7 +343,27 @@ impl SwarmLoop {
         MessageAcceptance::Accept
     }
 
+    fn on_note(&mut self, from: PeerId, note: RosterNote) {
+        match note {
+            RosterNote::Introduction(profile, offer) => {
+                self.connected.entry(from).and_modify(|it| it.profile = Some(profile));
+                if let Some(offer) = offer {
+                    self.on_message(from, Topic::Offers, offer);
+                }
+            }
+            RosterNote::Dismissal => {
+                let membership = self.parts.membership.lock();
+                if membership.is_ephemeral()
+                    && membership.ticket().is_some_and(|it| it.issuer == from)
+                {
+                    self.parts.dismissed.send_replace(true);
+                }
+            }
+        }
+    }
+
     pub(super) fn on_roster_changes(&mut self, changes: RosterChanges) {
+        changes.note.into_iter().for_each(|(from, note)| self.on_note(from, note));
         self.announce_removals(changes.revocations, changes.farewells);
         let now = self.now();
         for peer in &changes.members {
@@ -383,7 +413,8 @@ impl SwarmLoop {
     }
 
     /// Disconnects a member, and does not dial it again.
-    fn remove_member(&mut self, peer: PeerId) {
+    pub(super) fn remove_member(&mut self, peer: PeerId) {
+        self.incompatible.remove(&peer);
         self.reconnect.forget(peer);
         self.remove_route(peer);
         self.disconnect(peer);
@@ -411,6 +442,9 @@ impl SwarmLoop {
     }
 
     fn publish(&mut self, topic: Topic, message: Vec<u8>) {
+        if topic == Topic::Offers {
+            self.last_offer = Some(message.clone());
+        }
         let name = name(self.parts.mesh, topic);
         let gossip = &mut self.parts.swarm.behaviour_mut().gossip;
         // Gossip depends on the members that forward it.
@@ -471,7 +505,9 @@ impl SwarmLoop {
     pub(super) fn send_full_roster(&mut self, peer: PeerId) {
         let addresses = self.own_addresses();
         let roster = self.parts.membership.lock().roster(addresses, now_s());
-        self.send_roster(peer, roster);
+        let note =
+            self.profile.clone().map(|it| RosterNote::Introduction(it, self.last_offer.clone()));
+        self.send_roster(peer, Roster { note, ..roster });
     }
 
     fn send_roster(&mut self, peer: PeerId, roster: Roster) {
@@ -528,6 +564,8 @@ impl SwarmLoop {
             MemberInfo {
                 is_connected: connected.is_some(),
                 round_trip: connected.and_then(|connected| connected.round_trip),
+                profile: connected.and_then(|connected| connected.profile.clone()),
+                incompatibility: self.incompatible.get(&peer).copied(),
                 ..MemberInfo::disconnected(peer, member)
             }
         });

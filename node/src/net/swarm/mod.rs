@@ -25,6 +25,7 @@ use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{
     MeshId, PeerRegistry as _, Refusal, Revocation, Roles, Secret, Ticket, TicketId,
 };
+use mesh_protocol::wire::roster::Profile;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -69,6 +70,8 @@ pub struct SwarmConfig {
     pub peers_wanted: usize,
     /// Interval of gossipsub's heartbeat.
     pub gossip_heartbeat: Span,
+    /// Description of this node for the members that connect.
+    pub profile: Option<Profile>,
 }
 
 impl Default for SwarmConfig {
@@ -82,6 +85,7 @@ impl Default for SwarmConfig {
             backoff_max: limits::BACKOFF_MAX,
             peers_wanted: limits::PEERS_WANTED,
             gossip_heartbeat: Span::from_s(1),
+            profile: None,
         }
     }
 }
@@ -162,6 +166,12 @@ pub struct MemberInfo {
     pub met_s: u64,
     /// Last time that any node met it, as far as this node knows, in seconds since 1970.
     pub seen_s: u64,
+    /// True if it will soon leave for good.
+    pub is_ephemeral: bool,
+    /// Its description of itself, while it is connected.
+    pub profile: Option<Profile>,
+    /// Reason why its version cannot connect to this one.
+    pub incompatibility: Option<Refusal>,
 }
 
 impl MemberInfo {
@@ -177,6 +187,9 @@ impl MemberInfo {
             round_trip: None,
             met_s: member.met_s,
             seen_s: member.seen_s,
+            is_ephemeral: grant.is_ephemeral(),
+            profile: None,
+            incompatibility: None,
         }
     }
 }
@@ -203,6 +216,7 @@ pub struct SwarmHandle {
     addresses: watch::Receiver<Vec<String>>,
     joined: watch::Receiver<JoinState>,
     revoked_by: watch::Receiver<Option<RevokedBy>>,
+    dismissed: watch::Receiver<bool>,
 }
 
 /// Result of [`start`].
@@ -248,6 +262,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
     let (joined, joined_seen) = watch::channel(state);
     let (addresses, addresses_seen) = watch::channel(config.external.clone());
     let (revoked_by, revoked_seen) = watch::channel(None);
+    let (dismissed, dismissed_seen) = watch::channel(false);
     let seed = u64::from_le_bytes(random().map_err(StartError::Random)?);
     let shared_membership = membership.clone();
     let parts = Parts {
@@ -258,6 +273,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
         joined,
         addresses,
         revoked_by,
+        dismissed,
         seed,
         mesh,
     };
@@ -270,6 +286,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
         addresses: addresses_seen,
         joined: joined_seen,
         revoked_by: revoked_seen,
+        dismissed: dismissed_seen,
     };
     let patience = config.patience;
     let network = Arc::new(SwarmNetwork { own, commands: command_sender, patience });
@@ -471,6 +488,19 @@ impl SwarmHandle {
             Ok(Some(by)) => by,
             // The network ends, which the caller learns in another way.
             _ => std::future::pending().await,
+        }
+    }
+
+    /// Asks an ephemeral member that this node has admitted to end.
+    pub async fn dismiss(&self, peer: PeerId) {
+        let _ = self.commands.send(Command::Dismiss(peer)).await;
+    }
+
+    /// Waits until the issuer of its ticket asks this ephemeral node to end. Cancel-safe.
+    pub async fn wait_for_dismissal(&self) {
+        if self.dismissed.clone().wait_for(|it| *it).await.is_err() {
+            // The network ends, which the caller learns in another way.
+            std::future::pending().await
         }
     }
 

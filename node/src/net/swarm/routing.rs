@@ -15,10 +15,16 @@ const QUERIES: usize = 64;
 
 impl SwarmLoop {
     pub(super) fn closest(&mut self, target: Target, reply: oneshot::Sender<Closest>) {
-        let members = self.parts.membership.lock().members().count();
-        let are_all = members <= self.peers_wanted;
+        let members: Vec<PeerId> = {
+            let membership = self.parts.membership.lock();
+            membership.members().filter(|(_, it)| !it.is_guest()).map(|(peer, _)| peer).collect()
+        };
+        let are_all = members.len() <= self.peers_wanted;
         if are_all || self.queries.len() >= QUERIES {
-            let peers = if are_all { self.connected.keys().copied().collect() } else { vec![] };
+            let peers = members
+                .into_iter()
+                .filter(|it| are_all && self.connected.contains_key(it))
+                .collect();
             // The caller may have stopped waiting.
             return drop(reply.send(Closest { target, peers, are_all }));
         }
@@ -70,6 +76,9 @@ impl SwarmLoop {
     /// Adds a member with known addresses to the routing table.
     pub(super) fn add_route(&mut self, peer: PeerId) {
         let Some(name) = to_libp2p(peer) else { return };
+        if self.parts.membership.lock().member(peer).is_some_and(|it| it.is_guest()) {
+            return;
+        }
         for address in self.addresses_of(peer) {
             self.parts.swarm.behaviour_mut().kad.add_address(&name, address);
         }

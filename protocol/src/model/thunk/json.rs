@@ -26,6 +26,7 @@ use serde::de::{Error as _, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use thiserror::Error;
 
+use super::demands::{Devices, Isolation};
 use super::spec::{Function, Input, InputMode, Limits, Output, Platform, Source, ThunkSpec};
 use super::{Thunk, ThunkError};
 use crate::codec::CodecError;
@@ -45,6 +46,9 @@ pub enum JsonError {
     /// No platform is given, and this machine cannot run thunks.
     #[error("`limits.platform` is missing, and this machine has no platform that runs thunks")]
     Platform,
+    /// No driver is known for a kind of device.
+    #[error("{0}")]
+    Driver(String),
     /// A `T…` name has no tag, so it does not name an output.
     #[error("{0} names a whole thunk; name one of its outputs as T…#tag")]
     Untagged(String),
@@ -169,6 +173,20 @@ struct JsonLimits {
     cpus: Option<u16>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     platform: Option<Platform>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    isolation: Option<Isolation>,
+    #[serde(default, deserialize_with = "distinct", skip_serializing_if = "BTreeMap::is_empty")]
+    devices: Devices,
+}
+
+/// Adds a driver to each kind of device that has none, or returns the reason why there is none.
+type AddDrivers<'a> = &'a dyn Fn(Devices) -> Result<Devices, String>;
+
+/// State of reading a thunk and its nested ones.
+struct Reader<'a> {
+    /// Content of the inputs that the text contains.
+    contents: Vec<Vec<u8>>,
+    add_drivers: AddDrivers<'a>,
 }
 
 fn yes() -> bool {
@@ -231,19 +249,19 @@ fn text_of(source: &Source) -> String {
 }
 
 impl JsonInput {
-    /// Returns the input, and adds content that the text contains to `contents`.
-    fn read(self, contents: &mut Vec<Vec<u8>>) -> Result<Input, JsonError> {
+    /// Returns the input, and adds content that the text contains to the reader.
+    fn read(self, reader: &mut Reader<'_>) -> Result<Input, JsonError> {
         let FullInput { source, mode, tag } = match self {
             Self::Short(text) => return Ok(Input { source: source_of(&text)?, mode: file() }),
             Self::Full(full) => full,
         };
         let mut value = |content: Vec<u8>| {
             let name = ValueName::of(&content);
-            contents.push(content);
+            reader.contents.push(content);
             Source::Value(name)
         };
         let source = match source {
-            JsonSource::Thunk(json) => Source::Output(nested(*json, tag, contents)?),
+            JsonSource::Thunk(json) => Source::Output(nested(*json, tag, reader)?),
             _ if tag.is_some() => return Err(JsonError::Tag("the source is no thunk".to_owned())),
             JsonSource::Value(name) => Source::Value(name),
             JsonSource::Output(output) => Source::Output(output),
@@ -254,13 +272,13 @@ impl JsonInput {
     }
 }
 
-/// Adds a thunk to `contents`, and returns its output with this tag, or else its primary one.
+/// Adds a thunk to the reader, and returns its output with this tag, or else its primary one.
 fn nested(
     json: JsonThunk,
     tag: Option<Tag>,
-    contents: &mut Vec<Vec<u8>>,
+    reader: &mut Reader<'_>,
 ) -> Result<OutputRef, JsonError> {
-    let thunk = Thunk::from_form(json, contents)?;
+    let thunk = Thunk::from_form(json, reader)?;
     let outputs = &thunk.spec().outputs;
     let tag =
         tag.or_else(|| thunk.primary_output().cloned()).filter(|tag| outputs.contains_key(tag));
@@ -268,31 +286,34 @@ fn nested(
         JsonError::Tag(Vec::from_iter(outputs.keys().map(Tag::as_str)).join(", "))
     })?;
     let (thunk, bytes) = thunk.encode()?;
-    contents.push(bytes);
+    reader.contents.push(bytes);
     Ok(OutputRef { thunk, tag })
 }
 
 impl Thunk {
     /// Parses the JSON form. All inputs must be names.
     pub fn from_json(text: &str) -> Result<Self, JsonError> {
-        match Self::with_contents(text)? {
+        match Self::with_contents(text, &Ok)? {
             (thunk, contents) if contents.is_empty() => Ok(thunk),
             _ => Err(JsonError::Content),
         }
     }
 
     /// Parses the JSON form. Returns the thunk, and the content of the inputs that the text contains. The
-    /// caller has to store that before the thunk can run.
-    pub fn with_contents(text: &str) -> Result<(Self, Vec<Vec<u8>>), JsonError> {
+    /// caller has to store that before the thunk can run. `add_drivers` completes the names of devices.
+    pub fn with_contents(
+        text: &str,
+        add_drivers: AddDrivers<'_>,
+    ) -> Result<(Self, Vec<Vec<u8>>), JsonError> {
         let json: JsonThunk = serde_json::from_str(text)?;
-        let mut contents = Vec::new();
-        let thunk = Self::from_form(json, &mut contents)?;
-        Ok((thunk, contents))
+        let mut reader = Reader { contents: Vec::new(), add_drivers };
+        let thunk = Self::from_form(json, &mut reader)?;
+        Ok((thunk, reader.contents))
     }
 
-    fn from_form(json: JsonThunk, contents: &mut Vec<Vec<u8>>) -> Result<Self, JsonError> {
-        let stdin = json.stdin.map(|given| given.read(contents)).transpose()?;
-        let inputs = json.inputs.into_iter().map(|(path, given)| Ok((path, given.read(contents)?)));
+    fn from_form(json: JsonThunk, reader: &mut Reader<'_>) -> Result<Self, JsonError> {
+        let stdin = json.stdin.map(|given| given.read(reader)).transpose()?;
+        let inputs = json.inputs.into_iter().map(|(path, given)| Ok((path, given.read(reader)?)));
         let output = |output| match output {
             Form::Short(path) => Output::required(path),
             Form::Full(FullOutput { path, required, dynamic }) => {
@@ -317,6 +338,8 @@ impl Thunk {
                 memory_bytes: json.limits.memory_bytes,
                 cpus: json.limits.cpus.unwrap_or(1),
                 platform,
+                isolation: json.limits.isolation.unwrap_or(Isolation::Bare),
+                devices: (reader.add_drivers)(json.limits.devices).map_err(JsonError::Driver)?,
             },
         };
         Ok(Self::try_from(spec)?)
@@ -358,6 +381,8 @@ impl Thunk {
                 memory_bytes: spec.limits.memory_bytes,
                 cpus: Some(spec.limits.cpus),
                 platform: Some(spec.limits.platform),
+                isolation: Some(spec.limits.isolation).filter(|it| *it > Isolation::Bare),
+                devices: spec.limits.devices.clone(),
             },
         };
         Ok(if pretty { serde_json::to_string_pretty(&json) } else { serde_json::to_string(&json) }?)

@@ -8,12 +8,14 @@
 //! A `Thunk` is valid by construction: it is made from a [`ThunkSpec`] through `TryFrom`, or
 //! decoded from bytes, which applies the same checks.
 
+mod demands;
 mod json;
 mod spec;
 mod stream;
 mod validate;
 
 pub use super::reduction::{OutputObject, Reduction, Usage};
+pub use demands::{DeviceCounts, Devices, Isolation, are_valid_devices};
 pub use json::JsonError;
 pub use spec::{Function, Input, InputMode, Limits, Output, Platform, Source, ThunkSpec};
 pub use stream::{KeptStream, is_cut};

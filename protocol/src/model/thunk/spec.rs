@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::demands::{Devices, EncodedLimits, Isolation};
 use crate::limits;
 use crate::name::{OutputRef, Tag, ValueName};
 use crate::path::AbsPath;
@@ -89,6 +90,7 @@ pub struct Output {
 
 /// Resource limits of a job. A job that exceeds them is killed.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(from = "EncodedLimits", into = "EncodedLimits")]
 pub struct Limits {
     /// Maximum wall time, in milliseconds.
     pub timeout_ms: u64,
@@ -98,6 +100,10 @@ pub struct Limits {
     pub cpus: u16,
     /// Platform that can run the job.
     pub platform: Platform,
+    /// Weakest isolation in which the job may run.
+    pub isolation: Isolation,
+    /// Devices that the job has for itself.
+    pub devices: Devices,
 }
 
 /// The platform for which a thunk's executable was built.
@@ -125,7 +131,14 @@ impl Platform {
 impl Limits {
     /// Returns the default limits: one day, one core, unlimited memory.
     pub fn for_platform(platform: Platform) -> Self {
-        Self { timeout_ms: limits::TIMEOUT_DEFAULT.ms(), memory_bytes: None, cpus: 1, platform }
+        Self {
+            timeout_ms: limits::TIMEOUT_DEFAULT.ms(),
+            memory_bytes: None,
+            cpus: 1,
+            platform,
+            isolation: Isolation::Bare,
+            devices: Devices::new(),
+        }
     }
 }
 

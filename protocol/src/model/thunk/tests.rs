@@ -139,7 +139,7 @@ fn json_can_contain_the_content_of_inputs() {
     let text = r#"{"source": {"text": "é\n"}}"#;
     let program = r#"{"source": {"base64": "AP8="}, "mode": "executable"}"#;
     let given = json(text, program, text);
-    let (thunk, mut contents) = Thunk::with_contents(&given).unwrap();
+    let (thunk, mut contents) = Thunk::with_contents(&given, &Ok).unwrap();
     contents.sort();
     assert_eq!(contents, [&[0, 255][..], "é\n".as_bytes(), "é\n".as_bytes()]);
     let name = |bytes: &[u8]| format!("\"{}\"", ValueName::of(bytes));
@@ -150,7 +150,7 @@ fn json_can_contain_the_content_of_inputs() {
     // A caller without a store refuses content, which would be lost.
     assert!(matches!(Thunk::from_json(&given), Err(JsonError::Content)));
     let wrong = json(r#"{"source": {"base64": "?"}}"#, program, text);
-    assert!(Thunk::with_contents(&wrong).unwrap_err().to_string().contains("`base64`"));
+    assert!(Thunk::with_contents(&wrong, &Ok).unwrap_err().to_string().contains("`base64`"));
 }
 
 fn any_path() -> impl Strategy<Value = AbsPath> {

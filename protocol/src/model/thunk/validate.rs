@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
-use super::Thunk;
 use super::spec::{Function, InputMode, ThunkSpec};
+use super::{Thunk, are_valid_devices};
 use crate::limits;
 use crate::path::{AbsPath, ancestors};
 use crate::tree::is_link_target;
@@ -52,6 +52,12 @@ pub enum ThunkError {
     /// A time or core limit is zero, or above its maximum.
     #[error("limit `{0}` is zero or too large")]
     Limit(&'static str),
+    /// The devices are not valid.
+    #[error(
+        "`devices` must map at most {} names of the form VENDOR/CLASS@DRIVER to numbers above 0",
+        limits::DEVICE_KINDS
+    )]
+    Devices,
     /// A dependency has not been reduced, or its value has the wrong type.
     #[error("{0} reads an output that has not been reduced to a value")]
     Unreduced(String),
@@ -125,6 +131,9 @@ fn check_limits(spec: &ThunkSpec) -> Result<(), ThunkError> {
     }
     if given.cpus == 0 {
         return Err(ThunkError::Limit("cpus"));
+    }
+    if !are_valid_devices(&given.devices) {
+        return Err(ThunkError::Devices);
     }
     Ok(())
 }

@@ -65,8 +65,8 @@ pub enum Input {
     Fetched(JobKey, Result<Arc<Thunk>, Failure>),
     /// The run of a job ended.
     Ended(JobKey, Result<SignedReduction, Failure>, Vec<InlineObject>),
-    /// Accept no more leases, finish running jobs, and hand back the others.
-    Drain,
+    /// Accept no more leases, and hand back the jobs that do not run, or do not end within this time.
+    Drain(Span),
 }
 
 /// Effect for the driver to perform.
@@ -178,8 +178,8 @@ impl Claims {
             Input::Closed(stream) => self.drop_stream(now, stream, effects),
             Input::Fetched(job, fetched) => self.on_fetched(now, job, fetched, effects),
             Input::Ended(job, end, objects) => self.on_ended(now, job, end, objects, effects),
-            Input::Drain => {
-                self.drain.get_or_insert(now + limits::DRAIN_TIMEOUT);
+            Input::Drain(grace) => {
+                self.drain = self.drain.into_iter().chain([now + grace]).min();
             }
         }
         self.reschedule(now, effects);

@@ -14,12 +14,7 @@ use crate::thunk::{
 use crate::wire::claim::Timeline;
 use crate::wire::offer::ResourceClass;
 
-const MACHINE: Capabilities = Capabilities {
-    platform: Platform::X86_64Linux,
-    cores: 8,
-    memory_mib: 1024,
-    speed_permille: 1000,
-};
+const MACHINE: Capabilities = Capabilities::new(Platform::X86_64Linux, 8, 1024);
 
 fn thunk(cpus: u16) -> Arc<Thunk> {
     let path = |text: &str| text.parse::<AbsPath>().unwrap();
@@ -89,8 +84,7 @@ impl Bench {
     }
 
     fn offer(&mut self, from: u8) -> &mut Self {
-        let class =
-            ResourceClass { platform: Platform::X86_64Linux, cores: 1, memory_mib_log2: None };
+        let class = ResourceClass::for_platform(Platform::X86_64Linux);
         self.offers += 1;
         let ready = BTreeMap::from([(class, 100)]);
         let offer = Offer { number: self.offers, ready, trees: BTreeSet::new() };
@@ -367,7 +361,7 @@ fn draining_finishes_running_jobs_in_time_and_hands_back_the_others() {
         bench.offer(1).pass(limits::CLAIM_SPREAD);
         let (runs, waits) = (bench.lease(0), bench.lease(0));
         bench.fetch(runs, 1).fetch(waits, 1).take();
-        bench.handle(Input::Drain);
+        bench.handle(Input::Drain(limits::DRAIN_TIMEOUT));
         let back = |job: JobKey| {
             Effect::Send(StreamId(0), FromWorker::HandBack(BTreeSet::from([job.lease])))
         };

@@ -129,12 +129,7 @@ mod tests {
     use crate::thunk::Platform;
     use crate::wire::claim::{Capabilities, Window};
 
-    const MACHINE: Capabilities = Capabilities {
-        platform: Platform::X86_64Linux,
-        cores: 4,
-        memory_mib: 1024,
-        speed_permille: 1000,
-    };
+    const MACHINE: Capabilities = Capabilities::new(Platform::X86_64Linux, 4, 1024);
 
     fn claimant(now: Time, peer: Option<u8>) -> Claimant {
         let window = Window { slots: 4, prefetch: 1 };

@@ -8,6 +8,7 @@ use crate::sched::force::RunId;
 use crate::sched::placement::Candidate;
 use crate::sched::reputation::Trust;
 use crate::sched::speculation::Overview;
+use crate::thunk::DeviceCounts;
 use crate::time::{Span, Time};
 use crate::wire::claim::{FromRequester, LeaseId};
 use crate::wire::offer::ResourceClass;
@@ -129,6 +130,7 @@ impl Leases {
         let claimant = self.claimants.get(&claimant_id)?;
         let suits = |class: ResourceClass, run: RunId| {
             claimant.has_room(claimant.cores_of(class.cores), bound)
+                && self.has_devices(claimant, class)
                 && !self.is_avoided(now, run, claimant_id)
         };
         let positions = self.ready_queues.first_for(&claimant.capabilities, suits);
@@ -156,6 +158,17 @@ impl Leases {
         positions.get(chosen).or(positions.first()).map(|(_, _, run)| *run)
     }
 
+    /// Returns true if the leases of a claimant leave it the devices for a thunk of this class.
+    fn has_devices(&self, claimant: &Claimant, class: ResourceClass) -> bool {
+        let granted = claimant.leases.iter().filter_map(|lease| self.granted.get(lease));
+        let tasks = granted.filter_map(|granted| self.tasks.get(&granted.run));
+        let all = claimant.capabilities.devices;
+        class.devices == DeviceCounts::NONE
+            || tasks
+                .fold(all, |left, task| left.without(&task.class.devices))
+                .include(&class.devices)
+    }
+
     /// Returns true if the thunk failed on that claimant, and another one could run it.
     pub(super) fn is_avoided(&self, now: Time, run: RunId, claimant_id: ClaimantId) -> bool {
         let Some(task) = self.tasks.get(&run) else { return false };
@@ -164,9 +177,7 @@ impl Leases {
         let could = |claimant: &Claimant| {
             let trusted = !matches!(self.reputations.trust(now, claimant.peer), Trust::Nothing(_));
             let machine = &claimant.capabilities;
-            trusted
-                && claimant.window.slots > 0
-                && task.class.fits(machine.platform, machine.memory_mib)
+            trusted && claimant.window.slots > 0 && task.class.fits(machine)
         };
         peers.contains(&peer)
             && self.claimants.values().any(|other| !peers.contains(&other.peer) && could(other))
@@ -385,8 +396,9 @@ impl Leases {
         let is_theirs =
             |lease| self.granted.get(lease).is_some_and(|held| held.claimant == claimant_id);
         !task.leases.iter().any(is_theirs)
-            && task.class.fits(machine.platform, machine.memory_mib)
+            && task.class.fits(machine)
             && claimant.has_room(claimant.cores_of(task.class.cores), bound)
+            && self.has_devices(claimant, task.class)
             && !self.is_avoided(now, granted.run, claimant_id)
     }
 }

@@ -56,7 +56,7 @@ use crate::sched::level::Level;
 use crate::sched::placement::{CriticalPath, Placement};
 use crate::sched::reputation::{Reputations, Trust};
 use crate::sched::speculation::{Speculation, Stragglers};
-use crate::thunk::{OutputObject, Reduction, Thunk};
+use crate::thunk::{Isolation, OutputObject, Reduction, Thunk};
 use crate::time::{Span, Time};
 use crate::wire::claim::{
     Capabilities, FromRequester, FromWorker, LeaseFailure, LeaseId, Open, Receipt, SignedReduction,
@@ -234,11 +234,17 @@ pub struct LeasePolicy {
     /// Decides which runs get a second copy: see
     /// [`SpeculationName`](crate::sched::speculation::SpeculationName).
     pub speculation: Box<dyn Speculation>,
+    /// Weakest isolation in which thunks may run, whatever they demand themselves.
+    pub isolation: Isolation,
 }
 
 impl Default for LeasePolicy {
     fn default() -> Self {
-        Self { placement: Box::new(CriticalPath), speculation: Box::new(Stragglers) }
+        Self {
+            placement: Box::new(CriticalPath),
+            speculation: Box::new(Stragglers),
+            isolation: Isolation::Bare,
+        }
     }
 }
 
@@ -430,7 +436,8 @@ impl Leases {
     fn on_ready(&mut self, run: RunId, name: ThunkName, thunk: Arc<Thunk>, level: Level) {
         let order = self.next_order;
         self.next_order += 1;
-        let class = ResourceClass::of(&thunk.spec().limits);
+        let mut class = ResourceClass::of(&thunk.spec().limits);
+        class.isolation = class.isolation.max(self.policy.isolation);
         let input_bytes = ready_queues::input_bytes(&thunk);
         let queue_position = (self.policy.placement.key(level, order, input_bytes), order, run);
         let heavy = ready_queues::heavy_inputs(&thunk);

@@ -66,7 +66,7 @@ impl ReadyQueues {
     ) -> Vec<QueuePosition> {
         let mut found: Vec<QueuePosition> = Vec::new();
         for (class, queue) in &self.queues {
-            if class.fits(machine.platform, machine.memory_mib) {
+            if class.fits(machine) {
                 // Unwanted thunks are rare (they failed there before). The search is bounded
                 // nevertheless.
                 let seen = queue.iter().take(4 * limits::LEASE_CHOICE);

@@ -1,10 +1,14 @@
-//! Data for speculation policies: the state of all runs, and the progress of each one.
+//! Data for the policies of speculation and bursts: the state of all runs, and the progress of each one.
 
 use super::{ActiveLease, Leases};
 use crate::limits;
 use crate::peer::PeerId;
+use crate::sched::burst::Backlog;
 use crate::sched::speculation::{Overview, RunProgress};
-use crate::time::Time;
+use crate::time::{Span, Time};
+
+/// Number of thunks whose run times stand for those of a backlog.
+const SAMPLE: usize = 256;
 
 /// The current batch: thunks that became ready without a pause.
 #[derive(Debug, Default)]
@@ -15,6 +19,23 @@ pub(super) struct ThunkBatch {
 }
 
 impl Leases {
+    /// Returns the unfinished work, and the slots of all claimants.
+    pub fn backlog(&self, now: Time) -> Backlog {
+        // Until a thunk of a kind has ended, the longest run so far is all that is known.
+        let started = self.granted.values().filter_map(|granted| granted.started).min();
+        let unknown = (now - started.unwrap_or(now)).max(limits::LATE_RUN_TIME_MIN);
+        let sample = self.tasks.values().take(SAMPLE).map(|task| {
+            let times = self.run_times.get(&task.thunk.spec().function.executable);
+            if times.runs == 0 { unknown } else { times.mean }
+        });
+        let members = self.claimants.values();
+        Backlog {
+            thunks: self.tasks.len() as u64,
+            run_time: sample.sum::<Span>() / self.tasks.len().clamp(1, SAMPLE) as u64,
+            slots: members.map(|claimant| claimant.window.slots).fold(0, u32::saturating_add),
+        }
+    }
+
     pub(super) fn overview(&self, now: Time) -> Overview {
         let slots = self.claimants.values().map(|claimant| claimant.window.slots);
         let copies = self.tasks.values().filter(|task| task.leases.len() > 1).count();

@@ -13,12 +13,7 @@ use crate::thunk::{
 };
 use crate::wire::claim::Timeline;
 
-const MACHINE: Capabilities = Capabilities {
-    platform: Platform::X86_64Linux,
-    cores: 4,
-    memory_mib: 1024,
-    speed_permille: 1000,
-};
+const MACHINE: Capabilities = Capabilities::new(Platform::X86_64Linux, 4, 1024);
 
 fn path(text: &str) -> AbsPath {
     text.parse().unwrap()
@@ -855,7 +850,7 @@ fn stopped_runs_are_cancelled_everywhere_without_a_result() {
 
 #[test]
 fn a_lease_costs_the_same_for_any_number_of_ready_thunks() {
-    let policy = LeasePolicy { placement: Box::new(Fifo), speculation: Box::new(Stragglers) };
+    let policy = LeasePolicy { placement: Box::new(Fifo), ..LeasePolicy::default() };
     let mut bench = Bench { leases: Leases::new(policy, MACHINE), ..Bench::new() };
     for i in 0..5_000 {
         bench.ready(&i.to_string());
@@ -872,4 +867,40 @@ fn a_lease_costs_the_same_for_any_number_of_ready_thunks() {
     assert_eq!(order.len(), 5_000);
     assert_eq!(order[4_999], thunk("4999", "tree").encode().unwrap().0);
     assert!(bench.leases.granted.is_empty() && bench.leases.tasks.is_empty());
+}
+
+#[test]
+fn thunks_go_only_to_claimants_with_their_isolation_and_a_free_device() {
+    use crate::thunk::{DeviceCounts, Devices};
+    let gpus = |count| Devices::from([("a/gpu@1".to_owned(), count)]);
+    let leased = |of_requester, of_thunk, devices: Devices, capabilities| {
+        let policy = LeasePolicy { isolation: of_requester, ..LeasePolicy::default() };
+        let mut bench = Bench { leases: Leases::new(policy, MACHINE), ..Bench::new() };
+        for run in 0..3 {
+            let mut spec = ThunkSpec::from(thunk(&run.to_string(), "tree"));
+            (spec.limits.isolation, spec.limits.devices) = (of_thunk, devices.clone());
+            let thunk = Arc::new(Thunk::try_from(spec).unwrap());
+            let (name, level) =
+                (thunk.encode().unwrap().0, Level { thunks: 1, run_time: Span::ZERO });
+            bench.send(Input::Ready { run: RunId(run), name, thunk, level });
+        }
+        let open =
+            Open { capabilities, window: Window { slots: 4, prefetch: 1 }, holds: BTreeSet::new() };
+        bench.send(Input::Opened(StreamId(1), peer(1), open)).leases.load().0
+    };
+    let [bare, container, sandbox] = Isolation::ALL.map(|(_, level)| level);
+    let contained = Capabilities { isolation: container, ..MACHINE };
+    assert_eq!(leased(container, bare, Devices::new(), contained), 3);
+    assert_eq!(leased(sandbox, bare, Devices::new(), contained), 0);
+    assert_eq!(leased(bare, sandbox, Devices::new(), contained), 0);
+    assert_eq!(leased(bare, bare, gpus(1), MACHINE), 0);
+    assert_eq!(
+        leased(
+            bare,
+            bare,
+            gpus(1),
+            Capabilities { devices: DeviceCounts::of(&gpus(2)), ..MACHINE }
+        ),
+        2
+    );
 }

@@ -50,7 +50,6 @@ impl CoreLimits {
 
 /// Input of the state machine.
 #[derive(Debug)]
-#[expect(clippy::large_enum_variant, reason = "it is passed on at once and never stored")]
 pub enum Input {
     /// An input for the node's own work. The driver must not set its slots.
     Lease(lease::Input),

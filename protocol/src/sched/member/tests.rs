@@ -10,12 +10,7 @@ use crate::sched::level::Level;
 use crate::thunk::{Function, Limits, Output, Platform, Thunk, ThunkSpec};
 use crate::wire::claim::{FromRequester, Lease, LeaseId};
 
-const ME: Capabilities = Capabilities {
-    platform: Platform::X86_64Linux,
-    cores: 8,
-    memory_mib: 1024,
-    speed_permille: 1000,
-};
+const ME: Capabilities = Capabilities::new(Platform::X86_64Linux, 8, 1024);
 
 const OTHER: PeerId = PeerId([1; 32]);
 

@@ -218,7 +218,7 @@ impl OfferTable {
     ) -> Option<PeerId> {
         let mut able: Vec<(&PeerId, &Listed, Span)> = Vec::new();
         for (peer, listed) in &self.offers {
-            let fits = |class: &ResourceClass| class.fits(machine.platform, machine.memory_mib);
+            let fits = |class: &ResourceClass| class.fits(machine);
             let backing_off = self.backoffs.get(peer).is_some_and(|left| left.until > now);
             let live = listed.expires > now && !backing_off && !attached.contains(peer);
             if live && listed.offer.ready.keys().any(fits) {

@@ -4,7 +4,7 @@ use super::*;
 use crate::thunk::Platform;
 
 fn class() -> ResourceClass {
-    ResourceClass { platform: Platform::X86_64Linux, cores: 1, memory_mib_log2: None }
+    ResourceClass::for_platform(Platform::X86_64Linux)
 }
 
 fn unleased(count: u32) -> Input {
@@ -12,12 +12,7 @@ fn unleased(count: u32) -> Input {
     Input::UnleasedThunks(ready.into_iter().collect(), BTreeSet::new())
 }
 
-const MACHINE: Capabilities = Capabilities {
-    platform: Platform::X86_64Linux,
-    cores: 4,
-    memory_mib: 1024,
-    speed_permille: 1000,
-};
+const MACHINE: Capabilities = Capabilities::new(Platform::X86_64Linux, 4, 1024);
 
 /// Passes `inputs` to an offerer, continues for a while, and returns the published offers with
 /// their times, all in microseconds.

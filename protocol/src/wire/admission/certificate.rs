@@ -198,6 +198,11 @@ impl Grant {
         codec::encode(GRANT_FORMAT, self)
     }
 
+    /// Returns true if the member will soon leave for good.
+    pub fn is_ephemeral(&self) -> bool {
+        self.expires_s.saturating_sub(self.issued_s) <= limits::EPHEMERAL_LIFE.s()
+    }
+
     /// Checks that the grant is for this mesh and valid now.
     fn check(&self, mesh: MeshId, now_s: u64) -> Result<(), Refusal> {
         if self.mesh != mesh {

@@ -10,7 +10,7 @@ use super::{
     Certificate, FromDialer, FromListener, MeshId, Refusal, Secret, TicketId, Verifier,
     listener_proof,
 };
-use crate::codec::Message as _;
+use crate::codec::{CodecError, Message as _};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::time::{Span, Time};
@@ -50,8 +50,8 @@ pub enum Credentials {
         secret: Secret,
         /// Requested name of the new member.
         name: String,
-        /// True if the new member will leave soon for good.
-        is_ephemeral: bool,
+        /// Time after which an ephemeral member will have left for good; `None` for others.
+        lifetime: Option<Span>,
     },
 }
 
@@ -79,8 +79,8 @@ pub enum Output {
         ticket: TicketId,
         /// Requested name of the new member.
         name: String,
-        /// True if the new member will leave soon. Its certificate may expire early then.
-        is_ephemeral: bool,
+        /// Time after which an ephemeral member will have left for good; `None` for others.
+        lifetime: Option<Span>,
     },
     /// Admit the other end, after all messages are sent.
     Admitted {
@@ -213,9 +213,9 @@ impl Admission {
         let by_ticket = matches!(credentials, Credentials::Ticket { .. });
         let message = match credentials {
             Credentials::Certificate(certificate) => FromDialer::Certificate(certificate),
-            Credentials::Ticket { secret, name, is_ephemeral } => {
+            Credentials::Ticket { secret, name, lifetime } => {
                 let proof = secret.prove(mesh, &nonce, own, other);
-                FromDialer::Ticket { id: secret.id(), proof, name, is_ephemeral }
+                FromDialer::Ticket { id: secret.id(), proof, name, lifetime }
             }
         };
         let message = message.encode().map_err(|_| Refusal::Malformed)?;
@@ -264,7 +264,7 @@ impl Admission {
                 verified.inspect_err(|refusal| send_refusal(*refusal, out))?;
                 self.welcome(certificate, own, None, out)
             }
-            FromDialer::Ticket { id, proof, name, is_ephemeral } => {
+            FromDialer::Ticket { id, proof, name, lifetime } => {
                 let AdmissionContext { mesh, own: listener, other: dialer, .. } = self.context;
                 let secret = registry.secret(id).ok_or(Refusal::UnknownTicket)?;
                 let expected = secret.prove(mesh, nonce, dialer, listener);
@@ -275,7 +275,7 @@ impl Admission {
                     send_refusal(Refusal::Revoked, out);
                     return Err(Refusal::Revoked);
                 }
-                out.push(Output::Redeem { ticket: id, name, is_ephemeral });
+                out.push(Output::Redeem { ticket: id, name, lifetime });
                 Ok(AdmissionState::Granting { own })
             }
         }
@@ -313,7 +313,7 @@ impl Admission {
         out.push(Output::Refused(refusal));
     }
 
-    fn send(&mut self, message: Result<Vec<u8>, crate::codec::CodecError>, out: &mut Vec<Output>) {
+    fn send(&mut self, message: Result<Vec<u8>, CodecError>, out: &mut Vec<Output>) {
         match message {
             Ok(message) => out.push(Output::Send(message)),
             Err(_) => self.refuse(Refusal::Malformed, out),
@@ -322,7 +322,11 @@ impl Admission {
 }
 
 fn listener_message(bytes: &[u8]) -> Result<FromListener, Refusal> {
-    FromListener::decode(bytes).map_err(|_| Refusal::Malformed)
+    FromListener::decode(bytes).map_err(|error| match error {
+        CodecError::Version(theirs) if theirs < FromListener::FORMAT.magic[7] => Refusal::Older,
+        CodecError::Version(_) => Refusal::Newer,
+        _ => Refusal::Malformed,
+    })
 }
 
 fn send_refusal(refusal: Refusal, out: &mut Vec<Output>) {

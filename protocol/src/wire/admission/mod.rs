@@ -39,10 +39,12 @@ pub use ticket::{Secret, Ticket, TicketError, TicketId};
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
 use crate::peer::PeerId;
+use crate::time::Span;
 
-/// Format of the messages of both ends.
+/// Format of the messages of both ends. Its version is that of all protocols between nodes, and must be
+/// raised whenever one of them changes: nodes then refuse each other with a reason.
 const ADMISSION_FORMAT: Format =
-    Format { magic: *b"\x89MADMIT\x02", bytes_max: limits::ADMISSION_BYTES };
+    Format { magic: *b"\x89MADMIT\x03", bytes_max: limits::ADMISSION_BYTES };
 
 /// Description of a message that breaks a rule.
 const BROKEN: &str = "the message breaks the rules of the admission protocol";
@@ -130,9 +132,20 @@ pub enum Refusal {
         "it closed the connection without a reason: it does not know this node, is in another mesh, or is overloaded"
     )]
     Closed,
+    /// The peer has an earlier version of the protocols.
+    #[error("it runs an older version of mesh with another protocol; upgrade mesh there")]
+    Older,
+    /// The peer has a later version of the protocols.
+    #[error("it runs a newer version of mesh with another protocol; upgrade mesh on this machine")]
+    Newer,
 }
 
 impl Refusal {
+    /// Returns true if one of the two nodes has to be upgraded.
+    pub fn is_about_version(self) -> bool {
+        matches!(self, Self::Older | Self::Newer)
+    }
+
     /// Returns true if the refused peer may receive the reason: only peers that were members, or
     /// could become members.
     pub fn is_told(self) -> bool {
@@ -176,8 +189,8 @@ pub enum FromDialer {
         proof: [u8; 32],
         /// Requested name of the new member.
         name: String,
-        /// True if the new member will leave soon for good.
-        is_ephemeral: bool,
+        /// Time after which an ephemeral member will have left for good; `None` for others.
+        lifetime: Option<Span>,
     },
 }
 

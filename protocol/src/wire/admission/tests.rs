@@ -167,7 +167,7 @@ impl Run {
 }
 
 fn ticket() -> Credentials {
-    Credentials::Ticket { secret: SECRET, name: "new".to_owned(), is_ephemeral: false }
+    Credentials::Ticket { secret: SECRET, name: "new".to_owned(), lifetime: None }
 }
 
 #[test]
@@ -247,11 +247,8 @@ fn expired_used_up_and_unknown_tickets_are_refused() {
         run.grants = Err(refusal);
         run.ends_with(refusal);
     }
-    let other = Credentials::Ticket {
-        secret: Secret([8; 32]),
-        name: "new".to_owned(),
-        is_ephemeral: false,
-    };
+    let other =
+        Credentials::Ticket { secret: Secret([8; 32]), name: "new".to_owned(), lifetime: None };
     Run::new(other).ends_with(Refusal::UnknownTicket);
 }
 

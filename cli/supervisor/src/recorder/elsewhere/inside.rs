@@ -7,11 +7,12 @@ use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Command, ExitCode};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::SystemTime;
 
 use mesh_protocol::codec;
 use mesh_protocol::name::{Digest, Hasher};
+use mesh_sandbox::notify::relay;
 use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit};
 
@@ -50,6 +51,7 @@ fn run(words: &[OsString]) -> io::Result<ExitCode> {
     };
     let umask = umask.to_str().and_then(|umask| u32::from_str_radix(umask, 8).ok());
     rustix::process::umask(Mode::from_raw_mode(umask.unwrap_or(0o022)));
+    let relay = relay::take().map(Arc::new);
     let view = view();
     let is_test = view.test_run.is_some();
     view.set_times();
@@ -64,12 +66,20 @@ fn run(words: &[OsString]) -> io::Result<ExitCode> {
     let (inherited, foreign) = (Vec::new(), Vec::new());
     let options = SpawnOptions { inherited, foreign, mounts: None, open_files };
     let mut command = Command::new(program);
-    command.args(arguments);
+    command.args(arguments).env_remove(relay::CALLS_VARIABLE).env_remove(relay::SOCKET_VARIABLE);
     if is_test {
         command.stderr(io::stdout());
     }
-    let status =
-        watcher::spawn(&mut command, WatchedCalls::AllInSandbox, options, serve)?.wait()?;
+    let status = match relay {
+        None => watcher::spawn(&mut command, WatchedCalls::AllInSandbox, options, serve)?.wait()?,
+        Some(socket) => {
+            let listener = Listener::of_relay(Arc::clone(&socket));
+            std::thread::Builder::new().spawn(move || serve(listener))?;
+            let status = watcher::spawn_unwatched(&mut command, options)?.wait()?;
+            relay::finish(&socket)?;
+            status
+        }
+    };
     if !status.success() && !is_test {
         // The command runs again on the requester's machine, so nobody needs the report.
         let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
@@ -119,7 +129,7 @@ fn answer_look(
 ) -> io::Result<()> {
     let Ok(place) = path.canonicalize() else { return listener.allow(notification) };
     let is_own = trace.is_own(&place) || trace.has_set_attributes(&place);
-    if watcher::writes_asked(notification) && !is_own {
+    if watcher::writes_asked(&notification.raw) && !is_own {
         return match view.files.get(place.as_os_str()) {
             Some(file) if file.is_writable => listener.reply_with_value(notification, 0),
             Some(_) => listener.reply_with_value(notification, -i64::from(libc::EACCES)),
@@ -169,7 +179,7 @@ fn listen(listener: &Listener, mut view: View, file_systems: &File) -> Trace {
                 }
                 answer_look(listener, &notification, path, &view, &mut trace)
             }
-            SystemCall::Identify => match notification.identity(view.user) {
+            SystemCall::Identify => match notification.raw.identity(view.user) {
                 Some(answer) => listener.reply_with_value(&notification, answer),
                 None => listener.allow(&notification),
             },

@@ -1,17 +1,16 @@
 //! The program that follows a command in a sandbox: this one, with its libraries.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::ops::Range;
+use std::fs;
+use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use mesh_frontend::{libraries_of, loaded_length, loader_of};
 use mesh_store::{Store, files};
 
 use super::layout::{Layout, Leaf};
 use super::{OWN, OnlyHere, only_here};
+use crate::process::own_program;
 
 /// Name of the program in the sandbox, by which it knows its task.
 pub(super) const NAME: &str = "mesh-recorder";
@@ -21,10 +20,6 @@ const LIBRARIES: &str = "lib";
 
 /// Directory of its copy in this user's state.
 const DIRECTORY: &str = "recorder";
-
-/// Fields of a 64-bit ELF header that describe the sections (`e_shoff`, `e_shnum` and `e_shstrndx`; elf(5)). Nothing
-/// needs sections to run a program.
-const SECTIONS: [Range<usize>; 2] = [40..48, 60..64];
 
 /// Files of the program, by their paths in the sandbox.
 #[derive(Clone, Debug)]
@@ -37,28 +32,15 @@ pub(super) struct Installation {
 impl Installation {
     /// Finds the files of this program. Its libraries are those that this process has loaded.
     pub(super) fn of_this_program(home: &Path) -> Result<Self, OnlyHere> {
-        let program = Path::new("/proc/self/exe");
         let own = format!("{OWN}/{NAME}");
-        let short = without_debug_information(program, home).map_err(only_here)?;
+        let short = without_debug_information(home).map_err(only_here)?;
         let mut files = BTreeMap::from([(PathBuf::from(&own), short)]);
-        let Some(loader) = loader_of(program) else { return Ok(Self { files, call: vec![own] }) };
+        let Some(loader) = own_program::loader() else {
+            return Ok(Self { files, call: vec![own] });
+        };
         let libraries = Path::new(OWN).join(LIBRARIES);
-        let maps = fs::read_to_string("/proc/self/maps").map_err(only_here)?;
-        let mut mapped: Vec<&Path> = maps
-            .lines()
-            .filter_map(|line| line.find('/').map(|at| Path::new(&line[at..])))
-            .filter(|path| path.is_file())
-            .collect();
-        mapped.dedup();
-        // A library may be a link, and the loader looks for the name of the link.
-        let needed = mapped.iter().copied().chain([program]).flat_map(libraries_of);
-        for name in needed {
-            let file = mapped.iter().find_map(|path| {
-                let beside = path.parent()?.join(&name);
-                (beside.canonicalize().ok()? == **path).then_some(beside)
-            });
-            files.extend(file.map(|file| (libraries.join(&name), file)));
-        }
+        let loaded = own_program::libraries().map_err(only_here)?;
+        files.extend(loaded.into_iter().map(|(name, file)| (libraries.join(name), file)));
         let start = format!("{OWN}/loader");
         files.insert(start.clone().into(), loader);
         let search = libraries.to_string_lossy().into_owned();
@@ -76,20 +58,15 @@ impl Installation {
 
 /// Returns a copy of the program without debug information, which is most of it. The copy stays in this user's state
 /// until there is another version.
-fn without_debug_information(program: &Path, home: &Path) -> io::Result<PathBuf> {
-    let found = fs::metadata(program)?;
+fn without_debug_information(home: &Path) -> io::Result<PathBuf> {
+    let found = fs::metadata(own_program::PATH)?;
     let directory = home.join(DIRECTORY);
     let version = [found.ino(), found.len(), found.mtime().cast_unsigned()];
     let path = directory.join(version.map(|number| format!("{number:x}")).join("-"));
     if path.exists() {
         return Ok(path);
     }
-    let length = loaded_length(program).ok_or(io::ErrorKind::InvalidData)?;
-    let mut bytes = Vec::new();
-    File::open(program)?.take(length).read_to_end(&mut bytes)?;
-    for place in SECTIONS {
-        bytes.get_mut(place).ok_or(io::ErrorKind::InvalidData)?.fill(0);
-    }
+    let bytes = own_program::stripped()?;
     // Other versions.
     let _ = fs::remove_dir_all(&directory);
     files::create_private_directory(&directory)?;

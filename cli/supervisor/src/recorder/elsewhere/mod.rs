@@ -45,6 +45,7 @@ use mesh_protocol::thunk::{
     Function, Input, Limits, Output, OutputObject, Platform, Reduction, Thunk, ThunkSpec,
 };
 use mesh_protocol::tree::TreeEntry;
+use mesh_sandbox::notify::relay;
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
@@ -278,7 +279,8 @@ impl RemotePlanner {
         for word in &command.words {
             arguments.push(text_of(word)?.to_owned());
         }
-        let mut environment = BTreeMap::new();
+        let mut environment =
+            BTreeMap::from([(relay::CALLS_VARIABLE.to_owned(), crate::watch::relayed_calls())]);
         for (name, value) in &command.environment {
             if sharing::is_secret(name, value) {
                 let name = name.display();

@@ -7,11 +7,14 @@
 
 pub(super) mod oom_score;
 mod outputs;
+pub(super) mod processes;
 pub(super) mod program;
 pub(super) mod rootfs;
 
 use std::fs::File;
+use std::mem::offset_of;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::time::{Duration, Instant};
 
 use mesh_protocol::time::Span;
 use rustix::event::{PollFd, PollFlags, Timespec};
@@ -20,15 +23,17 @@ use rustix::io::Errno;
 use rustix::process::{DumpableBehavior, Signal};
 
 use self::oom_score::OomScore;
+use self::processes::JobProcesses;
 use self::program::Program;
 use super::cgroup::JobCgroup;
+use super::container::broker::Broker;
 use super::filter::JobFilter;
 use super::ipc::{self, OomCause, ProgramExit, SandboxEvent, SandboxSpec, Step, StepError};
 use super::launcher::namespaces;
 use super::process::{self, SingleThreaded};
 
 /// Interval at which memory is measured if no control group limits it.
-const WATCH_NS: i64 = 20_000_000;
+const WATCH_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A directory of the file system in memory that every sandbox has.
 const FILES: &str = "/tmp";
@@ -103,17 +108,9 @@ fn run_job(source: JobSource, context: &InitContext<'_>) -> Result<(), Errno> {
     if ipc::receive::<()>(&socket)?.is_none() {
         return Ok(());
     }
-    let mut init = match Init::start(&spec, context, &score, &streams) {
-        Ok(init) => init,
-        Err(error) => return failed(error),
-    };
-    let Some(exit) = init.wait(&socket, &spec)? else {
-        return Ok(());
-    };
-    ipc::send(&socket, &SandboxEvent::Ended(exit), &[])?;
-    match outputs::measure(&spec) {
-        Ok(()) => outputs::send_outputs(&socket, &spec),
-        Err(excess) => ipc::send(&socket, &SandboxEvent::Excess(excess), &[]),
+    match Init::start(&spec, context, &score, &streams) {
+        Ok(init) => init.finish(&socket, &spec),
+        Err(error) => failed(error),
     }
 }
 
@@ -160,10 +157,14 @@ fn prepare(
     Ok((spec, stdin))
 }
 
-struct Init<'a> {
+/// An init process whose program runs.
+pub(super) struct Init<'a> {
     group: &'a JobCgroup,
     events: OwnedFd,
     program: i32,
+    processes: JobProcesses,
+    /// Only in a container.
+    broker: Option<Broker>,
     cpu_time: Span,
     memory_peak_bytes: u64,
     over_bound: bool,
@@ -184,48 +185,86 @@ impl<'a> Init<'a> {
                 process::clone_to_exec(|| program.exec_or_exit(filter, streams), single)
             })
             .step("create the program's process")?;
-        Ok(Self {
-            group,
-            events,
-            program,
-            cpu_time: Span::ZERO,
-            memory_peak_bytes: 0,
-            over_bound: false,
-        })
+        Ok(Self::new(group, events, program, JobProcesses::open()?, None))
+    }
+
+    /// Takes charge of a program. `events` is readable when a child has ended.
+    pub(super) fn new(
+        group: &'a JobCgroup,
+        events: OwnedFd,
+        program: i32,
+        processes: JobProcesses,
+        broker: Option<Broker>,
+    ) -> Self {
+        let (cpu_time, memory_peak_bytes, over_bound) = (Span::ZERO, 0, false);
+        Self { group, events, program, processes, broker, cpu_time, memory_peak_bytes, over_bound }
+    }
+
+    /// Waits for the end of the job, and sends it and the outputs to the engine.
+    pub(super) fn finish(mut self, socket: &OwnedFd, spec: &SandboxSpec) -> Result<(), Errno> {
+        let waited = self.wait(socket, spec);
+        let Ok(Some(exit)) = waited else {
+            // Before the broker is dropped: its waiting calls would return, and the job would continue.
+            process::kill_all_others();
+            return waited.map(drop);
+        };
+        ipc::send(socket, &SandboxEvent::Ended(exit), &[])?;
+        match outputs::measure(spec) {
+            Ok(()) => outputs::send_outputs(socket, spec),
+            Err(excess) => ipc::send(socket, &SandboxEvent::Excess(excess), &[]),
+        }
     }
 
     /// Waits for the program's end, then kills and reaps all other processes. Returns `None` if the engine
-    /// has cancelled the job.
+    /// has cancelled the job, or if the broker has declined it.
     fn wait(&mut self, socket: &OwnedFd, spec: &SandboxSpec) -> Result<Option<ProgramExit>, Errno> {
         let watched = spec.watched_bytes.filter(|_| !self.group.bounds_memory());
-        let pause = watched.map(|_| Timespec { tv_sec: 0, tv_nsec: WATCH_NS });
+        let pause = watched.and_then(|_| Timespec::try_from(WATCH_INTERVAL).ok());
+        let mut measured = Instant::now();
         let status = loop {
-            let mut polled =
-                [PollFd::new(&self.events, PollFlags::IN), PollFd::new(socket, PollFlags::IN)];
+            let sources = [&self.events, socket]
+                .into_iter()
+                .chain(self.broker.iter().flat_map(Broker::sources));
+            let mut polled: Vec<_> = sources.map(|it| PollFd::new(it, PollFlags::IN)).collect();
             rustix::io::retry_on_intr(|| rustix::event::poll(&mut polled, pause.as_ref()))?;
-            let (child, engine) = (polled[0].revents(), polled[1].revents());
-            if !engine.is_empty() {
+            let is_readable = |at| {
+                polled.get(at).is_some_and(|it: &PollFd<'_>| it.revents().contains(PollFlags::IN))
+            };
+            let [child, engine, call, relayed] = std::array::from_fn(is_readable);
+            let brokered = match &mut self.broker {
+                Some(broker) if relayed => broker.on_relayed(),
+                Some(broker) if call => broker.on_call(),
+                _ => Ok(()),
+            };
+            if let Err(what) = brokered {
+                return ipc::send(socket, &SandboxEvent::Declined(what), &[]).map(|()| None);
+            }
+            if engine {
                 // A message means that the time is up. The end of the socket means that the job is cancelled.
                 if ipc::receive::<()>(socket)?.is_none() {
                     return Ok(None);
                 }
                 process::kill_all_others();
             }
-            if !child.is_empty()
-                && let Some(status) = self.reap_children()?
-            {
+            if child && let Some(status) = self.reap_children()? {
                 break status;
             }
+            if measured.elapsed() < WATCH_INTERVAL {
+                continue;
+            }
+            measured = Instant::now();
             if watched.is_some_and(|bound| self.memory_now() > bound) {
                 self.over_bound = true;
                 process::kill_all_others();
             }
         };
-        self.over_bound |= status != 0 && Some(spec.files_bytes) == spec.watched_bytes && is_full();
+        let is_full = self.files().is_some_and(|found| found.f_bfree == 0);
+        self.over_bound |= status != 0 && Some(spec.files_bytes) == spec.watched_bytes && is_full;
         process::kill_all_others();
         while let Some(reaped) = none_left(process::reap(true))? {
             self.count(&reaped);
         }
+        self.read_signals()?;
         let peak = self.group.memory_peak_bytes().unwrap_or(self.memory_peak_bytes);
         Ok(Some(ProgramExit {
             status,
@@ -245,9 +284,8 @@ impl<'a> Init<'a> {
 
     /// Reaps all processes that have ended. Returns the program's status if it is among them.
     fn reap_children(&mut self) -> Result<Option<i32>, Errno> {
-        let mut told = [0; 1024];
-        // Only drained: equal signals merge into one, so `wait` has to tell which processes ended.
-        let _ = rustix::io::read(&self.events, &mut told);
+        // Equal signals merge into one, so `wait` has to tell which processes ended.
+        self.read_signals()?;
         let mut status = None;
         while let Some(reaped) = none_left(process::reap(false))? {
             self.count(&reaped);
@@ -255,7 +293,26 @@ impl<'a> Init<'a> {
                 status = Some(reaped.status);
             }
         }
+        self.broker.iter_mut().for_each(Broker::on_exit);
         Ok(status)
+    }
+
+    /// Returns an error after SIGTERM from outside. A batch system sends it to all processes, and whatever the job
+    /// makes of that must not become a result.
+    fn read_signals(&self) -> Result<(), Errno> {
+        use libc::signalfd_siginfo as Info;
+        let mut info = [0; size_of::<Info>()];
+        while rustix::io::read(&self.events, &mut info).is_ok() {
+            let [signal, pid, user] =
+                [offset_of!(Info, ssi_signo), offset_of!(Info, ssi_pid), offset_of!(Info, ssi_uid)]
+                    .map(|at| u32::from_ne_bytes(std::array::from_fn(|byte| info[at + byte])));
+            if signal == libc::SIGTERM as u32
+                && (pid == 0 || user != rustix::process::getuid().as_raw())
+            {
+                return Err(Errno::CANCELED);
+            }
+        }
+        Ok(())
     }
 
     fn count(&mut self, reaped: &process::Reaped) {
@@ -265,31 +322,18 @@ impl<'a> Init<'a> {
 
     /// Returns an estimate of the memory in use: that of the processes, and the files of the sandbox.
     fn memory_now(&mut self) -> u64 {
-        let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-        let processes = entries.filter_map(|entry| {
-            let pid: u32 = entry.file_name().to_str()?.parse().ok().filter(|pid| *pid != 1)?;
-            Some(own_memory(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?))
-        });
-        let files = rustix::fs::statfs(FILES)
+        let files = self
+            .files()
             .map_or(0, |found| found.f_blocks.saturating_sub(found.f_bfree) * found.f_bsize as u64);
-        let now = processes.sum::<u64>() + files;
+        let now = self.processes.memory_bytes() + files;
         self.memory_peak_bytes = self.memory_peak_bytes.max(now);
         now
     }
-}
 
-/// Returns the bytes that only this process uses, given its `/proc/PID/status`: pages without a file behind
-/// them, and page tables, which also grow when a process only reads memory that it never wrote.
-fn own_memory(status: &str) -> u64 {
-    let fields = status.lines().filter_map(|line| line.split_once(':'));
-    let own = fields.filter(|(name, _)| matches!(*name, "RssAnon" | "VmSwap" | "VmPTE"));
-    let kib = own.filter_map(|(_, size)| size.split_whitespace().next()?.parse::<u64>().ok());
-    kib.sum::<u64>() * 1024
-}
-
-/// Returns whether the file system in memory is full.
-fn is_full() -> bool {
-    rustix::fs::statfs(FILES).is_ok_and(|found| found.f_bfree == 0)
+    /// Returns the state of the file system in memory. A job in a container has none.
+    fn files(&self) -> Option<rustix::fs::StatFs> {
+        rustix::fs::statfs(FILES).ok().filter(|_| self.broker.is_none())
+    }
 }
 
 fn none_left(

@@ -35,7 +35,7 @@ impl OomScore {
     }
 
     /// Runs `make`, which creates a process, with the score of a job.
-    pub(super) fn with_job_score<T>(&self, make: impl FnOnce() -> T) -> T {
+    pub(crate) fn with_job_score<T>(&self, make: impl FnOnce() -> T) -> T {
         // After a failure, the program runs with the unchanged score. `mesh doctor` reports this.
         let _ = self.set(JOB_SCORE);
         let made = make();

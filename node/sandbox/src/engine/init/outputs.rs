@@ -34,7 +34,12 @@ fn stat_output(path: &str) -> Option<(FileType, u64)> {
 
 fn open_output(path: &str) -> Option<OwnedFd> {
     match stat_output(path)?.0 {
-        FileType::RegularFile => open(path, OFlags::RDONLY),
+        FileType::RegularFile => open(path, OFlags::RDONLY).or_else(|| {
+            // In a container, init has no more rights than the owner.
+            let mode = std::fs::metadata(path).ok()?.mode() | 0o400;
+            std::fs::set_permissions(path, Permissions::from_mode(mode)).ok()?;
+            open(path, OFlags::RDONLY)
+        }),
         FileType::Directory => open(path, OFlags::RDONLY | OFlags::DIRECTORY),
         _ => None,
     }

@@ -24,7 +24,7 @@ const BUSY_NS: i64 = 1_000_000;
 const BUSY_TIMES: u32 = 5_000;
 
 /// The arguments of `exec` in their final form. They are prepared while a failure is still easy to report.
-pub(super) struct Program {
+pub(in crate::engine) struct Program {
     path: CString,
     arguments: Vec<CString>,
     environment: Vec<CString>,
@@ -33,7 +33,7 @@ pub(super) struct Program {
 }
 
 impl Program {
-    pub(super) fn new(spec: &SandboxSpec, group: &JobCgroup) -> Result<Self, StepError> {
+    pub(in crate::engine) fn new(spec: &SandboxSpec, group: &JobCgroup) -> Result<Self, StepError> {
         let text =
             |text: &String| CString::new(text.as_str()).step("encode the arguments of the program");
         let all = |texts: &[String]| texts.iter().map(text).collect::<Result<Vec<_>, _>>();
@@ -47,7 +47,7 @@ impl Program {
     }
 
     /// Executes the program in this process. Reports a failure on standard error and in the exit status.
-    pub(super) fn exec_or_exit(&self, filter: &JobFilter, streams: &[OwnedFd; 3]) -> ! {
+    pub(in crate::engine) fn exec_or_exit(&self, filter: &JobFilter, streams: &[OwnedFd; 3]) -> ! {
         let failed = match self.prepare(filter, streams) {
             Ok(()) => {
                 let errno = self.exec();
@@ -130,7 +130,7 @@ pub(crate) fn set_limits_of_all() -> Result<(), StepError> {
 }
 
 /// Sets a limit, or the hard limit of this process if that is lower.
-fn set_limit(resource: Resource, soft: u64, hard: u64) -> Result<(), StepError> {
+pub(crate) fn set_limit(resource: Resource, soft: u64, hard: u64) -> Result<(), StepError> {
     let most = rustix::process::getrlimit(resource).maximum.unwrap_or(NO_LIMIT);
     let (soft, hard) = (soft.min(most), hard.min(most));
     let some = |value| (value != NO_LIMIT).then_some(value);
@@ -138,7 +138,7 @@ fn set_limit(resource: Resource, soft: u64, hard: u64) -> Result<(), StepError> 
     rustix::process::setrlimit(resource, new).step("set resource limits")
 }
 
-fn drop_capabilities() -> Result<(), Errno> {
+pub(crate) fn drop_capabilities() -> Result<(), Errno> {
     let none = rustix::thread::CapabilitySet::empty();
     let sets =
         rustix::thread::CapabilitySets { effective: none, permitted: none, inheritable: none };

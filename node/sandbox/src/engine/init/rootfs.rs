@@ -4,7 +4,7 @@
 //! that were created here. Mount points can be inside trees from others. They are opened without following
 //! any symbolic link, because the plan has already resolved them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufReader, Read, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -45,28 +45,37 @@ pub(super) fn shrink(files_bytes: u64) -> Result<(), StepError> {
 
 /// The small files of a job, which follow the spec of its sandbox. They are read in sequence, except that a
 /// file with several paths is read again for each.
-struct Packed<'f> {
+pub(crate) struct Packed<'f> {
     file: BufReader<&'f mut File>,
     at: u64,
+    buffer: Vec<u8>,
 }
 
-impl Packed<'_> {
-    fn read(&mut self, offset: u64, length: u64, buffer: &mut Vec<u8>) -> std::io::Result<()> {
-        buffer.clear();
+impl<'f> Packed<'f> {
+    pub(crate) fn new(file: &'f mut File) -> Self {
+        Self { file: BufReader::with_capacity(256 * 1024, file), at: 0, buffer: Vec::new() }
+    }
+
+    fn read(&mut self, offset: u64, length: u64) -> std::io::Result<&[u8]> {
         if length == 0 {
-            return Ok(());
+            return Ok(&[]);
         }
+        self.buffer.clear();
         self.file.seek_relative(offset.wrapping_sub(self.at) as i64)?;
-        let read = Read::by_ref(&mut self.file).take(length).read_to_end(buffer)? as u64;
+        let read = Read::by_ref(&mut self.file).take(length).read_to_end(&mut self.buffer)? as u64;
         self.at = offset + read;
-        if read == length { Ok(()) } else { Err(std::io::ErrorKind::UnexpectedEof.into()) }
+        if read == length {
+            Ok(&self.buffer)
+        } else {
+            Err(std::io::ErrorKind::UnexpectedEof.into())
+        }
     }
 }
 
 /// Builds the file system that `spec` describes, and makes it the root. `packed` contains the small
 /// files, from its current offset on.
 pub(super) fn build(spec: &SandboxSpec, packed: &mut File) -> Result<(), StepError> {
-    let mut packed = Packed { file: BufReader::with_capacity(256 * 1024, packed), at: 0 };
+    let mut packed = Packed::new(packed);
     for (index, layer) in spec.layers.iter().enumerate() {
         fill(index, layer, &mut packed)?;
     }
@@ -80,7 +89,7 @@ pub(crate) fn build_empty() -> Result<(), StepError> {
         make_directory(&format!("{ROOT}/{path}"), mode)?;
     }
     rustix::mount::mount_bind(ROOT, ROOT).step("bind the root")?;
-    mount_last("dev", &MountSpec::Devices)?;
+    mount_last("dev", &MountSpec::Devices(BTreeMap::new()))?;
     mount_last("proc", &MountSpec::Processes)?;
     enter()
 }
@@ -97,34 +106,40 @@ fn fill(index: usize, layer: &LayerSpec, packed: &mut Packed<'_>) -> Result<(), 
         make_directory(&format!("work{index}"), 0o755)?;
     }
     let mut made = BTreeSet::new();
-    let mut buffer = Vec::new();
     for (path, entry) in &layer.entries {
         make_parents(&directory, path, &mut made)?;
-        let full = format!("{directory}/{path}");
-        match entry {
-            EntrySpec::Directory { mode } => {
-                if made.insert(path.as_str()) {
-                    make_directory(&full, *mode)?;
-                }
-            }
-            EntrySpec::Symlink(target) => {
-                rustix::fs::symlink(target, &full).step_at("create link", &full)?;
-                set_time(&full)?;
-            }
-            EntrySpec::Packed { mode, offset, length } => {
-                packed.read(*offset, *length, &mut buffer).step_at("read", &full)?;
-                make_file(&full, *mode, |file| file.write_all(&buffer))?;
-            }
-            EntrySpec::Stored { mode, path } => {
-                let from = format!("{}/{path}", namespaces::STORE);
-                let mut from = File::open(&from).step_at("open", &from)?;
-                make_file(&full, *mode, |file| std::io::copy(&mut from, file).map(drop))?;
-            }
+        if !matches!(entry, EntrySpec::Directory { .. }) || made.insert(path.as_str()) {
+            create(&format!("{directory}/{path}"), entry, packed, namespaces::STORE)?;
         }
     }
     // Only now, because creating an entry changes the time of its directory.
     made.iter().try_for_each(|path| set_time(&format!("{directory}/{path}")))?;
     set_time(&directory)
+}
+
+/// Creates an entry at a path. `store` is the root of the store.
+pub(in crate::engine) fn create(
+    at: &str,
+    entry: &EntrySpec,
+    packed: &mut Packed<'_>,
+    store: &str,
+) -> Result<(), StepError> {
+    match entry {
+        EntrySpec::Directory { mode } => make_directory(at, *mode),
+        EntrySpec::Symlink(target) => {
+            rustix::fs::symlink(target, at).step_at("create link", at)?;
+            set_time(at)
+        }
+        EntrySpec::Packed { mode, offset, length } => {
+            let bytes = packed.read(*offset, *length).step_at("read", at)?;
+            make_file(at, *mode, |file| file.write_all(bytes))
+        }
+        EntrySpec::Stored { mode, path } => {
+            let from = format!("{store}/{path}");
+            let mut from = File::open(&from).step_at("open", &from)?;
+            make_file(at, *mode, |file| std::io::copy(&mut from, file).map(drop))
+        }
+    }
 }
 
 /// Times of all inputs. They are those of objects in the store, so that copied and mounted inputs look alike.
@@ -138,7 +153,7 @@ pub(crate) fn set_time(path: &str) -> Result<(), StepError> {
         .step_at("set the times of", path)
 }
 
-fn make_parents<'p>(
+pub(crate) fn make_parents<'p>(
     directory: &str,
     path: &'p str,
     made: &mut BTreeSet<&'p str>,
@@ -207,8 +222,11 @@ fn mount_last(at: &str, what: &MountSpec) -> Result<(), StepError> {
             let from = format!("{}/{path}", namespaces::STORE);
             rustix::mount::mount_bind(&from, &target).step_at("bind", &from)
         }
-        MountSpec::Devices => {
-            rustix::mount::mount_bind_recursive(namespaces::DEVICES, &target).step("bind /dev")?;
+        MountSpec::Host(file) => rustix::mount::mount_bind(namespaces::host_file(*file), &target)
+            .step_at("bind the driver's", at),
+        MountSpec::Devices(nodes) => {
+            let devices = if nodes.is_empty() { namespaces::DEVICES } else { own_devices(nodes)? };
+            rustix::mount::mount_bind_recursive(devices, &target).step("bind /dev")?;
             let shm = open_target(&format!("{at}/shm"))?;
             rustix::mount::mount_bind("shm", fd_path(&shm)).step("bind /dev/shm")
         }
@@ -220,6 +238,15 @@ fn mount_last(at: &str, what: &MountSpec) -> Result<(), StepError> {
         }
         MountSpec::Overlay(_) | MountSpec::Writable => Ok(()),
     }
+}
+
+/// Creates a directory with the usual devices and these files of the host, and returns its path.
+fn own_devices(nodes: &BTreeMap<String, u32>) -> Result<&'static str, StepError> {
+    let usual =
+        namespaces::DEVICE_NODES.map(|name| (name, format!("{}/{name}", namespaces::DEVICES)));
+    let nodes = nodes.iter().map(|(name, file)| (name.as_str(), namespaces::host_file(*file)));
+    namespaces::mount_devices(&usual.into_iter().chain(nodes).collect())?;
+    Ok("dev")
 }
 
 /// Opens a mount point inside the new root. A symbolic link in its path is an error.

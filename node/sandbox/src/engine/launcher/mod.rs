@@ -24,6 +24,7 @@ use std::fs::File;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 
+use mesh_protocol::thunk::Isolation;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use rustix::process::Signal;
@@ -31,6 +32,7 @@ use rustix::process::Signal;
 use self::network::JobNetwork;
 use self::probe::PROBE_NAME;
 use super::cgroup::{JobCgroup, LauncherCgroups};
+use super::container::ContainerLauncher;
 use super::filter::{self, JobFilter};
 use super::init::program::set_limits_of_all;
 use super::init::{self, InitContext, JobFds, JobSource};
@@ -76,23 +78,51 @@ pub(super) fn begin() -> Result<(SingleThreaded, OwnedFd), Errno> {
 
 fn run() -> i32 {
     let Ok((single, control)) = begin() else { return 2 };
-    let answer = |reply: &LauncherReply| ipc::send(&control, reply, &[]);
-    let launcher = match Launcher::set_up(&control, single) {
-        Ok(launcher) => launcher,
-        Err(error) => {
-            // A send fails only if the engine has ended.
-            let _ = answer(&LauncherReply::No(error));
-            return 1;
-        }
+    let accept = |control: &OwnedFd, control_groups| {
+        ipc::send(control, &LauncherReply::Yes { control_groups }, &[])
     };
-    let control_groups = launcher.groups.names();
-    if answer(&LauncherReply::Yes { control_groups }).is_err() {
-        return 1;
-    }
-    match launcher.serve(control) {
-        Ok(()) => 0,
-        Err(_) => 1,
-    }
+    let error = match configure(&control) {
+        Ok(config) if config.isolation == Isolation::Sandbox => {
+            match Launcher::set_up(&config, single) {
+                Ok(it) => {
+                    return accept(&control, it.groups.names())
+                        .and_then(|()| it.serve(control))
+                        .is_err()
+                        .into();
+                }
+                Err(error) => error,
+            }
+        }
+        Ok(config) => match ContainerLauncher::set_up(config.isolation, single) {
+            Ok(it) => {
+                return accept(&control, Vec::new())
+                    .and_then(|()| it.serve(control))
+                    .is_err()
+                    .into();
+            }
+            Err(error) => error,
+        },
+        Err(error) => error,
+    };
+    // A send fails only if the engine has ended.
+    let _ = ipc::send(&control, &LauncherReply::No(error), &[]);
+    1
+}
+
+/// Receives the options, and applies those that all kinds of launchers have. Enters the root of the store.
+fn configure(control: &OwnedFd) -> Result<LauncherConfig, StepError> {
+    process::reset_signals();
+    process::ignore_termination();
+    // Ctrl-C in the terminal must reach only the engine.
+    rustix::process::setsid().step("create a session")?;
+    rustix::process::umask(rustix::fs::Mode::empty());
+    let received = ipc::receive::<LauncherConfig>(control).and_then(|it| it.ok_or(Errno::PIPE));
+    let (config, _) = received.step("receive the options of the sandboxes")?;
+    // Jobs inherit the niceness.
+    rustix::process::nice(config.nice.into()).step("lower the priority of jobs")?;
+    rustix::process::chdir(&*config.store).step_at("enter the store", &config.store)?;
+    set_limits_of_all()?;
+    Ok(config)
 }
 
 /// Moves the socket away from standard input, which jobs would inherit.
@@ -173,27 +203,14 @@ struct Launcher {
 }
 
 impl Launcher {
-    fn set_up(control: &OwnedFd, single: SingleThreaded) -> Result<Self, StepError> {
-        process::reset_signals();
-        // Ctrl-C in the terminal must reach only the engine.
-        rustix::process::setsid().step("create a session")?;
-        rustix::process::umask(rustix::fs::Mode::empty());
-        let Some((config, _)) =
-            ipc::receive::<LauncherConfig>(control).step("receive the options of the sandboxes")?
-        else {
-            return Err(Errno::PIPE).step("receive the options of the sandboxes");
-        };
-        // Jobs inherit the niceness.
-        rustix::process::nice(config.nice.into()).step("lower the priority of jobs")?;
-        rustix::process::chdir(&*config.store).step_at("enter the store", &config.store)?;
+    fn set_up(config: &LauncherConfig, single: SingleThreaded) -> Result<Self, StepError> {
         let groups = match config.control_groups {
             true => LauncherCgroups::prepare(config.memory_bytes),
             false => LauncherCgroups::none(),
         };
-        set_limits_of_all()?;
         let store = idmap::mapped_store(&single);
         namespaces::drop_root()?;
-        namespaces::enter(&single, store)?;
+        namespaces::enter(&single, store, &config.host_files)?;
         // Last, because a change of the user resets this signal.
         rustix::process::set_parent_process_death_signal(Some(Signal::KILL))
             .step("set the signal for the engine's end")?;
@@ -201,6 +218,9 @@ impl Launcher {
             .map_err(|_| Errno::INVAL)
             .step("compile the system call filter")?;
         filter::install_for_launcher().map_err(|_| Errno::INVAL).step("filter system calls")?;
+        if config.is_tried {
+            probe::build_sandbox(&filter, &single)?;
+        }
         Ok(Self {
             single,
             groups,

@@ -1,8 +1,10 @@
 //! The environment that all sandboxes of a launcher share: an unprivileged user, a user namespace, and a
-//! mount namespace with only the store and five devices of the host. An error in building a sandbox therefore
+//! mount namespace with only the store and the devices of jobs. An error in building a sandbox therefore
 //! cannot expose anything else.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
 
 use rustix::fs::{CWD, Gid, Mode, OFlags, StatVfsMountFlags, Uid};
 use rustix::io::Errno;
@@ -10,18 +12,18 @@ use rustix::mount::{MountFlags, MountPropagationFlags, MoveMountFlags, UnmountFl
 use rustix::process::DumpableBehavior;
 use rustix::thread::CapabilitySet;
 
-use crate::engine::init::rootfs;
+use crate::engine::init::{program, rootfs};
 use crate::engine::ipc::{Step, StepError};
 use crate::engine::process::{self, SingleThreaded};
 
 /// User and group of a job, as the job sees them.
-pub(super) const JOB_ID: u32 = 1000;
+pub(crate) const JOB_ID: u32 = 1000;
 
 /// User and group `nobody` of the host, which the launcher of root becomes.
 pub(crate) const NOBODY: u32 = 65534;
 
 /// Host name that jobs see.
-const HOST_NAME: &[u8] = b"mesh";
+pub(crate) const HOST_NAME: &[u8] = b"mesh";
 
 /// Mount point of the store in the launcher's root.
 pub(crate) const STORE: &str = "/store";
@@ -33,8 +35,8 @@ pub(crate) const WORK: &str = "/build";
 /// machine; covering it hides nothing from other processes.
 const ROOT_CANDIDATES: [&str; 4] = ["/tmp", "/mnt", "/var", "/usr"];
 
-const DEVICE_NODES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
-const LINKS: [(&str, &str); 4] = [
+pub(crate) const DEVICE_NODES: [&str; 5] = ["null", "zero", "full", "random", "urandom"];
+pub(crate) const LINKS: [(&str, &str); 4] = [
     ("fd", "/proc/self/fd"),
     ("stdin", "/proc/self/fd/0"),
     ("stdout", "/proc/self/fd/1"),
@@ -47,16 +49,31 @@ pub(super) fn drop_root() -> Result<(), StepError> {
     if !rustix::process::geteuid().is_root() {
         return Ok(());
     }
-    let (user, group) = (Uid::from_raw(NOBODY), Gid::from_raw(NOBODY));
+    become_user(NOBODY)
+}
+
+/// Takes this user and group for good.
+pub(crate) fn become_user(id: u32) -> Result<(), StepError> {
+    let (user, group) = (Uid::from_raw(id), Gid::from_raw(id));
     rustix::thread::set_thread_groups(&[]).step("drop supplementary groups")?;
-    rustix::thread::set_thread_res_gid(group, group, group).step("become group nobody")?;
-    rustix::thread::set_thread_res_uid(user, user, user).step("become user nobody")?;
-    Ok(())
+    rustix::thread::set_thread_res_gid(group, group, group).step(format!("become group {id}"))?;
+    rustix::thread::set_thread_res_uid(user, user, user).step(format!("become user {id}"))?;
+    // Secure bits can keep capabilities across the change.
+    program::drop_capabilities().step("drop capabilities")
+}
+
+/// Returns the path of a device's file in the launcher's root.
+pub(crate) fn host_file(number: u32) -> String {
+    format!("/host/{number}")
 }
 
 /// Enters the namespaces that all sandboxes share. The working directory is the root of the store; `mapped`
 /// is a mount of it whose owner is mapped to the user of jobs.
-pub(super) fn enter(single: &SingleThreaded, mapped: Option<OwnedFd>) -> Result<(), StepError> {
+pub(super) fn enter(
+    single: &SingleThreaded,
+    mapped: Option<OwnedFd>,
+    host_files: &[PathBuf],
+) -> Result<(), StepError> {
     let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
     let counted = counts();
     process::unshare(libc::CLONE_NEWUSER, single).step("make a user namespace")?;
@@ -68,7 +85,7 @@ pub(super) fn enter(single: &SingleThreaded, mapped: Option<OwnedFd>) -> Result<
     drop_bounding_set().step("empty the bounding set of capabilities")?;
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;
     rustix::mount::mount_change("/", private).step("stop the propagation of mounts")?;
-    layout(mapped)
+    layout(mapped, host_files)
 }
 
 /// Sets the host name, in a namespace of its own.
@@ -126,12 +143,15 @@ fn write(path: &str, text: &str) -> Result<(), StepError> {
     std::fs::write(path, text).step_at("write", path)
 }
 
-fn layout(mapped: Option<OwnedFd>) -> Result<(), StepError> {
+fn layout(mapped: Option<OwnedFd>, host_files: &[PathBuf]) -> Result<(), StepError> {
     let options = c"mode=0755,size=1m";
     let flags = MountFlags::NOSUID | MountFlags::NODEV;
     let store =
         rustix::fs::open(".", OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())
             .step("open the store")?;
+    // Before the new root covers a directory that may contain them.
+    let open = |path: &Path| rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
+    let host_files: Vec<_> = host_files.iter().map(|path| open(path)).collect();
     let mut root = Err(Errno::NOENT);
     for path in ROOT_CANDIDATES {
         root = rustix::mount::mount("tmpfs", path, "tmpfs", flags, options).map(|()| path);
@@ -140,9 +160,8 @@ fn layout(mapped: Option<OwnedFd>) -> Result<(), StepError> {
         }
     }
     let root = root.step("mount a file system in memory")?;
-    let devices = open_devices()?;
     rustix::process::chdir(root).step("enter the file system in memory")?;
-    for directory in ["store", "dev", "proc", "build", "old"] {
+    for directory in ["store", "host", "proc", "build", "old"] {
         rustix::fs::mkdir(directory, Mode::from_raw_mode(0o755))
             .step_at("create directory", directory)?;
     }
@@ -150,7 +169,13 @@ fn layout(mapped: Option<OwnedFd>) -> Result<(), StepError> {
         Some(mapped) => attach_store(&mapped)?,
         None => bind_store(&store)?,
     }
-    mount_devices(&devices)?;
+    mount_devices(&DEVICE_NODES.map(|name| (name, format!("/dev/{name}"))).into())?;
+    // A file that the user of jobs cannot reach fails only the jobs that need it.
+    for (number, file) in
+        (0..).zip(host_files).filter_map(|(number, file)| Some((number, file.ok()?)))
+    {
+        bind_file(&fd_path(&file), &host_file(number)[1..])?;
+    }
     // The kernel allows a new mount of /proc only where a complete one is already visible.
     rustix::mount::mount_bind_recursive("/proc", "proc").step("bind /proc")?;
     rustix::process::pivot_root(".", "old").step("change the root")?;
@@ -193,28 +218,25 @@ fn kept_flags(path: &str) -> Result<MountFlags, StepError> {
     Ok(set.fold(MountFlags::empty(), |flags, (_, flag)| flags | *flag))
 }
 
-/// Opens the devices. This has to happen before the new root covers a directory that may contain them.
-fn open_devices() -> Result<Vec<(&'static str, rustix::fd::OwnedFd)>, StepError> {
-    let open = |name: &'static str| {
-        let path = format!("/dev/{name}");
-        let fd = rustix::fs::open(&path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty());
-        Ok((name, fd.step_at("open", &path)?))
-    };
-    DEVICE_NODES.into_iter().map(open).collect()
+/// Binds a file at a new path, read-only. A device can still be written to; only its node cannot be changed.
+fn bind_file(source: &str, path: &str) -> Result<(), StepError> {
+    let create = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
+    rustix::fs::open(path, create, Mode::from_raw_mode(0o444)).step_at("create", path)?;
+    rustix::mount::mount_bind(source, path).step_at("bind device", path)?;
+    let read_only = MountFlags::BIND | MountFlags::RDONLY | kept_flags(path)?;
+    rustix::mount::mount_remount(path, read_only, c"").step_at("make read-only", path)
 }
 
-fn mount_devices(devices: &[(&str, rustix::fd::OwnedFd)]) -> Result<(), StepError> {
+/// Creates `dev` in the working directory, with these devices by their relative paths.
+pub(crate) fn mount_devices(devices: &BTreeMap<&str, String>) -> Result<(), StepError> {
+    rustix::fs::mkdir("dev", Mode::from_raw_mode(0o755)).step("create /dev")?;
     let flags = MountFlags::NOSUID | MountFlags::NOEXEC;
     rustix::mount::mount("tmpfs", "dev", "tmpfs", flags, c"mode=0755,size=64k")
         .step("mount /dev")?;
-    for (name, fd) in devices {
-        let path = format!("dev/{name}");
-        let create = OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::CLOEXEC;
-        rustix::fs::open(&path, create, Mode::from_raw_mode(0o444)).step_at("create", &path)?;
-        rustix::mount::mount_bind(fd_path(fd), &path).step_at("bind device", &path)?;
-        // The device can still be written to; only its node, which belongs to the host, becomes read-only.
-        let read_only = MountFlags::BIND | MountFlags::RDONLY | kept_flags(&path)?;
-        rustix::mount::mount_remount(&path, read_only, c"").step_at("make read-only", &path)?;
+    let mut made = BTreeSet::new();
+    for (name, source) in devices {
+        rootfs::make_parents("dev", name, &mut made)?;
+        bind_file(source, &format!("dev/{name}"))?;
     }
     for (name, target) in LINKS {
         rustix::fs::symlink(target, format!("dev/{name}")).step_at("create link", name)?;

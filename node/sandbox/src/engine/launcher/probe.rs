@@ -4,12 +4,14 @@
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 
+use mesh_protocol::thunk::Isolation;
 use rustix::io::Errno;
 use rustix::mount::MountFlags;
 use serde::{Deserialize, Serialize};
 
 use super::network::JobNetwork;
 use super::{NAMESPACES as NAMESPACES_OF_JOBS, begin, namespaces};
+use crate::engine::container;
 use crate::engine::filter::{self, JobFilter};
 use crate::engine::init::oom_score::OomScore;
 use crate::engine::init::rootfs;
@@ -65,6 +67,7 @@ pub fn probe() -> std::io::Result<Vec<ProbeResult>> {
 pub(super) fn run() -> i32 {
     let Ok((single, control)) = begin() else { return 2 };
     process::reset_signals();
+    let container = container::check(Isolation::Container, &single);
     let dropped = namespaces::drop_root();
     let mut results = Vec::new();
     for (name, flags) in NAMESPACES {
@@ -100,7 +103,10 @@ pub(super) fn run() -> i32 {
             step: None,
         });
     }
-    results.push(test_sandbox(&single));
+    let sandbox = process::try_in_child(0, &single, || test_sandbox(&single));
+    let needs_container = sandbox.is_err();
+    results.push(ProbeResult::of("a whole sandbox", sandbox));
+    results.extend(needs_container.then(|| ProbeResult::of("the container engine", container)));
     i32::from(ipc::send(&control, &results, &[]).is_err())
 }
 
@@ -131,72 +137,31 @@ fn run_test(
     });
 }
 
-/// Builds an empty sandbox in the same way as the engine, with `/` in place of the store.
-fn test_sandbox(single: &SingleThreaded) -> ProbeResult {
-    let name = "a whole sandbox".to_owned();
-    let failed = |error: StepError| ProbeResult {
-        name: name.clone(),
-        errno: Some(error.errno),
-        step: Some(error.step),
-    };
-    let (near, far) = match ipc::socket_pair().step("create a socket") {
-        Ok(pair) => pair,
-        Err(error) => return failed(error),
-    };
-    match process::clone(0, single) {
-        Ok(Cloned::Child) => {
-            drop(near);
-            let made = rustix::process::chdir("/").step("enter /").and_then(|()| make(single));
-            let sent = ipc::send(&far, &made.err(), &[]);
-            process::exit(i32::from(sent.is_err()));
-        }
-        Ok(Cloned::Parent { .. }) => drop(far),
-        Err(errno) => {
-            return failed(StepError {
-                step: "create a process".to_owned(),
-                errno: errno.raw_os_error(),
-            });
-        }
-    }
-    let received = ipc::receive::<Option<StepError>>(&near);
-    // The child exits after its message, or has already ended.
-    let _ = process::reap(true);
-    match received {
-        Ok(Some((None, _))) => ProbeResult { name, errno: None, step: None },
-        Ok(Some((Some(error), _))) => failed(error),
-        Ok(None) => failed(StepError {
-            step: "receive the result of the test".to_owned(),
-            errno: Errno::PIPE.raw_os_error(),
-        }),
-        Err(errno) => failed(StepError {
-            step: "receive the result of the test".to_owned(),
-            errno: errno.raw_os_error(),
-        }),
+impl ProbeResult {
+    fn of(name: &str, result: Result<(), StepError>) -> Self {
+        let (errno, step) = result.err().map(|error| (error.errno, error.step)).unzip();
+        Self { name: name.to_owned(), errno, step }
     }
 }
 
-/// Performs the steps of the launcher, and then those of an init process.
-fn make(single: &SingleThreaded) -> Result<(), StepError> {
-    namespaces::enter(single, None)?;
+/// Performs the steps of the launcher, with `/` in place of the store, and then those of an init process.
+fn test_sandbox(single: &SingleThreaded) -> Result<(), StepError> {
+    rustix::process::chdir("/").step("enter /")?;
+    namespaces::enter(single, None, &[])?;
     let filter =
         JobFilter::compile().map_err(|_| Errno::INVAL).step("compile the system call filter")?;
     filter::install_for_launcher().map_err(|_| Errno::NOSYS).step("filter system calls")?;
+    build_sandbox(&filter, single)
+}
+
+/// Builds an empty sandbox in a launcher.
+pub(super) fn build_sandbox(filter: &JobFilter, single: &SingleThreaded) -> Result<(), StepError> {
     JobNetwork::make(single).step("create a network namespace")?;
-    match process::clone(NAMESPACES_OF_JOBS, single).step("create a process")? {
-        Cloned::Child => {
-            let built = rootfs::begin(1 << 20).and_then(|()| rootfs::build_empty());
-            let done =
-                built.and_then(|()| filter.install().map_err(|_| Errno::NOSYS).step("filter"));
-            process::exit(done.map_or_else(|error| error.errno, |()| 0));
-        }
-        Cloned::Parent { .. } => {}
-    }
-    match process::reap(true).step("wait for the init process")? {
-        Some(ended) if ended.status != 0 => {
-            Err(Errno::from_raw_os_error(ended.status >> 8)).step("build a file system")
-        }
-        _ => Ok(()),
-    }
+    process::try_in_child(NAMESPACES_OF_JOBS, single, || {
+        rootfs::begin(1 << 20)?;
+        rootfs::build_empty()?;
+        filter.install().map_err(|_| Errno::NOSYS).step("filter system calls")
+    })
 }
 
 fn mount_memory() -> Result<(), StepError> {

@@ -226,6 +226,7 @@ impl Running {
         match event {
             SandboxEvent::Started => self.pidfd = fds.into_iter().next(),
             SandboxEvent::Failed(error) => return Err(build_error(error)),
+            SandboxEvent::Declined(what) => return Err(EngineError::NeedsSandbox(what)),
             SandboxEvent::Ended(exit) => self.program_exit = Some((exit, self.started.elapsed())),
             SandboxEvent::Overwhelmed(out_of_memory) => self.record_kill(out_of_memory),
             SandboxEvent::Excess(excess) => {

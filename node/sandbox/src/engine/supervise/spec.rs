@@ -10,6 +10,7 @@ use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Platform, Thunk};
 
 use super::cache::CachedStore;
+use crate::devices::DeviceEdits;
 use crate::engine::SandboxOptions;
 use crate::engine::ipc::{self, EntrySpec, LayerSpec, MountSpec, SandboxSpec};
 use crate::plan::{COPY_FILE_BYTES, Entry, ExecPlan, Layer, MountKind, PlanError};
@@ -24,16 +25,17 @@ pub(crate) fn prepare(
     thunk: &Thunk,
     store: &CachedStore,
     options: &SandboxOptions,
+    devices: &DeviceEdits,
 ) -> Result<OwnedFd, EngineError> {
     let limits = &thunk.spec().limits;
     if Platform::host() != Some(limits.platform) {
         return Err(PlanError::Platform(limits.platform).into());
     }
-    let plan = ExecPlan::new(thunk, store)?;
+    let plan = ExecPlan::with_devices(thunk, store, devices)?;
     let mut builder = SpecBuilder::new(store);
     let layers = plan.layers.iter().map(|layer| builder.layer(layer)).collect::<Result<_, _>>()?;
     let mount = |mount: &crate::plan::Mount| {
-        Ok((mount.at.below_root().to_owned(), builder.mount(&mount.what)?))
+        Ok((mount.at.below_root().to_owned(), builder.mount(&mount.what, devices)?))
     };
     let mounts = plan.mounts.iter().map(mount).collect::<Result<_, EngineError>>()?;
     let stdin = plan.stdin.map(|name| builder.blob(name.digest(), false)).transpose()?;
@@ -135,7 +137,7 @@ impl<'a> SpecBuilder<'a> {
         Ok(EntrySpec::Packed { mode, offset, length })
     }
 
-    fn mount(&self, what: &MountKind) -> Result<MountSpec, EngineError> {
+    fn mount(&self, what: &MountKind, devices: &DeviceEdits) -> Result<MountSpec, EngineError> {
         Ok(match what {
             MountKind::Overlay(index) => MountSpec::Overlay(*index as u32),
             MountKind::Writable => MountSpec::Writable,
@@ -143,7 +145,8 @@ impl<'a> SpecBuilder<'a> {
             MountKind::File { value, executable } => {
                 MountSpec::Bind(self.blob(*value, *executable)?)
             }
-            MountKind::Devices => MountSpec::Devices,
+            MountKind::Devices => MountSpec::Devices(devices.nodes.clone()),
+            MountKind::Host(file) => MountSpec::Host(*file),
             MountKind::Processes => MountSpec::Processes,
         })
     }

@@ -8,24 +8,24 @@ const WORDS_MAX: usize = 64;
 const WORD_BYTES_MAX: usize = 64 * 1024;
 
 /// Reads exactly `N` bytes.
-pub(super) fn read<const N: usize>(pid: u32, address: u64) -> Option<[u8; N]> {
+pub fn read<const N: usize>(pid: u32, address: u64) -> Option<[u8; N]> {
     let mut bytes = [0; N];
     (read_some(pid, address, &mut bytes)? == N).then_some(bytes)
 }
 
 /// Reads exactly `count` bytes.
-pub(super) fn bytes(pid: u32, address: u64, count: usize) -> Option<Vec<u8>> {
+pub fn bytes(pid: u32, address: u64, count: usize) -> Option<Vec<u8>> {
     let mut bytes = vec![0; count];
     (read_some(pid, address, &mut bytes)? == count).then_some(bytes)
 }
 
 /// Reads a zero-terminated path of at most `PATH_MAX` bytes.
-pub(super) fn path(pid: u32, address: u64) -> Option<Vec<u8>> {
+pub fn path(pid: u32, address: u64) -> Option<Vec<u8>> {
     text(pid, address, libc::PATH_MAX as usize).filter(|path| path.len() < libc::PATH_MAX as usize)
 }
 
 /// Reads an `argv`, cut after [`WORDS_MAX`] words.
-pub(super) fn words(pid: u32, address: u64) -> Vec<Vec<u8>> {
+pub fn words(pid: u32, address: u64) -> Vec<Vec<u8>> {
     let mut words = Vec::new();
     for at in 0..WORDS_MAX as u64 {
         let Some(pointer) = address.checked_add(at * 8).and_then(|at| read(pid, at)) else { break };
@@ -71,7 +71,7 @@ fn read_some(pid: u32, address: u64, into: &mut [u8]) -> Option<usize> {
 }
 
 /// Writes all bytes. Returns false if the process has no such memory.
-pub(super) fn write(pid: u32, address: u64, bytes: &[u8]) -> bool {
+pub fn write(pid: u32, address: u64, bytes: &[u8]) -> bool {
     let local = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
     let remote = libc::iovec { iov_base: address as *mut _, iov_len: bytes.len() };
     // SAFETY: the kernel only reads our buffer, and reports a remote address that it cannot reach.

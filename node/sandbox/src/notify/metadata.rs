@@ -3,30 +3,34 @@
 
 use std::ffi::CString;
 use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd, BorrowedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use super::Notification;
+use rustix::fs::AtFlags;
+use rustix::io::Errno;
+
+use super::Call;
+use crate::engine::process::check;
 
 /// Bits of a mode that are permissions.
 const PERMISSIONS: u32 = 0o7777;
 
 /// Metadata that replace those of the file system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct MetadataChange {
+pub struct MetadataChange {
     /// Permissions.
-    pub(crate) mode: Option<u32>,
+    pub mode: Option<u32>,
     /// User and group.
-    pub(crate) owner: (u32, u32),
+    pub owner: (u32, u32),
     /// Number of links.
-    pub(crate) links: Option<u64>,
+    pub links: Option<u64>,
     /// Modification time, in seconds and nanoseconds.
-    pub(crate) modified: Option<(i64, i64)>,
+    pub modified: Option<(i64, i64)>,
 }
 
 /// Returns true if a call asks for the permission to write to a file.
-pub(crate) fn writes_asked(notification: &Notification) -> bool {
-    let (number, arguments) = notification.raw;
+pub fn writes_asked(&Call { number, arguments, .. }: &Call) -> bool {
     let mode = match number {
         #[cfg(target_arch = "x86_64")]
         libc::SYS_access => arguments[1],
@@ -36,16 +40,11 @@ pub(crate) fn writes_asked(notification: &Notification) -> bool {
     mode & libc::W_OK as u64 != 0
 }
 
-/// Returns the answer to a call, and the address at which the caller expects it. Returns nothing for other calls, and
-/// for links that the call does not follow.
-pub(super) fn answer(
-    number: i64,
-    arguments: &[u64; 6],
-    path: &Path,
-    change: &MetadataChange,
-) -> Option<(u64, Vec<u8>)> {
+/// Returns the address at which a caller expects metadata, and whether it asks about a link itself. Returns nothing
+/// for other calls.
+pub fn request(&Call { number, arguments, .. }: &Call) -> Option<(u64, bool)> {
     let no_follow = |flags: u64| flags & libc::AT_SYMLINK_NOFOLLOW as u64 != 0;
-    let (address, is_link_itself) = match number {
+    Some(match number {
         #[cfg(target_arch = "x86_64")]
         libc::SYS_stat => (arguments[1], false),
         #[cfg(target_arch = "x86_64")]
@@ -54,24 +53,31 @@ pub(super) fn answer(
         libc::SYS_newfstatat => (arguments[2], no_follow(arguments[3])),
         libc::SYS_statx => (arguments[4], no_follow(arguments[2])),
         _ => return None,
-    };
-    if is_link_itself && path.is_symlink() {
-        return None;
-    }
-    let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-    match number {
-        libc::SYS_statx => Some((address, extended(&path, arguments[3] as u32, change)?)),
-        _ => Some((address, plain(&path, change)?)),
+    })
+}
+
+/// Returns the answer to a call for the file at a directory, a path and flags, with the address for it.
+pub fn read(
+    call: &Call,
+    (directory, path, flags): (BorrowedFd<'_>, &Path, AtFlags),
+    change: &MetadataChange,
+) -> Result<(u64, Vec<u8>), Errno> {
+    let (address, _) = request(call).ok_or(Errno::NOSYS)?;
+    let path = CString::new(path.as_os_str().as_bytes()).map_err(|_| Errno::INVAL)?;
+    let at = (directory.as_raw_fd(), &path, flags.bits() as i32);
+    match call.number {
+        libc::SYS_statx => Ok((address, extended(at, call.arguments[3] as u32, change)?)),
+        _ => Ok((address, plain(at, change)?)),
     }
 }
 
-fn plain(path: &CString, change: &MetadataChange) -> Option<Vec<u8>> {
+/// A directory, a path and flags, as the C library takes them.
+type At<'a> = (i32, &'a CString, i32);
+
+fn plain((directory, path, flags): At<'_>, change: &MetadataChange) -> Result<Vec<u8>, Errno> {
     let mut found = MaybeUninit::<libc::stat>::zeroed();
     // SAFETY: the path ends with a zero byte, and the kernel fills the structure.
-    let result = unsafe { libc::fstatat(libc::AT_FDCWD, path.as_ptr(), found.as_mut_ptr(), 0) };
-    if result != 0 {
-        return None;
-    }
+    check(unsafe { libc::fstatat(directory, path.as_ptr(), found.as_mut_ptr(), flags) })?;
     // SAFETY: all-zero is valid, and so is everything that the kernel writes.
     let mut found = unsafe { found.assume_init() };
     if let Some(mode) = change.mode {
@@ -84,16 +90,17 @@ fn plain(path: &CString, change: &MetadataChange) -> Option<Vec<u8>> {
     if let Some((seconds, nanoseconds)) = change.modified {
         (found.st_mtime, found.st_mtime_nsec) = (seconds, nanoseconds);
     }
-    Some(bytes_of(&found))
+    Ok(bytes_of(&found))
 }
 
-fn extended(path: &CString, mask: u32, change: &MetadataChange) -> Option<Vec<u8>> {
+fn extended(
+    (directory, path, flags): At<'_>,
+    mask: u32,
+    change: &MetadataChange,
+) -> Result<Vec<u8>, Errno> {
     let mut found = MaybeUninit::<libc::statx>::zeroed();
     // SAFETY: as for fstatat(2).
-    let result = unsafe { libc::statx(libc::AT_FDCWD, path.as_ptr(), 0, mask, found.as_mut_ptr()) };
-    if result != 0 {
-        return None;
-    }
+    check(unsafe { libc::statx(directory, path.as_ptr(), flags, mask, found.as_mut_ptr()) })?;
     // SAFETY: as above.
     let mut found = unsafe { found.assume_init() };
     if let Some(mode) = change.mode {
@@ -106,7 +113,7 @@ fn extended(path: &CString, mask: u32, change: &MetadataChange) -> Option<Vec<u8
     if let Some((seconds, nanoseconds)) = change.modified {
         (found.stx_mtime.tv_sec, found.stx_mtime.tv_nsec) = (seconds, nanoseconds as u32);
     }
-    Some(bytes_of(&found))
+    Ok(bytes_of(&found))
 }
 
 /// Returns the bytes of a structure of the kernel. It was zeroed before, so its padding has a value.
@@ -131,15 +138,18 @@ mod tests {
         };
         let mut arguments = [0; 6];
         (arguments[2], arguments[4]) = (64, 64);
-        let (address, bytes) =
-            answer(libc::SYS_newfstatat, &arguments, file.path(), &change).unwrap();
+        let answer = |number| {
+            let call = Call { id: 0, pid: 0, architecture: 0, number, arguments };
+            read(&call, (rustix::fs::CWD, file.path(), AtFlags::empty()), &change).ok()
+        };
+        let (address, bytes) = answer(libc::SYS_newfstatat).unwrap();
         assert_eq!((address, bytes.len()), (64, size_of::<libc::stat>()));
         // SAFETY: these are the bytes of such a structure.
         let found: libc::stat = unsafe { std::ptr::read_unaligned(bytes.as_ptr().cast()) };
         assert_eq!((found.st_mode, found.st_uid, found.st_nlink), (0o100_640, 7, 3));
         assert_eq!((found.st_mtime, found.st_mtime_nsec), (1000, 5));
-        let (_, bytes) = answer(libc::SYS_statx, &arguments, file.path(), &change).unwrap();
+        let (_, bytes) = answer(libc::SYS_statx).unwrap();
         assert_eq!(bytes.len(), size_of::<libc::statx>());
-        assert!(answer(libc::SYS_openat, &arguments, file.path(), &change).is_none());
+        assert!(answer(libc::SYS_openat).is_none());
     }
 }

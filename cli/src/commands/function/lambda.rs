@@ -1,0 +1,92 @@
+//! A custom runtime of Lambda: the client of its Runtime API, version 2018-06-01.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use http_body_util::Full;
+use hyper::body::{Bytes, Incoming};
+use hyper::{Method, Request, Response, header};
+use hyper_util::rt::TokioIo;
+use mesh_sandbox::BoxError;
+use serde_json::json;
+use tokio::net::TcpStream;
+
+use super::{invoke, read_event};
+use crate::commands::runtime::Termination;
+use crate::error::CliError;
+use crate::exit;
+use crate::ui::stderr;
+
+const API_VARIABLE: &str = "AWS_LAMBDA_RUNTIME_API";
+
+pub(super) async fn serve(termination: Termination) -> Result<(), CliError> {
+    let api = std::env::var(API_VARIABLE).map_err(|_| {
+        CliError::new(
+            exit::USAGE,
+            format_args!("{API_VARIABLE} is not set, so this is no Lambda function"),
+        )
+        .hint("--listen ADDRESS:PORT serves invocations over HTTP")
+    })?;
+    let failed =
+        |error| CliError::new(exit::UNAVAILABLE, format_args!("the Runtime API at {api}: {error}"));
+    loop {
+        let next = tokio::select! {
+            biased;
+            () = termination.requested() => return Ok(()),
+            next = request(&api, Method::GET, "next", String::new()) => next.map_err(failed)?,
+        };
+        let field = |name: &str| next.headers().get(name)?.to_str().ok();
+        // The emulator of cargo-lambda answers at once if it has no event.
+        let Some(id) = field("lambda-runtime-aws-request-id").map(str::to_owned) else {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            continue;
+        };
+        let deadline = field("lambda-runtime-deadline-ms").and_then(|it| it.parse().ok());
+        let time_left = deadline.map_or(Duration::MAX, time_until);
+        let invoked =
+            async { invoke(&read_event(next.into_body()).await?, time_left, &termination).await };
+        let (path, body) = match invoked.await {
+            Ok(result) => (format!("{id}/response"), result),
+            Err(failure) => (format!("{id}/error"), json!(failure)),
+        };
+        // The platform tells the caller, for example that the response was too large.
+        if let Err(error) = request(&api, Method::POST, &path, body.to_string()).await {
+            stderr::write_line(format_args!("mesh: {}", failed(error)));
+        }
+    }
+}
+
+/// Converts a deadline in milliseconds since 1970. The emulator of cargo-lambda sends a duration instead.
+fn time_until(deadline_ms: u64) -> Duration {
+    let (deadline, now) =
+        (Duration::from_millis(deadline_ms), SystemTime::now().duration_since(UNIX_EPOCH));
+    if deadline.as_secs() <= super::TIME_MAX_S {
+        deadline
+    } else {
+        deadline.saturating_sub(now.unwrap_or_default())
+    }
+}
+
+async fn request(
+    api: &str,
+    method: Method,
+    path: &str,
+    body: String,
+) -> Result<Response<Incoming>, BoxError> {
+    let api = api.trim_start_matches("http://").trim_end_matches('/');
+    let (host, prefix) = api.split_at(api.find('/').unwrap_or(api.len()));
+    let stream = TokioIo::new(TcpStream::connect(host).await?);
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(stream).await?;
+    tokio::spawn(connection);
+    let request = Request::builder()
+        .method(method)
+        .uri(format!("{prefix}/2018-06-01/runtime/invocation/{path}"))
+        .header(header::HOST, host)
+        .header(header::CONTENT_TYPE, "application/json")
+        .body(Full::new(Bytes::from(body)))?;
+    let response = sender.send_request(request).await?;
+    if response.status().is_success() {
+        Ok(response)
+    } else {
+        Err(format!("status {}", response.status()).into())
+    }
+}

@@ -1,0 +1,231 @@
+//! `mesh function`: runs thunks in the invocations of a function platform.
+//!
+//! Goals: each invocation is a process with a directory of its own, so that a warm container keeps nothing of an
+//! earlier one; work is handed back before the deadline; a wrong event gets an error, and the next one is served.
+//! Non-goal: a cache across invocations.
+
+mod http;
+mod lambda;
+
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use http_body_util::{BodyExt, Limited};
+use hyper::body::{Bytes, Incoming};
+use mesh_protocol::limits;
+use mesh_protocol::wire::admission::Ticket;
+use mesh_supervisor::own_program;
+use rustix::process::{Pid, Signal, kill_process};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::Command;
+
+use super::ephemeral;
+use super::runtime::{self, Termination};
+use crate::args::FunctionArgs;
+use crate::config::ENGINE_VARIABLE;
+use crate::error::CliError;
+use crate::ui::stderr;
+
+/// Variable with the secret that callers of the HTTP endpoint send as a bearer token.
+pub(super) const TOKEN_VARIABLE: &str = "MESH_FUNCTION_TOKEN";
+
+/// Maximum size of an event, in bytes.
+const EVENT_BYTES_MAX: usize = 32 << 20;
+
+/// Maximum size of an output that the response to a batch contains.
+const CONTENT_MAX: &str = "4M";
+
+/// Defaults of an event, in seconds.
+const IDLE_S: u64 = 5;
+const LIFE_S: u64 = 900;
+
+/// Maximum time in an event, in seconds.
+const TIME_MAX_S: u64 = limits::EPHEMERAL_LIFE.s();
+
+/// Time before the deadline at which a worker has handed back its thunks, and at which it is killed.
+const FAREWELL_TIME: Duration = Duration::from_millis(1500);
+const RESPONSE_TIME: Duration = Duration::from_millis(300);
+
+/// Input of an invocation: a ticket, or thunks in the JSON form with their inputs inline.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, expecting = "an object with `ticket` or `thunks`")]
+pub(super) struct Event {
+    pub(super) ticket: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) thunks: Option<Vec<Value>>,
+    pub(super) name: Option<String>,
+    pub(super) slots: Option<u32>,
+    pub(super) idle_exit_s: Option<u64>,
+    pub(super) max_lifetime_s: Option<u64>,
+}
+
+/// Response to a failed invocation, in the form of Lambda.
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Failure {
+    error_type: String,
+    pub(super) error_message: String,
+}
+
+impl Failure {
+    const INVALID: &str = "InvalidEvent";
+
+    fn new(kind: &str, message: impl Display) -> Self {
+        Self { error_type: kind.to_owned(), error_message: message.to_string() }
+    }
+
+    fn invalid(message: impl Display) -> Self {
+        Self::new(Self::INVALID, format_args!("invalid event: {message}"))
+    }
+
+    fn of_worker(message: impl Display) -> Self {
+        Self::new("WorkerFailed", message)
+    }
+}
+
+pub(crate) fn run(args: &FunctionArgs) -> Result<(), CliError> {
+    runtime::start()?.block_on(async {
+        let termination = Termination::listen()?;
+        match args.listen {
+            Some(address) => http::serve(address, args, termination).await,
+            None => lambda::serve(termination).await,
+        }
+    })
+}
+
+async fn read_event(body: Incoming) -> Result<Bytes, Failure> {
+    let read = Limited::new(body, EVENT_BYTES_MAX).collect().await;
+    let failed = |error| {
+        Failure::invalid(format_args!("{error}; it may have {} MiB", EVENT_BYTES_MAX >> 20))
+    };
+    Ok(read.map_err(failed)?.to_bytes())
+}
+
+/// Serves one event. The platform ends the invocation after `time_left`.
+async fn invoke(
+    event: &[u8],
+    time_left: Duration,
+    termination: &Termination,
+) -> Result<Value, Failure> {
+    let event: Event = serde_json::from_slice(event).map_err(Failure::invalid)?;
+    let within = |key, value: u64, max| match (1..=max).contains(&value) {
+        true => Ok(value),
+        false => Err(Failure::invalid(format_args!("`{key}` must be from 1 to {max}"))),
+    };
+    within("slots", event.slots.unwrap_or(1).into(), limits::CLAIM_CORES.into())?;
+    let idle_s = within("idle_exit_s", event.idle_exit_s.unwrap_or(IDLE_S), TIME_MAX_S)?;
+    let life_s = within("max_lifetime_s", event.max_lifetime_s.unwrap_or(LIFE_S), TIME_MAX_S)?;
+    let life_s = life_s.min(time_left.saturating_sub(FAREWELL_TIME).as_secs());
+    if life_s == 0 {
+        return Err(Failure::of_worker(
+            "no time is left for work; raise the timeout of the function",
+        ));
+    }
+    let (life, kill) = (Duration::from_secs(life_s), time_left - RESPONSE_TIME);
+    match (event.ticket, event.thunks) {
+        (Some(ticket), None) => {
+            ticket
+                .parse::<Ticket>()
+                .map_err(|error| Failure::invalid(format_args!("`ticket`: {error}")))?;
+            let mut words =
+                ephemeral::join_arguments(event.name.as_deref(), event.slots, idle_s, life_s);
+            words.extend(["--json", "--with-parent", "-"].map(str::to_owned));
+            let kill = kill.min(life + limits::DRAIN_TIMEOUT.into());
+            let (mut lines, error) = run_mesh(&words, &ticket, kill, termination).await?;
+            lines.pop().ok_or_else(|| Failure::of_worker(error))
+        }
+        (None, Some(thunks)) => {
+            let input = String::from_iter(thunks.iter().map(|thunk| format!("{thunk}\n")));
+            let mut words = ["force", "-kq", "--local", "--contents", CONTENT_MAX, "-"]
+                .map(str::to_owned)
+                .to_vec();
+            words.extend(event.slots.map(|slots| format!("--slots={slots}")));
+            let (lines, error) = run_mesh(&words, &input, life, termination).await?;
+            let mut results: Vec<Value> =
+                (1..=thunks.len()).map(|line| json!({"line": line, "error": error})).collect();
+            for result in lines {
+                let place = result["line"]
+                    .as_u64()
+                    .and_then(|line| results.get_mut((line as usize).checked_sub(1)?));
+                place.into_iter().for_each(|place| *place = result.clone());
+            }
+            Ok(json!({ "results": results }))
+        }
+        _ => Err(Failure::invalid("it needs either `ticket` or `thunks`")),
+    }
+}
+
+/// Runs this program in a new home, and removes that. Returns the lines of JSON that it has printed, and the reason
+/// for any that are missing.
+async fn run_mesh(
+    words: &[String],
+    input: &str,
+    time: Duration,
+    termination: &Termination,
+) -> Result<(Vec<Value>, String), Failure> {
+    let run = async {
+        let home = tempfile::Builder::new().prefix("mesh-function-").tempdir()?;
+        let (stdin, stdout) = (home.path().join("stdin"), home.path().join("stdout"));
+        fs::write(&stdin, input)?;
+        let mut command = command(home.path());
+        command.args(words).stdin(File::open(stdin)?).stdout(File::create(&stdout)?);
+        let mut child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
+        let error = match tokio::time::timeout(time, follow(&mut child, termination)).await {
+            Ok(ended) => ended.map(|(status, last)| {
+                last.filter(|_| status.code().is_some()).unwrap_or(status.to_string())
+            })?,
+            Err(_) => {
+                child.kill().await.map(|()| "the invocation reached its deadline".to_owned())?
+            }
+        };
+        let lines = fs::read(stdout)?;
+        io::Result::Ok((
+            serde_json::Deserializer::from_slice(&lines)
+                .into_iter()
+                .map_while(Result::ok)
+                .collect(),
+            error,
+        ))
+    };
+    run.await.map_err(|error| Failure::of_worker(format_args!("cannot run a worker: {error}")))
+}
+
+/// Returns this program without the credentials that platforms put into the environment.
+fn command(home: &Path) -> Command {
+    let mut command = Command::new(own_program::PATH);
+    let kept =
+        [ENGINE_VARIABLE, crate::ui::logging::VARIABLE, mesh_sandbox::devices::PATH_VARIABLE];
+    command.arg0("mesh").process_group(0).env_clear();
+    command.env("MESH_HOME", home).env("TMPDIR", home).env(ENGINE_VARIABLE, "auto");
+    command.envs(kept.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
+    command
+}
+
+/// Copies the messages of a child to the log until it ends, and returns the last one.
+async fn follow(
+    child: &mut tokio::process::Child,
+    termination: &Termination,
+) -> io::Result<(ExitStatus, Option<String>)> {
+    let mut lines =
+        BufReader::new(child.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?).split(b'\n');
+    let (mut last, mut unsignalled) = (None, child.id().and_then(|pid| Pid::from_raw(pid as i32)));
+    loop {
+        tokio::select! {
+            line = lines.next_segment() => {
+                let Some(line) = line? else { return Ok((child.wait().await?, last)) };
+                let line = String::from_utf8_lossy(&line);
+                last = line.strip_prefix("mesh: ").map(str::to_owned).or(last);
+                stderr::write_line(line);
+            }
+            () = termination.requested(), if unsignalled.is_some() => {
+                unsignalled.take().map_or(Ok(()), |pid| kill_process(pid, Signal::TERM))?;
+            }
+        }
+    }
+}

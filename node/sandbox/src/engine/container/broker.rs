@@ -1,0 +1,299 @@
+//! The broker: answers a job's system calls as a sandbox would, or declines the job.
+//!
+//! Results are shared with the whole mesh, so that a job must not succeed with another answer than elsewhere. Nothing
+//! here depends on the job's memory staying the same: a call with a path proceeds only within the root and as the
+//! job's user, and sockets are judged by registers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::ffi::OsStrExt;
+
+use rustix::fs::{Access, AtFlags, Mode, OFlags};
+use rustix::io::{Errno, FdFlags};
+
+use super::calls::{self, CallKind, FileCall, Naming};
+use super::places::{Place, Places};
+use crate::engine::ipc::{self, Step, StepError};
+use crate::engine::launcher::namespaces::{HOST_NAME, JOB_ID};
+use crate::notify::metadata::{self, MetadataChange};
+use crate::notify::relay::{CALLS_VARIABLE, RelayMessage, SOCKET_VARIABLE};
+use crate::notify::{self, Answer, Call, memory};
+
+/// Numbers of system calls are below this one.
+const NUMBERS: i64 = 512;
+
+/// Maximum number of relayed calls without an answer: more than a job has threads.
+const RELAYED_MAX: usize = 1 << 16;
+
+/// Length of each field of a `struct utsname`.
+const NAME_BYTES: usize = 65;
+
+/// Reason why a call has no result.
+pub(super) enum Refusal {
+    /// The call fails, as it would in a sandbox.
+    Fails(Errno),
+    /// The job has to run in a sandbox, because it does this.
+    NeedsSandbox(String),
+}
+
+impl From<Errno> for Refusal {
+    fn from(errno: Errno) -> Self {
+        Self::Fails(errno)
+    }
+}
+
+/// The broker's end of a [`notify::relay`].
+pub(super) struct Relay {
+    calls: BTreeSet<i64>,
+    socket: OwnedFd,
+    /// The end that the program inherits.
+    _far: OwnedFd,
+    waiting: BTreeMap<u64, Call>,
+    is_finished: bool,
+}
+
+impl Relay {
+    /// Creates a relay if the environment of the program asks for one, and adds its socket there.
+    pub(super) fn requested_by(environment: &mut Vec<String>) -> Result<Option<Self>, StepError> {
+        let list =
+            environment.iter().find_map(|it| it.strip_prefix(CALLS_VARIABLE)?.strip_prefix('='));
+        let Some(list) = list else { return Ok(None) };
+        let calls = list.split(',').filter_map(|number| number.parse().ok());
+        let calls = calls.filter(|number| (0..NUMBERS).contains(number)).collect();
+        let (socket, far) = ipc::socket_pair().step("create a socket")?;
+        rustix::io::ioctl_fionbio(&socket, true).step("set up the relay")?;
+        rustix::io::fcntl_setfd(&far, FdFlags::empty()).step("set up the relay")?;
+        environment.push(format!("{SOCKET_VARIABLE}={}", far.as_raw_fd()));
+        Ok(Some(Self { calls, socket, _far: far, waiting: BTreeMap::new(), is_finished: false }))
+    }
+
+    pub(super) fn calls(&self) -> impl Iterator<Item = i64> {
+        self.calls.iter().copied()
+    }
+}
+
+pub(crate) struct Broker {
+    listener: OwnedFd,
+    places: Places,
+    program: i32,
+    relay: Option<Relay>,
+}
+
+/// Each method that handles an event returns what the job does if it needs a sandbox for that.
+impl Broker {
+    pub(super) fn new(
+        listener: OwnedFd,
+        places: Places,
+        program: i32,
+        relay: Option<Relay>,
+    ) -> Self {
+        notify::hand_over_processor(&listener);
+        Self { listener, places, program, relay }
+    }
+
+    /// Returns the descriptors that are readable for [`Self::on_call`] and [`Self::on_relayed`].
+    pub(crate) fn sources(&self) -> impl Iterator<Item = &OwnedFd> {
+        std::iter::once(&self.listener).chain(self.relay.as_ref().map(|relay| &relay.socket))
+    }
+
+    pub(crate) fn on_call(&mut self) -> Result<(), String> {
+        let Ok(Some(call)) = notify::receive(&self.listener) else { return Ok(()) };
+        let relay = self.relay.as_mut().filter(|relay| {
+            relay.calls.contains(&call.number)
+                && !self.places.processes.has_thread(self.program, call.pid)
+        });
+        let Some(relay) = relay else { return self.perform(&call) };
+        relay.waiting.insert(call.id, call);
+        match ipc::send(&relay.socket, &call, &[]) {
+            Ok(()) if relay.waiting.len() < RELAYED_MAX => Ok(()),
+            _ => Err("watches too many processes".to_owned()),
+        }
+    }
+
+    pub(crate) fn on_relayed(&mut self) -> Result<(), String> {
+        let Some(relay) = &mut self.relay else { return Ok(()) };
+        let broken = || "breaks the rules of its relay".to_owned();
+        let (message, mut files) = ipc::receive(&relay.socket).ok().flatten().ok_or_else(broken)?;
+        let (id, answer) = match message {
+            RelayMessage::Proceed(id) => (id, Answer::Proceed),
+            RelayMessage::Value(id, value) => (id, Answer::Value(value)),
+            RelayMessage::File(id, close) => {
+                (id, Answer::File(files.pop().ok_or_else(broken)?, close))
+            }
+            RelayMessage::Finish => {
+                relay.is_finished = true;
+                self.on_exit();
+                return Ok(());
+            }
+        };
+        match (relay.waiting.remove(&id).ok_or_else(broken)?, answer) {
+            (call, Answer::Proceed) => self.perform(&call),
+            (call, answer) => self.send(&call, answer),
+        }
+    }
+
+    /// Closes a finished relay if only the program is left.
+    pub(crate) fn on_exit(&mut self) {
+        self.relay.take_if(|relay| relay.is_finished && self.places.processes.list().len() <= 1);
+    }
+
+    fn perform(&self, call: &Call) -> Result<(), String> {
+        match self.answer(call) {
+            Ok(answer) => self.send(call, answer),
+            Err(Refusal::Fails(errno)) => {
+                self.send(call, Answer::Value((-errno.raw_os_error()).into()))
+            }
+            Err(Refusal::NeedsSandbox(what)) => Err(what),
+        }
+    }
+
+    fn send(&self, call: &Call, answer: Answer) -> Result<(), String> {
+        let sent = notify::answer(&self.listener, call.id, answer);
+        sent.map_err(|error| format!("cannot receive an open file: {error}"))
+    }
+
+    fn answer(&self, call: &Call) -> Result<Answer, Refusal> {
+        let needs_sandbox = |what: &str| Err(Refusal::NeedsSandbox(what.to_owned()));
+        let [first, second, ..] = call.arguments;
+        match calls::kind_of(call.number) {
+            Some(CallKind::File(what, naming)) => self.answer_for_file(call, what, naming),
+            Some(CallKind::Identity) => {
+                Ok(Answer::Value(call.identity((JOB_ID, JOB_ID)).ok_or(Errno::INVAL)?))
+            }
+            Some(CallKind::HostName) => self.write(call, first, &machine_names(), 0),
+            Some(CallKind::Socket) if first as i32 != libc::AF_UNIX => {
+                needs_sandbox("opens a network socket")
+            }
+            Some(CallKind::Seccomp) if second & libc::SECCOMP_FILTER_FLAG_NEW_LISTENER != 0 => {
+                needs_sandbox("watches system calls")
+            }
+            Some(CallKind::Ipc) => needs_sandbox("uses System V IPC or message queues"),
+            Some(CallKind::Socket | CallKind::Seccomp) | None => Ok(Answer::Proceed),
+        }
+    }
+
+    fn answer_for_file(
+        &self,
+        call: &Call,
+        what: FileCall,
+        naming: Naming,
+    ) -> Result<Answer, Refusal> {
+        let rest = 1 + usize::from(matches!(naming, Naming::At | Naming::AtWithFlags(_)));
+        let (first, second) = (call.arguments[rest], call.arguments[rest + 1]);
+        let (open_flags, mode) = match what {
+            FileCall::Open => (OFlags::from_bits_retain(first as u32), second),
+            FileCall::Create => (OFlags::CREATE | OFlags::WRONLY | OFlags::TRUNC, first),
+            _ => (OFlags::empty(), first),
+        };
+        let mode = Mode::from_raw_mode(mode as u32);
+        let follows = what != FileCall::ReadLink && !open_flags.contains(OFlags::NOFOLLOW);
+        let Some((place, flags)) = self.locate(call, naming, follows)? else {
+            return Ok(Answer::Proceed);
+        };
+        let Place { base, ref path, is_special } = place;
+        let done = |()| Answer::Value(0);
+        let is_own = |id: u64| [JOB_ID, u32::MAX].contains(&(id as u32));
+        let answer = match what {
+            FileCall::Stat => {
+                let change =
+                    MetadataChange { owner: (JOB_ID, JOB_ID), ..MetadataChange::default() };
+                match metadata::read(call, (base, path, flags), &change) {
+                    Ok((at, bytes)) => return self.write(call, at, &bytes, 0),
+                    Err(errno) => Err(errno),
+                }
+            }
+            FileCall::SetOwner if is_own(first) && is_own(second) => {
+                rustix::fs::statat(base, path, flags).map(drop).map(done)
+            }
+            FileCall::SetOwner => return Err(Errno::INVAL.into()),
+            _ if !is_special => Ok(Answer::Proceed),
+            FileCall::Open | FileCall::Create => {
+                let opened = self.places.open_file(&place, open_flags, mode);
+                opened.map(|file| Answer::File(file, open_flags.contains(OFlags::CLOEXEC)))
+            }
+            FileCall::Access => {
+                rustix::fs::accessat(base, path, Access::from_bits_retain(first as _), flags)
+                    .map(done)
+            }
+            FileCall::SetMode => rustix::fs::chmodat(base, path, mode, AtFlags::empty()).map(done),
+            FileCall::ReadLink => {
+                let mut target =
+                    self.places.read_link(call.pid, &place)?.into_os_string().into_encoded_bytes();
+                target.truncate(second as u32 as usize);
+                return self.write(call, first, &target, target.len() as i64);
+            }
+            FileCall::Other => {
+                return Err(Refusal::NeedsSandbox(
+                    "executes, enters or changes a path in /proc or /dev".to_owned(),
+                ));
+            }
+        };
+        // The kernel knows the exact error.
+        Ok(if is_special { answer? } else { answer.unwrap_or(Answer::Proceed) })
+    }
+
+    /// Returns the file of a call, and the flags with which it is reached. Returns `None` if the call names none.
+    fn locate(
+        &self,
+        call: &Call,
+        naming: Naming,
+        follows: bool,
+    ) -> Result<Option<(Place<'_>, AtFlags)>, Refusal> {
+        let [first, second, ..] = call.arguments;
+        let (directory, address, mut flags) = match naming {
+            Naming::Path => (libc::AT_FDCWD, first, AtFlags::empty()),
+            Naming::Link => (libc::AT_FDCWD, first, AtFlags::SYMLINK_NOFOLLOW),
+            Naming::Descriptor => (first as i32, 0, AtFlags::EMPTY_PATH),
+            Naming::At => (first as i32, second, AtFlags::empty()),
+            Naming::AtWithFlags(at) => {
+                (first as i32, second, AtFlags::from_bits_retain(call.arguments[at] as u32))
+            }
+        };
+        let path = if address == 0 { Some(Vec::new()) } else { memory::path(call.pid, address) };
+        let Some(path) = path else { return self.check_memory(call).map(|()| None) };
+        if path.is_empty() {
+            let place = (self.places.descriptor(call.pid, directory), AtFlags::empty());
+            return Ok(flags.contains(AtFlags::EMPTY_PATH).then_some(place));
+        }
+        flags &= AtFlags::SYMLINK_NOFOLLOW;
+        let follows = follows && flags.is_empty() || path.ends_with(b"/");
+        flags.set(AtFlags::SYMLINK_NOFOLLOW, !follows);
+        let place =
+            self.places.find(call.pid, directory, OsStr::from_bytes(&path).as_ref(), follows)?;
+        Ok(Some((place, flags)))
+    }
+
+    /// Writes the result of a call to its caller, and returns `value` as the answer.
+    fn write(
+        &self,
+        call: &Call,
+        address: u64,
+        bytes: &[u8],
+        value: i64,
+    ) -> Result<Answer, Refusal> {
+        match memory::write(call.pid, address, bytes) {
+            true => Ok(Answer::Value(value)),
+            false => self.check_memory(call).and(Err(Errno::FAULT.into())),
+        }
+    }
+
+    /// Distinguishes a caller that hides its memory (`PR_SET_DUMPABLE`) from one with a wrong address.
+    fn check_memory(&self, call: &Call) -> Result<(), Refusal> {
+        match self.places.read_link(call.pid, &self.places.descriptor(call.pid, libc::AT_FDCWD)) {
+            Err(Errno::ACCESS) => Err(Refusal::NeedsSandbox("hides its memory".to_owned())),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Returns the `struct utsname` of a sandbox.
+fn machine_names() -> Vec<u8> {
+    let real = rustix::system::uname();
+    let names =
+        [real.sysname(), c"", real.release(), real.version(), real.machine(), real.domainname()];
+    let mut names = names.map(|name| name.to_bytes().to_vec());
+    names[1] = HOST_NAME.to_vec();
+    names.iter_mut().for_each(|name| name.resize(NAME_BYTES, 0));
+    names.concat()
+}

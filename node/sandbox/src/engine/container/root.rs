@@ -1,0 +1,227 @@
+//! Lays out the file system of a job as an ordinary directory in the store, and removes it.
+//!
+//! Owners take the place of mounts: the job's user owns what is writable in a sandbox, and root owns the rest. Layers
+//! and mounts are merged in memory first. Each path is then created once, below directories that were created here, so
+//! that no link of a thunk is ever followed.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use mesh_protocol::limits;
+use rustix::io::Errno;
+
+use super::user::JobUser;
+use crate::engine::init::rootfs::{self, Packed};
+use crate::engine::ipc::{EntrySpec, LayerSpec, MountSpec, SandboxSpec, Step, StepError};
+use crate::engine::launcher::namespaces::{DEVICE_NODES, LINKS};
+
+/// Directory of all roots, in the store: hard links do not cross file systems.
+const PARENT: &str = "jobs";
+
+/// Maximum size of a tree's file that the job gets a copy of in a writable directory. Larger ones can be replaced,
+/// but their mode and times cannot be changed.
+const COPY_BYTES_MAX: u64 = 1 << 20;
+
+const DIRECTORY: Item = Item::New(EntrySpec::Directory { mode: 0o755 });
+
+enum Item {
+    New(EntrySpec),
+    /// A hard link to this file of the store.
+    Linked(PathBuf),
+}
+
+/// The merged file system, by relative paths. A directory is directly followed by its content.
+#[derive(Default)]
+struct Merged {
+    items: BTreeMap<PathBuf, Item>,
+    /// Mount points, and whether the job may write below them.
+    mounts: BTreeMap<PathBuf, bool>,
+}
+
+pub(super) fn create_parent() -> Result<(), StepError> {
+    mesh_store::files::create_private_directory(PARENT.as_ref()).step_at("create directory", PARENT)
+}
+
+fn path_of(user: &JobUser) -> String {
+    format!("{PARENT}/{}", user.id)
+}
+
+/// Creates the root of a job, and returns its path. `packed` contains the small files, from its current offset on.
+pub(super) fn lay_out(
+    spec: &SandboxSpec,
+    packed: &mut File,
+    user: &JobUser,
+) -> Result<String, StepError> {
+    let merged = Merged::of(spec).step("read the trees")?;
+    let (root, mut packed) = (path_of(user), Packed::new(packed));
+    let full = |path: &Path| format!("{root}/{}", path.display());
+    for (path, item) in &merged.items {
+        let (is_writable, full) = (merged.is_writable(path), full(path));
+        match item {
+            Item::New(entry) => rootfs::create(&full, entry, &mut packed, ".")?,
+            Item::Linked(source) => {
+                let found = fs::metadata(source).step_at("read", &full)?;
+                let is_copied = is_writable && found.len() <= COPY_BYTES_MAX;
+                // A file may have too many links.
+                if !is_copied && fs::hard_link(source, &full).is_ok() {
+                    continue;
+                }
+                let (mode, path) = (found.permissions().mode(), source.display().to_string());
+                rootfs::create(&full, &EntrySpec::Stored { mode, path }, &mut packed, ".")?;
+            }
+        }
+        if is_writable {
+            std::os::unix::fs::lchown(&full, Some(user.id), Some(user.id))
+                .step_at("set the owner of", &full)?;
+        }
+    }
+    // Only now, because creating an entry changes the time of its directory.
+    for (path, _) in merged.items.iter().filter(|(_, item)| item.is_directory()) {
+        rootfs::set_time(&full(path))?;
+    }
+    Ok(root)
+}
+
+impl Item {
+    fn is_directory(&self) -> bool {
+        matches!(self, Self::New(EntrySpec::Directory { .. }))
+    }
+}
+
+impl Merged {
+    fn of(spec: &SandboxSpec) -> io::Result<Self> {
+        let mut merged = Self::default();
+        let layer = |index: u32| spec.layers.get(index as usize).ok_or(Errno::INVAL);
+        merged.add_layer(layer(0)?)?;
+        // A link to itself makes each look-up fail in a way that the broker recognises.
+        let link = |target: &str| Item::New(EntrySpec::Symlink(target.to_owned()));
+        for (at, what) in &spec.mounts {
+            let at = Path::new(at);
+            match what {
+                MountSpec::Overlay(0) => {}
+                MountSpec::Overlay(index) => merged.add_layer(layer(*index)?)?,
+                MountSpec::Writable => drop(merged.mounts.insert(at.to_owned(), true)),
+                MountSpec::Bind(source) => {
+                    merged.mount(at, false)?;
+                    merged.add_stored(
+                        at.to_owned(),
+                        source.into(),
+                        fs::metadata(source)?.file_type(),
+                    )?;
+                }
+                MountSpec::Devices(_) => {
+                    merged.mount(at, false)?;
+                    for (name, target) in
+                        DEVICE_NODES.map(|name| (name, name)).into_iter().chain(LINKS)
+                    {
+                        merged.insert(at.join(name), link(target))?;
+                    }
+                    merged.mounts.insert(at.join("shm"), true);
+                    merged
+                        .insert(at.join("shm"), Item::New(EntrySpec::Directory { mode: 0o1777 }))?;
+                }
+                MountSpec::Processes => {
+                    // The broker writes listings there.
+                    merged.mount(at, true)?;
+                    for name in ["self", "thread-self"] {
+                        merged.insert(at.join(name), link(name))?;
+                    }
+                }
+                MountSpec::Host(_) => return Err(Errno::NODEV.into()),
+            }
+        }
+        Ok(merged)
+    }
+
+    /// Puts an empty directory in the place of whatever is at a path.
+    fn mount(&mut self, at: &Path, is_writable: bool) -> io::Result<()> {
+        self.remove(at);
+        self.mounts.insert(at.to_owned(), is_writable);
+        self.insert(at.to_owned(), DIRECTORY)
+    }
+
+    fn add_layer(&mut self, layer: &LayerSpec) -> io::Result<()> {
+        let at = Path::new(&layer.at);
+        self.mount(at, layer.writable)?;
+        for lower in layer.lower.iter().rev() {
+            self.add_stored(at.to_owned(), lower.into(), fs::symlink_metadata(lower)?.file_type())?;
+        }
+        layer
+            .entries
+            .iter()
+            .try_for_each(|(path, entry)| self.insert(at.join(path), Item::New(entry.clone())))
+    }
+
+    fn add_stored(&mut self, at: PathBuf, source: PathBuf, kind: fs::FileType) -> io::Result<()> {
+        if kind.is_symlink() {
+            let target = fs::read_link(source)?.display().to_string();
+            return self.insert(at, Item::New(EntrySpec::Symlink(target)));
+        }
+        if !kind.is_dir() {
+            return self.insert(at, Item::Linked(source));
+        }
+        self.insert(at.clone(), DIRECTORY)?;
+        for entry in fs::read_dir(source)? {
+            let entry = entry?;
+            self.add_stored(at.join(entry.file_name()), entry.path(), entry.file_type()?)?;
+        }
+        Ok(())
+    }
+
+    /// Adds an item as an overlay does: directories merge, and anything else hides what was there.
+    fn insert(&mut self, at: PathBuf, item: Item) -> io::Result<()> {
+        if self.items.len() as u64 >= limits::SANDBOX_FILES {
+            return Err(Errno::NOSPC.into());
+        }
+        for parent in at.ancestors().skip(1) {
+            if self.items.get(parent).is_some_and(Item::is_directory) {
+                break;
+            }
+            self.items.insert(parent.to_owned(), DIRECTORY);
+        }
+        if !item.is_directory() {
+            self.remove(&at);
+        }
+        self.items.insert(at, item);
+        Ok(())
+    }
+
+    fn remove(&mut self, at: &Path) {
+        let paths = self.items.range(at.to_owned()..).map(|(path, _)| path);
+        for path in Vec::from_iter(paths.take_while(|path| path.starts_with(at)).cloned()) {
+            self.items.remove(&path);
+        }
+    }
+
+    fn is_writable(&self, path: &Path) -> bool {
+        path.ancestors().find_map(|at| self.mounts.get(at)) == Some(&true)
+    }
+}
+
+/// Removes the root of a job that has no processes. Inner directories move to the top first, because a job can nest
+/// them more deeply than paths, the stack or the open files allow.
+pub(super) fn wipe(user: &JobUser) -> io::Result<()> {
+    let root = PathBuf::from(path_of(user));
+    let top = root.with_extension("wiped");
+    fs::create_dir_all(&top)?;
+    let mut left =
+        fs::read_dir(&top)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    left.extend(root.exists().then_some(root));
+    while let Some(directory) = left.pop() {
+        for entry in fs::read_dir(&directory)? {
+            let entry = entry?;
+            if !entry.file_type()?.is_dir() {
+                fs::remove_file(entry.path())?;
+                continue;
+            }
+            let moved = top.join(std::os::unix::fs::DirEntryExt::ino(&entry).to_string());
+            fs::rename(entry.path(), &moved)?;
+            left.push(moved);
+        }
+        fs::remove_dir(directory)?;
+    }
+    fs::remove_dir(top)
+}

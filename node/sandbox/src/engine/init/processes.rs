@@ -1,0 +1,76 @@
+//! The processes of a job, as its init process sees them: all others with the same user.
+
+use std::fs::File;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::rc::Rc;
+
+use rustix::fs::{AtFlags, Dir, Mode, OFlags};
+
+use crate::engine::ipc::{Step, StepError};
+
+/// `/proc`, which stays open when the root changes.
+#[derive(Clone)]
+pub(crate) struct JobProcesses(Rc<File>);
+
+impl JobProcesses {
+    pub(crate) fn open() -> Result<Self, StepError> {
+        File::open("/proc").map(Rc::new).map(Self).step("open /proc")
+    }
+
+    /// Returns true if this entry of `/proc` is a process or thread of the job.
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        let has_same_user =
+            |found: rustix::fs::Stat| found.st_uid == rustix::process::geteuid().as_raw();
+        name.parse().is_ok_and(|pid: u32| pid != std::process::id())
+            && rustix::fs::statat(self, name, AtFlags::empty()).is_ok_and(has_same_user)
+    }
+
+    pub(crate) fn list(&self) -> Vec<u32> {
+        let entries = Dir::read_from(self).into_iter().flatten().flatten();
+        let pids = entries.filter_map(|entry| {
+            entry.file_name().to_str().ok().filter(|name| self.contains(name))?.parse().ok()
+        });
+        pids.collect()
+    }
+
+    pub(crate) fn has_thread(&self, process: i32, thread: u32) -> bool {
+        rustix::fs::statat(self, format!("{process}/task/{thread}"), AtFlags::empty()).is_ok()
+    }
+
+    pub(crate) fn process_of(&self, thread: u32) -> Option<u64> {
+        self.sum_of(thread, &["Tgid"])
+    }
+
+    /// Returns the bytes that only these processes use: pages without a file behind them, and page tables, which also
+    /// grow when a process only reads memory that it never wrote.
+    pub(super) fn memory_bytes(&self) -> u64 {
+        let kib = self
+            .list()
+            .into_iter()
+            .filter_map(|pid| self.sum_of(pid, &["RssAnon", "VmSwap", "VmPTE"]));
+        kib.sum::<u64>() * 1024
+    }
+
+    /// Adds up fields of `/proc/PID/status`.
+    fn sum_of(&self, pid: u32, names: &[&str]) -> Option<u64> {
+        let file =
+            rustix::fs::openat(self, format!("{pid}/status"), OFlags::CLOEXEC, Mode::empty());
+        let mut status = Vec::new();
+        std::io::copy(&mut File::from(file.ok()?), &mut status).ok()?;
+        // The name of a process may be any bytes.
+        let status = String::from_utf8_lossy(&status);
+        let fields = status.lines().filter_map(|line| line.split_once(':'));
+        let named = fields.filter(|(name, _)| names.contains(name));
+        Some(
+            named
+                .filter_map(|(_, value)| value.split_whitespace().next()?.parse::<u64>().ok())
+                .sum(),
+        )
+    }
+}
+
+impl AsFd for JobProcesses {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
+    }
+}

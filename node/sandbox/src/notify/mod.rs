@@ -1,0 +1,187 @@
+//! Answers the system calls of other processes: seccomp_unotify(2).
+//!
+//! The container engine and the supervisor of builds both do so. The kernel allows one listener for each process, so
+//! that a job that watches its own children gets their calls through a [`relay`].
+#![allow(unsafe_code)] // seccomp(2) with a listener and its ioctls: no maintained pure-Rust crate has them.
+
+pub mod memory;
+pub mod metadata;
+pub mod relay;
+
+use std::io;
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+
+use rustix::event::{PollFd, PollFlags};
+use serde::{Deserialize, Serialize};
+
+/// Instruction that loads a word of the `seccomp_data`.
+pub const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;
+/// Instruction that ends a filter with an action.
+pub const RETURN: u32 = libc::BPF_RET | libc::BPF_K;
+/// Instruction that compares the loaded word.
+pub const JUMP_EQUAL: u32 = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
+/// Offset of a call's number in a `seccomp_data`.
+pub const NUMBER_AT: u32 = 0;
+
+/// `SECCOMP_USER_NOTIF_FD_SYNC_WAKE_UP` (Linux 6.6).
+const SYNC_WAKE_UP: usize = 1;
+
+/// Keeps a call waiting for its answer when a signal arrives (Linux 5.19). Otherwise, each SIGCHLD restarts the opens
+/// of `make`.
+const WAIT_KILLABLE_RECV: libc::c_ulong = 1 << 5;
+
+/// A system call that waits for an answer.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Call {
+    /// Identifies the call in its answer.
+    pub id: u64,
+    /// Id of the calling thread, which is also that of the process if it has only one.
+    pub pid: u32,
+    /// `AUDIT_ARCH_*` of the caller.
+    pub architecture: u32,
+    /// Number of the call.
+    pub number: i64,
+    /// Its arguments.
+    pub arguments: [u64; 6],
+}
+
+/// Answer to a call.
+#[derive(Debug)]
+pub enum Answer {
+    /// The kernel performs the call.
+    Proceed,
+    /// The call returns this value, or this negative error number.
+    Value(i64),
+    /// The call returns a new descriptor of this file; close-on-exec if the flag is set. Needs Linux 5.14.
+    File(OwnedFd, bool),
+}
+
+impl Call {
+    /// Returns the answer to a question for the caller's user or group, or to an attempt to set it: nothing changes if
+    /// it stays the same. Returns nothing if the kernel should answer.
+    pub fn identity(&self, (user, group): (u32, u32)) -> Option<i64> {
+        let stays = |own: u32, count: usize| {
+            let mut all = self.arguments[..count].iter().map(|id| *id as u32);
+            all.all(|id| id == own || id == u32::MAX).then_some(0)
+        };
+        let write = |own: u32| {
+            let mut all = self.arguments[..3].iter();
+            all.all(|at| memory::write(self.pid, *at, &own.to_ne_bytes())).then_some(0)
+        };
+        match self.number {
+            libc::SYS_getuid | libc::SYS_geteuid => Some(user.into()),
+            libc::SYS_getgid | libc::SYS_getegid => Some(group.into()),
+            libc::SYS_getresuid => write(user),
+            libc::SYS_getresgid => write(group),
+            libc::SYS_setuid => stays(user, 1),
+            libc::SYS_setgid => stays(group, 1),
+            libc::SYS_setreuid => stays(user, 2),
+            libc::SYS_setregid => stays(group, 2),
+            libc::SYS_setresuid => stays(user, 3),
+            libc::SYS_setresgid => stays(group, 3),
+            _ => None,
+        }
+    }
+}
+
+/// Returns an instruction without a jump.
+pub fn statement(code: u32, k: u32) -> libc::sock_filter {
+    jump(code, k, 0, 0)
+}
+
+/// Returns an instruction that skips `yes` instructions if its condition holds, and `no` otherwise.
+pub fn jump(code: u32, k: u32, yes: u8, no: u8) -> libc::sock_filter {
+    libc::sock_filter { code: code as u16, jt: yes, jf: no, k }
+}
+
+/// Installs a filter on the calling thread, and returns its listener. Does not allocate or lock, so that it can run
+/// between fork and exec.
+pub fn install(filter: &[libc::sock_filter]) -> io::Result<OwnedFd> {
+    let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_ptr().cast_mut() };
+    let install = |flags: libc::c_ulong| {
+        // SAFETY: `program` and the filter behind it outlive the call, which only reads them.
+        unsafe { libc::syscall(libc::SYS_seccomp, libc::SECCOMP_SET_MODE_FILTER, flags, &program) }
+    };
+    // Without this only root may install a filter, and root loses little by it.
+    rustix::thread::set_no_new_privs(true)?;
+    // Before Linux 5.16, a filter also turns on mitigations against Spectre, which slow builds down. Jobs get them
+    // from their other filters.
+    let flags = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER | libc::SECCOMP_FILTER_FLAG_SPEC_ALLOW;
+    let mut listener = install(flags | WAIT_KILLABLE_RECV);
+    if listener < 0 {
+        listener = install(flags);
+    }
+    if listener < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the kernel has just created this descriptor, and nothing else owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(listener as RawFd) })
+}
+
+/// Makes the kernel switch directly to the thread that answers, and back, instead of waking another processor (Linux
+/// 6.6). Without this, each call takes some microseconds longer.
+pub fn hand_over_processor(listener: &OwnedFd) {
+    let flags = SYNC_WAKE_UP as *mut libc::c_void;
+    let _ = ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_SET_FLAGS as _, flags);
+}
+
+/// Waits for a call. Returns `None` if its caller has died, or if a signal arrived.
+pub fn receive(listener: &OwnedFd) -> io::Result<Option<Call>> {
+    // SAFETY: the kernel requires this structure to be all-zero.
+    let mut raw: libc::seccomp_notif = unsafe { std::mem::zeroed() };
+    match ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_RECV as _, (&raw mut raw).cast()) {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EINTR | libc::ENOENT)) => Ok(None),
+        Err(error) => Err(error),
+        Ok(()) => {
+            let libc::seccomp_notif { id, pid, data, .. } = raw;
+            let (architecture, number, arguments) = (data.arch, data.nr.into(), data.args);
+            Ok(Some(Call { id, pid, architecture, number, arguments }))
+        }
+    }
+}
+
+/// Answers a call. It is no error if the caller has died.
+pub fn answer(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<()> {
+    let send = |value: i64, flags| {
+        let error = i32::try_from(value.min(0)).unwrap_or(0);
+        let mut response = libc::seccomp_notif_resp { id, val: value.max(0), error, flags };
+        ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_SEND as _, (&raw mut response).cast())
+    };
+    let sent = match answer {
+        Answer::Proceed => send(0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32),
+        Answer::Value(value) => send(value, 0),
+        Answer::File(file, close_on_exec) => {
+            let mut given = libc::seccomp_notif_addfd {
+                id,
+                flags: libc::SECCOMP_ADDFD_FLAG_SEND as u32,
+                srcfd: file.as_raw_fd() as u32,
+                newfd: 0,
+                newfd_flags: if close_on_exec { libc::O_CLOEXEC as u32 } else { 0 },
+            };
+            ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_ADDFD as _, (&raw mut given).cast())
+        }
+    };
+    match sent {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => Ok(()),
+        sent => sent,
+    }
+}
+
+/// Waits for a call without receiving it. Returns true if no process is left that could make one.
+pub fn is_abandoned(listener: &OwnedFd) -> io::Result<bool> {
+    let mut polled = [PollFd::new(listener, PollFlags::IN)];
+    rustix::io::retry_on_intr(|| rustix::event::poll(&mut polled, None))?;
+    Ok(polled[0].revents().contains(PollFlags::HUP))
+}
+
+fn ioctl(
+    listener: &OwnedFd,
+    request: libc::c_ulong,
+    argument: *mut libc::c_void,
+) -> io::Result<()> {
+    // SAFETY: each caller passes the structure that its request requires.
+    match unsafe { libc::ioctl(listener.as_raw_fd(), request as _, argument) } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(()),
+    }
+}

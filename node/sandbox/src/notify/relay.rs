@@ -1,0 +1,63 @@
+//! The job's end of a relay, through which the container engine passes on the calls of the program's descendants.
+//!
+//! A thunk lists the calls in [`CALLS_VARIABLE`]. The engine then sets [`SOCKET_VARIABLE`]. In a sandbox it does not,
+//! and the program installs a listener of its own. The engine checks each call that the program lets proceed.
+
+use std::io;
+use std::os::fd::{AsFd, FromRawFd, OwnedFd, RawFd};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use serde::{Deserialize, Serialize};
+
+use super::{Answer, Call};
+use crate::engine::ipc;
+
+/// Variable with the numbers of the calls, separated by commas.
+pub const CALLS_VARIABLE: &str = "MESH_RELAY_CALLS";
+
+/// Variable with the descriptor of the relay.
+pub const SOCKET_VARIABLE: &str = "MESH_RELAY_SOCKET";
+
+/// Message from the program: an [`Answer`] with the id of its call, or [`finish`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) enum RelayMessage {
+    Proceed(u64),
+    Value(u64, i64),
+    File(u64, bool),
+    Finish,
+}
+
+/// Returns the relay of this job, if it has one, to the first caller. The program must not have opened a file yet.
+pub fn take() -> Option<OwnedFd> {
+    static IS_TAKEN: AtomicBool = AtomicBool::new(false);
+    let number: RawFd = std::env::var(SOCKET_VARIABLE).ok()?.parse().ok()?;
+    if number <= 2 || IS_TAKEN.swap(true, Ordering::Relaxed) {
+        return None;
+    }
+    // SAFETY: fcntl(2) accepts any number. An open descriptor was inherited, so that no value owns it.
+    unsafe {
+        let is_open = libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) == 0;
+        is_open.then(|| OwnedFd::from_raw_fd(number))
+    }
+}
+
+/// Waits for a call. Returns `None` after [`finish`], once the program has no descendants.
+pub fn receive(relay: &OwnedFd) -> io::Result<Option<Call>> {
+    Ok(ipc::receive(relay)?.map(|(call, _)| call))
+}
+
+/// Answers a call.
+pub fn answer(relay: &OwnedFd, id: u64, answer: Answer) -> io::Result<()> {
+    Ok(match answer {
+        Answer::Proceed => ipc::send(relay, &RelayMessage::Proceed(id), &[]),
+        Answer::Value(value) => ipc::send(relay, &RelayMessage::Value(id, value), &[]),
+        Answer::File(file, close) => {
+            ipc::send(relay, &RelayMessage::File(id, close), &[file.as_fd()])
+        }
+    }?)
+}
+
+/// Announces that the program has reaped its children, and starts no more.
+pub fn finish(relay: &OwnedFd) -> io::Result<()> {
+    Ok(ipc::send(relay, &RelayMessage::Finish, &[])?)
+}

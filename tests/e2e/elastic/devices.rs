@@ -1,0 +1,52 @@
+//! Thunks that demand devices. `/dev/zero` plays the GPU.
+
+use std::fs;
+
+use mesh_tests::{MeshHome, NodeProcess};
+
+use super::{Desk, run, script};
+
+const DESCRIPTION: &str = "
+cdiVersion: 0.6.0
+kind: example.org/gpu
+devices:
+- name: '0'
+  containerEdits:
+    env: [GPU=first]
+    deviceNodes: [{path: /dev/gpu0, hostPath: /dev/zero}]
+containerEdits:
+  mounts: [{hostPath: DRIVER, containerPath: /usr/lib/libgpu.so, options: [ro, bind]}]
+  hooks: [{hookName: createContainer, path: /bin/false}]
+";
+
+const USES_IT: &str = "-i /bin/head -i /bin/chmod -- sh -c '/bin/head -c 2 /dev/gpu0; /bin/head /usr/lib/libgpu.so; echo $GPU; \
+                       ! /bin/chmod 666 /dev/gpu0 && ! (echo > /usr/lib/libgpu.so)'";
+
+#[test]
+fn a_thunk_runs_where_its_device_is_and_again_with_another_driver() {
+    let (desk, other, directory) = (Desk::new(), MeshHome::new(), tempfile::tempdir().unwrap());
+    let driver = directory.path().join("driver");
+    fs::write(
+        directory.path().join("gpu.yaml"),
+        DESCRIPTION.replace("DRIVER", driver.to_str().unwrap()),
+    )
+    .unwrap();
+    let ask = |options| {
+        run(&mut script(desk.home(), directory.path(), &format!("mesh run {options} {USES_IT}")))
+    };
+    let lacking = ask("--device example.org/gpu");
+    assert!(lacking.code != Some(0) && lacking.stderr.contains("example.org/gpu"), "{lacking:?}");
+    for version in ["535", "550"] {
+        fs::write(&driver, version).unwrap();
+        let mut join = other.command_with_parent(["join", "--ephemeral", &desk.ticket()]);
+        let mut worker = NodeProcess::start(join.env("MESH_CDI_PATH", directory.path()));
+        worker.wait_for_line("hooks");
+        mesh_tests::wait_until("the device", || {
+            desk.home().ok(["peers"]).contains("example.org/gpu")
+        });
+        assert_eq!(ask("--device example.org/gpu").ok(), format!("\0\0{version}first"));
+        assert_eq!(ask("--remote-only").stdout, "\n", "no other thunk has it");
+        worker.interrupt();
+        mesh_tests::wait_until("the farewell", || desk.members().is_empty());
+    }
+}

@@ -1,0 +1,127 @@
+//! Workers that come and go: containers, functions and batch systems. docs/elastic.md describes them.
+
+mod burst;
+mod containers;
+mod devices;
+mod functions;
+mod images;
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+use mesh_tests::{Finished, MeshHome, NodeProcess, finished, is_installed, skip};
+use serde_json::Value;
+
+use crate::leasing::Cluster;
+
+/// A requester without workers.
+struct Desk(Cluster);
+
+impl Desk {
+    fn new() -> Self {
+        Self(Cluster::with(0, "worker"))
+    }
+
+    fn home(&self) -> &MeshHome {
+        self.0.home()
+    }
+
+    fn node(&mut self) -> &mut NodeProcess {
+        &mut self.0.requester.1
+    }
+
+    fn ticket(&self) -> String {
+        self.home().ok(["invite", "--role", "worker", "--uses", "100"])
+    }
+
+    fn members(&self) -> Vec<Value> {
+        json_of(&self.home().ok(["peers", "--json"]))["members"].as_array().unwrap().clone()
+    }
+
+    /// Starts `mesh burst`, and waits until it is ready.
+    fn burst(&self, arguments: &[&str], environment: &[(&str, &str)]) -> NodeProcess {
+        let mut command = self.home().command_with_parent(["burst"].iter().chain(arguments));
+        let mut burst = NodeProcess::start(command.envs(environment.iter().copied()));
+        burst.wait_for_line("waiting for work");
+        burst
+    }
+
+    /// Starts `count` commands on other members. Each sleeps for this many seconds, and prints its number.
+    fn start_sleeps(&self, count: usize, seconds: &str) -> Sleeps {
+        let directory = tempfile::tempdir().unwrap();
+        let numbers: String = (0..count).map(|number| format!("{number}\n")).collect();
+        std::fs::write(directory.path().join("numbers"), &numbers).unwrap();
+        let script = format!("sleep {seconds}; echo $0");
+        let words =
+            ["xargs", "--remote-only", "-k", "-a", "numbers", "--", "sh", "-c", &script, "{}"];
+        let mut command = self.home().command_with_parent(words);
+        command.current_dir(&directory).stdout(Stdio::piped()).stderr(Stdio::piped());
+        Sleeps { child: command.spawn().unwrap(), numbers, _directory: directory }
+    }
+}
+
+struct Sleeps {
+    child: Child,
+    numbers: String,
+    _directory: tempfile::TempDir,
+}
+
+impl Sleeps {
+    #[track_caller]
+    fn assert_complete(self) {
+        assert_eq!(finished(self.child.wait_with_output().unwrap()).ok(), self.numbers.trim());
+    }
+}
+
+#[track_caller]
+fn json_of(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+/// Returns whether the tests run as root with these programs. Otherwise records a skipped test.
+fn is_root_with(programs: &[&str]) -> bool {
+    if !rustix::process::geteuid().is_root() {
+        skip::unable(format_args!("only root can use {}", programs[0]));
+        return false;
+    }
+    let missing = programs.iter().find(|program| !is_installed(program));
+    missing.inspect(|program| skip::missing(format_args!("{program} is not installed"))).is_none()
+}
+
+/// Returns a command that gets this signal when the test ends for any reason.
+fn with_parent(signal: &str, program: impl AsRef<Path>) -> Command {
+    let mut command = Command::new("setpriv");
+    command.args(["--pdeathsig", signal, "--"]).arg(program.as_ref()).stdin(Stdio::null());
+    command
+}
+
+/// Returns a command that runs a script in a directory, with `mesh` in its `PATH`.
+fn script(mesh: &MeshHome, directory: &Path, text: &str) -> Command {
+    let own = mesh_tests::binary();
+    let path = format!("{}:{}", own.parent().unwrap().display(), std::env::var("PATH").unwrap());
+    let mut command = with_parent("KILL", "sh");
+    command
+        .args(["-ec", text])
+        .current_dir(directory)
+        .env("PATH", path)
+        .env("MESH_HOME", mesh.home());
+    command
+}
+
+fn run(command: &mut Command) -> Finished {
+    finished(command.output().unwrap())
+}
+
+/// Returns a port for a program that cannot choose one. It is below those that the kernel gives to other tests.
+fn free_port() -> u16 {
+    let mut random = mesh_tests::Random::new();
+    let mut ports = std::iter::repeat_with(|| 10_000 + random.below(20_000) as u16);
+    ports.find(|port| TcpListener::bind(("0.0.0.0", *port)).is_ok()).unwrap()
+}
+
+fn wait_for_port(port: u16) {
+    mesh_tests::wait_until("a port to open", || {
+        std::net::TcpStream::connect(("127.0.0.1", port)).is_ok()
+    });
+}
