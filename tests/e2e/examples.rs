@@ -1,22 +1,29 @@
-//! Runs the examples of README.md unchanged in the directory of a project.
+//! Runs the examples of the documentation unchanged in the directory of a project.
 
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use mesh_tests::readme::tested_blocks;
-use mesh_tests::{MeshHome, Project, binary, skip};
+use mesh_tests::{MeshHome, Project, binary};
 
 /// Stops the nodes that a failed example left running.
 const CLEANUP: &str = r#"trap '[ $? = 0 ] || { mesh stop; MESH_HOME=$PWD/attic mesh stop; }' EXIT"#;
 
 #[test]
 fn the_examples_of_the_readme_work() {
+    run_examples("README.md");
+}
+
+#[test]
+fn the_examples_for_ephemeral_workers_work() {
+    run_examples("docs/elastic.md");
+}
+
+fn run_examples(page: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let blocks = tested_blocks(&fs::read_to_string(root.join("README.md")).unwrap());
-    if blocks.is_empty() {
-        return skip::unable("no example of README.md is marked as tested");
-    }
+    let blocks = tested_blocks(&fs::read_to_string(root.join(page)).unwrap());
+    assert!(!blocks.is_empty(), "no example of {page} is marked as tested");
     let (project, mesh) = (Project::own("slow"), MeshHome::new());
     // The examples name scenarios by their paths from the root of the repository.
     symlink(root.join("simulations"), project.directory().join("simulations")).unwrap();

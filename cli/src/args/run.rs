@@ -73,11 +73,12 @@ pub(crate) struct RunArgs {
     /// Also remember and repeat the result if the command exits with an error, such as grep without a match
     #[arg(long, conflicts_with_all = PLANNED)]
     pub(crate) remember_failures: bool,
-    /// Let another member run the command, with the files that it used last time. It gets no standard input
-    #[arg(long, conflicts_with_all = PLANNED, conflicts_with = "local")]
+    /// Let another member run the command. Without -i or -o, it gets the files that it used last time, and no
+    /// standard input
+    #[arg(long, conflicts_with = "local")]
     pub(crate) remote_only: bool,
     /// Let that member read this file or directory, besides those of the project and the system
-    #[arg(long, value_name = "PATH", requires = "remote_only")]
+    #[arg(long, value_name = "PATH", requires = "remote_only", conflicts_with_all = PLANNED)]
     pub(crate) share: Vec<PathBuf>,
     /// Pass on only PATH and the variables that --env names, so that others do not matter for the result
     #[arg(long)]

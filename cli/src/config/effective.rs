@@ -200,7 +200,7 @@ impl From<&RunArgs> for BuildFlags {
         let RunArgs { local, quiet, no_memo, .. } = *args;
         // Other members would return the result that they remember.
         let local = if no_memo { Some(true) } else { local };
-        Self { local, quiet, ..Self::default() }
+        Self { slots: args.remote_only.then_some(0), local, quiet, ..Self::default() }
     }
 }
 

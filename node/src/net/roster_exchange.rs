@@ -26,9 +26,10 @@ pub(super) struct RosterChanges {
     pub(super) note: Option<(PeerId, RosterNote)>,
 }
 
-/// Sends a roster of any length, in as many messages as needed.
+/// Sends a roster of any length, in as many messages as needed, and waits until the other end has read it. A node that
+/// ended earlier would lose its farewell.
 pub(super) async fn send_roster(
-    mut stream: impl AsyncWrite + Unpin,
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
     roster: Roster,
 ) -> io::Result<()> {
     for roster in roster.split() {
@@ -38,7 +39,10 @@ pub(super) async fn send_roster(
         stream.write_all(&length.to_le_bytes()).await?;
         stream.write_all(&bytes).await?;
     }
-    stream.shutdown().await
+    stream.shutdown().await?;
+    // The receiver of a farewell may close the whole connection instead of the stream.
+    let _ = stream.read(&mut [0]).await;
+    Ok(())
 }
 
 /// Receives the rosters of `from`, and sends what they change to `changes`, message by message.

@@ -43,7 +43,7 @@ fn declines_what_it_cannot_isolate() {
     let world = World::new();
     for script in [
         "import _socket; _socket.socket()",
-        "import os; os.chmod('/dev/null', 0)",
+        "import os; os.execv('/proc/self/exe', ['again'])",
         "import os; os.chdir('/proc')",
         "open('/proc/self/net/dev')",
         "import ctypes; ctypes.CDLL(None).shmget(0, 4096, 0o1600)",
@@ -52,7 +52,7 @@ fn declines_what_it_cannot_isolate() {
         assert!(matches!(ended, Err(EngineError::NeedsSandbox(_))), "{script}: {ended:?}");
     }
     let mut spec = world.script("true", &[]);
-    spec.limits.isolation = Some(Isolation::Sandbox);
+    spec.limits.isolation = Isolation::Sandbox;
     assert!(world.try_run(spec).is_err());
 }
 
@@ -90,6 +90,7 @@ fn no_way_out() {
     );
     refused("another user", "os.setuid(0)", Errno::INVAL);
     refused("/proc/sys", "os.listdir('/proc/sys')", Errno::NOENT);
+    refused("the mode of a device", "os.fchmod(os.open('/dev/null', 0), 0o666)", Errno::PERM);
     refused("kmsg", "open('/dev/kmsg')", Errno::NOENT);
     refused("a file in /", "open('/x', 'w')", Errno::ACCESS);
     refused("an input, written to", "open('/in/large', 'w')", Errno::ACCESS);

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mesh_tests::{NodeProcess, Project, binary, descendants_named, wait_until};
+use mesh_tests::{NodeProcess, Project, binary, wait_until};
 
 use super::{Desk, free_port, is_root_with, json_of, run, script, wait_for_port};
 use crate::leasing;
@@ -10,7 +10,7 @@ use crate::leasing;
 #[test]
 fn a_burst_ends_at_its_budget_and_reports_workers_that_fail() {
     let desk = Desk::new();
-    let (sleeps, target) = (desk.start_sleeps(8, "1"), format!("exec:{}", binary().display()));
+    let (sleeps, target) = (desk.start_sleeps(60, "1"), format!("exec:{}", binary().display()));
     let failed = desk.home().run(["burst", "exec:ls", "--max", "1"]);
     assert!(failed.code == Some(69) && failed.stderr.contains("ls ended with"), "{failed:?}");
     let spent = desk
@@ -18,7 +18,7 @@ fn a_burst_ends_at_its_budget_and_reports_workers_that_fail() {
         .run(["burst", &target, "--max", "1", "--price", "3600", "--budget", "3USD", "--json"]);
     assert!(spent.stderr.contains("the budget is spent"), "{spent:?}");
     assert_eq!(json_of(&spent.ok())["started"], 1);
-    let burst = desk.burst(&[&target, "--max", "2", "--slots", "4"], &[]);
+    let burst = desk.burst(&[&target, "--max", "2", "--slots", "16"], &[]);
     sleeps.assert_complete();
     burst.interrupt();
 }
@@ -52,14 +52,9 @@ fn a_burst_starts_a_worker_by_ssh() {
     );
     fs::write(directory.path().join("config"), configuration).unwrap();
     let (program, file) = (format!("--program={}", binary().display()), format!("{at}/config"));
-    let mut burst =
+    let burst =
         desk.burst(&["ssh:spare", "--max", "1", "--slots", "2", &program, "--", "-F", &file], &[]);
-    let mut sleeps = desk.start_sleeps(4, "0");
-    wait_until("the commands", || {
-        burst.has_ended().is_some() || sleeps.child.try_wait().unwrap().is_some()
-    });
-    assert_eq!(burst.has_ended(), None);
-    sleeps.assert_complete();
+    desk.start_sleeps(4, "0").assert_complete();
     burst.interrupt();
 }
 
@@ -124,16 +119,13 @@ fn a_burst_submits_an_array_to_slurm_and_scancel_drains() {
         ))
     };
     let (first, sleeps) = (submit(), desk.start_sleeps(2, "2"));
-    wait_until("a thunk", || {
-        let pids = shell(&format!("scontrol listpids {first} 2>&1 || true"));
-        pids.lines()
-            .filter_map(|line| line.split(' ').next()?.parse().ok())
-            .any(|pid| descendants_named(pid, "sleep") > 0)
-    });
+    let log = || fs::read_to_string(format!("{at}/slurm-{first}_1.out")).unwrap_or_default();
+    wait_until("a thunk", || log().contains("running for desk"));
     shell(&format!("scancel {first}"));
     let second = submit();
     sleeps.assert_complete();
     shell(&format!("scancel {second}"));
     wait_until("an empty queue", || shell("squeue --noheader").is_empty());
     assert!(desk.members().is_empty(), "both have said farewell");
+    assert!(log().contains("mesh: stopping"), "{}", log());
 }

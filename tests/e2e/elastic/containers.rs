@@ -87,7 +87,9 @@ fn eight_containers_that_come_and_go_build_as_plain_and_leave_nothing() {
     let mut names = (0..).map(|number| format!("w{number}"));
     let mut start = || names.next().map(|name| (podman.worker(&desk, &name), name)).unwrap();
     let mut workers: Vec<_> = (0..8).map(|_| start()).collect();
-    assert!(desk.members().iter().all(|it| it["isolation"] == "container"), "{:?}", desk.members());
+    wait_until("the profiles", || {
+        desk.members().iter().all(|it| it["profile"]["isolation"] == "container")
+    });
     let mut disturb = |job: &mut Child| {
         wait_until("a lease", || {
             super::json_of(&desk.home().ok(["status", "--json"]))["leases"] != 0

@@ -95,14 +95,15 @@ impl Function {
         }
         for count in [50, 2] {
             let desk = Desk::new();
-            let (sleeps, mut succeeded) = (desk.start_sleeps(count, "0"), 0);
+            let (mut sleeps, mut receipts) = (desk.start_sleeps(count, "0"), 0);
             // On a busy machine, an invocation may be idle too early.
-            while succeeded < count as u64 {
+            while !sleeps.has_ended() {
                 let report = self.invoke(&json!({"ticket": desk.ticket(), "idle_exit_s": 2}));
                 assert_eq!(report["end"], "idle", "{report}");
-                succeeded += report["succeeded"].as_u64().unwrap();
+                receipts += report["receipts"].as_array().unwrap().len();
             }
             sleeps.assert_complete();
+            assert!(receipts >= count, "{receipts}");
             assert_eq!(self.directory.path().join("tmp").read_dir().unwrap().count(), 0);
             mesh_tests::wait_until("the farewell", || desk.members().is_empty());
         }
@@ -208,13 +209,14 @@ fn the_http_endpoint_needs_its_token_and_runs_batches_and_workers() {
     let program = run(&mut super::script(&mesh, mesh.home(), make)).ok();
     let thunk = json!({
         "function": {"executable": "/hi", "arguments": ["hi"], "working_directory": "/"},
-        "inputs": {"/hi": {"base64": program, "executable": true}},
+        "inputs": {"/hi": {"source": {"base64": program}, "mode": "executable"}},
+        "outputs": {"out": {"path": "/out/none", "required": false}},
     });
     let event = mesh.home().join("event");
     std::fs::write(&event, json!({"thunks": [thunk, {"wrong": 1}]}).to_string()).unwrap();
     let answer = json_of(&post(&url, &format!("@{}", event.display()), "secret").1);
     assert!(
-        answer["results"][0].to_string().contains(r"hi\n")
+        answer["results"][0].to_string().contains("aGkK")
             && answer["results"][1]["error"].is_string(),
         "{answer}"
     );

@@ -6,6 +6,7 @@ mod devices;
 mod functions;
 mod images;
 
+use std::hash::{BuildHasher, RandomState};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -47,30 +48,50 @@ impl Desk {
         burst
     }
 
-    /// Starts `count` commands on other members. Each sleeps for this many seconds, and prints its number.
+    /// Starts `count` commands for other members, after two from which mesh learns their files. Each sleeps for this
+    /// many seconds, and prints its number.
     fn start_sleeps(&self, count: usize, seconds: &str) -> Sleeps {
         let directory = tempfile::tempdir().unwrap();
-        let numbers: String = (0..count).map(|number| format!("{number}\n")).collect();
+        let numbers: String = (0..count + 2).map(|number| format!("{number}\n")).collect();
         std::fs::write(directory.path().join("numbers"), &numbers).unwrap();
         let script = format!("sleep {seconds}; echo $0");
-        let words =
-            ["xargs", "--remote-only", "-k", "-a", "numbers", "--", "sh", "-c", &script, "{}"];
+        let words = [
+            "xargs",
+            "--remote-only",
+            "-kj2",
+            "--joblog=log",
+            "-a",
+            "numbers",
+            "--",
+            "sh",
+            "-c",
+            &script,
+            "{}",
+        ];
         let mut command = self.home().command_with_parent(words);
         command.current_dir(&directory).stdout(Stdio::piped()).stderr(Stdio::piped());
-        Sleeps { child: command.spawn().unwrap(), numbers, _directory: directory }
+        Sleeps { child: command.spawn().unwrap(), numbers, directory }
     }
 }
 
 struct Sleeps {
     child: Child,
     numbers: String,
-    _directory: tempfile::TempDir,
+    directory: tempfile::TempDir,
 }
 
 impl Sleeps {
+    fn has_ended(&mut self) -> bool {
+        self.child.try_wait().unwrap().is_some()
+    }
+
+    /// Checks the output, and that other members have run at least half of the commands.
     #[track_caller]
     fn assert_complete(self) {
         assert_eq!(finished(self.child.wait_with_output().unwrap()).ok(), self.numbers.trim());
+        let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap();
+        let here = log.lines().filter(|line| line.split('\t').nth(1) == Some(":")).count();
+        assert!((1..=self.numbers.lines().count() / 2).contains(&here), "{log}");
     }
 }
 
@@ -115,8 +136,8 @@ fn run(command: &mut Command) -> Finished {
 
 /// Returns a port for a program that cannot choose one. It is below those that the kernel gives to other tests.
 fn free_port() -> u16 {
-    let mut random = mesh_tests::Random::new();
-    let mut ports = std::iter::repeat_with(|| 10_000 + random.below(20_000) as u16);
+    let mut ports =
+        std::iter::repeat_with(|| 10_000 + (RandomState::new().hash_one(()) % 20_000) as u16);
     ports.find(|port| TcpListener::bind(("0.0.0.0", *port)).is_ok()).unwrap()
 }
 

@@ -104,7 +104,7 @@ impl OtherMembers {
     /// Returns the same for a command whose files are known.
     pub(super) fn accepts(&self, offered: usize) -> bool {
         let running = lock(&self.elsewhere.workers).running.len();
-        self.has_workers
+        (self.has_workers || self.is_forced)
             && self.is_worth_it()
             && !self.elsewhere.is_paused()
             && offered < 2 * running + AHEAD
