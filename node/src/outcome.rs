@@ -46,6 +46,8 @@ pub(crate) fn failure(error: &(dyn Error + 'static)) -> Failure {
         || error.downcast_ref().is_some_and(FetchError::is_about_content);
     let class = if is_refused {
         FailureClass::Program
+    } else if matches!(error.downcast_ref(), Some(EngineError::NeedsSandbox(_))) {
+        FailureClass::NeedsSandbox
     } else if causes.any(|cause| cause.downcast_ref().is_some_and(is_disk_full)) {
         FailureClass::DiskFull
     } else {

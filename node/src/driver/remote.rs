@@ -11,7 +11,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::{FailureClass, RunId};
 use mesh_protocol::sched::level::Level;
-use mesh_protocol::thunk::Thunk;
+use mesh_protocol::thunk::{Isolation, Thunk};
 use tokio::time::Instant;
 
 use super::Load;
@@ -253,7 +253,9 @@ impl LeasingRunner {
         let local = self.local.as_ref()?;
         let run = self.runs.keys().find(|run| !local.has(**run)).copied()?;
         self.outbox.push_back(LeasingRequest::Stop(run));
+        let is_demanding = self.runs[&run].1.spec().limits.isolation > Isolation::Bare;
         let reason = match self.leased.is_empty() {
+            true if is_demanding => "no worker with the isolation that it demands claimed it",
             true => "no worker claimed it",
             false => "no worker started it",
         };

@@ -19,16 +19,16 @@ pub(crate) const DIFFERENT: &[&str] = &[
     "hostile::sockets",
     "hostile::what_is_shared",
     "isolation::no_network",
+    "isolation::no_other_process",
     "isolation::only_processes_in_proc",
     "termination::networks_are_separate_and_unused",
     // Each file has a limit, and does not count as memory.
     "hostile::memory",
     "hostile::outputs",
-    // The job sees real process numbers, control groups and limits, and lists a copy of its descriptors.
+    // The job sees real control groups and limits, and lists a copy of its descriptors.
     "hostile::rights_and_limits",
     "isolation::a_constant_identity",
     "isolation::no_other_descriptor",
-    "isolation::no_other_process",
     // Nothing is prepared.
     "termination::init_processes_are_created_ahead",
 ];
@@ -45,6 +45,7 @@ fn declines_what_it_cannot_isolate() {
         "import _socket; _socket.socket()",
         "import os; os.execv('/proc/self/exe', ['again'])",
         "import os; os.chdir('/proc')",
+        "import os; os.listdir('/proc')",
         "open('/proc/self/net/dev')",
         "import ctypes; ctypes.CDLL(None).shmget(0, 4096, 0o1600)",
     ] {
@@ -75,7 +76,6 @@ fn no_way_out() {
             "[n for n in range(1024) if c.fcntl(n, 1) >= 0]".to_owned(),
             Gives("[0, 1, 2]"),
         ),
-        ("processes", "sum(n.isdigit() for n in os.listdir('/proc'))".to_owned(), Gives("1")),
         ("above the root", "os.listdir('/..') == os.listdir('/')".to_owned(), Gives("True")),
     ];
     let mut refused = |name, what: &str, errno| checks.push((name, what.to_owned(), Fails(errno)));

@@ -60,10 +60,13 @@ impl MeshSim<'_> {
             self.homes.first().and_then(|home| self.members[home.index()].as_ref()?.leases())
         {
             let mut backlog = leases.backlog(time);
-            for (peer, leases, _, slots) in leases.claimants() {
+            for (peer, held, _, slots) in leases.claimants() {
                 let Some(worker) = burst.workers.get_mut(&host_of(peer)) else { continue };
                 backlog.slots -= slots;
-                if leases > 0 {
+                if leases.scores().get(Some(peer)).is_some_and(|it| it.succeeded > 0) {
+                    inputs.push(Input::Delivered(worker.id));
+                }
+                if held > 0 {
                     worker.last_work = now;
                     inputs.push(Input::Working(worker.id));
                 }

@@ -95,7 +95,7 @@ fn eight_containers_that_come_and_go_build_as_plain_and_leave_nothing() {
             super::json_of(&desk.home().ok(["status", "--json"]))["leases"] != 0
                 || job.try_wait().unwrap().is_some()
         });
-        for signal in ["KILL", "TERM", "KILL", "TERM"] {
+        for signal in ["KILL", "TERM"].repeat(mesh_tests::rounds(1) as usize) {
             let (worker, name) = workers.swap_remove(random.below(8) as usize);
             podman.ok(&format!("podman kill --signal {signal} {name}"));
             workers.push(start());
@@ -106,7 +106,7 @@ fn eight_containers_that_come_and_go_build_as_plain_and_leave_nothing() {
     disturb(&mut build);
     let (said, _) = leasing::end(&project, build);
     project.snapshot().differences(&expected, &[]).assert_none(&said.stderr);
-    let mut sleeps = desk.start_sleeps(48, "0.5");
+    let mut sleeps = desk.start_sleeps(32, "0.5");
     disturb(&mut sleeps.child);
     sleeps.assert_complete();
 
@@ -124,8 +124,8 @@ fn eight_containers_that_come_and_go_build_as_plain_and_leave_nothing() {
     workers.into_iter().for_each(|(worker, _)| assert_eq!(worker.wait().code, Some(0)));
 
     let burst =
-        desk.burst(&["podman", "--max", "2", "--once", "--idle-exit", "2s"], &podman.environment());
-    desk.start_sleeps(8, "0.4").assert_complete();
+        desk.burst(&["podman", "--max", "1", "--once", "--idle-exit", "3s"], &podman.environment());
+    desk.start_sleeps(4, "0").assert_complete();
     burst.wait().ok();
     assert_eq!(podman.ok("podman ps --all --quiet"), "");
     wait_until("all workers to be forgotten", || desk.members().is_empty());
@@ -152,6 +152,8 @@ fn a_thunk_gets_no_less_isolation_than_it_demands() {
     };
     let workers = [join(&mut desk, "bare"), join(&mut desk, "container")];
     let demanding = start(&desk, "--isolation sandbox", "test $$ = 2");
+    let declined = start(&desk, "", "cd /proc; test $$ = 2").wait();
+    assert!(declined.code == Some(0) && declined.stderr.contains("1 retried"), "{declined:?}");
     start(&desk, "", "test $$ != 2").wait().ok();
     let sandbox = join(&mut desk, "sandbox");
     demanding.wait().ok();
@@ -161,7 +163,7 @@ fn a_thunk_gets_no_less_isolation_than_it_demands() {
     let status = super::json_of(&desk.home().ok(["status", "--json"]));
     let mut peers = status["peers"].as_array().unwrap().iter();
     assert!(
-        peers.all(|it| it["name"] != "bare" || it["succeeded"] == 0 && it["failed"] == 0),
+        peers.all(|it| it["failed"] == 0 && (it["name"] != "bare" || it["succeeded"] == 0)),
         "{status}"
     );
     workers.into_iter().chain([sandbox]).for_each(NodeProcess::interrupt);

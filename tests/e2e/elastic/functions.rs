@@ -138,6 +138,22 @@ impl Drop for Function {
     }
 }
 
+/// Compiles a statement into a static program, and returns the output of a command for that file.
+fn compile(mesh: &MeshHome, statement: &str, command: &str) -> String {
+    let line = format!(
+        "echo 'int main() {{ {statement}; }}' | gcc -include stdio.h -include unistd.h -static -s -xc -; {command} a.out"
+    );
+    run(&mut super::script(mesh, mesh.home(), &line)).ok()
+}
+
+fn thunk_of(program: Value, number: usize) -> Value {
+    json!({
+        "function": {"executable": "/program", "arguments": [number.to_string()]},
+        "inputs": {"/program": {"source": program, "mode": "executable"}},
+        "outputs": {"out": {"path": "/out/none", "required": false}},
+    })
+}
+
 /// Returns the status and the body of the response.
 fn post(url: &str, body: &str, token: &str) -> (String, String) {
     let mut curl = with_parent("KILL", "curl");
@@ -181,7 +197,18 @@ fn a_burst_invokes_sixteen_functions_at_once() {
     let desk = Desk::new();
     let burst = desk
         .burst(&[&format!("lambda:{}", urls.join(",")), "--max", "16", "--idle-exit", "60s"], &[]);
-    desk.start_sleeps(96, "1").assert_complete();
+    let program = compile(desk.home(), "sleep(1)", "mesh put");
+    let thunks: String = (0..96)
+        .map(|number| format!("{}\n", thunk_of(json!({"value": program}), number)))
+        .collect();
+    assert_eq!(
+        desk.home()
+            .run_with(["force", "--slots", "0", "-"], thunks.as_bytes())
+            .ok()
+            .lines()
+            .count(),
+        96
+    );
     mesh_tests::wait_until("sixteen workers", || desk.members().len() == 16);
     burst.interrupt();
     assert_eq!(desk.members(), [] as [Value; 0]);
@@ -199,19 +226,9 @@ fn the_http_endpoint_needs_its_token_and_runs_batches_and_workers() {
     assert!(mesh.run(words).stderr.contains("without a token"));
     let mut function = NodeProcess::start(mesh.command_with_parent(words).envs(token));
     function.wait_for_line("listening on");
-    assert_eq!(
-        run(Command::new("curl").args(["-s", &format!("{url}healthz")])).ok(),
-        r#"{"free":1}"#
-    );
     assert_eq!([post(&url, "{}", "wrong").0, post(&url, "{", "secret").0], ["401", "400"]);
 
-    let make = r#"echo 'int puts(const char*); int main() { puts("hi"); }' | gcc -static -s -xc -o hi -; base64 -w0 hi"#;
-    let program = run(&mut super::script(&mesh, mesh.home(), make)).ok();
-    let thunk = json!({
-        "function": {"executable": "/hi", "arguments": ["hi"], "working_directory": "/"},
-        "inputs": {"/hi": {"source": {"base64": program}, "mode": "executable"}},
-        "outputs": {"out": {"path": "/out/none", "required": false}},
-    });
+    let thunk = thunk_of(json!({"base64": compile(&mesh, r#"puts("hi")"#, "base64 -w0")}), 0);
     let event = mesh.home().join("event");
     std::fs::write(&event, json!({"thunks": [thunk, {"wrong": 1}]}).to_string()).unwrap();
     let answer = json_of(&post(&url, &format!("@{}", event.display()), "secret").1);
@@ -221,8 +238,40 @@ fn the_http_endpoint_needs_its_token_and_runs_batches_and_workers() {
         "{answer}"
     );
 
+    let write = |statement, count| {
+        let program = json!({"base64": compile(&mesh, statement, "base64 -w0")});
+        let thunks = Vec::from_iter((0..count).map(|number| thunk_of(program.clone(), number)));
+        std::fs::write(&event, json!({"thunks": thunks}).to_string()).unwrap();
+        format!("@{}", event.display())
+    };
+    for (statement, count) in [(r#"printf("%5000000d", 1)"#, 1), (r#"printf("%3000000d", 1)"#, 2)] {
+        assert_eq!(
+            post(&url, &write(statement, count), "secret").1.matches("too large").count(),
+            1
+        );
+    }
+    let is_free =
+        || run(Command::new("curl").args(["-s", &format!("{url}healthz")])).ok() == r#"{"free":1}"#;
+    let caller = NodeProcess::start(with_parent("KILL", "curl").args([
+        "-s",
+        "--oauth2-bearer",
+        "secret",
+        "-d",
+        &write("pause()", 1),
+        &url,
+    ]));
+    mesh_tests::wait_until("the thunk", || {
+        mesh_tests::descendants_named(function.pid(), "program") == 1
+    });
+    assert!(!is_free());
+    drop(caller);
+    mesh_tests::wait_until("the end of the invocation", is_free);
+
     let desk = Desk::new();
-    let burst = desk.burst(&[&url, "--max", "1", "--idle-exit", "60s"], &token);
+    let burst = desk.burst(
+        &[&format!("http://127.0.0.1:1/,{url}"), "--max", "1", "--idle-exit", "60s"],
+        &token,
+    );
     desk.start_sleeps(3, "0").assert_complete();
     assert_eq!(post(&url, "{}", "secret").0, "429");
     burst.interrupt();

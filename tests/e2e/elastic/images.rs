@@ -9,7 +9,7 @@ layer() { rm -rf b; umoci unpack --image own:1 b; (cd b/rootfs; eval "$1"); umoc
 programs="/bin/sh /bin/cat /bin/find /bin/sort"
 layer 'cp -L --parents $programs $(ldd $programs | grep -o "/lib[^ ]*" | sort -u) .
        mkdir -p data/gone data/opaque data/empty; cd data; for f in old kept gone/f opaque/f file; do echo $f > $f; done'
-layer 'cd data; rm -r old gone file; mkdir file; echo new > kept; ln kept hard; ln -s /data/kept soft; chmod +x kept'
+layer 'cd data; rm -r old gone file; mkdir file; echo new > kept; ln kept hard; ln -s /data/kept soft; chmod +x kept; mknod ../null c 1 3; ln ../null ../void'
 mkdir new && echo new > new/g && umoci insert --image own:1 --opaque new /data/opaque
 umoci config --image own:1 --config.env GREETING=hello
 umoci unpack --image own:1 expected

@@ -69,6 +69,8 @@ impl Desk {
             "{}",
         ];
         let mut command = self.home().command_with_parent(words);
+        // Neither may keep the commands on this machine.
+        command.env("TMPDIR", self.home().home()).env("MESH_FUNCTION_TOKEN", "secret");
         command.current_dir(&directory).stdout(Stdio::piped()).stderr(Stdio::piped());
         Sleeps { child: command.spawn().unwrap(), numbers, directory }
     }

@@ -48,7 +48,8 @@ pub(super) struct Launch {
     child: Child,
     status: Option<ExitStatus>,
     output: File,
-    started: Instant,
+    /// Time by which its workers must have joined.
+    due: Instant,
     /// Time since which no worker is needed, and time at which the command was asked to end.
     unneeded: Option<Instant>,
     cancelled: Option<Instant>,
@@ -62,11 +63,8 @@ impl Launch {
         place: usize,
     ) -> Result<Self, CliError> {
         let (first, count) = (workers.start, workers.end - workers.start);
-        let ticket = invite::worker_ticket(
-            count as u32,
-            args.target.start_timeout(),
-            args.address.as_ref(),
-        )?;
+        let timeout = args.target.start_timeout(args.max_lifetime);
+        let ticket = invite::worker_ticket(count as u32, timeout, args.address.as_ref())?;
         let (text, token) = (ticket.to_string(), std::env::var(TOKEN_VARIABLE).ok());
         let command = Order { name: &name, count, place, ticket: &text, token: token.as_deref() }
             .command(args);
@@ -79,7 +77,8 @@ impl Launch {
             )
         })?;
         let workers = workers.map(|worker| (worker, Worker::default())).collect();
-        let (status, started, unneeded, cancelled) = (None, Instant::now(), None, None);
+        let (status, due, unneeded, cancelled) =
+            (None, Instant::now() + timeout.into(), None, None);
         Ok(Self {
             name,
             first,
@@ -90,7 +89,7 @@ impl Launch {
             child,
             status,
             output,
-            started,
+            due,
             unneeded,
             cancelled,
         })
@@ -108,7 +107,7 @@ impl Launch {
     ) -> Vec<WorkerId> {
         self.status = self.child.try_wait().ok().flatten();
         let is_over = self.status.is_some_and(|status| !(status.success() && target.may_detach()));
-        let is_late = self.started.elapsed() > target.start_timeout().into();
+        let is_late = Instant::now() > self.due;
         for (id, worker) in &mut self.workers {
             let member = members.get(&*format!("{}-{}", self.name, id - self.first));
             worker.is_connected = member.is_some_and(|it| it.is_connected);

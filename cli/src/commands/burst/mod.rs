@@ -56,12 +56,14 @@ pub(crate) fn run(args: &BurstArgs) -> Result<(), CliError> {
         last_work: None,
         peak: 0,
         failure: None,
+        failures: vec![0; args.target.places()],
     };
     let ended = runtime::start()?.block_on(run.serve());
     run.line.close();
     stderr::write_line(format_args!(
-        "mesh: {} started, {}",
-        counted(run.burst.started(), "worker"),
+        "mesh: {}, at most {} at a time, {}",
+        counted(run.burst.started(), "start"),
+        counted(run.peak, "worker"),
         run.cost()
     ));
     if args.json {
@@ -75,8 +77,8 @@ pub(crate) fn run(args: &BurstArgs) -> Result<(), CliError> {
             let reason = run
                 .failure
                 .as_deref()
-                .unwrap_or("they did not join, or lack what the thunks demand");
-            Err(CliError::new(exit::UNAVAILABLE, format_args!("the workers of three attempts ended without work: {reason}"))
+                .unwrap_or("they did not join, lack what the thunks demand, or end before a thunk does (--max-lifetime, or the timeout of a function)");
+            Err(CliError::new(exit::UNAVAILABLE, format_args!("the workers of three attempts ended without a result: {reason}"))
                 .hint("--dry-run prints the command that starts them; they must be able to reach this machine (--address)"))
         }
         BurstEnd::BudgetSpent | BurstEnd::Interrupted => Ok(()),
@@ -139,6 +141,8 @@ struct Run<'a> {
     peak: usize,
     /// Reason why the last command failed.
     failure: Option<String>,
+    /// Number of commands in a row that have failed, for each place.
+    failures: Vec<usize>,
 }
 
 impl Run<'_> {
@@ -172,15 +176,17 @@ impl Run<'_> {
                 (connected, all) = (connected + usize::from(worker.is_connected), all + 1);
                 let Some(peer) = peers.get(&worker.peer) else { continue };
                 backlog.slots = backlog.slots.saturating_sub(peer.slots);
-                if peer.succeeded > 0 || peer.works.is_some_and(|(leases, _)| leases > 0) {
+                if peer.succeeded > 0 {
+                    inputs.push(Input::Delivered(*id));
+                } else if peer.works.is_some_and(|(leases, _)| leases > 0) {
                     inputs.push(Input::Working(*id));
                 }
             }
         }
         for ended in Vec::from_iter(self.launches.extract_if(.., |it| it.has_ended())) {
-            if let Some(reason) =
-                ended.failure().filter(|reason| self.failure.as_ref() != Some(reason))
-            {
+            let (failure, count) = (ended.failure(), &mut self.failures[ended.place]);
+            *count = if failure.is_some() { *count + 1 } else { 0 };
+            if let Some(reason) = failure.filter(|reason| self.failure.as_ref() != Some(reason)) {
                 self.note(format_args!("a worker failed: {reason}"));
                 self.failure = Some(reason);
             }
@@ -222,11 +228,9 @@ impl Run<'_> {
             self.cost()
         ));
         for workers in groups(self.args, workers) {
-            // The least busy place, and among those each in turn, so that one that is down is not always the choice.
-            let places = self.args.target.places();
-            let in_turn = (0..places).map(|step| (workers.start as usize + step) % places);
-            let place = in_turn
-                .min_by_key(|place| self.launches.iter().filter(|it| it.place == *place).count());
+            let load = |place| self.launches.iter().filter(|it| it.place == place).count();
+            let place =
+                (0..self.failures.len()).min_by_key(|place| self.failures[*place] + load(*place));
             let name = format!("{}-{}", self.name, workers.start);
             self.launches.push(Launch::start(self.args, name, workers, place.unwrap_or(0))?);
         }

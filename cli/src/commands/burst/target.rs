@@ -41,9 +41,12 @@ impl Target {
         })
     }
 
-    /// Returns the time after which a worker that has not joined counts as lost.
-    pub(super) fn start_timeout(&self) -> Span {
-        Span::from_s(if *self == Self::Slurm { 24 * 60 * 60 } else { 10 * 60 })
+    /// Returns the time after which a worker with this lifetime counts as lost if it has not joined.
+    pub(super) fn start_timeout(&self, lifetime: Span) -> Span {
+        match self {
+            Self::Slurm => Span::from_s(24 * 60 * 60),
+            _ => lifetime.clamp(self.start_time().saturating_mul(10), Span::from_s(10 * 60)),
+        }
     }
 
     /// Returns true if one command starts several workers.

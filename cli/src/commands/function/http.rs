@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full};
 use hyper::body::{Bytes, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1;
@@ -92,12 +92,8 @@ impl Endpoint {
             Ok::<_, Infallible>(response)
         };
         let mut builder = http1::Builder::new();
-        // With half-closed connections, an invocation outlives a caller that hangs up.
-        builder
-            .timer(TokioTimer::new())
-            .header_read_timeout(HEAD_PATIENCE)
-            .keep_alive(false)
-            .half_close(true);
+        // A caller that hangs up ends its invocation.
+        builder.timer(TokioTimer::new()).header_read_timeout(HEAD_PATIENCE).keep_alive(false);
         // The caller sees a connection that fails.
         let _ = builder.serve_connection(TokioIo::new(stream), service_fn(respond)).await;
     }
@@ -120,6 +116,12 @@ impl Endpoint {
             );
         }
         let Ok(_permit) = self.invocations.try_acquire() else {
+            // Some clients read no response before they have sent everything.
+            let mut body = request.into_body();
+            let _ = tokio::time::timeout(HEAD_PATIENCE, async {
+                while let Some(Ok(_)) = body.frame().await {}
+            })
+            .await;
             return refuse(
                 StatusCode::TOO_MANY_REQUESTS,
                 "the function runs as many invocations as it may",

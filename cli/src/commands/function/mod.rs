@@ -17,7 +17,8 @@ use std::time::Duration;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Bytes, Incoming};
 use mesh_protocol::limits;
-use mesh_protocol::wire::admission::Ticket;
+use mesh_protocol::name::ValueName;
+use mesh_protocol::wire::admission::{Ticket, clean_name};
 use mesh_supervisor::own_program;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,9 @@ const EVENT_BYTES_MAX: usize = 32 << 20;
 
 /// Maximum size of an output that the response to a batch contains.
 const CONTENT_MAX: &str = "4M";
+
+/// Maximum size of the results in a response, in bytes. Lambda allows 6 MiB.
+const RESULTS_BYTES_MAX: usize = 6_000_000;
 
 /// Defaults of an event, in seconds.
 const IDLE_S: u64 = 5;
@@ -133,6 +137,10 @@ async fn invoke(
             ticket
                 .parse::<Ticket>()
                 .map_err(|error| Failure::invalid(format_args!("`ticket`: {error}")))?;
+            if event.name.as_deref().is_some_and(|name| name.is_empty() || clean_name(name) != name)
+            {
+                return Err(Failure::invalid("`name` must be a short line of text"));
+            }
             let mut words =
                 ephemeral::join_arguments(event.name.as_deref(), event.slots, idle_s, life_s);
             words.extend(["--json", "--with-parent", "-"].map(str::to_owned));
@@ -147,17 +155,42 @@ async fn invoke(
                 .to_vec();
             words.extend(event.slots.map(|slots| format!("--slots={slots}")));
             let (lines, error) = run_mesh(&words, &input, life, termination).await?;
-            let mut results: Vec<Value> =
-                (1..=thunks.len()).map(|line| json!({"line": line, "error": error})).collect();
-            for result in lines {
-                let place = result["line"]
-                    .as_u64()
-                    .and_then(|line| results.get_mut((line as usize).checked_sub(1)?));
-                place.into_iter().for_each(|place| *place = result.clone());
-            }
-            Ok(json!({ "results": results }))
+            Ok(json!({ "results": results(thunks.len(), lines, &error) }))
         }
         _ => Err(Failure::invalid("it needs either `ticket` or `thunks`")),
+    }
+}
+
+/// Returns a result for each thunk of a batch: its line, or an error. Outputs outside of the response would be lost.
+fn results(count: usize, lines: Vec<Value>, error: &str) -> Vec<Value> {
+    let mut results: Vec<Value> =
+        (1..=count).map(|line| json!({"line": line, "error": error})).collect();
+    let mut room = RESULTS_BYTES_MAX;
+    for result in lines {
+        let at = result["line"].as_u64().and_then(|line| (line as usize).checked_sub(1));
+        let Some(place) = at.and_then(|at| results.get_mut(at)) else { continue };
+        match room
+            .checked_sub(result.to_string().len())
+            .filter(|_| has_all(&result, &result["contents"]))
+        {
+            Some(left) => (*place, room) = (result, left),
+            None => {
+                place["error"] = "an output is a directory, or too large for the response".into()
+            }
+        }
+    }
+    results
+}
+
+/// Returns true if `contents` has all values that a part of a result names.
+fn has_all(part: &Value, contents: &Value) -> bool {
+    match part {
+        Value::Object(fields) => fields.values().all(|field| has_all(field, contents)),
+        Value::String(text) => {
+            contents.get(text).is_some()
+                || !text.parse::<ValueName>().is_ok_and(|it| it.digest().length > 0)
+        }
+        _ => true,
     }
 }
 

@@ -3,7 +3,7 @@
 //! Files go straight to the store, so that no path of a layer is ever one of this machine. A tree keeps only the
 //! executable bit of a mode, and no owners, devices or pipes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::io::{self, Read, Seek};
 use std::path::{Path, PathBuf};
@@ -41,13 +41,22 @@ pub(super) struct FileSystem<'a> {
     scratch: PathBuf,
     /// By relative paths, so that a directory is directly followed by its content.
     nodes: BTreeMap<PathBuf, Node>,
+    /// Devices and pipes, whose hard links are dropped too.
+    dropped: BTreeSet<PathBuf>,
     layer: usize,
     bytes: u64,
 }
 
 impl<'a> FileSystem<'a> {
     pub(super) fn new(store: &'a Store, scratch: PathBuf) -> Self {
-        Self { store, scratch, nodes: BTreeMap::new(), layer: 0, bytes: 0 }
+        Self {
+            store,
+            scratch,
+            nodes: BTreeMap::new(),
+            dropped: BTreeSet::new(),
+            layer: 0,
+            bytes: 0,
+        }
     }
 
     /// Applies the next layer, which is a tar archive.
@@ -71,7 +80,7 @@ impl<'a> FileSystem<'a> {
                 EntryType::Symlink => {
                     Some(TreeEntry::Symlink(text(target.as_os_str())?.to_owned()))
                 }
-                EntryType::Link => {
+                EntryType::Link if !self.dropped.contains(&self.place(&target)?) => {
                     let linked =
                         self.nodes.get(&self.place(&target)?).and_then(|node| node.entry.clone());
                     Some(linked.ok_or_else(|| {
@@ -87,9 +96,13 @@ impl<'a> FileSystem<'a> {
                 }
                 _ => {
                     self.remove(&path, usize::MAX);
+                    self.dropped.extend(
+                        (self.dropped.len() < limits::SANDBOX_FILES as usize).then_some(path),
+                    );
                     continue;
                 }
             };
+            self.dropped.remove(&path);
             self.insert(&path, new)?;
         }
         Ok(())

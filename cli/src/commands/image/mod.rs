@@ -171,5 +171,14 @@ fn blob_path(digest: &str) -> String {
 }
 
 fn invalid(problem: impl std::fmt::Display) -> CliError {
-    CliError::new(exit::DATA, super::one_line(&problem.to_string()))
+    // The paths in an archive may have any length.
+    const KEPT: usize = 200;
+    let mut text = super::one_line(&problem.to_string());
+    if text.len() > 3 * KEPT {
+        text.replace_range(
+            text.floor_char_boundary(KEPT)..text.floor_char_boundary(text.len() - KEPT),
+            "…",
+        );
+    }
+    CliError::new(exit::DATA, text)
 }

@@ -148,7 +148,9 @@ impl<T: Send + 'static> Pool<T> {
         task.options.has_footprint = self.others.is_some();
         // Other members repeat results, too.
         let is_wanted = (self.is_remote_only || self.here >= self.jobs) && !task.options.is_new;
-        let others = self.others.as_ref().filter(|it| is_wanted && it.accepts(self.elsewhere));
+        // The room that the caller has seen may be gone, which is no reason to run it here against the user's wish.
+        let offered = if self.is_remote_only { 0 } else { self.elsewhere };
+        let others = self.others.as_ref().filter(|it| is_wanted && it.accepts(offered));
         let offer = others.and_then(|others| {
             let last = self.recorder.last_footprint(&task.command);
             Some((others.elsewhere(), others.experience.predict(&task.items, last)?))

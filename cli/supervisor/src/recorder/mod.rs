@@ -93,6 +93,8 @@ const DROPPED_VARIABLES: &[&str] = &[
     "INVOCATION_ID",
     "JOURNAL_STREAM",
     "LINES",
+    "MESH_FUNCTION_TOKEN",
+    "MESH_TICKET",
     "OLDPWD",
     "SHLVL",
     "SSH_*",

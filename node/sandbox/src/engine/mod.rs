@@ -180,10 +180,11 @@ impl Engine for SandboxEngine {
         let state = Arc::clone(&self.0);
         Box::pin(async move {
             let (cancelled, _guard) = cancellation()?;
-            let devices = state
-                .devices
-                .acquire(&job.thunk.spec().limits.devices, state.store.inner())
-                .await?;
+            let wanted = &job.thunk.spec().limits.devices;
+            if !wanted.is_empty() && state.isolation < Isolation::Sandbox {
+                return Err(EngineError::NeedsSandbox("uses a device".to_owned()));
+            }
+            let devices = state.devices.acquire(wanted, state.store.inner()).await?;
             let start = Instant::now();
             blocking(move || {
                 let ended = launch(&state, &job, &devices.edits)?.finish(

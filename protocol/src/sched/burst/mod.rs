@@ -7,7 +7,7 @@
 //! ```text
 //!            it pays             first lease            queue dry, budget spent
 //!   (none) ----------> Starting -------------> Working -------------------------> Stopping
-//!      ^                  | ended: back off       | ended                            | ended
+//!      ^                  | ended: back off       | ended; no result: back off       | ended
 //!      '------------------'-----------------------'----------------------------------'
 //! ```
 //!
@@ -29,7 +29,7 @@ pub const POLL_INTERVAL: Span = Span::from_ms(100);
 /// Expected time from the decision to stop a worker to its end.
 const STOP_TIME: Span = Span::from_s(1);
 
-/// Number of attempts in a row whose workers all end without work, after which the burst gives up.
+/// Number of attempts in a row whose workers all end without a result, after which the burst gives up.
 const ATTEMPTS_MAX: u32 = 3;
 
 /// Unfinished work of a requester.
@@ -86,6 +86,8 @@ pub enum Input {
     Backlog(Backlog),
     /// A worker has received a lease.
     Working(WorkerId),
+    /// A worker has returned a result.
+    Delivered(WorkerId),
     /// A worker has ended, or could not be started.
     Ended(WorkerId),
     /// The user ends the burst.
@@ -108,15 +110,22 @@ pub enum BurstEnd {
     Interrupted,
     /// The budget is spent.
     BudgetSpent,
-    /// The workers of several attempts ended without a lease.
+    /// The workers of several attempts ended without a result.
     Failed,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Stage {
     Starting(Time),
-    Working,
+    Working { has_delivered: bool },
     Stopping,
+}
+
+impl Stage {
+    /// Returns true if the end of the worker would count as a failure.
+    fn is_unproven(self) -> bool {
+        matches!(self, Self::Starting(_) | Self::Working { has_delivered: false })
+    }
 }
 
 /// State machine of one burst.
@@ -188,7 +197,8 @@ impl Burst {
         self.core_time += passed.saturating_mul(self.cores(self.workers.len()));
         match input {
             Input::Backlog(backlog) => self.on_backlog(now, backlog, effects),
-            Input::Working(worker) => self.on_working(now, worker),
+            Input::Working(worker) => self.on_working(now, worker, false),
+            Input::Delivered(worker) => self.on_working(now, worker, true),
             Input::Ended(worker) => self.on_ended(now, worker),
             Input::Interrupt => drop(self.end.get_or_insert(BurstEnd::Interrupted)),
         }
@@ -219,7 +229,11 @@ impl Burst {
         self.last_work = now;
         // Members have not claimed before they have received the offer.
         let is_early = now - self.last_dry < limits::OFFER_INTERVAL;
-        if is_early || now < self.backoff_until || self.end.is_some() {
+        // Overlapping attempts would never leave the burst without workers.
+        let is_last_attempt = self.failed_attempts >= ATTEMPTS_MAX
+            && self.workers.values().all(|it| it.is_unproven())
+            && !self.workers.is_empty();
+        if is_early || is_last_attempt || now < self.backoff_until || self.end.is_some() {
             return;
         }
         let room = self.policy.workers_max as usize - self.workers.len();
@@ -244,25 +258,28 @@ impl Burst {
             return true;
         }
         let run_time = backlog.run_time.max(Span::from_ms(1));
-        let done = start_time.saturating_mul(slots(count(|stage| *stage == Stage::Working)));
+        let done =
+            start_time.saturating_mul(slots(count(|stage| matches!(stage, Stage::Working { .. }))));
         let left = backlog.thunks.saturating_sub(done.us() / run_time.us());
         let busy = run_time.saturating_mul(left) / slots(workers);
         let overhead = if is_priced { start_time + idle_time } else { start_time / 4 };
         left > slots(workers - 1) && busy >= overhead
     }
 
-    fn on_working(&mut self, now: Time, worker: WorkerId) {
-        if let Some(stage) = self.workers.get_mut(&worker)
-            && let Stage::Starting(since) = *stage
-        {
-            *stage = Stage::Working;
+    fn on_working(&mut self, now: Time, worker: WorkerId, has_delivered: bool) {
+        let Some(stage) = self.workers.get_mut(&worker).filter(|stage| stage.is_unproven()) else {
+            return;
+        };
+        if let Stage::Starting(since) = std::mem::replace(stage, Stage::Working { has_delivered }) {
             self.policy.start_time = (self.policy.start_time + (now - since)) / 2;
+        }
+        if has_delivered {
             self.failed_attempts = 0;
         }
     }
 
     fn on_ended(&mut self, now: Time, worker: WorkerId) {
-        if !matches!(self.workers.remove(&worker), Some(Stage::Starting(_))) {
+        if !self.workers.remove(&worker).is_some_and(Stage::is_unproven) {
             return;
         }
         if worker >= self.first_untried {

@@ -56,7 +56,7 @@ fn run(policy: BurstPolicy, capacity: u64) -> Burst {
     let mut burst = Burst::new(policy);
     for ms in (0..600_000).step_by(100) {
         for effect in at(&mut burst, ms, backlog(100_000, 0)) {
-            let answer = |id| if id < capacity { Input::Working(id) } else { Input::Ended(id) };
+            let answer = |id| if id < capacity { Input::Delivered(id) } else { Input::Ended(id) };
             let answers = match effect {
                 Effect::Start(workers) => workers.map(answer).collect(),
                 Effect::Stop(worker) => vec![Input::Ended(worker)],
@@ -94,4 +94,24 @@ fn a_periodic_budget_returns() {
         run(BurstPolicy { workers_max: 4, core_time_max, budget_period, ..POLICY }, u64::MAX);
     assert_eq!((burst.end(), burst.started()), (None, 12));
     assert!((280..=300).contains(&burst.core_time().s()), "{}", burst.core_time());
+}
+
+#[test]
+fn workers_that_end_before_any_thunk_does_are_not_replaced_forever() {
+    let (mut burst, mut ends) =
+        (Burst::new(BurstPolicy { workers_max: 4, ..POLICY }), BTreeMap::new());
+    for ms in (0..600_000).step_by(100) {
+        for effect in at(&mut burst, ms, backlog(1000, 0)) {
+            let Effect::Start(workers) = effect else { continue };
+            for worker in workers {
+                at(&mut burst, ms, Input::Working(worker));
+                ends.insert(worker, ms + 30_000 + worker % 4 * 7000);
+            }
+        }
+        for (worker, _) in ends.extract_if(.., |_, end| *end <= ms) {
+            at(&mut burst, ms, Input::Ended(worker));
+        }
+    }
+    assert_eq!(burst.end(), Some(BurstEnd::Failed));
+    assert!(burst.started() <= 16, "{}", burst.started());
 }

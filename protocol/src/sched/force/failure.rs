@@ -37,6 +37,8 @@ pub enum FailureClass {
     Machine,
     /// The disk of this machine is full.
     DiskFull,
+    /// The program needs something that only a sandbox can isolate. The machine is healthy.
+    NeedsSandbox,
 }
 
 /// Error of a demand.

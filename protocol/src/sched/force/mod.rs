@@ -398,8 +398,8 @@ impl Force {
         let allowed = match failure.class {
             FailureClass::Program => self.policy.program_attempts,
             FailureClass::Machine => self.policy.machine_attempts,
-            // The disk will still be full.
-            FailureClass::DiskFull => 1,
+            // The disk will still be full, and the engine the same.
+            FailureClass::DiskFull | FailureClass::NeedsSandbox => 1,
         };
         let tried = self.attempts.get(&id).copied().unwrap_or(0);
         if tried < allowed && self.stopped.is_none() {
@@ -410,7 +410,7 @@ impl Force {
         }
         let cause = match failure.class {
             FailureClass::Program => FailureCause::Program,
-            FailureClass::Machine => FailureCause::Machine,
+            FailureClass::Machine | FailureClass::NeedsSandbox => FailureCause::Machine,
             FailureClass::DiskFull => FailureCause::DiskFull,
         };
         let reason = failure.reason.clone();

@@ -273,6 +273,19 @@ impl Leases {
         effects: &mut Vec<Effect>,
     ) {
         let Some(task) = self.tasks.get_mut(&granted.run) else { return };
+        let is_weak = |it: &Claimant| it.capabilities.isolation < Isolation::Sandbox;
+        if failure.class == FailureClass::NeedsSandbox
+            && self.claimants.get(&granted.claimant).is_some_and(is_weak)
+        {
+            // It is in no queue while it has a lease.
+            task.class.isolation = Isolation::Sandbox;
+            let could = |it: &Claimant| it.window.slots > 0 && task.class.fits(&it.capabilities);
+            if !task.leases.is_empty() || self.claimants.values().any(could) {
+                return self.requeue(granted.run, peer, &failure.reason, effects);
+            }
+            let failure = Failure { class: failure.class, reason: failure.reason.into() };
+            return self.finish(now, granted.run, Err(failure), effects);
+        }
         let peers = self.avoid.entry(task.name).or_default();
         if peers.len() < limits::LEASE_SOURCES {
             peers.insert(peer);

@@ -104,7 +104,8 @@ fn run(words: &[OsString]) -> io::Result<ExitCode> {
 
 /// Returns the answer to everybody who opens [`FILE_SYSTEMS`].
 fn file_systems() -> io::Result<File> {
-    let mut file = tempfile::tempfile()?;
+    // `TMPDIR` is that of the requester, and may not exist here.
+    let mut file = tempfile::tempfile_in("/tmp")?;
     file.write_all(b"nodev\ttmpfs\n\text4\n")?;
     Ok(file)
 }

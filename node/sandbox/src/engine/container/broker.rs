@@ -209,8 +209,8 @@ impl Broker {
             FileCall::SetOwner => return Err(Errno::INVAL.into()),
             _ if !is_special => Ok(Answer::Proceed),
             FileCall::Open | FileCall::Create => {
-                let opened = self.places.open_file(&place, open_flags, mode);
-                opened.map(|file| Answer::File(file, open_flags.contains(OFlags::CLOEXEC)))
+                let file = self.places.open_file(&place, open_flags, mode)?;
+                Ok(Answer::File(file, open_flags.contains(OFlags::CLOEXEC)))
             }
             FileCall::Access => {
                 rustix::fs::accessat(base, path, Access::from_bits_retain(first as _), flags)

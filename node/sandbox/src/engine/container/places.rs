@@ -142,7 +142,7 @@ impl Places {
         place: &Place<'_>,
         flags: OFlags,
         mode: Mode,
-    ) -> Result<OwnedFd, Errno> {
+    ) -> Result<OwnedFd, Refusal> {
         // A named pipe must not block this process. The kernel passes on no descriptor with `O_PATH`.
         let own = (flags - OFlags::PATH) | OFlags::NONBLOCK | OFlags::CLOEXEC;
         let file = rustix::fs::openat(place.base, &place.path, own, mode)?;
@@ -151,8 +151,12 @@ impl Places {
             return Ok(file);
         }
         match FileType::from_raw_mode(rustix::fs::fstat(&file)?.st_mode) {
-            FileType::Directory => self.list(&place.path, file),
-            _ if flags.intersects(OFlags::WRONLY | OFlags::RDWR) => Err(Errno::ROFS),
+            // Programs such as ps would select them by their real user.
+            FileType::Directory if place.path == Path::new(".") => {
+                Err(Refusal::NeedsSandbox("lists processes".to_owned()))
+            }
+            FileType::Directory => Ok(self.list(&place.path, file)?),
+            _ if flags.intersects(OFlags::WRONLY | OFlags::RDWR) => Err(Errno::ROFS.into()),
             _ => Ok(file),
         }
     }
@@ -160,9 +164,6 @@ impl Places {
     /// Returns a directory in the root that has the same names as a real one below `/proc`.
     fn list(&self, path: &Path, real: OwnedFd) -> Result<OwnedFd, Errno> {
         self.has_listed.set(true);
-        let is_top = path == Path::new(".");
-        let is_shown =
-            |name: &str| !is_top || name.ends_with("self") || self.processes.contains(name);
         let copy = Path::new("/proc").join(path);
         // Fails only if the job has tampered with the copy, and then gets a wrong listing.
         let _ = std::fs::create_dir_all(&copy);
@@ -172,7 +173,7 @@ impl Places {
             }
         }
         for entry in Dir::new(real)?.flatten() {
-            let Some(name) = entry.file_name().to_str().ok().filter(|it| is_shown(it)) else {
+            let Ok(name) = entry.file_name().to_str() else {
                 continue;
             };
             // It may exist from an earlier listing.
