@@ -8,7 +8,7 @@ use mesh_tests::{Built, Chaos, NodeProcess, Project, Random, TestMesh, With, rou
 const WORKERS: usize = 3;
 
 /// Rounds of an ordinary run. `tests/chaos` runs more.
-const ROUNDS: u64 = 2;
+const ROUNDS: u64 = 1;
 
 /// Returns the build command of a round. The thunks of each round differ, so that none is in the memo.
 fn goal(round: u64) -> String {

@@ -82,9 +82,9 @@ fn failures_are_named_counted_and_may_end_everything() {
     assert!(done.stderr.contains("mesh: grep -c 1 2.txt: exit status 1\n"), "{done:?}");
     assert!(done.stderr.contains(", 2 failed, "), "{done:?}");
     // The second command would run for an hour.
-    let words = ["-j2", "--halt", "now,fail=1", "sh", "-c", "sleep {}; exit 1", ":::", "0", "3600"];
+    let words = ["-j2", "--halt", "now,fail=1", "sh", "-c", "sleep {}; exit 7", ":::", "0", "3600"];
     let done = bench.run(&[&["--joblog", "log"], &words[..]].concat(), "");
-    assert!(done.stderr.contains("ended by signal 15"), "{done:?}");
+    assert!(done.code == Some(7) && done.stderr.contains("ended by signal 15"), "{done:?}");
     let resumed = bench.run(&["--joblog", "log", "--resume", "echo", ":::", "0", "3600"], "");
     assert_eq!(resumed.stdout, "3600\n");
     let done = bench.run(&["--timeout", "0.1", "sleep", ":::", "3600"], "");

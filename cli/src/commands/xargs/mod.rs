@@ -87,8 +87,11 @@ pub(crate) fn run(store: &Store, args: &XargsArgs) -> Result<u8, CliError> {
         stderr::write_line(format_args!("mesh: {}, {seconds:.1} s", run.counts));
         run.pool.explain_refusals();
     }
-    let failures = u8::try_from(run.counts.failed.min(FAILURES_MAX)).unwrap_or(u8::MAX);
-    Ok(run.pool.signalled.unwrap_or(failures))
+    let code = match (args.halt, run.counts.first_failure) {
+        (Halt::Soon(1) | Halt::Now(1), Some(code)) => code,
+        _ => u8::try_from(run.counts.failed.min(FAILURES_MAX)).unwrap_or(u8::MAX),
+    };
+    Ok(run.pool.signalled.unwrap_or(code))
 }
 
 /// Formats a command for a shell.
@@ -102,6 +105,8 @@ struct Counts {
     run: u64,
     reused: u64,
     failed: u64,
+    /// Exit status of the first command that failed.
+    first_failure: Option<u8>,
     /// Commands that other members ran.
     remote: u64,
 }
@@ -115,13 +120,17 @@ impl Counts {
                 self.remote += u64::from(job.member.is_some());
             }
         }
-        self.failed += u64::from(has_failed(job));
+        if has_failed(job) {
+            self.failed += 1;
+            self.first_failure
+                .get_or_insert(job.end.as_ref().map_or(exit::NO_COMMAND, |end| end.code));
+        }
     }
 }
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { run, reused, failed, remote } = self;
+        let Self { run, reused, failed, remote, .. } = self;
         write!(f, "{}, {run} run, {reused} reused", counted(run + reused, "command"))?;
         if *remote > 0 {
             write!(f, ", {remote} by other members")?;

@@ -68,8 +68,11 @@ pub(crate) fn spawn(
 ) -> io::Result<Child> {
     let (ours, theirs) = UnixStream::pair()?;
     let filter = filter(watch, &options.foreign);
-    let number = theirs.as_raw_fd();
+    let (number, receiver) = (theirs.as_raw_fd(), ours.as_raw_fd());
     let prepare = move || {
+        // If mesh is killed now, this copy would keep the listener alive, and the exec would wait forever.
+        // SAFETY: the socket is open until the child has sent or ended, and the child does not use it.
+        unsafe { libc::close(receiver) };
         options.apply()?;
         install_and_send(&filter, number)
     };
