@@ -174,7 +174,8 @@ impl Saboteur {
                     tokio::time::sleep(PAUSE).await;
                 }
                 if self.way == Way::Garbage && !held.is_empty() {
-                    say_bytes(&mut write, b"\x89MCLAIM\x03 and so on").await?;
+                    say_bytes(&mut write, &[&FromWorker::FORMAT.magic[..], b" and so on"].concat())
+                        .await?;
                 }
             }
         };
