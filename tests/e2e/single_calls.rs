@@ -45,18 +45,19 @@ fn a_makefile_can_call_compilers_through_mesh() {
     finished(project.command("make").arg("CC=gcc").output().unwrap()).ok();
     let plain = project.snapshot();
     let mut counts = Vec::new();
-    for _ in 0..2 {
+    for totals in [[0, 3, 0], [0, 6, 3]] {
         project.reset();
         finished(user.shell(&project, "make -j2 CC=\"$MESH gcc\"").output().unwrap()).ok();
         plain.differences(&project.snapshot(), &[]).assert_none("CC=\"mesh gcc\"");
         counts.push(user.reductions());
+        // Equal calls without a pause between them count once, as they do in one build.
+        wait_until("the totals to include the single calls", || {
+            let stats: Value = serde_json::from_str(&user.0.ok(["stats", "--json"])).unwrap();
+            ["builds", "thunks", "reused"].map(|key| stats[key].as_u64().unwrap()) == totals
+        });
     }
     assert!(counts[0] >= 3, "{counts:?}");
     assert_eq!(counts[0], counts[1], "the second build reused everything");
-    wait_until("the totals include the single calls", || {
-        let stats: Value = serde_json::from_str(&user.0.ok(["stats", "--json"])).unwrap();
-        (&stats["builds"], &stats["thunks"], &stats["reused"]) == (&0.into(), &6.into(), &3.into())
-    });
 }
 
 #[test]
