@@ -117,14 +117,14 @@ impl OtherMembers {
     }
 
     /// Looks for workers from time to time, and reports the commands that they could take from `slots` own cores.
-    pub(super) fn update(&mut self, left: usize, slots: usize) {
+    pub(super) fn update(&mut self, left: impl FnOnce() -> usize, slots: usize) {
         if self.updated.elapsed() < UPDATE_INTERVAL {
             return;
         }
         (self.updated, self.has_workers) = (Instant::now(), self.elsewhere.find_workers());
         let (count, time) = self.here;
         let thunks =
-            if self.is_worth_it() && self.experience.is_predictable() { left as u64 } else { 0 };
+            if self.is_worth_it() && self.experience.is_predictable() { left() as u64 } else { 0 };
         (self.report)(Backlog {
             thunks,
             run_time: (time / count.max(1)).into(),

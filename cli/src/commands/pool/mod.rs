@@ -126,10 +126,11 @@ impl<T: Send + 'static> Pool<T> {
     }
 
     /// Tells this machine's node that `left` more commands will start, so that a burst can find workers for them.
-    pub(super) fn report_backlog(&mut self, left: usize) {
+    /// Calls `left` only when a report is due.
+    pub(super) fn report_backlog(&mut self, left: impl FnOnce() -> usize) {
         if let Some(others) = &mut self.others {
             others.update(
-                if self.is_halted { 0 } else { left },
+                || if self.is_halted { 0 } else { left() },
                 if self.is_remote_only { 0 } else { self.jobs },
             );
         }

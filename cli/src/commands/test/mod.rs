@@ -231,8 +231,9 @@ impl Run<'_> {
                 return Ok(());
             }
             self.report.draw(self.pool.running());
-            self.pool
-                .report_backlog(self.suites.iter().map(|run| run.shards.estimated_count()).sum());
+            self.pool.report_backlog(|| {
+                self.suites.iter().map(|run| run.shards.estimated_count()).sum()
+            });
             let is_last = self.suites.iter().all(|run| run.shards.urgency().is_none());
             match self.pool.next(is_last).await? {
                 // A test that was interrupted has not failed.

@@ -85,6 +85,10 @@ impl Shards {
             .unwrap_or_else(|| ((time + UNKNOWN) / (count + 1)).mul_f64(unit.tests.len() as f64))
     }
 
+    fn time_left(&self) -> Duration {
+        self.units.iter().map(|unit| self.estimate(unit)).sum()
+    }
+
     /// Returns the rank of the next shard among those of other suites, or nothing if no test waits.
     pub(super) fn urgency(&self) -> Option<Duration> {
         let fixed = self.fixed.front().map(|_| Duration::MAX);
@@ -93,8 +97,8 @@ impl Shards {
 
     /// Estimates how many shards the waiting tests will make.
     pub(super) fn estimated_count(&self) -> usize {
-        let left: Duration = self.units.iter().map(|unit| self.estimate(unit)).sum();
-        let shards = |start: Duration| left.div_duration_f64(LONG.max(start * STARTS)).ceil();
+        let shards =
+            |start: Duration| self.time_left().div_duration_f64(LONG.max(start * STARTS)).ceil();
         let count = self.start.map_or(usize::MAX, |start| shards(start) as usize);
         self.fixed.len() + count.min(self.units.len())
     }
@@ -105,8 +109,7 @@ impl Shards {
             return Some(shard);
         }
         let Some(start) = self.start else { return Some(self.units.pop_front()?.tests) };
-        let left: Duration = self.units.iter().map(|unit| self.estimate(unit)).sum();
-        let share = left.div_f64(width as f64);
+        let share = self.time_left().div_f64(width as f64);
         let wanted = (share / 2).min(LONG).max(start * STARTS).min(share.max(start * 2));
         let (mut shard, mut time, mut bytes) = (Vec::new(), Duration::ZERO, 0);
         while let Some(unit) = self.units.front() {

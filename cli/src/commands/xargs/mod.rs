@@ -172,7 +172,7 @@ impl Run<'_> {
             if self.pool.is_idle() && (is_over || self.pool.is_halted()) {
                 break;
             }
-            self.pool.report_backlog(items.len());
+            self.pool.report_backlog(|| items.len());
             if let Some(job) = self.pool.next(is_over).await? {
                 self.on_end(job).await?;
             }
