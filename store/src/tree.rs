@@ -1,9 +1,9 @@
 //! Directories: storing, exporting and materialising them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::ErrorKind;
-use std::os::unix::fs::{MetadataExt, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::codec::Message;
@@ -22,6 +22,9 @@ use crate::sys::{self, Temporary};
 
 /// Maximum size of a file that is copied because a tree has it twice, in bytes.
 const COPY_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Path and permissions of the first file of a materialised tree with each content and executable bit.
+type Linked = BTreeMap<(Digest, bool), (PathBuf, Option<u32>)>;
 
 impl Store {
     /// Stores a directory with everything below it, and returns the name of its tree.
@@ -138,7 +141,7 @@ impl Store {
         // Create the directory again from the objects. A damaged object causes an error there.
         sys::move_aside(&path, &self.inner().layout.tmp(), "tree-")?;
         let temporary = Temporary::directory(&self.inner().layout.tmp())?;
-        self.link_tree(name, temporary.path(), 0, &mut BTreeSet::new())?;
+        self.link_tree(name, temporary.path(), 0, &mut Linked::new())?;
         temporary.persist_unless_there(&path)?;
         blobs.touch(FileForm::Tree, digest);
         blobs.mark_verified_tree(digest);
@@ -180,15 +183,14 @@ impl Store {
         executable: bool,
         path: &Path,
     ) -> Result<bool, StoreError> {
-        let source = self.verified_source(digest, executable)?;
-        let (Ok(source), Ok(link)) = (fs::symlink_metadata(&source), fs::symlink_metadata(path))
-        else {
-            return Ok(false);
-        };
-        if (source.dev(), source.ino()) == (link.dev(), link.ino()) {
+        let Ok(link) = fs::symlink_metadata(path) else { return Ok(false) };
+        if link.nlink() > 1
+            && let Ok(source) = fs::symlink_metadata(self.verified_source(digest, executable)?)
+            && (source.dev(), source.ino()) == (link.dev(), link.ino())
+        {
             return Ok(true);
         }
-        // A copy, because there were too many links; or the object was created again since.
+        // It is a copy, or the object was created again since.
         let file = match files::open(path, fs::OpenOptions::new().read(true)) {
             Ok(file) => file,
             Err(_) => return Ok(false),
@@ -211,31 +213,44 @@ impl Store {
     }
 
     /// Fills a directory with links to the objects of a tree. A second file with the same content is copied,
-    /// because programs would take two links to one object for one file.
+    /// because programs would take two links to one object for one file. So is a file with permissions of its own.
     fn link_tree(
         &self,
         name: ValueName,
         dir: &Path,
         depth: usize,
-        linked: &mut BTreeSet<(Digest, bool)>,
+        linked: &mut Linked,
     ) -> Result<(), StoreError> {
         check_depth(dir, depth)?;
         sys::make_listable(dir)?;
-        for (entry_name, entry) in self.read_tree(name)?.entries() {
-            let path = dir.join(entry_name);
+        let tree = self.read_tree(name)?;
+        for (entry_name, entry) in tree.entries() {
+            let (path, mode) = (dir.join(entry_name), tree.modes().get(entry_name).copied());
             match entry {
                 TreeEntry::File { name, executable } => {
                     let (digest, executable) = (name.digest(), *executable);
-                    let is_first = linked.insert((digest, executable));
-                    if is_first || digest.length > COPY_BYTES_MAX {
-                        self.link_object(digest, executable, &path)?;
+                    let (first, first_mode) =
+                        linked.entry((digest, executable)).or_insert((path.clone(), mode));
+                    let is_copied = if *first == path {
+                        mode.is_some()
                     } else {
-                        self.copy_object(digest, executable, &path)?;
+                        digest.length <= COPY_BYTES_MAX
+                    };
+                    if is_copied {
+                        self.copy_object(digest, mode.unwrap_or(object_mode(executable)), &path)?;
+                    } else if mode.is_some() && mode == *first_mode {
+                        fs::hard_link(first, &path).with_path("link", &path)?;
+                    } else {
+                        self.link_object(digest, executable, &path)?;
                     }
                 }
                 TreeEntry::Directory(name) => {
                     fs::create_dir(&path).with_path("create", &path)?;
                     self.link_tree(*name, &path, depth + 1, linked)?;
+                    if let Some(mode) = mode {
+                        fs::set_permissions(&path, PermissionsExt::from_mode(mode))
+                            .with_path("set the mode of", &path)?;
+                    }
                 }
                 TreeEntry::Symlink(target) => {
                     symlink(target, &path).with_path("create", &path)?;
@@ -254,7 +269,7 @@ impl Store {
             // The file system's maximum number of links (65,000 on ext4), which an empty file
             // reaches.
             Err(error) if error.kind() == ErrorKind::TooManyLinks => {
-                self.copy_object(digest, executable, path)
+                self.copy_object(digest, object_mode(executable), path)
             }
             result => {
                 result.with_path("link", path)?;
@@ -265,11 +280,15 @@ impl Store {
         }
     }
 
-    fn copy_object(&self, digest: Digest, executable: bool, path: &Path) -> Result<(), StoreError> {
-        let mode = if executable { 0o555 } else { 0o444 };
+    fn copy_object(&self, digest: Digest, mode: u32, path: &Path) -> Result<(), StoreError> {
+        self.inner().blobs.growth.add(digest.length);
         let options = ExportOptions { mode, mtime: Some(sys::object_mtime()) };
         self.inner().blobs.export(digest, path, &options)
     }
+}
+
+fn object_mode(executable: bool) -> u32 {
+    if executable { 0o555 } else { 0o444 }
 }
 
 /// Returns true if the path has the modification time of objects. In a tree, the top directory gets

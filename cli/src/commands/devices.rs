@@ -1,5 +1,7 @@
 //! Chooses the drivers of the devices that a thunk demands.
 
+use std::sync::OnceLock;
+
 use mesh_protocol::thunk::Devices;
 use mesh_sandbox::devices::{self, DevicePool};
 use mesh_store::Store;
@@ -11,7 +13,9 @@ pub(super) fn add_drivers(store: &Store, wanted: Devices) -> Result<Devices, Str
     if wanted.keys().all(|name| name.contains('@')) {
         return Ok(wanted);
     }
-    let own = DevicePool::read(&devices::directories()).counts(store);
+    // A stream of thunks would hash the driver for each of them.
+    static OWN: OnceLock<Devices> = OnceLock::new();
+    let own = OWN.get_or_init(|| DevicePool::read(&devices::directories()).counts(store)).clone();
     let workers = members::connected_workers().unwrap_or_default().into_iter();
     let others = workers.filter_map(|member| member.profile).flat_map(|profile| profile.devices);
     let known: Vec<(String, u16)> = own.into_iter().chain(others).collect();

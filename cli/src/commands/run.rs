@@ -380,7 +380,8 @@ fn finish(
     }
     let paths: Vec<String> = missing.iter().map(|p| p.display().to_string()).collect();
     let text = format!("the command did not write {}", paths.join(", "));
-    Err(CliError::new(exit::FOUND_WRONG, text))
+    Err(CliError::new(exit::FOUND_WRONG, text)
+        .hint("an output is a file or a directory; for a symbolic link, name its directory"))
 }
 
 /// Returns whether a shell reported a missing program. The exit status does not show it for a pipeline.

@@ -14,8 +14,25 @@ use crate::name::ValueName;
 
 /// One directory.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-#[serde(try_from = "BTreeMap<String, TreeEntry>", into = "BTreeMap<String, TreeEntry>")]
-pub struct Tree(BTreeMap<String, TreeEntry>);
+#[serde(try_from = "EncodedEntries", into = "EncodedEntries")]
+pub struct Tree {
+    entries: Entries,
+    modes: Modes,
+}
+
+/// Permissions of files and subdirectories, by name. Only the trees of images have them.
+pub type Modes = BTreeMap<String, u32>;
+
+type EncodedEntries = BTreeMap<String, EncodedEntry>;
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum EncodedEntry {
+    File { name: ValueName, executable: bool },
+    Directory(ValueName),
+    Symlink(String),
+    WithMode(TreeEntry, u32),
+}
 
 /// An entry of a directory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
@@ -34,6 +51,19 @@ pub enum TreeEntry {
     Symlink(String),
 }
 
+impl TreeEntry {
+    /// Returns the nearest permissions that the entry can have; none for a link. Workers create trees on their disks,
+    /// so nothing has set-ID bits, and the owner can always read, run and remove everything.
+    pub fn allowed_mode(&self, mode: u32) -> Option<u32> {
+        match self {
+            Self::File { executable: true, .. } => Some(mode & 0o777 | 0o500),
+            Self::File { executable: false, .. } => Some(mode & 0o666 | 0o400),
+            Self::Directory(_) => Some(mode & 0o1777 | 0o700),
+            Self::Symlink(_) => None,
+        }
+    }
+}
+
 /// Error of building a [`Tree`].
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum TreeError {
@@ -43,33 +73,19 @@ pub enum TreeError {
     /// A link target is empty, too long, or has a zero byte.
     #[error("the symbolic link {0:?} has an invalid target")]
     Target(String),
+    /// A mode is not one of [`TreeEntry::allowed_mode`].
+    #[error("{0:?} has permissions that no tree can have")]
+    Mode(String),
 }
 
 impl Tree {
     /// Returns a directory with these entries.
     pub fn new(entries: BTreeMap<String, TreeEntry>) -> Result<Self, TreeError> {
-        Self::try_from(entries)
+        Self::with_modes(entries, Modes::new())
     }
 
-    /// Returns the entries, sorted by the bytes of their names.
-    pub fn entries(&self) -> impl ExactSizeIterator<Item = (&str, &TreeEntry)> {
-        self.0.iter().map(|(name, entry)| (name.as_str(), entry))
-    }
-
-    /// Returns the entry with this name.
-    pub fn get(&self, name: &str) -> Option<&TreeEntry> {
-        self.0.get(name)
-    }
-}
-
-impl Message for Tree {
-    const FORMAT: Format = Format { magic: *b"\x89MTREE\0\x01", bytes_max: limits::TREE_BYTES };
-}
-
-impl TryFrom<BTreeMap<String, TreeEntry>> for Tree {
-    type Error = TreeError;
-
-    fn try_from(entries: BTreeMap<String, TreeEntry>) -> Result<Self, TreeError> {
+    /// Returns a directory in which some entries have permissions.
+    pub fn with_modes(entries: Entries, modes: Modes) -> Result<Self, TreeError> {
         for (name, entry) in &entries {
             let bad = matches!(name.as_str(), "" | "." | "..")
                 || name.len() > limits::PATH_COMPONENT_BYTES
@@ -83,13 +99,63 @@ impl TryFrom<BTreeMap<String, TreeEntry>> for Tree {
                 return Err(TreeError::Target(name.clone()));
             }
         }
-        Ok(Self(entries))
+        for (name, mode) in &modes {
+            if entries.get(name).and_then(|entry| entry.allowed_mode(*mode)) != Some(*mode) {
+                return Err(TreeError::Mode(name.clone()));
+            }
+        }
+        Ok(Self { entries, modes })
+    }
+
+    /// Returns the permissions of those entries that have some.
+    pub fn modes(&self) -> &Modes {
+        &self.modes
+    }
+
+    /// Returns the entries, sorted by the bytes of their names.
+    pub fn entries(&self) -> impl ExactSizeIterator<Item = (&str, &TreeEntry)> {
+        self.entries.iter().map(|(name, entry)| (name.as_str(), entry))
+    }
+
+    /// Returns the entry with this name.
+    pub fn get(&self, name: &str) -> Option<&TreeEntry> {
+        self.entries.get(name)
     }
 }
 
-impl From<Tree> for BTreeMap<String, TreeEntry> {
-    fn from(tree: Tree) -> Self {
-        tree.0
+impl Message for Tree {
+    const FORMAT: Format = Format { magic: *b"\x89MTREE\0\x01", bytes_max: limits::TREE_BYTES };
+}
+
+impl TryFrom<EncodedEntries> for Tree {
+    type Error = TreeError;
+
+    fn try_from(encoded: EncodedEntries) -> Result<Self, TreeError> {
+        let mut modes = Modes::new();
+        let decode = |(key, entry): (String, _)| match entry {
+            EncodedEntry::File { name, executable } => (key, TreeEntry::File { name, executable }),
+            EncodedEntry::Directory(name) => (key, TreeEntry::Directory(name)),
+            EncodedEntry::Symlink(target) => (key, TreeEntry::Symlink(target)),
+            EncodedEntry::WithMode(entry, mode) => {
+                modes.insert(key.clone(), mode);
+                (key, entry)
+            }
+        };
+        Self::with_modes(encoded.into_iter().map(decode).collect(), modes)
+    }
+}
+
+impl From<Tree> for EncodedEntries {
+    fn from(Tree { entries, modes }: Tree) -> Self {
+        let encode = |(key, entry)| match (modes.get(&key), entry) {
+            (Some(mode), entry) => (key, EncodedEntry::WithMode(entry, *mode)),
+            (None, TreeEntry::File { name, executable }) => {
+                (key, EncodedEntry::File { name, executable })
+            }
+            (None, TreeEntry::Directory(name)) => (key, EncodedEntry::Directory(name)),
+            (None, TreeEntry::Symlink(target)) => (key, EncodedEntry::Symlink(target)),
+        };
+        entries.into_iter().map(encode).collect()
     }
 }
 
@@ -198,6 +264,18 @@ mod tests {
         assert!(Tree::decode(&with(b"\x01\x01a\x02\x01a\x00")).is_err());
         assert!(Tree::decode(&with(b"\x01\x02..\x02\x01a")).is_err());
         assert!(matches!(Tree::decode(b"\x89MTREE\0\x02\x00"), Err(CodecError::Version(2))));
+    }
+
+    #[test]
+    fn no_tree_has_permissions_that_endanger_a_worker() {
+        for (mode, is_valid) in
+            [(0o640, true), (0o4644, false), (0o2644, false), (0o044, false), (0o755, false)]
+        {
+            let encoded =
+                EncodedEntries::from([("a".to_owned(), EncodedEntry::WithMode(file(b""), mode))]);
+            let tree = Tree::decode(&crate::codec::encode(Tree::FORMAT, &encoded).unwrap());
+            assert_eq!(tree.ok().map(|tree| tree.modes()["a"]), is_valid.then_some(mode));
+        }
     }
 
     #[test]

@@ -198,16 +198,17 @@ impl Store {
             let Ok(metadata) = fs::symlink_metadata(&path) else { continue };
             // Without a digest, because a pinned tree can be created again from its objects.
             let used = sys::access_time(&metadata);
-            let mut directories = 0;
+            let mut bytes = DIRECTORY_BYTES;
             walk(&path, &mut |metadata| {
                 if metadata.is_dir() {
-                    directories += 1;
-                } else if metadata.nlink() > 1 {
+                    bytes += DIRECTORY_BYTES;
+                } else if metadata.nlink() == 1 {
+                    bytes += metadata.len();
+                } else {
                     let entry = linked.entry(metadata.ino()).or_insert(used);
                     *entry = used.max(*entry);
                 }
             })?;
-            let bytes = (directories + 1) * DIRECTORY_BYTES;
             candidates.push(GcCandidate { path, digest: None, bytes, inode: metadata.ino(), used });
         }
         Ok((candidates, linked))

@@ -1,7 +1,7 @@
 //! Applies the layers of an image to a file system in memory (OCI Image Format, "Image Layer Filesystem Changeset").
 //!
-//! Files go straight to the store, so that no path of a layer is ever one of this machine. A tree keeps only the
-//! executable bit of a mode, and no owners, devices or pipes.
+//! Files go straight to the store, so that no path of a layer is ever one of this machine. A tree keeps no owners,
+//! times, set-ID bits, devices or pipes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
-use mesh_protocol::tree::{Tree, TreeEntry};
+use mesh_protocol::tree::{Entries, Modes, Tree, TreeEntry};
 use mesh_sandbox::plan::LINKS_FOLLOWED;
 use mesh_store::Store;
 use tar::EntryType;
@@ -28,9 +28,12 @@ const RESERVED: [&str; 3] = ["dev", "proc", "sys"];
 /// Maximum size of a file that is read into memory.
 const IN_MEMORY_BYTES: u64 = 4 << 20;
 
+#[derive(Clone, Default)]
 struct Node {
     /// `None` for a directory.
     entry: Option<TreeEntry>,
+    /// `None` for a directory that no layer lists.
+    mode: Option<u32>,
     /// Number of the last layer that has this path, or one below it. Whiteouts apply only to earlier layers.
     layer: usize,
 }
@@ -67,7 +70,7 @@ impl<'a> FileSystem<'a> {
             let path = self.place(&entry.path().map_err(invalid)?)?;
             let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { continue };
             if let Some(hidden) = text(name)?.strip_prefix(WHITEOUT) {
-                self.insert(parent, None)?;
+                self.add_directories(parent)?;
                 self.remove(
                     &if name == OPAQUE { parent.to_owned() } else { parent.join(hidden) },
                     self.layer,
@@ -75,20 +78,21 @@ impl<'a> FileSystem<'a> {
                 continue;
             }
             let target = entry.link_name().map_err(invalid)?.unwrap_or_default().into_owned();
+            let mut mode = entry.header().mode().map_err(invalid)?;
             let new = match entry.header().entry_type() {
                 EntryType::Directory => None,
                 EntryType::Symlink => {
                     Some(TreeEntry::Symlink(text(target.as_os_str())?.to_owned()))
                 }
                 EntryType::Link if !self.dropped.contains(&self.place(&target)?) => {
-                    let linked =
-                        self.nodes.get(&self.place(&target)?).and_then(|node| node.entry.clone());
-                    Some(linked.ok_or_else(|| {
+                    let linked = self.nodes.get(&self.place(&target)?).cloned().unwrap_or_default();
+                    mode = linked.mode.unwrap_or(mode);
+                    Some(linked.entry.ok_or_else(|| {
                         invalid(format_args!("{path:?} is a hard link to no file"))
                     })?)
                 }
                 EntryType::Regular | EntryType::Continuous | EntryType::GNUSparse => {
-                    let executable = entry.header().mode().map_err(invalid)? & 0o111 != 0;
+                    let executable = mode & 0o111 != 0;
                     Some(TreeEntry::File {
                         name: self.put_file(entry.size(), &mut entry)?,
                         executable,
@@ -103,7 +107,11 @@ impl<'a> FileSystem<'a> {
                 }
             };
             self.dropped.remove(&path);
-            self.insert(&path, new)?;
+            self.add_directories(parent)?;
+            if new.is_some() {
+                self.remove(&path, usize::MAX);
+            }
+            self.nodes.insert(path, Node { entry: new, mode: Some(mode), layer: self.layer });
         }
         Ok(())
     }
@@ -138,18 +146,19 @@ impl<'a> FileSystem<'a> {
         Ok(ValueName(self.store.put_file(&file)?))
     }
 
-    fn insert(&mut self, path: &Path, entry: Option<TreeEntry>) -> Result<(), CliError> {
+    /// Makes a path and those above it directories of this layer. Existing ones keep their permissions.
+    fn add_directories(&mut self, path: &Path) -> Result<(), CliError> {
         if self.nodes.len() as u64 >= limits::SANDBOX_FILES {
             return Err(invalid(format_args!("it has more than {} files", limits::SANDBOX_FILES)));
         }
-        if entry.is_some() {
-            self.remove(path, usize::MAX);
+        for directory in path.ancestors() {
+            let node = self.nodes.entry(directory.to_owned()).or_default();
+            *node = Node {
+                entry: None,
+                mode: node.mode.filter(|_| node.entry.is_none()),
+                layer: self.layer,
+            };
         }
-        let layer = self.layer;
-        self.nodes.extend(
-            path.ancestors().skip(1).map(|parent| (parent.to_owned(), Node { entry: None, layer })),
-        );
-        self.nodes.insert(path.to_owned(), Node { entry, layer });
         Ok(())
     }
 
@@ -167,11 +176,10 @@ impl<'a> FileSystem<'a> {
     /// Stores all directories, and returns the root.
     pub(super) fn put(mut self) -> Result<ValueName, CliError> {
         RESERVED.iter().for_each(|name| self.remove(name.as_ref(), usize::MAX));
-        let mut listings: BTreeMap<&Path, BTreeMap<String, TreeEntry>> = BTreeMap::new();
-        let put = |entries: Option<_>| -> Result<ValueName, CliError> {
-            Ok(self
-                .store
-                .put_tree_value(&Tree::new(entries.unwrap_or_default()).map_err(invalid)?)?)
+        let mut listings: BTreeMap<&Path, (Entries, Modes)> = BTreeMap::new();
+        let put = |listing: Option<(Entries, Modes)>| -> Result<ValueName, CliError> {
+            let (entries, modes) = listing.unwrap_or_default();
+            Ok(self.store.put_tree_value(&Tree::with_modes(entries, modes).map_err(invalid)?)?)
         };
         for (path, node) in self.nodes.iter().rev() {
             let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { continue };
@@ -179,7 +187,11 @@ impl<'a> FileSystem<'a> {
                 Some(entry) => entry.clone(),
                 None => TreeEntry::Directory(put(listings.remove(path.as_path()))?),
             };
-            listings.entry(parent).or_default().insert(text(name)?.to_owned(), entry);
+            let ((entries, modes), name) = (listings.entry(parent).or_default(), text(name)?);
+            modes.extend(
+                node.mode.and_then(|mode| Some((name.to_owned(), entry.allowed_mode(mode)?))),
+            );
+            entries.insert(name.to_owned(), entry);
         }
         put(listings.remove(Path::new("")))
     }

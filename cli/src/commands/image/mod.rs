@@ -55,16 +55,19 @@ pub(crate) fn run(command: &ImageCommand) -> Result<(), CliError> {
 }
 
 fn import(store: &Store, args: &ImageImportArgs) -> Result<(), CliError> {
-    let mut line = JobLine::new(Verbosity::Normal);
-    let read = read(store, args, &mut line);
-    line.close();
-    let image = read.map_err(|error| match error.code() {
-        exit::DATA => CliError::new(exit::DATA, format_args!("{}: {error}", args.path.display()))
-            .hint(
-                "`podman save`, `docker save` and `skopeo copy` write images that mesh can import",
-            ),
+    let with_path = |error: CliError| match error.code() {
+        exit::DATA => CliError::new(exit::DATA, format_args!("{}: {error}", args.path.display())),
         _ => error,
+    };
+    let source = Source::open(&args.path).map_err(|error| {
+        with_path(error).hint(
+            "`podman save`, `docker save` and `skopeo copy` write images that mesh can import",
+        )
     })?;
+    let mut line = JobLine::new(Verbosity::Normal);
+    let read = read(store, &source, args, &mut line);
+    line.close();
+    let image = read.map_err(with_path)?;
     let description = ValueName(store.put_bytes(serde_json::json!(image).to_string().as_bytes())?);
     let entries = [
         (DESCRIPTION.to_owned(), TreeEntry::File { name: description, executable: false }),
@@ -78,8 +81,12 @@ fn import(store: &Store, args: &ImageImportArgs) -> Result<(), CliError> {
     print_line(image.root)
 }
 
-fn read(store: &Store, args: &ImageImportArgs, line: &mut JobLine) -> Result<Image, CliError> {
-    let source = Source::open(&args.path)?;
+fn read(
+    store: &Store,
+    source: &Source,
+    args: &ImageImportArgs,
+    line: &mut JobLine,
+) -> Result<Image, CliError> {
     let manifest = source.manifest(args.tag.as_deref())?;
     let mut files = FileSystem::new(store, home::directory()?);
     for (number, (path, digest)) in (1..).zip(&manifest.layers) {

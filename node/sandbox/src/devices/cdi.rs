@@ -1,4 +1,6 @@
 //! Files of the Container Device Interface (CNCF, SPEC.md 1.0), in JSON or YAML. Unknown keys are ignored.
+//!
+//! The crate container-device-interface 1.1 would add 56 crates for this, among them an HTTP client.
 
 use std::path::Path;
 

@@ -233,13 +233,13 @@ impl LayerPlanner<'_> {
         Ok(())
     }
 
-    /// Returns the number of entries of a tree, or `None` if it has too many or large files.
+    /// Returns the number of entries of a tree, or `None` if it has too many or large files, or permissions.
     fn entries_if_small(&self, root: ValueName) -> Result<Option<usize>, PlanError> {
         let (mut todo, mut entries, mut bytes) = (vec![root], 0, 0);
         while let Some(name) = todo.pop() {
             let tree = self.resolver.tree(name)?;
             entries += 1 + tree.entries().len();
-            if entries > COPY_TREE_ENTRIES {
+            if entries > COPY_TREE_ENTRIES || !tree.modes().is_empty() {
                 return Ok(None);
             }
             for (_, entry) in tree.entries() {
@@ -321,8 +321,10 @@ impl LayerPlanner<'_> {
         }
         self.fill(&mut layers);
         let layered: BTreeSet<&AbsPath> = layers.iter().map(|layer| &layer.at).collect();
+        // A mount would only keep files from being moved out of its directory.
+        let is_all_writable = matches!(&layers[..], [root] if root.writable);
         for at in &self.writable {
-            if !layered.contains(at) {
+            if !layered.contains(at) && !is_all_writable {
                 mounts.push(Mount { at: at.clone(), what: MountKind::Writable });
             }
         }

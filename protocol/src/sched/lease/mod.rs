@@ -279,6 +279,8 @@ pub struct Leases {
 impl Leases {
     /// Returns a machine without work. Its only claimant is this machine, without slots.
     pub fn new(policy: LeasePolicy, own: Capabilities) -> Self {
+        // An owner who has chosen `bare` accepts it for own thunks. The engine refuses those that demand more.
+        let own = Capabilities { isolation: own.isolation.max(Isolation::Container), ..own };
         let own = Claimant::new(Time::ZERO, None, own, Window::default());
         Self {
             policy,

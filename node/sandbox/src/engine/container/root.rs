@@ -59,12 +59,17 @@ pub(super) fn lay_out(
     let (root, mut packed) = (path_of(user), Packed::new(packed));
     let full = |path: &Path| format!("{root}/{}", path.display());
     for (path, item) in &merged.items {
-        let (is_writable, full) = (merged.is_writable(path), full(path));
+        let (mut is_owned, full) = (merged.is_writable(path), full(path));
         match item {
-            Item::New(entry) => rootfs::create(&full, entry, &mut packed, ".")?,
+            Item::New(entry) => {
+                is_owned |= matches!(entry, EntrySpec::Directory { mode } if !is_read_only_for_others(*mode));
+                rootfs::create(&full, entry, &mut packed, ".")?;
+            }
             Item::Linked(source) => {
                 let found = fs::metadata(source).step_at("read", &full)?;
-                let is_copied = is_writable && found.len() <= COPY_BYTES_MAX;
+                let is_shared = is_read_only_for_others(found.permissions().mode());
+                let is_copied = !is_shared || is_owned && found.len() <= COPY_BYTES_MAX;
+                is_owned |= !is_shared;
                 // A file may have too many links.
                 if !is_copied && fs::hard_link(source, &full).is_ok() {
                     continue;
@@ -73,7 +78,7 @@ pub(super) fn lay_out(
                 rootfs::create(&full, &EntrySpec::Stored { mode, path }, &mut packed, ".")?;
             }
         }
-        if is_writable {
+        if is_owned {
             std::os::unix::fs::lchown(&full, Some(user.id), Some(user.id))
                 .step_at("set the owner of", &full)?;
         }
@@ -83,6 +88,11 @@ pub(super) fn lay_out(
         rootfs::set_time(&full(path))?;
     }
     Ok(root)
+}
+
+/// Returns true if a job can use a file of root as its owner could, except that it cannot change it.
+fn is_read_only_for_others(mode: u32) -> bool {
+    mode & 0o007 == mode >> 6 & 0o005
 }
 
 impl Item {
@@ -163,7 +173,8 @@ impl Merged {
         if !kind.is_dir() {
             return self.insert(at, Item::Linked(source));
         }
-        self.insert(at.clone(), DIRECTORY)?;
+        let mode = fs::metadata(&source)?.permissions().mode() & 0o1777;
+        self.insert(at.clone(), Item::New(EntrySpec::Directory { mode }))?;
         for entry in fs::read_dir(source)? {
             let entry = entry?;
             self.add_stored(at.join(entry.file_name()), entry.path(), entry.file_type()?)?;
