@@ -27,7 +27,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let store = Store::open(StoreOptions::new(directory.path().join("store")))?;
     let thunk = Arc::new(thunk(&store, &program, headers)?);
-    let job = SandboxJob { name: thunk.encode()?.0, thunk };
+    let job = SandboxJob::new(thunk.encode()?.0, thunk);
     let runtime = tokio::runtime::Runtime::new()?;
     for control_groups in [true, false] {
         let options = SandboxOptions { control_groups, ..SandboxOptions::default() };

@@ -53,6 +53,17 @@ pub(crate) fn append(buffer: &mut Vec<u8>, bytes: &[u8]) {
     buffer.extend_from_slice(bytes);
 }
 
+/// Writes one frame, as [`write()`] does.
+pub(crate) async fn send(
+    stream: &mut (impl AsyncWrite + Unpin),
+    content: &[u8],
+    silence: Span,
+) -> io::Result<()> {
+    let mut buffer = Vec::new();
+    append(&mut buffer, content);
+    write(stream, &buffer, silence).await
+}
+
 /// Writes and flushes. Fails if nothing can be written for `silence`.
 pub(crate) async fn write(
     stream: &mut (impl AsyncWrite + Unpin),

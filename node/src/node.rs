@@ -2,7 +2,7 @@
 //! roles.
 //!
 //! ```text
-//!   network events ──▶ route ─┬─ Claim, Offers ──▶ leasing     of peers whose role allows it
+//!   network events ──▶ route ─┬─ Claim, Offers ──▶ leasing     of peers whose role allows it; Queries too
 //!                             ├─ Transfer ───────▶ transfer
 //!                             ├─ Records ────────▶ records
 //!                             ├─ Submissions ────▶ submissions
@@ -382,7 +382,7 @@ impl Node {
         stream: BoxStream,
     ) -> Option<NodeEvent> {
         match service {
-            Service::Claim => {
+            Service::Claim | Service::Queries => {
                 if !(self.swarm.has_roles(self.own, Roles::SUBMITTER)
                     && self.swarm.has_roles(peer, Roles::WORKER))
                 {

@@ -8,7 +8,9 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, UNIX_EPOCH};
 
-use mesh_tests::{MeshHome, Random, Snapshot, TestMesh, skip};
+use mesh_tests::{MeshHome, Network, Random, Snapshot, TestMesh, is_installed, skip};
+
+use crate::on_demand::elsewhere;
 
 /// Commands, each with the program that it needs. All of them read `text`, directly or below `tree`.
 const COMMANDS: &[(&str, &str)] = &[
@@ -71,6 +73,8 @@ const COMMANDS: &[(&str, &str)] = &[
         "python3",
         "python3 -c 'import sqlite3, decimal; print(decimal.Decimal(len(open(\"text\").read())))'",
     ),
+    ("python3", "$VENV/python -c 'import numpy; print(numpy.fromfile(\"text\", \"u1\").sum())'"),
+    ("python3", "$VENV/pygmentize -l c -f html text"),
     ("rustc", "rustc --crate-type lib --emit asm -o - text.rs"),
     ("java", "java -XX:-UsePerfData Count.java"),
     ("pandoc", "pandoc -f markdown -t html text"),
@@ -111,26 +115,52 @@ fn said(output: &Output) -> (Option<i32>, String, Vec<String>) {
     (output.status.code(), stdout, stderr.collect())
 }
 
+/// Returns the commands whose programs are installed. `$VENV` stands for the programs of `tests/python`.
+fn commands() -> Vec<(&'static str, String)> {
+    let programs = mesh_tests::binary().ancestors().nth(2).unwrap().join("python/bin");
+    let (found, missing): (Vec<_>, Vec<_>) = COMMANDS.iter().partition(|(program, line)| {
+        is_installed(program) && (!line.contains("$VENV") || programs.exists())
+    });
+    if !missing.is_empty() {
+        let missing = BTreeSet::from_iter(missing.iter().map(|(program, _)| program));
+        skip::unable(format_args!("not installed: {missing:?}"));
+    }
+    let complete =
+        |(program, line): (_, &str)| (program, line.replace("$VENV", programs.to_str().unwrap()));
+    found.into_iter().map(complete).collect()
+}
+
+/// A change of the inputs of all commands.
+const EDIT: &str = "echo d >> text; echo ';' >> lines; printf 0 >> image.ppm";
+
 struct Bench {
-    mesh: MeshHome,
     place: tempfile::TempDir,
-    line: &'static str,
+    line: String,
 }
 
 impl Bench {
-    /// Runs the line plainly and with mesh, compares the two, and returns true if mesh repeated a result.
-    fn run(&self) -> bool {
+    fn new(line: &str) -> Self {
+        let place = tempfile::tempdir().unwrap();
+        ["plain", "mesh"].iter().for_each(|name| lay_out(&place.path().join(name)));
+        Self { place, line: line.to_owned() }
+    }
+
+    /// Runs the line plainly and with this command of mesh, compares the two, and returns the messages.
+    fn compare(&self, command: &mut Command) -> String {
         let [plain, with_mesh] = ["plain", "mesh"].map(|name| self.place.path().join(name));
-        let shell = ["sh", "-c", self.line];
         let expected =
-            Command::new(shell[0]).args(&shell[1..]).current_dir(&plain).output().unwrap();
-        let mut command = self.mesh.command(["run", "--"]);
-        let found = command.args(shell).current_dir(&with_mesh).output().unwrap();
+            Command::new("sh").args(["-c", &self.line]).current_dir(&plain).output().unwrap();
+        let found = command.current_dir(&with_mesh).output().unwrap();
         assert_eq!(said(&found), said(&expected), "{}", self.line);
         let [plain, with_mesh] =
             [plain, with_mesh].map(|place| Snapshot::take(&place, &["__pycache__"]));
-        plain.differences(&with_mesh, &["tree.tar"]).assert_none(self.line);
-        let stderr = String::from_utf8_lossy(&found.stderr);
+        plain.differences(&with_mesh, &["tree.tar"]).assert_none(&self.line);
+        String::from_utf8_lossy(&found.stderr).into_owned()
+    }
+
+    /// Compares a run on this machine, and returns true if mesh repeated a result.
+    fn run(&self, mesh: &MeshHome) -> bool {
+        let stderr = self.compare(&mut mesh.command(["run", "--", "sh", "-c", &self.line]));
         assert!(!stderr.contains("runs it again"), "{}: {stderr}", self.line);
         stderr.contains(", 1 reused")
     }
@@ -146,81 +176,57 @@ impl Bench {
 
 #[test]
 fn everyday_commands_run_once_until_something_changes() {
-    let mut missing = BTreeSet::new();
-    // Java reads the addresses of the machine, so that its result is not remembered.
-    for &(program, line) in COMMANDS.iter().filter(|(program, _)| *program != "java") {
-        if !Command::new("which").arg(program).output().unwrap().status.success() {
-            missing.insert(program);
-            continue;
-        }
-        let bench = Bench { mesh: MeshHome::new(), place: tempfile::tempdir().unwrap(), line };
-        for name in ["plain", "mesh"] {
-            lay_out(&bench.place.path().join(name));
-        }
-        assert!(!bench.run(), "{line}: nothing is known yet");
+    for (_, line) in commands() {
+        let (mesh, bench) = (MeshHome::new(), Bench::new(&line));
+        assert!(!bench.run(&mesh), "{line}: nothing is known yet");
         // A program that looks at its old output sees it for the first time now.
-        bench.run();
-        assert!(bench.run(), "{line}: the same again");
+        bench.run(&mesh);
+        assert!(bench.run(&mesh), "{line}: the same again");
         bench.change("echo unrelated >> ../elsewhere");
-        assert!(bench.run(), "{line}: an unrelated file");
-        bench.change("echo d >> text; echo d >> lines; printf 0 >> image.ppm");
-        assert!(!bench.run(), "{line}: an input has changed");
-    }
-    if !missing.is_empty() {
-        skip::unable(format_args!("not installed: {missing:?}"));
+        assert!(bench.run(&mesh), "{line}: an unrelated file");
+        bench.change(EDIT);
+        assert!(!bench.run(&mesh), "{line}: an input has changed");
     }
 }
 
-/// Number of directories for which each command runs: two for this machine, and two for the other member.
-const ITEMS: usize = 4;
-
 /// One of this number of commands runs elsewhere, unless `MESH_EVERYDAY=all`.
-const SHARE: usize = 5;
+const SHARE: usize = 12;
 
+/// Programs that stay on the requester.
+const ONLY_HERE: &[&str] = &["id"];
+
+/// Prints the numbers of queries for docs/performance.md.
 #[test]
-fn everyday_commands_give_the_same_on_another_member() {
-    let members = TestMesh::on_loopback(2);
-    let (mut missing, mut elsewhere) = (BTreeSet::new(), Vec::new());
-    let is_all = std::env::var("MESH_EVERYDAY").is_ok_and(|which| which == "all");
-    let (first, step) = match is_all {
+fn everyday_commands_give_the_same_on_a_distant_member_without_programs() {
+    let Some(network) = Network::new(2) else { return };
+    let mut members = TestMesh::on(network, 2);
+    members.empty_root_of(1);
+    members.found();
+    members.admit(1);
+    if !members.network().delay(1, 25) {
+        return skip::unable("links cannot have a delay");
+    }
+    let (first, step) = match std::env::var("MESH_EVERYDAY").is_ok_and(|which| which == "all") {
         true => (0, 1),
         false => (Random::new().below(SHARE as u64) as usize, SHARE),
     };
-    for &(program, line) in COMMANDS.iter().skip(first).step_by(step) {
-        if !Command::new("which").arg(program).output().unwrap().status.success() {
-            missing.insert(program);
-            continue;
-        }
-        let place = tempfile::tempdir().unwrap();
-        let [plain, with_mesh] = ["plain", "mesh"].map(|name| place.path().join(name));
-        let items: Vec<String> = (0..ITEMS).map(|number| format!("d{number}")).collect();
-        let line = format!("cd $0 && {line}");
-        let mut expected = String::new();
-        for item in &items {
-            lay_out(&plain.join(item));
-            lay_out(&with_mesh.join(item));
-            let mut command = Command::new("sh");
-            let output = command.args(["-c", &line, item]).current_dir(&plain).output().unwrap();
-            expected.push_str(&String::from_utf8_lossy(&output.stdout));
-        }
-        let words = ["xargs", "--remote-only", "-I", "%%", "sh", "-c", &line, "%%", ":::"];
-        let words = words.into_iter().chain(items.iter().map(String::as_str));
-        let found = members.home(0).command(words).current_dir(&with_mesh).output().unwrap();
-        let stderr = String::from_utf8_lossy(&found.stderr);
-        assert_eq!(String::from_utf8_lossy(&found.stdout), expected, "{line}: {stderr}");
-        let [plain, with_mesh] =
-            [plain, with_mesh].map(|place| Snapshot::take(&place, &["__pycache__"]));
-        plain.differences(&with_mesh, &[]).assert_none(&line);
-        eprintln!("{line}: {}", stderr.trim_end());
-        if stderr.contains("by other members") {
-            elsewhere.push(line);
+    let mut unexpected = Vec::new();
+    for (program, line) in commands().into_iter().skip(first).step_by(step) {
+        let bench = Bench::new(&line);
+        let [first, second] = [":", EDIT].map(|edit| {
+            bench.change(edit);
+            bench.compare(&mut elsewhere(members.home(0), bench.place.path(), &[], &line))
+        });
+        let queries = [&first, &second]
+            .map(|stderr| stderr.split_once(" request")?.0.rsplit(' ').next()?.parse::<u32>().ok());
+        eprintln!("{queries:?} queries: {line}");
+        if !matches!(queries, [Some(first), Some(second)] if second < first)
+            && !ONLY_HERE.contains(&program)
+        {
+            unexpected.push(format!("{line}\n{first}{second}"));
         }
     }
-    if !missing.is_empty() {
-        skip::unable(format_args!("not installed: {missing:?}"));
-    }
-    // The others use modification times, or describe the user or the machine.
-    assert!(elsewhere.len() > COMMANDS.len() / step / 3, "{elsewhere:#?}");
+    assert!(unexpected.is_empty(), "{}", unexpected.join("\n"));
 }
 
 /// A program that keeps a copy of what it read compares the times of the original.
@@ -240,36 +246,5 @@ fn a_compiled_module_does_not_hide_a_change_of_the_same_length() {
             let output = command.output().unwrap();
             assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{answer}\n"));
         }
-    }
-}
-
-#[test]
-fn a_single_command_runs_on_a_distant_member_with_the_files_of_its_last_run() {
-    let Some(mut members) = TestMesh::networked(2) else { return };
-    if !members.network().delay(1, 25) {
-        return skip::unable("links cannot have a delay");
-    }
-    let place = tempfile::tempdir().unwrap();
-    lay_out(place.path());
-    for (number, (name, sorted, counts)) in [
-        ("text", "a\nb\nb\n", "1 run, "),
-        ("./text", "a\nb\nb\n", "1 run by n1, "),
-        ("./text", "a\nb\nb\n", "0 run, "),
-        // The other member does not have this file.
-        ("tree/text", "b\n", "1 run, "),
-    ]
-    .into_iter()
-    .enumerate()
-    {
-        fs::write(place.path().join("name"), name).unwrap();
-        let line = "sort $(cat name) | tee sorted; printf \"$OTHER\"";
-        let mut command =
-            members.home(0).command(["run", "--remote-only", "--env-only", "--", "sh", "-c", line]);
-        let done = mesh_tests::finished(
-            command.env("OTHER", number.to_string()).current_dir(&place).output().unwrap(),
-        );
-        assert!(done.stdout == sorted && done.stderr.contains(counts), "{done:?}");
-        assert_eq!(fs::read_to_string(place.path().join("sorted")).unwrap(), sorted);
-        fs::remove_file(place.path().join("sorted")).unwrap();
     }
 }

@@ -35,6 +35,7 @@ mod memo;
 mod metrics;
 mod network;
 mod noticed;
+mod on_demand;
 mod outside;
 mod parallel;
 mod pipes;

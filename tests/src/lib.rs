@@ -53,7 +53,15 @@ pub struct MeshHome {
     other: Option<PathBuf>,
     /// Container for its node. Other commands run outside.
     container: Option<Container>,
+    /// Its node has a root directory without any other program.
+    has_empty_root: bool,
 }
+
+/// Script that runs a program in a root with only itself, its libraries, its home and the files of the kernel.
+const IN_EMPTY_ROOT: &str = r#"mount -t tmpfs -o mode=755 root /mnt; cd /mnt
+cp -L --parents $(ldd "$0" | grep -o '/[^ ]*') .; : > mesh; mount --bind "$0" mesh
+for kept in /dev /proc /sys "$MESH_HOME"; do mkdir -p ".$kept"; mount --rbind "$kept" ".$kept"; done
+mount --move . /; exec /usr/sbin/chroot . /mesh "$@""#;
 
 /// The ordinary user that root becomes.
 const NOBODY: u32 = 65534;
@@ -81,7 +89,7 @@ impl MeshHome {
     /// Creates a user with an empty home.
     pub fn new() -> Self {
         let home = tempfile::tempdir().expect("a temporary directory can be made");
-        Self { home, host: None, other: None, container: None }
+        Self { home, host: None, other: None, container: None, has_empty_root: false }
     }
 
     /// Creates an ordinary user with an empty home. Unless this process is root, it records a skipped test
@@ -157,6 +165,9 @@ impl MeshHome {
         }
         let mut command = self.program("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);
+        if self.has_empty_root {
+            command.args(["unshare", "--mount", "sh", "-ec", IN_EMPTY_ROOT]);
+        }
         command.arg(self.other.clone().unwrap_or_else(binary)).args(arguments);
         command.env("MESH_HOME", self.home()).stdin(Stdio::null());
         command

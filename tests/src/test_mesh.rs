@@ -71,6 +71,11 @@ impl TestMesh {
         self.arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
     }
 
+    /// Gives a node that has not started a root directory without any other program.
+    pub fn empty_root_of(&mut self, number: usize) {
+        self.homes[number].has_empty_root = true;
+    }
+
     /// Creates the mesh and starts its first node.
     #[track_caller]
     pub fn found(&mut self) {

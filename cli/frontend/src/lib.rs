@@ -43,6 +43,7 @@ pub use plan::{
 };
 pub use reason::LocalReason;
 pub use tool::{Tool, is_executable, tool_names_in};
+pub use toolchain::closure::likely_libraries;
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of};
 pub use view::identity::Inode;
 pub use view::store_files::{StoreFiles, regular_file};

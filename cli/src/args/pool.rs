@@ -13,7 +13,7 @@ pub(crate) struct PoolArgs {
     /// Run everything on this machine
     #[arg(long, conflicts_with = "remote_only")]
     pub(crate) local: bool,
-    /// Run nothing on this machine that another member can run, once mesh knows which files it needs
+    /// Run nothing on this machine that another member can run
     #[arg(long)]
     pub(crate) remote_only: bool,
     /// Let other members read this file or directory, besides those of the project and the system

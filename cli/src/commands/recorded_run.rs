@@ -8,7 +8,7 @@ use mesh_supervisor::{RecordOptions, RecordedCommand, RecordedEnd, Recorder};
 
 use super::pool::{Pool, Task};
 use super::run::variable_of;
-use super::runtime;
+use super::{counted, runtime};
 use crate::args::{PoolArgs, RunArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
@@ -41,7 +41,10 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     if !settings.quiet.value {
         let counts = match member {
             _ if end.is_reused => "0 run, 1 reused".to_owned(),
-            Some(member) => format!("1 run by {member}, 0 reused"),
+            Some(member) => format!(
+                "1 run by {member}, 0 reused, {} for files",
+                counted(u64::from(end.queries), "request")
+            ),
             None => "1 run, 0 reused".to_owned(),
         };
         let seconds = started.elapsed().as_secs_f64();

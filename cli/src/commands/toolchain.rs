@@ -182,7 +182,7 @@ async fn version(
     };
     let thunk = Thunk::try_from(spec).ok()?;
     let (name, _) = thunk.encode().ok()?;
-    let ended = engine.run(SandboxJob { name, thunk: Arc::new(thunk) }).await.ok()?;
+    let ended = engine.run(SandboxJob::new(name, Arc::new(thunk))).await.ok()?;
     let text = store.read(ended.stdout.digest(), VERSION_BYTES).ok()?;
     let text = String::from_utf8_lossy(&text);
     text.lines().next().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned)

@@ -41,7 +41,7 @@ pub use process::signal::{end_by, outlive_file_limit};
 pub use process::state::memory_peak_bytes;
 pub use project::root_of;
 pub use recorder::{
-    Footprint, InputChecker, Inputs, OnlyHere, PathUse, Prediction, RecordOptions, RecordedCommand,
+    Footprint, InputChecker, Inputs, OnlyHere, Prediction, RecordOptions, RecordedCommand,
     RecordedEnd, Recorder, RemoteCommand, RemotePlanner, SECTION_MARK, SectionInputs, Use,
     command_of,
 };

@@ -12,10 +12,12 @@ pub mod devices;
 pub mod engine;
 pub mod notify;
 pub mod plan;
+pub mod query;
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::future::Future;
+use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -73,6 +75,15 @@ pub struct SandboxJob {
     pub name: ThunkName,
     /// The thunk. All its sources are values in the store.
     pub thunk: Arc<Thunk>,
+    /// The job's ends of the pipes of [`query`]: for replies, and for requests.
+    pub pipes: Option<Arc<[OwnedFd; 2]>>,
+}
+
+impl SandboxJob {
+    /// Creates a job that has only the inputs of its thunk.
+    pub fn new(name: ThunkName, thunk: Arc<Thunk>) -> Self {
+        Self { name, thunk, pipes: None }
+    }
 }
 
 /// Result of a job, which succeeded or not: see [`Outcome::is_success`].
@@ -161,6 +172,9 @@ pub enum EngineError {
     /// The store lacks an input of the job, or cannot store an output.
     #[error("the store: {0}")]
     Store(#[source] BoxError),
+    /// The job asked for an input, and did not get it.
+    #[error("an input that it asked for did not arrive: {0}")]
+    Query(#[source] std::io::Error),
     /// An output directory contains something that no tree can hold.
     #[error("{0}")]
     Unsupported(String),

@@ -53,7 +53,7 @@ fn usage() -> Usage {
     Usage { wall_time: Span::from_us(1), cpu_time: Span::from_us(2), memory_peak_bytes: 3 }
 }
 
-fn requests() -> [Request; 18] {
+fn requests() -> [Request; 19] {
     // A new kind of request must also be added below.
     match Request::Peers {
         Request::Peers
@@ -72,7 +72,8 @@ fn requests() -> [Request; 18] {
         | Request::Submit(_)
         | Request::Submissions
         | Request::RemoveSubmission(_)
-        | Request::Dismiss(_) => {}
+        | Request::Dismiss(_)
+        | Request::Answer(_) => {}
     }
     [
         Request::Peers,
@@ -93,6 +94,7 @@ fn requests() -> [Request; 18] {
         Request::Submissions,
         Request::RemoveSubmission(SubmissionId(value())),
         Request::Dismiss(PEER),
+        Request::Answer(ThunkName::of(b"thunk")),
     ]
 }
 

@@ -9,6 +9,7 @@
 //! node that receives another one answers in its own version, which the command reports as
 //! [`AskError::Version`].
 
+mod answerer;
 mod find;
 #[cfg(test)]
 mod message_tests;
@@ -23,7 +24,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_protocol::codec::{self, CodecError, Format};
 use mesh_protocol::limits;
-use mesh_protocol::name::Digest;
+use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
@@ -42,6 +43,7 @@ pub use crate::net::membership::TicketInfo;
 pub use crate::net::swarm::{MemberInfo, RevokedBy};
 use crate::submissions::SubmissionInfo;
 
+pub use answerer::Answerer;
 pub use serve::{NodeNotice, ServeError, ServeOptions, serve, with_home_locked};
 pub use session::BuildSession;
 pub use shutdown::{EndReason, Lifetime};
@@ -49,7 +51,7 @@ pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};
 
 /// Version of the messages. Must be raised whenever one changes, which a test of their bytes
 /// detects.
-const VERSION: u8 = 8;
+const VERSION: u8 = 9;
 
 /// Format of requests. The largest one is a list of names.
 const REQUEST: Format = format(*b"\x89MASK\0\0", 64 * 1024);
@@ -113,6 +115,8 @@ pub enum Request {
     RemoveSubmission(SubmissionId),
     /// Ask an ephemeral member that this node has admitted to end.
     Dismiss(PeerId),
+    /// Forward the queries of a thunk. The connection continues as an [`Answerer`].
+    Answer(ThunkName),
 }
 
 /// Reply of a node.

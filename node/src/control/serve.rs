@@ -359,6 +359,11 @@ async fn serve_connection(
             return Ok(None);
         }
     };
+    if let Request::Answer(thunk) = request {
+        let queries = node.leasing().queries.clone();
+        tokio::spawn(queries.serve_command(thunk, stream, frame(REPLY, &Reply::Done)?));
+        return Ok(None);
+    }
     let patience = request.patience();
     let is_last = request == Request::Stop;
     let session = match request {
@@ -438,7 +443,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             handle.dismiss(peer).await;
             Reply::Done
         }
-        Request::Build | Request::Stop => Reply::Done,
+        Request::Answer(_) | Request::Build | Request::Stop => Reply::Done,
     }
 }
 

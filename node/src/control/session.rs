@@ -83,21 +83,7 @@ impl BuildSession {
     /// Opens a session with the node of a home; `None` if none is running. Must be called in a
     /// tokio runtime.
     pub async fn open(home: &Path) -> Result<Option<Self>, AskError> {
-        let mut stream = match UnixStream::connect(super::socket(home)).await {
-            Ok(stream) => stream,
-            Err(error) if super::is_nobody(&error) => return Ok(None),
-            Err(error) => return Err(error.into()),
-        };
-        let request = codec::encode(REQUEST, &Request::Build).map_err(io::Error::other)?;
-        let mut buffer = Vec::new();
-        frame::append(&mut buffer, &request);
-        frame::write(&mut stream, &buffer, PATIENCE).await?;
-        let reply = frame::read(&mut stream, REPLY.bytes_max, PATIENCE).await?;
-        match codec::decode(REPLY, &reply.ok_or(AskError::Silent)?)? {
-            Reply::Done => Ok(Some(Self::over(stream))),
-            Reply::Failed(reason) => Err(io::Error::other(reason).into()),
-            _ => Err(io::Error::other("unexpected reply").into()),
-        }
+        Ok(connect(home, &Request::Build).await?.map(Self::over))
     }
 
     /// Leases the thunks to this member first, whenever it has a free slot.
@@ -135,6 +121,26 @@ impl BuildSession {
         tokio::spawn(send_to_node(write, requests));
         let requests = LeasingSender::Remote(request_sender);
         Self { client: Client { events, requests, load } }
+    }
+}
+
+/// Sends a request after which the connection continues. Returns `None` if no node is running.
+pub(super) async fn connect(
+    home: &Path,
+    request: &Request,
+) -> Result<Option<UnixStream>, AskError> {
+    let mut stream = match UnixStream::connect(super::socket(home)).await {
+        Ok(stream) => stream,
+        Err(error) if super::is_nobody(&error) => return Ok(None),
+        Err(error) => return Err(error.into()),
+    };
+    let request = codec::encode(REQUEST, request).map_err(io::Error::other)?;
+    frame::send(&mut stream, &request, PATIENCE).await?;
+    let reply = frame::read(&mut stream, REPLY.bytes_max, PATIENCE).await?;
+    match codec::decode(REPLY, &reply.ok_or(AskError::Silent)?)? {
+        Reply::Done => Ok(Some(stream)),
+        Reply::Failed(reason) => Err(io::Error::other(reason).into()),
+        _ => Err(io::Error::other("unexpected reply").into()),
     }
 }
 

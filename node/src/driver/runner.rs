@@ -127,7 +127,7 @@ impl EngineRunner {
     pub(super) fn start(&mut self, run: RunId, name: ThunkName, thunk: Arc<Thunk>) {
         let engine = self.engine.clone();
         let handle = self.runs.spawn(async move {
-            let end = engine.run(SandboxJob { name, thunk }).await;
+            let end = engine.run(SandboxJob::new(name, thunk)).await;
             (run, name, end)
         });
         self.handles.insert(run, handle);

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 use super::client::{ClientId, LeasingEvent, LeasingRequest};
 use super::executor::{Reruns, ThunkExecutor};
 use super::lookups::ResultLookups;
+use super::queries::Queries;
 use super::requester::Requester;
 use super::streams::ClaimStreams;
 use super::tasks::Tasks;
@@ -65,6 +66,7 @@ pub(super) struct LeasingLoop {
 impl LeasingLoop {
     pub(super) fn new(
         parts: LeasingParts,
+        queries: Queries,
         inbox: mpsc::WeakSender<LeasingMessage>,
         load: watch::Sender<Load>,
     ) -> Self {
@@ -92,6 +94,8 @@ impl LeasingLoop {
                 signer,
                 own,
                 reruns: Reruns::default(),
+                queries,
+                requester: Some(own),
             },
             watcher: parts.watcher,
             member: Member::new(&settings, parts.policy, first_offer),

@@ -13,12 +13,13 @@ use mesh_protocol::wire::claim::{InlineObject, Lease, SignedReduction};
 use mesh_store::{Store, StoreError};
 
 use super::compose::{inline, results, values};
+use super::queries::{JobPipes, Queries};
 use super::sign::{self, Signer};
 use crate::in_place::in_place;
 use crate::outcome;
 use crate::records::Records;
 use crate::transfer::{FetchError, Sources, Transfers};
-use mesh_sandbox::{Engine, Outcome, SandboxJob, StartGate};
+use mesh_sandbox::{Engine, EngineError, Outcome, SandboxJob, StartGate, query};
 
 /// Reason for a task that panicked.
 pub(super) const BROKEN: &str = "mesh had an internal error there; see the log of that node";
@@ -38,6 +39,9 @@ pub(super) struct ThunkExecutor {
     pub(super) signer: Arc<dyn Signer>,
     pub(super) own: PeerId,
     pub(super) reruns: Reruns,
+    pub(super) queries: Queries,
+    /// Member that answers the queries of the jobs that this clone runs; `None` if it has disconnected.
+    pub(super) requester: Option<PeerId>,
 }
 
 /// Thunks that a requester wants run again, until they start. The own result stays in the memo until there is a new
@@ -202,11 +206,7 @@ impl ThunkExecutor {
         thunk: Arc<Thunk>,
         gate: Option<StartGate>,
     ) -> LocalResult {
-        let job = SandboxJob { name, thunk };
-        let ended = match gate {
-            Some(gate) => self.engine.run_gated(job, gate).await,
-            None => self.engine.run(job).await,
-        };
+        let ended = self.run_job(SandboxJob::new(name, thunk), gate).await;
         let reduction = match &ended {
             Ok(outcome) => in_place(|| {
                 outcome::to_reduction(&self.store, name, outcome, &sign::executor(self.own))
@@ -214,6 +214,26 @@ impl ThunkExecutor {
             Err(error) => Err(outcome::failure(error)),
         };
         (ended.map_err(|error| outcome::chain(&error)), reduction)
+    }
+
+    /// Runs a job, and serves its queries meanwhile.
+    async fn run_job(
+        &self,
+        job: SandboxJob,
+        gate: Option<StartGate>,
+    ) -> Result<Outcome, EngineError> {
+        let run = |job| match gate {
+            Some(gate) => self.engine.run_gated(job, gate),
+            None => self.engine.run(job),
+        };
+        let Some(requester) = self.requester.filter(|_| query::has_queries(&job.thunk)) else {
+            return run(job).await;
+        };
+        let (ours, theirs) = JobPipes::new()?;
+        tokio::select! {
+            Err(error) = self.queries.serve_job(requester, job.name, ours) => Err(EngineError::Query(error)),
+            ended = run(SandboxJob { pipes: Some(Arc::new(theirs)), ..job }) => ended,
+        }
     }
 
     /// Runs a thunk, once the gate opens if there is one, and records its result.

@@ -24,6 +24,7 @@ mod compose;
 mod event_loop;
 mod executor;
 mod lookups;
+mod queries;
 mod requester;
 mod runs;
 mod sign;
@@ -50,6 +51,7 @@ use self::client::{Client, ClientId, LeasingRequest};
 pub use self::client::{LeaseTimes, LeaseUpdate};
 pub(crate) use self::compose::{results, values};
 pub use self::lookups::RecallCounts;
+use self::queries::Queries;
 pub(crate) use self::sign::peer_of;
 pub use self::sign::{Signer, Verifier};
 use crate::driver::Load;
@@ -172,6 +174,7 @@ pub struct Leasing {
     inbox: mpsc::Sender<LeasingMessage>,
     load: watch::Receiver<Load>,
     next_client: Arc<AtomicU64>,
+    pub(crate) queries: Queries,
 }
 
 /// Message to the task.
@@ -197,9 +200,12 @@ impl Leasing {
     pub fn start(parts: LeasingParts) -> Self {
         let (inbox, messages) = mpsc::channel(INBOX_MAX);
         let (load_sender, load) = watch::channel(Load::default());
-        let event_loop = event_loop::LeasingLoop::new(parts, inbox.downgrade(), load_sender);
+        let queries =
+            Queries::new(parts.store.clone(), Arc::clone(&parts.network), parts.transfers.clone());
+        let event_loop =
+            event_loop::LeasingLoop::new(parts, queries.clone(), inbox.downgrade(), load_sender);
         tokio::spawn(event_loop.serve(messages));
-        Self { inbox, load, next_client: Arc::default() }
+        Self { inbox, load, next_client: Arc::default(), queries }
     }
 
     /// Processes a network event. Returns events that other components may need, too.
@@ -209,6 +215,10 @@ impl Leasing {
             NetworkEvent::Incoming { service: Service::Claim, .. }
             | NetworkEvent::Gossip { topic: Topic::Offers, .. } => {
                 self.send(LeasingMessage::Network(event)).await;
+                None
+            }
+            NetworkEvent::Incoming { peer, service: Service::Queries, stream } => {
+                self.queries.serve_worker(peer, stream);
                 None
             }
             NetworkEvent::Connected(peer) => {

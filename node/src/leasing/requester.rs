@@ -119,7 +119,8 @@ impl LeasingLoop {
         let (name, reported) = (reduction.thunk, Arc::new(reduction.outputs.clone()));
         let fetch = self.executor.clone().fetch_outputs(peer, reduction);
         let (executor, permits) = (self.executor.clone(), Arc::clone(&self.audit_permits));
-        let is_audited = self.audits.wants(peer);
+        // The outputs of a job with queries describe its sandbox, so that no two runs agree.
+        let is_audited = !mesh_sandbox::query::has_queries(&thunk) && self.audits.wants(peer);
         let audit = is_audited.then(|| Audit { peer, name, thunk, reported, executor, permits });
         let broken = TaskResult::OutputsFetched(lease, Err(executor::BROKEN.to_owned()));
         self.tasks.spawn(broken, async move {

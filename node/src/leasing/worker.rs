@@ -218,7 +218,8 @@ impl LeasingLoop {
     }
 
     fn run(&mut self, job: JobKey, name: ThunkName, thunk: Arc<Thunk>, gate: Option<StartGate>) {
-        let executor = self.executor.clone();
+        let mut executor = self.executor.clone();
+        executor.requester = self.worker.requesters.get(&job.stream).map(|(peer, _)| *peer);
         let broken = TaskResult::Ran(job, Box::new((Err(executor::broken()), Vec::new())));
         self.spawn(job, broken, async move {
             TaskResult::Ran(job, Box::new(executor.run(name, thunk, gate).await))

@@ -45,6 +45,8 @@ pub enum Service {
     Records,
     /// Submitted jobs ([`mesh_protocol::wire::submission`]).
     Submissions,
+    /// Queries of a running job to its requester.
+    Queries,
 }
 
 /// Topic of gossip: soft state that may be lost.

@@ -46,11 +46,12 @@ impl Channel {
     }
 }
 
-const CHANNELS: [(Channel, &str); 6] = [
+const CHANNELS: [(Channel, &str); 7] = [
     (Channel::Service(Service::Claim), "claim"),
     (Channel::Service(Service::Transfer), "transfer"),
     (Channel::Service(Service::Records), "records"),
     (Channel::Service(Service::Submissions), "submissions"),
+    (Channel::Service(Service::Queries), "queries"),
     (Channel::Roster, "roster"),
     (Channel::Probe, "probe"),
 ];

@@ -83,9 +83,7 @@ async fn open(network: &dyn Network, peer: PeerId) -> io::Result<BoxStream> {
 }
 
 pub(super) async fn write(stream: &mut BoxStream, message: &KeeperMessage) -> io::Result<()> {
-    let mut bytes = Vec::new();
-    frame::append(&mut bytes, &message.encode().map_err(io::Error::other)?);
-    frame::write(stream, &bytes, limits::LINK_PATIENCE).await
+    frame::send(stream, &message.encode().map_err(io::Error::other)?, limits::LINK_PATIENCE).await
 }
 
 /// Reads a message; `None` at the end of the stream.

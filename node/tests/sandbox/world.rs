@@ -142,7 +142,7 @@ impl World {
 
 pub(crate) fn job(spec: ThunkSpec) -> SandboxJob {
     let thunk = Thunk::try_from(spec).unwrap();
-    SandboxJob { name: thunk.encode().unwrap().0, thunk: Arc::new(thunk) }
+    SandboxJob::new(thunk.encode().unwrap().0, Arc::new(thunk))
 }
 
 /// Returns the libraries that `ldd` lists; none for a static program.

@@ -48,11 +48,11 @@ impl Desk {
         burst
     }
 
-    /// Starts `count` commands for other members, after two from which mesh learns their files. Each sleeps for this
+    /// Starts `count` commands for other members. Each sleeps for this
     /// many seconds, and prints its number.
     fn start_sleeps(&self, count: usize, seconds: &str) -> Sleeps {
         let directory = tempfile::tempdir().unwrap();
-        let numbers: String = (0..count + 2).map(|number| format!("{number}\n")).collect();
+        let numbers: String = (0..count).map(|number| format!("{number}\n")).collect();
         std::fs::write(directory.path().join("numbers"), &numbers).unwrap();
         let script = format!("sleep {seconds}; echo $0");
         let words = [
@@ -93,7 +93,7 @@ impl Sleeps {
         assert_eq!(finished(self.child.wait_with_output().unwrap()).ok(), self.numbers.trim());
         let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap();
         let here = log.lines().filter(|line| line.split('\t').nth(1) == Some(":")).count();
-        assert!((1..=self.numbers.lines().count() / 2).contains(&here), "{log}");
+        assert!(here <= self.numbers.lines().count() / 2, "{log}");
     }
 }
 

@@ -31,6 +31,24 @@ const LOADER_DIRECTORIES: &[(object::elf::Machine, &[&str])] = &[
 /// Default directories of the loader on all machines.
 const LOADER_DIRECTORIES_ALL: &[&str] = &["/lib64", "/usr/lib64", "/lib", "/usr/lib"];
 
+/// Returns the directories in which the loader searches: those that a file names, then the default ones.
+fn directories<'a>(needs: &Needs, search: &'a [String]) -> impl Iterator<Item = &'a str> {
+    let mine = LOADER_DIRECTORIES.iter().find(|(machine, _)| *machine == needs.machine.0);
+    let defaults = mine.map_or(&[][..], |(_, list)| list).iter().chain(LOADER_DIRECTORIES_ALL);
+    search.iter().map(String::as_str).chain(defaults.copied())
+}
+
+/// Guesses the paths of the loader and the libraries that an ELF file names. Ignores variables and the loader's cache.
+pub fn likely_libraries(file: &Path) -> Vec<PathBuf> {
+    let (Some(needs), Some(origin)) = (elf::needs(file), file.parent()) else { return Vec::new() };
+    let origin = origin.to_string_lossy();
+    let search = Vec::from_iter(needs.search.iter().map(|it| it.replace("$ORIGIN", &origin)));
+    let find = |name: &String| {
+        directories(&needs, &search).map(|it| Path::new(it).join(name)).find(|it| it.is_file())
+    };
+    needs.interpreter.iter().chain(&needs.libraries).filter_map(find).collect()
+}
+
 /// Closure of a toolchain.
 #[derive(Debug)]
 pub(crate) struct Closure {
@@ -259,10 +277,7 @@ impl<'a> Builder<'a> {
         if name.contains('/') {
             return Some(name.to_owned());
         }
-        let mine = LOADER_DIRECTORIES.iter().find(|(machine, _)| *machine == needs.machine.0);
-        let defaults = mine.map_or(&[][..], |(_, list)| list).iter().chain(LOADER_DIRECTORIES_ALL);
-        let own = search.iter().map(String::as_str).chain(defaults.copied());
-        for directory in own {
+        for directory in directories(needs, search) {
             let path = format!("{directory}/{name}");
             if self.fits(&path, needs) {
                 return Some(path);

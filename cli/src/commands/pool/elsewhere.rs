@@ -1,14 +1,14 @@
 //! Commands of a pool on other members.
 //!
-//! The first commands run on this machine and show which files the others will use. Later ones are offered to other
-//! members while this machine is busy.
+//! Commands are offered to other members while this machine is busy. Those that have ended show which files the next
+//! ones will use.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use mesh_node::control::BuildSession;
+use mesh_node::control::{Answerer, BuildSession};
 use mesh_node::driver::{Driver, Offload, Progress, Watcher};
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
@@ -18,7 +18,7 @@ use mesh_sandbox::{Engine, EngineError, RunFuture, SandboxJob};
 use mesh_store::Store;
 use mesh_supervisor::{
     BuildError, OnlyHere, Prediction, RecordOptions, RecordedCommand, RecordedEnd, Recorder,
-    RemotePlanner,
+    RemoteCommand, RemotePlanner,
 };
 use tokio::sync::Notify;
 
@@ -36,6 +36,9 @@ const AHEAD: usize = 2;
 /// Number of commands that may come back before one has succeeded.
 const REFUSALS_MAX: u64 = 4;
 
+/// Number of different reasons for that which are printed.
+const REASONS_MAX: usize = 8;
+
 /// Mean time of a command that is worth the way to another member and back.
 const TIME_MIN: Duration = Duration::from_millis(20);
 
@@ -49,12 +52,13 @@ pub(super) struct OtherMembers {
     /// Commands that other members ran, and those that came back.
     accepted: u64,
     refused: u64,
-    /// Reason why the last one came back.
-    reason: Option<OnlyHere>,
-    /// Number and total time of the commands that ran here.
-    here: (u32, Duration),
+    /// The first reasons why they came back, with their numbers.
+    pub(super) reasons: BTreeMap<String, u64>,
+    /// Number and total time of the commands that ran here; with `is_forced`, of all.
+    timed: (u32, Duration),
     is_forced: bool,
     has_workers: bool,
+    opened: Instant,
     updated: Instant,
     report: Box<dyn Fn(Backlog)>,
 }
@@ -70,19 +74,19 @@ impl OtherMembers {
         let session = BuildSession::open(home).await.ok()??;
         let report = Box::new(session.backlog_reporter());
         let planner = RemotePlanner::new(store.clone(), home, directory, &args.share).ok()?;
-        let elsewhere = Elsewhere::new(store, session, planner);
+        let elsewhere = Elsewhere::new(store, home, session, planner);
         let experience = Experience::new(directory.to_owned());
-        let here = (0, Duration::ZERO);
         Some(Self {
             has_workers: elsewhere.find_workers(),
+            opened: Instant::now(),
             updated: Instant::now(),
             report,
             elsewhere,
             experience,
             accepted: 0,
             refused: 0,
-            reason: None,
-            here,
+            reasons: BTreeMap::new(),
+            timed: (0, Duration::ZERO),
             is_forced: args.remote_only,
         })
     }
@@ -98,11 +102,6 @@ impl OtherMembers {
 
     /// Returns true if another command may be offered while `offered` have not ended.
     pub(super) fn has_room(&self, offered: usize) -> bool {
-        !self.experience.is_empty() && self.accepts(offered)
-    }
-
-    /// Returns the same for a command whose files are known.
-    pub(super) fn accepts(&self, offered: usize) -> bool {
         let running = lock(&self.elsewhere.workers).running.len();
         (self.has_workers || self.is_forced)
             && self.is_worth_it()
@@ -112,8 +111,15 @@ impl OtherMembers {
 
     /// Returns true if the commands are long enough for other members, and do not keep coming back.
     fn is_worth_it(&self) -> bool {
-        let (count, time) = self.here;
-        (self.is_forced || time > TIME_MIN * count) && self.refused < REFUSALS_MAX + self.accepted
+        (self.is_forced || self.run_time() > TIME_MIN)
+            && self.experience.are_independent()
+            && self.refused < REFUSALS_MAX + self.accepted
+    }
+
+    /// Returns the mean time of a command. Until one has ended, that is the time for which the first ones have run.
+    fn run_time(&self) -> Duration {
+        let (count, time) = self.timed;
+        time.checked_div(count).unwrap_or_else(|| self.updated - self.opened)
     }
 
     /// Looks for workers from time to time, and reports the commands that they could take from `slots` own cores.
@@ -122,14 +128,8 @@ impl OtherMembers {
             return;
         }
         (self.updated, self.has_workers) = (Instant::now(), self.elsewhere.find_workers());
-        let (count, time) = self.here;
-        let thunks =
-            if self.is_worth_it() && self.experience.is_predictable() { left() as u64 } else { 0 };
-        (self.report)(Backlog {
-            thunks,
-            run_time: (time / count.max(1)).into(),
-            slots: slots as u32,
-        });
+        let thunks = if self.is_worth_it() { left() as u64 } else { 0 };
+        (self.report)(Backlog { thunks, run_time: self.run_time().into(), slots: slots as u32 });
     }
 
     /// Learns from a command that has ended.
@@ -139,22 +139,21 @@ impl OtherMembers {
         for footprint in end.footprint.take().into_iter().chain(of_tests) {
             self.experience.learn(&finished.task.items, footprint);
         }
-        match finished.member {
-            _ if end.is_reused => {}
-            Some(_) => self.accepted += 1,
-            None => self.here = (self.here.0 + 1, self.here.1 + finished.time),
+        if end.is_reused {
+            return;
+        }
+        self.accepted += u64::from(finished.member.is_some());
+        if finished.member.is_none() || self.is_forced {
+            self.timed = (self.timed.0 + 1, self.timed.1 + finished.time);
         }
     }
 
     /// Counts a command that came back.
     pub(super) fn refuse(&mut self, reason: OnlyHere) {
         self.refused += 1;
-        self.reason = Some(reason);
-    }
-
-    /// Returns the reason why this machine ran all commands, if others were asked.
-    pub(super) fn reason(&self) -> Option<&OnlyHere> {
-        self.reason.as_ref().filter(|_| self.accepted == 0)
+        if self.reasons.len() < REASONS_MAX || self.reasons.contains_key(&reason.0) {
+            *self.reasons.entry(reason.0).or_default() += 1;
+        }
     }
 }
 
@@ -172,6 +171,7 @@ pub(super) async fn has_changed(others: Option<&OtherMembers>) {
 #[derive(Clone)]
 pub(super) struct Elsewhere {
     store: Store,
+    home: PathBuf,
     driver: Driver,
     planner: RemotePlanner,
     workers: Arc<Mutex<Workers>>,
@@ -201,7 +201,7 @@ fn lock(workers: &Mutex<Workers>) -> MutexGuard<'_, Workers> {
 }
 
 impl Elsewhere {
-    fn new(store: &Store, session: BuildSession, planner: RemotePlanner) -> Self {
+    fn new(store: &Store, home: &Path, session: BuildSession, planner: RemotePlanner) -> Self {
         let (workers, started) = (Arc::default(), Arc::default());
         // A command that nobody else runs is recorded on this machine, without a sandbox.
         let policy =
@@ -217,7 +217,7 @@ impl Elsewhere {
             1,
             watcher,
         );
-        Self { store: store.clone(), driver, planner, workers, started }
+        Self { store: store.clone(), home: home.to_owned(), driver, planner, workers, started }
     }
 
     /// Returns true if any worker is connected. A new one ends a pause.
@@ -266,36 +266,55 @@ impl Elsewhere {
         recorder: &Recorder,
         command: RecordedCommand,
         prediction: &Prediction,
-        options: RecordOptions,
+        mut options: RecordOptions,
     ) -> Result<Result<(RecordedEnd, String), Option<OnlyHere>>, BuildError> {
-        let command = match self.planner.plan(command, prediction, options) {
-            Ok(command) => command,
-            Err(reason) => return Ok(Err(Some(reason))),
-        };
-        let is_reused = self.store.find_reduction(command.name)?.is_some();
+        loop {
+            let mut planned = match self.planner.plan(command.clone(), prediction, options) {
+                Ok(planned) => planned,
+                Err(reason) => return Ok(Err(Some(reason))),
+            };
+            let is_known = self.store.find_reduction(planned.name)?.is_some();
+            let member = match self.force(&mut planned).await {
+                Ok(member) => member,
+                Err(reason) => return Ok(Err(reason)),
+            };
+            let Some(reduction) = self.store.find_reduction(planned.name)? else {
+                return Ok(Err(Some(OnlyHere("its result disappeared from the store".to_owned()))));
+            };
+            let is_of_others = recorder.has_other_answers(&planned, &reduction);
+            match recorder.adopt(&planned, &reduction, is_known || is_of_others)? {
+                // The memo has the result for other files.
+                Err(_) if is_of_others && !options.is_new => options.is_new = true,
+                adopted => return Ok(adopted.map(|end| (end, member)).map_err(Some)),
+            }
+        }
+    }
+
+    /// Forces the thunk of a command, and answers its queries meanwhile. Returns the name of the member.
+    async fn force(&self, command: &mut RemoteCommand) -> Result<String, Option<OnlyHere>> {
+        let answerer = Answerer::register(&self.home, command.name).await;
+        let answerer = answerer.map_err(|error| OnlyHere(error.to_string()))?;
         let output = OutputRef { thunk: command.name, tag: command.tag.clone() };
         self.driver.add(command.name, Arc::clone(&command.thunk), None).await;
         lock(&self.workers).offered.insert(command.name);
-        let answer = self.driver.demand(output).await;
+        let answer = tokio::select! {
+            answer = self.driver.demand(output) => answer.map_err(|error| error.reason),
+            Err(error) = answerer.serve(|query| command.answer(query)) => Err(error.to_string().into()),
+        };
         let mut workers = lock(&self.workers);
         workers.offered.remove(&command.name);
         let member = match workers.places.remove(&command.name) {
             Some(peer) => workers.names.get(&peer).cloned().unwrap_or_else(|| short(peer)),
             None => "another member".to_owned(),
         };
-        if let Err(error) = answer {
-            let reason = workers.failures.remove(&command.name).unwrap_or(error.reason);
+        answer.map(|_| member).map_err(|reason| {
+            let reason = workers.failures.remove(&command.name).unwrap_or(reason);
             let is_withdrawn = workers.withdrawn.remove(&command.name);
-            return Ok(Err((!is_withdrawn).then(|| OnlyHere(reason.to_string()))));
-        }
-        drop(workers);
-        match self.store.find_reduction(command.name)? {
-            Some(reduction) => {
-                let adopted = recorder.adopt(&command, &reduction, is_reused)?;
-                Ok(adopted.map(|end| (end, member)).map_err(Some))
-            }
-            None => Ok(Err(Some(OnlyHere("its result disappeared from the store".to_owned())))),
-        }
+            command
+                .refusal
+                .clone()
+                .or_else(|| (!is_withdrawn).then(|| OnlyHere(reason.to_string())))
+        })
     }
 }
 

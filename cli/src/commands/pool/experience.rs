@@ -1,12 +1,12 @@
 //! Prediction of the files that a command uses, from those that earlier ones with other items have used.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_supervisor::{Footprint, PathUse, Prediction, Use};
+use mesh_supervisor::{Footprint, Prediction, Use};
 
 use super::item::{Items, Part};
 
@@ -17,7 +17,7 @@ const PATHS_MAX: usize = 50_000;
 const PARTS: [Part; 4] =
     [Part::Whole, Part::WithoutExtension, Part::Name, Part::NameWithoutExtension];
 
-/// A path in which items have been replaced.
+/// A path in which items have been replaced. Without any, it has one piece.
 type Pattern = Vec<Piece>;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -32,7 +32,13 @@ enum Piece {
 pub(super) struct Experience {
     directory: PathBuf,
     common: Arc<Footprint>,
-    patterns: BTreeMap<Pattern, PathUse>,
+    patterns: BTreeMap<Pattern, Use>,
+    /// Files without an item in their names that commands have written.
+    outputs: BTreeSet<PathBuf>,
+    /// Paths at which only one command has looked. Most are the random names of temporary files.
+    rare: BTreeSet<PathBuf>,
+    /// Two commands have written to the same file.
+    has_shared_output: bool,
 }
 
 impl Experience {
@@ -41,31 +47,40 @@ impl Experience {
         Self { directory, ..Self::default() }
     }
 
-    /// Returns true if no command has succeeded yet.
-    pub(super) fn is_empty(&self) -> bool {
-        self.common.is_empty()
-    }
-
-    /// Returns true if a command has succeeded, and they do not all write to the same file.
-    pub(super) fn is_predictable(&self) -> bool {
-        !self.is_empty() && self.common.values().all(|used| used.kind < Use::Written)
+    /// Returns true unless the commands write to the same file.
+    pub(super) fn are_independent(&self) -> bool {
+        !self.has_shared_output
     }
 
     /// Adds the files that the command for these items has used.
     pub(super) fn learn(&mut self, items: &Items, footprint: Footprint) {
+        if self.outputs.len() + self.rare.len() >= PATHS_MAX {
+            (self.outputs, self.rare) = Default::default();
+        }
         let mut new = Vec::new();
         for (path, used) in footprint {
             let pattern = self.pattern(&path, items);
             if self.common.len() + self.patterns.len() + new.len() >= PATHS_MAX {
                 break;
             }
-            if pattern.iter().any(|piece| matches!(piece, Piece::Item(..))) {
+            if pattern.len() > 1 {
                 let known = self.patterns.entry(pattern).or_insert(used);
-                *known = used.and(*known);
+                *known = used.max(*known);
+                continue;
+            }
+            if used >= Use::Written {
+                self.has_shared_output |= !path.is_dir() && !self.outputs.insert(path);
                 continue;
             }
             let known = self.common.get(&path).copied();
-            let combined = known.map_or(used, |known| known.and(used));
+            if known.is_none()
+                && used == Use::Exists
+                && !self.common.is_empty()
+                && self.rare.insert(path.clone())
+            {
+                continue;
+            }
+            let combined = known.map_or(used, |known| known.max(used));
             if known != Some(combined) {
                 new.push((path, combined));
             }
@@ -77,21 +92,27 @@ impl Experience {
     }
 
     /// Predicts the files for other items, whose command used the `last` ones in an earlier call. Returns nothing if
-    /// no command has succeeded yet, or if all of them write to the same file.
+    /// the commands write to the same file.
     pub(super) fn predict(&self, items: &Items, last: Option<Footprint>) -> Option<Prediction> {
-        // Only a single command is sure not to write to the files of another one.
-        if self.is_empty() && items.is_empty() {
-            return last.map(|last| Prediction { common: Arc::new(last), own: Footprint::new() });
-        }
-        if !self.is_predictable() {
+        if self.has_shared_output {
             return None;
         }
+        // Only a single command is sure not to write to the files of another one.
+        if self.common.is_empty() && items.is_empty() {
+            return Some(Prediction {
+                common: Arc::new(last.unwrap_or_default()),
+                own: Footprint::new(),
+            });
+        }
         let mut own = last.unwrap_or_default();
-        own.retain(|path, used| self.common.get(path) != Some(used));
+        let is_of_item = |path: &Path| self.pattern(path, items).len() > 1;
+        own.retain(|path, used| {
+            self.common.get(path) != Some(used) && (*used != Use::Changed || is_of_item(path))
+        });
         for (pattern, used) in &self.patterns {
             let path = PathBuf::from(OsString::from_vec(render(pattern, items)));
             let known = own.entry(path).or_insert(*used);
-            *known = known.and(*used);
+            *known = (*used).max(*known);
         }
         Some(Prediction { common: Arc::clone(&self.common), own })
     }
@@ -159,13 +180,13 @@ mod tests {
     }
 
     fn footprint(paths: &[(&str, Use)]) -> Footprint {
-        paths.iter().map(|(path, used)| (PathBuf::from(path), (*used).into())).collect()
+        paths.iter().map(|(path, used)| (PathBuf::from(path), *used)).collect()
     }
 
     #[test]
     fn files_that_contain_the_item_are_those_of_other_items() {
         let mut experience = Experience::new("/home/u".into());
-        assert!(experience.predict(&items(&["in/b.wav"]), None).is_none());
+        assert!(experience.predict(&items(&["in/b.wav"]), None).unwrap().common.is_empty());
         let used = footprint(&[
             ("/usr/lib/a.so", Use::Read),
             ("/home/u/in/a.wav", Use::Read),
@@ -198,7 +219,9 @@ mod tests {
     fn commands_that_write_one_file_have_no_prediction() {
         let mut experience = Experience::new("/w".into());
         let used = footprint(&[("/lib/c", Use::Read), ("/w/log", Use::Changed)]);
-        experience.learn(&items(&["a"]), used);
+        experience.learn(&items(&["a"]), used.clone());
+        assert_eq!(experience.predict(&items(&["b"]), None).unwrap().common.len(), 1);
+        experience.learn(&items(&["b"]), used);
         assert!(experience.predict(&items(&["b"]), None).is_none());
     }
 }

@@ -143,15 +143,14 @@ impl<T: Send + 'static> Pool<T> {
         }
     }
 
-    /// Starts a command: here if a core is free, and otherwise on another member if its files are known.
+    /// Starts a command: here if a core is free, and otherwise on another member.
     pub(super) fn start(&mut self, mut task: Task<T>) {
         task.options.is_one_of_many = true;
         task.options.has_footprint = self.others.is_some();
-        // Other members repeat results, too.
-        let is_wanted = (self.is_remote_only || self.here >= self.jobs) && !task.options.is_new;
+        let is_wanted = self.is_remote_only || self.here >= self.jobs;
         // The room that the caller has seen may be gone, which is no reason to run it here against the user's wish.
         let offered = if self.is_remote_only { 0 } else { self.elsewhere };
-        let others = self.others.as_ref().filter(|it| is_wanted && it.accepts(offered));
+        let others = self.others.as_ref().filter(|it| is_wanted && it.has_room(offered));
         let offer = others.and_then(|others| {
             let last = self.recorder.last_footprint(&task.command);
             Some((others.elsewhere(), others.experience.predict(&task.items, last)?))
@@ -269,10 +268,13 @@ impl<T: Send + 'static> Pool<T> {
         }
     }
 
-    /// Prints the reason why this machine ran all commands, if others were asked.
+    /// Prints the reasons why this machine ran commands that others were asked to run.
     pub(super) fn explain_refusals(&self) {
-        if let Some(OnlyHere(reason)) = self.others.as_ref().and_then(OtherMembers::reason) {
-            stderr::write_line(format_args!("mesh: no other member ran a command: {reason}"));
+        for (reason, count) in self.others.iter().flat_map(|others| &others.reasons) {
+            stderr::write_line(format_args!(
+                "mesh: {} had to run here: {reason}",
+                super::counted(*count, "command")
+            ));
         }
     }
 }

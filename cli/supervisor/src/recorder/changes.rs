@@ -331,13 +331,11 @@ fn set_order(mut entries: Vec<(StatTime, &Path)>, start: SystemTime) -> Result<(
     for same in entries.chunk_by(|one, next| one.0 == next.0) {
         time += step;
         let tv_sec = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
-        let time = Timespec { tv_sec, tv_nsec: time.subsec_nanos().into() };
-        let times = Timestamps { last_access: time, last_modification: time };
         for (_, path) in same {
-            match rustix::fs::utimensat(CWD, *path, &times, AtFlags::SYMLINK_NOFOLLOW) {
+            match set_time(path, (tv_sec, time.subsec_nanos().into())) {
                 // It belongs to another user.
-                Ok(()) | Err(Errno::PERM | Errno::ACCESS) => {}
-                Err(error) => return Err(BuildError::io(path)(error.into())),
+                Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
+                set => set.map_err(BuildError::io(path))?,
             }
         }
     }
@@ -357,13 +355,15 @@ impl Attributes {
         if (is_new || self.has_mode) && !found.is_symlink() {
             fs::set_permissions(path, Permissions::from_mode(self.mode))?;
         }
-        if self.has_time {
-            let time = Timespec { tv_sec: self.modified.0, tv_nsec: self.modified.1 };
-            let times = Timestamps { last_access: time, last_modification: time };
-            rustix::fs::utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?;
-        }
-        Ok(())
+        if self.has_time { set_time(path, self.modified) } else { Ok(()) }
     }
+}
+
+/// Sets the times of a file, or of a link itself.
+pub(super) fn set_time(path: &Path, (tv_sec, tv_nsec): StatTime) -> io::Result<()> {
+    let time = Timespec { tv_sec, tv_nsec };
+    let times = Timestamps { last_access: time, last_modification: time };
+    Ok(rustix::fs::utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)?)
 }
 
 fn write(

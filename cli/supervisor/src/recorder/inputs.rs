@@ -12,7 +12,7 @@ use mesh_protocol::name::Digest;
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
-use super::elsewhere::{Footprint, Use};
+use super::elsewhere::Footprint;
 use super::manifest::{Observations, put_observations, read_observations};
 use super::observation::{Observation, digest_of, entries_of};
 use super::system::{PYTHON_CACHE, is_python_cache};
@@ -60,8 +60,7 @@ impl Inputs {
     /// Returns the paths that another member needs to run the test.
     pub fn footprint(&self, store: &Store) -> Footprint {
         let seen = self.0.iter().filter_map(|part| read_observations(store, *part)).flatten();
-        let used = seen.filter_map(|(path, seen)| Some((path.into(), seen.use_made()?)));
-        used.filter(|(_, used)| used.kind < Use::Written).collect()
+        seen.map(|(path, seen)| (path.into(), seen.use_made())).collect()
     }
 }
 

@@ -15,7 +15,7 @@ use mesh_store::{Store, files};
 use serde::{Deserialize, Serialize};
 
 use super::changes::{Change, Changes};
-use super::elsewhere::{Footprint, PathUse, Use};
+use super::elsewhere::{Footprint, Use};
 use super::observation::Observation;
 use super::system;
 use crate::error::{BuildError, ErrorKind};
@@ -79,14 +79,15 @@ impl Manifest {
         let system = read_observations(store, self.system);
         let seen = self.seen.iter().chain(system.iter().flatten());
         let mut footprint: Footprint =
-            seen.filter_map(|(path, seen)| Some((path.into(), seen.use_made()?))).collect();
-        for path in self.changes.keys() {
-            let seen = self.seen.get(path);
-            let made = seen.and_then(Observation::use_made).unwrap_or(Use::Written.into());
-            let was_there = matches!(seen, Some(Observation::Entry { .. }));
-            let was_read = was_there && made.kind == Use::Read;
-            let kind = if was_read { Use::Changed } else { Use::Written };
-            footprint.insert(path.into(), PathUse { kind, ..made });
+            seen.map(|(path, seen)| (path.into(), seen.use_made())).collect();
+        for path in self.changes.keys().map(Path::new) {
+            let used = match footprint.get(path) {
+                // The next command finds it there.
+                _ if system::is_python_cache(path) => Use::Read,
+                Some(Use::Read) => Use::Changed,
+                _ => Use::Written,
+            };
+            footprint.insert(path.into(), used);
         }
         footprint
     }

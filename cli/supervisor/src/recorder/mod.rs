@@ -26,7 +26,7 @@ mod system;
 mod trace;
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{File, Metadata};
 use std::io::{self, IsTerminal, Read, Seek, Write};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -50,7 +50,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::elsewhere::run_if_asked;
 pub use self::elsewhere::{
-    Footprint, OnlyHere, PathUse, Prediction, RemoteCommand, RemotePlanner, Use, command_of,
+    Footprint, OnlyHere, Prediction, RemoteCommand, RemotePlanner, Use, command_of,
 };
 pub use self::inputs::{InputChecker, Inputs, SECTION_MARK, SectionInputs};
 use self::manifest::{Manifest, Manifests};
@@ -156,6 +156,8 @@ pub struct RecordedEnd {
     pub is_timed_out: bool,
     /// True if an earlier result was repeated.
     pub is_reused: bool,
+    /// Number of times that it asked this machine for files, if it ran on another one.
+    pub queries: u32,
     /// Reason why the result will not be repeated.
     pub doubt: Option<String>,
     /// Standard output and standard error, from their beginning, if the command is one of many.
@@ -395,7 +397,8 @@ impl Recorder {
             (_, Some(doubt)) => end.doubt = Some(doubt.to_owned()),
             (Err(doubt), _) => end.doubt = Some(doubt),
             (Ok(mut trace), None) if is_test => {
-                let sections = trace.end_test(&command.directory);
+                let sections = trace
+                    .end_test(&command.directory, command.environment.get(OsStr::new("TMPDIR")));
                 end.inputs = Inputs::of_sections(&self.store, &trace.seen, sections)?;
             }
             (Ok(trace), None) => {

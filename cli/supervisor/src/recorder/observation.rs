@@ -15,7 +15,7 @@ use mesh_store::times::{self, StatTime};
 use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 
-use super::elsewhere::{PathUse, Use};
+use super::elsewhere::Use;
 use super::system;
 
 /// Encoding of a listing. Only its digest is kept.
@@ -24,8 +24,10 @@ const LISTING: Format = Format { magic: *b"\x89MLISTG\x01", bytes_max: u64::MAX 
 /// Bits of a mode that are permissions.
 const PERMISSIONS: u32 = 0o7777;
 
-/// Kind of a directory, as [`kind_of`] returns it.
-const DIRECTORY: u8 = 1;
+/// Kinds of files, as [`kind_of`] returns them.
+pub(super) const FILE: u8 = 0;
+pub(super) const DIRECTORY: u8 = 1;
+pub(super) const LINK: u8 = 2;
 
 /// Knowledge about the bytes of files.
 pub(super) trait Contents {
@@ -81,6 +83,11 @@ impl Status {
         fs::symlink_metadata(path).ok().map(|found| Self::of(&found))
     }
 
+    /// Returns what all names of a file have in common.
+    pub(super) fn identity(&self) -> (u64, u64) {
+        (self.device, self.inode)
+    }
+
     /// Returns true if a file has not changed, or if a directory is the same one, whatever is in it.
     pub(super) fn is_same(&self, other: &Self) -> bool {
         match self.kind {
@@ -110,13 +117,6 @@ impl Status {
             && (look < Look::Metadata || self.kind == DIRECTORY || self.length == now.length)
             && (!uses_times || self.modified == now.modified)
     }
-}
-
-/// Content and modification time of a file in a sandbox, as far as the command could see them.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(super) struct Provided {
-    pub(super) content: Option<Digest>,
-    pub(super) modified: Option<StatTime>,
 }
 
 /// Depth to which a command looks at a path.
@@ -192,53 +192,29 @@ impl Observation {
         self
     }
 
-    /// Returns the use that a command made of what it saw.
-    pub(super) fn use_made(&self) -> Option<PathUse> {
-        let kind = match self {
-            Self::Special(..) => return None,
-            Self::Replaceable => Use::Written,
-            Self::Entry { look: Look::Kind, .. } => Use::Exists,
+    /// Returns the use that a command made of what it saw, apart from changes.
+    pub(super) fn use_made(&self) -> Use {
+        match self {
             Self::Entry { found, content: Some(_), .. } if found.kind == DIRECTORY => Use::Listed,
-            Self::Absent | Self::Link(_) | Self::Entry { .. } => Use::Read,
-        };
-        let has_time = matches!(self, Self::Entry { uses_times: true, .. });
-        Some(PathUse { kind, has_time })
+            Self::Entry { content: Some(_), .. } => Use::Read,
+            _ => Use::Exists,
+        }
     }
 
     /// Returns what a command would see on this machine, if that equals what it saw in a sandbox.
-    pub(super) fn here(
-        &self,
-        path: &Path,
-        provided: Provided,
-        contents: &dyn Contents,
-    ) -> Option<Self> {
-        let Self::Entry { found, look, uses_times, content, .. } = self else {
-            return self.holds(path, contents).then(|| self.clone());
-        };
-        let now = Status::of(&fs::symlink_metadata(path).ok()?);
-        let is_directory = now.kind == DIRECTORY;
-        if *uses_times && provided.modified != Some(now.modified) {
-            return None;
+    pub(super) fn here(&self, path: &Path, contents: &dyn Contents) -> Option<Self> {
+        let mut seen = self.clone();
+        if let Self::Entry { found, .. } = &mut seen {
+            *found = Status::at(path)?;
         }
-        let is_executable = |status: &Status| status.mode & 0o111 != 0;
-        // The length of a file that was read follows from its content.
-        let looks_the_same = *look < Look::Metadata
-            || is_directory
-            || is_executable(found) == is_executable(&now)
-                && (content.is_some() || found.length == now.length);
-        if found.kind != now.kind || !looks_the_same {
-            return None;
-        }
-        // The report has the listing of a directory, but not the content of a file.
-        let read = if is_directory { *content } else { content.and(provided.content) };
-        if content.is_some() && (read.is_none() || content_at(path, &now, contents) != read) {
-            return None;
-        }
-        let (look, uses_times) = (*look, *uses_times);
-        let mut seen =
-            Self::Entry { found: now, is_stable: false, look, uses_times, content: read };
         seen.settle();
-        Some(seen)
+        self.holds(path, contents).then_some(seen)
+    }
+
+    /// Returns true for a directory that has got or lost entries since.
+    pub(super) fn is_of_changed_directory(&self, path: &Path) -> bool {
+        let (Self::Entry { found, .. }, Some(now)) = (self, Status::at(path)) else { return false };
+        found.is_same(&now) && found.modified != now.modified
     }
 
     /// Notes at the end of the command whether an equal status will prove that nothing has changed.
@@ -312,4 +288,11 @@ fn kind_of(kind: FileType) -> u8 {
         kind.is_block_device(),
     ];
     kinds.iter().position(|is_it| *is_it).map_or(u8::MAX, |at| at as u8)
+}
+
+/// Returns the type for which [`kind_of`] has this number.
+pub(super) fn file_type_of(kind: u8) -> rustix::fs::FileType {
+    use rustix::fs::FileType::*;
+    let kinds = [RegularFile, Directory, Symlink, Fifo, Socket, CharacterDevice, BlockDevice];
+    kinds.get(usize::from(kind)).copied().unwrap_or(Unknown)
 }

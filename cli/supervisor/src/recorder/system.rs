@@ -1,5 +1,6 @@
 //! Paths and programs that belong to the running system, and what it means for a result to depend on them.
 
+use std::ffi::OsString;
 use std::path::{Component, Path, PathBuf};
 
 /// Effect of looking at a path.
@@ -30,10 +31,10 @@ pub(super) fn is_python_cache(path: &Path) -> bool {
     path.iter().any(|step| step == PYTHON_CACHE)
 }
 
-/// Returns the directories for temporary files.
-pub(super) fn temporary_directories() -> impl Iterator<Item = PathBuf> {
-    let all = ["/tmp".into(), "/var/tmp".into(), std::env::temp_dir()];
-    all.into_iter().filter_map(|directory| directory.canonicalize().ok())
+/// Returns the directories for temporary files. `chosen` is the value of `TMPDIR`.
+pub(super) fn temporary_directories(chosen: Option<&OsString>) -> Vec<PathBuf> {
+    let all = ["/tmp", "/var/tmp"].map(Path::new).into_iter().chain(chosen.map(Path::new));
+    all.filter_map(|directory| directory.canonicalize().ok()).collect()
 }
 
 /// Devices that give the same to every command, or that nobody expects to repeat.
@@ -71,11 +72,11 @@ const ROUTINE_LOOKS: &[&str] = &[
 const ABOUT_MACHINE: &[&str] =
     &["/proc/cgroups", "/proc/cpuinfo", "/proc/meminfo", "/proc/version"];
 
-/// File by which programs choose the size of their memory.
-const MEMORY: &str = "/proc/meminfo";
+/// Files by which runtimes choose the size of their memory and the kind of their sockets.
+const RUNTIME_SETTINGS: &[&str] = &["/proc/cgroups", "/proc/meminfo", "/proc/net/if_inet6"];
 
-/// Programs that choose it so, and print nothing of it by themselves.
-const CHOOSE_MEMORY: &[&str] = &["java", "node"];
+/// Runtimes that do so in every start, and print nothing of it by themselves.
+const RUNTIMES: &[&str] = &["java", "javac", "node"];
 
 /// Programs that print something about the user or the machine.
 const DESCRIBE_MACHINE: &[&str] = &[
@@ -85,6 +86,9 @@ const DESCRIBE_MACHINE: &[&str] = &[
 
 /// Programs that look at inode numbers, times of change or sizes of directories.
 const LOOK_CLOSELY: &[&str] = &["du", "git", "hg", "stat", "svn"];
+
+/// Subcommands of git that do not compare files with its index.
+const GIT_WITHOUT_INDEX: &[&str] = &["archive", "cat-file", "hash-object", "ls-tree", "rev-parse"];
 
 /// Programs that print the time, the load or something random.
 const FLEETING_PROGRAMS: &[&str] = &[
@@ -334,9 +338,13 @@ fn is_process(name: &str) -> bool {
 }
 
 /// Returns true if the output of a program may depend on a file that describes the machine, and that no sandbox has.
-pub(super) fn is_about_machine(path: &Path, program: &str) -> bool {
-    let only_chooses = path == Path::new(MEMORY) && CHOOSE_MEMORY.contains(&program);
-    !only_chooses && ABOUT_MACHINE.iter().any(|file| path.starts_with(file))
+pub(super) fn is_about_machine(path: &Path) -> bool {
+    ABOUT_MACHINE.iter().any(|file| path.starts_with(file))
+}
+
+/// Returns true if a program reads a file of the kernel only to adapt to the machine.
+pub(super) fn is_runtime_setting(path: &Path, program: impl FnOnce() -> String) -> bool {
+    RUNTIME_SETTINGS.iter().any(|file| path == *file) && RUNTIMES.contains(&&*program())
 }
 
 /// Returns true if the output of this program depends on the user or the machine.
@@ -345,8 +353,10 @@ pub(super) fn describes_machine(program: &str) -> bool {
 }
 
 /// Returns true for a program that sees details of files that belong to one machine.
-pub(super) fn looks_closely(program: &str) -> bool {
-    LOOK_CLOSELY.contains(&program)
+pub(super) fn looks_closely(program: &str, subcommand: Option<&OsString>) -> bool {
+    let is_without_index =
+        subcommand.is_some_and(|word| GIT_WITHOUT_INDEX.iter().any(|it| word == *it));
+    LOOK_CLOSELY.contains(&program) && !(program == "git" && is_without_index)
 }
 
 /// Returns true if the output of this program is another one at any moment.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
@@ -19,6 +19,7 @@ use mesh_frontend::loader_of;
 use mesh_protocol::name::Digest;
 use rustix::fs::{Access, AtFlags, CWD, StatxFlags, statx};
 
+use super::elsewhere::Supplier;
 use super::inputs::{SECTION_MARK, Section};
 use super::observation::{Contents, Look, Observation, Status, digest_of, entries_of};
 use super::system::{self, Effect, Habits, Times};
@@ -28,7 +29,7 @@ use crate::slots::Pid;
 use crate::watch::{Change, Peer, SystemCall, read_arguments};
 
 /// Maximum number of symbolic links on a path, as in Linux.
-const LINKS_MAX: usize = 40;
+pub(super) const LINKS_MAX: usize = 40;
 
 /// Maximum size of a script in which comparisons of times are looked for.
 const SCRIPT_BYTES_MAX: u64 = 1024 * 1024;
@@ -96,8 +97,10 @@ pub(super) struct Trace {
     programs: BTreeMap<Pid, Habits>,
     /// Device and inode of files that the caller of mesh opened.
     foreign: BTreeSet<(u64, u64)>,
-    /// The command runs in a sandbox, for another machine.
-    is_in_sandbox: bool,
+    /// Source of the files if the command runs in a sandbox, for another machine.
+    pub(super) supplier: Option<Supplier>,
+    /// Files that it opened to append to them, and had not written before.
+    pub(super) appended: BTreeSet<OsString>,
     /// Paths that the command tried to change, but may not in this sandbox.
     refused: BTreeSet<PathBuf>,
     /// Parts of the trace of a test; none for other commands.
@@ -122,16 +125,12 @@ impl Trace {
             own: BTreeMap::new(),
             replaceable: BTreeSet::new(),
             programs: BTreeMap::new(),
-            is_in_sandbox: false,
+            supplier: None,
+            appended: BTreeSet::new(),
             refused: BTreeSet::new(),
             sections: Vec::new(),
             doubt: None,
         }
-    }
-
-    /// Creates a trace of a command whose result has to be that of another machine.
-    pub(super) fn in_sandbox(contents: Box<dyn Contents + Send>) -> Self {
-        Self { is_in_sandbox: true, ..Self::new(contents, false, &[]) }
     }
 
     /// Begins the first or the next section of the trace of a test.
@@ -145,10 +144,10 @@ impl Trace {
     }
 
     /// Ends the trace of a test that ran in `directory`, and forgets its temporary files.
-    pub(super) fn end_test(&mut self, directory: &Path) -> Vec<Section> {
+    pub(super) fn end_test(&mut self, directory: &Path, tmpdir: Option<&OsString>) -> Vec<Section> {
         self.begin_section();
         self.sections.pop();
-        let places: Vec<PathBuf> = system::temporary_directories().collect();
+        let places = system::temporary_directories(tmpdir);
         // A project may itself be below such a directory.
         let is_temporary = |path: &Path| {
             let is_inside =
@@ -197,11 +196,6 @@ impl Trace {
     /// Returns true if the command has set the permissions or times of a path.
     pub(super) fn has_set_attributes(&self, place: &Path) -> bool {
         self.own.get(place).is_some_and(|own| own.has_mode)
-    }
-
-    /// Notes that the command was told that it may not write to a file.
-    pub(super) fn refuse(&mut self, path: &Path) {
-        self.refused.insert(path.to_owned());
     }
 
     /// Returns the paths that the command could not change in its sandbox. It may change them elsewhere.
@@ -266,7 +260,7 @@ impl Trace {
         }
         // The file gets no name.
         if has(libc::O_TMPFILE) {
-            return;
+            return self.look(pid, path, Look::Kind);
         }
         // `/dev/fd/N` gives another descriptor for the same file.
         if path.starts_with("/proc")
@@ -279,9 +273,8 @@ impl Trace {
         let follows = !has(libc::O_NOFOLLOW) && !is_new_only;
         let Some(place) = self.resolve(&path, follows) else { return };
         match system::effect_of(&place) {
-            Effect::None
-                if self.is_in_sandbox && system::is_about_machine(&place, &name_of(pid)) =>
-            {
+            _ if system::is_runtime_setting(&place, || name_of(pid)) => return,
+            Effect::None if self.supplier.is_some() && system::is_about_machine(&place) => {
                 return self.doubt(format_args!("it read {}", place.display()));
             }
             Effect::None => return,
@@ -293,6 +286,9 @@ impl Trace {
             Effect::Seen => {}
         }
         let habits = self.habits(pid);
+        if has(libc::O_APPEND) && !self.is_own(&place) {
+            self.appended.insert(place.clone().into());
+        }
         let writes = flags & libc::O_ACCMODE as u64 != libc::O_RDONLY as u64 || has(libc::O_TRUNC);
         match fs::symlink_metadata(&place).map(|found| found.file_type()) {
             Err(_) if !has(libc::O_CREAT) => self.observe(&place, Look::Kind, habits),
@@ -337,34 +333,41 @@ impl Trace {
             if script.is_some() && is_script_that_compares(&file) {
                 habits.times = Times::OfAll;
             }
-            let Some(next) = script.or_else(|| loader_of(&file)) else { break };
-            let path = Path::new(&format!("/proc/{pid}/cwd")).join(next);
-            let Some(place) = absolute(&path).and_then(|path| self.resolve(&path, true)) else {
-                break;
-            };
-            self.observe(&place, Look::Content, NONE);
+            let next = script.or_else(|| loader_of(&file));
+            let Some(place) = next.and_then(|next| self.read_for(pid, &next)) else { break };
             file = place;
         }
         // A shell that runs a script by name.
-        let is_comparison = system::is_shell(&name)
-            && arguments.get(1).is_some_and(|script| {
-                is_script_that_compares(&Path::new(&format!("/proc/{pid}/cwd")).join(script))
-            });
-        if is_comparison {
+        if let Some(script) = arguments
+            .get(1)
+            .filter(|it| system::is_shell(&name) && !it.as_bytes().starts_with(b"-"))
+            && self
+                .read_for(pid, script.as_ref())
+                .is_some_and(|script| is_script_that_compares(&script))
+        {
             habits.times = Times::OfAll;
         }
         self.programs.insert(pid, habits);
-        let looks_closely = system::looks_closely(&name)
+        let looks_closely = system::looks_closely(&name, arguments.get(1))
             || habits.times == Times::OfAll && ["find", "ls"].contains(&&*name);
-        if self.is_in_sandbox && looks_closely {
+        if self.supplier.is_some() && looks_closely {
             self.doubt(format_args!("{name} looks closely at files"));
         }
-        if self.is_in_sandbox && system::describes_machine(&name) {
+        if self.supplier.is_some() && system::describes_machine(&name) {
             self.doubt(format_args!("{name} describes the machine"));
         }
         if system::is_fleeting(&name) {
             self.doubt(format_args!("the output of {name} is a new one each time"));
         }
+    }
+
+    /// Records that a process will read a file, and returns its place.
+    fn read_for(&mut self, pid: Pid, path: &Path) -> Option<PathBuf> {
+        let place =
+            self.resolve(&absolute(&Path::new(&format!("/proc/{pid}/cwd")).join(path))?, true)?;
+        (system::effect_of(&place) == Effect::Seen)
+            .then(|| self.observe(&place, Look::Content, NONE))?;
+        Some(place)
     }
 
     /// Returns the habits of a thread's program. A process has the program of its parent until it executes
@@ -399,6 +402,7 @@ impl Trace {
             Change::RemoveDirectory(path) => {
                 let Some(place) = self.place(path, false) else { return };
                 self.observe(&place, Look::Content, habits);
+                self.supply(&place, Supplier::populate);
                 self.claim(place, true);
             }
             Change::Move(from, to) => self.move_entry(from, to, habits, false),
@@ -440,8 +444,9 @@ impl Trace {
             return self.doubt(format_args!("it moved the directory {}", from.display()));
         }
         self.observe(&from, Look::Content, habits);
-        if has_flags {
+        if has_flags || is_directory {
             self.observe(&to, Look::Content, habits);
+            self.supply(&to, Supplier::populate);
         }
         self.claim(from, true);
         self.claim(to, true);
@@ -495,6 +500,7 @@ impl Trace {
         let mut here = PathBuf::from("/");
         let mut rest: Vec<OsString> = steps(path);
         let mut links = 0;
+        self.supply(&here, |supplier, root| supplier.place(root, &rest));
         while let Some(step) = rest.pop() {
             if step == ".." {
                 here.pop();
@@ -508,6 +514,9 @@ impl Trace {
                     self.doubt("it looked at another process");
                 }
                 return Some(place);
+            }
+            if !self.ways.contains_key(&next) {
+                self.supply(&next, |supplier, next| supplier.place(next, &rest));
             }
             if is_last && !follows {
                 return Some(next);
@@ -534,6 +543,34 @@ impl Trace {
         Some(here)
     }
 
+    /// Lets the supplier act on a place, if there is one and the command has not changed the place.
+    fn supply<T>(
+        &mut self,
+        place: &Path,
+        act: impl FnOnce(&mut Supplier, &Path) -> io::Result<T>,
+    ) -> Option<T> {
+        if self.supplier.is_none() || self.doubt.is_some() || self.is_own(place) {
+            return None;
+        }
+        let done = act(self.supplier.as_mut()?, place);
+        done.map_err(|error| {
+            self.doubt(format_args!("{} did not arrive: {error}", place.display()))
+        })
+        .ok()
+    }
+
+    /// Gives a file of a sandbox its content, which is no change by the command.
+    fn fill(&mut self, place: &Path) {
+        let is_filled = self.supply(place, Supplier::fill) == Some(true);
+        let Some(now) = is_filled.then(|| Status::at(place)).flatten() else { return };
+        if let Some(Observation::Entry { found, .. }) = self.seen.get_mut(place) {
+            *found = now;
+        }
+        if let Some(own) = self.own.get_mut(place) {
+            own.before = Some(now);
+        }
+    }
+
     fn way(&mut self, place: &Path) -> Way {
         if let Some(way) = self.ways.get(place) {
             return way.clone();
@@ -557,6 +594,9 @@ impl Trace {
         }
         if self.is_own(place) {
             return;
+        }
+        if look == Look::Content {
+            self.fill(place);
         }
         if !habits.replaces {
             self.replaceable.remove(place);
@@ -595,6 +635,9 @@ impl Trace {
 
     /// Returns the digest of what a directory held before the command changed it.
     fn listing(&self, directory: &Path) -> Option<Digest> {
+        if let Some(supplier) = &self.supplier {
+            return supplier.content(directory);
+        }
         let mut entries = entries_of(directory).ok()?;
         let below =
             self.own.range(directory.to_owned()..).skip_while(|(path, _)| *path == directory);
@@ -636,8 +679,12 @@ impl Trace {
         for path in stale {
             self.ways.remove(&path);
         }
-        let is_fixed = is_entry && place.is_dir() && is_mount_point(&place);
-        if self.is_in_sandbox && (is_fixed || !is_writable(&place, is_entry)) {
+        if let Some((user, _)) = self.supplier.as_ref().map(|supplier| supplier.user)
+            && (is_entry && is_mount_point(&place) || !is_writable(&place, is_entry))
+        {
+            if user == 0 && self.is_own(&place) {
+                self.doubt(format_args!("it needs the rights of root for {}", place.display()));
+            }
             self.refused.insert(place.clone());
         }
         if let Some(own) = self.own.get_mut(&place) {
@@ -660,7 +707,7 @@ fn is_mount_point(place: &Path) -> bool {
         let found = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID);
         found.ok().map(|found| found.stx_mnt_id)
     };
-    place.parent().is_some_and(|parent| mount(parent) != mount(place))
+    mount(place).is_some_and(|own| place.parent().and_then(mount) != Some(own))
 }
 
 /// Returns true if this user may replace what is at a path, or write to it.

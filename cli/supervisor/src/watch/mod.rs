@@ -23,7 +23,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub(crate) use mesh_sandbox::notify::metadata::{MetadataChange, writes_asked};
+pub(crate) use mesh_sandbox::notify::metadata::MetadataChange;
 use mesh_sandbox::notify::{self, Answer, Call, memory, metadata, relay};
 use rustix::fs::{AtFlags, CWD};
 
@@ -60,6 +60,21 @@ pub(crate) struct Notification {
     pub(crate) call: SystemCall,
     /// Its number and arguments.
     pub(crate) raw: Call,
+}
+
+impl Notification {
+    /// Returns true for a look at the metadata of an open file.
+    pub(crate) fn is_about_open_file(&self) -> bool {
+        let is_open =
+            |path: &Path| path.parent() == Some(format!("/proc/{}/fd", self.pid).as_ref());
+        matches!(&self.call, SystemCall::Stat(path) if is_open(path))
+    }
+
+    /// Returns true for a look at metadata that does not follow a link at the end of its path.
+    pub(crate) fn is_about_link(&self) -> bool {
+        metadata::request(&self.raw).is_some_and(|(_, is_itself)| is_itself)
+            && !self.is_about_open_file()
+    }
 }
 
 /// Returns the value of [`relay::CALLS_VARIABLE`] for a recorder.
@@ -185,11 +200,9 @@ impl Listener {
         path: &Path,
         change: &MetadataChange,
     ) -> io::Result<()> {
-        let answer = metadata::request(&notification.raw)
-            .filter(|(_, is_link_itself)| !(*is_link_itself && path.is_symlink()))
-            .and_then(|_| {
-                metadata::read(&notification.raw, (CWD, path, AtFlags::empty()), change).ok()
-            });
+        let flags =
+            if notification.is_about_link() { AtFlags::SYMLINK_NOFOLLOW } else { AtFlags::empty() };
+        let answer = metadata::read(&notification.raw, (CWD, path, flags), change).ok();
         match answer.is_some_and(|(at, bytes)| memory::write(notification.pid, at, &bytes)) {
             true => self.reply_with_value(notification, 0),
             false => self.allow(notification),

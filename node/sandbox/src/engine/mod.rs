@@ -249,7 +249,10 @@ fn launch(
         return Err(EngineError::Isolation(demanded));
     }
     let spec = spec::prepare(&job.thunk, &state.store, &state.options, devices)?;
-    let send = |fds: &[BorrowedFd<'_>]| ipc::send(&state.launcher.control, &(), fds);
+    let send = |fds: &[BorrowedFd<'_>]| {
+        let pipes = job.pipes.iter().flat_map(|pipes| pipes.iter().map(AsFd::as_fd));
+        ipc::send(&state.launcher.control, &(), &Vec::from_iter(fds.iter().copied().chain(pipes)))
+    };
     Running::launch(spec, Arc::clone(&job.thunk), state.options.memory_bytes, send)
 }
 

@@ -185,3 +185,16 @@ fn ioctl(
         _ => Ok(()),
     }
 }
+
+/// Takes the descriptor with this number, if this process has inherited it and nobody has taken it yet.
+pub(crate) fn inherited(number: &str) -> Option<OwnedFd> {
+    static TAKING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let number: RawFd = number.parse().ok().filter(|number| *number > 2)?;
+    let _alone = TAKING.lock().ok()?;
+    // SAFETY: fcntl(2) accepts any number. All descriptors that a value owns are closed on exec.
+    unsafe {
+        let is_free = libc::fcntl(number, libc::F_GETFD) == 0
+            && libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) == 0;
+        is_free.then(|| OwnedFd::from_raw_fd(number))
+    }
+}

@@ -4,8 +4,7 @@
 //! and the program installs a listener of its own. The engine checks each call that the program lets proceed.
 
 use std::io;
-use std::os::fd::{AsFd, FromRawFd, OwnedFd, RawFd};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::os::fd::{AsFd, OwnedFd};
 
 use serde::{Deserialize, Serialize};
 
@@ -27,18 +26,9 @@ pub(crate) enum RelayMessage {
     Finish,
 }
 
-/// Returns the relay of this job, if it has one, to the first caller. The program must not have opened a file yet.
+/// Returns the relay of this job, if it has one, to the first caller.
 pub fn take() -> Option<OwnedFd> {
-    static IS_TAKEN: AtomicBool = AtomicBool::new(false);
-    let number: RawFd = std::env::var(SOCKET_VARIABLE).ok()?.parse().ok()?;
-    if number <= 2 || IS_TAKEN.swap(true, Ordering::Relaxed) {
-        return None;
-    }
-    // SAFETY: fcntl(2) accepts any number. An open descriptor was inherited, so that no value owns it.
-    unsafe {
-        let is_open = libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) == 0;
-        is_open.then(|| OwnedFd::from_raw_fd(number))
-    }
+    super::inherited(&std::env::var(SOCKET_VARIABLE).ok()?)
 }
 
 /// Waits for a call. Returns `None` after [`finish`], once the program has no descendants.

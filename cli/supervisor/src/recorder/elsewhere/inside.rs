@@ -1,31 +1,55 @@
 //! Runs a command in the sandbox of another member, and reports what it saw and changed.
 
-use std::ffi::OsString;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 use std::sync::{Arc, mpsc};
 use std::time::SystemTime;
 
-use mesh_protocol::codec;
+use mesh_protocol::codec::{self, Format, Message};
 use mesh_protocol::name::{Digest, Hasher};
-use mesh_sandbox::notify::relay;
+use mesh_sandbox::notify::{metadata, relay};
+use mesh_sandbox::query::QueryPipes;
 use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit};
+use serde::{Deserialize, Serialize};
 
 use super::installation::NAME;
 use super::listing::Listings;
-use super::view::{VIEW, View};
-use super::{OWN, REPORT, REPORT_FORMAT, RESULT, Report, VIEWS};
-use crate::recorder::END;
+use super::supply::Supplier;
+use super::view::View;
+use super::{OBJECTS, OWN, REPORT, REPORT_FORMAT, RESULT, Report, SETTINGS, Use, VIEW};
 use crate::recorder::changes::{self, Change};
-use crate::recorder::observation::Contents;
+use crate::recorder::observation::{Contents, DIRECTORY, FILE, Observation};
 use crate::recorder::trace::Trace;
+use crate::recorder::{END, system};
 use crate::watch as watcher;
-use crate::watch::{Listener, Notification, SpawnOptions, SystemCall, WatchedCalls};
+use crate::watch::{
+    Listener, MetadataChange, Notification, SpawnOptions, SystemCall, WatchedCalls,
+};
+
+/// The command, and what it inherits on the requester's machine.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Settings {
+    pub(super) words: Vec<OsString>,
+    pub(super) environment: BTreeMap<OsString, OsString>,
+    /// User and group.
+    pub(super) user: (u32, u32),
+    pub(super) umask: u32,
+    pub(super) compares_times: bool,
+    pub(super) is_test: bool,
+    /// A random number if no memo may know the thunk.
+    pub(super) nonce: Option<u64>,
+}
+
+impl Message for Settings {
+    const FORMAT: Format = Format { magic: *b"\x89MRUN\0\0\x01", bytes_max: 64 << 20 };
+}
 
 /// List of file systems, which no sandbox has. Without it, libselinux assumes that SELinux is enabled, and looks for
 /// files that it ignores elsewhere.
@@ -33,40 +57,51 @@ const FILE_SYSTEMS: &str = "/proc/filesystems";
 
 /// Runs as the recorder of a sandbox if this process was started as one.
 pub(crate) fn run_if_asked() -> Option<ExitCode> {
-    let mut words = std::env::args_os();
-    if Path::new(&words.next()?).file_name()? != NAME {
+    if Path::new(&std::env::args_os().next()?).file_name()? != NAME {
         return None;
     }
-    let words: Vec<OsString> = words.collect();
-    Some(run(&words).unwrap_or_else(|error| {
+    Some(run().unwrap_or_else(|error| {
         let _ = writeln!(io::stderr(), "mesh: {error}");
         ExitCode::FAILURE
     }))
 }
 
-/// Runs a command. The first word is the umask.
-fn run(words: &[OsString]) -> io::Result<ExitCode> {
-    let [umask, program, arguments @ ..] = words else {
+fn read<T: Message>(path: impl AsRef<Path>) -> io::Result<T> {
+    T::decode(&fs::read(path)?).map_err(io::Error::other)
+}
+
+fn run() -> io::Result<ExitCode> {
+    let Settings { words, environment, user, umask, compares_times, is_test, .. } = read(SETTINGS)?;
+    let [program, arguments @ ..] = &words[..] else {
         return Err(io::Error::other("the command is missing"));
     };
-    let umask = umask.to_str().and_then(|umask| u32::from_str_radix(umask, 8).ok());
-    rustix::process::umask(Mode::from_raw_mode(umask.unwrap_or(0o022)));
+    rustix::process::umask(Mode::from_raw_mode(umask));
     let relay = relay::take().map(Arc::new);
-    let view = view();
-    let is_test = view.test_run.is_some();
-    view.set_times();
+    let mut view = View::default();
+    for directory in OBJECTS {
+        view.complete(read(Path::new(directory).join(VIEW))?);
+    }
+    let mut trace = Trace::new(Box::new(Results), compares_times, &[]);
+    trace.supplier = Some(Supplier::new(view, user, QueryPipes::take()));
+    if is_test {
+        trace.begin_section();
+    }
     let started = SystemTime::now();
     let (sender, traces) = mpsc::channel();
     let file_systems = file_systems()?;
     let serve = move |listener: Listener| {
-        // The sandbox ends with this process, so nobody has to answer afterwards.
-        let _ = sender.send(listen(&listener, view, &file_systems));
+        listen(&listener, &mut trace, is_test, &file_systems);
+        if let Some(doubt) = trace.doubt.take() {
+            // The command has to run again in any case. The sandbox ends with this process.
+            std::process::exit(write_report(&trace, Err(doubt)).is_err().into());
+        }
+        let _ = sender.send(trace);
     };
     let open_files = getrlimit(Resource::Nofile);
     let (inherited, foreign) = (Vec::new(), Vec::new());
     let options = SpawnOptions { inherited, foreign, mounts: None, open_files };
     let mut command = Command::new(program);
-    command.args(arguments).env_remove(relay::CALLS_VARIABLE).env_remove(relay::SOCKET_VARIABLE);
+    command.args(arguments).env_clear().envs(&environment);
     if is_test {
         command.stderr(io::stdout());
     }
@@ -85,39 +120,36 @@ fn run(words: &[OsString]) -> io::Result<ExitCode> {
         let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
         return Ok(u8::try_from(code).unwrap_or(u8::MAX).into());
     }
-    let report = match traces.recv_timeout(END) {
-        Ok(mut trace) if is_test => {
-            let sections = trace.end_test(&std::env::current_dir()?);
-            trace.doubt = sections.iter().find_map(|section| section.doubt.clone());
-            Report { status: status.into_raw(), sections, ..report(trace, started) }
-        }
-        Ok(mut trace) => {
-            trace.check();
-            report(trace, started)
-        }
-        Err(_) => Report::of_doubt("it left programs running"),
-    };
-    let bytes = codec::encode(REPORT_FORMAT, &report).map_err(io::Error::other)?;
-    fs::write(result().join(REPORT), bytes)?;
-    Ok(ExitCode::SUCCESS)
+    let mut trace =
+        traces.recv_timeout(END).map_err(|_| io::Error::other("it left programs running"))?;
+    let mut sections = Vec::new();
+    if is_test {
+        sections = trace.end_test(&std::env::current_dir()?, environment.get(OsStr::new("TMPDIR")));
+        trace.doubt = sections.iter().find_map(|section| section.doubt.clone());
+    } else {
+        trace.check();
+    }
+    let report =
+        report(&mut trace, started).map(|it| Report { status: status.into_raw(), sections, ..it });
+    write_report(&trace, report).map(|()| ExitCode::SUCCESS)
+}
+
+/// Writes a report, or the reason why the result may be another one on the requester's machine.
+fn write_report(trace: &Trace, report: Result<Report, String>) -> io::Result<()> {
+    let mut report =
+        report.unwrap_or_else(|doubt| Report { doubt: Some(doubt), ..Report::default() });
+    report.queries = trace.supplier.as_ref().map_or(0, |supplier| supplier.queries);
+    fs::write(
+        Path::new(RESULT).join(REPORT),
+        codec::encode(REPORT_FORMAT, &report).map_err(io::Error::other)?,
+    )
 }
 
 /// Returns the answer to everybody who opens [`FILE_SYSTEMS`].
 fn file_systems() -> io::Result<File> {
-    // `TMPDIR` is that of the requester, and may not exist here.
-    let mut file = tempfile::tempfile_in("/tmp")?;
+    let mut file = tempfile::tempfile_in(RESULT)?;
     file.write_all(b"nodev\ttmpfs\n\text4\n")?;
     Ok(file)
-}
-
-/// Returns the description of the requester's files.
-fn view() -> View {
-    let mut view = View::default();
-    for name in VIEWS {
-        let bytes = fs::read(Path::new(OWN).join(name)).unwrap_or_default();
-        view.extend(codec::decode(VIEW, &bytes).unwrap_or_default());
-    }
-    view
 }
 
 /// Answers a look at the metadata of a path as the requester's machine would.
@@ -125,106 +157,159 @@ fn answer_look(
     listener: &Listener,
     notification: &Notification,
     path: &Path,
-    view: &View,
     trace: &mut Trace,
 ) -> io::Result<()> {
-    let Ok(place) = path.canonicalize() else { return listener.allow(notification) };
+    let is_link = notification.is_about_link() && path.is_symlink();
+    let place = match (is_link, path.parent(), path.file_name()) {
+        (true, Some(parent), Some(name)) => parent.canonicalize().map(|parent| parent.join(name)),
+        _ => path.canonicalize(),
+    };
+    let Ok(place) = place else { return listener.allow(notification) };
     let is_own = trace.is_own(&place) || trace.has_set_attributes(&place);
-    if watcher::writes_asked(&notification.raw) && !is_own {
-        return match view.files.get(place.as_os_str()) {
-            Some(file) if file.is_writable => listener.reply_with_value(notification, 0),
-            Some(_) => listener.reply_with_value(notification, -i64::from(libc::EACCES)),
-            None => {
-                // Perhaps the requester may write there.
-                trace.refuse(&place);
-                listener.allow(notification)
-            }
-        };
+    let Some(supplier) = &trace.supplier else { return listener.allow(notification) };
+    let entry = supplier.entry(&place).filter(|_| !is_own);
+    // A mounted file is read-only here.
+    if let Some(entry) =
+        entry.filter(|it| it.status.kind == FILE && metadata::writes_asked(&notification.raw))
+    {
+        let answer = if entry.allows(libc::S_IWUSR) { 0 } else { -libc::EACCES };
+        return listener.reply_with_value(notification, answer.into());
     }
-    listener.reply_with_metadata(notification, path, &view.change(&place, is_own))
+    let change = match entry {
+        Some(entry) => MetadataChange {
+            mode: Some(entry.status.mode),
+            owner: entry.status.owner,
+            // For a directory, 1 means that the number of its subdirectories is unknown.
+            links: Some(if entry.status.kind == DIRECTORY { 1 } else { entry.status.links }),
+            modified: (entry.status.kind != DIRECTORY).then_some(entry.status.modified),
+        },
+        None => MetadataChange { owner: supplier.user, ..MetadataChange::default() },
+    };
+    listener.reply_with_metadata(notification, path, &change)
 }
 
-/// Answers system calls until no process is left.
-fn listen(listener: &Listener, mut view: View, file_systems: &File) -> Trace {
-    let mut trace = Trace::in_sandbox(Box::new(Results));
-    if view.test_run.is_some() {
-        trace.begin_section();
+/// Returns the use that a call makes of its path, so that one query is enough for it.
+fn intent_of(call: &SystemCall) -> Use {
+    let SystemCall::Open { path, flags } = call else {
+        return if matches!(call, SystemCall::Execute { .. }) { Use::Read } else { Use::Exists };
+    };
+    let has = |any: i32| flags & any as u64 != 0;
+    match path.parent() {
+        Some(parent) if has(libc::O_EXCL) && parent == Path::new("/tmp") => Use::Written,
+        _ if has(libc::O_EXCL | libc::O_TRUNC | libc::O_PATH) => Use::Exists,
+        _ => Use::Read,
     }
-    let mut listings = Listings::new(std::mem::take(&mut view.order));
+}
+
+/// Answers system calls until no process is left, or until there is a doubt.
+fn listen(listener: &Listener, trace: &mut Trace, is_test: bool, file_systems: &File) {
+    let mut listings = Listings::default();
     while let Ok(Some(notification)) = listener.next(|_| true) {
-        let pid = notification.pid;
-        if matches!(notification.call, SystemCall::Open { .. }) {
-            listings.on_open(pid);
+        let Notification { pid, ref call, .. } = notification;
+        trace.supplier.iter_mut().for_each(|supplier| supplier.intent = intent_of(call));
+        match call {
+            // A look at an open file tells nothing new.
+            _ if notification.is_about_open_file() => {}
+            SystemCall::List { buffer: None, .. } => {
+                trace.doubt("it listed a directory with getdents(2)")
+            }
+            call => trace.call(pid, call),
         }
-        let is_list = |path: &Path| path == Path::new(FILE_SYSTEMS);
+        let Some(supplier) = trace.supplier.as_ref().filter(|_| trace.doubt.is_none()) else {
+            return;
+        };
         // The caller may have died.
-        let _ = match &notification.call {
+        let _ = match call {
             SystemCall::List { descriptor, buffer: Some((address, size)), .. } => {
-                trace.call(pid, &notification.call);
-                match listings.next(pid, *descriptor, *size) {
+                match listings.next(supplier, pid, *descriptor, *size) {
                     Some(entries) => listener.reply_with_entries(&notification, *address, &entries),
                     None => listener.allow(&notification),
                 }
             }
-            SystemCall::Open { path, .. } if is_list(path) => {
+            SystemCall::Open { path, .. } if path == FILE_SYSTEMS => {
                 // Opened again, because each reader has a position of its own.
                 match File::open(format!("/proc/self/fd/{}", file_systems.as_raw_fd())) {
                     Ok(file) => listener.reply_with_file(&notification, &file),
                     Err(_) => listener.allow(&notification),
                 }
             }
-            SystemCall::Stat(path) => {
-                // A look at an open file tells nothing new.
-                if path.parent() != Some(Path::new(&format!("/proc/{pid}/fd"))) {
-                    trace.call(pid, &notification.call);
-                }
-                answer_look(listener, &notification, path, &view, &mut trace)
+            SystemCall::Open { .. } => {
+                listings.on_open(pid);
+                listener.allow(&notification)
             }
-            SystemCall::Identify => match notification.raw.identity(view.user) {
+            SystemCall::Stat(path) => answer_look(listener, &notification, path, trace),
+            SystemCall::Identify => match notification.raw.identity(supplier.user) {
                 Some(answer) => listener.reply_with_value(&notification, answer),
                 None => listener.allow(&notification),
             },
-            call => {
-                trace.call(pid, call);
-                listener.allow(&notification)
-            }
+            _ => listener.allow(&notification),
         };
-    }
-    // Tests list their temporary directories, whose order differs between file systems in any case.
-    if let Some(directory) = listings.unknown.filter(|_| view.test_run.is_none()) {
-        trace.doubt(format_args!("it listed {}, whose order is unknown", directory.display()));
-    }
-    trace
-}
-
-fn result() -> std::path::PathBuf {
-    Path::new(OWN).join(RESULT)
-}
-
-fn report(mut trace: Trace, started: SystemTime) -> Report {
-    if let Some(doubt) = trace.doubt {
-        return Report::of_doubt(doubt);
-    }
-    let refused = trace.refused();
-    match changes::collect(&trace, &Results, started) {
-        Ok(changes) if changes.values().any(Change::has_owner) => {
-            Report::of_doubt("it changed an owner")
+        // Tests list their temporary directories, whose order differs between file systems in any case.
+        if let Some(directory) = listings.unknown.take().filter(|_| !is_test) {
+            trace.doubt(format_args!("it listed {}, whose order is unknown", directory.display()));
         }
-        Ok(changes) => Report {
-            seen: trace.seen.into_iter().map(|(path, seen)| (path.into(), seen)).collect(),
-            changes,
-            refused,
-            ..Report::default()
-        },
-        Err(doubt) => Report::of_doubt(doubt),
     }
+}
+
+fn report(trace: &mut Trace, started: SystemTime) -> Result<Report, String> {
+    let refused = trace.refused();
+    let (None, Some(supplier)) = (&trace.doubt, &trace.supplier) else {
+        return Err(trace.doubt.take().unwrap_or_default());
+    };
+    translate(&mut trace.seen, supplier)?;
+    let changes = changes::collect(trace, &Results, started)?;
+    if changes.values().any(Change::has_owner) {
+        return Err("it changed an owner".to_owned());
+    }
+    for path in changes.keys().map(Path::new).filter(|path| !system::is_python_cache(path)) {
+        let before = trace.own.get(path).and_then(|own| own.before);
+        if let (Some(copy), Some(entry)) = (before, supplier.entry(path))
+            && let real = entry.status
+            && ((copy.mode, supplier.user) != (real.mode, real.owner)
+                || real.kind == FILE && real.links > 1)
+        {
+            return Err(format!(
+                "it changed {}, which has unusual permissions or several names",
+                path.display()
+            ));
+        }
+    }
+    let seen = std::mem::take(&mut trace.seen)
+        .into_iter()
+        .map(|(path, seen)| (path.into(), seen))
+        .collect();
+    Ok(Report {
+        seen,
+        changes,
+        refused,
+        appended: std::mem::take(&mut trace.appended),
+        ..Report::default()
+    })
+}
+
+/// Turns observations of the sandbox into those of the files that it imitates.
+fn translate(seen: &mut BTreeMap<PathBuf, Observation>, supplier: &Supplier) -> Result<(), String> {
+    seen.retain(|path, _| !path.starts_with(OWN));
+    let mut files = BTreeSet::new();
+    for (path, seen) in seen {
+        let Observation::Entry { found, is_stable, content, .. } = seen else { continue };
+        let entry = supplier
+            .entry(path)
+            .ok_or_else(|| format!("it used {} of the sandbox", path.display()))?;
+        (*found, *is_stable) = (entry.status, false);
+        *content = content.and_then(|_| supplier.content(path));
+        if found.kind == FILE && !system::owns(path) && !files.insert(found.identity()) {
+            return Err(format!("it used several names of {}", path.display()));
+        }
+    }
+    Ok(())
 }
 
 /// Directory of the changed files, which the thunk returns.
 struct Results;
 
 impl Contents for Results {
-    /// Returns the same for all files, because the requester knows what is in them.
+    /// Returns the same for all files, because the view knows what is in them.
     fn digest(&self, _: &Path) -> Option<Digest> {
         Some(Digest::of(b""))
     }
@@ -232,7 +317,7 @@ impl Contents for Results {
     fn keep(&self, file: &Path) -> Result<Digest, String> {
         let copy = || -> io::Result<Digest> {
             let (mut from, mut hasher) = (File::open(file)?, Hasher::new());
-            let mut to = tempfile::NamedTempFile::new_in(result())?;
+            let mut to = tempfile::NamedTempFile::new_in(RESULT)?;
             let mut buffer = vec![0; 64 << 10];
             loop {
                 let read = from.read(&mut buffer)?;
@@ -243,7 +328,7 @@ impl Contents for Results {
                 to.write_all(&buffer[..read])?;
             }
             let digest = hasher.finish();
-            to.persist(result().join(digest.to_string())).map_err(|error| error.error)?;
+            to.persist(Path::new(RESULT).join(digest.to_string())).map_err(|error| error.error)?;
             Ok(digest)
         };
         copy().map_err(|error| error.to_string())

@@ -6,53 +6,51 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use mesh_protocol::name::ValueName;
 use mesh_store::{Store, files};
 
-use super::layout::{Layout, Leaf};
-use super::{OWN, OnlyHere, only_here};
+use super::plan::put_files;
+use super::{OnlyHere, PROGRAM, only_here};
 use crate::process::own_program;
 
 /// Name of the program in the sandbox, by which it knows its task.
 pub(super) const NAME: &str = "mesh-recorder";
 
-/// Directory of its libraries, below [`OWN`].
-const LIBRARIES: &str = "lib";
-
 /// Directory of its copy in this user's state.
 const DIRECTORY: &str = "recorder";
 
-/// Files of the program, by their paths in the sandbox.
+/// The program as an input of thunks.
 #[derive(Clone, Debug)]
 pub(super) struct Installation {
-    files: BTreeMap<PathBuf, PathBuf>,
+    /// Content of [`PROGRAM`].
+    pub(super) tree: ValueName,
     /// Words with which a thunk starts it. The first one is the path of an executable.
     pub(super) call: Vec<String>,
 }
 
 impl Installation {
-    /// Finds the files of this program. Its libraries are those that this process has loaded.
-    pub(super) fn of_this_program(home: &Path) -> Result<Self, OnlyHere> {
-        let own = format!("{OWN}/{NAME}");
-        let short = without_debug_information(home).map_err(only_here)?;
-        let mut files = BTreeMap::from([(PathBuf::from(&own), short)]);
-        let Some(loader) = own_program::loader() else {
-            return Ok(Self { files, call: vec![own] });
-        };
-        let libraries = Path::new(OWN).join(LIBRARIES);
-        let loaded = own_program::libraries().map_err(only_here)?;
-        files.extend(loaded.into_iter().map(|(name, file)| (libraries.join(name), file)));
-        let start = format!("{OWN}/loader");
-        files.insert(start.clone().into(), loader);
-        let search = libraries.to_string_lossy().into_owned();
-        Ok(Self { files, call: vec![start, "--library-path".to_owned(), search, own] })
-    }
-
-    pub(super) fn add_to(&self, layout: &mut Layout, store: &Store) -> Result<(), OnlyHere> {
-        for (path, file) in &self.files {
-            let named = store.name_file(file).map_err(only_here)?;
-            layout.insert(path, Leaf::File { name: named.name, executable: true })?;
+    /// Stores the files of this program. Its libraries are those that this process has loaded.
+    pub(super) fn of_this_program(home: &Path, store: &Store) -> Result<Self, OnlyHere> {
+        let mut files = BTreeMap::from([(
+            NAME.to_owned(),
+            without_debug_information(home).map_err(only_here)?,
+        )]);
+        let mut call = Vec::new();
+        if let Some(loader) = own_program::loader() {
+            let libraries = own_program::libraries().map_err(only_here)?.into_iter();
+            files.extend(libraries.map(|(name, file)| (name.display().to_string(), file)));
+            files.insert("loader".to_owned(), loader);
+            call.extend([
+                format!("{PROGRAM}/loader"),
+                "--library-path".to_owned(),
+                PROGRAM.to_owned(),
+            ]);
         }
-        Ok(())
+        call.push(format!("{PROGRAM}/{NAME}"));
+        let named = files
+            .into_iter()
+            .map(|(name, file)| Ok((name, store.name_file(&file).map_err(only_here)?.name)));
+        Ok(Self { tree: put_files(store, named.collect::<Result<_, OnlyHere>>()?, true)?, call })
     }
 }
 

@@ -1,7 +1,7 @@
-//! Order of the names in directories.
+//! Names in directories.
 //!
-//! Many programs print the names of a directory in the order in which the file system lists them. A sandbox has another
-//! order, so the recorder answers getdents64(2) itself, with the order of the requester's machine.
+//! A sandbox has only the files that the command has named, and in another order than the requester's machine. The
+//! recorder therefore answers getdents64(2) itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -9,19 +9,20 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use super::OWN;
+use super::describe::is_link_up;
+use super::supply::Supplier;
+use crate::recorder::observation::file_type_of;
 use crate::recorder::trace::name_of;
 use crate::slots::Pid;
 use crate::watch::DirectoryEntry;
-
-/// Names in directories, as the requester's machine lists them.
-pub(super) type Order = BTreeMap<OsString, Vec<OsString>>;
 
 /// Programs that sort the names.
 const SORT_NAMES: &[&str] = &["bash", "dash", "ls", "make", "sh", "zsh"];
 
 /// Directories that the command lists.
+#[derive(Default)]
 pub(super) struct Listings {
-    order: Order,
     /// Directory whose order on the requester's machine nobody knows.
     pub(super) unknown: Option<PathBuf>,
     /// Entries that remain for an open directory, by process and descriptor.
@@ -29,14 +30,11 @@ pub(super) struct Listings {
 }
 
 impl Listings {
-    pub(super) fn new(order: Order) -> Self {
-        Self { order, unknown: None, open: BTreeMap::new() }
-    }
-
     /// Returns the next entries of an open directory that fit into `size` bytes. Returns nothing if the kernel should
     /// answer, because the order is unknown.
     pub(super) fn next(
         &mut self,
+        supplier: &Supplier,
         pid: Pid,
         descriptor: i32,
         size: usize,
@@ -45,15 +43,14 @@ impl Listings {
         let key = (pid, descriptor);
         // A descriptor that was closed may now be that of another directory.
         if self.open.get(&key).is_none_or(|(known, _)| *known != directory) {
-            let order = self.order.get(directory.as_os_str()).map(Vec::as_slice);
-            let (entries, new) = entries(&directory, order.unwrap_or_default());
+            let (entries, new) = entries(&directory, supplier);
             // With one entry, there is only one order.
             let is_unknown =
                 new > 0 && entries.iter().filter(|it| !is_link_up(&it.name)).count() > 1;
             if is_unknown && !directory.starts_with("/proc") && !sorts_names(pid) {
                 self.unknown.get_or_insert_with(|| directory.clone());
             }
-            order?;
+            supplier.listing(&directory)?;
             self.open.insert(key, (directory, entries));
         }
         let (_, left) = self.open.get_mut(&key)?;
@@ -84,22 +81,27 @@ impl Listings {
     }
 }
 
-/// Returns what is in a directory, in this order. What the command has created follows; its number is the second result.
-fn entries(directory: &Path, order: &[OsString]) -> (Vec<DirectoryEntry>, usize) {
+/// Returns what is in a directory, in the requester's order. What the command has created follows; its number is the
+/// second result.
+fn entries(directory: &Path, supplier: &Supplier) -> (Vec<DirectoryEntry>, usize) {
     let present = fs::read_dir(directory).into_iter().flatten().flatten();
+    let present = present.filter(|entry| entry.path() != Path::new(OWN));
     let mut new: BTreeSet<OsString> = present.map(|entry| entry.file_name()).collect();
-    let known = order.iter().filter(|name| is_link_up(name) || new.remove(*name));
-    let names: Vec<OsString> = known.cloned().collect();
     let entry = |name: &OsString| {
         let found = fs::symlink_metadata(directory.join(name)).ok()?;
         Some(DirectoryEntry { name: name.clone(), inode: found.ino(), mode: found.mode() })
     };
-    (names.iter().chain(&new).filter_map(entry).collect(), new.len())
-}
-
-/// Returns true for the names of the directory itself and of the one above it.
-fn is_link_up(name: &OsString) -> bool {
-    name == "." || name == ".."
+    let mut entries = Vec::new();
+    for (name, kind) in supplier.listing(directory).into_iter().flatten() {
+        if is_link_up(name) || new.remove(name) {
+            entries.extend(entry(name));
+        } else if !supplier.is_placed(&directory.join(name)) {
+            let mode = file_type_of(*kind).as_raw_mode();
+            entries.push(DirectoryEntry { name: name.clone(), inode: u32::MAX.into(), mode });
+        }
+    }
+    entries.extend(new.iter().filter_map(entry));
+    (entries, new.len())
 }
 
 fn sorts_names(pid: Pid) -> bool {
@@ -119,20 +121,26 @@ fn sorts_names(pid: Pid) -> bool {
 mod tests {
     use std::os::fd::AsRawFd;
 
+    use super::super::view::View;
     use super::*;
 
     #[test]
     fn names_have_the_order_of_the_other_machine() {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().canonicalize().unwrap();
-        for name in ["a", "b", "c"] {
+        for name in ["a", "b"] {
             fs::write(path.join(name), "").unwrap();
         }
-        let order = ["b", ".", "c", "..", "gone", "a"].map(OsString::from).to_vec();
-        let mut listings = Listings::new(Order::from([(path.clone().into(), order)]));
+        let order = ["b", ".", "c", "..", "gone", "a"].map(|name| (name.into(), 0)).to_vec();
+        let (entries, listings) =
+            ([(path.join("gone").into(), None)].into(), [(path.clone().into(), order)].into());
+        let mut supplier =
+            Supplier::new(View { entries, listings, ..View::default() }, (0, 0), None);
+        supplier.place(&path.join("gone"), &[]).unwrap();
+        let mut listings = Listings::default();
         let open = fs::File::open(&path).unwrap();
         let mut next = |size| -> Option<Vec<OsString>> {
-            let entries = listings.next(std::process::id(), open.as_raw_fd(), size)?;
+            let entries = listings.next(&supplier, std::process::id(), open.as_raw_fd(), size)?;
             Some(entries.into_iter().map(|entry| entry.name).collect())
         };
         assert_eq!(next(60).unwrap(), ["b", "."]);
@@ -143,7 +151,7 @@ mod tests {
         // Nobody knows where the other machine would list a new file.
         fs::write(path.join("new"), "").unwrap();
         let open = fs::File::open(&path).unwrap();
-        listings.next(std::process::id(), open.as_raw_fd(), 4096).unwrap();
+        listings.next(&supplier, std::process::id(), open.as_raw_fd(), 4096).unwrap();
         assert_eq!(listings.unknown, Some(path));
     }
 }

@@ -1,16 +1,36 @@
-//! Files that other members may get, because a command that they run needs them.
+//! Files that other members may read and change. A dishonest one can claim that its command needs any of them.
 
-use std::ffi::{OsStr, OsString};
-use std::fs::Metadata;
-use std::os::unix::fs::PermissionsExt;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use super::OnlyHere;
+use super::{OnlyHere, printable};
 use crate::project::root_of;
-use crate::recorder::system;
+use crate::recorder::observation::Status;
+use crate::recorder::{RecordedCommand, system};
 
-/// Directories beside a program's own that belong to its installation.
-const INSTALLATION: &[&str] = &["lib", "lib64", "libexec"];
+/// Characters that separate paths in a line of a shell, or in an option.
+const SEPARATORS: &[u8] = b" \t\n'\"<>|;&()=,";
+
+/// Directories of the system with files that no package has installed, and that programs read.
+const CONFIGURATION: &[&str] = &["/etc", "/var/cache/fontconfig"];
+
+/// Variables with directories of libraries.
+const LIBRARY_VARIABLES: [&str; 7] = [
+    "CLASSPATH",
+    "JAVA_HOME",
+    "LD_LIBRARY_PATH",
+    "NODE_PATH",
+    "PERL5LIB",
+    "PYTHONPATH",
+    "RUSTUP_HOME",
+];
+
+/// Beginnings of the names of files that often contain secrets although everybody may read them.
+const SECRET_FILES: &[&str] = &[".env", ".git-credentials", ".netrc", ".npmrc", ".pypirc"];
+
+/// Names beside the directory of a program that belong to its installation.
+const INSTALLATION: &[&str] = &["lib", "lib64", "libexec", "include", "pyvenv.cfg"];
 
 /// Directory with the programs of a version manager, such as pyenv. It has everything else beside it.
 const SHIMS: &str = "shims";
@@ -47,77 +67,194 @@ pub(super) fn is_secret(name: &OsStr, value: &OsStr) -> bool {
     host.contains('@') || SECRETS.iter().any(is_name)
 }
 
-/// Rules about the files that leave this machine.
+/// Rules about the files that leave this machine, and those that come back. All paths are without links.
 #[derive(Clone, Debug)]
 pub(super) struct Sharing {
-    /// Directories whose files may be sent if everybody on this machine may read them.
+    /// Working directory of the command.
+    directory: PathBuf,
+    home: Option<PathBuf>,
+    /// Directories of installed programs. Their files are sent if everybody on this machine may read them.
+    software: Vec<PathBuf>,
+    /// Other directories to which the same applies.
     readable: Vec<PathBuf>,
-    /// Files and directories that the user has named.
+    /// Paths in the words of the command, to which the same applies. They need not exist.
+    mentioned: Vec<PathBuf>,
+    /// Files and directories that are sent whatever their permissions are.
     named: Vec<PathBuf>,
 }
 
 impl Sharing {
     /// Returns the rules for commands in `directory`. `shared` is what the user has released.
     pub(super) fn new(directory: &Path, shared: &[PathBuf]) -> Self {
-        let system = system::DIRECTORIES.iter().map(PathBuf::from);
-        let root = root_of(directory);
-        let home = std::env::var_os("HOME").map(PathBuf::from);
-        // A home directory is no project.
-        let project = (home.as_ref() != Some(&root) && root.parent().is_some()).then_some(root);
-        let readable = system.chain(project).collect();
-        let named = shared.iter().filter_map(|path| directory.join(path).canonicalize().ok());
-        Self { readable, named: named.collect() }
-    }
-
-    /// Adds the files that the words of a command name, and the installation of its program.
-    pub(super) fn with_words(&self, words: &[OsString], directory: &Path) -> Self {
-        let mut rules = self.clone();
-        let named = words.iter().filter_map(|word| directory.join(word).canonicalize().ok());
-        // A word such as `.` or `/` names no particular file.
-        rules.named.extend(named.filter(|path| path.is_file()));
+        let software = system::DIRECTORIES.iter().filter(|it| !CONFIGURATION.contains(it));
+        let mut rules = Self {
+            directory: directory.to_owned(),
+            home: std::env::home_dir().and_then(|home| home.canonicalize().ok()),
+            software: software.map(PathBuf::from).collect(),
+            readable: CONFIGURATION.iter().map(PathBuf::from).collect(),
+            mentioned: Vec::new(),
+            named: shared
+                .iter()
+                .filter_map(|path| directory.join(path).canonicalize().ok())
+                .collect(),
+        };
+        let project = [root_of(directory), directory.to_owned()]
+            .into_iter()
+            .find(|it| rules.is_particular(it));
+        rules.readable.extend(project);
+        let paths =
+            |name| Vec::from_iter(std::env::var_os(name).iter().flat_map(std::env::split_paths));
+        paths("PATH").iter().for_each(|programs| rules.add_installation(&directory.join(programs)));
+        LIBRARY_VARIABLES.into_iter().flat_map(paths).for_each(|it| rules.add_library(&it));
         rules
     }
 
-    /// Adds the libraries that belong to a program, such as those of a virtual environment.
-    pub(super) fn add_installation_of(&mut self, program: &Path) {
-        let Some(directory) = program.parent() else { return };
-        if directory.ends_with(SHIMS) {
-            self.readable.extend(directory.parent().map(Path::to_owned));
+    /// Adds the files that the words of a command name, and the installations of its programs.
+    pub(super) fn for_command(&self, command: &RecordedCommand) -> Self {
+        let mut rules = Self { directory: command.directory.clone(), ..self.clone() };
+        for word in &command.words {
+            let path = command.directory.join(word);
+            rules.named.extend(path.canonicalize().ok().filter(|path| path.is_file()));
+            let bytes = word.as_bytes();
+            let quoted = bytes.split(|byte| b"'\"".contains(byte)).skip(1).step_by(2);
+            let parts = bytes.split(|byte| SEPARATORS.contains(byte)).chain(quoted).chain([bytes]);
+            for part in parts.filter(|part| !part.is_empty()) {
+                rules.add_mention(&command.directory.join(OsStr::from_bytes(part)));
+            }
         }
-        if !directory.ends_with("bin") {
-            return;
-        }
-        let Some(prefix) = directory.parent().filter(|prefix| prefix.parent().is_some()) else {
-            return;
-        };
-        self.readable.push(directory.to_owned());
-        self.readable.extend(INSTALLATION.iter().map(|name| prefix.join(name)));
+        rules
     }
 
-    /// Checks that a file may be sent.
-    pub(super) fn check(&self, path: &Path, found: &Metadata) -> Result<(), OnlyHere> {
-        let is_named = self.named.iter().any(|at| path.starts_with(at));
-        let has = |found: &Metadata, mode| found.permissions().mode() & mode != 0;
-        let is_open = |root: &PathBuf| {
-            let inside =
-                path.ancestors().skip(1).take_while(|at| at.starts_with(root) && at != root);
-            inside.into_iter().all(|at| at.metadata().is_ok_and(|found| has(&found, SEARCH_BY_ALL)))
+    fn add_mention(&mut self, path: &Path) {
+        let absent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+        let Some(place) = path.canonicalize().ok().or_else(absent) else { return };
+        if place.is_file() {
+            [path, &place]
+                .iter()
+                .filter_map(|it| it.parent())
+                .for_each(|it| self.add_installation(it));
+        }
+        // A word such as `..` names no particular file.
+        if self.is_particular(&place) && !self.directory.starts_with(&place) {
+            self.mentioned.push(place);
+        }
+    }
+
+    /// Adds a directory of programs with their libraries, such as those of a virtual environment.
+    fn add_installation(&mut self, programs: &Path) {
+        let Ok(programs) = programs.canonicalize() else { return };
+        let Some(prefix) = programs.parent().filter(|_| !self.is_software(&programs)) else {
+            return;
         };
-        let mut around = self.readable.iter().filter(|root| path.starts_with(root));
-        if is_named || has(found, READ_BY_ALL) && around.any(is_open) {
+        if programs.ends_with(SHIMS) && self.is_particular(prefix) {
+            self.software.push(prefix.to_owned());
+        } else if programs.ends_with("bin") {
+            self.software.extend(INSTALLATION.iter().map(|name| prefix.join(name)));
+            self.software.push(programs.clone());
+            editable_packages(prefix).iter().for_each(|it| self.add_library(it));
+            if programs.join("rustup").exists() {
+                self.add_library(&prefix.with_file_name(".rustup"));
+            }
+            // A virtual environment links to its interpreter.
+            if let Ok(python) = programs.join("python").canonicalize() {
+                self.add_installation(python.parent().unwrap_or(&programs));
+            }
+        }
+    }
+
+    fn add_library(&mut self, path: &Path) {
+        let place =
+            self.directory.join(path).canonicalize().ok().filter(|it| self.is_particular(it));
+        self.readable.extend(place);
+    }
+
+    /// Returns false for directories that contain all kinds of files: the home, temporary ones, and those around them.
+    fn is_particular(&self, place: &Path) -> bool {
+        let general = ["/tmp", "/var/tmp", "/home"].map(Path::new);
+        !general.into_iter().chain(self.home.as_deref()).any(|it| it.starts_with(place))
+    }
+
+    /// Returns true for a file of an installed program.
+    pub(super) fn is_software(&self, place: &Path) -> bool {
+        self.software.iter().any(|root| place.starts_with(root))
+    }
+
+    /// Returns true for a path that programs create again when they need it.
+    pub(super) fn is_cache(&self, place: &Path) -> bool {
+        let is_wanted = |cache: &Path| {
+            self.mentioned.iter().chain([&self.directory]).any(|it| it.starts_with(cache))
+        };
+        let cache = self.home.as_ref().map(|home| home.join(".cache"));
+        system::is_python_cache(place)
+            || cache.is_some_and(|it| place.starts_with(&it) && !is_wanted(&it))
+    }
+
+    /// Checks that the bytes of a file, or the names in a directory, may be sent.
+    pub(super) fn check_content(&self, place: &Path) -> Result<(), OnlyHere> {
+        let has = |at: &Path, mode| Status::at(at).is_some_and(|found| found.mode & mode != 0);
+        let is_open = |root: &PathBuf| {
+            let mut inside =
+                place.ancestors().skip(1).take_while(|at| at.starts_with(root) && at != root);
+            place.starts_with(root) && inside.all(|at| has(at, SEARCH_BY_ALL))
+        };
+        let mut roots = self.software.iter().chain(&self.readable).chain(&self.mentioned);
+        let is_named = place == self.directory || self.named.iter().any(|at| place.starts_with(at));
+        let name = place.file_name().unwrap_or_default().as_bytes();
+        let is_secret = SECRET_FILES.iter().any(|start| name.starts_with(start.as_bytes()));
+        if is_named || !is_secret && has(place, READ_BY_ALL) && roots.any(is_open) {
             return Ok(());
         }
+        let place = printable(&place.to_string_lossy());
         Err(OnlyHere(format!(
-            "it reads {}, which mesh does not send to other members (--share allows it)",
-            path.display()
+            "it asked for {place}, which mesh does not send to other members (--share allows it)"
         )))
     }
+
+    /// Checks that the size, owner and times of a file may be sent.
+    pub(super) fn check_metadata(&self, file: &Path) -> Result<(), OnlyHere> {
+        match file.parent().map(|directory| self.check_content(directory)) {
+            Some(Ok(())) => Ok(()),
+            _ => self.check_content(file),
+        }
+    }
+
+    /// Returns true if a member may change a path that no earlier run has changed. It may create what the words name,
+    /// and new files in the project below the working directory. It may replace only files there that the words name.
+    pub(super) fn may_change(&self, place: &Path) -> bool {
+        let is_visible_in = |directory: &PathBuf| {
+            let below = place.strip_prefix(directory);
+            below.is_ok_and(|below| !below.iter().any(|step| step.as_bytes().starts_with(b".")))
+        };
+        let is_near = self.is_particular(&self.directory) && is_visible_in(&self.directory);
+        match place.symlink_metadata() {
+            _ if system::is_python_cache(place) => is_near,
+            Ok(_) => {
+                place.starts_with(&self.directory) && self.mentioned.iter().any(|it| it == place)
+            }
+            Err(_) => is_near || !system::owns(place) && self.mentioned.iter().any(is_visible_in),
+        }
+    }
+}
+
+/// Returns the directories that `.pth` files add to an installation of Python (`pip install -e`).
+fn editable_packages(prefix: &Path) -> Vec<PathBuf> {
+    let entries = |directory: PathBuf| {
+        directory.read_dir().into_iter().flatten().flatten().map(|it| it.path())
+    };
+    let files =
+        entries(prefix.join("lib")).flat_map(|version| entries(version.join("site-packages")));
+    let files = files.filter(|file| file.extension().is_some_and(|it| it == "pth"));
+    let texts = Vec::from_iter(files.filter_map(|file| std::fs::read_to_string(file).ok()));
+    texts
+        .iter()
+        .flat_map(|text| text.lines())
+        .filter(|line| line.starts_with('/'))
+        .map(PathBuf::from)
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs::{self, Permissions};
-
     use super::*;
 
     #[test]
@@ -130,40 +267,5 @@ mod tests {
         for (name, value) in [("PWD", "/tmp"), ("PATH", "/bin"), ("URL", "https://host/a@b")] {
             assert!(!is_secret(name, value), "{name}");
         }
-    }
-
-    #[test]
-    fn only_files_of_the_project_or_named_ones_are_sent() {
-        let place = tempfile::tempdir().unwrap();
-        let place = place.path().canonicalize().unwrap();
-        for path in ["project/src/a", "project/secret", "home/.ssh/key", "home/data", "env/lib/m"] {
-            let path = place.join(path);
-            fs::create_dir_all(path.parent().unwrap()).unwrap();
-            fs::write(&path, "").unwrap();
-            fs::set_permissions(&path, Permissions::from_mode(0o644)).unwrap();
-        }
-        fs::create_dir(place.join("project/.git")).unwrap();
-        let secret = place.join("project/secret");
-        fs::set_permissions(&secret, Permissions::from_mode(0o600)).unwrap();
-        let directory = place.join("project/src");
-        let mut rules = Sharing::new(&directory, &[]);
-        let is_sent = |rules: &Sharing, path: &str| {
-            let path = place.join(path);
-            rules.check(&path, &fs::metadata(&path).unwrap()).is_ok()
-        };
-        assert!(is_sent(&rules, "project/src/a"));
-        fs::set_permissions(&directory, Permissions::from_mode(0o700)).unwrap();
-        assert!(!is_sent(&rules, "project/src/a"), "in a private directory");
-        for path in ["project/secret", "home/.ssh/key", "home/data", "env/lib/m"] {
-            assert!(!is_sent(&rules, path), "{path}");
-        }
-        let words = ["cat", "../secret", "../../home"].map(OsString::from);
-        let with_words = rules.with_words(&words, &directory);
-        assert!(is_sent(&with_words, "project/secret"));
-        assert!(!is_sent(&with_words, "home/data"));
-        let shared = Sharing::new(&directory, &["../../home/.ssh".into()]);
-        assert!(is_sent(&shared, "home/.ssh/key") && !is_sent(&shared, "home/data"));
-        rules.add_installation_of(&place.join("env/bin/python3"));
-        assert!(is_sent(&rules, "env/lib/m"));
     }
 }

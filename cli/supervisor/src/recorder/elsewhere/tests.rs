@@ -1,14 +1,17 @@
-//! Reports of members, honest and dishonest ones.
+//! Queries and reports of members, honest and dishonest ones.
 
 use std::fs;
+use std::os::unix::fs::{PermissionsExt, symlink};
 
+use mesh_protocol::name::ValueName;
 use mesh_protocol::thunk::Usage;
 use mesh_protocol::tree::Tree;
 use mesh_store::StoreOptions;
 use mesh_tests::Fuzz;
 
+use super::view::Answer;
 use super::*;
-use crate::recorder::changes::Change;
+use crate::recorder::{RecordOptions, RecordedCommand};
 
 /// A command `sort in > out`, and a member that may report anything about it.
 struct Bench {
@@ -22,20 +25,40 @@ impl Bench {
     fn new() -> Self {
         let place = tempfile::tempdir().unwrap();
         let directory = place.path().join("work");
-        fs::create_dir(&directory).unwrap();
+        for path in [
+            "work/.git/config",
+            "work/secret",
+            "work/named",
+            "work/closed/a",
+            "work/.env",
+            "keys/key",
+            "shared/a",
+            "env/lib/m",
+            "env/bin/tool",
+        ] {
+            let path = place.path().join(path);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "hidden").unwrap();
+        }
+        for path in ["work/secret", "work/named", "work/closed", "shared/a"] {
+            fs::set_permissions(place.path().join(path), PermissionsExt::from_mode(0o700)).unwrap();
+        }
+        symlink("../keys", directory.join("link")).unwrap();
         fs::write(directory.join("in"), "b\na\n").unwrap();
         fs::write(place.path().join("other"), "other").unwrap();
         let home = place.path().join("home");
         let store = Store::open(StoreOptions::new(home.join("store"))).unwrap();
-        let planner = RemotePlanner::new(store.clone(), &home, &directory, &[]).unwrap();
+        let planner =
+            RemotePlanner::new(store.clone(), &home, &directory, &["../shared".into()]).unwrap();
         let command = RecordedCommand {
-            words: ["sh", "-c", "sort in > out"].map(OsString::from).to_vec(),
+            words: ["sh", "-c", "sort in > out", "named", "..", "../env/bin/tool"]
+                .map(OsString::from)
+                .to_vec(),
             directory: directory.clone(),
             environment: BTreeMap::new(),
             compares_times: false,
         };
         let own = [(directory.join("in"), Use::Read), (directory.join("out"), Use::Written)];
-        let own = own.map(|(path, used)| (path, used.into()));
         let prediction = Prediction { common: Arc::default(), own: own.into() };
         let command = planner.plan(command, &prediction, RecordOptions::default()).unwrap();
         Self { recorder: Recorder::new(store.clone(), &home), place, store, command }
@@ -45,9 +68,14 @@ impl Bench {
         self.place.path().join(path)
     }
 
+    fn ask(&mut self, path: &str, used: Use) -> Option<Answer> {
+        let query = Query { path: self.path(path).into(), used, has_neighbours: true };
+        Answer::decode(&self.command.answer(&query.encode().unwrap()))
+    }
+
     /// Returns the report of a member that did what the command says.
     fn report(&self) -> Report {
-        let seen = Observation::of(&self.path("work/in")).with_content(Digest::of(b""));
+        let seen = Observation::of(&self.path("work/in")).with_content(Digest::of(b"b\na\n"));
         let content = self.store.put_bytes(b"a\nb\n").unwrap();
         Report {
             seen: [(self.path("work/in").into(), seen)].into(),
@@ -98,13 +126,24 @@ fn a_member_changes_only_files_that_the_command_changes() {
     };
     let content = bench.store.put_bytes(b"evil").unwrap();
     let out = OsString::from(bench.path("work/out"));
-    refuse("another file", &|report| {
-        let change = Change::of_new_file(content, 0o644);
-        report.changes.insert(bench.path("other").into(), change);
-    });
-    refuse("a way up", &|report| {
-        let change = Change::of_new_file(content, 0o644);
-        report.changes.insert(bench.path("work/out/../../other").into(), change);
+    for path in [
+        "other",
+        "new",
+        "work/out/../../other",
+        "work/secret",
+        "work/.git/hook",
+        "work/.rc",
+        "work/link/new",
+        "env/bin/tool",
+    ] {
+        refuse(path, &|report| {
+            drop(
+                report.changes.insert(bench.path(path).into(), Change::of_new_file(content, 0o644)),
+            )
+        });
+    }
+    refuse("a removal", &|report| {
+        drop(report.changes.insert(bench.path("work/secret").into(), Change::Removed))
     });
     refuse("the rights of another user", &|report| {
         report.changes.insert(out.clone(), Change::of_new_file(content, 0o4755));
@@ -118,6 +157,48 @@ fn a_member_changes_only_files_that_the_command_changes() {
     });
     refuse("a refused change", &|report| report.refused.push(bench.path("other").into()));
     refuse("a doubt", &|report| report.doubt = Some("the moon".to_owned()));
+}
+
+#[test]
+fn a_member_gets_only_files_of_the_project_or_named_ones() {
+    let mut bench = Bench::new();
+    for path in ["work/in", "work/named", "shared/a", "env/lib/m"] {
+        let sent = Vec::from_iter(bench.ask(path, Use::Read).unwrap().inline.into_values());
+        assert_eq!(sent, [fs::read(bench.path(path)).unwrap()], "{path}");
+    }
+    let through_proc = format!("/proc/self/root{}", bench.path("keys/key").display());
+    for path in ["/proc/self/environ", &through_proc, "/dev/zero"] {
+        assert_eq!(bench.ask(path, Use::Read).unwrap().view.entries.len(), 1, "{path}");
+    }
+    assert!(bench.ask("keys/absent", Use::Read).unwrap().view.listings.is_empty());
+    let files = [
+        "work/secret",
+        "work/closed/a",
+        "work/.env",
+        "other",
+        "keys/key",
+        "work/link/key",
+        "work/../keys/key",
+    ];
+    let others = [("keys", Use::Listed), ("work/closed", Use::Listed), ("keys/key", Use::Exists)];
+    for (path, used) in files.map(|path| (path, Use::Read)).into_iter().chain(others) {
+        bench.command.refusal = None;
+        assert!(bench.ask(path, used).is_none(), "{path}");
+        assert!(bench.ask("work/in", Use::Read).is_none(), "after {path}");
+        assert!(bench.adopt(&bench.report()).unwrap_err().0.contains("--share"), "{path}");
+    }
+}
+
+#[test]
+fn damaged_queries() {
+    let command = Mutex::new(Bench::new().command);
+    let query =
+        Query { path: "/usr/../absent/./a".into(), used: Use::Listed, has_neighbours: false };
+    Fuzz::new("query").with([query.encode().unwrap()]).run(|bytes| {
+        let mut command = command.lock().unwrap();
+        command.refusal = None;
+        !command.answer(bytes).is_empty()
+    });
 }
 
 #[test]

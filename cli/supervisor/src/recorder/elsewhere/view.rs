@@ -1,91 +1,131 @@
-//! Facts about the files of the requester's machine that its sandbox elsewhere cannot have.
+//! Views: what a sandbox knows about the files of the requester's machine, and how it asks for more.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs::Metadata;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use mesh_protocol::codec::Format;
-use rustix::fs::{Access, AtFlags, CWD, Timespec, Timestamps};
+use mesh_protocol::codec::{self, CodecError, Format, Message};
+use mesh_protocol::limits;
+use mesh_protocol::name::Digest;
+use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 
-use crate::watch::MetadataChange;
+use super::Use;
+use crate::recorder::observation::{LINK, Status};
 
-/// Maximum size of a description, in bytes.
-const VIEW_BYTES_MAX: u64 = 64 << 20;
+/// Maximum size of a file whose content is part of an answer. Workers fetch larger ones, and keep them.
+pub(super) const INLINE_BYTES: u64 = 64 << 10;
 
-pub(super) const VIEW: Format = Format { magic: *b"\x89MVIEW\0\x01", bytes_max: VIEW_BYTES_MAX };
-
-/// Description of files and directories, and of the user.
+/// Part of the requester's file system, by paths without links.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub(super) struct View {
-    /// User and group of the command.
-    pub(super) user: (u32, u32),
-    /// Names in directories, in the order in which the machine lists them.
-    pub(super) order: BTreeMap<OsString, Vec<OsString>>,
-    pub(super) files: BTreeMap<OsString, FileView>,
-    /// A random number if the command runs tests. Its thunk succeeds whatever their verdicts are, so no memo may know it.
-    pub(super) test_run: Option<u64>,
+    /// Files, directories and links; `None` where nothing exists.
+    pub(super) entries: BTreeMap<OsString, Option<Entry>>,
+    pub(super) listings: BTreeMap<OsString, Listing>,
+    pub(super) contents: BTreeMap<OsString, Digest>,
 }
 
-/// Metadata of a file or directory.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub(super) struct FileView {
-    mode: u32,
-    owner: (u32, u32),
-    links: u64,
-    /// Modification time, if the result depends on it.
-    pub(super) modified: Option<(i64, i64)>,
-    /// The command may write to it.
-    pub(super) is_writable: bool,
+impl Message for View {
+    const FORMAT: Format = Format { magic: *b"\x89MVIEW\0\x02", bytes_max: 64 << 20 };
 }
 
-impl FileView {
-    pub(super) fn of(path: &Path, found: &Metadata, has_time: bool) -> Self {
-        Self {
-            mode: found.mode() & 0o7777,
-            owner: (found.uid(), found.gid()),
-            // Directories have one for each directory inside.
-            links: if found.is_dir() { 1 } else { found.nlink() },
-            modified: has_time.then(|| (found.mtime(), found.mtime_nsec())),
-            is_writable: rustix::fs::access(path, Access::WRITE_OK).is_ok(),
+/// Names and kinds in a directory, with `.` and `..`, in the order in which the requester's machine lists them.
+pub(super) type Listing = Vec<(OsString, u8)>;
+
+/// Metadata of a file, directory or link.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) status: Status,
+    /// Permissions that give its owner the rights that the requester's user has.
+    pub(super) sandbox_mode: u32,
+    /// Text of a link.
+    pub(super) target: Option<OsString>,
+}
+
+impl Entry {
+    /// Describes what this machine has at a path.
+    pub(super) fn at(path: &Path) -> Option<Self> {
+        let status = Status::at(path)?;
+        if status.kind == LINK {
+            let target = Some(path.read_link().ok()?.into());
+            return Some(Self { status, sandbox_mode: status.mode, target });
         }
+        let rights = [Access::READ_OK, Access::WRITE_OK, Access::EXEC_OK].into_iter();
+        let rights = rights.filter(|right| rustix::fs::access(path, *right).is_ok());
+        let sandbox_mode =
+            rights.fold(status.mode & 0o1077, |mode, right| mode | right.bits() << 6);
+        Some(Self { status, sandbox_mode, target: None })
+    }
+
+    /// Returns true if the requester's user has a right, such as `S_IRUSR`.
+    pub(super) fn allows(&self, right: u32) -> bool {
+        self.sandbox_mode & right != 0
     }
 }
 
 impl View {
-    /// Adds the files of another view.
-    pub(super) fn extend(&mut self, other: Self) {
-        (self.user, self.test_run) = (other.user, other.test_run);
-        self.order.extend(other.order);
-        self.files.extend(other.files);
-    }
-
-    /// Gives files that the command may change the times that they have on the machine.
-    pub(super) fn set_times(&self) {
-        // Inner paths first, because nothing changes in a directory afterwards.
-        for (path, file) in self.files.iter().rev() {
-            if let Some((seconds, nanoseconds)) = file.modified {
-                let time = Timespec { tv_sec: seconds, tv_nsec: nanoseconds };
-                let times = Timestamps { last_access: time, last_modification: time };
-                // All others are read-only here.
-                let _ = rustix::fs::utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW);
+    /// Adds what only the other view knows.
+    pub(super) fn complete(&mut self, other: Self) {
+        fn add<T>(known: &mut BTreeMap<OsString, T>, other: BTreeMap<OsString, T>) {
+            for (path, value) in other {
+                known.entry(path).or_insert(value);
             }
         }
+        add(&mut self.entries, other.entries);
+        add(&mut self.listings, other.listings);
+        add(&mut self.contents, other.contents);
     }
 
-    /// Returns what stat(2) tells about a path on the machine, as far as it differs from the sandbox. The command owns
-    /// all files that it creates.
-    pub(super) fn change(&self, path: &Path, is_own: bool) -> MetadataChange {
-        match self.files.get(path.as_os_str()) {
-            Some(file) if !is_own => MetadataChange {
-                mode: Some(file.mode),
-                owner: file.owner,
-                links: (file.links > 1).then_some(file.links),
-                modified: file.modified,
-            },
-            _ => MetadataChange { owner: self.user, ..MetadataChange::default() },
+    /// Returns what is at a path, or `None` if that is unknown.
+    pub(super) fn entry(&self, place: &Path) -> Option<Option<&Entry>> {
+        if let Some(known) = self.entries.get(place.as_os_str()) {
+            return Some(known.as_ref());
         }
+        let (listing, name) = (self.listings.get(place.parent()?.as_os_str())?, place.file_name()?);
+        listing.iter().all(|(other, _)| other != name).then_some(None)
+    }
+}
+
+/// Question of a sandbox. It may come from a dishonest member.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Query {
+    pub(super) path: OsString,
+    pub(super) used: Use,
+    /// True to describe the other files of its directory, too.
+    pub(super) has_neighbours: bool,
+}
+
+impl Message for Query {
+    const FORMAT: Format =
+        Format { magic: *b"\x89MPATH\0\x01", bytes_max: 2 * limits::PATH_BYTES as u64 };
+}
+
+/// Answer of the requester.
+#[derive(Debug, Default)]
+pub(super) struct Answer {
+    pub(super) view: View,
+    /// Contents of the small files.
+    pub(super) inline: BTreeMap<Digest, Vec<u8>>,
+}
+
+impl Answer {
+    const HEAD: Format = Format { magic: *b"\x89MANSWR\x01", bytes_max: limits::ANSWER_BYTES / 2 };
+
+    /// Encodes the length of the head, the head with the view and the digests, and then the contents.
+    pub(super) fn encode(&self) -> Result<Vec<u8>, CodecError> {
+        let head = codec::encode(Self::HEAD, &(&self.view, Vec::from_iter(self.inline.keys())))?;
+        let mut bytes = [&(head.len() as u32).to_le_bytes(), &head[..]].concat();
+        self.inline.values().for_each(|content| bytes.extend(content));
+        Ok(bytes)
+    }
+
+    /// Decodes an answer. Returns `None` for a refusal, which is empty.
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (length, mut rest) = bytes.split_first_chunk()?;
+        let head = rest.split_off(..u32::from_le_bytes(*length) as usize)?;
+        let (view, digests): (View, Vec<Digest>) = codec::decode(Self::HEAD, head).ok()?;
+        let content =
+            |digest: Digest| Some((digest, rest.split_off(..digest.length as usize)?.to_vec()));
+        Some(Self { view, inline: digests.into_iter().map(content).collect::<Option<_>>()? })
     }
 }

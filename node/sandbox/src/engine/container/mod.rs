@@ -149,7 +149,7 @@ impl ContainerLauncher {
         user: &JobUser,
     ) -> Result<(SandboxSpec, OwnedFd, Places), StepError> {
         adopt_orphans()?;
-        let spec = ipc::read_spec(&mut job.spec).step("read the work order")?;
+        let spec = job.read_spec()?;
         let root = root::lay_out(&spec, &mut job.spec, user)?;
         let input = spec.stdin.as_deref().unwrap_or("/dev/null");
         let stdin = rustix::fs::open(input, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());

@@ -44,19 +44,31 @@ pub(super) struct JobFds {
     pub(super) spec: File,
     pub(super) stdout: OwnedFd,
     pub(super) stderr: OwnedFd,
+    pipes: Option<[OwnedFd; 2]>,
 }
 
 impl JobFds {
     /// Returns `None` if the number of descriptors is wrong.
-    pub(super) fn new(fds: Vec<OwnedFd>) -> Option<Self> {
-        let [socket, spec, stdout, stderr] = <[OwnedFd; 4]>::try_from(fds).ok()?;
-        Some(Self { socket, spec: File::from(spec), stdout, stderr })
+    pub(super) fn new(mut fds: Vec<OwnedFd>) -> Option<Self> {
+        let pipes = fds.split_off(fds.len().min(4)).try_into().ok();
+        let [socket, spec, stdout, stderr] = fds.try_into().ok()?;
+        Some(Self { socket, spec: File::from(spec), stdout, stderr, pipes })
     }
 
     /// Returns the descriptors in the order in which they are sent.
-    pub(super) fn fds(&self) -> [BorrowedFd<'_>; 4] {
-        let Self { socket, spec, stdout, stderr } = self;
-        [socket.as_fd(), spec.as_fd(), stdout.as_fd(), stderr.as_fd()]
+    pub(super) fn fds(&self) -> Vec<BorrowedFd<'_>> {
+        let Self { socket, spec, stdout, stderr, pipes } = self;
+        let always = [socket.as_fd(), spec.as_fd(), stdout.as_fd(), stderr.as_fd()];
+        always.into_iter().chain(pipes.iter().flatten().map(AsFd::as_fd)).collect()
+    }
+
+    /// Reads the spec, and adds the pipes to it. They have to stay open until the program starts.
+    pub(super) fn read_spec(&mut self) -> Result<SandboxSpec, StepError> {
+        let mut spec = ipc::read_spec(&mut self.spec).step("read the work order")?;
+        if let Some(pipes) = &self.pipes {
+            crate::query::pass_on(pipes, &mut spec.environment).step("pass on the pipes")?;
+        }
+        Ok(spec)
     }
 }
 
@@ -87,7 +99,7 @@ pub(super) fn run(source: JobSource, context: &InitContext<'_>) -> ! {
 
 fn run_job(source: JobSource, context: &InitContext<'_>) -> Result<(), Errno> {
     let begun = begin(context);
-    let job = match source {
+    let mut job = match source {
         JobSource::Job(job) => job,
         JobSource::Awaited(socket) => {
             let received = ipc::receive::<()>(&socket)?;
@@ -95,19 +107,17 @@ fn run_job(source: JobSource, context: &InitContext<'_>) -> Result<(), Errno> {
             job
         }
     };
-    let JobFds { socket, mut spec, stdout, stderr } = job;
+    let prepared = begun.and_then(|score| Ok((prepare(&mut job, context)?, score)));
+    let JobFds { socket, stdout, stderr, .. } = job;
     let failed = |error| ipc::send(&socket, &SandboxEvent::Failed(error), &[]);
-    let prepared = begun.and_then(|score| {
-        let (spec, stdin) = prepare(&mut spec, context)?;
-        Ok((spec, [stdin, stdout, stderr], score))
-    });
-    let (spec, streams, score) = match prepared {
+    let ((spec, stdin), score) = match prepared {
         Ok(prepared) => prepared,
         Err(error) => return failed(error),
     };
     if ipc::receive::<()>(&socket)?.is_none() {
         return Ok(());
     }
+    let streams = [stdin, stdout, stderr];
     match Init::start(&spec, context, &score, &streams) {
         Ok(init) => init.finish(&socket, &spec),
         Err(error) => failed(error),
@@ -133,10 +143,10 @@ fn begin(context: &InitContext<'_>) -> Result<OomScore, StepError> {
 
 /// Builds the sandbox. Returns its spec and the standard input of the program.
 fn prepare(
-    file: &mut File,
+    job: &mut JobFds,
     context: &InitContext<'_>,
 ) -> Result<(SandboxSpec, OwnedFd), StepError> {
-    let spec = ipc::read_spec(file).step("read the work order")?;
+    let spec = job.read_spec()?;
     context
         .group
         .bound(spec.memory_bytes, spec.processes)
@@ -152,7 +162,7 @@ fn prepare(
     };
     let stored = spec.stdin.as_ref().map(|path| open(&format!("{}/{path}", namespaces::STORE)));
     let stored = stored.transpose()?;
-    rootfs::build(&spec, file)?;
+    rootfs::build(&spec, &mut job.spec)?;
     let stdin = stored.map_or_else(|| open("/dev/null"), Ok)?;
     Ok((spec, stdin))
 }

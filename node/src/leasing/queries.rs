@@ -1,0 +1,218 @@
+//! Queries: a running job asks its requester for inputs that its thunk does not name.
+//!
+//! ```text
+//!   job ──pipes──▶ worker's node ──one stream per job──▶ requester's node ──socket──▶ the command that wants the thunk
+//! ```
+//!
+//! A stream begins with a frame that has the name of the thunk. Queries and answers then alternate.
+//!
+//! Goals: only a command that waits for the thunk answers; a job whose query is lost fails as on a lost machine, and is
+//! requeued. Non-goal: understanding queries. The command decides what it reveals.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io::{self, Read};
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use mesh_protocol::codec::Message;
+use mesh_protocol::limits;
+use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::time::Span;
+use mesh_sandbox::query::JobRequest;
+use mesh_store::Store;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::UnixStream;
+use tokio::net::unix::pipe;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::frame;
+use crate::in_place::in_place;
+use crate::net::served_streams::ServedStreams;
+use crate::net::{BoxStream, ByteStream, Network, Service};
+use crate::transfer::{Sources, Transfers};
+
+/// Size of the pieces in which a job receives an object.
+const PIECE_BYTES: usize = 1 << 20;
+
+/// A query, and the channel for its answer.
+type Pending = (Vec<u8>, oneshot::Sender<Vec<u8>>);
+
+/// The commands of this machine that answer, by thunk.
+type Answerers = BTreeMap<ThunkName, Vec<mpsc::Sender<Pending>>>;
+
+/// Both ends of queries in one node; clones share them.
+#[derive(Clone)]
+pub(crate) struct Queries {
+    store: Store,
+    network: Arc<dyn Network>,
+    transfers: Transfers,
+    answerers: Arc<Mutex<Answerers>>,
+    served: ServedStreams,
+}
+
+/// The node's ends of the pipes of a job.
+pub(super) struct JobPipes {
+    requests: pipe::Receiver,
+    replies: pipe::Sender,
+}
+
+impl JobPipes {
+    /// Creates the pipes. Also returns the job's ends.
+    pub(super) fn new() -> io::Result<(Self, [OwnedFd; 2])> {
+        let ((replies, reading), (writing, requests)) = (pipe::pipe()?, pipe::pipe()?);
+        Ok((Self { requests, replies }, [reading.into_blocking_fd()?, writing.into_blocking_fd()?]))
+    }
+}
+
+impl Queries {
+    pub(super) fn new(store: Store, network: Arc<dyn Network>, transfers: Transfers) -> Self {
+        let served = ServedStreams::new(limits::QUERY_STREAMS_PER_PEER, limits::QUERY_STREAMS);
+        Self { store, network, transfers, answerers: Arc::default(), served }
+    }
+
+    /// Fulfils the requests of a job, until one fails.
+    pub(super) async fn serve_job(
+        &self,
+        requester: PeerId,
+        thunk: ThunkName,
+        JobPipes { mut requests, mut replies }: JobPipes,
+    ) -> io::Result<Infallible> {
+        let mut stream = None;
+        while let Some(request) = frame::read(&mut requests, limits::QUERY_BYTES, Span::MAX).await?
+        {
+            let replied = match JobRequest::decode(&request).map_err(io::Error::other)? {
+                JobRequest::Ask(query) => {
+                    let answer = self.ask(requester, thunk, &mut stream, query).await?;
+                    frame::send(&mut replies, &answer, Span::MAX).await
+                }
+                JobRequest::Fetch(names) => {
+                    let sources = Sources::only(requester);
+                    let fetch = self.transfers.fetch(names, &sources);
+                    let fetched = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await?;
+                    fetched.map(drop).map_err(io::Error::other)
+                }
+                JobRequest::Read(name) => self.copy(name, &mut replies).await,
+            };
+            match replied {
+                Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
+                replied => replied?,
+            }
+        }
+        // The job has ended, and the engine reports how.
+        std::future::pending().await
+    }
+
+    async fn ask(
+        &self,
+        requester: PeerId,
+        thunk: ThunkName,
+        stream: &mut Option<BoxStream>,
+        query: Vec<u8>,
+    ) -> io::Result<Vec<u8>> {
+        if requester == self.network.own() {
+            return self.ask_command(thunk, query).await;
+        }
+        let stream = match stream {
+            Some(stream) => stream,
+            None => {
+                let opened = self.network.open(requester, Service::Queries).await;
+                let stream = stream.insert(opened.map_err(io::Error::other)?);
+                frame::send(stream, thunk.to_string().as_bytes(), limits::LINK_PATIENCE).await?;
+                stream
+            }
+        };
+        exchange(stream, &query).await
+    }
+
+    async fn copy(&self, name: ValueName, to: &mut pipe::Sender) -> io::Result<()> {
+        let mut object =
+            in_place(|| self.store.open_checked(name.digest())).map_err(io::Error::other)?;
+        let mut piece = vec![0; PIECE_BYTES];
+        loop {
+            match in_place(|| object.read(&mut piece))? {
+                0 => return Ok(()),
+                length => to.write_all(&piece[..length]).await?,
+            }
+        }
+    }
+
+    /// Serves the stream of a worker's job in a new task.
+    pub(crate) fn serve_worker(&self, peer: PeerId, stream: BoxStream) {
+        let Some(slot) = self.served.acquire(peer) else {
+            return tracing::debug!(%peer, "refusing a stream of queries: there are too many");
+        };
+        let queries = self.clone();
+        tokio::spawn(async move {
+            if let Err(error) = queries.forward(stream).await {
+                tracing::debug!(%peer, %error, "cannot answer a query");
+            }
+            drop(slot);
+        });
+    }
+
+    async fn forward(&self, mut stream: BoxStream) -> io::Result<()> {
+        let name = frame::read(&mut stream, limits::QUERY_BYTES, limits::LINK_PATIENCE).await?;
+        let thunk =
+            String::from_utf8_lossy(&name.unwrap_or_default()).parse().map_err(io::Error::other)?;
+        self.answerer(thunk)?;
+        while let Some(query) = frame::read(&mut stream, limits::QUERY_BYTES, Span::MAX).await? {
+            let answer = self.ask_command(thunk, query).await?;
+            frame::send(&mut stream, &answer, limits::LINK_PATIENCE).await?;
+        }
+        Ok(())
+    }
+
+    async fn ask_command(&self, thunk: ThunkName, query: Vec<u8>) -> io::Result<Vec<u8>> {
+        let (sender, answer) = oneshot::channel();
+        self.answerer(thunk)?.send((query, sender)).await.map_err(|_| unanswered())?;
+        answer.await.map_err(|_| unanswered())
+    }
+
+    fn answerer(&self, thunk: ThunkName) -> io::Result<mpsc::Sender<Pending>> {
+        self.answerers().get(&thunk).and_then(|all| all.first().cloned()).ok_or_else(unanswered)
+    }
+
+    /// Sends `welcome` to a command of this machine, and then the queries of a thunk, until it disconnects.
+    pub(crate) async fn serve_command(
+        self,
+        thunk: ThunkName,
+        mut stream: UnixStream,
+        welcome: Vec<u8>,
+    ) {
+        let (sender, mut queries) = mpsc::channel::<Pending>(1);
+        self.answerers().entry(thunk).or_default().push(sender);
+        // After a failure, the next read ends the loop.
+        let _ = stream.write_all(&welcome).await;
+        loop {
+            let pending = tokio::select! {
+                pending = queries.recv() => pending,
+                _ = stream.read_u8() => None,
+            };
+            let Some((query, reply)) = pending else { break };
+            let Ok(answer) = exchange(&mut stream, &query).await else { break };
+            // The job may have ended.
+            let _ = reply.send(answer);
+        }
+        queries.close();
+        self.answerers().retain(|_, all| {
+            all.retain(|answerer| !answerer.is_closed());
+            !all.is_empty()
+        });
+    }
+
+    fn answerers(&self) -> MutexGuard<'_, Answerers> {
+        self.answerers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Sends a query and waits for the answer, for which a large file may have to be stored first.
+async fn exchange(stream: &mut impl ByteStream, query: &[u8]) -> io::Result<Vec<u8>> {
+    frame::send(stream, query, limits::LINK_PATIENCE).await?;
+    frame::read(stream, limits::ANSWER_BYTES, limits::FETCH_TIMEOUT).await?.ok_or_else(unanswered)
+}
+
+fn unanswered() -> io::Error {
+    io::Error::other("its requester does not answer")
+}

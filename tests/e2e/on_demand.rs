@@ -1,0 +1,127 @@
+//! A command runs on another member without any list of its inputs, and asks for them while it runs.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use mesh_tests::{Finished, MeshHome, TestMesh, finished, wait_until};
+
+/// Returns the command that runs a line of a shell on another member.
+pub(crate) fn elsewhere(
+    mesh: &MeshHome,
+    directory: &Path,
+    options: &[&str],
+    line: &str,
+) -> Command {
+    let mut command = mesh.command_with_parent(["run", "--remote-only"].iter().chain(options));
+    command.args(["--", "sh", "-c", line]).current_dir(directory);
+    command
+}
+
+fn run(mesh: &MeshHome, directory: &Path, line: &str) -> Finished {
+    finished(elsewhere(mesh, directory, &["--env-only"], line).output().unwrap())
+}
+
+fn shell(directory: &Path, line: &str) -> String {
+    finished(Command::new("sh").args(["-c", line]).current_dir(directory).output().unwrap()).ok()
+}
+
+#[test]
+fn members_share_a_result_as_long_as_their_files_agree() {
+    let (members, place) = (TestMesh::on_loopback(3), tempfile::tempdir().unwrap());
+    members.home(1).ok(["pause"]);
+    members.home(0).ok(["pause"]);
+    for (member, edit, file, counts) in [
+        (0, "echo 1 > a; echo 2 > b", "a", "1 run by n2"),
+        (1, "touch a", "a", "0 run"),
+        (0, ":", "b", "1 run by n2"),
+        (1, "echo 3 > b", "b", "1 run by n2"),
+    ] {
+        shell(place.path(), edit);
+        let done = run(members.home(member), place.path(), &format!("sort {file}"));
+        assert_eq!(done.stdout, fs::read_to_string(place.path().join(file)).unwrap());
+        assert!(done.stderr.contains(counts), "{edit}: {done:?}");
+    }
+}
+
+#[test]
+fn files_that_have_not_arrived_yet_look_as_they_do_here() {
+    let mut homes = vec![MeshHome::new(), MeshHome::new()];
+    homes.extend(MeshHome::ordinary());
+    let (members, place) = (TestMesh::of(homes, &[]), tempfile::tempdir().unwrap());
+    shell(
+        place.path(),
+        "chmod 755 .; mkdir -p d/full/a; seq 99999 > d/large; echo x > $(printf 'd/\\377'); ln -s large d/link; chmod 444 d/large",
+    );
+    for line in [
+        "tar cf - d | cksum",
+        "rmdir d/full 2>&1; mkdir e; mv -T e d/full 2>&1; rmdir e",
+        "cat d/? d/link | wc",
+        "ls /usr/share | cksum",
+    ] {
+        // The second time, the files are predicted.
+        for _ in 0..2 {
+            let done = finished(
+                elsewhere(members.home(0), place.path(), &["--no-memo"], line).output().unwrap(),
+            );
+            assert!(done.stderr.contains("run by"), "{line}: {done:?}");
+            assert_eq!(done.ok(), shell(place.path(), line), "{line}");
+        }
+    }
+    if members.count() > 2 {
+        let done =
+            run(members.home(2), place.path(), "touch d/new || cat /etc/shadow || echo denied");
+        assert!(done.stdout == "denied\n" && done.stderr.contains("run by"), "{done:?}");
+    }
+}
+
+#[test]
+fn a_private_file_stays_here_unless_it_is_shared() {
+    let (members, place) = (TestMesh::on_loopback(2), tempfile::tempdir().unwrap());
+    shell(place.path(), "mkdir work keys; echo hidden > keys/id; echo ../keys/id > work/name");
+    for (options, said) in [
+        (&[][..], "keys/id, which mesh does not send"),
+        (&["--no-memo", "--share=../keys"], "run by n1"),
+    ] {
+        let done = finished(
+            elsewhere(members.home(0), &place.path().join("work"), options, "wc -c < $(cat name)")
+                .output()
+                .unwrap(),
+        );
+        assert!(done.stdout == "7\n" && done.stderr.contains(said), "{done:?}");
+    }
+}
+
+#[test]
+fn commands_that_append_to_one_file_lose_no_line() {
+    let (members, place) = (TestMesh::on_loopback(2), tempfile::tempdir().unwrap());
+    let mut command = members.home(0).command(["xargs", "--remote-only", "echo {} >> log", ":::"]);
+    finished(command.args((1..=20).map(|it| it.to_string())).current_dir(&place).output().unwrap())
+        .ok();
+    assert_eq!(shell(place.path(), "sort -n log"), shell(place.path(), "seq 20"));
+}
+
+#[test]
+fn a_command_survives_its_worker_and_ends_with_its_requester() {
+    let (mut members, place) = (TestMesh::on_loopback(3), tempfile::tempdir().unwrap());
+    shell(place.path(), "echo late > text");
+    let start = |members: &TestMesh, line: &str| {
+        let mut command = elsewhere(members.home(0), place.path(), &[], line);
+        command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+    };
+    let runs =
+        |line: &str| Command::new("pgrep").args(["-xf", line]).output().unwrap().status.success();
+    let [long, short] = [3600, 2].map(|seconds| format!("sleep {seconds}.{}", std::process::id()));
+    let mut requester = start(&members, &long);
+    wait_until("the command to start", || runs(&long));
+    requester.kill().and_then(|()| requester.wait()).unwrap();
+    wait_until("the command to end", || !runs(&long));
+
+    members.home(2).ok(["pause"]);
+    let requester = start(&members, &format!("{short}; cat text"));
+    wait_until("the command to start", || runs(&short));
+    drop(members.take(1));
+    members.home(2).ok(["resume"]);
+    let done = finished(requester.wait_with_output().unwrap());
+    assert!(done.stdout == "late\n" && done.stderr.contains("run by n2"), "{done:?}");
+}
