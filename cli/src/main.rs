@@ -18,6 +18,7 @@ use args::{
     Args, Command, ConfigCommand, ServiceCommand, StoreCommand, ThunkCommand, ToolchainCommand,
 };
 use commands::submissions;
+use commands::submissions::deferred::Stage;
 use config::home::with_store;
 use error::CliError;
 
@@ -81,16 +82,16 @@ fn dispatch(command: Command) -> Result<u8, CliError> {
         }
         Command::Xargs(mut args) => {
             args.no_memo |= config::must_rerun();
-            return with_store(|store| commands::xargs::run(store, &args));
+            return with_store(|store| commands::xargs::run(store, &args, &mut Stage::Whole));
         }
         Command::Test(mut args) => {
             args.no_memo |= config::must_rerun();
-            return with_store(|store| commands::test::run(store, &args));
+            return with_store(|store| commands::test::run(store, &args, &mut Stage::Whole));
         }
         Command::Submit(args) => with_store(|store| submissions::submit::run(store, &args)),
         Command::Jobs(args) => with_store(|store| submissions::list(store, &args)),
-        Command::Attach(args) => submissions::result::attach(&args),
-        Command::Result(args) => submissions::result::result(&args),
+        Command::Attach(args) => return submissions::result::attach(&args),
+        Command::Result(args) => return submissions::result::result(&args),
         Command::Cancel(args) => submissions::cancel(&args),
         Command::Put(args) => with_store(|store| commands::put::run(store, &args)),
         Command::Get(args) => with_store(|store| commands::get::run(store, &args)),

@@ -54,7 +54,7 @@ const COMMANDS: &[(&str, &str)] = &[
     ("node", "node -e 'console.log(require(\"fs\").readFileSync(\"text\", \"utf8\").length)'"),
     ("convert", "convert image.ppm -resize 200% image.bmp; cat text"),
     ("ffmpeg", "ffmpeg -loglevel error -y -i image.ppm -bitexact image.png; cat text"),
-    ("git", "git hash-object text"),
+    ("git", "GIT_CONFIG_GLOBAL=/dev/null git hash-object text"),
     ("env", "env LC_ALL=C.UTF-8 TZ=Europe/Berlin sort text"),
     ("id", "id -u; cat text"),
     ("iconv", "iconv -f ISO-8859-15 -t UTF-16LE text | od -c"),

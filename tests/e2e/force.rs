@@ -306,3 +306,31 @@ fn an_input_may_be_a_nested_thunk() {
     assert!(results[0]["error"].as_str().unwrap().ends_with("more, out"), "{}", results[0]);
     assert_eq!(content(&mesh, &results[1]), "80");
 }
+
+#[test]
+fn another_member_returns_its_root_and_a_thunk_with_its_objects() {
+    let members = TestMesh::on_loopback(2);
+    let (mesh, shell) = (members.home(0), shell(members.home(0)));
+    let run = |thunk: Value| {
+        let file = mesh.home().join("thunk.json");
+        fs::write(&file, thunk.to_string()).unwrap();
+        let name = mesh.ok(["thunk", "create", file.to_str().unwrap()]);
+        mesh.ok(["force", "--slots=0", &name])
+    };
+    let listing =
+        mesh.ok(["ls", &run(script(&shell, "echo > /new", json!({"outputs": {"out": "/"}})))]);
+    assert!(
+        listing.contains("new") && listing.contains("bin") && !listing.contains("proc"),
+        "{listing}"
+    );
+
+    let beside = mesh_protocol::name::ValueName::of(b"beside\n");
+    let nested = script(&shell, "echo nested > /out", json!({}));
+    let inputs = json!({"inputs": {"/a": beside, "/b": {"source": {"thunk": nested}}}});
+    let next = script(&shell, "read a < /a; read b < /b; echo $a $b > /out", inputs);
+    let directory =
+        json!({"directories": ["/d"], "outputs": {"out": {"path": "/d", "dynamic": true}}});
+    let value =
+        run(script(&shell, &format!("echo beside > /d/file; echo '{next}' > /d/thunk"), directory));
+    assert_eq!(mesh.ok(["cat", &value]), "beside nested");
+}

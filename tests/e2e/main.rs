@@ -44,6 +44,7 @@ mod quota;
 mod random_builds;
 mod random_commands;
 mod real;
+mod real_suites;
 mod requester;
 mod rot;
 mod run;

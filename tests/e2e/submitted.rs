@@ -144,3 +144,34 @@ fn submitted_commands_succeed_fail_expire_and_are_cancelled() {
         alone.stdout == "alone\n" && alone.stderr.contains("not kept by n1: it does not share")
     );
 }
+
+#[test]
+fn items_and_tests_run_while_their_owner_is_away() {
+    let (project, mut members) = (Project::made([("in", "")]), TestMesh::on_loopback(2));
+    project.edit("mkdir items; for n in 1 2 3 4 5; do echo $n > items/$n; echo \"grep -q [1-4] data # $n\" >> suite; done; echo 1 > data; echo 'grep -q 2 data' >> suite");
+    members.home(0).ok(["pause"]);
+    let line = "seq 6 | WORD=then mesh submit -- mesh xargs -C items 'sed -i s/^/$WORD/ {} && cat {}' && mesh submit -- mesh test --json lines suite";
+    let said = shell(&project, members.home(0), line).ok();
+    assert_eq!(said.lines().count(), 2, "only the ids: {said}");
+    members.node(0).freeze();
+    wait_until("the end", || {
+        jobs(members.home(1)).as_array().unwrap().iter().all(|job| job["state"] != "running")
+    });
+    members.node(0).thaw();
+    members.home(1).ok(["pause"]);
+    project.edit("echo edited > items/3");
+    let tested = members.home(0).run(["attach"]);
+    assert_eq!(
+        (tested.code, tested.stdout.matches(r#""worker":"submitted""#).count()),
+        (Some(1), 5),
+        "{tested:?}"
+    );
+    let done = members.home(0).run(["attach"]);
+    assert_eq!(
+        (done.code, &*done.stdout),
+        (Some(1), "then1\nthen2\nthenedited\nthen4\nthen5\n"),
+        "{done:?}"
+    );
+    assert!(done.stderr.contains("3 by other members, 1 failed"), "{done:?}");
+    project.edit("grep -qx then5 items/5");
+}

@@ -8,19 +8,19 @@ use mesh_tests::{Finished, MeshHome, Project, TestMesh, binary, finished, skip, 
 use serde_json::Value;
 
 /// Result of one call, with the results of its tests by name.
-struct Tested(Finished, BTreeMap<String, Value>);
+pub(crate) struct Tested(Finished, BTreeMap<String, Value>);
 
 impl Tested {
-    fn names(&self, key: &str, value: impl Into<Value>) -> Vec<&str> {
+    pub(crate) fn names(&self, key: &str, value: impl Into<Value>) -> Vec<&str> {
         let value = value.into();
         self.1.iter().filter(|(_, test)| test[key] == value).map(|(name, _)| &**name).collect()
     }
 
-    fn failed(&self) -> Vec<&str> {
+    pub(crate) fn failed(&self) -> Vec<&str> {
         self.names("verdict", "failed")
     }
 
-    fn ran(&self) -> Vec<&str> {
+    pub(crate) fn ran(&self) -> Vec<&str> {
         self.names("cached", false)
     }
 
@@ -29,17 +29,24 @@ impl Tested {
     }
 }
 
-fn command(project: &Project, mesh: &MeshHome, line: &str) -> Command {
-    let mut command = project.command(binary());
+/// Returns a command that finds pytest and Rust.
+pub(crate) fn in_environment(project: &Project, program: impl AsRef<std::ffi::OsStr>) -> Command {
+    let mut command = project.command(program);
     let path = format!("{}/python/bin:{}", target().display(), std::env::var("PATH").unwrap());
     let rust =
         ["RUSTUP_HOME", "RUSTUP_TOOLCHAIN"].map(|name| Some((name, std::env::var_os(name)?)));
-    command.env("MESH_HOME", mesh.home()).env("PATH", path).envs(rust.into_iter().flatten());
+    command.env("PATH", path).envs(rust.into_iter().flatten());
+    command
+}
+
+fn command(project: &Project, mesh: &MeshHome, line: &str) -> Command {
+    let mut command = in_environment(project, binary());
+    command.env("MESH_HOME", mesh.home());
     command.args(["test", "--json", "--explain"]).args(line.split_whitespace());
     command
 }
 
-fn test(project: &Project, mesh: &MeshHome, line: &str) -> Tested {
+pub(crate) fn test(project: &Project, mesh: &MeshHome, line: &str) -> Tested {
     let done = finished(command(project, mesh, line).output().unwrap());
     eprintln!("mesh test {line}\n{}", done.stderr);
     let tests = done.stdout.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());

@@ -14,14 +14,16 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from ._calls import Executor, force, map
     from ._commands import run, xargs
+    from ._jobs import submit
     from ._thunk import Thunk, thunk
     from ._values import Error, File, RemoteTraceback
 
-__all__ = ["Error", "Executor", "File", "RemoteTraceback", "Thunk", "force", "map", "run", "thunk", "xargs"]
+__all__ = ["Error", "Executor", "File", "RemoteTraceback", "Thunk", "force", "map", "run", "submit", "thunk", "xargs"]
 
 _PLACES = {
     "_calls": ("Executor", "force", "map"),
     "_commands": ("run", "xargs"),
+    "_jobs": ("submit",),
     "_thunk": ("Thunk", "thunk"),
     "_values": ("Error", "File", "RemoteTraceback"),
 }

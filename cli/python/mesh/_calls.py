@@ -13,6 +13,7 @@ from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, Optio
 
 from ._engine import Call, engine, print_streams
 from ._function import Options, travel
+from ._jobs import collect
 from ._thunk import Thunk, apply
 
 Result = TypeVar("Result")
@@ -47,7 +48,9 @@ def map(
 def _start(function: Callable[..., Any], options: Options, calls: Any, environments: Any) -> List[Call]:
     if not calls:
         return []
-    return engine().submit(*travel(function, options, calls, environments))
+    prepared, items = travel(function, options, calls, environments)
+    collect(prepared, items)
+    return engine().submit(prepared, items)
 
 
 def _results(calls: List[Call], until: Optional[float] = None) -> Iterator[Any]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import atexit
 import base64
+import contextlib
 import json
 import math
 import os
@@ -22,8 +23,8 @@ from typing import Any, Deque, Dict, Iterable, List, Optional, Sequence, Tuple
 from collections import deque
 
 from . import _packages, _program, _worker
-from ._encoding import dumps
-from ._function import Files, Item, TravelFunction
+from ._chunks import ChunkWriter
+from ._function import Item, TravelFunction
 from ._notes import notes
 from ._values import Error
 
@@ -36,14 +37,14 @@ START_SHARE = 9
 #: Time without knowledge of how long a call takes, after which more calls start, in seconds.
 PATIENCE_SECONDS = 2
 
+#: Time for which the program waits for mesh when it ends, in seconds.
+END_SECONDS = 2
+
 #: Factor by which a chunk may be larger than those before.
 GROWTH = 16
 
 #: Number of times that a call may lack something in the store.
 LOSSES_MAX = 3
-
-#: Content up to this size is part of the line of JSON, in bytes.
-INLINE_BYTES = 4 << 20
 
 #: Program that starts another one, which ends when the process with the given number does, even after `kill -9`. The
 #: engine's thread starts it, and lives as long as its process.
@@ -107,13 +108,12 @@ class Engine:
         self.process: Optional["subprocess.Popen[bytes]"] = None
         self.lines = 0
         self.errors: Any = None
-        #: Names of contents that this process of mesh has stored.
-        self.stored: set[str] = set()
+        self.writer = ChunkWriter()
         #: Number of times that an environment was stored again.
         self.repairs = 0
         self.slots = len(os.sched_getaffinity(0))
         threading.Thread(target=self._run, name="mesh", daemon=True).start()
-        atexit.register(self._kill)
+        atexit.register(self._end)
 
     def submit(self, function: TravelFunction, items: Sequence[Item]) -> List[Call]:
         """Starts calls of a function."""
@@ -235,18 +235,7 @@ class Engine:
                 _settle(call, error=error)
 
     def _send_chunk(self, group: Group, calls: List[Call]) -> None:
-        function = group.function
-        files = dict(function.files)
-        for call in calls:
-            files.update(call.item.files)
-        self._store_files(files)
-        modules = sorted({name for call in calls for name in call.item.modules})
-        inputs = dict(function.environment.inputs)
-        inputs[_worker.FUNCTION] = {"source": self._source(function.content)}
-        inputs[_worker.ITEMS] = {"source": self._source(dumps((modules, [call.item.node for call in calls])))}
-        for name, file_name in files:
-            inputs[f"{_worker.FILES}/{name}/{file_name}"] = {"source": {"value": name}}
-        line = json.dumps({**function.thunk, "inputs": inputs})
+        line = self.writer.line(group.function, [call.item for call in calls])
         process = self._start_process()
         self.lines += 1
         self.chunks[self.lines] = (group, calls, self.repairs)
@@ -258,25 +247,6 @@ class Engine:
         except BrokenPipeError:
             # The reader notices the end of the process.
             pass
-
-    def _store_files(self, files: Files) -> None:
-        fresh = list(dict.fromkeys(name for name, _ in files if name not in self.stored))
-        paths_by_name = {name: path for (name, _), path in files.items()}
-        paths = [paths_by_name[name] for name in fresh]
-        for name, path, stored in zip(fresh, paths, _program.put(paths) if paths else ()):
-            if name != stored:
-                raise Error(f"{path} changed while mesh read it")
-            self.stored.add(name)
-
-    def _source(self, content: bytes) -> Dict[str, str]:
-        """Returns the source of an input with this content."""
-        name = _program.name_of(content)
-        if name in self.stored:
-            return {"value": name}
-        self.stored.add(name)
-        if len(content) > INLINE_BYTES:
-            return {"value": _program.put_content(content)}
-        return {"base64": base64.b64encode(content).decode()}
 
     def _start_process(self) -> "subprocess.Popen[bytes]":
         if self.process is None:
@@ -310,7 +280,15 @@ class Engine:
             self.process.terminate()
             self.process = None
             self.errors.close()
-            self.stored.clear()
+            self.writer = ChunkWriter()
+
+    def _end(self) -> None:
+        """Ends mesh, and waits for it, so that time(1) counts the calls."""
+        process = self.process
+        self._kill()
+        if process is not None and os.getpid() == self.pid:
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                process.wait(END_SECONDS)
 
     def _on_end(self, process: "subprocess.Popen[bytes]") -> None:
         if process is not self.process:
@@ -384,7 +362,7 @@ class Engine:
             if repairs == self.repairs:
                 self.repairs += 1
                 notes().forget_trees()
-                self.stored.clear()
+                self.writer = ChunkWriter()
                 group.function = group.function.again(is_lost=True)
             group.waiting.extendleft(reversed(calls))
         elif "status" in line and len(calls) > 1:

@@ -14,6 +14,9 @@ from ._values import Error
 #: Number of names in one call, well below the limit of the system.
 NAMES_MAX = 500
 
+#: Exit status for something that does not exist.
+NOT_FOUND = 66
+
 
 def program() -> str:
     """Returns the path of the `mesh` program: `$MESH`, or the first in `PATH`."""
@@ -34,9 +37,17 @@ def name_of(content: bytes) -> str:
     return f"V{hashlib.sha256(content).hexdigest()}-{len(content)}"
 
 
-def call(arguments: Sequence[str]) -> "subprocess.CompletedProcess[bytes]":
+def call(arguments: Sequence[str], text: str = "") -> "subprocess.CompletedProcess[bytes]":
     """Runs a command of mesh, and returns its output."""
-    return subprocess.run([program(), *arguments], stdin=subprocess.DEVNULL, capture_output=True, check=False)
+    return subprocess.run([program(), *arguments], input=text.encode(), capture_output=True, check=False)
+
+
+def output_of(arguments: Sequence[str], text: str = "") -> str:
+    """Runs a command of mesh that has to succeed, and returns its standard output."""
+    done = call(arguments, text)
+    if done.returncode != 0:
+        raise Error(done.stderr.decode(errors="replace").strip())
+    return done.stdout.decode().strip()
 
 
 def put(paths: Sequence[str]) -> List[str]:
@@ -44,10 +55,7 @@ def put(paths: Sequence[str]) -> List[str]:
     names: List[str] = []
     for start in range(0, len(paths), NAMES_MAX):
         some = [os.path.abspath(path) for path in paths[start : start + NAMES_MAX]]
-        done = call(["put", "--", *some])
-        if done.returncode != 0:
-            raise Error(done.stderr.decode(errors="replace").strip())
-        names += done.stdout.decode().split()
+        names += output_of(["put", "--", *some]).split()
     return names
 
 

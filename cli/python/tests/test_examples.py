@@ -3,11 +3,14 @@
 import importlib.util
 import runpy
 import subprocess
+import time
+from collections import Counter
 from pathlib import Path
 
 import pytest
 
 import mesh
+from mesh._program import program
 
 EXAMPLES = Path(__file__).parents[3] / "docs/examples"
 skvideo = importlib.util.find_spec("skvideo")
@@ -36,28 +39,72 @@ def frames(ffmpeg, video):
     return [line for line in subprocess.check_output(command, text=True).splitlines() if line[0] != "#"]
 
 
-def test_video(clip, ffmpeg, tmp_path, monkeypatch):
+def one_by_one(line, pieces, **options):
+    for piece in pieces:
+        subprocess.run(line.replace("{.}", Path(piece).stem).replace("{}", piece), shell=True, **options)
+
+
+def test_video(anywhere, clip, ffmpeg, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     main = runpy.run_path(str(EXAMPLES / "video/encode.py"))["main"]
-    main(clip, "parallel.mkv")
-    monkeypatch.setattr(mesh, "map", serially)
-    main(clip, "serial.mkv")
-    assert Path("parallel.mkv").read_bytes() == Path("serial.mkv").read_bytes()
-    assert len(frames(ffmpeg, "parallel.mkv")) == len(frames(ffmpeg, clip)) == 250
+    # This part of Big Buck Bunny has a single key frame.
+    subprocess.run([ffmpeg, "-i", clip.with_name("bigbuckbunny.mp4"), "-frames:v", "18", "-c", "copy", "bunny.mp4"], check=True)
+    for source, count, options in [(clip, 250, []), ("bunny.mp4", 18, ["--encoder=vpxenc", "--frames=6"])]:
+        main(source, "parallel.mkv", *options)
+        with monkeypatch.context() as patch:
+            patch.setattr(mesh, "xargs", one_by_one)
+            main(source, "serial.mkv", *options)
+        assert Path("parallel.mkv").read_bytes() == Path("serial.mkv").read_bytes()
+        assert len(frames(ffmpeg, "parallel.mkv")) == count
 
 
-def test_recognition(clip, ffmpeg, tmp_path, monkeypatch, capfd):
+@mesh.thunk
+def fibonacci(n):
+    return n if n < 2 else mesh.thunk(sum)([fibonacci(n - 1), fibonacci(n - 2)])
+
+
+def test_thunks_that_return_thunks(anywhere, capfd):
+    pages = sorted(EXAMPLES.parent.glob("s*.md"))[:3]
+    runpy.run_path(str(EXAMPLES / "word_count/count.py"))["main"](*pages)
+    words = Counter(word for page in pages for word in page.read_text().lower().split())
+    assert capfd.readouterr().out.splitlines() == [f"{number} {word}" for word, number in words.most_common(10)]
+    runpy.run_path(str(EXAMPLES / "merge_sort/sort.py"))["main"](pages[0], 100)
+    assert capfd.readouterr().out.splitlines() == sorted(pages[0].read_text().splitlines())
+    assert fibonacci(4).result() == 3
+
+
+def test_submitted_calls_run_before_anybody_waits(members, monkeypatch):
+    def stamp(number):
+        return 1 / number, time.time()
+
+    monkeypatch.setenv("MESH_HOME", members.homes[0])
+    job = mesh.submit(stamp, [1, 2, 0])
+    subprocess.run([program(), "attach", "--keep", job], check=False)
+    ended, results = time.time(), mesh.map(stamp, [2, 1, 0])
+    assert [(value, at < ended) for value, at in (next(results), next(results))] == [(0.5, True), (1, True)]
+    with pytest.raises(ZeroDivisionError):
+        next(results)
+    assert job not in members.call(0, "jobs") and mesh.submit(stamp, [1, 2]) is None
+
+
+@pytest.fixture(scope="module")
+def model(tmp_path_factory):
+    place = tmp_path_factory.mktemp("model")
     resnet = pytest.importorskip("resnet", reason="run tests/python to install what the examples need")
     try:
-        resnet.main(tmp_path)
+        resnet.main(place)
     except OSError as error:
         pytest.skip(f"the model cannot be downloaded: {error}")
+    return place
+
+
+def test_recognition(model, anywhere, clip, ffmpeg, tmp_path, monkeypatch, capfd):
     subprocess.run([ffmpeg, "-loglevel", "error", "-i", clip, "-vf", "fps=1/2", tmp_path / "%d.png"], check=True)
     main = runpy.run_path(str(EXAMPLES / "recognition/recognise.py"))["main"]
     photos = sorted(map(str, tmp_path.glob("*.png")))
-    main(tmp_path, *photos)
+    main(model, *photos)
     parallel = capfd.readouterr().out
     monkeypatch.setattr(mesh, "map", serially)
-    main(tmp_path, *photos)
+    main(model, *photos)
     assert parallel == capfd.readouterr().out
     assert "moped" in parallel and len(parallel.splitlines()) == len(photos) == 5

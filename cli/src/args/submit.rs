@@ -20,7 +20,10 @@ pub(crate) struct SubmitArgs {
     /// Time after which the job and its result are dropped, at most 30d
     #[arg(long, value_name = "TIME", default_value = "7d", value_parser = parse_span)]
     pub(crate) expires: Span,
-    /// Command with its arguments, which runs in a sandbox with the inputs that -i names
+    /// Description of the job in `mesh jobs` (default: the command or the names)
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) title: Option<String>,
+    /// `mesh xargs …`, `mesh test …`, or a command that runs in a sandbox with the inputs that -i names
     #[arg(last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
 }
@@ -35,6 +38,12 @@ pub(crate) struct ResultArgs {
     /// Write the outputs of a command even over files that have changed since the submission
     #[arg(long)]
     pub(crate) overwrite: bool,
+    /// For a job of thunks: print the names of their values as a JSON array, with null for those that failed
+    #[arg(long)]
+    pub(crate) json: bool,
+    /// This process has the directory and the environment of the submission
+    #[arg(long, hide = true)]
+    pub(crate) entered: bool,
 }
 
 #[derive(Args, Debug)]

@@ -295,10 +295,15 @@ fn is_set(variable: &str) -> bool {
     std::env::var_os(variable).is_some_and(|value| !value.is_empty())
 }
 
+/// Returns true if `MESH_REMOTE_ONLY` is set.
+pub(crate) fn is_remote_only() -> bool {
+    is_set(REMOTE_ONLY_VARIABLE)
+}
+
 /// Returns the value that `MESH_REMOTE_ONLY` implies, unless the variable is not set or there is a flag.
 fn remote_only<T>(flag: Option<T>, value: T) -> Option<Setting<T>> {
     let origin = Origin::Environment(REMOTE_ONLY_VARIABLE);
-    (flag.is_none() && is_set(REMOTE_ONLY_VARIABLE)).then_some(Setting { value, origin })
+    (flag.is_none() && is_remote_only()).then_some(Setting { value, origin })
 }
 
 fn bind(config: &Config, no_bind: Option<bool>) -> Setting<bool> {

@@ -14,7 +14,8 @@ pub(crate) mod home;
 mod setting;
 
 pub(crate) use effective::{
-    BuildFlags, BuildSettings, CALL_VARIABLES, JoinSettings, log_filter, must_rerun, name, quota,
+    BuildFlags, BuildSettings, CALL_VARIABLES, JoinSettings, is_remote_only, log_filter,
+    must_rerun, name, quota,
 };
 pub(crate) use file::{Config, ENGINE_VARIABLE};
 pub(crate) use setting::{Origin, Row, Setting};

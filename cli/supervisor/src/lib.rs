@@ -42,8 +42,8 @@ pub use process::state::memory_peak_bytes;
 pub use project::root_of;
 pub use recorder::{
     Footprint, InputChecker, Inputs, OnlyHere, Prediction, RecordOptions, RecordedCommand,
-    RecordedEnd, Recorder, RemoteCommand, RemotePlanner, SECTION_MARK, SectionInputs, Use,
-    command_of,
+    RecordedEnd, Recorder, RemoteCommand, RemotePlanner, RemoteResult, SECTION_MARK, SectionInputs,
+    Use, command_of,
 };
 pub use step::driver::{DriverOptions, ExecutionResources};
 pub use supervisor::{

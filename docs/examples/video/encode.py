@@ -1,45 +1,66 @@
 #!/usr/bin/env python3
-"""Encodes a video in parallel: encode.py INPUT OUTPUT.mkv
+"""Encodes a video in parallel, without its sound.
 
-Cuts the video at its key frames into pieces of at least two seconds, encodes each as a thunk, and joins them. A piece
-that was encoded before is not encoded again. `ffmpeg` must be in PATH, or FFMPEG its path.
+Cuts the video into pieces, encodes each on any member of the mesh, and joins them. A piece that was encoded before is
+not encoded again. `ffmpeg` must be in PATH, or FFMPEG its path.
 """
 
+import argparse
 import os
+import shlex
+import shutil
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 
 import mesh
 
-FFMPEG = os.environ.get("FFMPEG", "ffmpeg")
+FFMPEG = [os.environ.get("FFMPEG", "ffmpeg"), "-nostdin", "-loglevel", "error", "-y"]
+
+#: Commands that encode the piece {} as {.}.out. With one thread, the result does not depend on the number of cores.
+ENCODERS = {
+    "x264": f"{shlex.join(FFMPEG)} -threads 1 -i {{}} -c:v libx264 -preset veryfast -threads 1 -bitexact -f matroska {{.}}.out",
+    "vpxenc": f"{shlex.join(FFMPEG)} -threads 1 -i {{}} -f yuv4mpegpipe - | vpxenc --quiet --ivf --codec=vp8 --passes=1"
+    " --good --cpu-used=5 --threads=1 --end-usage=q --cq-level=20 --target-bitrate=100000 -o {.}.out -",
+}
 
 
 def ffmpeg(*arguments):
-    command = [FFMPEG, "-nostdin", "-loglevel", "error", "-y", *map(str, arguments)]
-    subprocess.run(command, check=True)
+    subprocess.run([*FFMPEG, *map(str, arguments)], check=True)
 
 
-def encode(piece):
-    """Returns the encoded piece."""
-    # With one thread, the result is the same on every machine.
-    ffmpeg("-i", piece, "-an", "-c:v", "libx264", "-preset", "veryfast", "-threads", 1, "-bitexact", "piece.mkv")
-    return Path("piece.mkv").read_bytes()
+def cut(source, frames, place):
+    """Cuts a video at its key frames into pieces of about two seconds, or else after each `frames` frames."""
+    if frames:
+        # A piece has to begin with a key frame, which needs a lossless copy.
+        how = ["-c:v", "libx264", "-preset", "ultrafast", "-qp", 0, "-threads", 1, "-g", frames, "-segment_time", 0]
+    else:
+        how = ["-c", "copy", "-segment_time", 2]
+    ffmpeg("-i", source, "-map", "0:v:0", *how, "-f", "segment", "-reset_timestamps", 1, "-bitexact", place / "%06d.mkv")
+    return sorted(piece.name for piece in place.glob("*.mkv"))
 
 
-def main(source, target):
-    with tempfile.TemporaryDirectory() as place:
-        cut = ("-f", "segment", "-segment_time", 2, "-reset_timestamps", 1)
-        ffmpeg("-i", source, "-map", "0:v:0", "-c", "copy", *cut, f"{place}/%05d.mkv")
-        pieces = sorted(Path(place).iterdir())
-        encoded = mesh.map(encode, [mesh.File(piece) for piece in pieces], programs=[FFMPEG])
-        for piece, content in zip(pieces, encoded):
-            piece.write_bytes(content)
-        names = Path(place, "names")
-        names.write_text("".join(f"file '{piece.name}'\n" for piece in pieces))
-        ffmpeg("-f", "concat", "-i", names, "-c", "copy", "-bitexact", target)
+def main(*words):
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("source")
+    parser.add_argument("target", help="a file that ends in .mkv")
+    parser.add_argument("--encoder", choices=ENCODERS, default="x264")
+    parser.add_argument("--frames", type=int, help="length of a piece; short ones use more members, and more bytes")
+    options = parser.parse_args(map(str, words))
+    # Results are remembered for their directory, so it has the same name each time.
+    place = Path(f"{options.target}.pieces").absolute()
+    place.mkdir()
+    try:
+        pieces = cut(options.source, options.frames, place)
+        mesh.xargs(ENCODERS[options.encoder], pieces, cwd=place, check=True)
+        (place / "names").write_text("".join(f"file {Path(piece).stem}.out\n" for piece in pieces))
+        ffmpeg("-f", "concat", "-i", place / "names", "-c", "copy", "-bitexact", options.target)
+    finally:
+        shutil.rmtree(place)
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    try:
+        main(*sys.argv[1:])
+    except (OSError, subprocess.CalledProcessError) as error:
+        sys.exit(f"encode.py: {error}")

@@ -2,19 +2,22 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, Metadata};
-use std::io::{self, Read};
+use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
-use mesh_protocol::name::ValueName;
+use mesh_protocol::name::{Tag, ValueName};
 use mesh_protocol::thunk::{Output, OutputObject, Thunk};
 use mesh_protocol::tree::{Tree, TreeEntry};
 use mesh_store::{Store, StoreError};
 
 use super::{BoxError, EngineError};
+
+/// Name of the thunk that a dynamic directory returns.
+const RETURNED: &str = "thunk";
 
 /// Check that runs repeatedly during a collection. An error ends the collection.
 pub type CancelCheck<'a> = &'a dyn Fn() -> io::Result<()>;
@@ -31,7 +34,13 @@ pub fn collect(
     let found = file.metadata()?;
     if found.is_dir() {
         let path = format!("/proc/self/fd/{}/.", file.as_raw_fd());
-        return match collect_tree(store, Path::new(&path), 0, check_cancelled) {
+        return match collect_tree(
+            store,
+            Path::new(&path),
+            0,
+            ignored_in(output.path.as_str()),
+            check_cancelled,
+        ) {
             Ok(name) => Ok(Some(OutputObject::Tree(name))),
             // The output counts as missing.
             Err(StoreError::Unsupported { path: inner, problem }) => {
@@ -50,14 +59,14 @@ pub fn collect(
     if !found.is_file() {
         return Ok(None);
     }
-    if output.dynamic
-        && let Some(object) = collect_thunk(store, &file, &found)?
-    {
-        return Ok(Some(object));
-    }
     let put = store.put_file_while(&file, check_cancelled);
     let name = ValueName(put.map_err(|e| EngineError::Store(e.into()))?);
     Ok(Some(OutputObject::File { name, executable: is_executable(&found) }))
+}
+
+/// Returns the names in an output directory that belong to the sandbox.
+pub(crate) fn ignored_in(directory: &str) -> &'static [&'static str] {
+    if directory == "/" { &["dev", "proc", "tmp"] } else { &[] }
 }
 
 fn is_executable(found: &Metadata) -> bool {
@@ -69,6 +78,7 @@ fn collect_tree(
     store: &Store,
     directory: &Path,
     depth: usize,
+    ignored: &[&str],
     check_cancelled: CancelCheck<'_>,
 ) -> Result<ValueName, StoreError> {
     let unsupported =
@@ -88,9 +98,12 @@ fn collect_tree(
         let Ok(name) = entry.file_name().into_string() else {
             return Err(unsupported(&path, "not a name in UTF-8"));
         };
+        if ignored.contains(&name.as_str()) {
+            continue;
+        }
         let kind = entry.file_type().map_err(io(&path))?;
         let stored = if kind.is_dir() {
-            TreeEntry::Directory(collect_tree(store, &path, depth + 1, check_cancelled)?)
+            TreeEntry::Directory(collect_tree(store, &path, depth + 1, &[], check_cancelled)?)
         } else if kind.is_symlink() {
             let target = fs::read_link(&path).map_err(io(&path))?;
             let target = target.into_os_string().into_string();
@@ -114,31 +127,50 @@ fn collect_tree(
     store.put_tree_value(&tree)
 }
 
-/// Stores a file as a thunk if it is one, canonical or as JSON.
-fn collect_thunk(
+/// Returns the outputs that a stored dynamic one stands for. If it is a thunk, or a directory with one, these are the
+/// thunk and a tree with the objects that came with it, so that they reach the requester.
+pub(crate) fn expand_dynamic(
     store: &Store,
-    file: &File,
-    found: &Metadata,
-) -> Result<Option<OutputObject>, EngineError> {
-    if found.len() > limits::THUNK_BYTES {
-        return Ok(None);
+    tag: &Tag,
+    object: OutputObject,
+) -> Result<Vec<(Tag, OutputObject)>, BoxError> {
+    let (file, mut objects) = match object {
+        OutputObject::Tree(tree) => match store.read_tree(tree)?.get(RETURNED) {
+            Some(TreeEntry::File { name, .. }) => (Some(*name), vec![TreeEntry::Directory(tree)]),
+            _ => (None, Vec::new()),
+        },
+        _ => (Some(object.object()), Vec::new()),
+    };
+    let file = file.filter(|name| name.digest().length <= limits::THUNK_BYTES);
+    let bytes = file.map(|name| store.read(name.digest(), limits::THUNK_BYTES)).transpose()?;
+    let read = bytes.as_deref().and_then(read_thunk);
+    let Some((Ok((name, canonical)), contents)) =
+        read.map(|(thunk, contents)| (thunk.encode(), contents))
+    else {
+        return Ok(vec![(tag.clone(), object)]);
+    };
+    store.put_bytes(&canonical)?;
+    for content in contents {
+        objects.push(TreeEntry::File {
+            name: ValueName(store.put_bytes(&content)?),
+            executable: false,
+        });
     }
-    let mut bytes = Vec::new();
-    // Opened again, because reading would move the offset of `file`, which the caller reads next.
-    let again = File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
-    again.take(limits::THUNK_BYTES).read_to_end(&mut bytes)?;
-    let Some(thunk) = read_thunk(&bytes) else { return Ok(None) };
-    let Ok((name, canonical)) = thunk.encode() else { return Ok(None) };
-    store.put_bytes(&canonical).map_err(|error| EngineError::Store(BoxError::from(error)))?;
-    Ok(Some(OutputObject::Thunk(name)))
+    let mut outputs = vec![(tag.clone(), OutputObject::Thunk(name))];
+    if !objects.is_empty() {
+        let tree = Tree::new((0..).map(|number: u32| number.to_string()).zip(objects).collect())?;
+        outputs.push((tag.of_objects()?, OutputObject::Tree(store.put_tree_value(&tree)?)));
+    }
+    Ok(outputs)
 }
 
-fn read_thunk(bytes: &[u8]) -> Option<Thunk> {
+/// Reads a thunk, canonical or as JSON, with the contents and the thunks that are nested in it.
+fn read_thunk(bytes: &[u8]) -> Option<(Thunk, Vec<Vec<u8>>)> {
     if Thunk::is_encoded(bytes) {
-        return Thunk::decode(bytes).ok();
+        return Some((Thunk::decode(bytes).ok()?, Vec::new()));
     }
     let text = std::str::from_utf8(bytes).ok()?;
-    text.trim_start().starts_with('{').then(|| Thunk::from_json(text).ok())?
+    text.trim_start().starts_with('{').then(|| Thunk::with_contents(text, &Ok).ok())?
 }
 
 #[cfg(test)]

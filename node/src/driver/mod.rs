@@ -417,7 +417,7 @@ impl DriverLoop {
     fn query_memo(&mut self, name: ThunkName) -> Option<mesh_protocol::graph::Outputs> {
         let known = self.find_outputs(name);
         if known.is_none() && !self.is_forgotten(name) {
-            // The answer may arrive at any time. The build does not wait for it.
+            // The answer may arrive at any time. The node waits for it only briefly.
             self.runner.look_up(name);
         }
         known

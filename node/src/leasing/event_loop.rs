@@ -234,7 +234,7 @@ impl LeasingLoop {
         match message {
             LeasingRequest::Ready { run, name, thunk, level } => {
                 let run = self.requester.runs.add(client, run, name);
-                self.lease(lease::Input::Ready { run, name, thunk, level });
+                self.on_ready(client, name, lease::Input::Ready { run, name, thunk, level });
             }
             LeasingRequest::Levels(levels) => {
                 let runs = &self.requester.runs;

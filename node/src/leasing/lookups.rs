@@ -1,14 +1,16 @@
 //! Look-ups: asks other members for the results of thunks that builds need, in the background.
 //!
 //! Goals: if a build needs very many results at once, all are looked up in order, a bounded number
-//! at a time; when a build ends, its waiting look-ups are dropped. Non-goals: making builds wait
-//! for a look-up.
+//! at a time; when a build ends, its waiting look-ups are dropped; a thunk whose result the mesh knows does not run.
+//! A ready thunk therefore waits for its look-up, for at most [`limits::RECALL_WAIT`]. After a look-up that found
+//! nothing or was late, those of that build do not wait until one succeeds again.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
+use mesh_protocol::sched::lease::Input;
 use mesh_protocol::thunk::Reduction;
 
 use super::client::{ClientId, LeasingEvent};
@@ -30,6 +32,10 @@ pub struct RecallCounts {
 pub(super) struct ResultLookups {
     running: usize,
     waiting: VecDeque<(ClientId, ThunkName)>,
+    /// Running look-ups, with the [`Input::Ready`] that waits for each.
+    held: BTreeMap<(ClientId, ThunkName), Option<Input>>,
+    /// Builds whose thunks do not wait.
+    unlucky: BTreeSet<ClientId>,
     dropped: u64,
 }
 
@@ -59,6 +65,8 @@ impl ResultLookups {
     /// Drops the waiting look-ups of a driver that ended. Running ones continue.
     pub(super) fn leave(&mut self, client: ClientId) {
         self.waiting.retain(|(of, _)| *of != client);
+        self.held.retain(|(of, _), _| *of != client);
+        self.unlucky.remove(&client);
     }
 
     pub(super) fn counts(&self) -> RecallCounts {
@@ -74,9 +82,33 @@ impl LeasingLoop {
         }
     }
 
+    /// Passes a ready thunk on to the lease machine, now or after its look-up.
+    pub(super) fn on_ready(&mut self, client: ClientId, name: ThunkName, ready: Input) {
+        match self.lookups.held.get_mut(&(client, name)) {
+            Some(held @ None) if !self.lookups.unlucky.contains(&client) => *held = Some(ready),
+            _ => return self.lease(ready),
+        }
+        self.tasks.spawn(TaskResult::Waited(client, name), async move {
+            tokio::time::sleep(limits::RECALL_WAIT.into()).await;
+            TaskResult::Waited(client, name)
+        });
+    }
+
+    /// Ends the wait of a thunk, which runs unless its driver has stopped it.
+    pub(super) fn release(&mut self, client: ClientId, name: ThunkName) {
+        if let Some(Some(ready @ Input::Ready { run, .. })) =
+            self.lookups.held.remove(&(client, name))
+            && self.requester.runs.name(run).is_some()
+        {
+            self.lookups.unlucky.insert(client);
+            self.lease(ready);
+        }
+    }
+
     fn start_next(&mut self) {
         let Some(records) = self.executor.records.clone() else { return };
         while let Some((client, name)) = self.lookups.next() {
+            self.lookups.held.entry((client, name)).or_default();
             let records = records.clone();
             // If results are audited, only those of proven peers are accepted without a run.
             let from = self.audits.is_on().then(|| self.audits.proven());
@@ -98,6 +130,13 @@ impl LeasingLoop {
             let by = sign::peer_of(&reduction.executor);
             let outputs = Arc::new(reduction.outputs.clone());
             self.requester.runs.send_event(client, LeasingEvent::Learned(name, outputs, by));
+            self.lookups.unlucky.remove(&client);
+            // The driver stops a run that waits.
+            if let Some(None) = self.lookups.held.get(&(client, name)) {
+                self.release(client, name);
+            }
+        } else {
+            self.release(client, name);
         }
         self.start_next();
     }

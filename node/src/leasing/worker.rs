@@ -58,6 +58,8 @@ pub(super) enum TaskResult {
     Recorded(Vec<(ThunkName, Result<(), Failure>)>),
     /// The result of a thunk of a build, if another member knows it.
     LookedUp(ClientId, ThunkName, Option<Arc<Reduction>>),
+    /// A thunk has waited long enough for its look-up.
+    Waited(ClientId, ThunkName),
 }
 
 impl Worker {
@@ -139,6 +141,7 @@ impl LeasingLoop {
                 self.claim(Input::Ended(job, end, objects));
             }
             TaskResult::Own(lease, name, end) => self.on_own_ended(lease, name, *end),
+            TaskResult::Waited(client, name) => self.release(client, name),
             TaskResult::Recorded(all) => self.on_recorded(all),
             TaskResult::LookedUp(client, name, known) => self.on_looked_up(client, name, known),
             TaskResult::OutputsFetched(lease, result) => self.on_outputs_fetched(lease, result),

@@ -98,7 +98,9 @@ pub(super) async fn force(
             Err(error) => {
                 let run = tally.failures.to_blame(&error).map(|(_, run)| run);
                 let failure = result.failure.get_or_insert_with(|| {
-                    result.streams.extend(run.as_ref().map(|run| [run.stdout, run.stderr]));
+                    result
+                        .streams
+                        .extend(run.as_ref().map(|run| (output.thunk, [run.stdout, run.stderr])));
                     SubmissionFailure {
                         reason: error.to_string(),
                         exit: run.as_ref().map(|run| run.exit),
@@ -116,10 +118,9 @@ pub(super) async fn force(
     }
     in_place(|| {
         for thunk in roots(&submission) {
-            let streams = store.find_reduction(thunk)?.map(|known| [known.stdout, known.stderr]);
-            result
-                .streams
-                .extend(streams.filter(|both| both.iter().any(|it| it.digest().length > 0)));
+            result.streams.extend(
+                store.find_reduction(thunk)?.map(|known| (thunk, [known.stdout, known.stderr])),
+            );
         }
         result.streams.reverse();
         result.put(&store)

@@ -36,7 +36,7 @@ pub struct SubmissionResult {
     /// Value of each target, if it has one.
     pub outputs: Vec<Option<OutputObject>>,
     /// Standard output and standard error of the targets' thunks, and last of the thunk that failed.
-    pub streams: Vec<[ValueName; 2]>,
+    pub streams: Vec<(ThunkName, [ValueName; 2])>,
     /// First failure.
     pub failure: Option<SubmissionFailure>,
 }
@@ -52,7 +52,7 @@ pub struct SubmissionFailure {
 
 impl Message for SubmissionResult {
     const FORMAT: Format =
-        Format { magic: *b"\x89MJOBRS\x01", bytes_max: limits::SUBMISSION_BYTES };
+        Format { magic: *b"\x89MJOBRS\x02", bytes_max: limits::SUBMISSION_BYTES };
 }
 
 impl SubmissionResult {
@@ -66,7 +66,8 @@ impl SubmissionResult {
             OutputObject::Tree(name) => TreeEntry::Directory(*name),
             other => file(other.object()),
         });
-        put(store, self, outputs.chain(self.streams.iter().copied().flatten().map(file)))
+        let streams = BTreeSet::from_iter(self.streams.iter().flat_map(|(_, both)| *both));
+        put(store, self, outputs.chain(streams.into_iter().map(file)))
     }
 }
 

@@ -111,3 +111,6 @@ pub const RECORDS_IDLE: Span = Span::from_s(30);
 
 /// Number of peers in the answer to a query for the closest ones: Kademlia's K.
 pub const CLOSEST: usize = 20;
+
+/// Maximum time for which a ready thunk waits for its look-up: a few round trips between continents.
+pub const RECALL_WAIT: Span = Span::from_ms(500);

@@ -299,8 +299,10 @@ pub fn primary(outputs: &BTreeMap<Tag, OutputObject>) -> Option<Tag> {
 }
 
 fn primary_tag(outputs: &BTreeMap<Tag, OutputObject>) -> Option<&Tag> {
-    match outputs.len() {
-        1 => outputs.keys().next(),
+    let mut declared =
+        outputs.keys().filter(|tag| tag.owner().is_none_or(|it| !outputs.contains_key(&it)));
+    match (declared.next(), declared.next()) {
+        (only, None) => only,
         _ => outputs.keys().find(|tag| tag.as_str() == "out"),
     }
 }

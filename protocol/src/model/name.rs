@@ -261,7 +261,20 @@ kind_of_name!(
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Tag(String);
 
+/// End of the tags of [`Tag::of_objects`].
+const OBJECTS: &str = "+objects";
+
 impl Tag {
+    /// Returns the tag of the tree with the objects that come with a thunk that this output returns.
+    pub fn of_objects(&self) -> Result<Self, NameError> {
+        format!("{self}{OBJECTS}").parse()
+    }
+
+    /// Returns the output to which a tag of [`Self::of_objects`] belongs.
+    pub fn owner(&self) -> Option<Self> {
+        self.0.strip_suffix(OBJECTS)?.parse().ok()
+    }
+
     /// Returns the label as text.
     pub fn as_str(&self) -> &str {
         &self.0

@@ -183,7 +183,13 @@ fn submissions() -> impl Strategy<Value = Submission> {
         (output, Destination::Placeholder(name))
     });
     ("[a-z ]{0,20}", any::<u64>(), vec(target, 0..4)).prop_map(|(title, submitted_us, targets)| {
-        Submission { title, submitted_us, life: limits::SUBMISSION_LIFE, targets }
+        Submission {
+            title,
+            submitted_us,
+            life: limits::SUBMISSION_LIFE,
+            targets,
+            continuation: Vec::new(),
+        }
     })
 }
 

@@ -42,6 +42,8 @@ pub struct Submission {
     pub life: Span,
     /// Outputs to force, each with its place on the owner's machine.
     pub targets: Vec<(OutputRef, Destination)>,
+    /// Description of what the owner does with the outputs. Keepers do not read it.
+    pub continuation: Vec<u8>,
 }
 
 /// Use of an output on the owner's machine. Paths are absolute.
@@ -71,7 +73,7 @@ impl Destination {
 
 impl Message for Submission {
     const FORMAT: Format =
-        Format { magic: *b"\x89MSUBMT\x01", bytes_max: limits::SUBMISSION_BYTES };
+        Format { magic: *b"\x89MSUBMT\x02", bytes_max: limits::SUBMISSION_BYTES };
 
     fn check(&self) -> Result<(), CodecError> {
         let is_line = self.title.chars().count() <= limits::SUBMISSION_TITLE_CHARS

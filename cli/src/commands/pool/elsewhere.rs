@@ -87,7 +87,7 @@ impl OtherMembers {
             refused: 0,
             reasons: BTreeMap::new(),
             timed: (0, Duration::ZERO),
-            is_forced: args.remote_only,
+            is_forced: args.is_remote_only(),
         })
     }
 
@@ -151,6 +151,11 @@ impl OtherMembers {
     /// Counts a command that came back.
     pub(super) fn refuse(&mut self, reason: OnlyHere) {
         self.refused += 1;
+        self.note(reason);
+    }
+
+    /// Records a reason for the end of the run.
+    pub(super) fn note(&mut self, reason: OnlyHere) {
         if self.reasons.len() < REASONS_MAX || self.reasons.contains_key(&reason.0) {
             *self.reasons.entry(reason.0).or_default() += 1;
         }
@@ -173,7 +178,7 @@ pub(super) struct Elsewhere {
     store: Store,
     home: PathBuf,
     driver: Driver,
-    planner: RemotePlanner,
+    pub(super) planner: RemotePlanner,
     workers: Arc<Mutex<Workers>>,
     /// Notified when a worker starts a command.
     started: Arc<Notify>,
@@ -278,11 +283,13 @@ impl Elsewhere {
                 Ok(member) => member,
                 Err(reason) => return Ok(Err(reason)),
             };
-            let Some(reduction) = self.store.find_reduction(planned.name)? else {
+            let Some(result) =
+                self.store.find_reduction(planned.name)?.and_then(|it| planned.result(&it))
+            else {
                 return Ok(Err(Some(OnlyHere("its result disappeared from the store".to_owned()))));
             };
-            let is_of_others = recorder.has_other_answers(&planned, &reduction);
-            match recorder.adopt(&planned, &reduction, is_known || is_of_others)? {
+            let is_of_others = recorder.has_other_answers(&planned, &result);
+            match recorder.adopt(&planned, &result, is_known || is_of_others)? {
                 // The memo has the result for other files.
                 Err(_) if is_of_others && !options.is_new => options.is_new = true,
                 adopted => return Ok(adopted.map(|end| (end, member)).map_err(Some)),

@@ -35,7 +35,7 @@ pub(super) struct Experience {
     patterns: BTreeMap<Pattern, Use>,
     /// Files without an item in their names that commands have written.
     outputs: BTreeSet<PathBuf>,
-    /// Paths at which only one command has looked. Most are the random names of temporary files.
+    /// Absent paths for which only one command has looked. Most are the random names of temporary files.
     rare: BTreeSet<PathBuf>,
     /// Two commands have written to the same file.
     has_shared_output: bool,
@@ -45,6 +45,11 @@ impl Experience {
     /// Creates an empty one for commands in this directory.
     pub(super) fn new(directory: PathBuf) -> Self {
         Self { directory, ..Self::default() }
+    }
+
+    /// Returns true if the files of no command are known.
+    pub(super) fn is_empty(&self) -> bool {
+        self.common.is_empty()
     }
 
     /// Returns true unless the commands write to the same file.
@@ -76,6 +81,7 @@ impl Experience {
             if known.is_none()
                 && used == Use::Exists
                 && !self.common.is_empty()
+                && !path.exists()
                 && self.rare.insert(path.clone())
             {
                 continue;
@@ -98,10 +104,10 @@ impl Experience {
             return None;
         }
         // Only a single command is sure not to write to the files of another one.
-        if self.common.is_empty() && items.is_empty() {
+        if self.is_empty() && items.is_empty() {
             return Some(Prediction {
                 common: Arc::new(last.unwrap_or_default()),
-                own: Footprint::new(),
+                ..Prediction::default()
             });
         }
         let mut own = last.unwrap_or_default();
@@ -114,7 +120,7 @@ impl Experience {
             let known = own.entry(path).or_insert(*used);
             *known = (*used).max(*known);
         }
-        Some(Prediction { common: Arc::clone(&self.common), own })
+        Some(Prediction { common: Arc::clone(&self.common), own, is_final: false })
     }
 
     /// Replaces the items in a path. Outside of the working directory, only the whole path of an item counts.

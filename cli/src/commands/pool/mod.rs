@@ -1,5 +1,6 @@
 //! Runs recorded commands on the cores of this machine and on other members, several at a time.
 
+mod deferring;
 mod elsewhere;
 mod experience;
 pub(super) mod item;
@@ -93,7 +94,7 @@ impl<T: Send + 'static> Pool<T> {
             recorder: Recorder::new(store.clone(), &home),
             others,
             jobs: args.jobs.unwrap_or_else(mesh_node::node::cores) as usize,
-            is_remote_only: args.remote_only,
+            is_remote_only: args.is_remote_only(),
             works: JoinSet::new(),
             here: 0,
             elsewhere: 0,
@@ -167,6 +168,7 @@ impl<T: Send + 'static> Pool<T> {
     /// Starts a command on this machine, as soon as it has room.
     pub(super) fn start_here(&mut self, mut task: Task<T>) {
         task.options.is_one_of_many = true;
+        task.options.has_footprint = self.others.is_some();
         self.waiting.push_back(task);
         self.start_waiting();
     }

@@ -1,5 +1,6 @@
 //! Commands for submitted jobs. This file has `mesh jobs` and `mesh cancel`.
 
+pub(crate) mod deferred;
 pub(crate) mod result;
 pub(crate) mod submit;
 

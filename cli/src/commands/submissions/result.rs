@@ -11,11 +11,11 @@ use mesh_node::submissions::{
 use mesh_protocol::name::{OutputRef, ValueName};
 use mesh_protocol::thunk::OutputObject;
 use mesh_protocol::tree::TreeEntry;
-use mesh_protocol::wire::submission::{Destination, SubmissionId};
+use mesh_protocol::wire::submission::{Destination, Submission, SubmissionId};
 use mesh_store::Store;
 use mesh_supervisor::placeholder;
 
-use super::JobList;
+use super::{JobList, deferred};
 use crate::args::ResultArgs;
 use crate::commands::force::fill_placeholder;
 use crate::commands::output_writer::OutputWriter;
@@ -29,7 +29,7 @@ use crate::ui::{JobLine, Verbosity, stderr};
 /// Time between two requests for the progress of a job.
 const POLL: Duration = Duration::from_millis(200);
 
-pub(crate) fn result(args: &ResultArgs) -> Result<(), CliError> {
+pub(crate) fn result(args: &ResultArgs) -> Result<u8, CliError> {
     let list = JobList::of_node()?;
     let job = own_job(&list, args)?;
     let id = job.saved.id;
@@ -40,7 +40,7 @@ pub(crate) fn result(args: &ResultArgs) -> Result<(), CliError> {
     deliver(id, result, args)
 }
 
-pub(crate) fn attach(args: &ResultArgs) -> Result<(), CliError> {
+pub(crate) fn attach(args: &ResultArgs) -> Result<u8, CliError> {
     let id = own_job(&JobList::of_node()?, args)?.saved.id;
     let mut line = JobLine::new(Verbosity::Normal);
     let result = wait(id, &mut line);
@@ -89,12 +89,34 @@ fn wait(id: SubmissionId, line: &mut JobLine) -> Result<ValueName, CliError> {
     }
 }
 
-/// Writes the outputs and streams of a job. The job stays if that fails.
-fn deliver(id: SubmissionId, result: ValueName, args: &ResultArgs) -> Result<(), CliError> {
+/// Delivers the result of a job, and returns the exit code. The job stays if that fails or is interrupted.
+fn deliver(id: SubmissionId, result: ValueName, args: &ResultArgs) -> Result<u8, CliError> {
+    let submission = home::with_store(|store| Ok(read_submission(store, id)?))?;
+    if submission.continuation.is_empty() {
+        return write_outputs(id, &submission, result, args).map(|()| exit::SUCCESS);
+    }
+    if !args.entered {
+        return deferred::enter(id, &submission, args.keep);
+    }
+    let code = home::with_store(|store| {
+        deferred::resume(store, &submission, SubmissionResult::read(store, result)?)
+    })?;
+    if !args.keep && code < exit::SIGNALLED {
+        request_node(&Request::RemoveSubmission(id))?;
+    }
+    Ok(code)
+}
+
+/// Writes the outputs and streams of a job.
+fn write_outputs(
+    id: SubmissionId,
+    submission: &Submission,
+    result: ValueName,
+    args: &ResultArgs,
+) -> Result<(), CliError> {
     let umask = run::read_umask();
     let failure = home::with_store(|store| {
-        let (submission, result) =
-            (read_submission(store, id)?, SubmissionResult::read(store, result)?);
+        let result = SubmissionResult::read(store, result)?;
         let targets = || submission.targets.iter().zip(&result.outputs);
         for ((_, destination), object) in targets().filter(|_| !args.overwrite) {
             if let (Destination::Path { path, .. }, Some(object)) = (destination, object) {
@@ -113,7 +135,7 @@ fn deliver(id: SubmissionId, result: ValueName, args: &ResultArgs) -> Result<(),
                 (Destination::Placeholder(path), _) => {
                     replace_placeholder(store, path.as_ref(), output, object.as_ref())?
                 }
-                (Destination::Name, Some(object)) => print_line(object.object())?,
+                (Destination::Name, Some(object)) if !args.json => print_line(object.object())?,
                 (Destination::Path { path, .. }, Some(object)) => {
                     let thunk = store.read_thunk(output.thunk)?;
                     OutputWriter::new(store, &thunk, umask).output(object, path.as_ref())?;
@@ -125,7 +147,11 @@ fn deliver(id: SubmissionId, result: ValueName, args: &ResultArgs) -> Result<(),
             submission.targets[..],
             [(_, Destination::Path { .. } | Destination::Nowhere), ..]
         );
-        for [stdout, messages] in result.streams {
+        if args.json && !is_command {
+            let names = result.outputs.iter().map(|it| it.as_ref().map(OutputObject::object));
+            print_line(serde_json::json!(Vec::from_iter(names)))?;
+        }
+        for (_, [stdout, messages]) in result.streams {
             match is_command {
                 true => run::show(store, stdout, messages)?,
                 false => stderr::write_bytes(&output_streams::messages(store, messages)?)?,

@@ -12,7 +12,7 @@ use mesh_protocol::wire::submission::{Destination, Submission};
 use mesh_store::Store;
 use mesh_supervisor::placeholder;
 
-use super::JobList;
+use super::{JobList, deferred};
 use crate::args::SubmitArgs;
 use crate::commands::force::ForceTarget;
 use crate::commands::{one_line, print_line, request_node, run, unexpected_reply};
@@ -27,17 +27,22 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<(), CliError> {
         return Err(CliError::new(exit::USAGE, "--expires allows at most 30d"));
     }
     let now: Span = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().into();
-    let (title, targets) = match args.command.is_empty() {
-        true => (args.names.join(" "), named_targets(store, &args.names)?),
-        false => (
-            args.command.join(" ".as_ref()).to_string_lossy().into_owned(),
-            command_targets(store, args)?,
-        ),
+    let (targets, continuation) = if deferred::is_own_command(&args.command) {
+        // Fails before the first command runs.
+        JobList::of_node()?;
+        let (outputs, continuation) = deferred::begin(store, &args.command)?;
+        (outputs.into_iter().map(|output| (output, Destination::Nowhere)).collect(), continuation)
+    } else if args.command.is_empty() {
+        (named_targets(store, &args.names)?, Vec::new())
+    } else {
+        (command_targets(store, args)?, Vec::new())
     };
+    let words = || args.names.join(" ") + &args.command.join(" ".as_ref()).to_string_lossy();
+    let title = args.title.clone().unwrap_or_else(words);
     let title = one_line(&title).chars().take(limits::SUBMISSION_TITLE_CHARS).collect();
     let id = put_submission(
         store,
-        &Submission { title, submitted_us: now.us(), life: args.expires, targets },
+        &Submission { title, submitted_us: now.us(), life: args.expires, targets, continuation },
     )?;
     store.flush()?;
     let mut line = JobLine::new(Verbosity::Normal);

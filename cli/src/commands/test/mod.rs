@@ -14,6 +14,7 @@ mod record;
 mod report;
 mod runner;
 mod shards;
+mod submitted;
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -28,6 +29,7 @@ use self::report::{Report, TestResult};
 use self::runner::{Suite, Test, Verdict};
 use self::shards::Shards;
 use super::pool::{Finished, Pool, Task};
+use super::submissions::deferred::Stage;
 use super::{counted, print_line, runtime};
 use crate::args::TestArgs;
 use crate::error::CliError;
@@ -75,7 +77,7 @@ struct Run<'a> {
     code: u8,
 }
 
-pub(crate) fn run(store: &Store, args: &TestArgs) -> Result<u8, CliError> {
+pub(crate) fn run(store: &Store, args: &TestArgs, stage: &mut Stage) -> Result<u8, CliError> {
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
     let report = Report::new(args)?;
     let suites = runner::suites(args, &directory)?.into_iter().map(|suite| {
@@ -87,7 +89,7 @@ pub(crate) fn run(store: &Store, args: &TestArgs) -> Result<u8, CliError> {
     runtime::start()?.block_on(async {
         let pool = Pool::open(store, &directory, &args.pool).await?;
         let mut run = Run { args, store, suites, pool, report, code: exit::SUCCESS };
-        let ended = run.all().await;
+        let ended = run.all(stage).await;
         // Verdicts are kept whatever has ended the run.
         run.suites.iter().filter(|it| it.has_changed).try_for_each(|it| it.record.write())?;
         ended.map(|()| run.pool.signalled.unwrap_or(run.code))
@@ -95,7 +97,7 @@ pub(crate) fn run(store: &Store, args: &TestArgs) -> Result<u8, CliError> {
 }
 
 impl Run<'_> {
-    async fn all(&mut self) -> Result<(), CliError> {
+    async fn all(&mut self, stage: &mut Stage) -> Result<(), CliError> {
         self.list().await?;
         if self.pool.is_halted() {
             return Ok(());
@@ -115,6 +117,14 @@ impl Run<'_> {
         let mut checker = InputChecker::new(self.store.clone());
         for (suite, positions) in selected.iter().enumerate() {
             self.queue(suite, positions, &mut checker)?;
+        }
+        match stage {
+            Stage::Submit(commands) => self.submit(commands).await?,
+            Stage::Resume(commands, _) => commands.drain(..).try_for_each(|it| self.adopt(it))?,
+            Stage::Whole => {}
+        }
+        if matches!(stage, Stage::Submit(commands) if !commands.is_empty()) {
+            return Ok(());
         }
         self.run_shards().await?;
         self.report.close()?;
@@ -223,7 +233,7 @@ impl Run<'_> {
                 self.pool.stop().await;
             }
             while self.pool.has_room()
-                && let Some(task) = self.next_shard()
+                && let Some(task) = self.next_shard(self.pool.width())
             {
                 self.pool.start(task);
             }
@@ -243,13 +253,18 @@ impl Run<'_> {
         }
     }
 
-    fn next_shard(&mut self) -> Option<Task<Shard>> {
+    fn next_shard(&mut self, width: usize) -> Option<Task<Shard>> {
         let (suite, run) =
             self.suites.iter_mut().enumerate().max_by_key(|(_, run)| run.shards.urgency())?;
-        let shard = run.shards.take(self.pool.width())?;
-        let words = run.suite.runner.run(&run.tests(&shard));
+        let shard = run.shards.take(width)?;
+        Some(self.task_of((suite, shard)))
+    }
+
+    fn task_of(&self, shard: Shard) -> Task<Shard> {
+        let run = &self.suites[shard.0];
+        let words = run.suite.runner.run(&run.tests(&shard.1));
         let command = RecordedCommand { words, ..run.suite.listing.clone() };
-        Some(task((suite, shard), command, self.args.timeout.map(Duration::from)))
+        task(shard, command, self.args.timeout.map(Duration::from))
     }
 
     fn on_end(&mut self, finished: Finished<Shard>) -> Result<(), CliError> {

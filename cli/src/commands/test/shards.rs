@@ -103,6 +103,15 @@ impl Shards {
         self.fixed.len() + count.min(self.units.len())
     }
 
+    /// Removes these tests, which are sorted, if all of them wait and none is tied to another one.
+    pub(super) fn remove(&mut self, shard: &[usize]) -> bool {
+        let is_inside = |unit: &Unit| unit.tests.iter().all(|at| shard.binary_search(at).is_ok());
+        let count: usize =
+            self.units.iter().filter(|unit| is_inside(unit)).map(|unit| unit.tests.len()).sum();
+        self.units.retain(|unit| count < shard.len() || !is_inside(unit));
+        count == shard.len()
+    }
+
     /// Removes the next shard. `width` commands can run at the same time.
     pub(super) fn take(&mut self, width: usize) -> Option<Vec<usize>> {
         if let Some(shard) = self.fixed.pop_front() {

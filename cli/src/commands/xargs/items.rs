@@ -22,13 +22,19 @@ struct Source {
 }
 
 /// Splits the words of the command line into the command and the items.
-pub(super) fn of(args: &XargsArgs) -> Result<(Vec<OsString>, AllItems), CliError> {
+pub(super) fn split(args: &XargsArgs) -> Result<(&[OsString], &[OsString]), CliError> {
     let is_separator = |word: &OsString| separator(word).is_some();
     let end = args.command.iter().position(is_separator).unwrap_or(args.command.len());
     let (command, rest) = args.command.split_at(end);
     if command.is_empty() {
         return Err(CliError::new(exit::USAGE, "the command is missing"));
     }
+    Ok((command, rest))
+}
+
+/// Returns the items from all sources.
+pub(super) fn of(args: &XargsArgs) -> Result<AllItems, CliError> {
+    let (_, rest) = split(args)?;
     let delimiter = if args.null { 0 } else { args.delimiter.unwrap_or(b'\n') };
     let mut sources = Vec::new();
     for word in rest {
@@ -56,12 +62,11 @@ pub(super) fn of(args: &XargsArgs) -> Result<(Vec<OsString>, AllItems), CliError
         }
     }
     let per_command = args.items as usize;
-    let all: AllItems = match lists.len() {
+    Ok(match lists.len() {
         0 => chunks(pieces(io::BufReader::new(io::stdin()), delimiter), per_command),
         1 => chunks(lists.remove(0).items.into_iter().map(Ok), per_command),
         _ => Box::new(combinations(lists).into_iter().map(Ok)),
-    };
-    Ok((command.to_vec(), all))
+    })
 }
 
 /// Returns for a separator whether files follow, and whether their items are linked to the previous ones.

@@ -20,7 +20,8 @@ use self::records::{JobLog, write_results};
 use self::template::{Template, quoted};
 use super::pool::item::Items;
 use super::pool::{Finished, Pool, Task};
-use super::{counted, print_line, runtime};
+use super::submissions::deferred::{Deferred, Stage};
+use super::{counted, print_bytes, print_line, runtime};
 use crate::args::{Halt, XargsArgs};
 use crate::error::CliError;
 use crate::exit;
@@ -45,21 +46,34 @@ fn has_failed(job: &Job) -> bool {
     !job.end.as_ref().is_ok_and(|end| end.code == 0)
 }
 
-pub(crate) fn run(store: &Store, args: &XargsArgs) -> Result<u8, CliError> {
-    let (command, all) = items::of(args)?;
-    let template = Template::new(&command, args.replaced.as_deref());
+pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, CliError> {
+    let template = Template::new(items::split(args)?.0, args.replaced.as_deref());
+    let (all, submitted) = match stage {
+        Stage::Resume(commands, printed) => {
+            print_bytes(printed)?;
+            let all = Vec::from_iter(commands.iter().map(|it| Ok(it.items.clone())));
+            (Box::new(all.into_iter()) as AllItems, std::mem::take(commands))
+        }
+        _ => (items::of(args)?, Vec::new()),
+    };
+    // The first command of a job has run when it was submitted.
+    let done = u64::from(!submitted.is_empty());
     if args.dry_run {
         for (number, items) in (1..).zip(all) {
             print_line(line_of(&template.words(&items?, number)))?;
         }
         return Ok(exit::SUCCESS);
     }
-    let log = args.joblog.as_deref().map(|path| JobLog::open(path, args.resume)).transpose()?;
+    let log = args
+        .joblog
+        .as_deref()
+        .map(|path| JobLog::open(path, args.resume || done > 0))
+        .transpose()?;
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
     let (all, total) = match args.eta {
         true => {
             let all: Vec<_> = all.collect();
-            let total = all.len() as u64;
+            let total = done + all.len() as u64;
             (Box::new(all.into_iter()) as AllItems, Some(total))
         }
         false => (all, None),
@@ -74,12 +88,16 @@ pub(crate) fn run(store: &Store, args: &XargsArgs) -> Result<u8, CliError> {
         counts: Counts::default(),
         line: JobLine::new(if args.quiet { Verbosity::Quiet } else { Verbosity::Normal }),
         results: BTreeMap::new(),
-        started: 0,
-        printed: 0,
+        submitted: submitted.into_iter(),
+        started: done,
+        printed: done,
         total,
         begin: Instant::now(),
     };
-    let ended = runtime.block_on(run.all(all));
+    let ended = match stage {
+        Stage::Submit(commands) => runtime.block_on(run.submit(all, commands)),
+        _ => runtime.block_on(run.all(all)),
+    };
     run.line.close();
     ended?;
     if !args.quiet {
@@ -149,6 +167,8 @@ struct Run<'a> {
     line: JobLine,
     /// Results that have not been printed, by the number of the command; none if it was left out.
     results: BTreeMap<u64, Option<Job>>,
+    /// The next commands, if a submitted job has run them.
+    submitted: std::vec::IntoIter<Deferred>,
     /// Numbers of the last command that started, of the last one that was printed, and of the last one of all.
     started: u64,
     printed: u64,
@@ -165,7 +185,7 @@ impl Run<'_> {
         loop {
             while !is_over && self.results.len() < WAITING_MAX && self.pool.has_room() {
                 match items.recv().await {
-                    Some(items) => self.start(items?)?,
+                    Some(items) => self.start(items?).await?,
                     None => is_over = true,
                 }
             }
@@ -184,12 +204,46 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn start(&mut self, items: Items) -> Result<(), CliError> {
+    /// Runs the first command, and adds the others to a job.
+    async fn submit(
+        &mut self,
+        mut all: AllItems,
+        commands: &mut Vec<Deferred>,
+    ) -> Result<(), CliError> {
+        let Some(first) = all.next().transpose()? else { return Ok(()) };
+        let first = self.next_task(first);
+        let Some(mut job) = self.pool.learn_from(first).await? else { return Ok(()) };
+        job.task.tag.attempt = self.args.retries;
+        self.on_end(job).await?;
+        if self.counts.failed > 0 {
+            return Ok(());
+        }
+        for items in all {
+            let task = self.next_task(items?);
+            let items = task.items.clone();
+            commands.push(self.pool.defer(task, items)?);
+        }
+        Ok(())
+    }
+
+    async fn start(&mut self, items: Items) -> Result<(), CliError> {
+        let (task, submitted) = (self.next_task(items), self.submitted.next());
+        if self.args.resume && self.log.as_ref().is_some_and(|log| log.contains(self.started)) {
+            return self.print_in_order(self.started, None);
+        }
+        match submitted {
+            Some(submitted) => match self.pool.adopt(task, submitted)? {
+                Ok(job) => self.on_end(job).await?,
+                Err(task) => self.pool.start(task),
+            },
+            None => self.pool.start(task),
+        }
+        Ok(())
+    }
+
+    fn next_task(&mut self, items: Items) -> Task<Turn> {
         self.started += 1;
         let number = self.started;
-        if self.log.as_ref().is_some_and(|log| log.contains(number)) {
-            return self.print_in_order(number, None);
-        }
         let words = self.template.words(&items, number);
         let mut command = RecordedCommand::new(words, self.directory.clone());
         command.compares_times = self.args.times;
@@ -199,8 +253,7 @@ impl Run<'_> {
             remembers_failure: self.args.remember_failures,
             ..RecordOptions::default()
         };
-        self.pool.start(Task { tag: Turn { number, attempt: 1 }, command, options, items });
-        Ok(())
+        Task { tag: Turn { number, attempt: 1 }, command, options, items }
     }
 
     async fn on_end(&mut self, mut job: Job) -> Result<(), CliError> {

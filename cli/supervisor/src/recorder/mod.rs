@@ -50,7 +50,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::elsewhere::run_if_asked;
 pub use self::elsewhere::{
-    Footprint, OnlyHere, Prediction, RemoteCommand, RemotePlanner, Use, command_of,
+    Footprint, OnlyHere, Prediction, RemoteCommand, RemotePlanner, RemoteResult, Use, command_of,
 };
 pub use self::inputs::{InputChecker, Inputs, SECTION_MARK, SectionInputs};
 use self::manifest::{Manifest, Manifests};
@@ -158,6 +158,8 @@ pub struct RecordedEnd {
     pub is_reused: bool,
     /// Number of times that it asked this machine for files, if it ran on another one.
     pub queries: u32,
+    /// Time for which it ran there, as that member reports it.
+    pub remote_time: Duration,
     /// Reason why the result will not be repeated.
     pub doubt: Option<String>,
     /// Standard output and standard error, from their beginning, if the command is one of many.
@@ -282,7 +284,7 @@ impl RecordedCommand {
     }
 
     /// Removes the variables that the command does not get.
-    fn without_dropped_variables(mut self) -> Self {
+    pub fn without_dropped_variables(mut self) -> Self {
         self.environment.retain(|name, _| {
             let name = name.to_string_lossy();
             !DROPPED_VARIABLES.iter().any(|dropped| match dropped.strip_suffix('*') {

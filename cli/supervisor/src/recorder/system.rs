@@ -72,11 +72,14 @@ const ROUTINE_LOOKS: &[&str] = &[
 const ABOUT_MACHINE: &[&str] =
     &["/proc/cgroups", "/proc/cpuinfo", "/proc/meminfo", "/proc/version"];
 
-/// Files by which runtimes choose the size of their memory and the kind of their sockets.
-const RUNTIME_SETTINGS: &[&str] = &["/proc/cgroups", "/proc/meminfo", "/proc/net/if_inet6"];
-
-/// Runtimes that do so in every start, and print nothing of it by themselves.
-const RUNTIMES: &[&str] = &["java", "javac", "node"];
+/// Files by which runtimes choose their instructions, the size of their memory and the kind of their sockets. They do
+/// so in every start, and print nothing of it by themselves.
+const RUNTIME_SETTINGS: &[(&str, &[&str])] = &[
+    ("/proc/cgroups", &["java", "javac"]),
+    ("/proc/cpuinfo", &["java", "javac"]),
+    ("/proc/meminfo", &["java", "javac", "node"]),
+    ("/proc/net/if_inet6", &["java", "javac"]),
+];
 
 /// Programs that print something about the user or the machine.
 const DESCRIBE_MACHINE: &[&str] = &[
@@ -344,7 +347,8 @@ pub(super) fn is_about_machine(path: &Path) -> bool {
 
 /// Returns true if a program reads a file of the kernel only to adapt to the machine.
 pub(super) fn is_runtime_setting(path: &Path, program: impl FnOnce() -> String) -> bool {
-    RUNTIME_SETTINGS.iter().any(|file| path == *file) && RUNTIMES.contains(&&*program())
+    let runtimes = RUNTIME_SETTINGS.iter().find(|(file, _)| path == *file);
+    runtimes.is_some_and(|(_, runtimes)| runtimes.contains(&&*program()))
 }
 
 /// Returns true if the output of this program depends on the user or the machine.

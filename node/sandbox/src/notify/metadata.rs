@@ -19,14 +19,30 @@ const PERMISSIONS: u32 = 0o7777;
 /// Metadata that replace those of the file system.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct MetadataChange {
-    /// Permissions.
-    pub mode: Option<u32>,
     /// User and group.
     pub owner: (u32, u32),
+    /// The rest, if the file stands for another one.
+    pub original: Option<Original>,
+}
+
+/// Metadata of a file on another machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Original {
+    /// Permissions.
+    pub mode: u32,
     /// Number of links.
-    pub links: Option<u64>,
+    pub links: u64,
+    /// Size, in bytes.
+    pub length: u64,
     /// Modification time, in seconds and nanoseconds.
-    pub modified: Option<(i64, i64)>,
+    pub modified: (i64, i64),
+    /// Time of the last change of the metadata.
+    pub changed: (i64, i64),
+}
+
+/// Returns the number of blocks of 512 bytes that a file without holes takes on common file systems.
+fn blocks_of(length: u64) -> u64 {
+    length.div_ceil(4096) * 8
 }
 
 /// Returns true if a call asks for the permission to write to a file.
@@ -80,15 +96,13 @@ fn plain((directory, path, flags): At<'_>, change: &MetadataChange) -> Result<Ve
     check(unsafe { libc::fstatat(directory, path.as_ptr(), found.as_mut_ptr(), flags) })?;
     // SAFETY: all-zero is valid, and so is everything that the kernel writes.
     let mut found = unsafe { found.assume_init() };
-    if let Some(mode) = change.mode {
-        found.st_mode = found.st_mode & !PERMISSIONS | mode;
-    }
     (found.st_uid, found.st_gid) = change.owner;
-    if let Some(links) = change.links {
-        found.st_nlink = links as _;
-    }
-    if let Some((seconds, nanoseconds)) = change.modified {
-        (found.st_mtime, found.st_mtime_nsec) = (seconds, nanoseconds);
+    if let Some(Original { mode, links, length, modified, changed }) = change.original {
+        found.st_mode = found.st_mode & !PERMISSIONS | mode;
+        (found.st_nlink, found.st_size, found.st_blocks) =
+            (links as _, length as _, blocks_of(length) as _);
+        ((found.st_mtime, found.st_mtime_nsec), (found.st_ctime, found.st_ctime_nsec)) =
+            (modified, changed);
     }
     Ok(bytes_of(&found))
 }
@@ -103,15 +117,16 @@ fn extended(
     check(unsafe { libc::statx(directory, path.as_ptr(), flags, mask, found.as_mut_ptr()) })?;
     // SAFETY: as above.
     let mut found = unsafe { found.assume_init() };
-    if let Some(mode) = change.mode {
-        found.stx_mode = found.stx_mode & !(PERMISSIONS as u16) | mode as u16;
-    }
     (found.stx_uid, found.stx_gid) = change.owner;
-    if let Some(links) = change.links {
-        found.stx_nlink = links as u32;
-    }
-    if let Some((seconds, nanoseconds)) = change.modified {
-        (found.stx_mtime.tv_sec, found.stx_mtime.tv_nsec) = (seconds, nanoseconds as u32);
+    if let Some(Original { mode, links, length, modified, changed }) = change.original {
+        found.stx_mode = found.stx_mode & !(PERMISSIONS as u16) | mode as u16;
+        (found.stx_nlink, found.stx_size, found.stx_blocks) =
+            (links as u32, length, blocks_of(length));
+        for (time, (seconds, nanoseconds)) in
+            [(&mut found.stx_mtime, modified), (&mut found.stx_ctime, changed)]
+        {
+            (time.tv_sec, time.tv_nsec) = (seconds, nanoseconds as u32);
+        }
     }
     Ok(bytes_of(&found))
 }
@@ -130,12 +145,9 @@ mod tests {
     #[test]
     fn chosen_metadata_replace_those_of_the_file() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let change = MetadataChange {
-            mode: Some(0o640),
-            owner: (7, 8),
-            links: Some(3),
-            modified: Some((1000, 5)),
-        };
+        let original =
+            Original { mode: 0o640, links: 3, length: 0, modified: (1000, 5), changed: (1000, 5) };
+        let change = MetadataChange { owner: (7, 8), original: Some(original) };
         let mut arguments = [0; 6];
         (arguments[2], arguments[4]) = (64, 64);
         let answer = |number| {

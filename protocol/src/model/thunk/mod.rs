@@ -5,9 +5,10 @@
 //! limits. Thunks with equal content have equal names, so a result is found again by name alone
 //! (gg, section 3: "thunks" in its intermediate representation).
 //!
-//! A `Thunk` is valid by construction: it is made from a [`ThunkSpec`] through `TryFrom`, or
+//! A `Thunk` is valid by construction: it is made by a [`ThunkBuilder`], from a [`ThunkSpec`] through `TryFrom`, or
 //! decoded from bytes, which applies the same checks.
 
+mod builder;
 mod demands;
 mod json;
 mod spec;
@@ -15,6 +16,7 @@ mod stream;
 mod validate;
 
 pub use super::reduction::{OutputObject, Reduction, Usage};
+pub use builder::{BuilderError, ThunkBuilder};
 pub use demands::{DeviceCounts, Devices, Isolation, are_valid_devices};
 pub use json::JsonError;
 pub use spec::{Function, Input, InputMode, Limits, Output, Platform, Source, ThunkSpec};

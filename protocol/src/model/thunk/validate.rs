@@ -40,7 +40,7 @@ pub enum ThunkError {
         /// The file, link or output above it.
         outer: String,
     },
-    /// The root directory is used as a file, link or output.
+    /// The root directory is used as a file or as the program.
     #[error("the root directory cannot be {0}")]
     Root(&'static str),
     /// A symbolic link has an invalid target, or is the root directory.
@@ -169,14 +169,15 @@ fn check_paths<'a>(spec: &'a ThunkSpec) -> Result<(), ThunkError> {
     }
     let mut outputs: BTreeMap<&AbsPath, ()> = BTreeMap::new();
     for output in spec.outputs.values() {
-        if output.path.is_root() {
-            return Err(ThunkError::Root("an output"));
-        }
         if outputs.insert(&output.path, ()).is_some() {
             return Err(ThunkError::Duplicate(output.path.to_string()));
         }
         // A step that modifies a file in place (`strip`, `ranlib`) has it as input and as output.
-        types.entry(output.path.as_str()).or_insert(PathType::Leaf);
+        types.entry(output.path.as_str()).or_insert(if output.path.is_root() {
+            PathType::Directory
+        } else {
+            PathType::Leaf
+        });
     }
     check_nesting(&types)
 }

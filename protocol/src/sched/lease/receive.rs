@@ -318,7 +318,10 @@ fn is_answer(task: &Task, signed: &SignedReduction) -> bool {
     let (declared, reduction) = (&task.thunk.spec().outputs, &signed.reduction);
     let left = reduction.outputs.iter().all(|(tag, object)| {
         let dynamic = declared.get(tag).map(|output| output.dynamic);
-        dynamic.is_some_and(|dynamic| dynamic || !matches!(object, OutputObject::Thunk(_)))
+        let has_objects =
+            tag.owner().and_then(|owner| declared.get(&owner)).is_some_and(|it| it.dynamic);
+        has_objects
+            || dynamic.is_some_and(|dynamic| dynamic || !matches!(object, OutputObject::Thunk(_)))
     });
     let required = declared.iter().filter(|(_, output)| output.required);
     reduction.thunk == task.name

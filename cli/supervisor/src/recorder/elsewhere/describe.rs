@@ -43,9 +43,7 @@ impl<'a> Describer<'a> {
     pub(super) fn predict(store: &'a Store, sharing: &'a Sharing, footprint: &Footprint) -> View {
         let mut describer =
             Self { store, sharing, answer: Answer::default(), inline_bytes_left: 0 };
-        for (path, used) in footprint {
-            let _ = describer.add(path, *used);
-        }
+        describer.add_all(footprint);
         describer.answer.view
     }
 
@@ -54,17 +52,25 @@ impl<'a> Describer<'a> {
         store: &'a Store,
         sharing: &'a Sharing,
         query: &Query,
+        also: &Footprint,
     ) -> Result<Answer, OnlyHere> {
         let mut describer =
             Self { store, sharing, answer: Answer::default(), inline_bytes_left: NEIGHBOURS_BYTES };
         let Some(place) = describer.add(query.path.as_ref(), query.used)? else {
             return Ok(describer.answer);
         };
+        describer.add_all(also);
         describer.add_libraries(&place);
         if let Some(directory) = place.parent().filter(|_| query.has_neighbours) {
             describer.add_neighbours(directory);
         }
         Ok(describer.answer)
+    }
+
+    fn add_all(&mut self, footprint: &Footprint) {
+        for (path, used) in footprint {
+            let _ = self.add(path, *used);
+        }
     }
 
     /// Describes a path and the way there. Returns the place at which it ends.

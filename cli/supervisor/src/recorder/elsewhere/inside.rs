@@ -13,7 +13,8 @@ use std::time::SystemTime;
 
 use mesh_protocol::codec::{self, Format, Message};
 use mesh_protocol::name::{Digest, Hasher};
-use mesh_sandbox::notify::{metadata, relay};
+use mesh_sandbox::notify::metadata::{self, Original};
+use mesh_sandbox::notify::relay;
 use mesh_sandbox::query::QueryPipes;
 use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit};
@@ -25,7 +26,7 @@ use super::supply::Supplier;
 use super::view::View;
 use super::{OBJECTS, OWN, REPORT, REPORT_FORMAT, RESULT, Report, SETTINGS, Use, VIEW};
 use crate::recorder::changes::{self, Change};
-use crate::recorder::observation::{Contents, DIRECTORY, FILE, Observation};
+use crate::recorder::observation::{Contents, DIRECTORY, FILE, Observation, Status};
 use crate::recorder::trace::Trace;
 use crate::recorder::{END, system};
 use crate::watch as watcher;
@@ -177,15 +178,27 @@ fn answer_look(
     }
     let change = match entry {
         Some(entry) => MetadataChange {
-            mode: Some(entry.status.mode),
             owner: entry.status.owner,
-            // For a directory, 1 means that the number of its subdirectories is unknown.
-            links: Some(if entry.status.kind == DIRECTORY { 1 } else { entry.status.links }),
-            modified: (entry.status.kind != DIRECTORY).then_some(entry.status.modified),
+            original: Some(original(&place, entry.status)),
         },
         None => MetadataChange { owner: supplier.user, ..MetadataChange::default() },
     };
     listener.reply_with_metadata(notification, path, &change)
+}
+
+/// Returns the metadata of a file that the command has not changed, or of a directory in which it may have.
+fn original(
+    place: &Path,
+    Status { kind, mode, links, length, modified, changed, .. }: Status,
+) -> Original {
+    let unchanged = Original { mode, links, length, modified, changed };
+    match (kind == DIRECTORY).then(|| Status::at(place)).flatten() {
+        // For a directory, 1 means that the number of its subdirectories is unknown.
+        Some(now) if now.modified != modified => {
+            Original { links: 1, modified: now.modified, changed: now.modified, ..unchanged }
+        }
+        _ => unchanged,
+    }
 }
 
 /// Returns the use that a call makes of its path, so that one query is enough for it.
@@ -283,6 +296,9 @@ fn report(trace: &mut Trace, started: SystemTime) -> Result<Report, String> {
         changes,
         refused,
         appended: std::mem::take(&mut trace.appended),
+        time_ms: started
+            .elapsed()
+            .map_or(0, |time| time.as_millis().try_into().unwrap_or(u32::MAX)),
         ..Report::default()
     })
 }

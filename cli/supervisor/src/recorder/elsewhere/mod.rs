@@ -39,10 +39,11 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use mesh_protocol::codec::{self, Format, Message};
 use mesh_protocol::limits;
-use mesh_protocol::name::{Digest, Tag, ThunkName};
+use mesh_protocol::name::{Digest, Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
 use mesh_protocol::tree::TreeEntry;
 use mesh_store::Store;
@@ -105,6 +106,7 @@ struct Report {
     appended: BTreeSet<OsString>,
     /// Number of its queries. Without any, the report depends only on the thunk.
     queries: u32,
+    time_ms: u32,
     /// Reason why the result may be another one on the requester's machine.
     doubt: Option<String>,
     /// End of a test, as wait(2) encodes it. Other commands have a report only if they succeed.
@@ -146,6 +148,17 @@ pub struct Prediction {
     pub common: Arc<Footprint>,
     /// Other files.
     pub own: Footprint,
+    /// True if the command cannot ask for more, because this machine may be off.
+    pub is_final: bool,
+}
+
+/// Outputs of the thunk of a command.
+#[derive(Clone, Debug)]
+pub struct RemoteResult {
+    /// The directory with the report.
+    pub report: OutputObject,
+    /// Standard output and standard error.
+    pub streams: [ValueName; 2],
 }
 
 /// A command as a thunk for other members.
@@ -166,16 +179,28 @@ pub struct RemoteCommand {
     sharing: Sharing,
     /// Paths that such commands have changed before.
     writable: BTreeSet<PathBuf>,
+    /// Paths that nearly every command uses. The first answer describes them.
+    usual: Footprint,
     is_test: bool,
 }
 
 impl RemoteCommand {
+    /// Returns the result in a reduction of its thunk.
+    pub fn result(&self, reduction: &Reduction) -> Option<RemoteResult> {
+        Some(RemoteResult {
+            report: reduction.outputs.get(&self.tag)?.clone(),
+            streams: [reduction.stdout, reduction.stderr],
+        })
+    }
+
     /// Answers a query of the command's sandbox. After one refusal, it refuses all.
     pub fn answer(&mut self, query: &[u8]) -> Vec<u8> {
         self.queries = self.queries.saturating_add(1);
         let answer =
             self.refusal.clone().map_or_else(|| Query::decode(query).map_err(only_here), Err);
-        let answer = answer.and_then(|query| Describer::answer(&self.store, &self.sharing, &query));
+        let answer = answer.and_then(|query| {
+            Describer::answer(&self.store, &self.sharing, &query, &std::mem::take(&mut self.usual))
+        });
         answer.and_then(|answer| answer.encode().map_err(only_here)).unwrap_or_else(|reason| {
             self.refusal = Some(reason);
             Vec::new()
@@ -209,9 +234,8 @@ pub fn command_of(thunk: &Thunk) -> &[String] {
 
 impl Recorder {
     /// Returns true if a result comes from the memo, and depends on files that its thunk does not name.
-    pub fn has_other_answers(&self, command: &RemoteCommand, reduction: &Reduction) -> bool {
-        command.queries == 0
-            && self.report(reduction.outputs.get(&command.tag)).is_ok_and(|it| it.queries > 0)
+    pub fn has_other_answers(&self, command: &RemoteCommand, result: &RemoteResult) -> bool {
+        command.queries == 0 && self.report(&result.report).is_ok_and(|it| it.queries > 0)
     }
 
     /// Makes the changes of a command that ran elsewhere, perhaps earlier, and remembers its result. Changes nothing
@@ -219,14 +243,14 @@ impl Recorder {
     pub fn adopt(
         &self,
         command: &RemoteCommand,
-        reduction: &Reduction,
+        result: &RemoteResult,
         is_reused: bool,
     ) -> Result<Result<RecordedEnd, OnlyHere>, BuildError> {
-        let streams = [reduction.stdout.digest(), reduction.stderr.digest()];
+        let streams = result.streams.map(|name| name.digest());
         if streams.iter().any(|stream| stream.length > limits::STREAM_BYTES) {
             return Ok(Err(only_here(TOO_LONG)));
         }
-        let report = self.report(reduction.outputs.get(&command.tag));
+        let report = self.report(&result.report);
         // Otherwise, two commands could both find a file unchanged, and then both change it.
         static ADOPTING: Mutex<()> = Mutex::new(());
         let _alone = ADOPTING.lock().unwrap_or_else(PoisonError::into_inner);
@@ -235,10 +259,11 @@ impl Recorder {
             Err(reason) => return Ok(Err(reason)),
         };
         let output = Some(self.output(streams)?);
+        let remote_time = Duration::from_millis(report.time_ms.into());
         if command.is_test {
             let inputs = Inputs::of_sections(&self.store, &seen, report.sections)?;
             let end = RecordedEnd::of(ExitStatus::from_raw(report.status));
-            return Ok(Ok(RecordedEnd { output, inputs, ..end }));
+            return Ok(Ok(RecordedEnd { output, inputs, remote_time, ..end }));
         }
         let manifest = Manifest::new(&self.store, seen, report.changes, streams, (None, 0))?;
         if let Err(error) = changes::repeat(&manifest.changes, &self.store) {
@@ -250,6 +275,7 @@ impl Recorder {
         Ok(Ok(RecordedEnd {
             is_reused,
             queries: command.queries,
+            remote_time,
             output,
             footprint,
             ..RecordedEnd::default()
@@ -288,15 +314,19 @@ impl Recorder {
                 && !report.changes.contains_key(&name)
                 && (observation.is_of_changed_directory(&path) || command.sharing.is_cache(&path));
             let here = observation.here(&path, &self.store).or(may_differ.then_some(observation));
-            let changed =
-                || OnlyHere(format!("{} changed meanwhile", printable(&name.to_string_lossy())));
+            let changed = || {
+                OnlyHere(format!(
+                    "{} has changed, or was not sent",
+                    printable(&name.to_string_lossy())
+                ))
+            };
             seen.insert(path, here.ok_or_else(changed)?);
         }
         Ok((seen, report))
     }
 
-    fn report(&self, output: Option<&OutputObject>) -> Result<Report, OnlyHere> {
-        let Some(OutputObject::Tree(result)) = output else {
+    fn report(&self, output: &OutputObject) -> Result<Report, OnlyHere> {
+        let OutputObject::Tree(result) = output else {
             return Err(only_here("there is no report"));
         };
         let result = self.store.read_tree(*result).map_err(only_here)?;

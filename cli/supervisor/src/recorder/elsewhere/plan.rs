@@ -94,6 +94,11 @@ impl RemotePlanner {
         let command = command.without_dropped_variables();
         let key = command.key_of_many().map_err(only_here)?;
         let mut spec = self.spec(&command, options)?;
+        if !prediction.is_final {
+            spec.function.environment.insert(query::PIPES_VARIABLE.to_owned(), String::new());
+        }
+        let usual =
+            if prediction.common.is_empty() { usual_paths(&command) } else { Footprint::new() };
         let sharing = self.sharing.for_command(&command);
         let (common, mut own) = self.common(&prediction.common, &sharing)?;
         for (path, used) in &prediction.own {
@@ -130,6 +135,7 @@ impl RemotePlanner {
             key,
             sharing,
             writable,
+            usual,
             is_test,
         })
     }
@@ -192,10 +198,6 @@ impl RemotePlanner {
         };
         // The words are only there for people who watch the worker.
         let words = command.words.iter().map(|word| word.to_string_lossy().into_owned());
-        let environment = [
-            (relay::CALLS_VARIABLE, crate::watch::relayed_calls()),
-            (query::PIPES_VARIABLE, String::new()),
-        ];
         let mut limits = Limits::for_platform(
             Platform::host().ok_or_else(|| only_here("no platform of thunks"))?,
         );
@@ -206,7 +208,8 @@ impl RemotePlanner {
             function: Function {
                 executable: parse(&self.installation.call[0])?,
                 arguments: self.installation.call.iter().cloned().chain(words).collect(),
-                environment: environment.map(|(name, value)| (name.to_owned(), value)).into(),
+                environment: [(relay::CALLS_VARIABLE.to_owned(), crate::watch::relayed_calls())]
+                    .into(),
                 working_directory: parse(&command.directory)?,
             },
             inputs: BTreeMap::from([
@@ -221,6 +224,16 @@ impl RemotePlanner {
             limits,
         })
     }
+}
+
+/// Returns the paths with which programs are found and loaded.
+fn usual_paths(command: &RecordedCommand) -> Footprint {
+    let searched =
+        command.environment.get(OsStr::new("PATH")).into_iter().flat_map(std::env::split_paths);
+    let listed = searched
+        .chain(["/etc".into(), ".".into()])
+        .map(|it| (command.directory.join(it), Use::Listed));
+    listed.chain([("/etc/ld.so.cache".into(), Use::Read)]).collect()
 }
 
 /// Returns the large files that the command will only read. The later view takes precedence.

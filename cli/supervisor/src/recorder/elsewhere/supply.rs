@@ -62,9 +62,9 @@ impl Supplier {
         if self.placed.contains(place) {
             return Ok(());
         }
-        // The requester checks in the end that a new name was really free.
-        let is_new = self.intent == Use::Written && rest.is_empty();
-        if self.view.entry(place).is_none() && !is_new {
+        // The requester checks in the end that a path was really absent.
+        let is_assumed = self.pipes.is_none() || self.intent == Use::Written && rest.is_empty();
+        if self.view.entry(place).is_none() && !is_assumed {
             self.ask(
                 &rest.iter().rev().fold(place.to_owned(), |path, step| path.join(step)),
                 self.intent,
@@ -148,9 +148,7 @@ impl Supplier {
     }
 
     fn pipes(&mut self) -> io::Result<&mut QueryPipes> {
-        self.pipes
-            .as_mut()
-            .ok_or_else(|| io::Error::other("the worker cannot ask for files; upgrade mesh there"))
+        self.pipes.as_mut().ok_or_else(|| io::Error::other("no earlier command used it"))
     }
 
     pub(super) fn is_placed(&self, place: &Path) -> bool {

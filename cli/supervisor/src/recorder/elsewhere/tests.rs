@@ -3,8 +3,6 @@
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
 
-use mesh_protocol::name::ValueName;
-use mesh_protocol::thunk::Usage;
 use mesh_protocol::tree::Tree;
 use mesh_store::StoreOptions;
 use mesh_tests::Fuzz;
@@ -59,7 +57,7 @@ impl Bench {
             compares_times: false,
         };
         let own = [(directory.join("in"), Use::Read), (directory.join("out"), Use::Written)];
-        let prediction = Prediction { common: Arc::default(), own: own.into() };
+        let prediction = Prediction { common: Arc::new(own.into()), ..Prediction::default() };
         let command = planner.plan(command, &prediction, RecordOptions::default()).unwrap();
         Self { recorder: Recorder::new(store.clone(), &home), place, store, command }
     }
@@ -90,20 +88,10 @@ impl Bench {
         let entry = TreeEntry::File { name, executable: false };
         let tree = Tree::new([(REPORT.to_owned(), entry)].into()).unwrap();
         let empty = ValueName(self.store.put_bytes(b"").unwrap());
-        let reduction = Reduction {
-            thunk: self.command.name,
-            outputs: [(
-                self.command.tag.clone(),
-                OutputObject::Tree(self.store.put_tree_value(&tree).unwrap()),
-            )]
-            .into(),
-            stdout: empty,
-            stderr: empty,
-            usage: Usage::default(),
-            executor: "other".to_owned(),
-            finished_at_s: 0,
-        };
-        self.recorder.adopt(&self.command, &reduction, false).unwrap()
+        let report = OutputObject::Tree(self.store.put_tree_value(&tree).unwrap());
+        self.recorder
+            .adopt(&self.command, &RemoteResult { report, streams: [empty; 2] }, false)
+            .unwrap()
     }
 }
 

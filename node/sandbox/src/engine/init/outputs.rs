@@ -77,7 +77,10 @@ impl Measure {
         };
         let Ok(found) = std::fs::metadata(directory) else { return Ok(()) };
         allow(directory, found.mode(), 0o500);
-        for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+        let ignored = crate::collect::ignored_in(&directory.to_string_lossy());
+        let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+        for entry in entries.filter(|entry| !ignored.iter().any(|name| entry.file_name() == *name))
+        {
             let Ok(found) = entry.metadata() else { continue };
             self.add(if found.is_file() { found.len() } else { 0 })?;
             if found.is_file() {

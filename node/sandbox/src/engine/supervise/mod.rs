@@ -238,6 +238,12 @@ impl Running {
                     let Some((tag, output)) = outputs.get(index as usize) else { continue };
                     let check = || check_cancelled(self.deadline, cancelled);
                     match collect::collect(store, output, fd, &check) {
+                        Ok(Some(object)) if output.dynamic => {
+                            self.outputs.extend(
+                                collect::expand_dynamic(store, tag, object)
+                                    .map_err(EngineError::Store)?,
+                            );
+                        }
                         Ok(Some(object)) => drop(self.outputs.insert((*tag).clone(), object)),
                         Ok(None) => {}
                         Err(EngineError::Unsupported(why)) => self.stderr.add_notice(&why),

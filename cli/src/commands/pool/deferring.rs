@@ -1,0 +1,100 @@
+//! Commands of a pool as thunks of a submitted job.
+
+use std::time::SystemTime;
+
+use mesh_protocol::name::OutputRef;
+use mesh_supervisor::{OnlyHere, Prediction, Use};
+
+use super::item::Items;
+use super::{Finished, Pool, Task};
+use crate::commands::submissions::deferred::Deferred;
+use crate::error::CliError;
+use crate::exit;
+use crate::ui::stderr;
+
+/// Name that stands for the unknown worker of a submitted command.
+const MEMBER: &str = "submitted";
+
+impl<T: Send + 'static> Pool<T> {
+    /// Runs the first command of a job here. Returns nothing if it is interrupted.
+    pub(in crate::commands) async fn learn_from(
+        &mut self,
+        task: Task<T>,
+    ) -> Result<Option<Finished<T>>, CliError> {
+        if self.others.is_none() {
+            return Err(CliError::new(
+                exit::USAGE,
+                "with --local or -j 1, no other member runs commands",
+            ));
+        }
+        stderr::write_line(
+            "mesh: running the first command here, to learn which files the others need",
+        );
+        self.start_here(task);
+        let mut finished = None;
+        while !self.is_idle() {
+            finished = self.next(true).await?;
+        }
+        Ok(finished.filter(|_| !self.is_halted))
+    }
+
+    /// Stores a command as a thunk that needs nothing more from this machine. The caller knows it by `items`.
+    pub(in crate::commands) fn defer(
+        &self,
+        task: Task<T>,
+        items: Items,
+    ) -> Result<Deferred, CliError> {
+        let failed = |reason: &str| {
+            CliError::new(exit::DATA, format_args!("cannot submit the other commands: {reason}"))
+        };
+        let others = self.others.as_ref().filter(|it| !it.experience.is_empty());
+        let others = others.ok_or_else(|| {
+            failed("the files of the first one are not known").hint("`mesh run` shows why")
+        })?;
+        let prediction =
+            others.experience.predict(&task.items, self.recorder.last_footprint(&task.command));
+        let prediction = Prediction {
+            is_final: true,
+            ..prediction.ok_or_else(|| failed("they change the same file"))?
+        };
+        let planned = others.elsewhere().planner.plan(task.command, &prediction, task.options);
+        let planned = planned.map_err(|OnlyHere(reason)| failed(&reason))?;
+        let written = prediction.own.into_iter().filter(|(_, used)| *used >= Use::Written);
+        let output = OutputRef { thunk: planned.name, tag: planned.tag };
+        Ok(Deferred {
+            items,
+            output,
+            written: written.map(|(path, _)| path.into()).collect(),
+            result: None,
+        })
+    }
+
+    /// Makes the changes of a command that a job has run. Returns the command if it has to run again.
+    pub(in crate::commands) fn adopt(
+        &mut self,
+        task: Task<T>,
+        deferred: Deferred,
+    ) -> Result<Result<Finished<T>, Task<T>>, CliError> {
+        let (Some(others), Some(result)) = (&mut self.others, deferred.result) else {
+            return Ok(Err(task));
+        };
+        let own = deferred.written.into_iter().map(|path| (path.into(), Use::Written)).collect();
+        let prediction = Prediction { own, ..Prediction::default() };
+        let adopted = match others.elsewhere().planner.plan(
+            task.command.clone(),
+            &prediction,
+            task.options,
+        ) {
+            Ok(planned) => self.recorder.adopt(&planned, &result, false)?,
+            Err(reason) => Err(reason),
+        };
+        let (started, member) = (SystemTime::now(), Some(MEMBER.to_owned()));
+        Ok(match adopted {
+            Ok(end) => Ok(Finished { task, started, time: end.remote_time, end: Ok(end), member }),
+            Err(reason) => {
+                others.note(reason);
+                Err(task)
+            }
+        })
+    }
+}

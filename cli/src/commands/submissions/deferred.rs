@@ -1,0 +1,162 @@
+//! `mesh xargs` and `mesh test` as submitted jobs.
+//!
+//! ```text
+//!   mesh submit:  the first command runs here ──▶ the others become thunks with the predicted files ──▶ job
+//!   mesh result:  the same command line again, which adopts each result that still holds, and runs the rest
+//! ```
+
+use std::ffi::OsString;
+use std::io::{self, Read, Seek, Write};
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+use mesh_node::submissions::SubmissionResult;
+use mesh_protocol::codec::{Format, Message};
+use mesh_protocol::limits;
+use mesh_protocol::name::OutputRef;
+use mesh_protocol::wire::submission::{Submission, SubmissionId};
+use mesh_store::Store;
+use mesh_supervisor::{RecordedCommand, RemoteResult};
+use serde::{Deserialize, Serialize};
+
+use crate::args::{Args, Command};
+use crate::commands::pool::item::Items;
+use crate::commands::{print_bytes, test, xargs};
+use crate::error::CliError;
+use crate::exit;
+
+/// One command of a job.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Deferred {
+    /// Words by which the command line recognises it: items, or the names of a suite and its tests.
+    pub(crate) items: Items,
+    pub(crate) output: OutputRef,
+    /// Paths that it is expected to change.
+    pub(crate) written: Vec<OsString>,
+    #[serde(skip)]
+    pub(crate) result: Option<RemoteResult>,
+}
+
+/// Part of its work that a command line does.
+pub(crate) enum Stage {
+    Whole,
+    /// It runs the first command, and adds the others here.
+    Submit(Vec<Deferred>),
+    /// It continues with these. The first stage has printed these bytes, which nobody has seen yet.
+    Resume(Vec<Deferred>, Vec<u8>),
+}
+
+/// Everything that `mesh result` needs to finish a job.
+#[derive(Serialize, Deserialize)]
+struct Continuation {
+    words: Vec<OsString>,
+    directory: PathBuf,
+    environment: Vec<(OsString, OsString)>,
+    commands: Vec<Deferred>,
+    /// Standard output of the first command.
+    printed: Vec<u8>,
+}
+
+impl Message for Continuation {
+    const FORMAT: Format =
+        Format { magic: *b"\x89MCONTI\x01", bytes_max: limits::SUBMISSION_BYTES };
+}
+
+/// Returns true if the program of a command is mesh itself.
+pub(super) fn is_own_command(words: &[OsString]) -> bool {
+    words.first().is_some_and(|program| Path::new(program).ends_with("mesh"))
+}
+
+/// Starts a command line of mesh. Returns the outputs that are left to force, and the continuation.
+pub(super) fn begin(
+    store: &Store,
+    words: &[OsString],
+) -> Result<(Vec<OutputRef>, Vec<u8>), CliError> {
+    let directory = std::env::current_dir().map_err(CliError::io("."))?;
+    let mut stage = Stage::Submit(Vec::new());
+    let (code, printed) =
+        capturing(|| run(store, words, &mut stage)).map_err(CliError::io("standard output"))?;
+    let commands = match stage {
+        Stage::Submit(commands) if code.is_ok() && !commands.is_empty() => commands,
+        _ => {
+            print_bytes(&printed)?;
+            return Err(CliError::new(code?, "nothing was submitted"));
+        }
+    };
+    let RecordedCommand { words, directory, environment, .. } =
+        RecordedCommand::new(words.to_vec(), directory).without_dropped_variables();
+    let outputs = commands.iter().map(|it| it.output.clone()).collect();
+    let continuation = Continuation {
+        words,
+        directory,
+        environment: Vec::from_iter(environment),
+        commands,
+        printed,
+    };
+    Ok((outputs, continuation.encode().map_err(invalid)?))
+}
+
+/// Returns what some work prints on standard output, where only the id of the job belongs.
+fn capturing<T>(work: impl FnOnce() -> T) -> io::Result<(T, Vec<u8>)> {
+    let (mut file, real) =
+        (tempfile::tempfile()?, rustix::io::fcntl_dupfd_cloexec(io::stdout(), 0)?);
+    rustix::stdio::dup2_stdout(&file)?;
+    let (result, flushed) = (work(), io::stdout().flush());
+    rustix::stdio::dup2_stdout(real)?;
+    let mut printed = Vec::new();
+    flushed.and(file.rewind()).and(file.read_to_end(&mut printed))?;
+    Ok((result, printed))
+}
+
+/// Replaces this process with a `mesh result` that has the directory and the environment of the submission.
+pub(super) fn enter(
+    id: SubmissionId,
+    submission: &Submission,
+    keeps: bool,
+) -> Result<u8, CliError> {
+    let Continuation { directory, environment, .. } =
+        Continuation::decode(&submission.continuation).map_err(invalid)?;
+    let mut command =
+        std::process::Command::new(std::env::current_exe().map_err(CliError::io("mesh"))?);
+    command.args(["result", "--entered", &id.to_string()]).args(keeps.then_some("--keep"));
+    Err(CliError::io(&directory)(
+        command.env_clear().envs(environment).current_dir(&directory).exec(),
+    ))
+}
+
+/// Finishes the command line of a job, and returns its exit code.
+pub(super) fn resume(
+    store: &Store,
+    submission: &Submission,
+    result: SubmissionResult,
+) -> Result<u8, CliError> {
+    let Continuation { words, mut commands, printed, .. } =
+        Continuation::decode(&submission.continuation).map_err(invalid)?;
+    let streams = std::collections::BTreeMap::from_iter(result.streams);
+    for (command, report) in commands.iter_mut().zip(result.outputs) {
+        let streams = streams.get(&command.output.thunk).copied();
+        command.result =
+            report.zip(streams).map(|(report, streams)| RemoteResult { report, streams });
+    }
+    run(store, &words, &mut Stage::Resume(commands, printed))
+}
+
+fn run(store: &Store, words: &[OsString], stage: &mut Stage) -> Result<u8, CliError> {
+    let args = Args::try_parse_from(words)
+        .map_err(|error| CliError::new(exit::USAGE, error.to_string().trim()))?;
+    crate::change_directory(&args)?;
+    match args.command {
+        Command::Xargs(args) => xargs::run(store, &args, stage),
+        Command::Test(args) => test::run(store, &args, stage),
+        _ => Err(CliError::new(
+            exit::USAGE,
+            "of the commands of mesh, only xargs and test can be submitted",
+        )
+        .hint("for a build: mesh infer -- make && mesh submit .")),
+    }
+}
+
+fn invalid(error: impl std::fmt::Display) -> CliError {
+    CliError::new(exit::DATA, format_args!("the list of the job's commands: {error}"))
+}

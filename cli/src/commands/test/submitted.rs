@@ -1,0 +1,46 @@
+//! Shards as commands of a submitted job. Each is known by the name of its suite, followed by those of its tests.
+
+use std::collections::BTreeSet;
+
+use super::Run;
+use crate::commands::submissions::deferred::Deferred;
+use crate::error::CliError;
+
+/// Number of cores for which the shards of a job are sized.
+const WIDTH: usize = 16;
+
+impl Run<'_> {
+    /// Runs the first shard, and adds the others to a job.
+    pub(super) async fn submit(&mut self, commands: &mut Vec<Deferred>) -> Result<(), CliError> {
+        let Some(first) = self.next_shard(usize::MAX) else { return Ok(()) };
+        let Some(finished) = self.pool.learn_from(first).await? else { return Ok(()) };
+        self.on_end(finished)?;
+        while let Some(task) = self.next_shard(WIDTH) {
+            let run = &self.suites[task.tag.0];
+            let names = run.tests(&task.tag.1).into_iter().map(|test| &test.name);
+            let items = [&run.suite.name].into_iter().chain(names).map(Into::into).collect();
+            commands.push(self.pool.defer(task, items)?);
+        }
+        Ok(())
+    }
+
+    /// Takes the verdicts of a shard that a job has run, if all its tests are still due and have the same inputs.
+    pub(super) fn adopt(&mut self, deferred: Deferred) -> Result<(), CliError> {
+        let Some((suite, names)) = deferred.items.split_first() else { return Ok(()) };
+        let Some(suite) = self.suites.iter().position(|run| *suite == *run.suite.name) else {
+            return Ok(());
+        };
+        let names = BTreeSet::from_iter(names.iter().filter_map(|name| name.to_str()));
+        let run = &mut self.suites[suite];
+        let tests = &run.record.tests;
+        let shard = Vec::from_iter((0..tests.len()).filter(|at| names.contains(&*tests[*at].name)));
+        if shard.len() < names.len() || !run.shards.remove(&shard) {
+            return Ok(());
+        }
+        match self.pool.adopt(self.task_of((suite, shard)), deferred)? {
+            Ok(finished) => self.on_end(finished)?,
+            Err(task) => self.suites[suite].shards.fixed.push_back(task.tag.1),
+        }
+        Ok(())
+    }
+}
