@@ -23,8 +23,8 @@ use crate::sys::{self, Temporary};
 /// Maximum size of a file that is copied because a tree has it twice, in bytes.
 const COPY_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Path and permissions of the first file of a materialised tree with each content and executable bit.
-type Linked = BTreeMap<(Digest, bool), (PathBuf, Option<u32>)>;
+/// First file of a materialised tree with each content and mode.
+type Linked = BTreeMap<(Digest, u32), PathBuf>;
 
 impl Store {
     /// Stores a directory with everything below it, and returns the name of its tree.
@@ -229,16 +229,14 @@ impl Store {
             match entry {
                 TreeEntry::File { name, executable } => {
                     let (digest, executable) = (name.digest(), *executable);
-                    let (first, first_mode) =
-                        linked.entry((digest, executable)).or_insert((path.clone(), mode));
-                    let is_copied = if *first == path {
-                        mode.is_some()
-                    } else {
-                        digest.length <= COPY_BYTES_MAX
-                    };
+                    let mode = mode.unwrap_or(object_mode(executable));
+                    let is_own = mode != object_mode(executable);
+                    let first = linked.entry((digest, mode)).or_insert_with(|| path.clone());
+                    let is_copied =
+                        if *first == path { is_own } else { digest.length <= COPY_BYTES_MAX };
                     if is_copied {
-                        self.copy_object(digest, mode.unwrap_or(object_mode(executable)), &path)?;
-                    } else if mode.is_some() && mode == *first_mode {
+                        self.copy_object(digest, mode, &path)?;
+                    } else if is_own {
                         fs::hard_link(first, &path).with_path("link", &path)?;
                     } else {
                         self.link_object(digest, executable, &path)?;

@@ -125,3 +125,37 @@ fn a_command_survives_its_worker_and_ends_with_its_requester() {
     let done = finished(requester.wait_with_output().unwrap());
     assert!(done.stdout == "late\n" && done.stderr.contains("run by n2"), "{done:?}");
 }
+
+#[test]
+fn changes_and_streams_are_those_of_a_plain_run_wherever_it_has_to_happen() {
+    let (members, place) = (TestMesh::on_loopback(2), tempfile::tempdir().unwrap());
+    let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+    let moved = format!("mv f {}.f", memory.path().display());
+    for (line, check, is_remote) in [
+        (
+            "gzip -k f; cp -a d e; install -m 640 f g",
+            "stat -c '%n %a %u %Y' f.gz e e/*; stat -c %a g",
+            true,
+        ),
+        ("touch d", "test d -nt f", true),
+        ("echo 1; echo 2 >&2; echo 3", ":", true),
+        ("sort > g", "cat g", false),
+        ("mv f ~/.cache/f", "cat ~/.cache/f", false),
+        (&moved, &format!("rm {}.f", memory.path().display()), false),
+    ] {
+        let [plain, remote] = ["", "$0 run --remote-only --"].map(|prefix| {
+            let script = format!(
+                "rm -rf .cache work; mkdir -p .cache work/d; cd work; echo text | tee f > d/a; touch -d @5 f d d/a
+                 {prefix} sh -c '{line}' < d/a 2>&1; {check}"
+            );
+            let mut command = Command::new("sh");
+            command.args(["-ec", &script]).arg(mesh_tests::binary()).current_dir(&place);
+            finished(command.env("HOME", place.path()).env("MESH_HOME", members.home(0).home()).output().unwrap()).ok()
+        });
+        assert!(
+            remote.lines().filter(|it| !it.starts_with("mesh: ")).eq(plain.lines()),
+            "{plain}\n{remote}"
+        );
+        assert_eq!(remote.contains("run by"), is_remote, "{remote}");
+    }
+}

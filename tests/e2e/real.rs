@@ -133,3 +133,23 @@ fn zstd_program() {
 fn zstd_library_eager() {
     zstd(BuildMode::Eager, &["make -C lib -j2 MOREFLAGS=-O1 libzstd.a"]);
 }
+
+#[test]
+fn a_library_of_ffmpeg_at_two_paths() {
+    let (Some(mut first), Some(second)) = (Project::source("ffmpeg"), Project::source("ffmpeg"))
+    else {
+        return;
+    };
+    let (mesh, goal) = (MeshHome::new(), "make -j2 libswresample/libswresample.a");
+    first.edit(
+        "./configure --disable-everything --disable-autodetect --disable-debug --optflags=-O1",
+    );
+    let mut second = second.in_place("another/path");
+    second.edit(&format!("cp -a '{}/.' .", first.directory().display()));
+    [&mut first, &mut second].into_iter().for_each(|project| project.mesh_option("--root=."));
+    assert!(first.build(With::Lazy(&mesh), goal).ok().report().executed > 10);
+    let reused = [second.build(With::Lazy(&mesh), goal).ok()];
+    assert_nothing_runs(&reused);
+    second.edit("find libswresample -name '*.[oad]' -delete");
+    compare(&[second.build(With::Plain, goal).ok()], &reused);
+}

@@ -1,6 +1,6 @@
 //! `mesh build --watch TOOL` remembers the results of tools that have no model.
 
-use mesh_tests::{BuildMode, MeshHome, Project, Trial};
+use mesh_tests::{BuildMode, MeshHome, Project, Trial, With};
 
 use crate::leasing::{end, plain, start};
 
@@ -33,4 +33,21 @@ fn watched_tools_see_edits_failures_and_what_their_callers_give_them() {
     );
     let trial = trial.mesh_option("--watch=perl");
     [BuildMode::Lazy, BuildMode::Eager].into_iter().for_each(|mode| trial.check(mode));
+}
+
+#[test]
+fn a_known_result_keeps_the_build_lazy_and_is_rolled_back() {
+    let makefile = "all:\n\tgcc -c -DROUND=$(ROUND) a.c\n\tawk 'BEGIN { print > \"made\" }'\n";
+    let source = "#if ROUND == 3\n#error\n#endif\nint round_ = ROUND;\n";
+    let (mut project, mesh) =
+        (Project::made([("Makefile", makefile), ("a.c", source)]), MeshHome::new());
+    project.mesh_option("--watch=awk");
+    for round in 1..=3 {
+        project.reset();
+        project.edit(&format!("echo ROUND={round} >> Makefile"));
+        let built = project.build(With::Lazy(&mesh), "make");
+        let report = built.report().json.to_string();
+        assert_eq!(report.contains("a call of a watched tool"), round == 1, "{report}");
+        assert_eq!(project.directory().join("made").exists(), round < 3, "{report}");
+    }
 }

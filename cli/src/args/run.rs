@@ -73,8 +73,7 @@ pub(crate) struct RunArgs {
     /// Also remember and repeat the result if the command exits with an error, such as grep without a match
     #[arg(long, conflicts_with_all = PLANNED)]
     pub(crate) remember_failures: bool,
-    /// Let another member run the command. Without -i or -o, it gets the files that it used last time, and no
-    /// standard input
+    /// Let another member run the command. Without -i or -o, it asks this machine for the files that it needs
     #[arg(long, conflicts_with = "local")]
     pub(crate) remote_only: bool,
     /// Let that member read this file or directory, besides those of the project and the system

@@ -32,7 +32,8 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     };
     let (started, runtime) = (Instant::now(), runtime::start()?);
     let (end, member) = if args.remote_only {
-        let task = Task { tag: (), command, options, items: Vec::new() };
+        let task =
+            Task { tag: (), command, options: options.with_own_streams(), items: Vec::new() };
         runtime.block_on(run_elsewhere(store, task, args, settings.quiet.value))?
     } else {
         let recorder = Recorder::new(store.clone(), &home::directory()?);

@@ -130,7 +130,7 @@ pub(super) fn plan(
     let hidden_directories = interposers(line.environment.get("PATH"));
     let frontends = Frontends::new(Settings { hidden_directories, ..Settings::default() });
     let files = RealFiles(StoreFiles::new(store.clone()));
-    frontends.plan_command(&line, &files).map_err(|error| {
+    let planned = frontends.plan_command(&line, &files).map_err(|error| {
         let code = match &error {
             CommandError::Reason(LocalReason::DiskFull(_)) => return CliError::full(error),
             CommandError::NotFound { .. } => exit::NO_COMMAND,
@@ -143,7 +143,9 @@ pub(super) fn plan(
             CommandError::Input { .. } | CommandError::Reason(_) => exit::DATA,
         };
         CliError::new(code, error)
-    })
+    })?;
+    line.image.iter().try_for_each(|root| image::check_links(store, root, &planned.thunk))?;
+    Ok(planned)
 }
 
 /// Files of the host. Reading a placeholder is an error.

@@ -241,11 +241,12 @@ impl LeasingRunner {
     }
 
     /// Returns true if this process should retry a failed run. A program that failed on this
-    /// machine's node is not retried, because its complete output is known.
+    /// machine's node is not retried, because its complete output is known. Nor is one with devices, which this
+    /// machine may not have.
     fn should_retry(&self, run: RunId, class: FailureClass) -> bool {
-        let Some((name, _)) = self.runs.get(&run) else { return false };
-        let was_here = class == FailureClass::Program && self.ended_here.contains(name);
-        self.local.is_some() && !was_here
+        let Some((name, thunk)) = self.runs.get(&run) else { return false };
+        let is_final = self.ended_here.contains(name) || !thunk.spec().limits.devices.is_empty();
+        self.local.is_some() && !(class == FailureClass::Program && is_final)
     }
 
     /// Withdraws the run that has waited longest from the leasing task, and runs it here.

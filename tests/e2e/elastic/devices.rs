@@ -46,6 +46,18 @@ fn a_thunk_runs_where_its_device_is_and_again_with_another_driver() {
         });
         assert_eq!(ask("--device example.org/gpu").ok(), format!("\0\0{version}first"));
         assert_eq!(ask("--remote-only").stdout, "\n", "no other thunk has it");
+        let failed = run(&mut script(
+            desk.home(),
+            directory.path(),
+            "mesh run --device example.org/gpu -- sh -c 'echo why >&2; exit 3'",
+        ));
+        assert!(
+            failed.code == Some(65) && failed.stderr.contains("exit status 3: why"),
+            "{failed:?}"
+        );
+        fs::write(&driver, "newer").unwrap();
+        let stale = ask("--env NEW=1 --device example.org/gpu");
+        assert!(stale.code != Some(0) && stale.stderr.contains("restart the node"), "{stale:?}");
         worker.interrupt();
         mesh_tests::wait_until("the farewell", || desk.members().is_empty());
     }

@@ -9,13 +9,13 @@ layer() { rm -rf b; umoci unpack --image own:1 b; (cd b/rootfs; eval "$1"); umoc
 programs="/bin/sh /bin/cat /bin/find /bin/sort"
 layer 'cp -L --parents $programs $(ldd $programs | grep -o "/lib[^ ]*" | sort -u) .
        mkdir -p data/gone data/opaque data/empty; cd data; for f in old kept gone/f opaque/f file; do echo $f > $f; done'
-layer 'cd data; rm -r old gone file; mkdir file; echo new > kept; ln kept hard; ln -s /data/kept soft; chmod 750 kept; chmod 700 file; chmod 1777 empty; echo all > file/all; chmod 666 file/all; mknod ../null c 1 3; ln ../null ../void'
+layer 'cd data; rm -r old gone file; mkdir file; echo new > kept; ln kept hard; ln -s /data/kept soft; chmod 750 kept; chmod 700 file; chmod 1777 empty; echo all > file/all; chmod 666 file/all; for m in 600 644; do head -c 2M /dev/zero > $m; chmod $m $m; done; ln -s data/empty ../tmp; mknod ../null c 1 3; ln ../null ../void'
 mkdir new && echo new > new/g && umoci insert --image own:1 --opaque new /data/opaque
 umoci config --image own:1 --config.env GREETING=hello
 umoci unpack --image own:1 expected
 "#;
 
-const LIST: &str = r#"sh -c 'find /data -printf "%p %y %m %l\n" | sort; cat /data/hard /data/soft /data/file/all; (echo more >> /data/file/all) 2>&-; echo $GREETING'"#;
+const LIST: &str = r#"sh -c 'find /data -printf "%p %y %m %l\n" | sort; cat /data/hard /data/soft /data/file/all; echo $GREETING'"#;
 
 #[test]
 fn other_tools_accept_our_image_and_we_accept_theirs() {
@@ -36,6 +36,10 @@ fn other_tools_accept_our_image_and_we_accept_theirs() {
     podman.ok(LAYERS);
     let expected = podman.ok(&format!("GREETING=hello chroot expected/rootfs /bin/{LIST}"));
     let tree = podman.ok("mesh image import own");
+    let changed = podman.ok(
+        "! MESH_ENGINE=container mesh run --image own -- sh -c 'echo more >> /data/file/all' 2>&1",
+    );
+    assert!(changed.contains("changes its input"), "{changed}");
     for engine in ["container", "sandbox"] {
         let line = format!("MESH_ENGINE={engine} mesh run --image own -- {LIST} {engine}");
         assert_eq!(podman.ok(&line), expected, "{engine}");

@@ -70,6 +70,9 @@ impl<'a> FileSystem<'a> {
             let path = self.place(&entry.path().map_err(invalid)?)?;
             let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else { continue };
             if let Some(hidden) = text(name)?.strip_prefix(WHITEOUT) {
+                if ["", ".", ".."].contains(&hidden) {
+                    return Err(invalid(format_args!("the whiteout {path:?} names no file")));
+                }
                 self.add_directories(parent)?;
                 self.remove(
                     &if name == OPAQUE { parent.to_owned() } else { parent.join(hidden) },
@@ -176,6 +179,8 @@ impl<'a> FileSystem<'a> {
     /// Stores all directories, and returns the root.
     pub(super) fn put(mut self) -> Result<ValueName, CliError> {
         RESERVED.iter().for_each(|name| self.remove(name.as_ref(), usize::MAX));
+        // Every sandbox has a directory there.
+        self.nodes.retain(|path, node| path != "tmp" || node.entry.is_none());
         let mut listings: BTreeMap<&Path, (Entries, Modes)> = BTreeMap::new();
         let put = |listing: Option<(Entries, Modes)>| -> Result<ValueName, CliError> {
             let (entries, modes) = listing.unwrap_or_default();
@@ -197,18 +202,23 @@ impl<'a> FileSystem<'a> {
     }
 }
 
-/// Returns true if a path of a stored root leads to an executable file.
-pub(super) fn is_program(store: &Store, root: ValueName, path: &str) -> bool {
+/// Returns what a stored root has at a path. `follows` applies to a link at its end.
+pub(super) fn entry_at(
+    store: &Store,
+    root: ValueName,
+    path: &Path,
+    follows: bool,
+) -> Option<TreeEntry> {
     let entry = |path: &Path| {
         path.iter().try_fold(TreeEntry::Directory(root), |parent, name| match parent {
             TreeEntry::Directory(tree) => store.read_tree(tree).ok()?.get(name.to_str()?).cloned(),
             _ => None,
         })
     };
-    matches!(
-        resolve(path.as_ref(), entry).and_then(|it| entry(&it)),
-        Some(TreeEntry::File { executable: true, .. })
-    )
+    match follows {
+        true => entry(&resolve(path, entry)?),
+        false => entry(&resolve(path.parent()?, entry)?.join(path.file_name()?)),
+    }
 }
 
 /// Follows all links of a path within a root.

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use mesh_frontend::ImageRoot;
 use mesh_protocol::name::{Digest, ValueName};
+use mesh_protocol::thunk::Thunk;
 use mesh_protocol::tree::{Tree, TreeEntry};
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
@@ -154,18 +155,38 @@ pub(super) fn root_for(
     passed.insert("MESH_IMAGE".to_owned(), digest);
     let search = passed.entry("PATH".to_owned()).or_insert_with(|| DEFAULT_PATH.to_owned());
     let mut candidates = search.split(':').map(|directory| format!("{directory}/{program}"));
+    let is_program = |path: &String| {
+        matches!(
+            layers::entry_at(store, root, path.as_ref(), true),
+            Some(TreeEntry::File { executable: true, .. })
+        )
+    };
     let program = match program.contains('/') {
         true => program.to_owned(),
-        false => {
-            candidates.find(|path| layers::is_program(store, root, path)).ok_or_else(|| {
-                CliError::new(
-                    exit::NO_COMMAND,
-                    format_args!("{program}: command not found in the image {name}"),
-                )
-            })?
-        }
+        false => candidates.find(is_program).ok_or_else(|| {
+            CliError::new(
+                exit::NO_COMMAND,
+                format_args!("{program}: command not found in the image {name}"),
+            )
+        })?,
     };
     Ok(ImageRoot { tree: root, program })
+}
+
+/// Fails if a link on the way to an input would hide a directory of the image, as `/bin` does on Debian.
+pub(super) fn check_links(store: &Store, image: &ImageRoot, thunk: &Thunk) -> Result<(), CliError> {
+    for path in thunk.spec().symlinks.keys() {
+        if let Some(TreeEntry::Directory(_)) =
+            layers::entry_at(store, image.tree, path.as_str().as_ref(), false)
+        {
+            return Err(CliError::new(
+                exit::USAGE,
+                format_args!("{path} is a link on this machine, but a directory in the image"),
+            )
+            .hint("name inputs by their real paths: -i \"$(realpath FILE)\""));
+        }
+    }
+    Ok(())
 }
 
 fn digest_text(digest: Digest) -> String {

@@ -103,8 +103,9 @@ impl Source {
                 "its manifest and its configuration have different numbers of layers",
             ));
         }
-        let variables =
-            items(&config["config"]["Env"]).filter_map(|it| it.as_str()?.split_once('='));
+        let variables = items(&config["config"]["Env"])
+            .filter_map(|it| it.as_str()?.split_once('='))
+            .filter(|(name, _)| !name.is_empty());
         let environment =
             variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         Ok(Manifest { digest, environment, layers: layers.into_iter().zip(digests).collect() })

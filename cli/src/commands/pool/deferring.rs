@@ -51,8 +51,9 @@ impl<T: Send + 'static> Pool<T> {
         let others = others.ok_or_else(|| {
             failed("the files of the first one are not known").hint("`mesh run` shows why")
         })?;
-        let prediction =
-            others.experience.predict(&task.items, self.recorder.last_footprint(&task.command));
+        let prediction = others
+            .experience
+            .predict(&task.items, self.recorder.last_footprint(&task.command, task.options));
         let prediction = Prediction {
             is_final: true,
             ..prediction.ok_or_else(|| failed("they change the same file"))?

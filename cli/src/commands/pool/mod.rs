@@ -153,7 +153,7 @@ impl<T: Send + 'static> Pool<T> {
         let offered = if self.is_remote_only { 0 } else { self.elsewhere };
         let others = self.others.as_ref().filter(|it| is_wanted && it.has_room(offered));
         let offer = others.and_then(|others| {
-            let last = self.recorder.last_footprint(&task.command);
+            let last = self.recorder.last_footprint(&task.command, task.options);
             Some((others.elsewhere(), others.experience.predict(&task.items, last)?))
         });
         match offer {
@@ -229,7 +229,9 @@ impl<T: Send + 'static> Pool<T> {
             }
             Ended::Returned(task, reason) => {
                 self.elsewhere -= 1;
-                if let (Some(others), Some(reason)) = (&mut self.others, reason) {
+                if let (Some(others), Some(reason)) =
+                    (&mut self.others, reason.filter(|_| !self.is_halted))
+                {
                     others.refuse(reason);
                 }
                 self.start_here(task);
@@ -301,7 +303,7 @@ async fn run<T>(
         let end = recorder.run(command, options).await;
         return Ended::Here(finished(task, end, None));
     };
-    if let Some(known) = recorder.repeat(&command, options).transpose() {
+    if let Some(known) = recorder.repeat(&command, options, |_| true).transpose() {
         return Ended::Elsewhere(finished(task, known, None));
     }
     match elsewhere.run(recorder, command, &prediction, options).await {

@@ -81,7 +81,7 @@ pub(crate) fn run(store: &Store, args: &TestArgs, stage: &mut Stage) -> Result<u
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
     let report = Report::new(args)?;
     let suites = runner::suites(args, &directory)?.into_iter().map(|suite| {
-        let record = Record::of(&suite.listing)?;
+        let record = Record::of(store, &suite.listing)?;
         let (shards, attempts) = Default::default();
         Ok(SuiteRun { suite, record, has_changed: false, shards, attempts })
     });

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mesh_protocol::name::Digest;
-use mesh_supervisor::{InputChecker, Inputs, RecordedCommand};
+use mesh_store::Store;
+use mesh_supervisor::{InputChecker, Inputs, RecordOptions, RecordedCommand};
 use serde::{Deserialize, Serialize};
 
 use super::runner::{Test, Verdict};
@@ -47,11 +48,11 @@ pub(super) struct LastRun {
 
 impl Record {
     /// Reads the record of the suite that this command lists.
-    pub(super) fn of(listing: &RecordedCommand) -> Result<Self, CliError> {
+    pub(super) fn of(store: &Store, listing: &RecordedCommand) -> Result<Self, CliError> {
         let name = Digest::of(format!("{:?}", (&listing.directory, &listing.words)).as_bytes());
         let path = home::directory()?.join("tests").join(name.hex());
         let mut record = Self { path: path.clone(), ..history::read(&path) };
-        let surroundings = listing.key_of_many()?;
+        let surroundings = listing.key_of_many(store, RecordOptions::default())?;
         if record.surroundings.replace(surroundings) != Some(surroundings) {
             record.listing = None;
             for run in record.runs.values_mut() {

@@ -1,7 +1,8 @@
 //! Calls of the tools that the user has asked mesh to watch. No model knows them, so the [`Recorder`] runs them.
 //!
 //! Such a tool is a child of this process, because the system calls of a process can have only one listener. It is
-//! therefore outside of the transaction, and starts when no step is pending.
+//! therefore outside of the transaction, and starts when no step is pending. A known result that only adds files is
+//! repeated inside the transaction, so that the build stays lazy.
 
 use std::ffi::OsString;
 use std::io::Read;
@@ -14,6 +15,7 @@ use mesh_interposer::frame::SOCKET_VARIABLE;
 
 use super::answer::CallerInfo;
 use super::real_tool::path_without;
+use super::transaction::Transaction;
 use super::{ExecutionMode, Pass, stdin};
 use crate::error::BuildError;
 use crate::interpose::binding::REAL_VARIABLE;
@@ -56,14 +58,32 @@ impl Pass {
             is_joined: origin.streams.is_merged,
             ..RecordOptions::default()
         };
-        self.waiting(pid, self.quiesce("a call of a watched tool"));
-        let end = self.runtime.block_on(self.record(self.command_of(call), options, pid));
+        let (recorder, command) =
+            (Recorder::new(self.context.store.clone(), &self.context.home), self.command_of(call));
+        // A placeholder differs from the file that an earlier run has read, so no result holds while an input is one.
+        let known = self
+            .runtime
+            .block_on(async { recorder.repeat(&command, options, |path| self.may_create(path)) });
+        let end = known.transpose().unwrap_or_else(|| {
+            self.waiting(pid, self.quiesce("a call of a watched tool"));
+            self.runtime.block_on(self.record(&recorder, command, options, pid))
+        });
         // The tool may have run, so it must not run again.
         Ok(end.and_then(|end| self.done(call, end)).unwrap_or_else(|error| Done {
             stdout: Vec::new(),
             stderr: format!("mesh: {error}\n").into_bytes(),
             status: 1,
         }))
+    }
+
+    /// Returns true if a path is free in an existing directory, and a rollback would free it again.
+    fn may_create(&self, path: &Path) -> bool {
+        let is_saved = |it: &Transaction| {
+            !it.has_failed() && it.save(|undo| undo.save_entry(path, None)).is_none()
+        };
+        path.symlink_metadata().is_err()
+            && path.parent().is_some_and(Path::is_dir)
+            && self.transaction.as_ref().is_none_or(is_saved)
     }
 
     /// Returns true for the standard input of this process, and false for an empty one.
@@ -104,11 +124,11 @@ impl Pass {
     /// Runs the tool in the slot of its caller, and ends it if the caller is killed.
     async fn record(
         &self,
+        recorder: &Recorder,
         command: RecordedCommand,
         options: RecordOptions,
         pid: Pid,
     ) -> Result<RecordedEnd, BuildError> {
-        let recorder = Recorder::new(self.context.store.clone(), &self.context.home);
         let _ = self.slot_manager.request_start(pid).await.await;
         let mut run = std::pin::pin!(recorder.run(command, options));
         let end = loop {

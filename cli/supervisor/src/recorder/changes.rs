@@ -82,16 +82,6 @@ impl Change {
             }
         }
     }
-
-    /// Returns true if the command set the owner.
-    pub(super) fn has_owner(&self) -> bool {
-        match self {
-            Self::Removed => false,
-            Self::Link(_, attributes)
-            | Self::Directory(attributes)
-            | Self::File { attributes, .. } => attributes.has_owner,
-        }
-    }
 }
 
 #[cfg(test)]
@@ -279,7 +269,7 @@ pub(super) fn repeat(changes: &Changes, store: &Store) -> Result<(), BuildError>
         }
     }
     let start = SystemTime::now();
-    // New entries, by the time at which the command left them.
+    // Entries, by the time at which the command left them.
     let mut ordered = Vec::new();
     let mut directories = Vec::new();
     for (path, change) in changes {
@@ -294,9 +284,6 @@ pub(super) fn repeat(changes: &Changes, store: &Store) -> Result<(), BuildError>
                     made => made.is_ok(),
                 };
                 directories.push((path, attributes, is_new));
-                if !is_new {
-                    continue;
-                }
                 attributes
             }
             Change::Link(text, attributes) => {

@@ -277,6 +277,30 @@ pub(crate) fn descriptors_of(process: &str, makeflags: &str) -> Vec<u32> {
     numbers.filter_map(|name| name.parse().ok()).filter(|at| *at > 2).filter(is_passed_on).collect()
 }
 
+impl RecordOptions {
+    /// Returns these options for one of many commands that has the standard streams of this process. A terminal does
+    /// not count as input.
+    pub fn with_own_streams(self) -> Self {
+        let has_input = !io::stdin().is_terminal()
+            && metadata_of(&io::stdin()).is_ok_and(|found| !is_null(&found));
+        Self { has_input, is_joined: is_same(&io::stdout(), &io::stderr()), ..self }
+    }
+
+    fn plan(self, store: &Store) -> RecordingPlan {
+        let is_many = self.is_one_of_many;
+        let is_detached = is_many && !self.has_input;
+        let input = if is_detached { Input::Constant } else { Input::own(store) };
+        let is_test = self.is_test;
+        let is_joined =
+            is_test || self.is_joined || !is_many && is_same(&io::stdout(), &io::stderr());
+        let sinks = match is_many {
+            true => [Sink::Pipe; 2],
+            false => [Sink::of(&io::stdout()), Sink::of(&io::stderr())],
+        };
+        RecordingPlan { input, sinks, is_joined, is_many, is_detached, is_test, is_watched: true }
+    }
+}
+
 impl RecordedCommand {
     /// Returns a command with the environment of this process.
     pub fn new(words: Vec<OsString>, directory: PathBuf) -> Self {
@@ -296,11 +320,13 @@ impl RecordedCommand {
     }
 
     /// Returns the digest of a command that is one of many, with everything that it inherits from this process.
-    pub fn key_of_many(&self) -> Result<Digest, BuildError> {
+    pub fn key_of_many(&self, store: &Store, options: RecordOptions) -> Result<Digest, BuildError> {
+        let RecordingPlan { input, sinks, is_joined, .. } =
+            RecordOptions { is_one_of_many: true, ..options }.plan(store);
         self.clone().without_dropped_variables().key(
-            Input::Constant,
-            [Sink::Pipe; 2],
-            false,
+            input,
+            sinks,
+            is_joined,
             &foreign_descriptors(),
         )
     }
@@ -352,16 +378,8 @@ impl Recorder {
         options: RecordOptions,
     ) -> Result<RecordedEnd, BuildError> {
         let command = command.without_dropped_variables();
-        let is_many = options.is_one_of_many;
-        let is_detached = is_many && !options.has_input;
-        let input = if is_detached { Input::Constant } else { Input::own(&self.store) };
-        let is_test = options.is_test;
-        let is_joined =
-            is_test || options.is_joined || !is_many && is_same(&io::stdout(), &io::stderr());
-        let sinks = match is_many {
-            true => [Sink::Pipe; 2],
-            false => [Sink::of(&io::stdout()), Sink::of(&io::stderr())],
-        };
+        let plan = options.plan(&self.store);
+        let RecordingPlan { input, sinks, is_joined, is_many, is_detached, is_test, .. } = plan;
         let mut foreign = if is_test { Vec::new() } else { foreign_descriptors() };
         let key = command.key(input, sinks, is_joined, &foreign)?;
         let mut doubt = if is_many { None } else { doubt_about_descriptors() };
@@ -369,7 +387,7 @@ impl Recorder {
             doubt = Some("its working directory was removed");
         }
         if doubt.is_none()
-            && let Some(end) = self.recall(key, options)?
+            && let Some(end) = self.recall(key, options, |_| true)?
         {
             return Ok(end);
         }
@@ -382,8 +400,7 @@ impl Recorder {
             foreign.truncate(FOREIGN_MAX);
         }
         let (started, begin) = (SystemTime::now(), Instant::now());
-        let plan =
-            RecordingPlan { input, sinks, is_joined, is_many, is_detached, is_test, is_watched };
+        let plan = RecordingPlan { is_watched, ..plan };
         let (recording, child) = Recording::start(&self.store, &command, plan, foreign)?;
         let stopped = self.is_stopped.subscribe();
         let (status, was_signalled) = run_until(child, options, is_detached, stopped).await?;
@@ -421,30 +438,40 @@ impl Recorder {
     }
 
     /// Returns the paths that a command, which is one of many, used when it last ran.
-    pub fn last_footprint(&self, command: &RecordedCommand) -> Option<Footprint> {
-        let last = self.manifests.all(&self.store, command.key_of_many().ok()?).next()?;
+    pub fn last_footprint(
+        &self,
+        command: &RecordedCommand,
+        options: RecordOptions,
+    ) -> Option<Footprint> {
+        let last = self
+            .manifests
+            .all(&self.store, command.key_of_many(&self.store, options).ok()?)
+            .next()?;
         Some(last.footprint(&self.store))
     }
 
-    /// Repeats the result of a command that is one of many, if it is known.
+    /// Repeats the result of a command that is one of many, if it is known and `may_change` allows all its paths.
     pub fn repeat(
         &self,
         command: &RecordedCommand,
         options: RecordOptions,
+        may_change: impl Fn(&Path) -> bool,
     ) -> Result<Option<RecordedEnd>, BuildError> {
-        self.recall(command.key_of_many()?, options)
+        self.recall(command.key_of_many(&self.store, options)?, options, may_change)
     }
 
     fn recall(
         &self,
         key: Digest,
         options: RecordOptions,
+        may_change: impl Fn(&Path) -> bool,
     ) -> Result<Option<RecordedEnd>, BuildError> {
         if options.is_new || options.is_test {
             return Ok(None);
         }
         let found = self.manifests.find(&self.store, key);
         let found = found.filter(|manifest| manifest.code == 0 || options.remembers_failure);
+        let found = found.filter(|manifest| manifest.changes.keys().map(Path::new).all(may_change));
         let Some(manifest) = found else { return Ok(None) };
         // From now on, a signal does not end this process in the middle of a file.
         let _signals = Signals::listen()?;

@@ -68,6 +68,7 @@ impl Recording {
             .envs(&recorded.environment);
         if plan.is_detached {
             command.stdin(Stdio::null()).process_group(0);
+            watcher::end_with_this_thread(&mut command);
         }
         if plan.is_test {
             watcher::inherit_only_streams(&mut command);

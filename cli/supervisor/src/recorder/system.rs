@@ -1,6 +1,6 @@
 //! Paths and programs that belong to the running system, and what it means for a result to depend on them.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::{Component, Path, PathBuf};
 
 /// Effect of looking at a path.
@@ -39,7 +39,13 @@ pub(super) fn temporary_directories(chosen: Option<&OsString>) -> Vec<PathBuf> {
 
 /// Devices that give the same to every command, or that nobody expects to repeat.
 const DEVICES: &[&str] =
-    &["null", "zero", "full", "random", "urandom", "fd", "stdin", "stdout", "stderr", "shm", "pts"];
+    &["null", "zero", "full", "random", "urandom", "fd", "stdin", "stdout", "stderr", "pts"];
+
+/// Directory of shared memory. It may also have ordinary files.
+pub(super) const SHARED_MEMORY: &str = "/dev/shm";
+
+/// Beginnings of the names that libc, Python and OpenMP create there for the processes of one program.
+const PRIVATE_MEMORY: &[&str] = &["sem.", "psm_", "pym-", "__KMP_"];
 
 /// Files of `/proc` and `/sys` that describe the machine and not the moment.
 const CONSTANTS: &[&str] = &[
@@ -320,7 +326,11 @@ pub(super) fn effect_of(path: &Path) -> Effect {
     let mut parts = path.components().skip(1).map(Component::as_os_str);
     let top = parts.next().and_then(|part| part.to_str()).unwrap_or_default();
     let next = parts.next().and_then(|part| part.to_str());
+    let is_private = |name: &OsStr| {
+        PRIVATE_MEMORY.iter().any(|it| name.as_encoded_bytes().starts_with(it.as_bytes()))
+    };
     match top {
+        "dev" if next == Some("shm") && parts.next().is_none_or(is_private) => Effect::None,
         "dev" if next.is_some_and(|name| DEVICES.contains(&name)) => Effect::None,
         "proc" if next.is_some_and(is_process) => Effect::None,
         "proc" | "sys" if CONSTANTS.iter().any(|constant| path.starts_with(constant)) => {

@@ -248,7 +248,9 @@ impl Trace {
         if system::effect_of(&place) == Effect::Seen {
             let habits = self.habits(pid);
             self.observe(&place, look, habits);
-        } else if system::may_be_absent(&place) {
+        } else if system::may_be_absent(&place)
+            || look == Look::Content && place == *system::SHARED_MEMORY
+        {
             self.doubt(format_args!("it looked for {}", place.display()));
         }
     }

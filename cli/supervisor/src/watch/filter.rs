@@ -12,7 +12,7 @@ use std::sync::Arc;
 use mesh_interposer::mark;
 use mesh_sandbox::notify::{self, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, jump, statement};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use rustix::process::{Resource, Rlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, Signal, set_parent_process_death_signal, setrlimit};
 
 use super::system_calls::{Unless, Watched, uses_of_descriptors, watched_by};
 use super::{Listener, WatchedCalls};
@@ -95,6 +95,13 @@ pub(crate) fn spawn_unwatched(command: &mut Command, options: SpawnOptions) -> i
     // SAFETY: `apply` runs between fork and exec and only makes system calls.
     unsafe { command.pre_exec(move || options.apply()) };
     command.spawn()
+}
+
+/// Has a command killed when the thread that starts it ends. Outside of mesh's process group, nothing else would end it
+/// after `kill -9`.
+pub(crate) fn end_with_this_thread(command: &mut Command) {
+    // SAFETY: one system call between fork and exec.
+    unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
 }
 
 /// Keeps a command from inheriting other open files than its standard streams.

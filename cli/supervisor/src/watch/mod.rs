@@ -29,7 +29,9 @@ use rustix::fs::{AtFlags, CWD};
 
 pub(crate) use directory_entry::DirectoryEntry;
 pub use filter::can_listen;
-pub(crate) use filter::{SpawnOptions, inherit_only_streams, is_available, spawn, spawn_unwatched};
+pub(crate) use filter::{
+    SpawnOptions, end_with_this_thread, inherit_only_streams, is_available, spawn, spawn_unwatched,
+};
 pub(crate) use system_calls::{Change, Peer, SystemCall, read_arguments};
 
 /// Set of calls that a build's filter reports.

@@ -215,6 +215,11 @@ impl DevicePool {
             let kind = name.split_once('@').and_then(|(kind, _)| self.kinds.get(kind));
             let kind = kind.filter(|_| self.counts(store).get(name) >= Some(count));
             let kind = kind.ok_or_else(|| EngineError::NoDevice(name.clone(), *count))?;
+            if kind.driver.get() != Some(&self.driver(kind, store)) {
+                return Err(EngineError::Unsupported(format!(
+                    "the driver of {name} has changed; restart the node"
+                )));
+            }
             let permit = Arc::clone(&kind.permits).acquire_many_owned((*count).into()).await;
             let permit = permit.map_err(|_| EngineError::Died)?;
             let mut free = kind.free.lock().unwrap_or_else(PoisonError::into_inner);

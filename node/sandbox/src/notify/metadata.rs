@@ -56,6 +56,26 @@ pub fn writes_asked(&Call { number, arguments, .. }: &Call) -> bool {
     mode & libc::W_OK as u64 != 0
 }
 
+/// Returns the user and the group in a call of the chown(2) family.
+pub fn owner_asked(&Call { number, arguments, .. }: &Call) -> Option<(u32, u32)> {
+    let at = match number {
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_chown | libc::SYS_lchown => 1,
+        libc::SYS_fchown => 1,
+        libc::SYS_fchownat => 2,
+        _ => return None,
+    };
+    Some((arguments[at] as u32, arguments[at + 1] as u32))
+}
+
+/// Returns true if a call sets or removes an access control list, which is how cp(1) sets permissions.
+pub fn is_about_access_list(call: &Call) -> bool {
+    [libc::SYS_setxattr, libc::SYS_fsetxattr, libc::SYS_removexattr, libc::SYS_fremovexattr]
+        .contains(&call.number)
+        && super::memory::path(call.pid, call.arguments[1])
+            .is_some_and(|name| name.starts_with(b"system.posix_acl_"))
+}
+
 /// Returns the address at which a caller expects metadata, and whether it asks about a link itself. Returns nothing
 /// for other calls.
 pub fn request(&Call { number, arguments, .. }: &Call) -> Option<(u64, bool)> {

@@ -97,6 +97,8 @@ impl Runner for Gtest {
             (case.verdict, case.time) = (Some(verdict), time.map(Duration::from_millis));
             found.cases.extend(current.take());
         }
+        // Failed tests explain only status 1.
+        found.has_stray_failure |= current.is_none() && code.is_none_or(|code| code > 1);
         found.cases.extend(current);
         let of_all = verdict_of_all(output).filter(|_| found.cases.is_empty() && code == Some(0));
         let runs_disabled = self.0.iter().any(|word| word == "--gtest_also_run_disabled_tests");

@@ -25,10 +25,11 @@ use super::listing::Listings;
 use super::supply::Supplier;
 use super::view::View;
 use super::{OBJECTS, OWN, REPORT, REPORT_FORMAT, RESULT, Report, SETTINGS, Use, VIEW};
-use crate::recorder::changes::{self, Change};
+use crate::recorder::changes;
 use crate::recorder::observation::{Contents, DIRECTORY, FILE, Observation, Status};
 use crate::recorder::trace::Trace;
 use crate::recorder::{END, system};
+use crate::slots::Pid;
 use crate::watch as watcher;
 use crate::watch::{
     Listener, MetadataChange, Notification, SpawnOptions, SystemCall, WatchedCalls,
@@ -44,6 +45,10 @@ pub(super) struct Settings {
     pub(super) umask: u32,
     pub(super) compares_times: bool,
     pub(super) is_test: bool,
+    /// Standard error goes to standard output.
+    pub(super) is_joined: bool,
+    /// It has a standard input there, which it must not read here.
+    pub(super) has_input: bool,
     /// A random number if no memo may know the thunk.
     pub(super) nonce: Option<u64>,
 }
@@ -72,7 +77,17 @@ fn read<T: Message>(path: impl AsRef<Path>) -> io::Result<T> {
 }
 
 fn run() -> io::Result<ExitCode> {
-    let Settings { words, environment, user, umask, compares_times, is_test, .. } = read(SETTINGS)?;
+    let Settings {
+        words,
+        environment,
+        user,
+        umask,
+        compares_times,
+        is_test,
+        is_joined,
+        has_input,
+        ..
+    } = read(SETTINGS)?;
     let [program, arguments @ ..] = &words[..] else {
         return Err(io::Error::other("the command is missing"));
     };
@@ -103,8 +118,15 @@ fn run() -> io::Result<ExitCode> {
     let options = SpawnOptions { inherited, foreign, mounts: None, open_files };
     let mut command = Command::new(program);
     command.args(arguments).env_clear().envs(&environment);
-    if is_test {
+    if is_test || is_joined {
         command.stderr(io::stdout());
+    }
+    // A byte that disappears shows that the command needs its input.
+    let (input, mut writer) = io::pipe()?;
+    writer.write_all(b"\n")?;
+    drop(writer);
+    if has_input {
+        command.stdin(input.try_clone()?);
     }
     let status = match relay {
         None => watcher::spawn(&mut command, WatchedCalls::AllInSandbox, options, serve)?.wait()?,
@@ -116,6 +138,9 @@ fn run() -> io::Result<ExitCode> {
             status
         }
     };
+    if rustix::io::ioctl_fionread(input)? == 0 {
+        return Err(io::Error::other("it reads its standard input"));
+    }
     if !status.success() && !is_test {
         // The command runs again on the requester's machine, so nobody needs the report.
         let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
@@ -201,6 +226,18 @@ fn original(
     }
 }
 
+/// Returns true if a call gives a file of the user to the user, as programs do that copy the metadata of their input.
+fn keeps_owner(trace: &mut Trace, pid: Pid, path: &Path, (user, group): (u32, u32)) -> bool {
+    trace.call(pid, &SystemCall::Stat(path.to_owned()));
+    let (Some(supplier), Ok(_)) = (&trace.supplier, path.symlink_metadata()) else { return false };
+    let link = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+    let places = [path.canonicalize().ok(), link()];
+    let mut entries = places.iter().flatten().filter_map(|place| supplier.entry(place));
+    [supplier.user.0, u32::MAX].contains(&user)
+        && [supplier.user.1, u32::MAX].contains(&group)
+        && entries.all(|entry| entry.status.owner == supplier.user)
+}
+
 /// Returns the use that a call makes of its path, so that one query is enough for it.
 fn intent_of(call: &SystemCall) -> Use {
     let SystemCall::Open { path, flags } = call else {
@@ -225,6 +262,25 @@ fn listen(listener: &Listener, trace: &mut Trace, is_test: bool, file_systems: &
             _ if notification.is_about_open_file() => {}
             SystemCall::List { buffer: None, .. } => {
                 trace.doubt("it listed a directory with getdents(2)")
+            }
+            SystemCall::Change(watcher::Change::Owner(path, follows)) => {
+                match metadata::owner_asked(&notification.raw) {
+                    Some(owner) if keeps_owner(trace, pid, path, owner) => {
+                        let _ = listener.reply_with_value(&notification, 0);
+                        continue;
+                    }
+                    // A list that says more than the permissions stays on the file, and is noticed in the end.
+                    None if metadata::is_about_access_list(&notification.raw) => {
+                        trace.call(
+                            pid,
+                            &SystemCall::Change(watcher::Change::Attributes(
+                                path.clone(),
+                                *follows,
+                            )),
+                        );
+                    }
+                    _ => trace.doubt("it changed an owner, or extended attributes"),
+                }
             }
             call => trace.call(pid, call),
         }
@@ -271,9 +327,6 @@ fn report(trace: &mut Trace, started: SystemTime) -> Result<Report, String> {
     };
     translate(&mut trace.seen, supplier)?;
     let changes = changes::collect(trace, &Results, started)?;
-    if changes.values().any(Change::has_owner) {
-        return Err("it changed an owner".to_owned());
-    }
     for path in changes.keys().map(Path::new).filter(|path| !system::is_python_cache(path)) {
         let before = trace.own.get(path).and_then(|own| own.before);
         if let (Some(copy), Some(entry)) = (before, supplier.entry(path))

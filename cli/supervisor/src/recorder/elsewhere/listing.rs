@@ -13,6 +13,7 @@ use super::OWN;
 use super::describe::is_link_up;
 use super::supply::Supplier;
 use crate::recorder::observation::file_type_of;
+use crate::recorder::system::PYTHON_CACHE;
 use crate::recorder::trace::name_of;
 use crate::slots::Pid;
 use crate::watch::DirectoryEntry;
@@ -101,7 +102,7 @@ fn entries(directory: &Path, supplier: &Supplier) -> (Vec<DirectoryEntry>, usize
         }
     }
     entries.extend(new.iter().filter_map(entry));
-    (entries, new.len())
+    (entries, new.iter().filter(|name| *name != PYTHON_CACHE).count())
 }
 
 fn sorts_names(pid: Pid) -> bool {

@@ -60,7 +60,7 @@ use super::inputs::{Inputs, Section};
 use super::manifest::{Manifest, Observations};
 use super::observation::{Observation, Status};
 use super::trace::{is_writable, steps};
-use super::{RecordedEnd, Recorder, TOO_LONG};
+use super::{RecordedEnd, Recorder, TOO_LONG, system};
 use crate::error::BuildError;
 
 /// Directory of mesh in the sandbox.
@@ -207,7 +207,7 @@ impl RemoteCommand {
         })
     }
 
-    /// Checks the changes in a report, and drops those of caches that this machine does not accept.
+    /// Checks the changes in a report, and drops those of Python's caches that this machine does not accept.
     fn check_changes(&self, report: &mut Report) -> Result<(), OnlyHere> {
         for (path, mut change) in std::mem::take(&mut report.changes) {
             let place = Path::new(&path);
@@ -217,8 +217,11 @@ impl RemoteCommand {
                     && self.sharing.may_change(place);
             if is_expected && is_direct(place, &change, &report.changes) && change.adopt() {
                 report.changes.insert(path, change);
-            } else if !self.sharing.is_cache(place) {
-                return Err(OnlyHere(format!("it changed {}", printable(&path.to_string_lossy()))));
+            } else if !system::is_python_cache(place) {
+                return Err(OnlyHere(format!(
+                    "it changed {}, which other members may not change in this way",
+                    printable(&path.to_string_lossy())
+                )));
             }
         }
         Ok(())
@@ -312,7 +315,7 @@ impl Recorder {
             // Other commands add files to a directory, and to caches. A run here could have seen the old state too.
             let may_differ = is_fresh
                 && !report.changes.contains_key(&name)
-                && (observation.is_of_changed_directory(&path) || command.sharing.is_cache(&path));
+                && (observation.is_of_changed_directory(&path) || system::is_python_cache(&path));
             let here = observation.here(&path, &self.store).or(may_differ.then_some(observation));
             let changed = || {
                 OnlyHere(format!(

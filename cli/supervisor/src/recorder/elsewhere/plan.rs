@@ -92,7 +92,7 @@ impl RemotePlanner {
         options: RecordOptions,
     ) -> Result<RemoteCommand, OnlyHere> {
         let command = command.without_dropped_variables();
-        let key = command.key_of_many().map_err(only_here)?;
+        let key = command.key_of_many(&self.store, options).map_err(only_here)?;
         let mut spec = self.spec(&command, options)?;
         if !prediction.is_final {
             spec.function.environment.insert(query::PIPES_VARIABLE.to_owned(), String::new());
@@ -194,6 +194,8 @@ impl RemotePlanner {
             umask: umask.unwrap_or(0o022),
             compares_times: command.compares_times,
             is_test: options.is_test,
+            is_joined: options.is_joined,
+            has_input: options.has_input,
             nonce: (options.is_test || options.is_new).then(|| RandomState::new().hash_one(())),
         };
         // The words are only there for people who watch the worker.

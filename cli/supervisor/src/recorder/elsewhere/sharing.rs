@@ -52,6 +52,7 @@ const SECRETS: &[&str] = &[
     "PRIVATE_KEY",
     "SECRET",
     "TOKEN",
+    "_KEY",
     "_PAT",
     "_PWD",
 ];
@@ -64,7 +65,9 @@ pub(super) fn is_secret(name: &OsStr, value: &OsStr) -> bool {
         Some(_) => name.ends_with(secret),
         None => name.contains(secret),
     };
-    host.contains('@') || SECRETS.iter().any(is_name)
+    // Images of Python and PHP name the public key of their release.
+    let is_harmless = name == "GPG_KEY" || ["", "0", "1", "false", "true"].contains(&&*value);
+    host.contains('@') || !is_harmless && SECRETS.iter().any(is_name)
 }
 
 /// Rules about the files that leave this machine, and those that come back. All paths are without links.
@@ -179,16 +182,6 @@ impl Sharing {
         self.software.iter().any(|root| place.starts_with(root))
     }
 
-    /// Returns true for a path that programs create again when they need it.
-    pub(super) fn is_cache(&self, place: &Path) -> bool {
-        let is_wanted = |cache: &Path| {
-            self.mentioned.iter().chain([&self.directory]).any(|it| it.starts_with(cache))
-        };
-        let cache = self.home.as_ref().map(|home| home.join(".cache"));
-        system::is_python_cache(place)
-            || cache.is_some_and(|it| place.starts_with(&it) && !is_wanted(&it))
-    }
-
     /// Checks that the bytes of a file, or the names in a directory, may be sent.
     pub(super) fn check_content(&self, place: &Path) -> Result<(), OnlyHere> {
         let has = |at: &Path, mode| Status::at(at).is_some_and(|found| found.mode & mode != 0);
@@ -199,8 +192,12 @@ impl Sharing {
         };
         let mut roots = self.software.iter().chain(&self.readable).chain(&self.mentioned);
         let is_named = place == self.directory || self.named.iter().any(|at| place.starts_with(at));
-        let name = place.file_name().unwrap_or_default().as_bytes();
-        let is_secret = SECRET_FILES.iter().any(|start| name.starts_with(start.as_bytes()));
+        let is_secret = |name: &OsStr| {
+            SECRET_FILES.iter().any(|start| name.as_bytes().starts_with(start.as_bytes()))
+        };
+        // A virtual environment may be called `.env`.
+        let is_secret = place.file_name().is_some_and(is_secret)
+            || place.iter().any(is_secret) && !self.is_software(place);
         if is_named || !is_secret && has(place, READ_BY_ALL) && roots.any(is_open) {
             return Ok(());
         }
@@ -260,11 +257,16 @@ mod tests {
     #[test]
     fn variables_with_secrets_are_recognised() {
         let is_secret = |name: &str, value: &str| is_secret(name.as_ref(), value.as_ref());
-        for name in ["GITHUB_TOKEN", "GH_PAT", "MYSQL_PWD", "SSHPASS", "my_secret"] {
+        for name in ["GITHUB_TOKEN", "GH_PAT", "OPENAI_KEY", "MYSQL_PWD", "SSHPASS", "my_secret"] {
             assert!(is_secret(name, "x"), "{name}");
         }
         assert!(is_secret("DATABASE_URL", "postgres://me:hidden@host/base"));
-        for (name, value) in [("PWD", "/tmp"), ("PATH", "/bin"), ("URL", "https://host/a@b")] {
+        for (name, value) in [
+            ("PWD", "/tmp"),
+            ("TOKENIZERS_PARALLELISM", "false"),
+            ("PATH", "/bin"),
+            ("URL", "https://host/a@b"),
+        ] {
             assert!(!is_secret(name, value), "{name}");
         }
     }

@@ -28,7 +28,7 @@ impl Bench {
             "work/secret",
             "work/named",
             "work/closed/a",
-            "work/.env",
+            "work/.envs/a",
             "keys/key",
             "shared/a",
             "env/lib/m",
@@ -162,7 +162,7 @@ fn a_member_gets_only_files_of_the_project_or_named_ones() {
     let files = [
         "work/secret",
         "work/closed/a",
-        "work/.env",
+        "work/.envs/a",
         "other",
         "keys/key",
         "work/link/key",

@@ -14,6 +14,7 @@ use rustix::io::{Errno, FdFlags};
 
 use super::calls::{self, CallKind, FileCall, Naming};
 use super::places::{Place, Places};
+use super::root::Unprotected;
 use crate::engine::ipc::{self, Step, StepError};
 use crate::engine::launcher::namespaces::{HOST_NAME, JOB_ID};
 use crate::notify::metadata::{self, MetadataChange};
@@ -76,6 +77,7 @@ impl Relay {
 pub(crate) struct Broker {
     listener: OwnedFd,
     places: Places,
+    unprotected: Unprotected,
     program: i32,
     relay: Option<Relay>,
 }
@@ -85,11 +87,12 @@ impl Broker {
     pub(super) fn new(
         listener: OwnedFd,
         places: Places,
+        unprotected: Unprotected,
         program: i32,
         relay: Option<Relay>,
     ) -> Self {
         notify::hand_over_processor(&listener);
-        Self { listener, places, program, relay }
+        Self { listener, places, unprotected, program, relay }
     }
 
     /// Returns the descriptors that are readable for [`Self::on_call`] and [`Self::on_relayed`].
@@ -136,6 +139,13 @@ impl Broker {
     /// Closes a finished relay if only the program is left.
     pub(crate) fn on_exit(&mut self) {
         self.relay.take_if(|relay| relay.is_finished && self.places.processes.list().len() <= 1);
+    }
+
+    /// Checks the inputs of a job that has ended.
+    pub(crate) fn on_end(&self) -> Result<(), String> {
+        self.unprotected
+            .changed()
+            .map_or(Ok(()), |path| Err(format!("changes its input {}", path.display())))
     }
 
     fn perform(&self, call: &Call) -> Result<(), String> {

@@ -103,7 +103,7 @@ impl ContainerLauncher {
     /// Runs as the init process.
     fn run_job(&self, mut job: JobFds, user: &JobUser) {
         let (score, group) = (OomScore::open(), LauncherCgroups::none().job(0));
-        let (mut spec, stdin, places) = match self.enter(&mut job, user) {
+        let (mut spec, stdin, places, unprotected) = match self.enter(&mut job, user) {
             Ok(entered) => entered,
             Err(error) => return report(&job.socket, error),
         };
@@ -131,7 +131,7 @@ impl ContainerLauncher {
                 ipc::receive::<()>(&near).ok().flatten().and_then(|((), mut fds)| fds.pop());
             let listener = listener.ok_or(Errno::PIPE).step("receive the calls of the program")?;
             let processes = places.processes.clone();
-            let broker = Broker::new(listener, places, pid, relay);
+            let broker = Broker::new(listener, places, unprotected, pid, relay);
             Ok(Init::new(&group, events, pid, processes, Some(broker)))
         };
         match start() {
@@ -142,15 +142,15 @@ impl ContainerLauncher {
     }
 
     /// Lays out the root, enters it and becomes the job's user. Returns the spec, the standard input of the program,
-    /// and the only ways out of the root.
+    /// the only ways out of the root, and the inputs that the broker has to check.
     fn enter(
         &self,
         job: &mut JobFds,
         user: &JobUser,
-    ) -> Result<(SandboxSpec, OwnedFd, Places), StepError> {
+    ) -> Result<(SandboxSpec, OwnedFd, Places, root::Unprotected), StepError> {
         adopt_orphans()?;
         let spec = job.read_spec()?;
-        let root = root::lay_out(&spec, &mut job.spec, user)?;
+        let (root, unprotected) = root::lay_out(&spec, &mut job.spec, user)?;
         let input = spec.stdin.as_deref().unwrap_or("/dev/null");
         let stdin = rustix::fs::open(input, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
         let stdin = stdin.step_at("open", input)?;
@@ -161,7 +161,7 @@ impl ContainerLauncher {
         }
         let places = Places::open(JobProcesses::open()?)?;
         confine::init(self.isolation, &root, input, user)?;
-        Ok((spec, stdin, places))
+        Ok((spec, stdin, places, unprotected))
     }
 
     /// Confines the process of the program, and sends its listener to the init process.

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::limits;
@@ -49,15 +49,17 @@ fn path_of(user: &JobUser) -> String {
     format!("{PARENT}/{}", user.id)
 }
 
-/// Creates the root of a job, and returns its path. `packed` contains the small files, from its current offset on.
+/// Creates the root of a job, and returns its path and what only the broker protects in it.
+/// `packed` contains the small files, from its current offset on.
 pub(super) fn lay_out(
     spec: &SandboxSpec,
     packed: &mut File,
     user: &JobUser,
-) -> Result<String, StepError> {
+) -> Result<(String, Unprotected), StepError> {
     let merged = Merged::of(spec).step("read the trees")?;
     let (root, mut packed) = (path_of(user), Packed::new(packed));
     let full = |path: &Path| format!("{root}/{}", path.display());
+    let mut unprotected = Vec::new();
     for (path, item) in &merged.items {
         let (mut is_owned, full) = (merged.is_writable(path), full(path));
         match item {
@@ -79,6 +81,7 @@ pub(super) fn lay_out(
             }
         }
         if is_owned {
+            unprotected.extend((!merged.is_writable(path)).then_some(path));
             std::os::unix::fs::lchown(&full, Some(user.id), Some(user.id))
                 .step_at("set the owner of", &full)?;
         }
@@ -87,7 +90,23 @@ pub(super) fn lay_out(
     for (path, _) in merged.items.iter().filter(|(_, item)| item.is_directory()) {
         rootfs::set_time(&full(path))?;
     }
-    Ok(root)
+    let state = |path: &PathBuf| (Path::new("/").join(path), state_of(full(path).as_ref()));
+    let unprotected = Unprotected(unprotected.into_iter().map(state).collect());
+    Ok((root, unprotected))
+}
+
+/// Inputs that are read-only in a sandbox, but that the job can change here because of their permissions.
+pub(super) struct Unprotected(Vec<(PathBuf, Option<(u32, i64)>)>);
+
+impl Unprotected {
+    /// Returns one that the job has changed. The caller is inside the root.
+    pub(super) fn changed(&self) -> Option<&Path> {
+        self.0.iter().find(|(path, before)| state_of(path) != *before).map(|(path, _)| &**path)
+    }
+}
+
+fn state_of(path: &Path) -> Option<(u32, i64)> {
+    path.symlink_metadata().ok().map(|found| (found.mode(), found.mtime()))
 }
 
 /// Returns true if a job can use a file of root as its owner could, except that it cannot change it.

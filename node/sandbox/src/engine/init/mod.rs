@@ -218,6 +218,9 @@ impl<'a> Init<'a> {
             process::kill_all_others();
             return waited.map(drop);
         };
+        if let Some(Err(what)) = self.broker.as_ref().map(Broker::on_end) {
+            return ipc::send(socket, &SandboxEvent::Declined(what), &[]);
+        }
         ipc::send(socket, &SandboxEvent::Ended(exit), &[])?;
         match outputs::measure(spec) {
             Ok(()) => outputs::send_outputs(socket, spec),
