@@ -333,4 +333,11 @@ fn another_member_returns_its_root_and_a_thunk_with_its_objects() {
     let value =
         run(script(&shell, &format!("echo beside > /d/file; echo '{next}' > /d/thunk"), directory));
     assert_eq!(mesh.ok(["cat", &value]), "beside nested");
+
+    let dynamic = json!({"outputs": {"out": {"path": "/out", "dynamic": true}}});
+    let mistyped = script(&shell, ":", json!({"limit": 1}));
+    let (lines, done) =
+        force(mesh, &[script(&shell, &format!("echo '{mistyped}' > /out"), dynamic)]);
+    let said = mesh.ok(["cat", lines[0]["stderr"].as_str().unwrap()]);
+    assert!(done.code != Some(0) && said.contains("limit"), "{done:?} {said}");
 }

@@ -166,6 +166,7 @@ fn items_and_tests_run_while_their_owner_is_away() {
         (Some(1), 5),
         "{tested:?}"
     );
+    assert!(tested.stderr.contains("1 failed, 5 run"), "{tested:?}");
     let done = members.home(0).run(["attach"]);
     assert_eq!(
         (done.code, &*done.stdout),

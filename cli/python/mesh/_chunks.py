@@ -22,7 +22,7 @@ class ChunkWriter:
         #: Names of contents that mesh has stored.
         self.stored: set[str] = set()
 
-    def line(self, function: TravelFunction, items: Sequence[Item]) -> str:
+    def line(self, function: TravelFunction, items: Sequence[Item], is_of_job: bool = False) -> str:
         """Returns the thunk of some calls as a line of JSON."""
         files = dict(function.files)
         for item in items:
@@ -32,6 +32,8 @@ class ChunkWriter:
         inputs = dict(function.environment.inputs)
         inputs[_worker.FUNCTION] = {"source": self._source(function.content)}
         inputs[_worker.ITEMS] = {"source": self._source(dumps((modules, [item.node for item in items])))}
+        if is_of_job:
+            inputs[_worker.OF_JOB] = {"source": {"text": ""}}
         for name, file_name in files:
             inputs[f"{_worker.FILES}/{name}/{file_name}"] = {"source": {"value": name}}
         return json.dumps({**function.thunk, "inputs": inputs})

@@ -203,7 +203,8 @@ class Engine:
             if not _importable(missing, function):
                 results[name] = found
         for call, place in zip(calls, places):
-            if place and place[0] in results:
+            # The result of a job may also contain exceptions.
+            if place and place[0] in results and results[place[0]][place[1]][0][0] == "value":
                 self._settle_result(group, call, results[place[0]][place[1]])
             else:
                 group.waiting.append(call)

@@ -27,6 +27,8 @@ def submit(
     Returns the id of the job for `mesh jobs` and `mesh cancel`, or `None` if all results are known. Raises `mesh.Error`
     if no node runs on this machine.
     """
+    if chunksize is not None and chunksize < 1:
+        raise ValueError("chunksize must be at least 1")
     prepared, items = travel(function, Options.of(**options), [(arguments, {}) for arguments in zip(*iterables)])
     known = notes().results(prepared.key, [item.key for item in items])
     items = list({item.key: item for item in items if item.key not in known}.values())
@@ -34,7 +36,7 @@ def submit(
         return None
     size, writer = chunksize or math.ceil(len(items) / CHUNKS), ChunkWriter()
     chunks = [items[start : start + size] for start in range(0, len(items), size)]
-    names = [_program.output_of(["thunk", "create", "-"], writer.line(prepared, chunk)) for chunk in chunks]
+    names = [_program.output_of(["thunk", "create", "-"], writer.line(prepared, chunk, is_of_job=True)) for chunk in chunks]
     title = f"{getattr(function, '__qualname__', 'a Python function')}: {len(items)} calls"
     job = _program.output_of(["submit", "--title", title, *names])
     key = f"jobs {prepared.key}"
@@ -43,7 +45,7 @@ def submit(
 
 
 def collect(function: TravelFunction, items: Sequence[Item]) -> None:
-    """Waits for the jobs that have any of these calls, and records their results. Calls that failed get none."""
+    """Waits for the jobs that have any of these calls, and records their results."""
     key = f"jobs {function.key}"
     jobs = notes().known(key) or {}
     for job, chunks in list(jobs.items()):

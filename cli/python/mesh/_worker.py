@@ -36,6 +36,8 @@ LOADED = f"{os.path.dirname(RESULT)}/.loaded"
 RAISED = 3
 #: Exit status of a run in which the function could not be loaded. The exception is on standard output.
 NOT_LOADED = 4
+#: File that exists in a run of a job. Such a run succeeds whatever its calls do, so that the job keeps their results.
+OF_JOB = f"{ROOT}/job"
 
 
 class MissingModules:
@@ -305,7 +307,7 @@ def main() -> None:
         else:
             result = ("end", f"its process exited with status {os.WEXITSTATUS(status)}, without a result")
         results.append((result, tuple(printed)))
-    end(0 if all(result[0] == "value" for result, _ in results) else RAISED, results)
+    end(0 if os.path.exists(OF_JOB) or all(result[0] == "value" for result, _ in results) else RAISED, results)
 
 
 if __name__ == "__main__":

@@ -49,7 +49,13 @@ def test_video(anywhere, clip, ffmpeg, tmp_path, monkeypatch):
     main = runpy.run_path(str(EXAMPLES / "video/encode.py"))["main"]
     # This part of Big Buck Bunny has a single key frame.
     subprocess.run([ffmpeg, "-i", clip.with_name("bigbuckbunny.mp4"), "-frames:v", "18", "-c", "copy", "bunny.mp4"], check=True)
-    for source, count, options in [(clip, 250, []), ("bunny.mp4", 18, ["--encoder=vpxenc", "--frames=6"])]:
+    # This one begins with frames that players skip.
+    subprocess.run([ffmpeg, "-ss", "1", "-i", clip.with_name("carphone_distorted.mp4"), "-c", "copy", "cut.mp4"], check=True)
+    for source, count, options in [
+        (clip, 250, []),
+        ("cut.mp4", 90, []),
+        ("bunny.mp4", 18, ["--encoder=vpxenc", "--frames=6"]),
+    ]:
         main(source, "parallel.mkv", *options)
         with monkeypatch.context() as patch:
             patch.setattr(mesh, "xargs", one_by_one)
@@ -78,7 +84,7 @@ def test_submitted_calls_run_before_anybody_waits(members, monkeypatch):
         return 1 / number, time.time()
 
     monkeypatch.setenv("MESH_HOME", members.homes[0])
-    job = mesh.submit(stamp, [1, 2, 0])
+    job = mesh.submit(stamp, [1, 2, 0], chunksize=3)
     subprocess.run([program(), "attach", "--keep", job], check=False)
     ended, results = time.time(), mesh.map(stamp, [2, 1, 0])
     assert [(value, at < ended) for value, at in (next(results), next(results))] == [(0.5, True), (1, True)]

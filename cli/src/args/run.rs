@@ -25,7 +25,7 @@ const PLANNED: [&str; 10] = [
 ];
 
 // The sandbox of a command.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, Default, PartialEq)]
 pub(crate) struct SandboxArgs {
     /// File or directory that the command reads; for a program, mesh adds its shared libraries
     #[arg(short, long = "input", value_name = "PATH")]

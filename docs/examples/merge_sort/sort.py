@@ -13,22 +13,25 @@ import mesh
 
 @mesh.thunk
 def merge(left, right):
-    return b"".join(heapq.merge(left.splitlines(True), right.splitlines(True)))
+    return b"\n".join(heapq.merge(left.split(b"\n"), right.split(b"\n")))
 
 
 @mesh.thunk
 def sort(text, most):
-    lines = text.splitlines(True)
+    lines = text.split(b"\n")
     if len(lines) <= most:
-        return b"".join(sorted(lines))
+        return b"\n".join(sorted(lines))
     half = len(lines) // 2
-    return merge(sort(b"".join(lines[:half]), most), sort(b"".join(lines[half:]), most))
+    return merge(sort(b"\n".join(lines[:half]), most), sort(b"\n".join(lines[half:]), most))
 
 
 def main(path, most=100_000):
-    text = b"".join(line + b"\n" for line in Path(path).read_bytes().splitlines())
-    sys.stdout.buffer.write(sort(text, max(int(most), 1)).result())
+    if text := Path(path).read_bytes():
+        sys.stdout.buffer.write(sort(text.removesuffix(b"\n"), max(int(most), 1)).result() + b"\n")
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    try:
+        main(*sys.argv[1:] or sys.exit(__doc__))
+    except OSError as error:
+        sys.exit(error)

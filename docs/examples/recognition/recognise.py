@@ -61,4 +61,7 @@ def main(model, *photos):
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    try:
+        main(*sys.argv[1:] or sys.exit(__doc__))
+    except OSError as error:
+        sys.exit(error)

@@ -32,4 +32,7 @@ def main(first, *others):
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    try:
+        main(*sys.argv[1:] or sys.exit(__doc__))
+    except OSError as error:
+        sys.exit(error)

@@ -143,12 +143,14 @@ pub(crate) fn expand_dynamic(
     };
     let file = file.filter(|name| name.digest().length <= limits::THUNK_BYTES);
     let bytes = file.map(|name| store.read(name.digest(), limits::THUNK_BYTES)).transpose()?;
-    let read = bytes.as_deref().and_then(read_thunk);
-    let Some((Ok((name, canonical)), contents)) =
-        read.map(|(thunk, contents)| (thunk.encode(), contents))
-    else {
+    let Some(bytes) = bytes.filter(|bytes| !objects.is_empty() || is_meant_as_thunk(bytes)) else {
         return Ok(vec![(tag.clone(), object)]);
     };
+    let (thunk, contents) = match Thunk::is_encoded(&bytes) {
+        true => (Thunk::decode(&bytes)?, Vec::new()),
+        false => Thunk::with_contents(std::str::from_utf8(&bytes)?, &Ok)?,
+    };
+    let (name, canonical) = thunk.encode()?;
     store.put_bytes(&canonical)?;
     for content in contents {
         objects.push(TreeEntry::File {
@@ -164,13 +166,11 @@ pub(crate) fn expand_dynamic(
     Ok(outputs)
 }
 
-/// Reads a thunk, canonical or as JSON, with the contents and the thunks that are nested in it.
-fn read_thunk(bytes: &[u8]) -> Option<(Thunk, Vec<Vec<u8>>)> {
-    if Thunk::is_encoded(bytes) {
-        return Some((Thunk::decode(bytes).ok()?, Vec::new()));
-    }
-    let text = std::str::from_utf8(bytes).ok()?;
-    text.trim_start().starts_with('{').then(|| Thunk::with_contents(text, &Ok).ok())?
+/// Returns true for the canonical encoding, and for JSON with the keys that every thunk has.
+fn is_meant_as_thunk(bytes: &[u8]) -> bool {
+    let text = std::str::from_utf8(bytes).unwrap_or_default().trim_start();
+    let has_keys = || [r#""function""#, r#""executable""#].iter().all(|key| text.contains(key));
+    Thunk::is_encoded(bytes) || text.starts_with('{') && has_keys()
 }
 
 #[cfg(test)]

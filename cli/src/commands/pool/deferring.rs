@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use mesh_protocol::name::OutputRef;
-use mesh_supervisor::{OnlyHere, Prediction, Use};
+use mesh_supervisor::{OnlyHere, Prediction, RecordedEnd, Use};
 
 use super::item::Items;
 use super::{Finished, Pool, Task};
@@ -35,6 +35,9 @@ impl<T: Send + 'static> Pool<T> {
         while !self.is_idle() {
             finished = self.next(true).await?;
         }
+        if let Some(Finished { end: Ok(RecordedEnd { doubt: Some(doubt), .. }), .. }) = &finished {
+            stderr::write_line(format_args!("mesh: it can only run here: {doubt}"));
+        }
         Ok(finished.filter(|_| !self.is_halted))
     }
 
@@ -49,7 +52,8 @@ impl<T: Send + 'static> Pool<T> {
         };
         let others = self.others.as_ref().filter(|it| !it.experience.is_empty());
         let others = others.ok_or_else(|| {
-            failed("the files of the first one are not known").hint("`mesh run` shows why")
+            failed("the files of the first one are not known")
+                .hint("`mesh submit -i IN -o OUT -- CMD` runs any command")
         })?;
         let prediction = others
             .experience

@@ -7,6 +7,7 @@
 
 use std::ffi::OsString;
 use std::io::{self, Read, Seek, Write};
+use std::ops::ControlFlow;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 
@@ -25,6 +26,7 @@ use crate::commands::pool::item::Items;
 use crate::commands::{print_bytes, test, xargs};
 use crate::error::CliError;
 use crate::exit;
+use crate::ui::stderr;
 
 /// One command of a job.
 #[derive(Serialize, Deserialize)]
@@ -68,11 +70,11 @@ pub(super) fn is_own_command(words: &[OsString]) -> bool {
     words.first().is_some_and(|program| Path::new(program).ends_with("mesh"))
 }
 
-/// Starts a command line of mesh. Returns the outputs that are left to force, and the continuation.
-pub(super) fn begin(
-    store: &Store,
-    words: &[OsString],
-) -> Result<(Vec<OutputRef>, Vec<u8>), CliError> {
+/// Outputs that are left to force, and the encoded continuation.
+type Rest = (Vec<OutputRef>, Vec<u8>);
+
+/// Starts a command line of mesh. Breaks with its exit code if nothing is left for a job.
+pub(super) fn begin(store: &Store, words: &[OsString]) -> Result<ControlFlow<u8, Rest>, CliError> {
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
     let mut stage = Stage::Submit(Vec::new());
     let (code, printed) =
@@ -81,7 +83,9 @@ pub(super) fn begin(
         Stage::Submit(commands) if code.is_ok() && !commands.is_empty() => commands,
         _ => {
             print_bytes(&printed)?;
-            return Err(CliError::new(code?, "nothing was submitted"));
+            let code = code?;
+            stderr::write_line("mesh: no job was submitted");
+            return Ok(ControlFlow::Break(code));
         }
     };
     let RecordedCommand { words, directory, environment, .. } =
@@ -94,7 +98,7 @@ pub(super) fn begin(
         commands,
         printed,
     };
-    Ok((outputs, continuation.encode().map_err(invalid)?))
+    Ok(ControlFlow::Continue((outputs, continuation.encode().map_err(invalid)?)))
 }
 
 /// Returns what some work prints on standard output, where only the id of the job belongs.

@@ -1,5 +1,6 @@
 //! `mesh result` and `mesh attach`
 
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
@@ -12,7 +13,7 @@ use mesh_protocol::name::{OutputRef, ValueName};
 use mesh_protocol::thunk::OutputObject;
 use mesh_protocol::tree::TreeEntry;
 use mesh_protocol::wire::submission::{Destination, Submission, SubmissionId};
-use mesh_store::Store;
+use mesh_store::{Store, files};
 use mesh_supervisor::placeholder;
 
 use super::{JobList, deferred};
@@ -30,6 +31,7 @@ use crate::ui::{JobLine, Verbosity, stderr};
 const POLL: Duration = Duration::from_millis(200);
 
 pub(crate) fn result(args: &ResultArgs) -> Result<u8, CliError> {
+    let _alone = args.entered.then(wait_for_other_results).transpose()?;
     let list = JobList::of_node()?;
     let job = own_job(&list, args)?;
     let id = job.saved.id;
@@ -46,6 +48,12 @@ pub(crate) fn attach(args: &ResultArgs) -> Result<u8, CliError> {
     let result = wait(id, &mut line);
     line.close();
     deliver(id, result?, args)
+}
+
+/// Returns a lock, so that two calls do not both run the remaining commands of a job.
+fn wait_for_other_results() -> Result<File, CliError> {
+    let path = home::directory()?.join("result.lock");
+    files::open_lock(&path).and_then(|file| file.lock().map(|()| file)).map_err(CliError::io(&path))
 }
 
 fn own_job<'a>(list: &'a JobList, args: &ResultArgs) -> Result<&'a SubmissionInfo, CliError> {

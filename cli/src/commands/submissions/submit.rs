@@ -1,5 +1,6 @@
 //! `mesh submit`
 
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -13,7 +14,7 @@ use mesh_store::Store;
 use mesh_supervisor::placeholder;
 
 use super::{JobList, deferred};
-use crate::args::SubmitArgs;
+use crate::args::{SandboxArgs, SubmitArgs};
 use crate::commands::force::ForceTarget;
 use crate::commands::{one_line, print_line, request_node, run, unexpected_reply};
 use crate::error::CliError;
@@ -22,15 +23,25 @@ use crate::ui::{JobLine, Verbosity, stderr};
 
 type Targets = Vec<(OutputRef, Destination)>;
 
-pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<(), CliError> {
+pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
     if args.expires > limits::SUBMISSION_LIFE {
         return Err(CliError::new(exit::USAGE, "--expires allows at most 30d"));
     }
     let now: Span = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().into();
     let (targets, continuation) = if deferred::is_own_command(&args.command) {
+        if args.declared != SandboxArgs::default() {
+            return Err(CliError::new(
+                exit::USAGE,
+                "the options of a sandbox do not apply to `mesh xargs` and `mesh test`",
+            )
+            .hint("these have options of their own, and get the environment of `mesh submit`"));
+        }
         // Fails before the first command runs.
         JobList::of_node()?;
-        let (outputs, continuation) = deferred::begin(store, &args.command)?;
+        let (outputs, continuation) = match deferred::begin(store, &args.command)? {
+            ControlFlow::Continue(rest) => rest,
+            ControlFlow::Break(code) => return Ok(code),
+        };
         (outputs.into_iter().map(|output| (output, Destination::Nowhere)).collect(), continuation)
     } else if args.command.is_empty() {
         (named_targets(store, &args.names)?, Vec::new())
@@ -68,7 +79,7 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<(), CliError> {
         ),
     });
     stderr::write_line(format_args!("hint: `mesh attach {id}` waits for the result"));
-    Ok(())
+    Ok(exit::SUCCESS)
 }
 
 fn command_targets(store: &Store, args: &SubmitArgs) -> Result<Targets, CliError> {

@@ -16,7 +16,7 @@ mod runner;
 mod shards;
 mod submitted;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::time::Duration;
 
@@ -116,7 +116,7 @@ impl Run<'_> {
         }
         let mut checker = InputChecker::new(self.store.clone());
         for (suite, positions) in selected.iter().enumerate() {
-            self.queue(suite, positions, &mut checker)?;
+            self.queue(suite, positions, &mut checker, stage)?;
         }
         match stage {
             Stage::Submit(commands) => self.submit(commands).await?,
@@ -185,19 +185,31 @@ impl Run<'_> {
         suite: usize,
         positions: &[usize],
         checker: &mut InputChecker,
+        stage: &Stage,
     ) -> Result<(), CliError> {
         let (args, run) = (self.args, &mut self.suites[suite]);
         let (record, tests) = (&run.record, &run.record.tests);
+        // A test that is not part of a job has had its run when the job was submitted.
+        let submitted = match stage {
+            Stage::Resume(commands, _) => Some(BTreeSet::from_iter(
+                commands.iter().flat_map(|it| &it.items).filter_map(|it| it.to_str()),
+            )),
+            _ => None,
+        };
+        let is_remembered = |test: &Test| {
+            args.remember_failures
+                || submitted.as_ref().is_some_and(|all| !all.contains(&*test.name))
+        };
         // Alone, a test might pass only because another one has not changed the state of their module.
         let failed_files = record.files_with_failures(positions);
         let beside_failure = |test: &Test| {
-            (!args.remember_failures && failed_files.contains(test.file.as_ref()?))
+            (!is_remembered(test) && failed_files.contains(test.file.as_ref()?))
                 .then(|| "a test of the same file failed".to_owned())
         };
         let mut reason = |at: &usize| match args.no_memo || args.repeat.is_some() {
             true => Some("the command line asks for it".to_owned()),
             false => record
-                .reason_to_run(&tests[*at], args.remember_failures, checker)
+                .reason_to_run(&tests[*at], is_remembered(&tests[*at]), checker)
                 .or_else(|| beside_failure(&tests[*at])),
         };
         let (mut known, mut due, mut reasons) =
@@ -218,7 +230,7 @@ impl Run<'_> {
         let earlier = due
             .iter()
             .filter_map(|at: &usize| record.runs.get(&tests[*at].name)?.inputs.clone().ok());
-        for inputs in earlier.collect::<std::collections::BTreeSet<_>>() {
+        for inputs in earlier.collect::<BTreeSet<_>>() {
             self.pool.expect(|| inputs.footprint(self.store));
         }
         let start = run.suite.runner.runs_several().then(|| record.listing_time.min(START_MAX));

@@ -112,6 +112,11 @@ impl Shards {
         count == shard.len()
     }
 
+    /// Removes the test that would run last, with those that it is tied to.
+    pub(super) fn take_shortest(&mut self) -> Option<Vec<usize>> {
+        Some(self.units.pop_back()?.tests)
+    }
+
     /// Removes the next shard. `width` commands can run at the same time.
     pub(super) fn take(&mut self, width: usize) -> Option<Vec<usize>> {
         if let Some(shard) = self.fixed.pop_front() {

@@ -10,9 +10,15 @@ use crate::error::CliError;
 const WIDTH: usize = 16;
 
 impl Run<'_> {
-    /// Runs the first shard, and adds the others to a job.
+    /// Runs one test, and adds the others to a job.
     pub(super) async fn submit(&mut self, commands: &mut Vec<Deferred>) -> Result<(), CliError> {
-        let Some(first) = self.next_shard(usize::MAX) else { return Ok(()) };
+        let mut suites = self.suites.iter_mut().enumerate();
+        let Some(first) =
+            suites.find_map(|(suite, run)| Some((suite, run.shards.take_shortest()?)))
+        else {
+            return Ok(());
+        };
+        let first = self.task_of(first);
         let Some(finished) = self.pool.learn_from(first).await? else { return Ok(()) };
         self.on_end(finished)?;
         while let Some(task) = self.next_shard(WIDTH) {

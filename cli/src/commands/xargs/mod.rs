@@ -317,7 +317,7 @@ fn print(args: &XargsArgs, job: Job) -> Result<(), CliError> {
         copy(&mut stderr, &mut io::stderr(), tag.as_deref()).map_err(failed())?;
         copy(&mut stdout, &mut io::stdout(), tag.as_deref()).map_err(failed())?;
     }
-    if has_failed && !args.quiet {
+    if has_failed {
         stderr::write_line(format_args!("mesh: {line}: {how}"));
     }
     Ok(())

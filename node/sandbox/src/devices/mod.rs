@@ -216,9 +216,9 @@ impl DevicePool {
             let kind = kind.filter(|_| self.counts(store).get(name) >= Some(count));
             let kind = kind.ok_or_else(|| EngineError::NoDevice(name.clone(), *count))?;
             if kind.driver.get() != Some(&self.driver(kind, store)) {
-                return Err(EngineError::Unsupported(format!(
-                    "the driver of {name} has changed; restart the node"
-                )));
+                // As a failure of the machine, it would come back to the only worker with this device.
+                let reason = format!("the driver of {name} has changed; restart the node");
+                return Err(crate::plan::PlanError::Build(reason.into()).into());
             }
             let permit = Arc::clone(&kind.permits).acquire_many_owned((*count).into()).await;
             let permit = permit.map_err(|_| EngineError::Died)?;

@@ -101,6 +101,16 @@ impl RemotePlanner {
             if prediction.common.is_empty() { usual_paths(&command) } else { Footprint::new() };
         let sharing = self.sharing.for_command(&command);
         let (common, mut own) = self.common(&prediction.common, &sharing)?;
+        if prediction.is_final {
+            own.extend(
+                sharing
+                    .mentioned
+                    .iter()
+                    .filter(|it| it.is_file())
+                    .map(|it| (it.clone(), Use::Read)),
+            );
+            own.extend(options.is_test.then(|| (command.directory.clone(), Use::Listed)));
+        }
         for (path, used) in &prediction.own {
             own.entry(path.clone())
                 .and_modify(|known| *known = (*used).max(*known))

@@ -81,7 +81,7 @@ pub(super) struct Sharing {
     /// Other directories to which the same applies.
     readable: Vec<PathBuf>,
     /// Paths in the words of the command, to which the same applies. They need not exist.
-    mentioned: Vec<PathBuf>,
+    pub(super) mentioned: Vec<PathBuf>,
     /// Files and directories that are sent whatever their permissions are.
     named: Vec<PathBuf>,
 }

@@ -17,7 +17,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Tag, ValueName};
 use mesh_protocol::thunk::{KeptStream, Output, OutputObject, Thunk, Usage};
 use mesh_protocol::time::Span;
-use mesh_store::Store;
+use mesh_store::{Store, StoreError};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::fs::{Gid, Uid};
 use rustix::io::Errno;
@@ -239,10 +239,16 @@ impl Running {
                     let check = || check_cancelled(self.deadline, cancelled);
                     match collect::collect(store, output, fd, &check) {
                         Ok(Some(object)) if output.dynamic => {
-                            self.outputs.extend(
-                                collect::expand_dynamic(store, tag, object)
-                                    .map_err(EngineError::Store)?,
-                            );
+                            match collect::expand_dynamic(store, tag, object) {
+                                Ok(outputs) => self.outputs.extend(outputs),
+                                Err(error) if error.is::<StoreError>() => {
+                                    return Err(EngineError::Store(error));
+                                }
+                                Err(error) => self.stderr.add_notice(&format!(
+                                    "{} is no valid thunk: {error}",
+                                    output.path
+                                )),
+                            }
                         }
                         Ok(Some(object)) => drop(self.outputs.insert((*tag).clone(), object)),
                         Ok(None) => {}
