@@ -286,10 +286,12 @@ class Engine:
     def _end(self) -> None:
         """Ends mesh, and waits for it, so that time(1) counts the calls."""
         process = self.process
-        self._kill()
-        if process is not None and os.getpid() == self.pid:
-            with contextlib.suppress(subprocess.TimeoutExpired):
-                process.wait(END_SECONDS)
+        if process is None or process.stdin is None or self.chunks or os.getpid() != self.pid:
+            return self._kill()
+        self.process = None
+        with contextlib.suppress(OSError, subprocess.TimeoutExpired):
+            process.stdin.close()
+            process.wait(END_SECONDS)
 
     def _on_end(self, process: "subprocess.Popen[bytes]") -> None:
         if process is not self.process:

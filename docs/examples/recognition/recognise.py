@@ -19,7 +19,7 @@ import mesh
 
 
 #: Number of photos in one call, which loads the model once.
-BATCH = 32
+BATCH = 64
 
 
 def load(model):

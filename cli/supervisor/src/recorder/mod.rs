@@ -33,7 +33,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use mesh_protocol::codec::{self, Format};
@@ -257,7 +257,9 @@ fn doubt_about_descriptors() -> Option<&'static str> {
 /// Returns the open files that a command gets from the caller of mesh, besides the standard streams and the
 /// jobserver of `make`.
 fn foreign_descriptors() -> Vec<u32> {
-    descriptors_of("self", &std::env::var("MAKEFLAGS").unwrap_or_default())
+    static OPEN: OnceLock<Vec<u32>> = OnceLock::new();
+    OPEN.get_or_init(|| descriptors_of("self", &std::env::var("MAKEFLAGS").unwrap_or_default()))
+        .clone()
 }
 
 /// Returns the same for a child of any process.
@@ -338,10 +340,15 @@ impl RecordedCommand {
         is_joined: bool,
         foreign: &[u32],
     ) -> Result<Digest, BuildError> {
-        // What a process inherits besides its environment.
-        let inherited = ["Umask", "Uid", "Gid", "Groups", "Cpus_allowed"];
-        let inherited = inherited.map(|field| status_of("self", field));
-        let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
+        // What a process inherits besides its environment. Reading it costs as much as repeating a small result.
+        static INHERITED: OnceLock<([Option<String>; 5], String)> = OnceLock::new();
+        let (inherited, limits) = INHERITED.get_or_init(|| {
+            let fields = ["Umask", "Uid", "Gid", "Groups", "Cpus_allowed"];
+            (
+                fields.map(|field| status_of("self", field)),
+                std::fs::read_to_string("/proc/self/limits").unwrap_or_default(),
+            )
+        });
         let nice = rustix::process::getpriority_process(None).unwrap_or_default();
         let bytes =
             codec::encode(KEY, &(self, inherited, limits, nice, input, sinks, is_joined, foreign));
