@@ -211,11 +211,18 @@ impl RemoteCommand {
     fn check_changes(&self, report: &mut Report) -> Result<(), OnlyHere> {
         for (path, mut change) in std::mem::take(&mut report.changes) {
             let place = Path::new(&path);
-            let is_expected = place.ancestors().any(|above| self.writable.contains(above))
+            let is_new = place.symlink_metadata().is_err();
+            let is_safe = !matches!(&change, Change::Link(target, _) if !self.sharing.may_link(place, target));
+            let is_expected = self.writable.contains(place)
+                || is_new && place.ancestors().any(|above| self.writable.contains(above))
                 || !self.is_test
                     && !report.appended.contains(&path)
                     && self.sharing.may_change(place);
-            if is_expected && is_direct(place, &change, &report.changes) && change.adopt() {
+            if is_expected
+                && is_safe
+                && is_direct(place, &change, &report.changes)
+                && change.adopt()
+            {
                 report.changes.insert(path, change);
             } else if !system::is_python_cache(place) {
                 return Err(OnlyHere(format!(

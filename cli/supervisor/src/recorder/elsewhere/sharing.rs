@@ -76,6 +76,7 @@ pub(super) struct Sharing {
     /// Working directory of the command.
     directory: PathBuf,
     home: Option<PathBuf>,
+    project: Option<PathBuf>,
     /// Directories of installed programs. Their files are sent if everybody on this machine may read them.
     software: Vec<PathBuf>,
     /// Other directories to which the same applies.
@@ -95,16 +96,17 @@ impl Sharing {
             home: std::env::home_dir().and_then(|home| home.canonicalize().ok()),
             software: software.map(PathBuf::from).collect(),
             readable: CONFIGURATION.iter().map(PathBuf::from).collect(),
+            project: None,
             mentioned: Vec::new(),
             named: shared
                 .iter()
                 .filter_map(|path| directory.join(path).canonicalize().ok())
                 .collect(),
         };
-        let project = [root_of(directory), directory.to_owned()]
+        rules.project = [root_of(directory), directory.to_owned()]
             .into_iter()
             .find(|it| rules.is_particular(it));
-        rules.readable.extend(project);
+        rules.readable.extend(rules.project.clone());
         let paths =
             |name| Vec::from_iter(std::env::var_os(name).iter().flat_map(std::env::split_paths));
         paths("PATH").iter().for_each(|programs| rules.add_installation(&directory.join(programs)));
@@ -146,7 +148,10 @@ impl Sharing {
     /// Adds a directory of programs with their libraries, such as those of a virtual environment.
     fn add_installation(&mut self, programs: &Path) {
         let Ok(programs) = programs.canonicalize() else { return };
-        let Some(prefix) = programs.parent().filter(|_| !self.is_software(&programs)) else {
+        let Some(prefix) = programs
+            .parent()
+            .filter(|_| !self.is_software(&programs) && !self.software.contains(&programs))
+        else {
             return;
         };
         if programs.ends_with(SHIMS) && self.is_particular(prefix) {
@@ -179,7 +184,11 @@ impl Sharing {
 
     /// Returns true for a file of an installed program.
     pub(super) fn is_software(&self, place: &Path) -> bool {
-        self.software.iter().any(|root| place.starts_with(root))
+        // A project may be in `/opt`, and a virtual environment in a project.
+        let project = self.project.as_ref().filter(|it| place.starts_with(it));
+        self.software
+            .iter()
+            .any(|root| place.starts_with(root) && project.is_none_or(|it| !it.starts_with(root)))
     }
 
     /// Checks that the bytes of a file, or the names in a directory, may be sent.
@@ -213,6 +222,13 @@ impl Sharing {
             Some(Ok(())) => Ok(()),
             _ => self.check_content(file),
         }
+    }
+
+    /// Returns true if a member may create a link. A later command that names the link also names its target, so that
+    /// has to be something that this one names and may read.
+    pub(super) fn may_link(&self, place: &Path, target: &OsStr) -> bool {
+        let target = place.with_file_name(target);
+        self.mentioned.contains(&target) && self.check_content(&target).is_ok()
     }
 
     /// Returns true if a member may change a path that no earlier run has changed. It may create what the words name,

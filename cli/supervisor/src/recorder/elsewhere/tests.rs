@@ -130,6 +130,14 @@ fn a_member_changes_only_files_that_the_command_changes() {
             )
         });
     }
+    for target in ["secret", ".git/config"] {
+        let Change::File { attributes, .. } = Change::of_new_file(content, 0o644) else {
+            unreachable!()
+        };
+        refuse(target, &|report| {
+            drop(report.changes.insert(out.clone(), Change::Link(target.into(), attributes)))
+        });
+    }
     refuse("a removal", &|report| {
         drop(report.changes.insert(bench.path("work/secret").into(), Change::Removed))
     });
