@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::home;
 use crate::error::CliError;
-use crate::ui::summary::LocalCall;
+use crate::ui::summary::{LocalCall, Summary};
 
 const DIRECTORY: &str = "history";
 
@@ -50,6 +50,9 @@ pub(crate) struct History {
     pub(crate) outputs: BTreeMap<PathBuf, Origin>,
     /// Local calls of the last build that had any.
     pub(crate) local: Vec<LocalCall>,
+    /// The same for watched calls.
+    #[serde(default)]
+    pub(crate) watched: Vec<LocalCall>,
 }
 
 impl History {
@@ -83,19 +86,22 @@ fn place(directory: &Path, root: &Path) -> PathBuf {
     directory.join(name)
 }
 
-/// Adds the steps and local calls of a build to the history of its project.
+/// Adds the steps and other calls of a build to the history of its project.
 pub(crate) fn record(
     root: &Path,
     steps: Vec<FinishedStep>,
-    local: &[LocalCall],
+    Summary { calls: local, watched_calls, .. }: &Summary,
 ) -> Result<(), CliError> {
-    if steps.is_empty() && local.is_empty() {
+    if steps.is_empty() && local.is_empty() && watched_calls.is_empty() {
         return Ok(());
     }
     let path = place(&home::directory()?.join(DIRECTORY), root);
     let mut history: History = read(&path);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
     history.add(steps, local, now);
+    if !watched_calls.is_empty() {
+        history.watched = watched_calls.iter().take(CALLS_MAX).cloned().collect();
+    }
     write(&path, &history, PROJECTS_MAX)
 }
 

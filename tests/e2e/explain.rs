@@ -38,12 +38,12 @@ fn a_step_is_explained_by_its_differences_from_the_previous_one() {
 
     project.build(With::Lazy(&mesh), "gcc -fcallgraph-info -c b.c -o local.o").ok();
     let local = explain(&project, &mesh, "local.o");
-    assert_eq!(local["local"]["reason"], "option -fcallgraph-info is not modelled");
+    assert_eq!(local["watched"]["reason"], "option -fcallgraph-info is not modelled");
 
     let stats: Value = serde_json::from_str(&mesh.ok(["stats", "--json"])).unwrap();
     let counts =
         ["builds", "thunks", "executed", "reused", "local_count"].map(|key| stats[key].clone());
-    assert_eq!(counts, [4, 5, 4, 1, 1].map(Value::from), "{stats}");
+    assert_eq!(counts, [4, 5, 4, 1, 0].map(Value::from), "{stats}");
     mesh.ok(["stats", "--zero"]);
     assert_eq!(mesh.ok(["stats"]).lines().next(), Some("builds                     0"));
     let missing = mesh.run(["explain", "/nowhere/a.o"]);

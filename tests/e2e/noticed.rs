@@ -8,6 +8,14 @@ use mesh_tests::{MeshHome, skip};
 /// Bash scripts, in which `M` begins a command. All run in an empty directory.
 const SCRIPTS: &[(&str, &str)] = &[
     ("process substitution", "$M cat <(echo one); $M cat <(echo two)"),
+    (
+        "a pipe under other names",
+        "ln -s /dev/stdin link; for i in 1 2; do for c in 'cat /dev/stdin' 'cat link' 'exec 3<&0; read -u 3 x; echo $x' 'exec {n}<&0; read -u $n x; echo $x' 'perl -e \"open F, q(<&STDIN); print <F>\"'; do echo $i | $M bash -c \"$c\"; done; done",
+    ),
+    (
+        "new temporary names",
+        "for o in -u -d -q; do for i in 1 2; do f=$($M mktemp $o -p .); rm -rf $f; echo $f; done | uniq | wc -l; done",
+    ),
     ("another open file", "echo A >A; echo B >B; for f in A B; do $M sh -c 'cat <&3' 3<$f; done"),
     (
         "output to another open file",
@@ -137,4 +145,14 @@ fn a_command_that_met_a_full_disk_runs_again() {
         return skip::unable("this container may not mount");
     }
     assert_eq!(String::from_utf8_lossy(&output.stdout), "600000\n", "{output:?}");
+}
+
+#[test]
+fn own_pipes_and_temporary_files_are_no_inputs() {
+    let command = "$M sh -c 't=$(mktemp); head -c 9 /dev/urandom | od > $t; cat < $t; rm $t'";
+    let script = format!("for i in 1 2; do echo $i | {command} | md5sum; done | uniq | wc -l");
+    for (option, results) in [("", "1"), ("--network", "2")] {
+        let said = said(&script, &format!("{} run -q {option} --", mesh_tests::binary().display()));
+        assert_eq!(said.lines().next(), Some(results), "{said}");
+    }
 }

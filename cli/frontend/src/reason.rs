@@ -127,14 +127,21 @@ pub enum LocalReason {
 }
 
 impl LocalReason {
-    /// Returns true if the result of the call contains a time.
-    pub fn is_about_time(&self) -> bool {
+    /// Returns true if the call is an ordinary one, whose files only the model cannot find.
+    pub fn is_gap_in_model(&self) -> bool {
         matches!(
             self,
-            Self::Clock { .. }
-                | Self::Timestamp(_)
-                | Self::TimesInHeader
-                | Self::NotDeterministic(_)
+            Self::Question(_)
+                | Self::PrecompiledHeader(_)
+                | Self::Option(_)
+                | Self::UnknownOption(_)
+                | Self::Environment(_)
+                | Self::Unclear(_)
+                | Self::Language(_)
+                | Self::ComputedInclude(_)
+                | Self::DuplicateContent(..)
+                | Self::ThinArchive(_)
+                | Self::Native(_)
         )
     }
 

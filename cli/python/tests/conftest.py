@@ -51,14 +51,19 @@ class Members:
                 node.kill() if self.doom.acquire(blocking=False) else self.ran.add(number)
 
     @contextlib.contextmanager
-    def losing_a_worker(self):
-        """Sends all work to the other members, and kills the first that starts some."""
-        self.ran.clear()
-        self.doom.release()
+    def doing_all_work(self):
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("MESH_REMOTE_ONLY", "1")
             # The next process of mesh gets the variable.
             engine()._kill()
+            yield
+
+    @contextlib.contextmanager
+    def losing_a_worker(self):
+        """Sends all work to the other members, and kills the first that starts some."""
+        self.ran.clear()
+        self.doom.release()
+        with self.doing_all_work():
             yield
         [lost] = [number for number, node in self.nodes.items() if node.poll() is not None]
         assert self.ran - {lost}

@@ -1,7 +1,10 @@
 """The examples in `docs/examples` give the results of a serial run, on a real clip and with a real model."""
 
 import importlib.util
+import json
+import os
 import runpy
+import shutil
 import subprocess
 import time
 from collections import Counter
@@ -94,23 +97,52 @@ def test_submitted_calls_run_before_anybody_waits(members, monkeypatch):
 
 
 @pytest.fixture(scope="module")
-def model(tmp_path_factory):
-    place = tmp_path_factory.mktemp("model")
-    resnet = pytest.importorskip("resnet", reason="run tests/python to install what the examples need")
+def models(tmp_path_factory):
+    place = tmp_path_factory.mktemp("models")
+    fetch = runpy.run_path(str(EXAMPLES / "recognition/fetch_model.py"))["main"]
     try:
-        resnet.main(place)
+        for kind in "classifier", "detector":
+            fetch(kind, place / kind)
     except OSError as error:
-        pytest.skip(f"the model cannot be downloaded: {error}")
-    return place
+        pytest.skip(f"the models cannot be downloaded: {error}")
+    yield place
+    shutil.rmtree(place)
 
 
-def test_recognition(model, anywhere, clip, ffmpeg, tmp_path, monkeypatch, capfd):
-    subprocess.run([ffmpeg, "-loglevel", "error", "-i", clip, "-vf", "fps=1/2", tmp_path / "%d.png"], check=True)
+def test_recognition(models, anywhere, clip, ffmpeg, tmp_path, monkeypatch, capfd):
+    bunny = clip.with_name("bigbuckbunny.mp4")
+    subprocess.run([ffmpeg, "-loglevel", "error", "-i", bunny, "-frames:v", "3", tmp_path / "%d.png"], check=True)
+    data = Path(importlib.util.find_spec("skimage").origin).parent / "data"
+    photos = [data / "chelsea.png", data / "coffee.png"]
     main = runpy.run_path(str(EXAMPLES / "recognition/recognise.py"))["main"]
-    photos = sorted(map(str, tmp_path.glob("*.png")))
-    main(model, *photos)
-    parallel = capfd.readouterr().out
-    monkeypatch.setattr(mesh, "map", serially)
-    main(model, *photos)
-    assert parallel == capfd.readouterr().out
-    assert "moped" in parallel and len(parallel.splitlines()) == len(photos) == 5
+    for kind, files, words in [
+        ("classifier", [*photos, *tmp_path.glob("*.png")], [" cat ", ": espresso "]),
+        ("detector", photos, [": cat ", " cup "]),
+    ]:
+        assert main(models / kind, bunny, *files)
+        parallel = capfd.readouterr()
+        with monkeypatch.context() as patch:
+            patch.setattr(mesh, "map", serially)
+            assert not main(models / kind, *files)
+        assert parallel.out == capfd.readouterr().out and f"{bunny}: not a complete image" in parallel.err
+        lines = parallel.out.splitlines()
+        assert len(lines) == len(files) and all(word in line for word, line in zip(words, lines))
+
+
+def test_a_worker_receives_a_model_once(members, tmp_path, monkeypatch):
+    def sent():
+        return {peer["peer"]: peer["sent_bytes"] for peer in json.loads(members.call(0, "status", "--json"))["peers"]}
+
+    def size_of(file, _):
+        # Shorter calls would share a thunk.
+        time.sleep(0.5)
+        return os.path.getsize(file)
+
+    size = 64 << 20
+    (tmp_path / "model").write_bytes(os.urandom(size))
+    monkeypatch.setenv("MESH_HOME", members.homes[0])
+    before = sent()
+    with members.doing_all_work():
+        assert list(mesh.map(size_of, [mesh.File(tmp_path / "model")] * 8, range(8))) == [size] * 8
+    # Python itself may travel too, but is smaller.
+    assert max((count - before.get(peer, 0)) // size for peer, count in sent().items()) == 1

@@ -60,7 +60,7 @@ pub(crate) struct BuildArgs {
     /// debuggers in the root directory of the project.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) map_paths: Option<bool>,
-    /// Remember the results of this tool, such as protoc or bison, by following its system calls
+    /// Remember the results of this tool, such as perl or javac, and let other members run it
     ///
     /// Its results must not depend on the time or on random numbers. The build has to find it through PATH.
     #[arg(long, value_name = "TOOL", value_delimiter = ',')]

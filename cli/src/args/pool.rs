@@ -13,6 +13,9 @@ pub(crate) struct PoolArgs {
     /// Run everything on this machine
     #[arg(long, conflicts_with = "remote_only")]
     pub(crate) local: bool,
+    /// The commands use the network: run them on this machine, and remember no result
+    #[arg(long, conflicts_with = "remote_only")]
+    pub(crate) network: bool,
     /// Run nothing on this machine that another member can run
     #[arg(long)]
     pub(crate) remote_only: bool,

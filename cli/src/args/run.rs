@@ -73,6 +73,9 @@ pub(crate) struct RunArgs {
     /// Also remember and repeat the result if the command exits with an error, such as grep without a match
     #[arg(long, conflicts_with_all = PLANNED)]
     pub(crate) remember_failures: bool,
+    /// The command uses the network: run it on this machine, and do not remember its result
+    #[arg(long, conflicts_with = "remote_only", conflicts_with_all = PLANNED)]
+    pub(crate) network: bool,
     /// Let another member run the command. Without -i or -o, it asks this machine for the files that it needs
     #[arg(long, conflicts_with = "local")]
     pub(crate) remote_only: bool,

@@ -11,6 +11,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_store::Store;
 use mesh_supervisor::{BuildEnd, BuildOptions, ExecutionMode, ExecutionResources};
 
+use super::pool::build_tools::BuildTools;
 use super::{members, node_status, runtime, stats};
 use crate::args::{BuildArgs, InferArgs, MakeArgs, ServeCallsArgs};
 use crate::config::{self, BuildFlags, BuildSettings, Config, home};
@@ -113,6 +114,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
     }
     Ok(BuildOptions {
         watched: settings.watch.value.clone(),
+        remote_tools: None,
         command,
         mode: if settings.eager.value { ExecutionMode::Eager } else { ExecutionMode::Lazy },
         targets: None,
@@ -145,6 +147,10 @@ fn warn_without_workers(options: &BuildOptions, console: &BuildConsole) {
 
 fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Result<u8, CliError> {
     records.check()?;
+    let tools = Arc::new(BuildTools::new(options.resources.elsewhere == Offload::All));
+    let remote_tools =
+        (options.resources.mesh && options.service.is_none()).then(|| Arc::clone(&tools) as _);
+    let options = &BuildOptions { remote_tools, ..options.clone() };
     let console = BuildConsole::new(verbosity);
     if records.trace.is_some() {
         console.record(options.resources.slots);
@@ -173,14 +179,14 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
     };
     let mut ended = ended?;
     console.note(&summary);
-    summary.local_reasons().iter().for_each(|reason| console.note(reason));
+    summary.local_reasons().iter().chain(&tools.summary()).for_each(|reason| console.note(reason));
     if store.is_ok() {
         // The build itself is complete.
         let _ = stats::record(&summary, u64::from(options.service.is_none()));
         let _ = ended
             .root
             .as_deref()
-            .map(|root| history::record(root, std::mem::take(&mut ended.steps), &summary.calls));
+            .map(|root| history::record(root, std::mem::take(&mut ended.steps), &summary));
     }
     if let (Some(path), Some(before)) = (records.report, before) {
         let peers = peers(&summary, &before, &peer_statuses(options));

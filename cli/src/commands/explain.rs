@@ -88,11 +88,18 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
     let call = Call { program, arguments, working_directory: directory, environment, input: None };
     let step = match mesh_supervisor::predict(store, &root, settings.map_paths.value, &call)? {
         Ok(step) => step,
-        Err(reason) if json => {
-            return print_line(serde_json::json!({"outcome": "local", "reason": reason}));
-        }
-        Err(reason) => {
-            return print_line(format_args!("The call would run without mesh: {reason}."));
+        Err(mesh_supervisor::Unmodelled { reason, is_watched }) => {
+            let is_named = |name: &String| {
+                call.program.ends_with(name) || is_watched && name == mesh_supervisor::KNOWN_TOOLS
+            };
+            let (outcome, words) = match settings.watch.value.iter().any(is_named) {
+                true => ("watched", "be watched"),
+                false => ("local", "run without mesh"),
+            };
+            return match json {
+                true => print_line(serde_json::json!({"outcome": outcome, "reason": reason})),
+                false => print_line(format_args!("The call would {words}: {reason}.")),
+            };
         }
     };
     let made = step.planned.outputs.first().map(|output| output.path.clone()).unwrap_or_default();
@@ -186,20 +193,22 @@ fn nearest(
     compared.min_by_key(|nearest| nearest.differences.len())
 }
 
-/// Explains a file that no thunk has made, if a local call names it.
+/// Explains a file that no thunk has made, if a local or watched call names it.
 fn explain_local(history: &History, file: &Path, json: bool) -> Result<(), CliError> {
     let name = file.file_name().unwrap_or_default().to_string_lossy();
     let names_file = |word: &String| Path::new(word).file_name().is_some_and(|it| it == &*name);
-    let call = history.local.iter().find(|call| call.argv.iter().any(names_file));
-    let Some(call) = call else {
+    let local = history.local.iter().map(|call| (call, "local", "ran without mesh"));
+    let mut calls =
+        local.chain(history.watched.iter().map(|call| (call, "watched", "was watched")));
+    let Some((call, key, words)) = calls.find(|(call, ..)| call.argv.iter().any(names_file)) else {
         let text = format!("no build in this home has made {}", file.display());
         return Err(CliError::new(exit::NOT_FOUND, text)
             .hint("name a file that a compiler, linker or archiver has written under mesh"));
     };
     if json {
-        return print_line(serde_json::json!({"file": file, "local": call}));
+        return print_line(serde_json::json!({"file": file, key: call}));
     }
-    print_line(format_args!("The call ran without mesh: {}.", call.reason))?;
+    print_line(format_args!("The call {words}: {}.", call.reason))?;
     print_line(format_args!("  {}", call.argv.join(" ")))
 }
 

@@ -27,6 +27,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     }
     let options = RecordOptions {
         is_new: args.no_memo,
+        has_network: args.network,
         remembers_failure: args.remember_failures,
         ..RecordOptions::default()
     };

@@ -374,7 +374,12 @@ fn finish(
     let code = status(result.run.exit);
     if !settings.quiet.value {
         // Also after success, because the command may have continued without a missing file.
-        hints(planned, code == exit::NO_COMMAND || misses_programs(store, result));
+        hints(planned, code == exit::NO_COMMAND || has_printed(store, result, NO_PROGRAM));
+        if has_printed(store, result, NO_NETWORK) {
+            stderr::write_line(format_args!(
+                "hint: a sandbox has no network; use `mesh run --network` without -i and -o"
+            ));
+        }
     }
     let missing = missing(planned, result);
     if result.run.exit != Exit::Code(0) || missing.is_empty() {
@@ -386,11 +391,22 @@ fn finish(
         .hint("an output is a file or a directory; for a symbolic link, name its directory"))
 }
 
-/// Returns whether a shell reported a missing program. The exit status does not show it for a pipeline.
-fn misses_programs(store: &Store, result: &CommandResult) -> bool {
+/// Messages of shells about a missing program. The exit status does not show it for a pipeline.
+const NO_PROGRAM: &[&str] = &[": not found\n", ": command not found\n"];
+
+/// Messages of libc and curl about a missing network.
+const NO_NETWORK: &[&str] = &[
+    "Network is unreachable",
+    "failure in name resolution",
+    "Could not resolve",
+    "Failed to connect",
+];
+
+/// Returns true if the standard error of a command contains one of these texts.
+fn has_printed(store: &Store, result: &CommandResult, texts: &[&str]) -> bool {
     let Ok(stderr) = output_streams::read(store, result.run.stderr) else { return false };
-    let mut lines = stderr.bytes.split(|byte| *byte == b'\n');
-    lines.any(|line| line.ends_with(b": not found") || line.ends_with(b": command not found"))
+    let stderr = String::from_utf8_lossy(&stderr.bytes);
+    texts.iter().any(|text| stderr.contains(text))
 }
 
 /// Prints hints on why the result may differ from that without mesh.

@@ -238,7 +238,9 @@ impl BuildSettings {
             bind: bind(config, flags.no_bind),
             root: Setting::pick(None, &keys.root, || None),
             map_paths: Setting::pick(flags.map_paths, &keys.map_paths, || false),
-            watch: Setting::pick(None, &keys.watch, Vec::new),
+            watch: Setting::pick(None, &keys.watch, || {
+                vec![mesh_supervisor::KNOWN_TOOLS.to_owned()]
+            }),
             prefer: match std::env::var(PREFER_VARIABLE) {
                 Ok(name) if !name.is_empty() => {
                     Setting { value: Some(name), origin: Origin::Environment(PREFER_VARIABLE) }

@@ -186,7 +186,9 @@ impl BuildProgress {
         }
     }
 
-    pub(super) fn watched(&mut self, is_reused: bool) {
+    pub(super) fn watched(&mut self, argv: &[String], reason: &str, is_reused: bool) {
+        let call = self.kept(self.summary.watched_calls.len(), argv, reason);
+        self.summary.watched_calls.extend(call);
         self.summary.watched += 1;
         self.summary.watched_reused += u64::from(is_reused);
     }
@@ -200,13 +202,18 @@ impl BuildProgress {
         if let Some(counts) = counts_of(&mut self.summary.tools, tool) {
             counts.local += 1;
         }
+        let call = self.kept(self.summary.calls.len(), argv, reason);
+        self.summary.calls.extend(call);
+    }
+
+    /// Returns a call if a list of this length has room for it.
+    fn kept(&mut self, length: usize, argv: &[String], reason: &str) -> Option<LocalCall> {
         let bytes = argv.iter().map(String::len).sum::<usize>() + reason.len();
         let room = self.calls_bytes + bytes <= CALLS_KEPT_BYTES;
-        if room && self.summary.calls.len() < CALLS_KEPT {
+        (room && length < CALLS_KEPT).then(|| {
             self.calls_bytes += bytes;
-            let call = LocalCall { argv: argv.to_vec(), reason: reason.to_owned() };
-            self.summary.calls.push(call);
-        }
+            LocalCall { argv: argv.to_vec(), reason: reason.to_owned() }
+        })
     }
 
     pub(super) fn on_progress(&mut self, now: Instant, progress: &Progress) {

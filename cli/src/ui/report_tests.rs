@@ -21,6 +21,7 @@ fn report() -> Report {
         learned: [(None, 1)].into(),
         path_bound: [("-g".to_owned(), 2)].into(),
         watched: 4,
+        watched_calls: Vec::new(),
         watched_reused: 3,
         local: 1,
         elapsed: Duration::from_micros(38_200_900),

@@ -90,6 +90,8 @@ pub(crate) struct Summary {
     pub(crate) cpu_time: Span,
     /// First local calls, up to a limit.
     pub(crate) calls: Vec<LocalCall>,
+    /// The first watched calls, with the reasons why they are no thunks.
+    pub(crate) watched_calls: Vec<LocalCall>,
 }
 
 impl Summary {

@@ -34,8 +34,8 @@ impl mesh_supervisor::Console for BuildConsole {
         Self::local_call(self, argv, reason);
     }
 
-    fn watched_call(&self, is_reused: bool) {
-        self.update(|state, _| state.watched(is_reused));
+    fn watched_call(&self, argv: &[String], reason: &str, is_reused: bool) {
+        self.update(|state, _| state.watched(argv, reason, is_reused));
     }
 
     fn on_progress(&self, progress: &Progress) {
@@ -58,7 +58,7 @@ impl mesh_supervisor::Console for BuildConsole {
         let summary = self.take_summary();
         // The calls themselves are complete.
         let _ = stats::record(&summary, 0);
-        let _ = history::record(root, steps, &summary.calls);
+        let _ = history::record(root, steps, &summary);
     }
 
     fn hide_block(&self) -> Box<dyn Any + Send> {

@@ -34,12 +34,15 @@ pub use interpose::interposer::{is_any as is_interposer, program_for_calls};
 pub use interpose::unmask::unmask_tools;
 pub use mesh_interposer::frame::SOCKET_VARIABLE;
 pub use output::console::Console;
+pub use pass::watched::known::KNOWN_TOOLS;
+pub use pass::watched::{RemoteRun, RemoteTools};
 pub use pass::{ExecutionMode, SANDBOX_FAILED};
-pub use prediction::{PredictedStep, predict};
+pub use prediction::{PredictedStep, Unmodelled, predict};
 pub use process::own_program;
 pub use process::signal::{end_by, outlive_file_limit};
 pub use process::state::memory_peak_bytes;
 pub use project::root_of;
+pub use recorder::host::HostedCall;
 pub use recorder::{
     Footprint, InputChecker, Inputs, OnlyHere, Prediction, RecordOptions, RecordedCommand,
     RecordedEnd, Recorder, RemoteCommand, RemotePlanner, RemoteResult, SECTION_MARK, SectionInputs,

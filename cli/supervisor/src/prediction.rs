@@ -8,6 +8,7 @@ use mesh_protocol::name::ThunkName;
 use mesh_store::Store;
 
 use crate::error::{BuildError, ErrorKind};
+use crate::pass::watched::known;
 use crate::project;
 
 /// A call that would become a thunk.
@@ -23,21 +24,36 @@ pub struct PredictedStep {
     pub path_bound: Option<String>,
 }
 
-/// Predicts a call for the project with this root. Returns the reason if the call would run locally.
+/// A call that would not become a thunk.
+#[derive(Debug)]
+pub struct Unmodelled {
+    /// Reason for that.
+    pub reason: String,
+    /// True if builds watch it by default.
+    pub is_watched: bool,
+}
+
+/// Predicts a call for the project with this root.
 pub fn predict(
     store: &Store,
     root: &Path,
     map_paths: bool,
     call: &Call,
-) -> Result<Result<PredictedStep, String>, BuildError> {
+) -> Result<Result<PredictedStep, Unmodelled>, BuildError> {
     let relocation = project::relocation(root);
     let settings = Settings { relocation: relocation.clone(), map_paths, ..Settings::default() };
     let frontends = Frontends::new(settings);
     let planned = match frontends.plan(call, &StoreFiles::new(store.clone())) {
         Plan::Thunk(planned) => *planned,
-        Plan::Local(reason) => return Ok(Err(reason.to_string())),
+        Plan::Local(reason) => {
+            let is_watched = known::is_known(&call.program) && known::is_steady(call, &reason);
+            return Ok(Err(Unmodelled { reason: reason.to_string(), is_watched }));
+        }
         Plan::NeedsContent(_) => {
-            return Ok(Err("it needs the content of a placeholder".to_owned()));
+            return Ok(Err(Unmodelled {
+                reason: "it needs the content of a placeholder".to_owned(),
+                is_watched: false,
+            }));
         }
     };
     let encoded = planned.thunk.encode();

@@ -95,6 +95,8 @@ pub struct BuildOptions {
     pub map_paths: bool,
     /// Names of tools whose calls are recorded if no model covers them.
     pub watched: Vec<String>,
+    /// Other members that may run the tools which `watched` names one by one.
+    pub remote_tools: Option<Arc<dyn crate::RemoteTools>>,
     /// Runs each step once even if its result is known, and replaces that result.
     pub rerun: bool,
     /// Answers calls from outside instead of running the build command.

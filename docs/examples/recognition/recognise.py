@@ -1,7 +1,8 @@
 #!/usr/bin/env python3
 """Prints what photos show: recognise.py MODEL PHOTO...
 
-MODEL is a directory with an image classifier, as on Hugging Face: `model.onnx`, and `config.json` with the labels.
+MODEL is a directory from fetch_model.py: `model.onnx`, and `config.json` with the labels. A detector also prints the
+left, top, right and bottom edge of each object, in pixels.
 Needs the packages mesh, numpy, onnxruntime and pillow.
 """
 
@@ -13,13 +14,16 @@ from pathlib import Path
 
 import numpy
 import onnxruntime
-from PIL import Image
+from PIL import Image, ImageOps
 
 import mesh
 
 
 #: Number of photos in one call, which loads the model once.
 BATCH = 64
+
+#: Probability from which an object counts as detected.
+CERTAIN = 0.9
 
 
 def load(model):
@@ -31,37 +35,61 @@ def load(model):
 
 
 def recognise(photos, model):
-    """Returns the most likely label of each photo."""
+    """Returns the objects in each photo (number of the label, probability, edges), or why it cannot be read."""
     session = load(model)
-    return [label(photo, session) for photo in photos]
+    find = classify if len(session.get_outputs()) == 1 else detect
+    results = []
+    for photo in photos:
+        try:
+            results.append(find(ImageOps.exif_transpose(Image.open(photo)).convert("RGB"), session))
+        except OSError:
+            results.append("not a complete image; convert it to JPEG or PNG")
+    return results
 
 
-def label(photo, session):
-    """Returns the number of the most likely label, and its probability."""
-    image = Image.open(photo).convert("RGB")
-    edge = min(image.size)
-    left, top = (image.width - edge) // 2, (image.height - edge) // 2
-    image = image.resize((224, 224), Image.Resampling.BICUBIC, (left, top, left + edge, top + edge))
-    pixels = (numpy.asarray(image, "float32") / 255 - (0.485, 0.456, 0.406)) / (0.229, 0.224, 0.225)
-    name = session.get_inputs()[0].name
-    scores = session.run(None, {name: pixels.transpose(2, 0, 1)[None].astype("float32")})[0][0]
-    chances = numpy.exp(scores - scores.max())
-    best = int(chances.argmax())
-    return best, float(chances[best] / chances.sum())
+def evaluate(image, session, fit):
+    """Returns the probabilities of all labels, one row for each object, and the other outputs of the model."""
+    [source] = session.get_inputs()
+    height, width = (edge if isinstance(edge, int) else 224 for edge in source.shape[2:])
+    pixels = (numpy.asarray(fit(image, (width, height))) / 255 - (0.485, 0.456, 0.406)) / (0.229, 0.224, 0.225)
+    scores, *others = session.run(None, {source.name: pixels.transpose(2, 0, 1)[None].astype("float32")})
+    chances = numpy.exp(scores - scores.max(1, keepdims=True))
+    return chances / chances.sum(1, keepdims=True), *others
+
+
+def classify(image, session):
+    [chances] = evaluate(image, session, ImageOps.fit)
+    return [(int(chances.argmax()), float(chances.max()), [])]
+
+
+def detect(image, session):
+    chances, boxes = evaluate(image, session, Image.Image.resize)
+    centres, sizes = boxes[:, :2], boxes[:, 2:]
+    edges = numpy.hstack([centres - sizes / 2, centres + sizes / 2]).clip(0, 1) * (image.size * 2)
+    # The last label stands for no object.
+    found = [(int(row.argmax()), float(row.max()), box.astype(int).tolist()) for row, box in zip(chances[:, :-1], edges)]
+    return sorted((it for it in found if it[1] > CERTAIN), key=lambda it: -it[1])
 
 
 def main(model, *photos):
+    """Returns true if a photo could not be read."""
     labels = json.loads(Path(model, "config.json").read_text())["id2label"]
-    classifier = mesh.File(Path(model, "model.onnx"))
     files = [mesh.File(photo) for photo in photos]
     batches = [files[start : start + BATCH] for start in range(0, len(files), BATCH)]
-    results = mesh.map(functools.partial(recognise, model=classifier), batches)
-    for photo, (number, chance) in zip(photos, itertools.chain.from_iterable(results)):
-        print(f"{photo}: {labels[str(number)]} ({chance:.0%})")
+    results = mesh.map(functools.partial(recognise, model=mesh.File(Path(model, "model.onnx"))), batches)
+    has_failed = False
+    for photo, objects in zip(photos, itertools.chain.from_iterable(results)):
+        if isinstance(objects, str):
+            print(f"recognise.py: {photo}: {objects}", file=sys.stderr)
+            has_failed = True
+            continue
+        texts = (f"{labels[str(label)]} ({chance:.0%}) {edges or ''}".rstrip() for label, chance, edges in objects)
+        print(f"{photo}: {'; '.join(texts) or 'nothing'}")
+    return has_failed
 
 
 if __name__ == "__main__":
     try:
-        main(*sys.argv[1:] or sys.exit(__doc__))
-    except OSError as error:
-        sys.exit(error)
+        sys.exit(main(*sys.argv[1:]) if len(sys.argv) > 2 else __doc__)
+    except (OSError, mesh.Error) as error:
+        sys.exit(f"recognise.py: {error}")

@@ -22,10 +22,10 @@ use mesh_supervisor::{
 };
 use tokio::sync::Notify;
 
-use super::Finished;
 use super::experience::Experience;
+use super::item::Items;
 use crate::args::PoolArgs;
-use crate::commands::{members, short};
+use crate::commands::{counted, members, short};
 
 /// Time for which no command is offered after nobody has claimed one.
 const PAUSE: Duration = Duration::from_secs(20);
@@ -50,17 +50,17 @@ pub(super) struct OtherMembers {
     elsewhere: Elsewhere,
     pub(super) experience: Experience,
     /// Commands that other members ran, and those that came back.
-    accepted: u64,
+    pub(super) accepted: u64,
     refused: u64,
     /// The first reasons why they came back, with their numbers.
-    pub(super) reasons: BTreeMap<String, u64>,
+    reasons: BTreeMap<String, u64>,
     /// Number and total time of the commands that ran here; with `is_forced`, of all.
     timed: (u32, Duration),
     is_forced: bool,
     has_workers: bool,
     opened: Instant,
     updated: Instant,
-    report: Box<dyn Fn(Backlog)>,
+    report: Box<dyn Fn(Backlog) + Send>,
 }
 
 impl OtherMembers {
@@ -133,18 +133,23 @@ impl OtherMembers {
     }
 
     /// Learns from a command that has ended.
-    pub(super) fn learn<T>(&mut self, finished: &mut Finished<T>) {
-        let Ok(end) = &mut finished.end else { return };
+    pub(super) fn learn(
+        &mut self,
+        items: &Items,
+        end: &mut RecordedEnd,
+        time: Duration,
+        is_remote: bool,
+    ) {
         let of_tests = end.inputs.iter().flatten().map(|it| it.footprint(&self.elsewhere.store));
         for footprint in end.footprint.take().into_iter().chain(of_tests) {
-            self.experience.learn(&finished.task.items, footprint);
+            self.experience.learn(items, footprint);
         }
         if end.is_reused {
             return;
         }
-        self.accepted += u64::from(finished.member.is_some());
-        if finished.member.is_none() || self.is_forced {
-            self.timed = (self.timed.0 + 1, self.timed.1 + finished.time);
+        self.accepted += u64::from(is_remote);
+        if !is_remote || self.is_forced {
+            self.timed = (self.timed.0 + 1, self.timed.1 + time);
         }
     }
 
@@ -152,6 +157,18 @@ impl OtherMembers {
     pub(super) fn refuse(&mut self, reason: OnlyHere) {
         self.refused += 1;
         self.note(reason);
+    }
+
+    /// Returns a line for each reason why commands came back.
+    pub(super) fn refusals(&self) -> impl Iterator<Item = String> {
+        self.reasons.iter().map(|(reason, count)| {
+            let hint = if reason.contains("a connection") {
+                "; other members have no network (see --network)"
+            } else {
+                ""
+            };
+            format!("{} had to run here: {reason}{hint}", counted(*count, "command"))
+        })
     }
 
     /// Records a reason for the end of the run.

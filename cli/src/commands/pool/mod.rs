@@ -1,5 +1,6 @@
 //! Runs recorded commands on the cores of this machine and on other members, several at a time.
 
+pub(super) mod build_tools;
 mod deferring;
 mod elsewhere;
 mod experience;
@@ -61,6 +62,7 @@ pub(super) struct Pool<T> {
     /// Maximum number of commands that run on this machine.
     jobs: usize,
     is_remote_only: bool,
+    has_network: bool,
     works: JoinSet<Ended<T>>,
     /// Number of commands that run here, and of those that are offered to other members.
     here: usize,
@@ -85,7 +87,7 @@ impl<T: Send + 'static> Pool<T> {
     ) -> Result<Self, CliError> {
         let home = home::directory()?;
         // With one job, each command may depend on the previous one.
-        let others = match args.local || args.jobs == Some(1) {
+        let others = match args.local || args.network || args.jobs == Some(1) {
             true => None,
             false => OtherMembers::open(store, &home, directory, args).await,
         };
@@ -95,6 +97,7 @@ impl<T: Send + 'static> Pool<T> {
             others,
             jobs: args.jobs.unwrap_or_else(mesh_node::node::cores) as usize,
             is_remote_only: args.is_remote_only(),
+            has_network: args.network,
             works: JoinSet::new(),
             here: 0,
             elsewhere: 0,
@@ -169,6 +172,7 @@ impl<T: Send + 'static> Pool<T> {
     pub(super) fn start_here(&mut self, mut task: Task<T>) {
         task.options.is_one_of_many = true;
         task.options.has_footprint = self.others.is_some();
+        task.options.has_network = self.has_network;
         self.waiting.push_back(task);
         self.start_waiting();
     }
@@ -238,8 +242,8 @@ impl<T: Send + 'static> Pool<T> {
                 return None;
             }
         };
-        if let Some(others) = &mut self.others {
-            others.learn(&mut finished);
+        if let (Some(others), Ok(end)) = (&mut self.others, &mut finished.end) {
+            others.learn(&finished.task.items, end, finished.time, finished.member.is_some());
         }
         Some(finished)
     }
@@ -274,11 +278,8 @@ impl<T: Send + 'static> Pool<T> {
 
     /// Prints the reasons why this machine ran commands that others were asked to run.
     pub(super) fn explain_refusals(&self) {
-        for (reason, count) in self.others.iter().flat_map(|others| &others.reasons) {
-            stderr::write_line(format_args!(
-                "mesh: {} had to run here: {reason}",
-                super::counted(*count, "command")
-            ));
+        for line in self.others.iter().flat_map(OtherMembers::refusals) {
+            stderr::write_line(format_args!("mesh: {line}"));
         }
     }
 }
@@ -303,7 +304,7 @@ async fn run<T>(
         let end = recorder.run(command, options).await;
         return Ended::Here(finished(task, end, None));
     };
-    if let Some(known) = recorder.repeat(&command, options, |_| true).transpose() {
+    if let Some(known) = recorder.repeat(&command, options).transpose() {
         return Ended::Elsewhere(finished(task, known, None));
     }
     match elsewhere.run(recorder, command, &prediction, options).await {

@@ -29,7 +29,9 @@ use std::sync::Arc;
 use mesh_frontend::{Inode, Tool, is_executable, tool_names_in};
 use rustix::fs::Access;
 
+use super::interposer::copy_with_time_of;
 use super::mounts::Mounts;
+use crate::pass::watched::known::is_generator;
 
 /// Variable with the directory that stands for `/`, in which the build finds the tools themselves.
 pub(crate) const REAL_VARIABLE: &str = "MESH_BUILD_REAL";
@@ -39,6 +41,9 @@ const REAL_NAME: &str = "mesh-real";
 
 /// Directories whose tools are called by absolute path, whatever `PATH` contains.
 const USUAL: &[&str] = &["/usr/bin", "/usr/local/bin", "/bin"];
+
+/// Directory of the system's headers.
+const HEADERS: &str = "/usr/include";
 
 /// The mounts of the interposer over one build's tools.
 #[derive(Debug)]
@@ -55,11 +60,22 @@ pub fn is_possible() -> bool {
     Mounts::new(&[]).map(Arc::new).is_ok_and(|mounts| mounts.are_possible())
 }
 
+/// Returns true if the interposer may be bound over a file of this name.
+pub(super) fn may_be_bound(file: &Path) -> bool {
+    file.file_name().and_then(OsStr::to_str).and_then(Tool::of).is_some() || is_generator(file)
+}
+
 impl Binding {
-    /// Binds `interposer` over the tools in these directories and in the usual ones. Returns `None`
-    /// if there are none, or if the system does not allow it. `real`: see [`real_directory`].
-    pub(crate) fn new(directories: &[PathBuf], interposer: &Path, real: PathBuf) -> Option<Self> {
-        let tools = tools_in(directories);
+    /// Binds `interposer` over `generators`, and the tools in these directories and in the usual ones.
+    /// Returns `None` if there are none, or if the system does not allow it. `real`: see [`real_directory`].
+    pub(crate) fn new(
+        directories: &[PathBuf],
+        generators: impl Iterator<Item = PathBuf>,
+        interposer: &Path,
+        real: PathBuf,
+    ) -> Option<Self> {
+        let mut tools = tools_in(directories);
+        tools.extend(generators.filter(|file| is_program(file) && !is_in_reach(file)));
         if tools.is_empty() {
             return None;
         }
@@ -73,11 +89,20 @@ impl Binding {
         for (_, original) in &originals {
             make_public(&real, original)?;
         }
+        // protoc finds its imports relative to its file. The link may exist already.
+        let _ = std::os::unix::fs::symlink(HEADERS, below(&real, HEADERS.as_ref()));
         let inodes = tools.iter().map(|tool| Ok(Inode::of(&std::fs::metadata(tool)?)));
         let inodes = inodes.collect::<io::Result<_>>()?;
         // The directories come first, as long as their files are still the tools.
         let originals = originals.iter().map(|(place, original)| (*place, original.as_path()));
-        let stand_ins = tools.iter().map(|tool| (interposer, tool.as_path()));
+        // Rules of Meson and CMake depend on the files of generators.
+        let dated = tools.iter().map(|tool| match is_generator(tool) {
+            true => copy_with_time_of(interposer, tool),
+            false => Ok(interposer.to_owned()),
+        });
+        let dated = dated.collect::<io::Result<Vec<_>>>()?;
+        let stand_ins =
+            dated.iter().zip(&tools).map(|(file, tool)| (file.as_path(), tool.as_path()));
         let mounts = Mounts::new(&originals.chain(stand_ins).collect::<Vec<_>>())?;
         Ok(Self { real, tools, inodes, mounts: Arc::new(mounts) })
     }

@@ -8,7 +8,7 @@
 use std::fs::{Metadata, Permissions};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::Inode;
@@ -100,6 +100,17 @@ pub(super) fn keep(home: &Path, bytes: &[u8]) -> io::Result<PathBuf> {
     if files::read(&path, bytes.len() as u64).ok().as_deref() != Some(bytes) {
         write(&path, bytes)?;
     }
+    Ok(path)
+}
+
+/// Returns a copy of the interposer that has the modification time of a tool.
+pub(super) fn copy_with_time_of(interposer: &Path, tool: &Path) -> io::Result<PathBuf> {
+    let (found, bytes) = (std::fs::metadata(tool)?, std::fs::read(interposer)?);
+    let path = interposer.with_extension(format!("{}-{}", found.mtime(), found.mtime_nsec()));
+    if std::fs::read(&path).ok().as_ref() != Some(&bytes) {
+        write(&path, &bytes)?;
+    }
+    std::fs::File::open(&path)?.set_modified(found.modified()?)?;
     Ok(path)
 }
 

@@ -9,9 +9,8 @@ use std::io::{self, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use mesh_frontend::Frontends;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
 use mesh_interposer::frame::{
@@ -142,10 +141,9 @@ fn read_request(socket: &mut dyn Read, head: &[u8; REQUEST_HEAD]) -> io::Result<
         let at = text.char_indices().skip(1).find(|(_, letter)| *letter == '=')?.0;
         Some((text[..at].to_owned(), text[at + 1..].to_owned()))
     });
-    let is_bound = Path::new(file).file_name().and_then(|name| name.to_str());
     Ok(Request {
         arguments,
-        file: is_bound.is_some_and(Frontends::is_modelled).then(|| file.to_owned()),
+        file: super::binding::may_be_bound(file.as_ref()).then(|| file.to_owned()),
         working_directory: directory.to_owned(),
         environment: variables.collect(),
         umask,

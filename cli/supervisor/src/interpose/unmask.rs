@@ -2,16 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
-use mesh_frontend::{Frontends, Inode};
+use mesh_frontend::Inode;
 
-use super::binding::{REAL_VARIABLE, below};
+use super::binding::{REAL_VARIABLE, below, may_be_bound};
 use super::mounts::Mounts;
 
 /// Shows the tools themselves to this process, which must have only one thread. A `mesh run` or
 /// `mesh make` inside a build plans with them, and copies them to sandboxes.
 pub fn unmask_tools() {
     let Some(real) = std::env::var_os(REAL_VARIABLE).map(PathBuf::from) else { return };
-    let hidden = mount_points().into_iter().filter(|point| is_tool(point));
+    let hidden = mount_points().into_iter().filter(|point| may_be_bound(point));
     let hidden = hidden.map(|tool| (below(&real, &tool), tool));
     let hidden: Vec<(PathBuf, PathBuf)> =
         hidden.filter(|(original, tool)| are_different(original, tool)).collect();
@@ -28,10 +28,6 @@ pub fn unmask_tools() {
 fn mount_points() -> Vec<PathBuf> {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     mounts.lines().filter_map(|line| line.split(' ').nth(4)).map(PathBuf::from).collect()
-}
-
-fn is_tool(path: &Path) -> bool {
-    path.file_name().and_then(|name| name.to_str()).is_some_and(Frontends::is_modelled)
 }
 
 /// Returns true if both exist, and are different files.

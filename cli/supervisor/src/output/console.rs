@@ -28,7 +28,7 @@ pub trait Console: Send + Sync {
     fn local_call(&self, argv: &[String], reason: &str);
 
     /// Reports a call of a watched tool, which ran or whose result was repeated.
-    fn watched_call(&self, is_reused: bool);
+    fn watched_call(&self, argv: &[String], reason: &str, is_reused: bool);
 
     /// Receives an event of the driver. Never waits for the terminal.
     fn on_progress(&self, progress: &Progress);

@@ -19,6 +19,8 @@ mod printed_lines;
 pub(crate) mod relay;
 mod source;
 
+pub(crate) use source::open_terminal;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::Metadata;
 use std::io::{self, IsTerminal, Write};

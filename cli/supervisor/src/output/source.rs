@@ -82,17 +82,7 @@ impl Ends {
     }
 
     fn terminal(&mut self) -> io::Result<OwnedFd> {
-        let ours = rustix::pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY)?;
-        rustix::io::fcntl_setfd(&ours, rustix::io::FdFlags::CLOEXEC)?;
-        rustix::pty::grantpt(&ours)?;
-        rustix::pty::unlockpt(&ours)?;
-        let path = rustix::pty::ptsname(&ours, Vec::new())?;
-        let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
-        let theirs = rustix::fs::open(path, flags, rustix::fs::Mode::empty())?;
-        // The real terminal converts line ends.
-        let mut attributes = tcgetattr(&theirs)?;
-        attributes.output_modes.remove(rustix::termios::OutputModes::OPOST);
-        tcsetattr(&theirs, OptionalActions::Now, &attributes)?;
+        let (ours, theirs) = open_terminal()?;
         rustix::fs::fcntl_setfl(&ours, OFlags::NONBLOCK)?;
         let (_, stderr) = are_terminals();
         let stream = if stderr { Stream::Err } else { Stream::Out };
@@ -105,6 +95,21 @@ impl Ends {
     fn add(&mut self, source: Source) {
         self.sources.push(Arc::new(source));
     }
+}
+
+/// Opens a pseudoterminal. Returns the end that this process reads, and that for a command.
+pub(crate) fn open_terminal() -> io::Result<(OwnedFd, OwnedFd)> {
+    let ours = rustix::pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
+    rustix::pty::grantpt(&ours)?;
+    rustix::pty::unlockpt(&ours)?;
+    let path = rustix::pty::ptsname(&ours, Vec::new())?;
+    let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
+    let theirs = rustix::fs::open(path, flags, rustix::fs::Mode::empty())?;
+    // The real terminal converts line ends.
+    let mut attributes = tcgetattr(&theirs)?;
+    attributes.output_modes.remove(rustix::termios::OutputModes::OPOST);
+    tcsetattr(&theirs, OptionalActions::Now, &attributes)?;
+    Ok((ours, theirs))
 }
 
 impl Source {

@@ -115,11 +115,10 @@ impl Pass {
             }
             return reply;
         }
-        // The recorder would not notice that the result depends on the time.
-        if matches!(&planned, Err(Refusal::Local(reason)) if !reason.is_about_time())
-            && self.watches(&call)
+        if let Err(Refusal::Local(reason)) = &planned
+            && self.watches(&call, reason)
         {
-            return match self.watch(&call, &origin, &streams[0]) {
+            return match self.watch(&call, &origin, &streams[0], reason) {
                 Ok(done) => CallReply::Done(done),
                 Err(reason) => self.local(&call, &reason),
             };

@@ -16,6 +16,7 @@ use mesh_protocol::time::Span;
 use mesh_sandbox::Engine;
 use mesh_store::Store;
 
+use super::watched::{RemoteTools, known};
 use crate::error::{BuildError, ErrorKind};
 use crate::interpose::binding::{Binding, named_directories, real_directory};
 use crate::interpose::interposer::Interposer;
@@ -37,6 +38,9 @@ pub(crate) struct BuildContext {
     pub(super) home: PathBuf,
     /// Names of tools whose calls are recorded if no model covers them.
     pub(super) watched: Vec<String>,
+    /// The same applies to [known tools](known).
+    pub(super) watches_known: bool,
+    pub(super) remote_tools: Option<Arc<dyn RemoteTools>>,
     /// Root directory of the project.
     pub(crate) root: PathBuf,
     /// Relocation of the project, so that its path does not matter.
@@ -83,11 +87,19 @@ impl BuildContext {
         let variables: Vec<OsString> = std::env::vars_os().map(|(_, value)| value).collect();
         let named = options.command.iter().chain(&variables).map(OsString::as_os_str);
         let bound = [directories.clone(), named_directories(named)].concat();
-        let binding = real.and_then(|real| Binding::new(&bound, interposer.path(), real));
+        let watches_known = options.mode != super::ExecutionMode::OnUse
+            && options.watched.iter().any(|name| name == known::KNOWN_TOOLS);
+        let generators = watches_known.then(known::generators).into_iter().flatten();
+        let binding =
+            real.and_then(|real| Binding::new(&bound, generators, interposer.path(), real));
         // A link would make a missing tool look installed.
         let mut watched = options.watched.clone();
         watched.retain(|name| {
-            !Frontends::is_modelled(name) && directories.iter().any(|it| it.join(name).is_file())
+            let file = directories
+                .iter()
+                .find_map(|it| it.join(name).metadata().ok().filter(|it| it.is_file()));
+            let is_bound = |file| binding.as_ref().is_some_and(|binding| binding.covers(&file));
+            !Frontends::is_modelled(name) && file.is_some_and(|file| !is_bound(file))
         });
         let links = match &binding {
             Some(binding) => Links::of(home, [binding.uncovered(&directories), watched].concat()),
@@ -111,6 +123,8 @@ impl BuildContext {
             frontends: Frontends::new(settings),
             home: home.to_owned(),
             watched: options.watched.clone(),
+            watches_known,
+            remote_tools: options.remote_tools.clone(),
             root,
             relocation,
             console,

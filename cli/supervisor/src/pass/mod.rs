@@ -21,7 +21,7 @@ pub(crate) mod recipes;
 pub(crate) mod stdin;
 pub(crate) mod syscall_handler;
 pub(crate) mod transaction;
-mod watched;
+pub(crate) mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
@@ -47,6 +47,7 @@ use crate::placeholder::files::BuildFiles;
 use crate::process::exits::Exits;
 use crate::process::processes::Processes;
 use crate::process::state::ResourceLimits;
+use crate::recorder::host::Permit;
 use crate::slots::Pid;
 use crate::slots::slot_manager::SlotManager;
 use crate::step::driver::{DriverOptions, ExecutionResources};
@@ -397,7 +398,7 @@ impl Pass {
 
     /// Returns the guard that is necessary to write a file of the build, or an error once the pass
     /// is over.
-    pub(super) fn writing(&self) -> Result<impl Sized + '_, BuildError> {
+    pub(super) fn writing(&self) -> Result<Permit<'_>, BuildError> {
         let is_over = self.is_over.read().unwrap_or_else(PoisonError::into_inner);
         match *is_over {
             false => Ok(is_over),

@@ -118,28 +118,17 @@ impl SyscallHandler {
     fn on_call(&mut self, notification: Notification) {
         let pid = notification.pid;
         let requirements = match &notification.call {
-            SystemCall::Open { path, flags } => match self.shared.open(pid, path, *flags) {
+            SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
+            call => match self.shared.rules().requirements(
+                pid,
+                call,
+                self.recipe_runners.contains(&pid),
+            ) {
                 Opened::Needs(requirements) => requirements,
                 Opened::Tool(file) => {
-                    let _ = self.shared.listener.reply_with_file(&notification, &file);
-                    return;
+                    return drop(self.shared.listener.reply_with_file(&notification, &file));
                 }
             },
-            SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
-            SystemCall::Stat(path) => self.shared.stat(path),
-            SystemCall::List { .. } | SystemCall::Identify | SystemCall::Lock(_) => {
-                Requirements::default()
-            }
-            SystemCall::Change(change) => {
-                self.shared.change(change, self.recipe_runners.contains(&pid))
-            }
-            SystemCall::Connect(peer) => self.shared.connect(peer),
-            SystemCall::Affect(whom) => self.shared.affect(pid, *whom),
-            SystemCall::ReadInput => self.shared.read_input(pid),
-            SystemCall::ChangeRoot => {
-                Requirements::after_quiesce("a change of the root directory or of a namespace")
-            }
-            SystemCall::Final(what) => Requirements::after_quiesce(*what),
         };
         self.meet(requirements, notification);
     }
@@ -147,14 +136,7 @@ impl SyscallHandler {
     /// Lets the call continue, at once if it need not wait.
     fn meet(&self, mut requirements: Requirements, notification: Notification) {
         let shared = &self.shared;
-        if requirements.materialise.is_empty() {
-            if let Some(save) = requirements.save.take() {
-                requirements.quiesce = shared.save(save).or(requirements.quiesce);
-            }
-            if let Some(reason) = requirements.quiesce.take_if(|_| !shared.pass.must_quiesce()) {
-                shared.pass.stop_early_answers(&reason);
-            }
-        }
+        shared.rules().meet_at_once(&mut requirements);
         if requirements.is_met() {
             // The caller may have been killed.
             let _ = shared.listener.allow(&notification);
@@ -185,7 +167,7 @@ impl SyscallHandler {
         let is_interposer = pass.context.interposer.is(&metadata)
             || pass.context.binding.as_ref().is_some_and(is_bound);
         let mut requirements = Requirements::default();
-        requirements.materialise.extend(self.shared.placeholder(&path, &metadata));
+        requirements.materialise.extend(self.shared.rules().placeholder(&path, &metadata));
         let is_coordinator = COORDINATORS.contains(&name)
             || name == "cmake"
                 && read_arguments(pid, arguments).iter().any(|word| word == "--build");
@@ -194,9 +176,9 @@ impl SyscallHandler {
             false => Program::Command,
         });
         if pass.files.placeholders.has_programs() && !is_interposer {
-            requirements.materialise.extend(self.shared.interpreter(pid, &path));
+            requirements.materialise.extend(self.shared.rules().interpreter(pid, &path));
             if !RUN_RECIPES.contains(&name) {
-                requirements.materialise.extend(self.shared.named(pid, arguments));
+                requirements.materialise.extend(self.shared.rules().named(pid, arguments));
             }
         }
         if !requirements.materialise.is_empty() {
@@ -214,7 +196,39 @@ enum Opened {
     Tool(File),
 }
 
-impl HandlerContext {
+/// Finds the requirements of system calls.
+#[derive(Clone, Copy)]
+struct Rules<'a> {
+    pass: &'a Arc<Pass>,
+}
+
+impl Rules<'_> {
+    /// `is_runner`: the process is `make` or `ninja` itself.
+    fn requirements(&self, pid: Pid, call: &SystemCall, is_runner: bool) -> Opened {
+        Opened::Needs(match call {
+            SystemCall::Open { path, flags } => return self.open(pid, path, *flags),
+            SystemCall::Execute { path, .. } => {
+                let mut requirements = self.stat(path);
+                requirements
+                    .materialise
+                    .extend(path.is_file().then(|| self.interpreter(pid, path)).flatten());
+                requirements
+            }
+            SystemCall::Stat(path) => self.stat(path),
+            SystemCall::List { .. } | SystemCall::Identify | SystemCall::Lock(_) => {
+                Requirements::default()
+            }
+            SystemCall::Change(change) => self.change(change, is_runner),
+            SystemCall::Connect(peer) => self.connect(peer),
+            SystemCall::Affect(whom) => self.affect(pid, *whom),
+            SystemCall::Use(files) => self.read_input(files),
+            SystemCall::ChangeRoot => {
+                Requirements::after_quiesce("a change of the root directory or of a namespace")
+            }
+            SystemCall::Final(what) => Requirements::after_quiesce(*what),
+        })
+    }
+
     fn stat(&self, path: &Path) -> Requirements {
         let placeholders = &self.pass.files.placeholders;
         if placeholders.is_empty() {
@@ -285,7 +299,6 @@ impl HandlerContext {
         (binding.covers(&found) && found.mode() & 0o004 != 0).then_some(file)
     }
 
-    /// `is_runner`: the change is one of `make` or `ninja` itself.
     fn change(&self, change: &Change, is_runner: bool) -> Requirements {
         if !self.pass.is_watching_changes() {
             return Requirements::default();
@@ -361,10 +374,11 @@ impl HandlerContext {
     }
 
     /// Input from a terminal or a pipe cannot be read again.
-    fn read_input(&self, pid: Pid) -> Requirements {
-        let is_ours = std::fs::metadata(format!("/proc/{pid}/fd/0"))
-            .is_ok_and(|found| self.pass.input == Some(Inode::of(&found)));
-        match is_ours {
+    fn read_input(&self, files: &[PathBuf]) -> Requirements {
+        let is_ours = |file| {
+            std::fs::metadata(file).is_ok_and(|found| self.pass.input == Some(Inode::of(&found)))
+        };
+        match files.iter().any(is_ours) {
             true => Requirements::after_quiesce("a read of the build's input"),
             false => Requirements::default(),
         }
@@ -416,38 +430,65 @@ impl HandlerContext {
         self.pass.transaction.as_ref()?.save(save)
     }
 
+    /// Meets the requirements for which nobody has to wait.
+    fn meet_at_once(&self, requirements: &mut Requirements) {
+        if requirements.materialise.is_empty() {
+            if let Some(save) = requirements.save.take() {
+                requirements.quiesce = self.save(save).or(requirements.quiesce.take());
+            }
+            if let Some(reason) = requirements.quiesce.take_if(|_| !self.pass.must_quiesce()) {
+                self.pass.stop_early_answers(&reason);
+            }
+        }
+    }
+
+    /// Waits until placeholders are files, and lends the slot of `pid` meanwhile. Returns false if one remains.
+    async fn materialise(&self, placeholders: Vec<(PathBuf, Inode, OutputRef)>, pid: Pid) -> bool {
+        let (pass, mut remains) = (self.pass, false);
+        if placeholders.is_empty() {
+            return true;
+        }
+        pass.slot_manager.begin_wait(pid).await;
+        for (path, inode, output) in placeholders {
+            // A failed placeholder of an earlier build is removed, if that is possible.
+            remains = remains
+                || pass.materialise(&path, inode, output).await == StepEnd::Failed
+                    && (pass.has_failed() || path.exists());
+        }
+        pass.slot_manager.end_wait(pid).await;
+        !remains
+    }
+
+    /// Saves the old state, or else waits until nothing is pending.
+    async fn secure(&self, save: Option<Save>, quiesce: Option<String>, pid: Pid) {
+        if let Some(reason) = save.and_then(|save| self.save(save)).or(quiesce) {
+            self.pass.slot_manager.begin_wait(pid).await;
+            self.pass.quiesce(&reason).await;
+            self.pass.slot_manager.end_wait(pid).await;
+        }
+    }
+}
+
+impl HandlerContext {
+    fn rules(&self) -> Rules<'_> {
+        Rules { pass: &self.pass }
+    }
+
     async fn wait(self: Arc<Self>, requirements: Requirements, notification: &Notification) {
         let (pass, pid) = (&self.pass, notification.pid);
         if let Some(parent) = requirements.sibling {
             self.siblings.wait(parent).await;
         }
-        if !requirements.materialise.is_empty() {
-            let _waiting = requirements.shell.map(|shell| self.siblings.waits(shell));
-            pass.slot_manager.begin_wait(pid).await;
-            for (path, inode, output) in requirements.materialise {
-                if pass.materialise(&path, inode, output).await != StepEnd::Failed {
-                    continue;
-                }
-                if pass.transaction.as_ref().is_some_and(|it| it.has_failed()) {
-                    // The build is rolled back, which ends this process.
-                    return;
-                }
-                // The placeholder is from an earlier build. Unless it was removed, it must not be read.
-                if path.exists() {
-                    pass.slot_manager.end_wait(pid).await;
-                    return drop(
-                        self.listener.reply_with_value(notification, -i64::from(libc::EIO)),
-                    );
-                }
+        let waiting = requirements.shell.map(|shell| self.siblings.waits(shell));
+        if !self.rules().materialise(requirements.materialise, pid).await {
+            // Otherwise the build is rolled back, which ends this process.
+            if !pass.has_failed() {
+                let _ = self.listener.reply_with_value(notification, -i64::from(libc::EIO));
             }
-            pass.slot_manager.end_wait(pid).await;
+            return;
         }
-        let reason = requirements.save.and_then(|save| self.save(save)).or(requirements.quiesce);
-        if let Some(reason) = reason {
-            pass.slot_manager.begin_wait(pid).await;
-            pass.quiesce(&reason).await;
-            pass.slot_manager.end_wait(pid).await;
-        }
+        drop(waiting);
+        self.rules().secure(requirements.save, requirements.quiesce, pid).await;
         match requirements.starts {
             None => {}
             Some(Program::Coordinator) => pass.slot_manager.process_ended(pid).await,
@@ -571,6 +612,44 @@ impl Drop for Waiting<'_> {
 }
 
 impl Pass {
+    /// Blocks until a process of a watched tool may make a system call. Returns false if it never may.
+    pub(super) fn admit(self: &Arc<Self>, caller: Pid, pid: Pid, call: &SystemCall) -> bool {
+        let rules = Rules { pass: self };
+        // No interposer hides tools from this process.
+        let Opened::Needs(mut requirements) = rules.requirements(pid, call, false) else {
+            return true;
+        };
+        if let SystemCall::Change(
+            Change::Move(path, _)
+            | Change::MoveWithFlags(path, _)
+            | Change::Link(path, _)
+            | Change::Attributes(path, _),
+        ) = call
+        {
+            // The recorder stores the content of what the tool has changed.
+            requirements.materialise.extend(rules.stat(path).materialise);
+        }
+        rules.meet_at_once(&mut requirements);
+        if requirements.is_met() {
+            return true;
+        }
+        let (pass, (answer, answered)) = (Arc::clone(self), std::sync::mpsc::channel());
+        self.runtime.spawn(async move {
+            let rules = Rules { pass: &pass };
+            if rules.materialise(requirements.materialise, caller).await {
+                tokio::select! {
+                    () = rules.secure(requirements.save, requirements.quiesce, caller) => drop(answer.send(())),
+                    () = pass.wait_failed() => {}
+                }
+            }
+        });
+        answered.recv().is_ok()
+    }
+
+    fn has_failed(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.has_failed())
+    }
+
     /// Returns true if changes have to be saved, because calls may be answered early.
     fn is_watching_changes(&self) -> bool {
         self.transaction.as_ref().is_some_and(|transaction| transaction.is_saving())

@@ -15,9 +15,11 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use super::host::{Host, Permit};
 use super::observation::{Contents, Observation, Status};
 use super::trace::{Own, Trace};
 use crate::error::BuildError;
+use crate::watch::{self, SystemCall};
 
 /// Maximum number of files and directories that one result may have.
 const CHANGES_MAX: usize = 100_000;
@@ -254,11 +256,18 @@ pub(super) fn has_attributes(path: &Path) -> bool {
 }
 
 /// Makes the same changes again: first removes entries, then creates directories, then files.
-pub(super) fn repeat(changes: &Changes, store: &Store) -> Result<(), BuildError> {
+pub(super) fn repeat(
+    changes: &Changes,
+    store: &Store,
+    host: Option<&dyn Host>,
+) -> Result<(), BuildError> {
     for (path, change) in changes.iter().rev() {
         if *change == Change::Removed {
             let path = Path::new(path);
             let is_directory = fs::symlink_metadata(path).is_ok_and(|found| found.is_dir());
+            let removal =
+                if is_directory { watch::Change::RemoveDirectory } else { watch::Change::Remove };
+            let _permit = admit(host, SystemCall::Change(removal(path.into())))?;
             let removed = if is_directory { fs::remove_dir(path) } else { fs::remove_file(path) };
             match removed {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
@@ -274,6 +283,20 @@ pub(super) fn repeat(changes: &Changes, store: &Store) -> Result<(), BuildError>
     let mut directories = Vec::new();
     for (path, change) in changes {
         let path = Path::new(path);
+        let _permit = match change {
+            Change::Removed => None,
+            Change::File { is_entry: false, .. } if path.is_file() && !path.is_symlink() => {
+                drop(admit_attributes(host, path)?);
+                admit(
+                    host,
+                    SystemCall::Open {
+                        path: path.into(),
+                        flags: (libc::O_WRONLY | libc::O_TRUNC) as u64,
+                    },
+                )?
+            }
+            _ => admit(host, SystemCall::Change(watch::Change::Make(path.into())))?,
+        };
         let attributes = match change {
             Change::Removed => continue,
             Change::Directory(attributes) => {
@@ -303,14 +326,31 @@ pub(super) fn repeat(changes: &Changes, store: &Store) -> Result<(), BuildError>
     }
     // Only now, because a directory may be read-only in the end, and its time changes with its entries.
     for (path, attributes, is_new) in directories.into_iter().rev() {
+        let _permit = admit_attributes(host, path)?;
         attributes.apply(path, is_new).map_err(BuildError::io(path))?;
     }
-    set_order(ordered, start)
+    set_order(ordered, start, host)
+}
+
+/// Announces a system call of this process to the build, if there is one.
+fn admit(host: Option<&dyn Host>, call: SystemCall) -> Result<Option<Permit<'_>>, BuildError> {
+    host.map(|host| host.admit(std::process::id(), &call)).transpose()
+}
+
+fn admit_attributes<'h>(
+    host: Option<&'h dyn Host>,
+    path: &Path,
+) -> Result<Option<Permit<'h>>, BuildError> {
+    admit(host, SystemCall::Change(watch::Change::Attributes(path.into(), false)))
 }
 
 /// Gives entries the order in time that the command gave them, so that `make` sees the same files as newer. All times
 /// are between `start` and now.
-fn set_order(mut entries: Vec<(StatTime, &Path)>, start: SystemTime) -> Result<(), BuildError> {
+fn set_order(
+    mut entries: Vec<(StatTime, &Path)>,
+    start: SystemTime,
+    host: Option<&dyn Host>,
+) -> Result<(), BuildError> {
     entries.sort();
     let count = entries.chunk_by(|one, next| one.0 == next.0).count();
     let step = start.elapsed().unwrap_or_default() / u32::try_from(count + 1).unwrap_or(u32::MAX);
@@ -319,6 +359,7 @@ fn set_order(mut entries: Vec<(StatTime, &Path)>, start: SystemTime) -> Result<(
         time += step;
         let tv_sec = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
         for (_, path) in same {
+            let _permit = admit_attributes(host, path)?;
             match set_time(path, (tv_sec, time.subsec_nanos().into())) {
                 // It belongs to another user.
                 Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}

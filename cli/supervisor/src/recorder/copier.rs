@@ -73,6 +73,8 @@ fn next_bytes<'b>(mut from: &File, buffer: &'b mut [u8]) -> io::Result<&'b [u8]>
     loop {
         match from.read(buffer) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            // A terminal ends in this way.
+            Err(error) if error.raw_os_error() == Some(libc::EIO) => return Ok(&[]),
             read => return Ok(&buffer[..read?]),
         }
     }

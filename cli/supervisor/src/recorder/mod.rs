@@ -18,6 +18,7 @@
 mod changes;
 mod copier;
 mod elsewhere;
+pub(crate) mod host;
 mod inputs;
 mod manifest;
 mod observation;
@@ -29,7 +30,7 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Metadata};
 use std::io::{self, IsTerminal, Read, Seek, Write};
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ExitStatus};
@@ -52,6 +53,7 @@ pub(crate) use self::elsewhere::run_if_asked;
 pub use self::elsewhere::{
     Footprint, OnlyHere, Prediction, RemoteCommand, RemotePlanner, RemoteResult, Use, command_of,
 };
+use self::host::{Host, HostedCall};
 pub use self::inputs::{InputChecker, Inputs, SECTION_MARK, SectionInputs};
 use self::manifest::{Manifest, Manifests};
 use self::recording::{Recording, RecordingPlan};
@@ -63,7 +65,7 @@ use crate::process::child::{RunningCommand, Signals, code_of, signal_of};
 use crate::step::streams::is_null;
 use crate::watch as watcher;
 
-const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x01", bytes_max: 64 << 20 };
+const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x02", bytes_max: 64 << 20 };
 
 /// Time that the processes of a command have to end after it. If one remains, the result is not remembered.
 const END: Duration = Duration::from_millis(50);
@@ -143,6 +145,10 @@ pub struct RecordOptions {
     /// It is one of many, and runs tests. It always runs, standard error goes to standard output, and a failure on
     /// another member is a result. Its caller gets the [`Inputs`], and remembers the verdicts itself.
     pub is_test: bool,
+    /// It uses the network, so it always runs, and nobody follows its system calls.
+    pub has_network: bool,
+    /// It is one of many, and a call of a build.
+    pub hosted: Option<HostedCall>,
 }
 
 /// End of a recorded command.
@@ -198,12 +204,11 @@ enum Input {
 }
 
 impl Input {
-    fn own(store: &Store) -> Self {
-        let stdin = io::stdin();
+    fn of(stdin: BorrowedFd<'_>, store: &Store) -> Self {
         let Ok(found) = metadata_of(&stdin) else { return Self::Constant };
         if found.is_file() {
-            let named = store.hash_file("/proc/self/fd/0".as_ref());
-            let position = rustix::fs::tell(&stdin);
+            let named = store.hash_file(format!("/proc/self/fd/{}", stdin.as_raw_fd()).as_ref());
+            let position = rustix::fs::tell(stdin);
             return match (named, position) {
                 (Ok(named), Ok(position)) => Self::File(named.name.digest(), position),
                 _ => Self::Stream,
@@ -218,6 +223,8 @@ impl Input {
 enum Sink {
     /// The command writes to a pipe, whose content mesh prints.
     Pipe,
+    /// The same with a pseudoterminal, so that compilers colour their messages.
+    Terminal,
     /// The command writes to this file itself, so that it can tell whether it reads the same one.
     File,
     /// The same for a device, such as `/dev/full`, whose answers only the command understands.
@@ -291,15 +298,32 @@ impl RecordOptions {
     fn plan(self, store: &Store) -> RecordingPlan {
         let is_many = self.is_one_of_many;
         let is_detached = is_many && !self.has_input;
-        let input = if is_detached { Input::Constant } else { Input::own(store) };
+        let input = match self.hosted {
+            Some(call) => call.input,
+            None if is_detached => Input::Constant,
+            None => Input::of(io::stdin().as_fd(), store),
+        };
         let is_test = self.is_test;
         let is_joined =
             is_test || self.is_joined || !is_many && is_same(&io::stdout(), &io::stderr());
         let sinks = match is_many {
+            true if self.hosted.is_some_and(|call| call.is_terminal) => {
+                [if is_joined { Sink::Terminal } else { Sink::Pipe }, Sink::Terminal]
+            }
             true => [Sink::Pipe; 2],
             false => [Sink::of(&io::stdout()), Sink::of(&io::stderr())],
         };
-        RecordingPlan { input, sinks, is_joined, is_many, is_detached, is_test, is_watched: true }
+        let (is_watched, variant) = (!self.has_network, self.hosted.and_then(|call| call.variant));
+        RecordingPlan {
+            input,
+            sinks,
+            is_joined,
+            is_many,
+            is_detached,
+            is_test,
+            is_watched,
+            variant,
+        }
     }
 }
 
@@ -323,23 +347,12 @@ impl RecordedCommand {
 
     /// Returns the digest of a command that is one of many, with everything that it inherits from this process.
     pub fn key_of_many(&self, store: &Store, options: RecordOptions) -> Result<Digest, BuildError> {
-        let RecordingPlan { input, sinks, is_joined, .. } =
-            RecordOptions { is_one_of_many: true, ..options }.plan(store);
-        self.clone().without_dropped_variables().key(
-            input,
-            sinks,
-            is_joined,
-            &foreign_descriptors(),
-        )
+        let plan = RecordOptions { is_one_of_many: true, ..options }.plan(store);
+        self.clone().without_dropped_variables().key(&plan, &foreign_descriptors())
     }
 
-    fn key(
-        &self,
-        input: Input,
-        sinks: [Sink; 2],
-        is_joined: bool,
-        foreign: &[u32],
-    ) -> Result<Digest, BuildError> {
+    fn key(&self, plan: &RecordingPlan, foreign: &[u32]) -> Result<Digest, BuildError> {
+        let RecordingPlan { input, sinks, is_joined, variant, .. } = plan;
         // What a process inherits besides its environment. Reading it costs as much as repeating a small result.
         static INHERITED: OnceLock<([Option<String>; 5], String)> = OnceLock::new();
         let (inherited, limits) = INHERITED.get_or_init(|| {
@@ -350,8 +363,10 @@ impl RecordedCommand {
             )
         });
         let nice = rustix::process::getpriority_process(None).unwrap_or_default();
-        let bytes =
-            codec::encode(KEY, &(self, inherited, limits, nice, input, sinks, is_joined, foreign));
+        let bytes = codec::encode(
+            KEY,
+            &(self, inherited, limits, nice, input, sinks, is_joined, variant, foreign),
+        );
         bytes
             .map(|bytes| Digest::of(&bytes))
             .map_err(|error| BuildError::new(ErrorKind::Data, error))
@@ -365,12 +380,22 @@ pub struct Recorder {
     manifests: Manifests,
     /// True once all commands have to end.
     is_stopped: Arc<watch::Sender<bool>>,
+    host: Option<Arc<dyn Host>>,
 }
 
 impl Recorder {
     /// Creates a recorder. `home` is where mesh keeps its files.
     pub fn new(store: Store, home: &Path) -> Self {
-        Self { store, manifests: Manifests::new(home), is_stopped: Arc::default() }
+        Self { store, manifests: Manifests::new(home), is_stopped: Arc::default(), host: None }
+    }
+
+    /// Returns a recorder for one call of a build.
+    pub(crate) fn within(self, host: Arc<dyn Host>) -> Self {
+        Self { host: Some(host), ..self }
+    }
+
+    fn input(&self) -> BorrowedFd<'_> {
+        self.host.as_ref().map_or(rustix::stdio::stdin(), |host| host.input())
     }
 
     /// Ends all commands that run.
@@ -386,20 +411,22 @@ impl Recorder {
     ) -> Result<RecordedEnd, BuildError> {
         let command = command.without_dropped_variables();
         let plan = options.plan(&self.store);
-        let RecordingPlan { input, sinks, is_joined, is_many, is_detached, is_test, .. } = plan;
+        let RecordingPlan { input, is_many, is_detached, is_test, .. } = plan;
         let mut foreign = if is_test { Vec::new() } else { foreign_descriptors() };
-        let key = command.key(input, sinks, is_joined, &foreign)?;
+        let key = command.key(&plan, &foreign)?;
         let mut doubt = if is_many { None } else { doubt_about_descriptors() };
         if command.directory.is_relative() {
             doubt = Some("its working directory was removed");
         }
         if doubt.is_none()
-            && let Some(end) = self.recall(key, options, |_| true)?
+            && let Some(end) = self.recall(key, options)?
         {
             return Ok(end);
         }
-        let is_watched = watcher::is_available();
-        if !is_watched {
+        let is_watched = plan.is_watched && watcher::is_available();
+        if options.has_network {
+            doubt = Some("it may use the network (--network)");
+        } else if !is_watched {
             doubt = Some("another program already follows its system calls");
         }
         if foreign.len() > FOREIGN_MAX {
@@ -408,7 +435,7 @@ impl Recorder {
         }
         let (started, begin) = (SystemTime::now(), Instant::now());
         let plan = RecordingPlan { is_watched, ..plan };
-        let (recording, child) = Recording::start(&self.store, &command, plan, foreign)?;
+        let (recording, child) = Recording::start(self, &command, plan, foreign)?;
         let stopped = self.is_stopped.subscribe();
         let (status, was_signalled) = run_until(child, options, is_detached, stopped).await?;
         if was_signalled {
@@ -429,9 +456,12 @@ impl Recorder {
             }
             (Ok(trace), None) => {
                 let input_end = matches!(input, Input::File(..))
-                    .then(|| rustix::fs::tell(io::stdin()).ok())
+                    .then(|| rustix::fs::tell(self.input()).ok())
                     .flatten();
-                match self.remember(key, trace, started, &mut output, (input_end, end.code))? {
+                // The command has done its work, whatever happens to the store.
+                let remembered =
+                    self.remember(key, trace, started, &mut output, (input_end, end.code));
+                match remembered.unwrap_or_else(|error| Err(error.to_string())) {
                     Ok(manifest) => {
                         end.footprint =
                             options.has_footprint.then(|| manifest.footprint(&self.store));
@@ -457,34 +487,35 @@ impl Recorder {
         Some(last.footprint(&self.store))
     }
 
-    /// Repeats the result of a command that is one of many, if it is known and `may_change` allows all its paths.
+    /// Repeats the result of a command that is one of many, if it is known.
     pub fn repeat(
         &self,
         command: &RecordedCommand,
         options: RecordOptions,
-        may_change: impl Fn(&Path) -> bool,
     ) -> Result<Option<RecordedEnd>, BuildError> {
-        self.recall(command.key_of_many(&self.store, options)?, options, may_change)
+        self.recall(command.key_of_many(&self.store, options)?, options)
     }
 
     fn recall(
         &self,
         key: Digest,
         options: RecordOptions,
-        may_change: impl Fn(&Path) -> bool,
     ) -> Result<Option<RecordedEnd>, BuildError> {
-        if options.is_new || options.is_test {
+        if options.is_new || options.is_test || options.has_network {
             return Ok(None);
         }
         let found = self.manifests.find(&self.store, key);
         let found = found.filter(|manifest| manifest.code == 0 || options.remembers_failure);
-        let found = found.filter(|manifest| manifest.changes.keys().map(Path::new).all(may_change));
         let Some(manifest) = found else { return Ok(None) };
         // From now on, a signal does not end this process in the middle of a file.
         let _signals = Signals::listen()?;
         // If that is impossible, the command itself shows why.
-        if changes::repeat(&manifest.changes, &self.store).is_err() {
+        if changes::repeat(&manifest.changes, &self.store, self.host.as_deref()).is_err() {
             return Ok(None);
+        }
+        if let Some(end) = manifest.input_end {
+            rustix::fs::seek(self.input(), rustix::fs::SeekFrom::Start(end))
+                .map_err(|error| BuildError::io("standard input")(error.into()))?;
         }
         let output = self.print(&manifest, options.is_one_of_many)?;
         let footprint = options.has_footprint.then(|| manifest.footprint(&self.store));
@@ -542,10 +573,6 @@ impl Recorder {
         let [stdout, stderr] = [read(manifest.stdout)?, read(manifest.stderr)?];
         print(&mut io::stdout(), &stdout).map_err(BuildError::io("standard output"))?;
         print(&mut io::stderr(), &stderr).map_err(BuildError::io("standard error"))?;
-        if let Some(end) = manifest.input_end {
-            rustix::fs::seek(io::stdin(), rustix::fs::SeekFrom::Start(end))
-                .map_err(|error| BuildError::io("standard input")(error.into()))?;
-        }
         Ok(None)
     }
 }

@@ -4,22 +4,25 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 
 use mesh_protocol::limits;
-use mesh_store::Store;
-use rustix::process::{Resource, getrlimit};
+use mesh_protocol::name::Digest;
+use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process};
 
 use super::copier::Copier;
+use super::host::Host;
 use super::trace::Trace;
-use super::{END, Input, Kept, RecordedCommand, Sink};
+use super::{END, Input, Kept, RecordedCommand, Recorder, Sink};
 use crate::error::{BuildError, ErrorKind};
-use crate::output::Stream;
+use crate::output::{Stream, metadata_of, open_terminal};
+use crate::step::streams::is_null;
 use crate::watch as watcher;
-use crate::watch::{Listener, SpawnOptions, WatchedCalls, orphan_handler};
+use crate::watch::{INPUT_AND_SAVED, Listener, SpawnOptions, WatchedCalls, orphan_handler};
 
 /// State that the thread of the listener shares with the others.
 #[derive(Default)]
@@ -41,6 +44,8 @@ pub(super) struct RecordingPlan {
     pub(super) is_detached: bool,
     pub(super) is_test: bool,
     pub(super) is_watched: bool,
+    /// See [`HostedCall::new`](super::host::HostedCall::new).
+    pub(super) variant: Option<Digest>,
 }
 
 /// A command that runs and is watched.
@@ -55,10 +60,10 @@ pub(super) struct Recording {
 
 impl Recording {
     pub(super) fn start(
-        store: &Store,
+        recorder: &Recorder,
         recorded: &RecordedCommand,
         plan: RecordingPlan,
-        foreign: Vec<u32>,
+        mut foreign: Vec<u32>,
     ) -> Result<(Self, Child), BuildError> {
         let mut command = Command::new(&recorded.words[0]);
         command
@@ -74,41 +79,55 @@ impl Recording {
             watcher::inherit_only_streams(&mut command);
         }
         let failed = || BuildError::io("a pipe");
+        if let Some(host) = &recorder.host {
+            command.stdin(host.input().try_clone_to_owned().map_err(failed())?);
+            watcher::end_with_this_thread(&mut command);
+        }
         let mut pipes = [None, None];
-        if plan.sinks[0] == Sink::Pipe {
-            let (out, theirs) = io::pipe().map_err(failed())?;
-            pipes[0] = Some((OwnedFd::from(out), Stream::Out));
+        if let Some((out, theirs)) = plan.sinks[0].open().map_err(failed())? {
+            pipes[0] = Some((out, Stream::Out));
             if plan.is_joined {
                 command.stderr(theirs.try_clone().map_err(failed())?);
             }
             command.stdout(theirs);
         }
-        if plan.sinks[1] == Sink::Pipe && !plan.is_joined {
-            let (err, theirs) = io::pipe().map_err(failed())?;
-            pipes[1] = Some((err.into(), Stream::Err));
+        if !plan.is_joined
+            && let Some((err, theirs)) = plan.sinks[1].open().map_err(failed())?
+        {
+            pipes[1] = Some((err, Stream::Err));
             command.stderr(theirs);
         }
         let starts = [position(&io::stdout()), position(&io::stderr())];
         let open_files = getrlimit(Resource::Nofile);
         let (sender, trace) = mpsc::channel();
         let shared = Arc::new(Shared::default());
-        let mut own = Trace::new(Box::new(store.clone()), recorded.compares_times, &foreign);
+        let mut own = Trace::new(Box::new(recorder.store.clone()), recorded.compares_times);
+        let files = foreign
+            .iter()
+            .filter_map(|number| std::fs::metadata(format!("/proc/self/fd/{number}")).ok());
+        let files = files
+            .filter(|found| !is_null(found))
+            .map(|found| (found, "it used a file that its caller had opened"));
+        let input = metadata_of(&recorder.input()).ok().filter(|_| plan.input == Input::Stream);
+        let files =
+            files.chain(input.map(|found| (found, "it read input that cannot be read again")));
+        own.foreign = files.map(|(found, doubt)| ((found.dev(), found.ino()), doubt)).collect();
+        if !own.foreign.is_empty() {
+            foreign.extend(INPUT_AND_SAVED);
+        }
         if plan.is_test {
             own.begin_section();
         }
-        let listening = Arc::clone(&shared);
+        let (listening, host) = (Arc::clone(&shared), recorder.host.clone());
         let serve = move |listener: Listener| {
-            if let Some(trace) = listen(&listener, &listening, own) {
+            if let Some(trace) = listen(&listener, &listening, host.as_deref(), own) {
                 let _ = sender.send(trace);
             }
         };
         let options = SpawnOptions { inherited: Vec::new(), foreign, mounts: None, open_files };
-        let child = match (plan.is_watched, plan.input) {
-            (false, _) => watcher::spawn_unwatched(&mut command, options),
-            (true, Input::Stream) => {
-                watcher::spawn(&mut command, WatchedCalls::AllAndInput, options, serve)
-            }
-            (true, _) => watcher::spawn(&mut command, WatchedCalls::All, options, serve),
+        let child = match plan.is_watched {
+            true => watcher::spawn(&mut command, WatchedCalls::All, options, serve),
+            false => watcher::spawn_unwatched(&mut command, options),
         };
         let child = child.map_err(|error| cannot_start(&recorded.words[0], &error))?;
         // The pipes end with the last process that has them.
@@ -159,6 +178,17 @@ impl Recording {
     }
 }
 
+impl Sink {
+    /// Returns the end that mesh reads and that of the command, if mesh copies this stream.
+    fn open(self) -> io::Result<Option<(OwnedFd, OwnedFd)>> {
+        match self {
+            Self::Pipe => io::pipe().map(|(ours, theirs)| Some((ours.into(), theirs.into()))),
+            Self::Terminal => open_terminal().map(Some),
+            Self::File | Self::Device(_) => Ok(None),
+        }
+    }
+}
+
 /// Returns the position in a file that is an output stream.
 fn position(stream: &impl AsFd) -> u64 {
     rustix::fs::tell(stream).unwrap_or(0)
@@ -184,10 +214,24 @@ fn cannot_start(program: &OsString, error: &io::Error) -> BuildError {
 }
 
 /// Answers system calls until no process is left. Returns nothing if another process goes on with that.
-fn listen(listener: &Listener, shared: &Shared, mut trace: Trace) -> Option<Trace> {
+fn listen(
+    listener: &Listener,
+    shared: &Shared,
+    host: Option<&dyn Host>,
+    mut trace: Trace,
+) -> Option<Trace> {
     let _ = shared.descriptor.set(listener.descriptor());
     while let Ok(Some(notification)) = listener.next(|_| true) {
         let is_left = shared.is_left.load(Ordering::SeqCst);
+        if let Some(host) = host.filter(|_| !is_left) {
+            if let Err(error) = host.admit(notification.pid, &notification.call) {
+                trace.doubt(error);
+                let _ = Pid::from_raw(notification.pid.cast_signed())
+                    .map(|pid| kill_process(pid, Signal::KILL));
+                continue;
+            }
+            trace.doubt = trace.doubt.or_else(|| host.doubt(&notification.call));
+        }
         if !is_left {
             trace.call(notification.pid, &notification.call);
         }

@@ -3,6 +3,10 @@
 use std::ffi::{OsStr, OsString};
 use std::path::{Component, Path, PathBuf};
 
+use mesh_frontend::Tool;
+
+use crate::pass::watched::known::is_generator;
+
 /// Effect of looking at a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Effect {
@@ -101,8 +105,8 @@ const GIT_WITHOUT_INDEX: &[&str] = &["archive", "cat-file", "hash-object", "ls-t
 
 /// Programs that print the time, the load or something random.
 const FLEETING_PROGRAMS: &[&str] = &[
-    "date", "df", "findmnt", "free", "iostat", "lsblk", "mktemp", "mount", "ps", "shuf", "top",
-    "uptime", "uuidgen", "vmstat", "w", "who",
+    "date", "df", "findmnt", "free", "iostat", "lsblk", "mount", "ps", "shuf", "top", "uptime",
+    "uuidgen", "vmstat", "w", "who",
 ];
 
 /// Programs that compare or write down the modification times of files and directories.
@@ -126,16 +130,12 @@ const IGNORE_TIMES: &[&str] = &[
     "base64",
     "basename",
     "bc",
-    "c++",
     "cat",
-    "cc",
     "cc1",
     "cc1plus",
     "chmod",
     "chown",
     "cksum",
-    "clang",
-    "clang++",
     "cmp",
     "collect2",
     "comm",
@@ -157,9 +157,7 @@ const IGNORE_TIMES: &[&str] = &[
     "file",
     "fmt",
     "fold",
-    "g++",
     "gawk",
-    "gcc",
     "getent",
     "grep",
     "head",
@@ -222,8 +220,8 @@ const IGNORE_TIMES: &[&str] = &[
 
 /// Programs that replace an output, whatever it was. They only look whether they may.
 const REPLACE_OUTPUTS: &[&str] = &[
-    "as", "bsdtar", "c++", "cc", "cc1", "cc1plus", "clang", "clang++", "collect2", "cp", "g++",
-    "gcc", "install", "ld", "ld.bfd", "ld.gold", "ld.lld", "ld.mold", "tar",
+    "as", "bsdtar", "cc1", "cc1plus", "collect2", "cp", "install", "ld", "ld.bfd", "ld.gold",
+    "ld.lld", "ld.mold", "tar",
 ];
 
 /// Use that a program makes of existing files.
@@ -250,6 +248,7 @@ impl Habits {
     /// Returns the habits of a program that is called with these arguments.
     pub(super) fn of<'a>(program: &str, arguments: impl IntoIterator<Item = &'a [u8]>) -> Self {
         let mut arguments = arguments.into_iter();
+        let is_compiler = matches!(Tool::of(program), Some(Tool::CompilerC | Tool::CompilerCxx));
         let all_if = |uses: bool| if uses { Times::OfAll } else { Times::Ignored };
         let times = match program {
             "cp" => all_if(arguments.any(is_about_times)),
@@ -257,6 +256,17 @@ impl Habits {
             "diff" => all_if(arguments.any(|word| word.starts_with(b"-"))),
             "ls" => all_if(arguments.any(is_about_details)),
             "find" => all_if(arguments.any(|word| !is_about_names(word))),
+            // The members of an archive have their own times.
+            "ar" if arguments
+                .next()
+                .is_some_and(|key| key.iter().all(|it| b"-optvx".contains(it))) =>
+            {
+                Times::Ignored
+            }
+            _ if program.contains("clang") && arguments.any(is_about_precompiling) => {
+                Times::OfFiles
+            }
+            _ if is_compiler || is_generator(program.as_ref()) => Times::Ignored,
             "test" | "[" => all_if(arguments.any(|word| matches!(word, b"-nt" | b"-ot"))),
             _ if is_shell(program) => all_if(arguments.any(has_comparison)),
             _ if USE_TIMES.contains(&program) => Times::OfAll,
@@ -264,8 +274,17 @@ impl Habits {
             _ if IGNORE_TIMES.contains(&program) => Times::Ignored,
             _ => Times::OfNamed,
         };
-        Self { times, replaces: REPLACE_OUTPUTS.contains(&program) }
+        Self { times, replaces: is_compiler || REPLACE_OUTPUTS.contains(&program) }
     }
+}
+
+/// Returns true for a word with which clang may make or use a precompiled header or module, which has the times of its
+/// sources.
+fn is_about_precompiling(word: &[u8]) -> bool {
+    let word = String::from_utf8_lossy(word);
+    ["-header", "pch", "pcm", "module", "precompile", ".h", ".gch"]
+        .iter()
+        .any(|part| word.contains(part))
 }
 
 /// Returns true for an option of cp(1) that keeps or compares modification times: `-a`, `-p` or `-u`.
@@ -344,6 +363,13 @@ pub(super) fn effect_of(path: &Path) -> Effect {
 /// Returns true for a file of the kernel that another machine, or this one at another time, may not have.
 pub(super) fn may_be_absent(path: &Path) -> bool {
     effect_of(path) == Effect::Fleeting && !ROUTINE_LOOKS.iter().any(|it| path == Path::new(it))
+}
+
+/// Returns true for a name of an input that a process has open.
+pub(super) fn is_open_file(path: &Path) -> bool {
+    let directories = ["/dev/fd", "/proc/self/fd", "/proc/thread-self/fd"];
+    path == "/dev/stdin"
+        || path.parent().is_some_and(|parent| directories.iter().any(|it| parent == *it))
 }
 
 fn is_process(name: &str) -> bool {
@@ -432,7 +458,8 @@ mod tests {
         {
             assert_eq!(times(line), Times::Ignored, "{line}");
         }
-        assert_eq!(times("gzip a"), Times::OfFiles);
+        assert_eq!(["gzip a", "ar rU a b", "clang-19 a.hpp"].map(times), [Times::OfFiles; 3]);
+        assert_eq!(["ar x a", "clang-19 a.c", "bison a.y"].map(times), [Times::Ignored; 3]);
         assert_eq!(times("python3 a.py"), Times::OfNamed);
         assert_eq!(Habits::of("sh", [b"-c".as_slice(), b"test a -nt b"]).times, Times::OfAll);
     }

@@ -12,7 +12,7 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use mesh_frontend::loader_of;
@@ -95,8 +95,10 @@ pub(super) struct Trace {
     /// Outputs at which only programs looked that replace them, whatever they are.
     replaceable: BTreeSet<PathBuf>,
     programs: BTreeMap<Pid, Habits>,
-    /// Device and inode of files that the caller of mesh opened.
-    foreign: BTreeSet<(u64, u64)>,
+    /// Device and inode of files that the caller of mesh opened, with the doubt that their use raises.
+    pub(super) foreign: BTreeMap<(u64, u64), &'static str>,
+    /// Processes of mktemp(1), with the paths that they have created.
+    unique: BTreeMap<Pid, Option<PathBuf>>,
     /// Source of the files if the command runs in a sandbox, for another machine.
     pub(super) supplier: Option<Supplier>,
     /// Files that it opened to append to them, and had not written before.
@@ -110,14 +112,10 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    pub(super) fn new(
-        contents: Box<dyn Contents + Send>,
-        compares_times: bool,
-        foreign: &[u32],
-    ) -> Self {
-        let identity = |number: &u32| identity_of(format!("/proc/self/fd/{number}").as_ref());
+    pub(super) fn new(contents: Box<dyn Contents + Send>, compares_times: bool) -> Self {
         Self {
-            foreign: foreign.iter().filter_map(identity).collect(),
+            foreign: BTreeMap::new(),
+            unique: BTreeMap::new(),
             contents,
             habits: compares_times.then_some(STRICT),
             ways: BTreeMap::new(),
@@ -187,9 +185,26 @@ impl Trace {
             SystemCall::Connect(peer) => self.connect(pid, peer),
             SystemCall::Affect(whom) => self.affect(*whom),
             SystemCall::Identify => {}
-            SystemCall::ReadInput => self.doubt("it read input that cannot be read again"),
+            SystemCall::Use(files) => files.iter().for_each(|file| self.use_open_file(file)),
             SystemCall::ChangeRoot => self.doubt("it changed its root directory or a namespace"),
             SystemCall::Final(what) => self.doubt(format_args!("it made {what}")),
+        }
+        if let Some(created) = self.unique.get_mut(&pid) {
+            match call {
+                SystemCall::Open { path, flags } if flags & libc::O_CREAT as u64 != 0 => {
+                    *created = absolute(path)
+                }
+                SystemCall::Change(Change::Make(path)) => *created = absolute(path),
+                _ => {}
+            }
+        }
+    }
+
+    fn use_open_file(&mut self, file: &Path) {
+        if let Some(reason) =
+            fs::metadata(file).ok().and_then(|found| self.foreign.get(&(found.dev(), found.ino())))
+        {
+            self.doubt(*reason);
         }
     }
 
@@ -206,6 +221,10 @@ impl Trace {
 
     /// Checks at the end that nobody else has changed what the command saw.
     pub(super) fn check(&mut self) {
+        // The name of a temporary file is of no use once the file is gone.
+        if self.unique.values().any(|created| created.as_ref().is_none_or(|path| path.exists())) {
+            self.doubt("the output of mktemp is a new one each time");
+        }
         for (path, mut seen) in std::mem::take(&mut self.seen) {
             if !self.is_own(&path) {
                 let listing = match &seen {
@@ -265,10 +284,8 @@ impl Trace {
             return self.look(pid, path, Look::Kind);
         }
         // `/dev/fd/N` gives another descriptor for the same file.
-        if path.starts_with("/proc")
-            && identity_of(path).is_some_and(|identity| self.foreign.contains(&identity))
-        {
-            return self.doubt("it used a file that its caller had opened");
+        if path.starts_with("/proc") {
+            self.use_open_file(path);
         }
         let Some(path) = absolute(path) else { return };
         let is_new_only = has(libc::O_CREAT) && has(libc::O_EXCL);
@@ -357,6 +374,9 @@ impl Trace {
         }
         if self.supplier.is_some() && system::describes_machine(&name) {
             self.doubt(format_args!("{name} describes the machine"));
+        }
+        if name == "mktemp" {
+            self.unique.insert(pid, None);
         }
         if system::is_fleeting(&name) {
             self.doubt(format_args!("the output of {name} is a new one each time"));
@@ -512,6 +532,10 @@ impl Trace {
             let is_last = rest.is_empty();
             if system::effect_of(&next) != Effect::Seen {
                 let place = rest.iter().rev().fold(next, |path, step| path.join(step));
+                // The usual spellings arrive as paths of their process.
+                if system::is_open_file(&place) {
+                    self.doubt(format_args!("it reached {} indirectly", place.display()));
+                }
                 if process_at(&place).is_some_and(|process| !is_of_command(process)) {
                     self.doubt("it looked at another process");
                 }
@@ -739,12 +763,6 @@ pub(super) fn name_of(pid: Pid) -> String {
 fn process_at(path: &Path) -> Option<Pid> {
     let below = path.strip_prefix("/proc").ok()?;
     below.components().next()?.as_os_str().to_str()?.parse().ok()
-}
-
-fn identity_of(path: &Path) -> Option<(u64, u64)> {
-    let found = fs::metadata(path).ok()?;
-    // Everybody has these.
-    (!found.file_type().is_char_device()).then(|| (found.dev(), found.ino()))
 }
 
 /// Returns a path from the root. Watched paths may lead through a process: `/proc/PID/cwd`, `/proc/PID/fd/N`.

@@ -185,7 +185,6 @@ fn filter(watch: WatchedCalls, descriptors: &[u32]) -> Vec<libc::sock_filter> {
         WatchedCalls::Changes
         | WatchedCalls::ChangesAndInput
         | WatchedCalls::All
-        | WatchedCalls::AllAndInput
         | WatchedCalls::AllInSandbox => libc::SECCOMP_RET_USER_NOTIF,
         WatchedCalls::Opens | WatchedCalls::Executions => libc::SECCOMP_RET_ALLOW,
     };

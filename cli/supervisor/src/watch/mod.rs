@@ -32,7 +32,7 @@ pub use filter::can_listen;
 pub(crate) use filter::{
     SpawnOptions, end_with_this_thread, inherit_only_streams, is_available, spawn, spawn_unwatched,
 };
-pub(crate) use system_calls::{Change, Peer, SystemCall, read_arguments};
+pub(crate) use system_calls::{Change, INPUT_AND_SAVED, Peer, SystemCall, read_arguments};
 
 /// Set of calls that a build's filter reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,8 +43,6 @@ pub(crate) enum WatchedCalls {
     ChangesAndInput,
     /// Everything that a command looks at or changes: to learn what its result depends on.
     All,
-    /// The same, and reads of standard input.
-    AllAndInput,
     /// The same as `All`, and calls that have another answer in a sandbox.
     AllInSandbox,
     /// Executions and opens.
@@ -220,7 +218,7 @@ impl Listener {
                 }
             };
             match relay::receive(&self.descriptor)? {
-                Some(call) if !watched.iter().any(|it| it.matches_in_sandbox(&call)) => {
+                Some(call) if !watched.iter().any(|it| it.matches(&call)) => {
                     self.answer(&call, Answer::Proceed)?;
                 }
                 call => return Ok(call),

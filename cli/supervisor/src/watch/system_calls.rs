@@ -48,8 +48,8 @@ pub(crate) enum SystemCall {
     Connect(Peer),
     /// Affects a process or thread, for example by a signal.
     Affect(i32),
-    /// Reads from standard input.
-    ReadInput,
+    /// Reads, writes or duplicates the open files at these paths.
+    Use(Vec<PathBuf>),
     /// Changes the meaning of paths, as chroot(2) does.
     ChangeRoot,
     /// Does something that cannot be undone. The text names it in reports.
@@ -153,7 +153,7 @@ enum CallKind {
     Connect,
     /// Affects the process whose id is in this argument.
     Affect(usize),
-    ReadInput,
+    Use,
     Root,
     Final(&'static str),
 }
@@ -360,10 +360,12 @@ const LOCKS: &[Watched] = &[
 /// `F_SETLK`, `F_SETLKW`, and the same for open file descriptions (fcntl(2)).
 const SET_LOCK: &[u32] = &[6, 7, 37, 38];
 
-const FOREIGN: &str = "use of a file that its caller had opened";
+/// Standard input, and the descriptors in which shells save it during a redirection. They are watched along with those
+/// of the caller, so that a copy to one of them is no use yet.
+pub(crate) const INPUT_AND_SAVED: [u32; 4] = [0, 10, 11, 12];
 
 /// Reads of input that cannot be read again.
-const INPUT: &[Watched] = &[unless(libc::SYS_read, Unless::IsNoneOf(0, &[0]), CallKind::ReadInput)];
+const INPUT: &[Watched] = &[unless(libc::SYS_read, Unless::IsNoneOf(0, &[0]), CallKind::Use)];
 
 /// `PTRACE_ATTACH` and `PTRACE_SEIZE`.
 const TRACE_OTHERS: &[u32] = &[16, 0x4206];
@@ -383,6 +385,8 @@ pub(super) fn uses_of_descriptors() -> impl Iterator<Item = (i64, usize)> {
         libc::SYS_readv,
         libc::SYS_pread64,
         libc::SYS_preadv,
+        libc::SYS_preadv2,
+        libc::SYS_tee,
         libc::SYS_recvfrom,
         libc::SYS_recvmsg,
         libc::SYS_write,
@@ -392,6 +396,7 @@ pub(super) fn uses_of_descriptors() -> impl Iterator<Item = (i64, usize)> {
         libc::SYS_sendto,
         libc::SYS_sendmsg,
         libc::SYS_ftruncate,
+        libc::SYS_fcntl,
         libc::SYS_dup,
         libc::SYS_dup3,
         #[cfg(target_arch = "x86_64")]
@@ -411,8 +416,7 @@ pub(super) fn uses_of_descriptors() -> impl Iterator<Item = (i64, usize)> {
 
 /// Returns the calls that a filter reports.
 pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
-    let is_all =
-        matches!(watch, WatchedCalls::All | WatchedCalls::AllAndInput | WatchedCalls::AllInSandbox);
+    let is_all = matches!(watch, WatchedCalls::All | WatchedCalls::AllInSandbox);
     // A socket alone has no effect, and other calls are in a list of their own.
     let is_left_out =
         |call: &Watched| is_all && [libc::SYS_socket, libc::SYS_kill].contains(&call.number);
@@ -420,7 +424,6 @@ pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
         WatchedCalls::ChangesAndInput => &[OPENS, EXECUTIONS, CHANGES, INPUT],
         WatchedCalls::Changes => &[OPENS, EXECUTIONS, CHANGES],
         WatchedCalls::All => &[OPENS, EXECUTIONS, CHANGES, READS],
-        WatchedCalls::AllAndInput => &[OPENS, EXECUTIONS, CHANGES, READS, INPUT],
         WatchedCalls::AllInSandbox => &[OPENS, EXECUTIONS, CHANGES, READS, ANSWERS],
         WatchedCalls::Opens => &[OPENS, EXECUTIONS],
         WatchedCalls::Executions => &[EXECUTIONS],
@@ -435,14 +438,13 @@ fn is_foreign(raw: &Call) -> bool {
 }
 
 fn watched_call(raw: &Call) -> Option<&'static Watched> {
-    let number = raw.number;
     let all = [OPENS, EXECUTIONS, CHANGES, READS, ANSWERS, LOCKS, INPUT];
-    all.into_iter().flatten().find(|call| call.number == number)
+    all.into_iter().flatten().find(|call| call.matches(raw))
 }
 
 impl Watched {
-    /// Returns true if the filter of a sandbox reports this call. A relay passes on calls by their numbers alone.
-    pub(super) fn matches_in_sandbox(&self, call: &Call) -> bool {
+    /// Returns true if a filter may report a call because of this entry.
+    pub(super) fn matches(&self, call: &Call) -> bool {
         let low = |at: usize| call.arguments[at] as u32;
         let is_exempt = match self.unless {
             Unless::Never => false,
@@ -477,8 +479,7 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
     if is_foreign(raw) {
         return Some(SystemCall::Final("a program of another architecture"));
     }
-    // One of the calls that use a descriptor.
-    let Some(call) = watched_call(raw) else { return Some(SystemCall::Final(FOREIGN)) };
+    let Some(call) = watched_call(raw) else { return decode_use(raw, caller) };
     let arguments = &raw.arguments;
     let path = |at: At| caller.path(arguments, at);
     let of_descriptor = |at: usize| PathBuf::from(caller.descriptor(arguments[at] as RawFd));
@@ -539,11 +540,30 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
         },
         CallKind::Connect => return Some(SystemCall::Connect(caller.address(arguments)?)),
         CallKind::Affect(at) => return Some(SystemCall::Affect(arguments[at] as i32)),
-        CallKind::ReadInput => return Some(SystemCall::ReadInput),
+        CallKind::Use => return decode_use(raw, caller),
         CallKind::Root => return Some(SystemCall::ChangeRoot),
         CallKind::Final(what) => return Some(SystemCall::Final(what)),
     };
     Some(SystemCall::Change(change))
+}
+
+/// Decodes one of [`uses_of_descriptors`].
+fn decode_use(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> {
+    let [_, second, third, ..] = raw.arguments.map(|it| it as u32);
+    let is_harmless = match raw.number {
+        libc::SYS_fcntl => {
+            ![libc::F_DUPFD, libc::F_DUPFD_CLOEXEC].contains(&(second as i32))
+                || third == INPUT_AND_SAVED[1]
+        }
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_dup2 => INPUT_AND_SAVED.contains(&second),
+        libc::SYS_dup3 => INPUT_AND_SAVED.contains(&second),
+        libc::SYS_mmap => raw.arguments[3] & libc::MAP_ANONYMOUS as u64 != 0,
+        _ => false,
+    };
+    let used = uses_of_descriptors().filter(|(number, _)| *number == raw.number);
+    let files = used.map(|(_, at)| caller.descriptor(raw.arguments[at] as RawFd).into());
+    (!is_harmless).then(|| SystemCall::Use(files.collect()))
 }
 
 /// Returns the arguments of a program that is about to be executed.

@@ -276,7 +276,7 @@ impl Recorder {
             return Ok(Ok(RecordedEnd { output, inputs, remote_time, ..end }));
         }
         let manifest = Manifest::new(&self.store, seen, report.changes, streams, (None, 0))?;
-        if let Err(error) = changes::repeat(&manifest.changes, &self.store) {
+        if let Err(error) = changes::repeat(&manifest.changes, &self.store, self.host.as_deref()) {
             // The command itself shows why.
             return Ok(Err(only_here(error)));
         }

@@ -1,0 +1,54 @@
+//! A build in which a recorded command runs.
+
+use std::fmt::Debug;
+use std::os::fd::BorrowedFd;
+use std::sync::RwLockReadGuard;
+
+use mesh_protocol::name::Digest;
+use mesh_store::Store;
+
+use super::Input;
+use crate::error::BuildError;
+use crate::slots::Pid;
+use crate::watch::SystemCall;
+
+/// Keeps a build from being rolled back.
+pub(crate) type Permit<'a> = RwLockReadGuard<'a, bool>;
+
+/// A build for which the recorder runs one call of a tool.
+pub(crate) trait Host: Debug + Send + Sync {
+    /// Returns the standard input of the call.
+    fn input(&self) -> BorrowedFd<'_>;
+
+    /// Blocks until a process may make a system call. Fails if the build is over.
+    fn admit(&self, pid: Pid, call: &SystemCall) -> Result<Permit<'_>, BuildError>;
+
+    /// Returns the reason why the result must not be remembered after this system call.
+    fn doubt(&self, call: &SystemCall) -> Option<String>;
+}
+
+/// Properties of a call in a build that are part of its key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct HostedCall {
+    pub(super) input: Input,
+    /// Standard error is a terminal.
+    pub(super) is_terminal: bool,
+    pub(super) variant: Option<Digest>,
+}
+
+impl HostedCall {
+    /// Describes a call. `variant` separates calls that are too many for the manifests of one command line.
+    pub(crate) fn new(
+        store: &Store,
+        input: BorrowedFd<'_>,
+        is_terminal: bool,
+        variant: Option<Digest>,
+    ) -> Self {
+        // `make -j` passes its input to one job at a time, and an empty pipe to the others.
+        let input = match Input::of(input, store) {
+            Input::Constant => Input::Stream,
+            other => other,
+        };
+        Self { input, is_terminal, variant }
+    }
+}
