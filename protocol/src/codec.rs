@@ -1,15 +1,18 @@
 //! The canonical encoding of everything that is named by its bytes or sent to a peer.
 //!
-//! Goals: each value has exactly one encoding; decoding allocates no more memory than the input has
-//! bytes; the first eight bytes of every format identify its type and version.
+//! Goals: each value has exactly one encoding; no length in an input makes decoding allocate much more
+//! than the input's size; the first eight bytes of every format identify its type and version.
 //! Non-goal: being faster than bincode.
 //!
 //! bincode's decoder accepts more than its encoder writes (numbers in a longer form, map entries
 //! out of order), so [`decode`] encodes the value again and compares. No other file names bincode.
 
 use bincode::config;
+use bincode::de::read::SliceReader;
+use bincode::de::{BorrowDecode, Decoder, DecoderImpl};
 use bincode::enc::write::Writer;
-use bincode::error::EncodeError;
+use bincode::error::{DecodeError, EncodeError};
+use bincode::serde::BorrowCompat;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use thiserror::Error;
@@ -109,19 +112,31 @@ pub fn decode<T: Serialize + DeserializeOwned>(
     if magic[7] != format.magic[7] {
         return Err(CodecError::Version(magic[7]));
     }
-    // bincode allocates memory before it has read the bytes, up to its limit.
-    const AHEAD: usize = 64 * 1024 * 1024;
-    let limits = config::standard().with_limit::<AHEAD>();
-    let (value, read) = bincode::serde::decode_from_slice::<T, _>(body, limits)
-        .map_err(|error| CodecError::Malformed(error.to_string()))?;
-    if read != body.len() {
-        return Err(CodecError::NotCanonical);
-    }
+    let value: T = decode_bounded(body).map_err(|error| match error {
+        DecodeError::LimitExceeded => {
+            CodecError::Malformed("a length exceeds the input".to_owned())
+        }
+        error => CodecError::Malformed(error.to_string()),
+    })?;
     let mut expected = Comparer { expected: body };
     match bincode::serde::encode_into_writer(&value, &mut expected, config::standard()) {
         Ok(()) if expected.expected.is_empty() => Ok(value),
         _ => Err(CodecError::NotCanonical),
     }
+}
+
+/// Decodes a value from the start of `body`.
+///
+/// bincode allocates a string before it reads it, up to a limit that is a constant. The part of that limit
+/// that so short an input cannot need is spent in advance.
+fn decode_bounded<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
+    const LIMIT: usize = 64 * 1024 * 1024;
+    let limits = config::standard().with_limit::<LIMIT>();
+    let mut decoder = DecoderImpl::new(SliceReader::new(body), limits, ());
+    // A number of one byte counts with the size of its type.
+    let needed = (body.len() + 1).saturating_mul(size_of::<u128>());
+    decoder.claim_bytes_read(LIMIT.saturating_sub(needed))?;
+    BorrowCompat::borrow_decode(&mut decoder).map(|BorrowCompat(value)| value)
 }
 
 /// Collects what the encoder writes.

@@ -16,6 +16,10 @@ const SCRIPTS: &[(&str, &str)] = &[
         "new temporary names",
         "for o in -u -d -q; do for i in 1 2; do f=$($M mktemp $o -p .); rm -rf $f; echo $f; done | uniq | wc -l; done",
     ),
+    (
+        "times in scripts and of standard input",
+        "touch -d @2 b; echo a >a; echo '[ a -nt b ]; echo $?' >lib; for t in 1 3; do touch -d @$t a; $M sh -c '. ./lib'; $M bash <lib; $M gzip <a | cksum; $M sh -c 'gzip <a | cksum'; done",
+    ),
     ("another open file", "echo A >A; echo B >B; for f in A B; do $M sh -c 'cat <&3' 3<$f; done"),
     (
         "output to another open file",

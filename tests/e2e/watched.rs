@@ -29,6 +29,8 @@ fn watched_tools_see_edits_failures_and_what_their_callers_give_them() {
         perl -pe1 /dev/fd/7 7< bad.c
         umask 077; perl -e 'open F, q(>private)'
         perl -e 'exit 3' || echo $$?
+        echo 'define(f,x f )f' | sed 's/ f /\\nf()/' | m4 | head -n 1
+        perl -e '$$| = 1; print 1; sleep 99' > ready & until test -s ready; do :; done; kill $$!; rm ready
         gcc -c copy.c -o out",
     );
     let trial = trial.mesh_option("--watch=perl");
@@ -145,5 +147,22 @@ fn other_members_run_the_tools_that_the_user_names() {
             reused == 0,
             "{said:?}"
         );
+    }
+}
+
+#[test]
+fn modules_of_clang_are_remembered() {
+    let makefile = "all:\n\tclang++ -std=c++20 --precompile m.cppm\n\tclang++ -std=c++20 -fprebuilt-module-path=. -c a.cc\n";
+    let files = [
+        ("Makefile", makefile),
+        ("m.cppm", "export module m; export int f();"),
+        ("a.cc", "import m; int g() { return f(); }"),
+    ];
+    let (project, mesh) = (Project::made(files), MeshHome::new());
+    let expected = plain(&project, "make");
+    for is_known in [false, true] {
+        let (_, report) = end(&project, start(&project, &mesh, &[], "make"));
+        expected.differences(&project.snapshot(), &[]).assert_none("modules");
+        assert!(matches!(counts(&report), [2, reused, 0] if (reused > 0) == is_known), "{report}");
     }
 }

@@ -36,10 +36,10 @@ pub(crate) struct SandboxArgs {
     /// Environment variable for the command; without a value, mesh passes on the current value
     #[arg(long, value_name = "NAME[=VALUE]")]
     pub(crate) env: Vec<OsString>,
-    /// File for the command's standard input (default: empty); - passes on the standard input of mesh
+    /// File for the standard input in a sandbox (default: empty); - passes on the standard input of mesh
     #[arg(long, value_name = "FILE")]
     pub(crate) stdin: Option<PathBuf>,
-    /// Time limit of the command (default: one day)
+    /// Time limit (default: one day); selects a sandbox, so name the inputs with -i
     #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     pub(crate) timeout: Option<Span>,
     /// Memory limit of the command: bytes, or a number with K, M, G or T

@@ -6,6 +6,8 @@ pub(crate) fn is_harmless(word: &str) -> bool {
         "--32",
         "--64",
         "--x32",
+        "--crel",
+        "--allow-experimental-crel",
         "--noexecstack",
         "--execstack",
         "--fatal-warnings",

@@ -316,13 +316,16 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-ftime-trace-granularity=", Prefix, M::Plain),
     ("-fmem-report", Prefix, M::Local),
     ("-fmodule", Prefix, M::Local),
+    ("-fmodule-name=", Prefix, M::Plain),
+    ("-fprebuilt-", Prefix, M::Local),
     ("-fimplicit-module", Prefix, M::Local),
     ("-fbuild-session", Prefix, M::Local),
     ("-fdeps-", Prefix, M::Local),
     ("-fpch-", Prefix, M::Local),
     ("-fpch-deps", Exact, M::Plain),
     ("-fpch-preprocess", Exact, M::Plain),
-    ("-fcrash-diagnostics", Prefix, M::Local),
+    // A compiler that crashes runs again outside of its sandbox.
+    ("-fcrash-diagnostics", Prefix, M::Plain),
     ("-fsanitize-blacklist=", Prefix, M::InputFile),
     ("-fsanitize-ignorelist=", Prefix, M::InputFile),
     ("-fsanitize-coverage-", Prefix, M::Local),
@@ -397,6 +400,8 @@ pub(crate) const PATH_LIKE: &[&str] = &[
     "-fprofile-filter-files=",
     "-fprofile-exclude-files=",
     "-frandom-seed=",
+    "-fcrash-diagnostics-dir=",
+    "-fmodule-name=",
 ];
 
 /// Returns the row that matches an argument, and the value that is joined to the option.

@@ -118,7 +118,7 @@ impl Pass {
         if let Err(Refusal::Local(reason)) = &planned
             && self.watches(&call, reason)
         {
-            return match self.watch(&call, &origin, &streams[0], reason) {
+            return match self.watch(&call, &origin, streams, reason) {
                 Ok(done) => CallReply::Done(done),
                 Err(reason) => self.local(&call, &reason),
             };

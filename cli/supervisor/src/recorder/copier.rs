@@ -8,6 +8,7 @@ use std::thread::JoinHandle;
 
 use mesh_protocol::limits;
 
+use super::host::{Host, HostStream};
 use super::{END, Kept, print};
 use crate::error::BuildError;
 use crate::output::{Stream, relay};
@@ -25,13 +26,23 @@ pub(super) struct Copier {
 }
 
 impl Copier {
-    pub(super) fn start(pipe: OwnedFd, to: Stream, prints: bool) -> io::Result<Self> {
+    pub(super) fn start(
+        pipe: OwnedFd,
+        to: Stream,
+        prints: bool,
+        host: Option<Arc<dyn Host>>,
+    ) -> io::Result<Self> {
         let pipe = Arc::new(File::from(pipe));
-        let copied = Arc::downgrade(&pipe);
-        let unprinted = (!prints).then(|| Arc::new(Mutex::new(Some(Kept::default()))));
+        // No relay has the streams of a host, so the thread serves programs that remain.
+        let copied = if host.is_some() { Weak::new() } else { Arc::downgrade(&pipe) };
+        let unprinted =
+            (!prints && host.is_none()).then(|| Arc::new(Mutex::new(Some(Kept::default()))));
         let (kept, (sender, end)) = (unprinted.clone(), mpsc::channel());
         let copy = move || {
             let _sender = sender;
+            if let Some(host) = host {
+                return copy(&pipe, &mut HostStream(&*host, to));
+            }
             match (kept, to) {
                 (Some(kept), _) => keep(&pipe, &kept, to).map(|()| None),
                 (None, Stream::Out) => copy(&pipe, &mut io::stdout()),

@@ -1,6 +1,7 @@
 //! A build in which a recorded command runs.
 
 use std::fmt::Debug;
+use std::io::{self, Write};
 use std::os::fd::BorrowedFd;
 use std::sync::RwLockReadGuard;
 
@@ -9,6 +10,7 @@ use mesh_store::Store;
 
 use super::Input;
 use crate::error::BuildError;
+use crate::output::Stream;
 use crate::slots::Pid;
 use crate::watch::SystemCall;
 
@@ -20,11 +22,27 @@ pub(crate) trait Host: Debug + Send + Sync {
     /// Returns the standard input of the call.
     fn input(&self) -> BorrowedFd<'_>;
 
+    /// Writes to an output stream of the call.
+    fn write(&self, stream: Stream, bytes: &[u8]) -> io::Result<usize>;
+
     /// Blocks until a process may make a system call. Fails if the build is over.
     fn admit(&self, pid: Pid, call: &SystemCall) -> Result<Permit<'_>, BuildError>;
 
     /// Returns the reason why the result must not be remembered after this system call.
     fn doubt(&self, call: &SystemCall) -> Option<String>;
+}
+
+/// An output stream of a call.
+pub(super) struct HostStream<'a>(pub(super) &'a dyn Host, pub(super) Stream);
+
+impl Write for HostStream<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.write(self.1, bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Properties of a call in a build that are part of its key.

@@ -22,6 +22,7 @@ pub(crate) mod host;
 mod inputs;
 mod manifest;
 mod observation;
+mod paths;
 mod recording;
 mod system;
 mod trace;
@@ -168,7 +169,8 @@ pub struct RecordedEnd {
     pub remote_time: Duration,
     /// Reason why the result will not be repeated.
     pub doubt: Option<String>,
-    /// Standard output and standard error, from their beginning, if the command is one of many.
+    /// Standard output and standard error, from their beginning, if the command is one of many and they are not
+    /// printed yet.
     pub output: Option<[SpooledTempFile; 2]>,
     /// Paths that it used, if the result is remembered.
     pub footprint: Option<Footprint>,
@@ -197,8 +199,9 @@ impl RecordedEnd {
 enum Input {
     /// Always the same, such as `/dev/null`.
     Constant,
-    /// A file with this content, from this position on.
-    File(Digest, u64),
+    /// A file with this content, from this position on. The digest of its path follows, because the trace records
+    /// there whether its time matters.
+    File(Digest, u64, Digest),
     /// Anything else, which cannot be read again.
     Stream,
 }
@@ -207,10 +210,13 @@ impl Input {
     fn of(stdin: BorrowedFd<'_>, store: &Store) -> Self {
         let Ok(found) = metadata_of(&stdin) else { return Self::Constant };
         if found.is_file() {
-            let named = store.hash_file(format!("/proc/self/fd/{}", stdin.as_raw_fd()).as_ref());
-            let position = rustix::fs::tell(stdin);
-            return match (named, position) {
-                (Ok(named), Ok(position)) => Self::File(named.name.digest(), position),
+            let link = PathBuf::from(format!("/proc/self/fd/{}", stdin.as_raw_fd()));
+            return match (store.hash_file(&link), rustix::fs::tell(stdin), link.read_link()) {
+                (Ok(named), Ok(position), Ok(path)) => Self::File(
+                    named.name.digest(),
+                    position,
+                    Digest::of(path.as_os_str().as_encoded_bytes()),
+                ),
                 _ => Self::Stream,
             };
         }
@@ -409,7 +415,9 @@ impl Recorder {
         command: RecordedCommand,
         options: RecordOptions,
     ) -> Result<RecordedEnd, BuildError> {
-        let command = command.without_dropped_variables();
+        // ssh needs its agent.
+        let command =
+            if options.has_network { command } else { command.without_dropped_variables() };
         let plan = options.plan(&self.store);
         let RecordingPlan { input, is_many, is_detached, is_test, .. } = plan;
         let mut foreign = if is_test { Vec::new() } else { foreign_descriptors() };
@@ -470,7 +478,8 @@ impl Recorder {
                 }
             }
         }
-        end.output = is_many.then(|| output.map(|stream| stream.unwrap_or_default().0));
+        end.output = (is_many && self.host.is_none())
+            .then(|| output.map(|stream| stream.unwrap_or_default().0));
         Ok(end)
     }
 

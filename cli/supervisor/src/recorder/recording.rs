@@ -133,7 +133,8 @@ impl Recording {
         // The pipes end with the last process that has them.
         drop(command);
         let copier = |pipe: Option<(OwnedFd, Stream)>| {
-            pipe.map(|(pipe, to)| Copier::start(pipe, to, !plan.is_many)).transpose()
+            pipe.map(|(pipe, to)| Copier::start(pipe, to, !plan.is_many, recorder.host.clone()))
+                .transpose()
         };
         let [out, err] = pipes.map(copier);
         let failed = || BuildError::io("a thread");

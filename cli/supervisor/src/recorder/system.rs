@@ -230,6 +230,8 @@ pub(super) struct Habits {
     pub(super) times: Times,
     /// It replaces its outputs, whatever they were.
     pub(super) replaces: bool,
+    /// It is a shell, so any file that it reads may be a script.
+    pub(super) is_shell: bool,
 }
 
 /// Files of which a program uses the modification times.
@@ -274,7 +276,11 @@ impl Habits {
             _ if IGNORE_TIMES.contains(&program) => Times::Ignored,
             _ => Times::OfNamed,
         };
-        Self { times, replaces: is_compiler || REPLACE_OUTPUTS.contains(&program) }
+        Self {
+            times,
+            is_shell: is_shell(program),
+            replaces: is_compiler || REPLACE_OUTPUTS.contains(&program),
+        }
     }
 }
 
@@ -411,7 +417,9 @@ pub(super) fn is_shell(program: &str) -> bool {
 
 /// Returns true if the text of a shell compares the times of two files.
 pub(super) fn has_comparison(text: &[u8]) -> bool {
-    text.windows(4).any(|word| matches!(word, b" -nt" | b" -ot"))
+    text.windows(4).any(|word| {
+        matches!(word, [b' ' | b'\t' | b'\n' | b'=' | b'"' | b'\'', b'-', b'n' | b'o', b't'])
+    }) || matches!(text, b"-nt" | b"-ot")
 }
 
 #[cfg(test)]

@@ -13,23 +13,20 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use mesh_frontend::loader_of;
 use mesh_protocol::name::Digest;
-use rustix::fs::{Access, AtFlags, CWD, StatxFlags, statx};
 
 use super::elsewhere::Supplier;
 use super::inputs::{SECTION_MARK, Section};
 use super::observation::{Contents, Look, Observation, Status, digest_of, entries_of};
+use super::paths::{LINKS_MAX, absolute, is_mount_point, is_writable, process_at, steps};
 use super::system::{self, Effect, Habits, Times};
 use crate::process::ancestors::{parent_of, process_of};
 use crate::process::{interpreter, sockets};
 use crate::slots::Pid;
 use crate::watch::{Change, Peer, SystemCall, read_arguments};
-
-/// Maximum number of symbolic links on a path, as in Linux.
-pub(super) const LINKS_MAX: usize = 40;
 
 /// Maximum size of a script in which comparisons of times are looked for.
 const SCRIPT_BYTES_MAX: u64 = 1024 * 1024;
@@ -79,10 +76,10 @@ impl Own {
 }
 
 /// Habits of a program about which nothing is known.
-const STRICT: Habits = Habits { times: Times::OfAll, replaces: false };
+const STRICT: Habits = Habits { times: Times::OfAll, replaces: false, is_shell: false };
 
 /// Habits of the recorder itself, when a call is about a name and not about what is there.
-const NONE: Habits = Habits { times: Times::Ignored, replaces: false };
+const NONE: Habits = Habits { times: Times::Ignored, replaces: false, is_shell: false };
 
 /// Collects what a command sees and changes.
 pub(super) struct Trace {
@@ -326,7 +323,12 @@ impl Trace {
                 self.observe(&place, look, habits);
                 self.claim(place, false);
             }
-            Ok(kind) if kind.is_file() => self.observe(&place, Look::Content, habits),
+            Ok(kind) if kind.is_file() => {
+                self.observe(&place, Look::Content, habits);
+                if habits.is_shell && is_script_that_compares(&place) {
+                    self.programs.insert(pid, Habits { times: Times::OfAll, ..habits });
+                }
+            }
             Ok(kind) if kind.is_dir() || kind.is_symlink() => {
                 self.observe(&place, Look::Kind, habits);
             }
@@ -352,19 +354,26 @@ impl Trace {
             if script.is_some() && is_script_that_compares(&file) {
                 habits.times = Times::OfAll;
             }
+            habits.is_shell |= script
+                .as_deref()
+                .and_then(Path::file_name)
+                .and_then(OsStr::to_str)
+                .is_some_and(system::is_shell);
             let next = script.or_else(|| loader_of(&file));
             let Some(place) = next.and_then(|next| self.read_for(pid, &next)) else { break };
             file = place;
         }
-        // A shell that runs a script by name.
-        if let Some(script) = arguments
-            .get(1)
-            .filter(|it| system::is_shell(&name) && !it.as_bytes().starts_with(b"-"))
-            && self
-                .read_for(pid, script.as_ref())
-                .is_some_and(|script| is_script_that_compares(&script))
-        {
+        // The program does not open its standard input itself.
+        let input = PathBuf::from(format!("/proc/{pid}/fd/0"));
+        if habits.is_shell && is_script_that_compares(&input) {
             habits.times = Times::OfAll;
+        }
+        let strictest = self.habits.unwrap_or(habits);
+        if strictest.times >= Times::OfFiles
+            && input.is_file()
+            && let Some(place) = absolute(&input).filter(|it| it.is_file())
+        {
+            self.observe(&place, Look::Metadata, strictest);
         }
         self.programs.insert(pid, habits);
         let looks_closely = system::looks_closely(&name, arguments.get(1))
@@ -727,21 +736,6 @@ impl Trace {
     }
 }
 
-/// Returns true if something is mounted there, so that it can be neither moved nor removed.
-fn is_mount_point(place: &Path) -> bool {
-    let mount = |path: &Path| {
-        let found = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID);
-        found.ok().map(|found| found.stx_mnt_id)
-    };
-    mount(place).is_some_and(|own| place.parent().and_then(mount) != Some(own))
-}
-
-/// Returns true if this user may replace what is at a path, or write to it.
-pub(super) fn is_writable(place: &Path, is_entry: bool) -> bool {
-    let target = if is_entry || !place.exists() { place.parent() } else { Some(place) };
-    target.is_some_and(|target| rustix::fs::access(target, Access::WRITE_OK).is_ok())
-}
-
 /// Returns true for a process of the command. They all descend from this one.
 fn is_of_command(mut pid: Pid) -> bool {
     let own = std::process::id();
@@ -759,45 +753,8 @@ pub(super) fn name_of(pid: Pid) -> String {
     fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default().trim_end().to_owned()
 }
 
-/// Returns the process whose directory in `/proc` contains this path.
-fn process_at(path: &Path) -> Option<Pid> {
-    let below = path.strip_prefix("/proc").ok()?;
-    below.components().next()?.as_os_str().to_str()?.parse().ok()
-}
-
-/// Returns a path from the root. Watched paths may lead through a process: `/proc/PID/cwd`, `/proc/PID/fd/N`.
-fn absolute(path: &Path) -> Option<PathBuf> {
-    let Ok(below) = path.strip_prefix("/proc") else { return Some(path.to_owned()) };
-    let mut parts = below.components();
-    let pid = parts.next()?.as_os_str().to_str()?;
-    let anchor = match parts.next().and_then(|part| part.as_os_str().to_str()) {
-        Some("cwd") => format!("/proc/{pid}/cwd"),
-        Some("fd") => format!("/proc/{pid}/fd/{}", parts.next()?.as_os_str().to_str()?),
-        _ => return Some(path.to_owned()),
-    };
-    let base = fs::read_link(anchor).ok().filter(|base| base.is_absolute())?;
-    let rest = parts.as_path();
-    Some(if rest.as_os_str().is_empty() { base } else { base.join(rest) })
-}
-
-/// Returns the steps of a path, the last one first.
-pub(super) fn steps(path: &Path) -> Vec<OsString> {
-    let steps = path.components().filter_map(|step| match step {
-        Component::Normal(name) => Some(name.to_owned()),
-        Component::ParentDir => Some("..".into()),
-        _ => None,
-    });
-    steps.rev().collect()
-}
-
 fn is_script_that_compares(script: &Path) -> bool {
     let mut text = Vec::new();
-    let read = File::open(script).and_then(|file| {
-        if file.metadata()?.is_file() {
-            file.take(SCRIPT_BYTES_MAX).read_to_end(&mut text)
-        } else {
-            Ok(0)
-        }
-    });
-    read.is_ok() && system::has_comparison(&text)
+    let read = |file: File| file.take(SCRIPT_BYTES_MAX).read_to_end(&mut text);
+    script.is_file() && File::open(script).and_then(read).is_ok() && system::has_comparison(&text)
 }

@@ -8,8 +8,8 @@ pub(crate) mod known;
 
 use std::ffi::OsString;
 use std::fmt::{self, Debug};
-use std::io::Read;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::io::{self, Read};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::path::Path;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -18,13 +18,15 @@ use std::time::{Duration, Instant};
 use mesh_frontend::{Call, LocalReason};
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_store::Store;
+use tokio::task::JoinSet;
 
 use super::answer::CallerInfo;
 use super::real_tool::path_without;
 use super::{ExecutionMode, Pass};
 use crate::error::{BuildError, ErrorKind};
 use crate::interpose::binding::REAL_VARIABLE;
-use crate::interpose::protocol::Done;
+use crate::interpose::protocol::{Done, Streams};
+use crate::output::{Stream, metadata_of};
 use crate::process::ancestors::{is_timed, status_of};
 use crate::process::state::has_ended;
 use crate::recorder::host::{Host, HostedCall, Permit};
@@ -33,8 +35,7 @@ use crate::slots::Pid;
 use crate::watch::SystemCall;
 
 /// Variables that lead to this build or its terminal, and differ in each.
-const OF_THE_BUILD: &[&str] =
-    &[SOCKET_VARIABLE, REAL_VARIABLE, "MAKEFLAGS", "MFLAGS", "MAKE_TERMOUT", "MAKE_TERMERR"];
+const OF_THE_BUILD: &[&str] = &[SOCKET_VARIABLE, REAL_VARIABLE, "MAKE_TERMOUT", "MAKE_TERMERR"];
 
 /// Interval of the check whether the caller still waits.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -67,7 +68,7 @@ struct WatchedCall {
     pass: Arc<Pass>,
     call: Call,
     caller: Pid,
-    input: OwnedFd,
+    streams: Streams,
     is_known: bool,
 }
 
@@ -79,7 +80,18 @@ impl Debug for WatchedCall {
 
 impl Host for WatchedCall {
     fn input(&self) -> BorrowedFd<'_> {
-        self.input.as_fd()
+        self.streams[0].as_fd()
+    }
+
+    fn write(&self, stream: Stream, bytes: &[u8]) -> io::Result<usize> {
+        let to = &self.streams[if stream == Stream::Out { 1 } else { 2 }];
+        // A write to a pipe may block, which must not delay a rollback.
+        let _permit = metadata_of(to)?
+            .is_file()
+            .then(|| self.pass.writing())
+            .transpose()
+            .map_err(io::Error::other)?;
+        Ok(rustix::io::write(to, bytes)?)
     }
 
     fn admit(&self, pid: Pid, call: &SystemCall) -> Result<Permit<'_>, BuildError> {
@@ -123,13 +135,12 @@ impl Pass {
         self: &Arc<Self>,
         call: &Call,
         origin: &CallerInfo,
-        input: &OwnedFd,
+        streams: Streams,
         reason: &LocalReason,
     ) -> Result<Done, String> {
         let (store, caller, is_known) =
             (&self.context.store, origin.pid, known::is_known(&call.program));
         check_caller(caller, call, is_known)?;
-        let input = input.try_clone().map_err(|error| error.to_string())?;
         let variant = known::probe_source(call)
             .and_then(|source| store.hash_file(&source).ok())
             .map(|it| it.name.digest());
@@ -142,14 +153,14 @@ impl Pass {
             is_joined: origin.streams.is_merged,
             hosted: Some(HostedCall::new(
                 store,
-                input.as_fd(),
+                streams[0].as_fd(),
                 origin.streams.is_terminal,
                 variant,
             )),
             ..RecordOptions::default()
         };
         let host =
-            WatchedCall { pass: Arc::clone(self), call: call.clone(), caller, input, is_known };
+            WatchedCall { pass: Arc::clone(self), call: call.clone(), caller, streams, is_known };
         let recorder = Recorder::new(store.clone(), &self.context.home).within(Arc::new(host));
         let command = self.command_of(call);
         let _runtime = self.runtime.enter();
@@ -182,6 +193,12 @@ impl Pass {
     fn command_of(&self, call: &Call) -> RecordedCommand {
         let mut environment = call.environment.clone();
         environment.retain(|name, _| !OF_THE_BUILD.contains(&name.as_str()));
+        for (_, flags) in environment
+            .iter_mut()
+            .filter(|(name, _)| ["MAKEFLAGS", "MFLAGS"].contains(&name.as_str()))
+        {
+            *flags = without_jobs(flags);
+        }
         if let (Some(path), Some(links)) = (environment.get_mut("PATH"), &self.context.links) {
             *path = path_without(path, links);
         }
@@ -258,14 +275,26 @@ impl Pass {
 
 /// Waits for `work`, unless the process ends first.
 async fn while_alive<T>(pid: Pid, work: impl Future<Output = T>) -> Option<T> {
-    let mut work = pin!(work);
-    loop {
-        match tokio::time::timeout(CHECK_INTERVAL, &mut work).await {
-            Ok(result) => return Some(result),
-            Err(_) if has_ended(pid) => return None,
-            Err(_) => {}
+    // Outside of a task, a timer panics when the runtime shuts down.
+    let mut end = JoinSet::new();
+    end.spawn(async move {
+        while !has_ended(pid) {
+            tokio::time::sleep(CHECK_INTERVAL).await;
         }
+    });
+    tokio::select! {
+        result = work => Some(result),
+        _ = end.join_next() => None,
     }
+}
+
+/// Removes the jobserver, which a watched tool cannot reach, from the flags of `make`.
+fn without_jobs(flags: &str) -> String {
+    let (options, variables) = flags.split_at(flags.find(" -- ").unwrap_or(flags.len()));
+    let options = options
+        .split_whitespace()
+        .filter(|word| !word.starts_with("-j") && !word.starts_with("--jobserver"));
+    Vec::from_iter(options).join(" ") + variables
 }
 
 /// Checks that a child of this process would inherit the same as one of the caller. Known tools use only the open

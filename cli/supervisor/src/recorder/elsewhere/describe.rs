@@ -15,8 +15,8 @@ use super::view::{Answer, Entry, INLINE_BYTES, Listing, Query, View};
 use super::{Footprint, OnlyHere, Use, only_here};
 use crate::recorder::changes::has_attributes;
 use crate::recorder::observation::{DIRECTORY, FILE, entries_of};
+use crate::recorder::paths::{LINKS_MAX, steps};
 use crate::recorder::system::{self, Effect};
-use crate::recorder::trace::{LINKS_MAX, steps};
 
 /// Maximum size of a directory whose names come along with one of its files, in bytes: some 5,000 names.
 const NEIGHBOURS_DIRECTORY_BYTES: u64 = 256 << 10;

@@ -59,7 +59,7 @@ use super::changes::{self, Change, Changes};
 use super::inputs::{Inputs, Section};
 use super::manifest::{Manifest, Observations};
 use super::observation::{Observation, Status};
-use super::trace::{is_writable, steps};
+use super::paths::{is_writable, steps};
 use super::{RecordedEnd, Recorder, TOO_LONG, system};
 use crate::error::BuildError;
 

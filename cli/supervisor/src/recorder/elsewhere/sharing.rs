@@ -70,6 +70,18 @@ pub(super) fn is_secret(name: &OsStr, value: &OsStr) -> bool {
     host.contains('@') || !is_harmless && SECRETS.iter().any(is_name)
 }
 
+/// Returns true for a file of git that names a remote with its password, as those of checkouts in CI do.
+fn has_git_credentials(place: &Path) -> bool {
+    let may_have = place.iter().any(|step| step == ".git")
+        && ["config", "FETCH_HEAD"].iter().any(|name| place.ends_with(name));
+    let is_one =
+        |line: &str| line.contains("extraheader") || line.contains("http") && line.contains('@');
+    may_have
+        && place.is_file()
+        && std::fs::read(place)
+            .is_ok_and(|text| String::from_utf8_lossy(&text).to_lowercase().lines().any(is_one))
+}
+
 /// Rules about the files that leave this machine, and those that come back. All paths are without links.
 #[derive(Clone, Debug)]
 pub(super) struct Sharing {
@@ -206,7 +218,8 @@ impl Sharing {
         };
         // A virtual environment may be called `.env`.
         let is_secret = place.file_name().is_some_and(is_secret)
-            || place.iter().any(is_secret) && !self.is_software(place);
+            || place.iter().any(is_secret) && !self.is_software(place)
+            || has_git_credentials(place);
         if is_named || !is_secret && has(place, READ_BY_ALL) && roots.any(is_open) {
             return Ok(());
         }

@@ -29,6 +29,7 @@ impl Bench {
             "work/named",
             "work/closed/a",
             "work/.envs/a",
+            "work/sub/.git/config",
             "keys/key",
             "shared/a",
             "env/lib/m",
@@ -38,6 +39,7 @@ impl Bench {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, "hidden").unwrap();
         }
+        fs::write(place.path().join("work/sub/.git/config"), "url = https://u:hidden@h/r").unwrap();
         for path in ["work/secret", "work/named", "work/closed", "shared/a"] {
             fs::set_permissions(place.path().join(path), PermissionsExt::from_mode(0o700)).unwrap();
         }
@@ -171,6 +173,7 @@ fn a_member_gets_only_files_of_the_project_or_named_ones() {
         "work/secret",
         "work/closed/a",
         "work/.envs/a",
+        "work/sub/.git/config",
         "other",
         "keys/key",
         "work/link/key",
