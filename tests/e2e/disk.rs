@@ -297,3 +297,29 @@ echo shares
     };
     assert_eq!(done.stdout, "shares\n", "{}", done.stderr);
 }
+
+/// Submits a job whose output does not fit on the disk of its first leader.
+const FULL_LEADER: &str = r#"
+set -e; homes=$MESH_HOME; trap 'kill $nodes' EXIT
+for name in owner one two; do
+  mkdir $homes/$name; mount -t tmpfs -o size=20g,mode=700 tmpfs $homes/$name
+  MESH_HOME=$homes/owner
+  if [ $name = owner ]; then "$MESH" init --name owner >&2; else set -- $("$MESH" invite --role member) --name $name; fi
+  MESH_HOME=$homes/$name "$MESH" join "$@" --no-mdns --listen /ip4/127.0.0.1/tcp/0 2> $name.log & nodes="${nodes:-} $!"
+  until grep -qs 'member of the mesh' $name.log; do kill -0 $!; sleep 0.05; done
+done
+"$MESH" submit -o out -- bash -c 'read -t 2 <> <(:); printf %30000000s > out' 2> said >&2
+leader=$(sed -n 's/.*kept by \([a-z]*\).*/\1/p' said)
+mount -o remount,size=20m $homes/$leader
+"$MESH" attach
+stat -c %s out
+"#;
+
+#[test]
+fn a_leader_with_a_full_disk_leaves_its_job_to_another_keeper() {
+    let (project, mesh) = (Project::made([("in", "")]), MeshHome::new());
+    match with_own_mounts(&project, mesh.home(), 64, FULL_LEADER) {
+        Some(done) => assert_eq!(done.ok(), "30000000"),
+        None => skip::unable("no file system can be mounted here"),
+    }
+}

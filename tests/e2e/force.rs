@@ -74,7 +74,7 @@ pub(crate) fn script(shell: &str, script: &str, more: Value) -> Value {
 /// Runs `mesh force -` on thunks, and returns the results in the order of the thunks.
 fn force(mesh: &MeshHome, thunks: &[Value]) -> (Vec<Value>, Finished) {
     let lines: String = thunks.iter().map(|thunk| format!("{thunk}\n")).collect();
-    let done = mesh.run_with(["force", "-k", "-"], lines.as_bytes());
+    let done = mesh.run_with(["force", "-"], lines.as_bytes());
     let mut results: Vec<Value> =
         done.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     results.sort_by_key(|result| result["line"].as_u64());
@@ -94,13 +94,17 @@ fn each_line_with_a_thunk_gives_a_line_with_its_result() {
     let first = script(&shell, "echo one > /out; echo said; echo warned >&2", json!({}));
     let bad = script(&shell, "echo trouble >&2; exit 3", json!({}));
     let nothing = script(&shell, ":", json!({}));
-    let (results, done) = force(&mesh, &[first.clone(), bad.clone(), nothing, json!({})]);
+    let (results, done) =
+        force(&mesh, &[first.clone(), bad.clone(), nothing, json!({"limits": {"cpus": "x"}})]);
     assert_eq!(done.code, Some(1));
     assert_eq!(content(&mesh, &results[0]), "one");
     assert!(results[1]["error"].as_str().unwrap().contains("exit status 3"), "{}", results[1]);
     assert!(done.stderr.contains("trouble\n"), "{done:?}");
     assert!(results[2]["error"].as_str().unwrap().contains("no output #out"), "{}", results[2]);
-    assert!(results[3]["error"].is_string());
+    assert_eq!(
+        results[3]["error"],
+        "limits.cpus: invalid type: string \"x\", expected u16 at column 21"
+    );
     let log: Value =
         serde_json::from_str(&mesh.ok(["log", "--json", results[0]["thunk"].as_str().unwrap()]))
             .unwrap();

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mesh_tests::{MeshHome, Project, TestMesh, wait_until};
+use mesh_tests::{MeshHome, Project, TestMesh, With, wait_until};
 use serde_json::Value;
 
 use crate::leasing::{Cluster, end, number, plain, start};
@@ -102,4 +102,17 @@ fn a_node_publishes_new_objects_at_once_and_older_ones_at_its_start() {
         assert_eq!(providers(&find(members.home(1), &name)), ["n0"]);
         assert_eq!(members.home(1).run(["cat", &name]).stdout, text);
     }
+}
+
+#[test]
+fn results_that_a_worker_remembers_hold_at_another_path() {
+    // With checks, a member ignores the records of one that it does not know yet, so only receipts tell of them.
+    let members = TestMesh::of(vec![MeshHome::new(), MeshHome::new()], &["--check", "1"]);
+    let [mut first, mut second] = [(); 2].map(|()| Project::units(24));
+    [&mut first, &mut second].into_iter().for_each(|project| project.mesh_option("--root=."));
+    members.home(0).ok(["pause"]);
+    first.build(With::Lazy(members.home(1)), "make ROUND=1").ok();
+    second.mesh_option("--slots=0");
+    let reused = second.build(With::Lazy(members.home(0)), "make ROUND=1").ok();
+    assert_eq!(reused.report().executed, 0);
 }

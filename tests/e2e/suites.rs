@@ -171,6 +171,7 @@ fn after_an_edit_pytest_runs_only_the_files_that_use_it() {
     let edited = test("-j8 -f surroundings -f answer");
     assert_eq!((edited.0.code, edited.ran().len()), (Some(0), 20));
     assert_eq!(test("-- -k nothing").0.code, Some(5));
+    assert!(test("-- --co").0.stderr.contains("use mesh test --list"));
     project.edit("echo 'import absent' >> pytest/answer.py");
     let broken = test("").0;
     assert!(broken.code == Some(2) && broken.stderr.contains("No module named 'absent'"));

@@ -15,6 +15,7 @@ from ._engine import Call, engine, print_streams
 from ._function import Options, travel
 from ._jobs import collect
 from ._thunk import Thunk, apply
+from ._values import Error
 
 Result = TypeVar("Result")
 
@@ -147,6 +148,8 @@ class _Reduction:
     def __init__(self) -> None:
         self.environments: Dict[Any, Any] = {}
         self.settled: "queue.SimpleQueue[Any]" = queue.SimpleQueue()
+        #: Number of calls that have yet to come from there.
+        self.running = 0
         #: Steps that can be done now.
         self.steps: List[Callable[[], None]] = []
         #: Thunks that wait for a result, by the thunk whose result it is.
@@ -161,19 +164,23 @@ class _Reduction:
         results: Dict[int, Any] = {}
         for place, root in enumerate(roots):
             self._replace(root, functools.partial(results.__setitem__, place))
-        running: List[Call] = []
         try:
             while len(results) < len(roots):
                 while self.steps:
                     self.steps.pop()()
                 if len(results) < len(roots):
+                    if not self.running:
+                        raise Error(f"thunks wait for their own results: {self._unfinished()}")
                     key, call = self.settled.get()
-                    running.append(call)
+                    self.running -= 1
                     print_streams(call)
                     self._settle(key, call.future.result())
         finally:
             self.steps.clear()
         return [results[place] for place in range(len(roots))]
+
+    def _unfinished(self) -> str:
+        return ", ".join(sorted({thunk.function.__qualname__ for thunk in self.seen if id(thunk) in self.waiting}))
 
     def _settle(self, key: Tuple[str, bytes], value: Any) -> None:
         def done(value: Any) -> None:
@@ -232,5 +239,6 @@ class _Reduction:
             self.calls[key].append(then)
         else:
             self.calls[key] = [then]
+            self.running += 1
             call = engine().submit(prepared, items)[0]
             call.future.add_done_callback(lambda _: self.settled.put((key, call)))

@@ -6,13 +6,14 @@ import abc
 import ast
 import functools
 import os
+import re
 import sys
 import types
 from typing import Any, Dict, Iterator, List, Mapping, Sequence, Set, Tuple
 
-from ._encoding import SCALARS
-from ._packages import parse
-from ._values import Error
+from ._encoding import SCALARS, canonical
+from ._packages import is_local, parse
+from ._values import Error, File
 
 #: The specification and the state of the file of each imported module, when mesh first used it.
 _imported: Dict[str, Tuple[Any, Tuple[int, ...]]] = {}
@@ -51,6 +52,10 @@ class Scope:
         #: Names that are bound in any other way.
         self.bound: Set[str] = set()
         self.literals: Dict[str, Any] = {}
+        #: Names that come from installed modules.
+        self.installed: Set[str] = set()
+        #: Names whose values are computed from the place of the file.
+        self.located = {"__file__"}
         nodes = list(body)
         while nodes:
             node = nodes.pop()
@@ -65,7 +70,10 @@ class Scope:
             elif isinstance(node, ast.ExceptHandler) and node.name:
                 self.bound.add(node.name)
             elif isinstance(node, (ast.Import, ast.ImportFrom)):
-                self.bound.update((alias.asname or alias.name).partition(".")[0] for alias in node.names)
+                names = {(alias.asname or alias.name).partition(".")[0] for alias in node.names}
+                self.bound |= names
+                if isinstance(node, ast.ImportFrom) and not node.level and not is_local(node.module or ""):
+                    self.installed |= names
             nodes += ast.iter_child_nodes(node)
         for node in body:
             targets = node.targets if isinstance(node, ast.Assign) else [getattr(node, "target", None)]
@@ -75,6 +83,8 @@ class Scope:
                         self.literals[target.id] = ast.literal_eval(node.value)  # type: ignore[attr-defined]
                     except (ValueError, TypeError, AttributeError):
                         self.literals.pop(target.id, None)
+                        if any(getattr(part, "id", None) in self.located for part in ast.walk(node)):
+                            self.located.add(target.id)
 
 
 @functools.lru_cache(maxsize=4096)
@@ -111,11 +121,34 @@ def is_of_program(value: Any) -> bool:
     return (value if isinstance(value, type) else type(value)).__module__ == "__main__"
 
 
+#: Packages whose objects are declarations, or belong to their process.
+NO_DATA = frozenset({"__future__", "_io", "logging", "mesh", "os", "typing", "typing_extensions"})
+
+#: Names of environment variables whose values stay on this machine.
+SECRET = re.compile("AUTH(?!OR)|CREDENTIAL|KEY|PASS|SECRET|TOKEN", re.IGNORECASE)
+
+
+def is_data(value: Any) -> bool:
+    """Returns whether a value that a module has computed can take the place of the one that it computes again."""
+    origin = type(value).__module__
+    if isinstance(value, types.ModuleType) or origin.partition(".")[0] in NO_DATA and not isinstance(value, File):
+        return False
+    if isinstance(value, (type, types.FunctionType)):
+        # Another name of a definition, as in `activation = math.sin`.
+        return getattr(sys.modules.get(value.__module__), value.__name__, None) is value
+    if hasattr(type(value), "__get__") or callable(value) and origin not in ("builtins", "functools") and not is_local(origin):
+        return False
+    content = canonical(value)
+    secrets = (os.fsencode(text) for name, text in os.environ.items() if len(text) >= 8 and SECRET.search(name))
+    return content is not None and not any(secret in content for secret in secrets)
+
+
 def changes(name: str, path: str) -> Dict[str, Any]:
     """Returns what the program has set in a loaded module and its classes, by name: options in a `config` module, or
     functions in place of those of the module.
 
-    These are variables for which the source has another literal value, another definition, or nothing at all."""
+    These are variables for which the source has another literal value, another definition, or nothing at all. If
+    it computes a value, only the sandbox can tell whether that is another one."""
     module = sys.modules.get(name)
     if module is None or not path.endswith(".py"):
         return {}
@@ -158,6 +191,12 @@ def changes(name: str, path: str) -> Dict[str, Any]:
             elif not {variable, "*"} & scope.bound and not variable.startswith("__"):
                 is_submodule = holder is module and f"{name}.{variable}" in sys.modules
                 if not is_submodule and (is_plain or variable[0] != "_" and type(value) in SCALARS):
+                    found[prefix + full_name] = value
+            elif not variable.startswith("__") and (is_plain or type(value) in SCALARS):
+                is_installed = (variable if variable in scope.bound else "*") in scope.installed
+                is_place = variable in scope.located and isinstance(value, (str, os.PathLike))
+                is_definition = isinstance(value, (type, types.FunctionType)) and value.__name__ == variable
+                if not (is_installed or is_place or is_definition) and is_data(value):
                     found[prefix + full_name] = value
             if len(nodes) == 1 and isinstance(nodes[0], ast.ClassDef) and isinstance(value, type):
                 if prefix + full_name not in found and variable not in scope.bound and value.__module__ == name:

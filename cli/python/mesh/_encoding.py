@@ -58,6 +58,16 @@ def dumps(node: Any) -> bytes:
     return buffer.getvalue()
 
 
+def canonical(item: Any) -> Optional[bytes]:
+    """Returns bytes by which two objects of this process can be compared, or `None` if the object cannot travel."""
+    policy = Policy()
+    policy.file = lambda file: ("", str(file))  # type: ignore[method-assign]
+    try:
+        return dumps(Encoder(policy).encode(item))
+    except Exception:
+        return None
+
+
 class Policy:
     """Decides which modules travel, and collects what an object needs. This class refers to all modules by name."""
 
@@ -158,9 +168,11 @@ class Encoder:
                 return place
             if self.closed:
                 raise UnknownDefinition(item)
-            if kind is types.FunctionType:
-                return self._function(item)
-            return self._class(item)
+            if kind is not types.FunctionType:
+                return self._class(item)
+            if item.__globals__.get("__name__") == "functools" and hasattr(item, "registry"):
+                return self._build(item, dispatcher, (), dict(item.registry), setter=register)
+            return self._function(item)
         if hasattr(kind, "__mesh_file__"):
             return ("file", *self.policy.file(item))
         return self._reduced(item, kind)
@@ -257,7 +269,7 @@ class Encoder:
 
     def _reduced(self, item: Any, kind: Any) -> Any:
         if (kind.__module__, kind.__name__) == ("functools", "_lru_cache_wrapper"):
-            return self._build(item, cached, (item.__wrapped__, item.cache_parameters()))
+            return self._build(item, cache, (item.cache_parameters(),), item.__wrapped__, setter=wrap)
         if isinstance(item, BaseException) and isinstance(kind.__init__, types.FunctionType):
             if kind.__reduce__ is BaseException.__reduce__:
                 return self._build(item, exception, (kind, item.args), item.__dict__ or None)
@@ -479,11 +491,35 @@ def contents(cell: Any) -> Tuple[Any, ...]:
         return ()
 
 
-def cached(function: Any, parameters: Dict[str, Any]) -> Any:
-    """Returns a function with an empty cache."""
+def cache(parameters: Dict[str, Any]) -> Any:
+    """Returns an empty cache. It gets its function from `wrap`, because that may refer to the cache."""
     import functools
 
-    return functools.lru_cache(**parameters)(function)
+    return functools.lru_cache(**parameters)(functools.partial(id))
+
+
+def wrap(cached: Any, function: Any) -> None:
+    """Completes a result of `cache`."""
+    import functools
+
+    cached.__wrapped__.__setstate__((function, (), {}, None))
+    functools.update_wrapper(cached, function)
+
+
+def dispatcher() -> Any:
+    """Returns a function of `functools.singledispatch`. It gets its implementations from `register`."""
+    import functools
+
+    return functools.singledispatch(id)
+
+
+def register(generic: Any, implementations: Dict[type, Any]) -> None:
+    """Completes a result of `dispatcher`."""
+    import functools
+
+    for kind, function in implementations.items():
+        generic.register(kind, function)
+    functools.update_wrapper(generic, implementations[object])
 
 
 def exception(kind: Any, arguments: Tuple[Any, ...]) -> Any:

@@ -98,7 +98,9 @@ class TravelFunction:
         while True:
             policy = TravelPolicy(as_files)
             policy.replacements.update(
-                id(value) for _, value in changes if isinstance(value, (type, types.FunctionType))
+                id(value)
+                for place, value in changes
+                if isinstance(value, (type, types.FunctionType)) and place == f"{value.__module__}:{value.__qualname__}"
             )
             encoder = Encoder(policy)
             node = encoder.encode([changes, first, function, *definitions])
@@ -248,5 +250,3 @@ def travel(
 def _short(arguments: Tuple[Any, ...], named: Dict[str, Any]) -> str:
     text = written(arguments, named)
     return text if len(text) <= 80 else text[:77] + "..."
-
-

@@ -223,7 +223,7 @@ def main() -> None:
     sys.meta_path.append(missing)
     # As functions from __main__ do not belong to this program.
     from mesh import _values
-    from mesh._encoding import Decoder, Encoder, Policy, dumps
+    from mesh._encoding import Decoder, Encoder, Policy, canonical, dumps
 
     for module in ("mesh._calls", "mesh._commands"):
         sys.modules[module] = refusing(module)
@@ -252,7 +252,14 @@ def main() -> None:
             place = importlib.import_module(module)
             for part in above:
                 place = getattr(place, part)
-            setattr(place, name, value)
+            # Other objects may refer to the old value, as the default of an argument does.
+            content = canonical(value)
+            if name not in vars(place) or content is None or content != canonical(vars(place)[name]):
+                setattr(place, name, value)
+        for item in decoder.objects:
+            # There pickle looks for it, and so `multiprocessing` does.
+            if isinstance(item, (type, types.FunctionType)) and item.__module__ == "__main__":
+                setattr(sys.modules["__main__"], item.__qualname__, item)
     except BaseException as error:
         end(NOT_LOADED, chain(error, {id(code): number for number, code in enumerate(decoder.codes)}))
     with open(ITEMS, "rb") as source:

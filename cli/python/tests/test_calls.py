@@ -252,6 +252,38 @@ def test_a_module_keeps_what_the_program_set(tmp_path, monkeypatch):
     assert list(mesh.map(configured, [0], variables={"GREETING": "hello"})) == [(5, "more", "hello", None)]
 
 
+COMPUTED = """
+import logging, math, os, threading, types
+SIZE, table, options, turn = 2 * 5, dict(a=1), types.SimpleNamespace(k=1), math.sin
+MODE, KEY = os.environ.get("MODE"), os.environ.get("API_KEY")
+ABSENT, lock, log = object(), threading.Lock(), logging.getLogger(__name__)
+HERE = os.path.dirname(__file__)
+def state(given=ABSENT): return SIZE, table["a"], options.k, turn(0), MODE, KEY, given is ABSENT, os.path.isdir(HERE)
+"""
+
+
+def test_a_module_keeps_computed_values_except_secrets(tmp_path, monkeypatch):
+    (tmp_path / "computed.py").write_text(COMPUTED)
+    monkeypatch.syspath_prepend(str(tmp_path))
+    monkeypatch.setenv("MODE", "fast")
+    monkeypatch.setenv("API_KEY", "for nobody else")
+    module = importlib.import_module("computed")
+    for number, turn in (2, module.math.cos), (3, json.dumps):
+        module.SIZE = module.table["a"] = module.options.k = number
+        module.turn = turn
+        assert next(mesh.map(lambda _: module.state(), [0])) == (*[number] * 3, turn(0), "fast", None, True, True)
+
+
+def test_decorated_functions_can_call_themselves():
+    @functools.lru_cache(maxsize=None)
+    def paths(steps):
+        return 1 if steps < 2 else paths(steps - 1) + paths(steps - 2)
+
+    total = functools.singledispatch(lambda item: paths(item))
+    total.register(list, lambda items: sum(map(total, items)))
+    assert list(mesh.map(total, [60, [1, [2]]])) == [paths(60), 3]
+
+
 def patched(_):
     import patchable
 
@@ -341,6 +373,16 @@ def fibonacci(n):
 @mesh.thunk(variables={"GREETING": "hello"})
 def greeting():
     return os.environ["GREETING"]
+
+
+@mesh.thunk
+def circle(n):
+    return circle(1 - n)
+
+
+def test_a_cycle_of_thunks_is_an_error():
+    with pytest.raises(mesh.Error, match="wait for their own results: circle"):
+        circle(0).result()
 
 
 def test_thunks_can_return_thunks():

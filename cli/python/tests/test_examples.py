@@ -3,6 +3,7 @@
 import importlib.util
 import json
 import os
+import re
 import runpy
 import shutil
 import subprocess
@@ -65,6 +66,23 @@ def test_video(anywhere, clip, ffmpeg, tmp_path, monkeypatch):
             main(source, "serial.mkv", *options)
         assert Path("parallel.mkv").read_bytes() == Path("serial.mkv").read_bytes()
         assert len(frames(ffmpeg, "parallel.mkv")) == count
+
+
+def test_each_frame_keeps_its_time_and_its_shape(clip, ffmpeg, tmp_path, monkeypatch):
+    def shown(video):
+        said = subprocess.run([ffmpeg, "-i", video, "-vf", "showinfo", "-f", "null", "-"], capture_output=True, text=True).stderr
+        return [float(part) for parts in re.findall(r"pts_time:(\S+).* s:(\d+)x", said) for part in parts]
+
+    monkeypatch.chdir(tmp_path)
+    main = runpy.run_path(str(EXAMPLES / "video/encode.py"))["main"]
+    for before, after in [
+        ([], ["-c:v", "mpeg2video", "-bf", "2"]),
+        ([], ["-vf", "select='lt(n,30)+not(mod(n,10))'", "-fps_mode", "vfr", "-g", "5"]),
+        (["-display_rotation", "90"], ["-c", "copy"]),
+    ]:
+        subprocess.run([ffmpeg, "-y", *before, "-i", clip.with_name("carphone_distorted.mp4"), *after, "in.mp4"], check=True)
+        main("in.mp4", "out.mkv")
+        assert shown("out.mkv") == pytest.approx(shown("in.mp4"), abs=0.002) != []
 
 
 @mesh.thunk

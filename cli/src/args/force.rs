@@ -32,7 +32,7 @@ pub(crate) struct ForceArgs {
     /// With -, add the content of outputs and output streams up to this size to the results, in Base64
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) contents: Option<u64>,
-    /// Continue with thunks that do not depend on a failed one
+    /// Continue with thunks that do not depend on a failed one (the default with -)
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) keep_going: Option<bool>,
     /// Print neither progress nor the closing line

@@ -191,6 +191,8 @@ impl From<&InferArgs> for BuildFlags {
 impl From<&ForceArgs> for BuildFlags {
     fn from(args: &ForceArgs) -> Self {
         let ForceArgs { slots, local, keep_going, quiet, .. } = *args;
+        // Each line gets its own answer.
+        let keep_going = keep_going.or((args.names == ["-"]).then_some(true));
         Self { slots, local, keep_going, quiet, ..Self::default() }
     }
 }

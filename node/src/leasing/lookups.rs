@@ -32,7 +32,7 @@ pub struct RecallCounts {
 pub(super) struct ResultLookups {
     running: usize,
     waiting: VecDeque<(ClientId, ThunkName)>,
-    /// Running look-ups, with the [`Input::Ready`] that waits for each.
+    /// Look-ups that have not ended, with the [`Input::Ready`] that waits for each.
     held: BTreeMap<(ClientId, ThunkName), Option<Input>>,
     /// Builds whose thunks do not wait.
     unlucky: BTreeSet<ClientId>,
@@ -42,7 +42,10 @@ pub(super) struct ResultLookups {
 impl ResultLookups {
     fn push(&mut self, client: ClientId, name: ThunkName) {
         match self.waiting.len() < limits::RECALLS_WAITING {
-            true => self.waiting.push_back((client, name)),
+            true => {
+                self.waiting.push_back((client, name));
+                self.held.entry((client, name)).or_default();
+            }
             false => self.dropped += 1,
         }
     }
@@ -108,7 +111,6 @@ impl LeasingLoop {
     fn start_next(&mut self) {
         let Some(records) = self.executor.records.clone() else { return };
         while let Some((client, name)) = self.lookups.next() {
-            self.lookups.held.entry((client, name)).or_default();
             let records = records.clone();
             // If results are audited, only those of proven peers are accepted without a run.
             let from = self.audits.is_on().then(|| self.audits.proven());

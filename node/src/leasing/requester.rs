@@ -55,6 +55,8 @@ struct Recording {
     /// Number of pending writes.
     writes: u32,
     runs: Vec<(RunId, Outputs)>,
+    /// Outputs that a worker had from an earlier run, and the member that made them.
+    remembered: Option<(Outputs, Option<PeerId>)>,
 }
 
 #[derive(Clone, Copy)]
@@ -240,15 +242,16 @@ impl LeasingLoop {
         let (now, reduction) = (self.now(), &signed.reduction);
         let at = sign::peer_of(&reduction.executor);
         let runs = &mut self.requester.runs;
+        let recording = self.requester.recording.entry(reduction.thunk).or_default();
+        recording.writes += 1;
         if signed.remembered {
-            runs.record_reuse(reduction.thunk, &Arc::new(reduction.outputs.clone()), at);
+            recording.remembered = Some((Arc::new(reduction.outputs.clone()), at));
         } else {
             let times = self.requester.receipt_times.get(&lease);
             let trip = times.map(|it| LeaseTimes::new([it.granted, it.received, now], it.timeline));
             runs.send_update(reduction.thunk, &ran(reduction, at, trip));
             runs.record_attempt(reduction.thunk, &Ok(runs::outcome(reduction)));
         }
-        self.requester.recording.entry(reduction.thunk).or_default().writes += 1;
         self.requester.unrecorded.push(reduction.clone());
         self.record_next();
     }
@@ -280,6 +283,9 @@ impl LeasingLoop {
         // Another write may succeed, and one is enough.
         if recorded.is_err() && recording.writes > 0 {
             return;
+        }
+        if let (Some((outputs, by)), Ok(())) = (recording.remembered.take(), &recorded) {
+            self.requester.runs.record_reuse(thunk, &outputs, by);
         }
         let runs = std::mem::take(&mut recording.runs);
         if recording.writes == 0 {

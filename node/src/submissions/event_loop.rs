@@ -59,6 +59,8 @@ struct JobLoop<'a> {
     /// Start of the replica's clock. The replica gets no statuses before.
     began: Instant,
     replica: Replica,
+    /// Each keeper leaves a failure to the others only once, so that a job that fails everywhere ends.
+    may_resign: bool,
     /// Forces the graph on the leader, and copies the results of thunks on other keepers.
     driver: Option<Driver>,
     tally: Tally,
@@ -81,6 +83,7 @@ impl<'a> JobLoop<'a> {
             own,
             began: Instant::now() + silence.into(),
             replica: Replica::new(START, own, saved.group.clone(), saved.vote),
+            may_resign: !is_failing && saved.group.keepers.len() > 1,
             saved,
             driver: None,
             tally: Tally::default(),
@@ -235,7 +238,7 @@ impl<'a> JobLoop<'a> {
             }
         }));
         let store = self.submissions.parts.store.clone();
-        self.forcing.spawn(force(store, driver.clone(), self.tally.clone(), id));
+        self.forcing.spawn(force(store, driver.clone(), self.tally.clone(), id, self.may_resign));
         self.driver = Some(driver);
     }
 

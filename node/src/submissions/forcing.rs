@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{ThunkName, ValueName};
-use mesh_protocol::sched::force::ThunkEvent;
+use mesh_protocol::sched::force::{ForceError, ThunkEvent};
 use mesh_protocol::wire::submission::{Destination, SubmissionId, ThunkCounts};
 use mesh_sandbox::Exit;
 use mesh_store::Store;
@@ -69,12 +70,14 @@ impl TallyState {
     }
 }
 
-/// Forces all targets, and returns the name of the [`SubmissionResult`].
+/// Forces all targets, and returns the name of the [`SubmissionResult`]. With `may_resign`, a failure that another
+/// keeper might not have is an error, instead of a part of the result.
 pub(super) async fn force(
     store: Store,
     driver: Driver,
     tally: Tally,
     id: SubmissionId,
+    may_resign: bool,
 ) -> Result<ValueName, SubmissionError> {
     let submission = in_place(|| read_submission(&store, id))?;
     let mut demands = JoinSet::new();
@@ -95,6 +98,11 @@ pub(super) async fn force(
         match answer {
             Ok(object) => result.outputs[index] = Some(object),
             Err(error) if error.is_absence() && !destination.is_required() => {}
+            Err(
+                error @ ForceError { cause: FailureCause::DiskFull | FailureCause::Machine, .. },
+            ) if may_resign => {
+                return Err(error.into());
+            }
             Err(error) => {
                 let run = tally.failures.to_blame(&error).map(|(_, run)| run);
                 let failure = result.failure.get_or_insert_with(|| {

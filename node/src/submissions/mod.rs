@@ -25,6 +25,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::failover::{Group, Vote};
+use mesh_protocol::sched::force::ForceError;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::submission::{KeeperMessage, KeeperNote, SubmissionId, ThunkCounts};
 use mesh_store::{Store, StoreError};
@@ -60,6 +61,9 @@ pub enum SubmissionError {
     /// An object of the job cannot be fetched.
     #[error(transparent)]
     Fetch(#[from] FetchError),
+    /// This leader cannot force the graph.
+    #[error(transparent)]
+    Force(#[from] ForceError),
     /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),

@@ -330,7 +330,7 @@ impl Lexer<'_> {
         close.extend_from_slice(&self.bytes[open..open + delimiter_length]);
         close.push(b'"');
         let body = open + delimiter_length + 1;
-        let length = find(&self.bytes[body..], &close);
+        let length = memchr::memmem::find(&self.bytes[body..], &close);
         let Some(length) = length else {
             self.is_raw_unclosed = true;
             return;
@@ -387,7 +387,7 @@ impl Lexer<'_> {
             return;
         }
         let mut from = start;
-        while let Some(offset) = find(&self.bytes[from..end], b".inc") {
+        while let Some(offset) = memchr::memmem::find(&self.bytes[from..end], b".inc") {
             let begin = from + offset;
             self.assembler_file(begin, end);
             from = begin + 4;
@@ -666,11 +666,6 @@ pub(crate) fn is_word_char(c: char) -> bool {
 
 fn is_word_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$') || byte >= 0x80
-}
-
-/// Returns the position of `needle` in `haystack`.
-fn find(haystack: &[u8], needle: &[u8]) -> Option<usize> {
-    haystack.windows(needle.len()).position(|window| window == needle)
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 
 use super::{ForceContext, ForceFailure};
 use crate::commands::resolve::{self, InputCheck};
-use crate::commands::{devices, print_line};
+use crate::commands::{counted, devices, print_line};
 use crate::error::CliError;
 use crate::exit;
 
@@ -27,7 +27,7 @@ struct Line {
 /// Failures so far.
 #[derive(Default)]
 struct Tally {
-    failed: u64,
+    failed: usize,
     /// Smallest exit code, so that a failed step takes precedence over wrong data or an unsuitable machine.
     code: Option<u8>,
 }
@@ -41,8 +41,9 @@ impl Tally {
     fn result(&self) -> Result<(), CliError> {
         match (self.code, self.failed) {
             (None, _) => Ok(()),
-            (Some(code), 1) => Err(CliError::new(code, "1 thunk failed")),
-            (Some(code), count) => Err(CliError::new(code, format_args!("{count} thunks failed"))),
+            (Some(code), count) => {
+                Err(CliError::new(code, format_args!("no result for {}", counted(count, "line"))))
+            }
         }
     }
 }
@@ -122,9 +123,12 @@ fn take_thunk(
         return Err(wrong("the line exceeds the maximum size of a thunk".to_owned()));
     }
     let text = std::str::from_utf8(line).map_err(|_| wrong("the line is not UTF-8".to_owned()))?;
+    // The parser sees one line at a time, so it cannot count them.
     let (thunk, contents) =
-        Thunk::with_contents(text, &|wanted| devices::add_drivers(store, wanted))
-            .map_err(|error| wrong(error.to_string()))?;
+        Thunk::with_contents(text.trim_end(), &|wanted| devices::add_drivers(store, wanted))
+            .map_err(|error| {
+                wrong(error.to_string().replace(" at line 1 column ", " at column "))
+            })?;
     let (name, bytes) = thunk.encode().map_err(|error| wrong(error.to_string()))?;
     for content in contents.iter().chain([&bytes]) {
         store.put_bytes(content).map_err(CliError::from)?;

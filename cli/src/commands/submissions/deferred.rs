@@ -157,7 +157,7 @@ fn run(store: &Store, words: &[OsString], stage: &mut Stage) -> Result<u8, CliEr
             exit::USAGE,
             "of the commands of mesh, only xargs and test can be submitted",
         )
-        .hint("for a build: mesh infer -- make && mesh submit .")),
+        .hint("one command: mesh submit -i IN -o OUT -- CMD; a build: mesh infer -- make && mesh submit .")),
     }
 }
 

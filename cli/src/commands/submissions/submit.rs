@@ -86,6 +86,9 @@ fn command_targets(store: &Store, args: &SubmitArgs) -> Result<Targets, CliError
     let planned = run::plan(&args.declared, &args.command, store)?;
     let thunk = run::put(store, &planned, |note| stderr::write_line(format_args!("mesh: {note}")))?;
     run::hints(&planned, false);
+    if planned.outputs.is_empty() {
+        stderr::write_line("hint: without -o FILE, the job keeps only what the command prints");
+    }
     let targets = planned.thunk.spec().outputs.keys().map(|tag| {
         let destination = match planned.outputs.iter().find(|output| output.tag == *tag) {
             Some(output) => {

@@ -111,6 +111,7 @@ impl Run<'_> {
         }
         self.report.total = selected.iter().map(Vec::len).sum();
         if self.report.total == 0 && self.args.shard.is_none() {
+            stderr::write_line("mesh: no test was selected; `mesh test --list` shows their names");
             self.code =
                 self.suites.first().map_or(exit::SUCCESS, |it| it.suite.runner.empty_code());
         }

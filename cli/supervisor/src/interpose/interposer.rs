@@ -70,7 +70,7 @@ pub fn is_any(path: &Path, found: &Metadata) -> bool {
 
 /// Returns the position of the directory's path in [`PROGRAM`].
 fn room() -> Option<usize> {
-    let found = PROGRAM.windows(ROOM_MAGIC.len()).position(|bytes| bytes == ROOM_MAGIC)?;
+    let found = memchr::memmem::find(PROGRAM, &ROOM_MAGIC[..])?;
     Some(found + ROOM_MAGIC.len())
 }
 

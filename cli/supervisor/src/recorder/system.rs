@@ -417,9 +417,10 @@ pub(super) fn is_shell(program: &str) -> bool {
 
 /// Returns true if the text of a shell compares the times of two files.
 pub(super) fn has_comparison(text: &[u8]) -> bool {
-    text.windows(4).any(|word| {
-        matches!(word, [b' ' | b'\t' | b'\n' | b'=' | b'"' | b'\'', b'-', b'n' | b'o', b't'])
-    }) || matches!(text, b"-nt" | b"-ot")
+    let mut operators =
+        ["-nt", "-ot"].into_iter().flat_map(|operator| memchr::memmem::find_iter(text, operator));
+    operators.any(|at| matches!(text[..at], [.., b' ' | b'\t' | b'\n' | b'=' | b'"' | b'\'']))
+        || matches!(text, b"-nt" | b"-ot")
 }
 
 #[cfg(test)]

@@ -755,6 +755,10 @@ pub(super) fn name_of(pid: Pid) -> String {
 
 fn is_script_that_compares(script: &Path) -> bool {
     let mut text = Vec::new();
-    let read = |file: File| file.take(SCRIPT_BYTES_MAX).read_to_end(&mut text);
+    let read = |file: File| {
+        // A shell also opens its libraries and locales.
+        (&file).take(80).read_to_end(&mut text)?;
+        file.take(if text.contains(&0) { 0 } else { SCRIPT_BYTES_MAX }).read_to_end(&mut text)
+    };
     script.is_file() && File::open(script).and_then(read).is_ok() && system::has_comparison(&text)
 }

@@ -37,7 +37,10 @@ use crate::path::AbsPath;
 /// Error of reading a thunk from JSON.
 #[derive(Debug, Error)]
 pub enum JsonError {
-    /// The text is not JSON, or has another structure.
+    /// The value of this key is not JSON, or has another structure.
+    #[error("{0}")]
+    Key(#[from] serde_path_to_error::Error<serde_json::Error>),
+    /// The text is not one value of JSON.
     #[error("{0}")]
     Form(#[from] serde_json::Error),
     /// The structure is right, but the thunk breaks a rule.
@@ -305,7 +308,9 @@ impl Thunk {
         text: &str,
         add_drivers: AddDrivers<'_>,
     ) -> Result<(Self, Vec<Vec<u8>>), JsonError> {
-        let json: JsonThunk = serde_json::from_str(text)?;
+        let mut parser = serde_json::Deserializer::from_str(text);
+        let json: JsonThunk = serde_path_to_error::deserialize(&mut parser)?;
+        parser.end()?;
         let mut reader = Reader { contents: Vec::new(), add_drivers };
         let thunk = Self::from_form(json, &mut reader)?;
         Ok((thunk, reader.contents))

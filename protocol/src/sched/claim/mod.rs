@@ -359,10 +359,15 @@ impl Claims {
         effects: &mut Vec<Effect>,
     ) {
         let timeline = self.remove_job(job).map(|state| state.timeline(now)).unwrap_or_default();
-        let end = end.map_err(|Failure { class, reason }| LeaseFailure {
+        let end = end.map_err(|Failure { class, reason }| match class {
             // The requester would take it for its own disk.
-            class: if class == FailureClass::DiskFull { FailureClass::Machine } else { class },
-            reason: truncated(&reason),
+            FailureClass::DiskFull => LeaseFailure {
+                class: FailureClass::Machine,
+                reason: truncated(&format!(
+                    "the worker's disk is full; run `mesh gc` there: {reason}"
+                )),
+            },
+            _ => LeaseFailure { class, reason: truncated(&reason) },
         });
         let receipt = Receipt { lease: job.lease, end, objects, timeline };
         self.send(now, job.stream, FromWorker::Receipt(Box::new(receipt)), effects);

@@ -10,13 +10,19 @@ import sys
 if sys.path[:1] == [""]:
     del sys.path[0]
 
+import gc
 import json
 import os
 import pathlib
 import shutil
 import tempfile
 
+# All that the import creates stays in use.
+gc.disable()
 import pytest
+
+gc.freeze()
+gc.enable()
 
 # pytest redirects the standard streams.
 EVENTS = os.fdopen(os.dup(1), "w")
@@ -41,6 +47,14 @@ class Plugin:
 
 
 class Lister(Plugin):
+    @pytest.hookimpl(trylast=True)
+    def pytest_configure(self, config):
+        options = vars(config.option)
+        if options.get("cov_source") and options.get("cov_fail_under") and not options.get("no_cov"):
+            raise pytest.UsageError("no process of mesh test sees the whole coverage: add `-- --no-cov`")
+        if {"--co", "--collect-only", "--collectonly"}.intersection(sys.argv):
+            raise pytest.UsageError("instead of --collect-only, use mesh test --list")
+
     def pytest_collection_finish(self, session):
         shared = {owner for item in session.items for owner in fixture_owners(item)}
         previous = set()
@@ -59,13 +73,37 @@ def fixture_owners(item):
 
 
 class Reporter(Plugin):
-    def __init__(self, scratch, file, names):
+    def __init__(self, scratch, mark, files):
         super().__init__(scratch)
-        self.file, self.names, self.reports = file, names, []
+        self.mark, self.files, self.reports = mark, files, []
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_load_initial_conftests(self):
+        # The files share the loading of plugins. A conftest.py may start threads, or create files that it removes at exit.
+        self.file, self.names = self.fork_for_each_file()
         # pytest searches all directories named `test*` for a conftest.py. If it looked at the other files of that
         # name, this one would depend on them.
         self.patch, is_dir = pytest.MonkeyPatch(), pathlib.Path.is_dir
         self.patch.setattr(pathlib.Path, "is_dir", lambda path, **how: path.suffix != ".py" and is_dir(path, **how))
+        yield
+
+    def fork_for_each_file(self):
+        """Returns a file and its tests in each new process, one after the other. Ends this one."""
+        # Otherwise, the collector of each process would go through all objects, and so copy their memory.
+        gc.freeze()
+        for file in self.files.items():
+            os.path.exists(self.mark)
+            emit("file", None)
+            if not (child := os.fork()):
+                return file
+            if status := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]):
+                # mesh shows the failure, and runs the other files with another command.
+                break
+            shutil.rmtree(f"{self.scratch}/cache", ignore_errors=True)
+        shutil.rmtree(self.scratch, ignore_errors=True)
+        if status < 0:
+            os.kill(os.getpid(), -status)
+        os._exit(status)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection(self, session):
@@ -101,11 +139,12 @@ class Reporter(Plugin):
 
 
 def run_pytest(arguments, plugin, *more):
-    scratch = tempfile.mkdtemp(prefix="mesh-pytest-")
+    scratch, owner = tempfile.mkdtemp(prefix="mesh-pytest-"), os.getpid()
     try:
         return int(pytest.main([*arguments, "-q", "-o", f"cache_dir={scratch}/cache"], [plugin(scratch, *more)]))
     finally:
-        shutil.rmtree(scratch, ignore_errors=True)
+        if os.getpid() == owner:
+            shutil.rmtree(scratch, ignore_errors=True)
 
 
 def main(mark, count, *rest):
@@ -119,18 +158,7 @@ def main(mark, count, *rest):
     files = {}
     for file, name in zip(pairs[::2], pairs[1::2]):
         files.setdefault(file, set()).add(name)
-    for file, names in files.items():
-        os.path.exists(mark)
-        emit("file", None)
-        if not (child := os.fork()):
-            return run_pytest(arguments, Reporter, file, names)
-        status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
-        if status < 0:
-            os.kill(os.getpid(), -status)
-        if status:
-            # mesh shows the failure, and runs the other files with another command.
-            return status
-    return 0
+    return run_pytest(arguments, Reporter, mark, files)
 
 
 sys.exit(main(*sys.argv[1:]))
