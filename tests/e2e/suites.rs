@@ -149,6 +149,15 @@ fn a_red_suite_does_not_turn_green_by_itself() {
 }
 
 #[test]
+fn a_hook_in_another_directory_applies_to_all_tests() {
+    let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
+    project.edit("for d in a b; do mkdir -p two/$d; echo 'def test(): pass' > two/$d/test_$d.py; done; : > two/a/conftest.py");
+    assert_eq!(test(&project, &mesh, "-C two pytest").0.code, Some(0));
+    project.edit("echo 'def pytest_collection_modifyitems(items): [it.add_marker(\"skip\") for it in items]' > two/a/conftest.py");
+    assert_eq!(test(&project, &mesh, "-C two pytest").names("verdict", "skipped").len(), 2);
+}
+
+#[test]
 fn a_test_that_looks_for_a_device_runs_here() {
     let (project, members) = (Project::own("suites"), TestMesh::on_loopback(2));
     project.edit("seq -f ': %g' 8 > list; echo '! test -e /sys/class/net' >> list");

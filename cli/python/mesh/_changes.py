@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import abc
 import ast
+import contextlib
+import copy
 import functools
 import os
 import re
 import sys
 import types
+import warnings
 from typing import Any, Dict, Iterator, List, Mapping, Sequence, Set, Tuple
 
-from ._encoding import SCALARS, canonical
+from ._encoding import SCALARS, STAYS, canonical, parts_of
 from ._packages import is_local, parse
 from ._values import Error, File
 
@@ -52,10 +55,8 @@ class Scope:
         #: Names that are bound in any other way.
         self.bound: Set[str] = set()
         self.literals: Dict[str, Any] = {}
-        #: Names that come from installed modules.
-        self.installed: Set[str] = set()
-        #: Names whose values are computed from the place of the file.
-        self.located = {"__file__"}
+        #: Names that come from installed modules, with the module and the name there.
+        self.installed: Dict[str, Tuple[str, str]] = {}
         nodes = list(body)
         while nodes:
             node = nodes.pop()
@@ -70,10 +71,9 @@ class Scope:
             elif isinstance(node, ast.ExceptHandler) and node.name:
                 self.bound.add(node.name)
             elif isinstance(node, (ast.Import, ast.ImportFrom)):
-                names = {(alias.asname or alias.name).partition(".")[0] for alias in node.names}
-                self.bound |= names
-                if isinstance(node, ast.ImportFrom) and not node.level and not is_local(node.module or ""):
-                    self.installed |= names
+                self.bound.update((alias.asname or alias.name).partition(".")[0] for alias in node.names)
+                if isinstance(node, ast.ImportFrom) and node.module and not node.level and not is_local(node.module):
+                    self.installed.update({alias.asname or alias.name: (node.module, alias.name) for alias in node.names})
             nodes += ast.iter_child_nodes(node)
         for node in body:
             targets = node.targets if isinstance(node, ast.Assign) else [getattr(node, "target", None)]
@@ -83,8 +83,13 @@ class Scope:
                         self.literals[target.id] = ast.literal_eval(node.value)  # type: ignore[attr-defined]
                     except (ValueError, TypeError, AttributeError):
                         self.literals.pop(target.id, None)
-                        if any(getattr(part, "id", None) in self.located for part in ast.walk(node)):
-                            self.located.add(target.id)
+
+    def is_installed(self, variable: str, value: Any) -> bool:
+        """Returns whether a variable still has the value that it got from an installed module."""
+        if variable not in self.bound:
+            return "*" in self.installed
+        module, name = self.installed.get(variable, ("", ""))
+        return getattr(sys.modules.get(module), name, self) is value
 
 
 @functools.lru_cache(maxsize=4096)
@@ -121,6 +126,9 @@ def is_of_program(value: Any) -> bool:
     return (value if isinstance(value, type) else type(value)).__module__ == "__main__"
 
 
+#: Types of attributes that count in a class to which something else than its source may add some.
+SIMPLE = SCALARS | {dict, list, set, tuple}
+
 #: Packages whose objects are declarations, or belong to their process.
 NO_DATA = frozenset({"__future__", "_io", "logging", "mesh", "os", "typing", "typing_extensions"})
 
@@ -134,13 +142,30 @@ def is_data(value: Any) -> bool:
     if isinstance(value, types.ModuleType) or origin.partition(".")[0] in NO_DATA and not isinstance(value, File):
         return False
     if isinstance(value, (type, types.FunctionType)):
-        # Another name of a definition, as in `activation = math.sin`.
-        return getattr(sys.modules.get(value.__module__), value.__name__, None) is value
-    if hasattr(type(value), "__get__") or callable(value) and origin not in ("builtins", "functools") and not is_local(origin):
-        return False
+        # A closure, or another name of a definition, as in `activation = math.sin`.
+        is_closure = isinstance(value, types.FunctionType) and is_local(value.__globals__.get("__name__", "mesh"))
+        return is_closure or getattr(sys.modules.get(value.__module__), value.__name__, None) is value
+    is_application = callable(value) and origin not in ("builtins", "functools", "numpy") and not is_local(origin)
+    return not is_application and not hasattr(type(value), "__get__")
+
+
+def portable(value: Any, label: str, depth: int = 4) -> Any:
+    """Returns a value, or a copy with `STAYS` in place of secrets and of parts that cannot travel."""
     content = canonical(value)
-    secrets = (os.fsencode(text) for name, text in os.environ.items() if len(text) >= 8 and SECRET.search(name))
-    return content is not None and not any(secret in content for secret in secrets)
+    secrets = {name: os.fsencode(text) for name, text in os.environ.items() if SECRET.search(name) and len(text) >= 8}
+    found = [name for name, secret in secrets.items() if secret in (content or b"")]
+    if content is not None and not found:
+        return value
+    if depth and (isinstance(value, (dict, types.SimpleNamespace)) or is_local(type(value).__module__)):
+        with contextlib.suppress(Exception):
+            reduced = copy.copy(value)
+            parts = parts_of(reduced)
+            if parts is not parts_of(value):
+                parts.update({key: portable(part, label, depth - 1) for key, part in parts.items()})
+                return portable(reduced, label, 0)
+    if found:
+        warnings.warn(f"mesh does not send the part of {label} that contains the variable {found[0]}")
+    return STAYS
 
 
 def changes(name: str, path: str) -> Dict[str, Any]:
@@ -155,6 +180,8 @@ def changes(name: str, path: str) -> Dict[str, Any]:
     check_unchanged(name, path)
     scope, codes = _source(path, _imported[name][1])
     found: Dict[str, Any] = {}
+    computed: Set[str] = set()
+    functions: Dict[str, types.FunctionType] = {}
 
     def is_original(value: Any, nodes: Sequence[Any]) -> bool:
         if isinstance(value, (classmethod, staticmethod)):
@@ -190,14 +217,16 @@ def changes(name: str, path: str) -> Dict[str, Any]:
                     found[prefix + full_name] = value
             elif not {variable, "*"} & scope.bound and not variable.startswith("__"):
                 is_submodule = holder is module and f"{name}.{variable}" in sys.modules
-                if not is_submodule and (is_plain or variable[0] != "_" and type(value) in SCALARS):
+                if not is_submodule and (is_plain or variable[0] != "_" and type(value) in SIMPLE):
                     found[prefix + full_name] = value
-            elif not variable.startswith("__") and (is_plain or type(value) in SCALARS):
-                is_installed = (variable if variable in scope.bound else "*") in scope.installed
-                is_place = variable in scope.located and isinstance(value, (str, os.PathLike))
-                is_definition = isinstance(value, (type, types.FunctionType)) and value.__name__ == variable
-                if not (is_installed or is_place or is_definition) and is_data(value):
+            elif not variable.startswith("__") and (is_plain or type(value) in SIMPLE):
+                is_place = isinstance(value, (str, os.PathLike)) and len(str(value)) > 1 and f"{path}/".startswith(f"{value}/")
+                is_definition = isinstance(value, (type, types.FunctionType)) and value.__qualname__ == variable
+                if not (scope.is_installed(variable, value) or is_place or is_definition) and is_data(value):
+                    computed.add(prefix + full_name)
                     found[prefix + full_name] = value
+            if nodes and isinstance(value, types.FunctionType) and prefix + full_name not in found:
+                functions[prefix + full_name] = value
             if len(nodes) == 1 and isinstance(nodes[0], ast.ClassDef) and isinstance(value, type):
                 if prefix + full_name not in found and variable not in scope.bound and value.__module__ == name:
                     # Decorators and metaclasses add attributes of their own.
@@ -205,4 +234,16 @@ def changes(name: str, path: str) -> Dict[str, Any]:
                     add(class_scope(nodes[0]), vars(value), f"{prefix}{full_name}.", value, is_simple)
 
     add(scope, vars(module), "", module, True)
-    return dict(sorted(found.items()))
+    shared = {id(value) for value in found.values() if type(value) not in SCALARS}
+    for variable, function in functions.items():
+        if shared.intersection(map(id, function.__defaults__ or ())):
+            found[f"{variable}.__defaults__"] = function.__defaults__
+            computed.add(f"{variable}.__defaults__")
+        if shared.intersection(map(id, (function.__kwdefaults__ or {}).values())):
+            found[f"{variable}.__kwdefaults__"] = function.__kwdefaults__
+            computed.add(f"{variable}.__kwdefaults__")
+    for variable, value in found.items():
+        # If the program has set something that cannot travel, the encoder says so.
+        if variable in computed or canonical(value) is not None:
+            found[variable] = portable(value, f"{name}.{variable}")
+    return {variable: value for variable, value in sorted(found.items()) if value is not STAYS}

@@ -29,6 +29,9 @@ SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 #: Objects of the module `dataclasses` that code compares by identity.
 SINGLETONS = ("MISSING", "KW_ONLY", "_HAS_DEFAULT_FACTORY")
 
+#: Stands for a part of a module's variable that does not travel.
+STAYS = "\0mesh: as the module has it"
+
 #: Types that no module contains before Python 3.10.
 _NAMELESS = {type(None): None, type(Ellipsis): Ellipsis, type(NotImplemented): NotImplemented}
 
@@ -66,6 +69,31 @@ def canonical(item: Any) -> Optional[bytes]:
         return dumps(Encoder(policy).encode(item))
     except Exception:
         return None
+
+
+def parts_of(item: Any) -> Dict[Any, Any]:
+    """Returns the entries of a dictionary, or the attributes of another object."""
+    return item if isinstance(item, dict) else getattr(item, "__dict__", {})
+
+
+def reconciled(new: Any, old: Any, copies: Set[int]) -> Any:
+    """Returns a decoded value with the parts of an old one where they are equal, because other objects may refer to
+    these. Changes only the objects in `copies`, and removes them from there."""
+    content = canonical(new)
+    if content is not None and content in (dumps(STAYS), canonical(old)):
+        return old
+    is_alike = type(new) is type(old)
+    if type(new) is tuple and is_alike:
+        return (*(reconciled(*pair, copies) for pair in zip(new, old)), *new[len(old) :])
+    if id(new) in copies and not isinstance(new, type) and not hasattr(type(new), "__members__"):
+        copies.remove(id(new))
+        if type(new) is list and is_alike:
+            new[:] = reconciled(tuple(new), tuple(old), copies)
+        parts, earlier = parts_of(new), parts_of(old) if is_alike else {}
+        for key, part in list(parts.items()):
+            if type(part) not in SCALARS or part == STAYS:
+                parts[key] = reconciled(part, earlier.get(key), copies)
+    return new
 
 
 class Policy:

@@ -223,7 +223,7 @@ def main() -> None:
     sys.meta_path.append(missing)
     # As functions from __main__ do not belong to this program.
     from mesh import _values
-    from mesh._encoding import Decoder, Encoder, Policy, canonical, dumps
+    from mesh._encoding import Decoder, Encoder, Policy, dumps, reconciled
 
     for module in ("mesh._calls", "mesh._commands"):
         sys.modules[module] = refusing(module)
@@ -246,15 +246,16 @@ def main() -> None:
     try:
         with open(FUNCTION, "rb") as source:
             changes, first, function, *_ = decoder.decode(pickle.load(source))
+        copies = set(map(id, decoder.objects))
         for path, value in changes:
             module, _, names = path.partition(":")
             *above, name = names.split(".")
             place = importlib.import_module(module)
             for part in above:
                 place = getattr(place, part)
-            # Other objects may refer to the old value, as the default of an argument does.
-            content = canonical(value)
-            if name not in vars(place) or content is None or content != canonical(vars(place)[name]):
+            old = getattr(place, name) if isinstance(place, types.FunctionType) else vars(place).get(name, place)
+            value = reconciled(value, old, copies)
+            if value is not old:
                 setattr(place, name, value)
         for item in decoder.objects:
             # There pickle looks for it, and so `multiprocessing` does.

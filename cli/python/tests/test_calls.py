@@ -258,7 +258,11 @@ SIZE, table, options, turn = 2 * 5, dict(a=1), types.SimpleNamespace(k=1), math.
 MODE, KEY = os.environ.get("MODE"), os.environ.get("API_KEY")
 ABSENT, lock, log = object(), threading.Lock(), logging.getLogger(__name__)
 HERE = os.path.dirname(__file__)
-def state(given=ABSENT): return SIZE, table["a"], options.k, turn(0), MODE, KEY, given is ABSENT, os.path.isdir(HERE)
+login = {}
+login["key"], table["b"], options.lock = KEY, ABSENT, lock
+def state(given=ABSENT, table=table):
+    is_whole = given is ABSENT is table["b"] and options.lock is lock
+    return SIZE, table["a"], options.k, turn(0), MODE, KEY or login["key"], is_whole, os.path.isdir(HERE)
 """
 
 
@@ -271,7 +275,8 @@ def test_a_module_keeps_computed_values_except_secrets(tmp_path, monkeypatch):
     for number, turn in (2, module.math.cos), (3, json.dumps):
         module.SIZE = module.table["a"] = module.options.k = number
         module.turn = turn
-        assert next(mesh.map(lambda _: module.state(), [0])) == (*[number] * 3, turn(0), "fast", None, True, True)
+        with pytest.warns(match="contains the variable API_KEY"):
+            assert next(mesh.map(lambda _: module.state(), [0])) == (*[number] * 3, turn(0), "fast", None, True, True)
 
 
 def test_decorated_functions_can_call_themselves():

@@ -76,7 +76,7 @@ def test_each_frame_keeps_its_time_and_its_shape(clip, ffmpeg, tmp_path, monkeyp
     monkeypatch.chdir(tmp_path)
     main = runpy.run_path(str(EXAMPLES / "video/encode.py"))["main"]
     for before, after in [
-        ([], ["-c:v", "mpeg2video", "-bf", "2"]),
+        ([], ["-x264-params", "open-gop=1:keyint=10:b-adapt=0"]),
         ([], ["-vf", "select='lt(n,30)+not(mod(n,10))'", "-fps_mode", "vfr", "-g", "5"]),
         (["-display_rotation", "90"], ["-c", "copy"]),
     ]:

@@ -22,11 +22,14 @@ FFMPEG = [os.environ.get("FFMPEG", "ffmpeg"), "-nostdin", "-loglevel", "error", 
 #: Options with which ffmpeg neither drops nor repeats frames, nor rounds their times.
 EVERY_FRAME = ["-fps_mode", "passthrough", "-enc_time_base", "1:1000"]
 
+#: Time of a packet in a format that has only a frame rate.
+NO_TIME = -(2**63)
+
 #: Commands that encode the piece {} as {.}.out. With one thread, the result does not depend on the number of cores.
 DECODER = f"{shlex.join(FFMPEG)} -threads 1 -i {{}}"
 ENCODERS = {
     "x264": f"{DECODER} {shlex.join(EVERY_FRAME)} -c:v libx264 -preset veryfast -threads 1 -bitexact -f matroska {{.}}.out",
-    "vpxenc": f"{DECODER} -fps_mode passthrough -f yuv4mpegpipe - | vpxenc --quiet --ivf --codec=vp8 --passes=1"
+    "vpxenc": f"{DECODER} -fps_mode passthrough -pix_fmt yuv420p -f yuv4mpegpipe - | vpxenc --quiet --ivf --codec=vp8 --passes=1"
     " --good --cpu-used=5 --threads=1 --end-usage=q --cq-level=20 --target-bitrate=100000 -o {.}.out -",
 }
 
@@ -48,15 +51,17 @@ class Video:
         edges = [width * (wide or high), height * high]
         self.aspect = "{}:{}".format(*edges[:: -1 if turn and turn[1] == "90" else 1])
         #: False if a frame is shown before the key frame that precedes it: it needs an earlier one, or players skip it.
-        self.can_be_cut = not turn
+        self.can_be_cut = not turn and bool(re.search(r"#codec_id 0: (av1|h264|hevc|vp8|vp9)\n", text))
         times, key = [], 0
         for line in re.findall(r"(?m)^0,.*", text):
             times.append(int(line.split(",")[2]))
             self.can_be_cut &= times[-1] >= key
             key = key if "F=" in line else times[-1]
-        times = sorted(time for time in times if time >= 0)
+        lacks_times = NO_TIME in times
+        # A video that was cut off may lack some of its last frames.
+        times = sorted(time for time in times if time >= 0)[:-4]
         steps = [later - time for time, later in zip(times, times[1:])]
-        self.has_constant_rate = not steps or max(steps) < 1.5 * min(steps)
+        self.has_constant_rate = lacks_times or not steps or max(steps) < 1.5 * min(steps)
 
 
 def cut(source, frames, place):

@@ -587,7 +587,7 @@ fn assembler_words(call: &mut Invocation, words: &str) -> PlanResult<()> {
     while let Some(word) = words.next() {
         match word {
             "-I" => call.bracket.extend(words.next().map(str::to_owned)),
-            "--defsym" => drop(words.next()),
+            "--defsym" | "-fdebug-compilation-dir" => drop(words.next()),
             word if word.starts_with("-I") => call.bracket.push(word[2..].to_owned()),
             word if assembler::is_harmless(word) => {}
             word => return Err(LocalReason::Option(format!("-Wa,{word}")).into()),

@@ -89,6 +89,13 @@ fn options_request_additional_outputs() {
 }
 
 #[test]
+fn the_options_of_chromium_name_no_inputs() {
+    let options =
+        "-Wa,--crel,-fdebug-compilation-dir,. -fcrash-diagnostics-dir=../r -fmodule-name=//a:b";
+    assert_eq!(parsed(&format!("{options} -c a.c")).sources.len(), 1);
+}
+
+#[test]
 fn a_syntax_check_writes_only_dependencies() {
     for line in ["-fsyntax-only a.c", "-fsyntax-only -c a.c", "-fsyntax-only -MD a.c"] {
         let call = parsed(line);

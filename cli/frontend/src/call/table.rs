@@ -157,7 +157,7 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-pipe", Exact, M::Plain),
     ("-pass-exit-codes", Exact, M::Plain),
     ("-Qunused-arguments", Exact, M::Plain),
-    ("-no-canonical-prefixes", Exact, M::Plain),
+    ("-no-canonical-prefixes", Exact, M::Search),
     ("-H", Exact, M::Plain),
     // Questions.
     ("-v", Exact, M::Question),

@@ -63,11 +63,14 @@ impl Record {
         Ok(record)
     }
 
-    /// Replaces the list of tests, and forgets those that no longer exist.
+    /// Replaces the list of tests, and forgets those that no longer exist, or need other files.
     pub(super) fn set_tests(&mut self, mut tests: Vec<Test>) {
         let mut names = BTreeSet::new();
         tests.retain(|test| names.insert(test.name.clone()));
-        self.runs.retain(|name, _| names.contains(name));
+        let old = BTreeSet::from_iter(self.tests.iter().map(|test| (&test.name, &test.file)));
+        let same = tests.iter().filter(|test| old.contains(&(&test.name, &test.file)));
+        let same = BTreeSet::from_iter(same.map(|test| &test.name));
+        self.runs.retain(|name, _| same.contains(name));
         self.tests = tests;
     }
 

@@ -21,7 +21,7 @@ use crate::exit;
 #[serde(default)]
 pub(super) struct Test {
     pub(super) name: String,
-    /// The file that has to be loaded for it, if a suite has several. Tests of one file stay in their order.
+    /// What has to be loaded for it, if a suite has several files. Tests of one file stay in their order.
     pub(super) file: Option<String>,
     /// It shares a fixture with the previous test, so that they only run together.
     pub(super) is_tied: bool,

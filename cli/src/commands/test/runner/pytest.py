@@ -1,7 +1,8 @@
 """Lists or runs tests for `mesh test`: python -c THIS MARK COUNT [FILE NAME]… ARGUMENT…
 
 With a COUNT of 0, lists the tests. Otherwise, each file runs in a copy of this process, so that its tests depend only
-on the modules that they import themselves. Events are lines of JSON after a record separator (RFC 7464).
+on the modules that they import themselves. Events are lines of JSON after a record separator (RFC 7464). Further
+lines of a FILE are other directories whose conftest.py it needs.
 """
 
 import sys
@@ -54,13 +55,20 @@ class Lister(Plugin):
             raise pytest.UsageError("no process of mesh test sees the whole coverage: add `-- --no-cov`")
         if {"--co", "--collect-only", "--collectonly"}.intersection(sys.argv):
             raise pytest.UsageError("instead of --collect-only, use mesh test --list")
+        if any(word.startswith(("--junitxml", "--junit-xml")) for word in sys.argv):
+            raise pytest.UsageError("instead of --junitxml, use mesh test --junit FILE")
 
     def pytest_collection_finish(self, session):
         shared = {owner for item in session.items for owner in fixture_owners(item)}
+        # With these hooks, a conftest.py also affects the tests of other directories.
+        hooks = (getattr(session.config.hook, f"pytest_{name}") for name in ("collection_modifyitems", "configure"))
+        plugins = {pathlib.Path(hook.plugin_name) for caller in hooks for hook in caller.get_hookimpls()}
+        places = sorted(plugin.parent for plugin in plugins if plugin.name == "conftest.py")
         previous = set()
         for item in session.items:
             owners = shared.intersection(item.listchain())
-            emit("test", {"name": item.nodeid, "file": str(item.path), "is_tied": bool(owners & previous)})
+            file = "\n".join(map(str, [item.path, *(place for place in places if place not in item.path.parents)]))
+            emit("test", {"name": item.nodeid, "file": file, "is_tied": bool(owners & previous)})
             previous = owners
 
 
@@ -78,14 +86,18 @@ class Reporter(Plugin):
         self.mark, self.files, self.reports = mark, files, []
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
-    def pytest_load_initial_conftests(self):
+    def pytest_load_initial_conftests(self, early_config):
         # The files share the loading of plugins. A conftest.py may start threads, or create files that it removes at exit.
-        self.file, self.names = self.fork_for_each_file()
+        file, self.names = self.fork_for_each_file()
+        self.file, *places = file.split("\n")
         # pytest searches all directories named `test*` for a conftest.py. If it looked at the other files of that
         # name, this one would depend on them.
         self.patch, is_dir = pytest.MonkeyPatch(), pathlib.Path.is_dir
         self.patch.setattr(pathlib.Path, "is_dir", lambda path, **how: path.suffix != ".py" and is_dir(path, **how))
         yield
+        if places:
+            early_config.known_args_namespace.file_or_dir = places
+            early_config.pytest_load_initial_conftests(early_config)
 
     def fork_for_each_file(self):
         """Returns a file and its tests in each new process, one after the other. Ends this one."""
