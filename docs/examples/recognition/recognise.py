@@ -19,8 +19,8 @@ from PIL import Image, ImageOps
 import mesh
 
 
-#: Number of photos in one call, which loads the model once.
-BATCH = 64
+#: Number of photos in one call, which loads the model once. With ResNet-18, its start is then a tenth of its time.
+BATCH = 128
 
 #: Probability from which an object counts as detected.
 CERTAIN = 0.9
