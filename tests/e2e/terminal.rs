@@ -172,7 +172,7 @@ fn a_terminal_shows_running_thunks_and_then_a_summary() {
         closing.starts_with("mesh: 2 thunks, 1 run, 0 reused, 1 failed, 0 local, "),
         "{closing}"
     );
-    assert!(error.starts_with("mesh: 1 "), "{error}");
+    assert_eq!(error, "mesh: no result for 1 line");
     assert!(terminal.raw.contains("\x1b[1m[") && terminal.raw.contains("\x1b[J"));
 }
 
