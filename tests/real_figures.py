@@ -65,6 +65,7 @@ REQUESTER = {
     "sent to them": lambda it: mebibytes(sum(peer["bytes_in"] for peer in it.report("members")["peers"])),
     "peak memory": lambda it: mebibytes(it.first_report()["memory_peak_bytes"]),
     "thunks planned per second": lambda it: 1000 * it.report("warm")["thunks"] // max(it.report("warm")["infer_ms"], 1),
+    "`mesh infer`, then `mesh force`": lambda it: f"{it.times('infer')[0]:.1f} s, {it.times('force')[0]:.2f} s",
 }
 
 

@@ -153,6 +153,39 @@ fn copies_share_debug_information_of_assemblers_with_map_paths() {
     }
 }
 
+#[test]
+fn copies_share_link_time_optimisation_with_map_paths() {
+    const MAKEFILE: &str = "all:
+	$(CC) -O2 -g -flto -Werror -c $(CURDIR)/src/named.c
+	$(CC) -O2 -g -flto -Werror -DPLACE='\"$(CURDIR)\"' -c src/string.c
+	cd src && $(CC) -O2 -g -flto -Werror -c main.c
+	$(CC) -O2 -g -flto -Werror src/main.o named.o -o named && ./named
+	$(CC) -O2 -g -flto -Werror src/main.o string.o -o string && ./string
+	! grep -l -e mesh-common-root -e $(CURDIR) named
+";
+    let files = [
+        ("Makefile", MAKEFILE),
+        ("src/named.c", "const char *text = __FILE__;\n"),
+        ("src/string.c", "const char *text = PLACE;\n"),
+        (
+            "src/main.c",
+            "#include <stdio.h>\nextern const char *text;\nint main() { puts(text); }\n",
+        ),
+    ];
+    for compiler in ["gcc", "clang"].into_iter().filter(|compiler| is_installed(compiler)) {
+        let mesh = MeshHome::new();
+        for (place, executed) in [("first", 5), ("a/second-with-a-longer-path", 2)] {
+            let mut project = Project::made(files).in_place(place);
+            project.mesh_option("--root=.");
+            project.mesh_option("--map-paths");
+            let built = project.build(With::Lazy(&mesh), &format!("make -s CC={compiler}")).ok();
+            let printed = format!("./src/named.c\n{}\n", project.directory().display());
+            assert_eq!(built.finished.stdout, printed);
+            assert_eq!(built.report().executed, executed, "{compiler}: {}", built.report().json);
+        }
+    }
+}
+
 /// Calls whose result depends on the path of the project in a way that is easily missed.
 const PITFALLS: &[&str] = &[
     "gcc -MMD -c $PWD/bad.c -o bad.o",

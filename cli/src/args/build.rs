@@ -77,6 +77,9 @@ pub(crate) struct BuildArgs {
 pub(crate) struct InferArgs {
     #[command(flatten)]
     pub(crate) start: StartArgs,
+    /// Root directory of the project, as for `mesh build` (default: that of version control)
+    #[arg(long, value_name = "DIR")]
+    pub(crate) root: Option<PathBuf>,
     /// Print only errors, and the output of the build
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) quiet: Option<bool>,

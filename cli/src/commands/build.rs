@@ -1,7 +1,7 @@
 //! `mesh make`, `mesh build`, `mesh infer`
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh_node::control::PeerStatus;
@@ -58,11 +58,7 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     settings.watch.value.extend_from_slice(&args.watch);
     let default = options(args.command.clone(), &settings)?;
     let mode = if targets.is_some() { ExecutionMode::OnUse } else { default.mode };
-    let root = args.root.clone().or(default.root);
-    if let Some(root) = root.as_ref().filter(|root| !root.is_dir()) {
-        let text = format!("the root {} is not a directory", root.display());
-        return Err(CliError::new(exit::USAGE, text).hint("name the root directory of the project"));
-    }
+    let root = checked_root(args.root.clone().or(default.root))?;
     let options = BuildOptions { targets: targets.cloned(), mode, root, ..default };
     let records = Records { report: args.report.as_deref(), trace: args.trace.as_deref() };
     run(&options, records, verbosity(&settings))
@@ -71,8 +67,17 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
 pub(crate) fn infer(args: &InferArgs) -> Result<u8, CliError> {
     let settings = BuildSettings::of(&Config::of_home()?, args.into());
     let default = options(args.command.clone(), &settings)?;
-    let options = BuildOptions { targets: Some(Vec::new()), mode: ExecutionMode::OnUse, ..default };
+    let (mode, root) = (ExecutionMode::OnUse, checked_root(args.root.clone().or(default.root))?);
+    let options = BuildOptions { targets: Some(Vec::new()), mode, root, ..default };
     run(&options, Records::default(), verbosity(&settings))
+}
+
+fn checked_root(root: Option<PathBuf>) -> Result<Option<PathBuf>, CliError> {
+    if let Some(root) = root.as_ref().filter(|root| !root.is_dir()) {
+        let text = format!("the root {} is not a directory", root.display());
+        return Err(CliError::new(exit::USAGE, text).hint("name the root directory of the project"));
+    }
+    Ok(root)
 }
 
 /// Answers the calls of [`tool_call`].

@@ -48,6 +48,9 @@ pub(crate) enum Found {
     Dependence(String),
     /// The output contains it if the source uses `__FILE__`.
     FileName,
+    /// The output is intermediate code that names its sources. These names reach a program only as
+    /// debug information.
+    IntermediateCode,
 }
 
 /// Returns the option or property because of which the output depends on the path of the project.
@@ -60,10 +63,15 @@ pub(crate) fn path_dependence(
 ) -> Found {
     let is_mapped = |options: &[&str]| is_mapped(words, options, relocation);
     let is_recording = |word: &&String| RECORDING.iter().any(|name| word.starts_with(name));
+    let is_mapped_everywhere = || {
+        let sanitizes = words.iter().any(|word| word.starts_with("-fsanitize"));
+        is_mapped(DEBUG_MAPS) && is_mapped(MACRO_MAPS) && !sanitizes
+    };
     let recording = words.iter().find(is_recording).cloned();
     let recording = match call {
         _ if debugs(call, words) && !is_mapped(DEBUG_MAPS) => Some("-g".to_owned()),
-        _ if call.link_time => Some("-flto".to_owned()),
+        // Intermediate code is compressed, so that no search would find the path in it.
+        _ if call.link_time && !is_mapped_everywhere() => Some("-flto".to_owned()),
         _ if call.coverage_notes => Some("--coverage".to_owned()),
         _ if call.precompiles && words.iter().any(|it| relocation.is_in(it)) => {
             Some("a precompiled header".to_owned())
@@ -72,6 +80,9 @@ pub(crate) fn path_dependence(
     };
     if let Some(reason) = recording {
         return Found::Dependence(reason);
+    }
+    if call.link_time {
+        return Found::IntermediateCode;
     }
     // `-M` breaks lines by their length.
     let writes_paths = (call.mode == Mode::Preprocess || call.prints())
@@ -185,6 +196,9 @@ mod tests {
             ("-g -ffile-prefix-map=/home/p=. -c a.c", none, Found::Nothing),
             ("-g -ffile-prefix-map=/home/p/src=. -c a.c", none, yes("-g")),
             ("-flto -c a.c", none, yes("-flto")),
+            ("-flto -ffile-prefix-map=/home/p=. -c a.c", none, Found::IntermediateCode),
+            ("-flto -fdebug-prefix-map=/home/p=. -c a.c", none, yes("-flto")),
+            ("-flto -fsanitize=undefined -ffile-prefix-map=/home/p=. -c a.c", none, yes("-flto")),
             ("--coverage -c a.c", none, yes("--coverage")),
             ("-fprofile-generate -c a.c", none, yes("-fprofile-generate")),
             ("-DDATA=\"/home/p/data\" -c a.c", none, yes("-DDATA=\"/home/p/data\"")),

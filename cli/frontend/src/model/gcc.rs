@@ -70,7 +70,7 @@ pub(super) fn plan(
     let given = words.len();
     let SpelledOut { mut words, specs } =
         native::spell_out(&context.prober(), &compiler, &words, &call)?;
-    if !call.sources.is_empty() {
+    if !call.sources.is_empty() || call.link_time {
         // Options of the call come later, and take precedence.
         words.splice(..0, context.path_maps());
     }
@@ -111,6 +111,11 @@ pub(super) fn plan(
         match location::path_dependence(&call, &words, context.file_name_uses, relocation) {
             Found::Nothing => {}
             Found::Dependence(reason) => context.depend_on_path(PathDependence::Yes(reason)),
+            Found::IntermediateCode => context.depend_on_path(match call.mode {
+                _ if !context.maps_paths() => PathDependence::Yes("-flto".to_owned()),
+                Mode::Object => PathDependence::DebugInformation,
+                _ => PathDependence::No,
+            }),
             Found::FileName if context.call.input.is_some() => {
                 context.depend_on_path(PathDependence::Yes("__FILE__".to_owned()));
             }

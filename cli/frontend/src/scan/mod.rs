@@ -18,7 +18,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use foldhash::{HashMap, HashSet};
+use foldhash::{HashMap, HashSet, HashSetExt as _};
 use mesh_protocol::name::ValueName;
 use mesh_protocol::thunk::Source;
 
@@ -36,6 +36,9 @@ const COMPILERS_OWN: &[&str] = &["/include/c++/", "/lib/gcc/", "/lib/clang/"];
 
 /// Name of the text that is in no file.
 const GIVEN: &str = "the command line or standard input";
+
+/// Number of files that a typical translation unit reaches.
+const USUAL_FILES: usize = 384;
 
 /// Search path for headers. It contains only existing directories, each once.
 #[derive(Debug, Clone, Default)]
@@ -141,13 +144,13 @@ impl<'s, 'a> Scan<'s, 'a> {
             search,
             given,
             waiting: Vec::new(),
-            reached: HashSet::default(),
+            reached: HashSet::with_capacity(USUAL_FILES),
             looked_up: HashMap::default(),
             computed: Vec::new(),
             computed_assembler: None,
             tested_files: HashSet::default(),
             has_include_macros: HashSet::default(),
-            files: Vec::new(),
+            files: Vec::with_capacity(USUAL_FILES),
             clock_allowed,
             merged: Merged::None,
             is_compiler_asked: context_asks,

@@ -32,18 +32,17 @@ impl StoreFiles {
 
     /// Returns the content of the file at `path`, which has this metadata.
     pub fn source_of(&self, path: &Path, metadata: &Metadata) -> io::Result<FileSource> {
-        let stamp = FileStamp::of(metadata);
-        let name = match self.known(&stamp) {
-            Some(name) => name,
-            None => self.name(path, &stamp)?,
-        };
-        let executable = metadata.permissions().mode() & 0o111 != 0;
-        Ok(FileSource { source: Source::Value(name), executable })
+        match self.known(metadata) {
+            Some(known) => Ok(known),
+            None => Ok(file_source(self.name(path, &FileStamp::of(metadata))?, metadata)),
+        }
     }
 
-    fn known(&self, stamp: &FileStamp) -> Option<ValueName> {
+    /// Returns the content of the file with this metadata, if it is in the cache.
+    pub fn known(&self, metadata: &Metadata) -> Option<FileSource> {
         let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
-        names.get(&stamp.inode()).filter(|(known, _)| known == stamp).map(|(_, name)| *name)
+        let (stamp, name) = names.get(&Inode::of(metadata))?;
+        (*stamp == FileStamp::of(metadata)).then(|| file_source(*name, metadata))
     }
 
     fn name(&self, path: &Path, stamp: &FileStamp) -> io::Result<ValueName> {
@@ -104,6 +103,11 @@ impl Files for StoreFiles {
     fn thunk(&self, name: ThunkName) -> Option<Thunk> {
         self.store.read_thunk(name).ok()
     }
+}
+
+fn file_source(name: ValueName, metadata: &Metadata) -> FileSource {
+    let executable = metadata.permissions().mode() & 0o111 != 0;
+    FileSource { source: Source::Value(name), executable }
 }
 
 /// Returns the metadata of the regular file at `path`, or `None` if there is none. Follows links.

@@ -106,7 +106,7 @@ pub(crate) fn receive_request(socket: &UnixStream) -> io::Result<Option<(Request
     if read.bytes < head.len() {
         return Err(malformed("the request ends early"));
     }
-    Ok(Some((read_request(&mut &*socket, &head)?, streams)))
+    Ok(Some((read_request(&mut io::BufReader::new(socket), &head)?, streams)))
 }
 
 fn read_request(socket: &mut dyn Read, head: &[u8; REQUEST_HEAD]) -> io::Result<Request> {

@@ -32,7 +32,9 @@ impl BuildFiles {
         if let Some(output) = self.placeholders.output(Inode::of(metadata)) {
             return Ok(Some(output));
         }
-        if metadata.len() > BYTES_MAX || metadata.len() < BYTES_MIN {
+        // Dozens of system headers have the size of a placeholder.
+        let has_size = (BYTES_MIN..=BYTES_MAX).contains(&metadata.len());
+        if !has_size || self.stored.known(metadata).is_some() {
             return Ok(None);
         }
         read(path)

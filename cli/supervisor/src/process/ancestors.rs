@@ -37,7 +37,7 @@ pub(crate) fn shell_of_recipe(caller: Pid) -> Option<Pid> {
 
 /// Returns the parent of a process (proc(5), `stat`).
 pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    let status = super::read_proc(pid, "stat")?;
     // The name is in parentheses and may contain any character.
     let (_, rest) = status.rsplit_once(')')?;
     rest.split_whitespace().nth(1)?.parse().ok()
@@ -51,7 +51,7 @@ pub(crate) fn process_of(thread: Pid) -> Pid {
 
 /// Returns a field from the status of a process or thread (proc_pid_status(5)).
 pub(crate) fn status_of(pid: &str, field: &str) -> Option<String> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let status = super::read_proc(pid, "status")?;
     let value = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
     Some(value.trim().to_owned())
 }

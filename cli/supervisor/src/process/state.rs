@@ -28,7 +28,7 @@ impl ResourceLimits {
     }
 
     fn read(pid: &str) -> Option<Self> {
-        let text = std::fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
+        let text = super::read_proc(pid, "limits")?;
         let lines = text.lines().filter(|line| LIMITS.iter().any(|limit| line.starts_with(limit)));
         Some(Self(lines.collect()))
     }
