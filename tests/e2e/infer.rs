@@ -75,6 +75,19 @@ fn a_program_that_opens_a_placeholder_during_inference_gets_the_file() {
 }
 
 #[test]
+fn inference_does_not_link_a_program_that_a_recipe_only_names() {
+    let recipe = "all:\n\tcc a.c -o a_g\n\techo STRIP a_g; strip -o a a_g\n";
+    let project = Project::made([("a.c", "int main() { return 0; }"), ("Makefile", recipe)]);
+    let plain = project.build(With::Plain, "make").ok().snapshot;
+    project.reset();
+    let user = MeshHome::new();
+    let inferred = mesh(&project, &user, &["infer", "--", "make"]);
+    assert!(inferred.stderr.contains(" 0 run, "), "{inferred:?}");
+    mesh(&project, &user, &["force", "a"]).ok();
+    assert_eq!(project.snapshot().file("a"), plain.file("a"));
+}
+
+#[test]
 fn a_placeholder_whose_step_fails_does_not_block_later_builds() {
     let project =
         Project::made([("a.c", "wrong"), ("Makefile", "CFLAGS = -MMD\na.o:\n-include a.d\n")]);

@@ -177,7 +177,8 @@ impl SyscallHandler {
         });
         if pass.files.placeholders.has_programs() && !is_interposer {
             requirements.materialise.extend(self.shared.rules().interpreter(pid, &path));
-            if !RUN_RECIPES.contains(&name) {
+            // Inference runs only what is used. `strip program` in a recipe would run the whole build.
+            if !RUN_RECIPES.contains(&name) && pass.mode != ExecutionMode::OnUse {
                 requirements.materialise.extend(self.shared.rules().named(pid, arguments));
             }
         }
