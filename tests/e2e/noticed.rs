@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use mesh_tests::{MeshHome, skip};
+use mesh_tests::{MeshHome, ProcessTree, skip, wait_until};
 
 /// Bash scripts, in which `M` begins a command. All run in an empty directory.
 const SCRIPTS: &[(&str, &str)] = &[
@@ -83,6 +83,14 @@ const SCRIPTS: &[(&str, &str)] = &[
         "a server of another program",
         "get='import socket; print(socket.create_connection((\"127.0.0.1\", int(open(\"port\").read()))).recv(1))'; python3 -c 'import socket; s = socket.create_server((\"127.0.0.1\", 0)); s.settimeout(60); print(s.getsockname()[1], flush=True); [s.accept()[0].send(b) for b in (b\"1\", b\"2\")]' >port & while ! test -s port; do :; done; $M python3 -c \"$get\"; $M python3 -c \"$get\"",
     ),
+    (
+        "what new files inherit from their directory",
+        "mkdir d e; chmod g+s e; for group in 5 6; do rm -f d/f e/f; chgrp $group e 2>/dev/null; for f in d/f e/f; do $M sh -c \"echo >$f\"; stat -c '%a %g' $f; done; python3 -c 'import os; os.setxattr(\"d\", \"system.posix_acl_default\", bytes.fromhex(\"0200000001000700ffffffff04000000ffffffff20000000ffffffff\"))' 2>/dev/null; done",
+    ),
+    (
+        "the time of a source in an object",
+        "echo 'char s[] = __TIMESTAMP__;' >a.c; for year in 2001 2002; do touch -d $year-06-15 a.c; $M gcc -c a.c; strings a.o | grep Jun; done",
+    ),
     ("mesh in mesh", "$M $M echo hi"),
     ("a full device", "$M echo a >/dev/full 2>/dev/null; echo $?"),
     ("a file that is read and appended to", "echo 1 >big; LC_ALL=C $M cat big >>big; cat big"),
@@ -124,6 +132,17 @@ fn a_repeated_command_notices_what_a_plain_one_does() {
         }
     }
     assert_eq!(differences, "");
+}
+
+#[test]
+fn a_command_ends_with_a_killed_mesh() {
+    let (mesh, place) = (MeshHome::new(), tempfile::tempdir().unwrap());
+    let mut command = mesh.command(["run", "--", "sh", "-c", ": >ready; while :; do :; done"]);
+    let mut child = command.current_dir(&place).spawn().unwrap();
+    wait_until("the command", || place.path().join("ready").exists());
+    let processes = ProcessTree::of_process(child.id());
+    child.kill().and_then(|()| child.wait()).unwrap();
+    processes.wait_until_gone();
 }
 
 #[test]

@@ -41,7 +41,7 @@ fn watched_tools_see_edits_failures_and_what_their_callers_give_them() {
 fn a_watched_tool_keeps_the_build_lazy_and_is_rolled_back() {
     let makefile = "all:\n\tgcc -c -DROUND=$(ROUND) a.c\n\tperl edit.pl\n";
     let source = "#if ROUND % 2\n#error\n#endif\nint round_ = ROUND;\n";
-    let script = "mkdir 'd'; open F, '>d/new'; open G, '>>old'; print G 'more'; chmod 0600, 'old'; unlink 'gone'";
+    let script = "mkdir 'd'; open F, '>d/new'; open G, '+<old'; print G 'more'; chmod 0600, 'old'; unlink 'gone'";
     let files =
         [("Makefile", makefile), ("a.c", source), ("edit.pl", script), ("old", "1"), ("gone", "2")];
     let (mut project, mesh) = (Project::made(files), MeshHome::new());

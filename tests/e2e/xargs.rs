@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use mesh_tests::{Finished, MeshHome};
 
@@ -64,6 +65,47 @@ fn a_shell_runs_a_command_of_one_word_for_each_item() {
         assert_eq!(fs::read_to_string(&made).unwrap(), "2\na\n");
         fs::remove_file(made).unwrap();
     }
+}
+
+#[test]
+fn a_result_never_contains_the_work_of_another_command() {
+    for (change, look) in [
+        ("echo {} >> out", "cat out"),
+        ("echo {} > out", "cat out"),
+        ("mkdir -p out; echo {} > out/{}", "cat out/*"),
+    ] {
+        let bench = Bench::new();
+        let shell = |line| {
+            let output = Command::new("sh").args(["-c", line]).current_dir(bench.path()).output();
+            mesh_tests::finished(output.unwrap()).ok()
+        };
+        // If the commands waited for each other by files, their results would not be remembered for that reason.
+        let line = format!("{change}; sleep 0.5");
+        assert_eq!(bench.run(&["-j2", &line, ":::", "a", "b"], "").code, Some(0));
+        for item in ["a", "b"] {
+            shell("rm -r out");
+            bench.run(&[&line, ":::", item], "").ok();
+            assert_eq!(shell(look), item, "{change}");
+        }
+    }
+}
+
+#[test]
+fn items_are_those_of_gnu_parallel() {
+    let bench = Bench::new();
+    for (words, expected) in [
+        ("echo :::: - :::+ x y z", "1 x\n y\n3 z"),
+        ("-r echo", "1\n3"),
+        ("-n2 echo ::: a b ::: 1 2", "a 1 a 2\nb 1 b 2"),
+    ] {
+        assert_eq!(bench.run(&Vec::from_iter(words.split(' ')), "1\n\n3\n").ok(), expected);
+    }
+    for _ in 0..2 {
+        let words = ["--joblog", "+log", "--results", "all", "echo", ":::", "a/b", "a\\_b", ".."];
+        bench.run(&words, "").ok();
+    }
+    assert_eq!(bench.path().join("all/1").read_dir().unwrap().count(), 3);
+    assert_eq!(fs::read_to_string(bench.path().join("log")).unwrap().lines().count(), 7);
 }
 
 #[test]

@@ -26,6 +26,9 @@ pub(crate) struct XargsArgs {
     /// Number of items per command
     #[arg(short = 'n', long = "max-args", visible_short_alias = 'L', value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) items: u32,
+    /// Leave out items that are empty or blank
+    #[arg(short = 'r', long)]
+    pub(crate) no_run_if_empty: bool,
     #[command(flatten)]
     pub(crate) pool: PoolArgs,
     /// Print the output in the order of the items; this is the default
@@ -40,7 +43,7 @@ pub(crate) struct XargsArgs {
     /// Begin each line of output with the item
     #[arg(long)]
     pub(crate) tag: bool,
-    /// Append a line for each command to this file, in the format of GNU parallel
+    /// Write a line for each command to this file, in the format of GNU parallel; +FILE appends
     #[arg(long, value_name = "FILE")]
     pub(crate) joblog: Option<PathBuf>,
     /// Leave out commands that the job log already contains

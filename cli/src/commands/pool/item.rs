@@ -1,7 +1,7 @@
 //! Items: the words in which similar commands differ.
 
 use std::ffi::{OsStr, OsString};
-use std::path::Path;
+use std::os::unix::ffi::OsStrExt;
 
 /// Items of one command.
 pub(crate) type Items = Vec<OsString>;
@@ -17,19 +17,38 @@ pub(crate) enum Part {
 }
 
 impl Part {
+    /// Returns this part of an item, as GNU parallel does.
     pub(crate) fn of(self, item: &OsStr) -> OsString {
-        let path = Path::new(item);
-        let without_extension = |path: &Path| path.with_extension("").into_os_string();
-        let name = || path.file_name().unwrap_or(item);
-        match self {
-            Self::Whole => item.to_owned(),
-            Self::WithoutExtension => without_extension(path),
-            Self::Name => name().to_owned(),
-            Self::NameWithoutExtension => without_extension(Path::new(name())),
-            Self::Directory => match path.parent() {
-                Some(parent) if !parent.as_os_str().is_empty() => parent.into(),
-                _ => ".".into(),
-            },
-        }
+        let item = item.as_bytes();
+        let part = match self {
+            Self::Whole => item,
+            Self::WithoutExtension => without_extension(item),
+            Self::Name => name(item),
+            Self::NameWithoutExtension => without_extension(name(item)),
+            Self::Directory => directory(item),
+        };
+        OsStr::from_bytes(part).to_owned()
+    }
+}
+
+fn name(path: &[u8]) -> &[u8] {
+    path.rsplit(|byte| *byte == b'/').next().unwrap_or(path)
+}
+
+fn without_extension(path: &[u8]) -> &[u8] {
+    let end = path.iter().rposition(|byte| b"./".contains(byte));
+    end.filter(|end| path[*end] == b'.').map_or(path, |end| &path[..end])
+}
+
+/// Returns what dirname(1) prints.
+fn directory(path: &[u8]) -> &[u8] {
+    fn trimmed(path: &[u8]) -> &[u8] {
+        &path[..path.iter().rposition(|byte| *byte != b'/').map_or(0, |last| last + 1)]
+    }
+    let whole = trimmed(path);
+    match trimmed(&whole[..whole.len() - name(whole).len()]) {
+        [] if path.starts_with(b"/") => b"/",
+        [] => b".",
+        directory => directory,
     }
 }

@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader};
-use std::os::unix::ffi::OsStringExt;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
 use crate::args::XargsArgs;
@@ -61,12 +61,16 @@ pub(super) fn of(args: &XargsArgs) -> Result<AllItems, CliError> {
             is_linked = false;
         }
     }
-    let per_command = args.items as usize;
-    Ok(match lists.len() {
-        0 => chunks(pieces(io::BufReader::new(io::stdin()), delimiter), per_command),
-        1 => chunks(lists.remove(0).items.into_iter().map(Ok), per_command),
-        _ => Box::new(combinations(lists).into_iter().map(Ok)),
-    })
+    let one = |item: Result<OsString, CliError>| Ok(vec![item?]);
+    let records: AllItems = match lists.is_empty() {
+        true => Box::new(pieces(io::BufReader::new(io::stdin()), delimiter).map(one)),
+        false => Box::new(combinations(lists).into_iter().map(Ok)),
+    };
+    let skips_blank = args.no_run_if_empty;
+    let is_blank = |items: &Items| items.iter().all(|it| it.as_bytes().trim_ascii().is_empty());
+    let records =
+        records.filter(move |record| !(skips_blank && record.as_ref().is_ok_and(is_blank)));
+    Ok(chunks(records, args.items as usize))
 }
 
 /// Returns for a separator whether files follow, and whether their items are linked to the previous ones.
@@ -88,20 +92,20 @@ fn read(path: &Path, delimiter: u8) -> Result<Vec<OsString>, CliError> {
     pieces(BufReader::new(file), delimiter).collect()
 }
 
-/// Splits a text after each delimiter. Empty pieces are left out.
+/// Splits a text after each delimiter.
 fn pieces(text: impl BufRead, delimiter: u8) -> impl Iterator<Item = Result<OsString, CliError>> {
-    let pieces = text.split(delimiter).map(|piece| piece.map_err(CliError::io("the items")));
-    let is_item = |piece: &Result<Vec<u8>, _>| piece.as_ref().map_or(true, |it| !it.is_empty());
-    pieces.filter(is_item).map(|piece| piece.map(OsString::from_vec))
+    text.split(delimiter)
+        .map(|piece| piece.map(OsString::from_vec).map_err(CliError::io("the items")))
 }
 
-/// Groups the items of one list.
+/// Joins `count` records for each command. A record has one item of each list.
 fn chunks(
-    mut items: impl Iterator<Item = Result<OsString, CliError>> + Send + 'static,
+    mut records: impl Iterator<Item = Result<Items, CliError>> + Send + 'static,
     count: usize,
 ) -> AllItems {
     Box::new(std::iter::from_fn(move || {
-        let chunk: Result<Items, CliError> = items.by_ref().take(count).collect();
+        let chunk: Result<Vec<Items>, CliError> = records.by_ref().take(count).collect();
+        let chunk = chunk.map(|records| records.concat());
         if chunk.as_ref().is_ok_and(Vec::is_empty) { None } else { Some(chunk) }
     }))
 }
@@ -156,7 +160,7 @@ mod tests {
             let items = pieces(text.as_bytes(), delimiter);
             items.map(|item| item.unwrap().into_string().unwrap()).collect()
         };
-        assert_eq!(all("a b\nc\n\nd", b'\n'), ["a b", "c", "d"]);
+        assert_eq!(all("a b\nc\n\nd", b'\n'), ["a b", "c", "", "d"]);
         assert_eq!(all("a\n\0b\0", 0), ["a\n", "b"]);
     }
 }

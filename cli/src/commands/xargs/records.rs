@@ -1,6 +1,7 @@
 //! Records of `mesh xargs` for later: the job log and the directory of results, as GNU parallel writes them.
 
 use std::collections::BTreeSet;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -22,12 +23,14 @@ pub(super) struct JobLog {
 }
 
 impl JobLog {
-    /// Opens a job log. Without `is_resumed`, it begins anew.
+    /// Opens a job log. It begins anew, unless it is resumed or `+` stands before its path.
     pub(super) fn open(path: &Path, is_resumed: bool) -> Result<Self, CliError> {
+        let continued = path.as_os_str().as_bytes().strip_prefix(b"+").map(OsStr::from_bytes);
+        let path = continued.map_or(path, Path::new);
         let failed = || CliError::io(path);
         let mut options = OpenOptions::new();
         options.read(true).create(true);
-        match is_resumed {
+        match is_resumed || continued.is_some() {
             true => options.append(true),
             false => options.write(true).truncate(true),
         };
@@ -64,6 +67,19 @@ impl JobLog {
     }
 }
 
+/// Returns a name for the directory of an item. No other item has it.
+fn directory_name(item: &OsStr) -> OsString {
+    let mut name = if item == "." || item == ".." { vec![b'\\'] } else { Vec::new() };
+    for byte in item.as_bytes() {
+        match byte {
+            b'/' => name.extend(b"\\_"),
+            b'\\' => name.extend(b"\\\\"),
+            other => name.push(*other),
+        }
+    }
+    OsString::from_vec(name)
+}
+
 /// Writes output to `DIR/1/ITEM/stdout` and `DIR/1/ITEM/stderr`; more items are further levels.
 pub(super) fn write_results(
     directory: &Path,
@@ -72,10 +88,8 @@ pub(super) fn write_results(
 ) -> Result<(), CliError> {
     let mut place = directory.to_owned();
     for (position, item) in (1..).zip(items) {
-        let name =
-            item.as_bytes().split(|byte| *byte == b'/').collect::<Vec<_>>().join(&b"\\_"[..]);
         place.push(position.to_string());
-        place.push(std::ffi::OsString::from_vec(name));
+        place.push(directory_name(item));
     }
     fs::create_dir_all(&place).map_err(CliError::io(&place))?;
     for (name, from) in ["stdout", "stderr"].into_iter().zip(output) {

@@ -11,8 +11,8 @@ const SHELL_CHARACTERS: &[u8] = b" \t\n|&;<>()$`\\\"'*?[#~%";
 #[derive(Clone, PartialEq, Eq, Debug)]
 enum Piece {
     Text(Vec<u8>),
-    /// All items, or the one at this position, counted from 1.
-    Item(Option<usize>, Part),
+    /// All items, or the one at this position. 1 is the first, and -1 the last.
+    Item(Option<isize>, Part),
     /// Number of the command.
     Number,
 }
@@ -74,7 +74,11 @@ impl Template {
         };
         let chosen = match position {
             None => items,
-            Some(position) => items.get(position - 1..*position).unwrap_or_default(),
+            Some(position) => {
+                let before = if *position < 0 { items.len() } else { 0 };
+                let at = before.checked_add_signed(position - isize::from(*position > 0));
+                at.and_then(|at| items.get(at..=at)).unwrap_or_default()
+            }
         };
         let texts: Vec<Vec<u8>> = chosen
             .iter()
@@ -122,10 +126,10 @@ fn replacement(text: &[u8]) -> Option<(Piece, usize)> {
     let inner = text.strip_prefix(b"{")?;
     let end = inner.iter().position(|byte| *byte == b'}')?;
     let inner = &inner[..end];
-    let digits = inner.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let position: Option<usize> = match digits {
+    let digits = inner.iter().take_while(|byte| matches!(byte, b'0'..=b'9' | b'-')).count();
+    let position: Option<isize> = match digits {
         0 => None,
-        _ => Some(std::str::from_utf8(&inner[..digits]).ok()?.parse().ok().filter(|at| *at > 0)?),
+        _ => Some(std::str::from_utf8(&inner[..digits]).ok()?.parse().ok().filter(|at| *at != 0)?),
     };
     let part = match &inner[digits..] {
         b"" => Part::Whole,
@@ -179,7 +183,10 @@ mod tests {
             (&["echo", "<{}>", "{x}", "{0}"], &["a", "b"], "echo|<a b>|{x}|{0}"),
             (&["sort {} | uniq"], &["it's"], "sh|-c|sort 'it'\\''s' | uniq"),
             (&["wc -l"], &["a b"], "sh|-c|wc -l 'a b'"),
-            (&["echo", "{//}"], &["x"], "echo|."),
+            (&["echo", "{//}"], &["x", "/", "/a", "a//b", "a/b/", ""], "echo|.|/|/|a|a|."),
+            (&["echo", "{.}"], &["a.b/", ".rc", "a.", "d.e/f", ".."], "echo|a.b/||a|d.e/f|."),
+            (&["echo", "{/}"], &["a.b/", "/", "a/.."], "echo|||.."),
+            (&["echo", "{-1}", "{-2/}", "{-3}", "{-}"], &["a/x", "b"], "echo|b|x||{-}"),
         ] {
             assert_eq!(words(command, items), expected, "{command:?}");
         }

@@ -17,8 +17,9 @@ use serde::{Deserialize, Serialize};
 
 use super::host::{Host, Permit};
 use super::observation::{Contents, Observation, Status};
+use super::overlap::Claims;
 use super::trace::{Own, Trace};
-use crate::error::BuildError;
+use crate::error::{BuildError, ErrorKind};
 use crate::watch::{self, SystemCall};
 
 /// Maximum number of files and directories that one result may have.
@@ -114,7 +115,7 @@ pub(super) fn collect(
     contents: &dyn Contents,
     started: SystemTime,
 ) -> Result<Changes, Doubt> {
-    let mut collector = Collector { contents, started, changes: Changes::new() };
+    let mut collector = Collector { trace, contents, started, changes: Changes::new() };
     for (path, own) in &trace.own {
         collector.add(path, own, trace.seen.get(path))?;
     }
@@ -122,6 +123,7 @@ pub(super) fn collect(
 }
 
 struct Collector<'s> {
+    trace: &'s Trace,
     contents: &'s dyn Contents,
     started: SystemTime,
     changes: Changes,
@@ -168,12 +170,22 @@ impl Collector<'_> {
         Ok(())
     }
 
+    /// Returns true if the command has created an entry, by itself or with a directory that it moved.
+    fn is_creator(&self, path: &Path) -> bool {
+        let own = &self.trace.own;
+        own.contains_key(path)
+            || path.ancestors().any(|it| own.get(it).is_some_and(|it| it.is_moved))
+    }
+
     /// Adds everything in a new directory.
     fn add_entries(&mut self, directory: &Path) -> Result<(), Doubt> {
         let failed = |error: io::Error| format!("{}: {error}", directory.display());
         let own = Own::of_new_entry();
         for entry in fs::read_dir(directory).map_err(failed)? {
             let path = entry.map_err(failed)?.path();
+            if !self.is_creator(&path) {
+                return Err(format!("another program created {} meanwhile", path.display()));
+            }
             let found = fs::symlink_metadata(&path).map_err(failed)?;
             let change = self.state(&path, &found, &own)?;
             self.insert(&path, change)?;
@@ -198,6 +210,7 @@ impl Collector<'_> {
         if has_attributes(path) {
             return Err(format!("{} has extended attributes", path.display()));
         }
+        check_directory_of(path)?;
         let Status { mode, owner, modified, changed, .. } = Status::of(found);
         let attributes = Attributes {
             mode,
@@ -239,6 +252,15 @@ fn is_nearly_full(path: &Path) -> bool {
     rustix::fs::statvfs(parent).is_ok_and(|found| found.f_bavail * found.f_frsize < SPACE_BYTES_MIN)
 }
 
+/// Checks that the permissions of a new entry do not come from its directory (acl(5), "default ACL").
+fn check_directory_of(path: &Path) -> Result<(), Doubt> {
+    let directory = path.parent().unwrap_or(path);
+    match rustix::fs::getxattr(directory, "system.posix_acl_default", &mut [0; 0][..]) {
+        Ok(_) => Err(format!("{} has a default access control list", directory.display())),
+        Err(_) => Ok(()),
+    }
+}
+
 /// Returns true if a file has attributes that are not repeated, such as an access control list.
 pub(super) fn has_attributes(path: &Path) -> bool {
     let mut names = [0; 1024];
@@ -261,6 +283,13 @@ pub(super) fn repeat(
     store: &Store,
     host: Option<&dyn Host>,
 ) -> Result<(), BuildError> {
+    let claims = Claims::new();
+    for (path, change) in changes {
+        claims.add(path.as_ref());
+        if *change != Change::Removed {
+            check_directory_of(path.as_ref()).map_err(|it| BuildError::new(ErrorKind::Data, it))?;
+        }
+    }
     for (path, change) in changes.iter().rev() {
         if *change == Change::Removed {
             let path = Path::new(path);

@@ -22,6 +22,7 @@ pub(crate) mod host;
 mod inputs;
 mod manifest;
 mod observation;
+mod overlap;
 mod paths;
 mod recording;
 mod system;
@@ -66,7 +67,7 @@ use crate::process::child::{RunningCommand, Signals, code_of, signal_of};
 use crate::step::streams::is_null;
 use crate::watch as watcher;
 
-const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x02", bytes_max: 64 << 20 };
+const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x03", bytes_max: 64 << 20 };
 
 /// Time that the processes of a command have to end after it. If one remains, the result is not remembered.
 const END: Duration = Duration::from_millis(50);
@@ -550,6 +551,9 @@ impl Recorder {
             Ok(changes) => changes,
             Err(doubt) => return Ok(Err(doubt)),
         };
+        if let Some(doubt) = trace.overlap() {
+            return Ok(Err(doubt));
+        }
         let streams = [stdout.put(&self.store)?, stderr.put(&self.store)?];
         let [Some(stdout), Some(stderr)] = streams else { return Ok(Err(TOO_LONG.to_owned())) };
         let streams = [stdout, stderr];

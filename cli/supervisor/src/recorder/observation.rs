@@ -113,6 +113,8 @@ impl Status {
                 || self.links == now.links && (self.links == 1 || self.inode == now.inode)
         };
         (self.kind, self.mode) == (now.kind, now.mode)
+            // Such a directory passes on its group to new files.
+            && (self.mode & libc::S_ISGID == 0 || self.owner.1 == now.owner.1)
             && (look < Look::Metadata || self.owner == now.owner && is_same_name())
             && (look < Look::Metadata || self.kind == DIRECTORY || self.length == now.length)
             && (!uses_times || self.modified == now.modified)

@@ -73,15 +73,14 @@ impl Recording {
             .envs(&recorded.environment);
         if plan.is_detached {
             command.stdin(Stdio::null()).process_group(0);
-            watcher::end_with_this_thread(&mut command);
         }
+        watcher::end_with_this_thread(&mut command);
         if plan.is_test {
             watcher::inherit_only_streams(&mut command);
         }
         let failed = || BuildError::io("a pipe");
         if let Some(host) = &recorder.host {
             command.stdin(host.input().try_clone_to_owned().map_err(failed())?);
-            watcher::end_with_this_thread(&mut command);
         }
         let mut pipes = [None, None];
         if let Some((out, theirs)) = plan.sinks[0].open().map_err(failed())? {

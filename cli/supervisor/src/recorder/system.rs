@@ -256,6 +256,7 @@ impl Habits {
             "cp" => all_if(arguments.any(is_about_times)),
             // Only some forms of output have times, but no form without options.
             "diff" => all_if(arguments.any(|word| word.starts_with(b"-"))),
+            "optipng" if arguments.any(|word| word.starts_with(b"-p")) => Times::OfFiles,
             "ls" => all_if(arguments.any(is_about_details)),
             "find" => all_if(arguments.any(|word| !is_about_names(word))),
             // The members of an archive have their own times.
@@ -408,6 +409,16 @@ pub(super) fn looks_closely(program: &str, subcommand: Option<&OsString>) -> boo
 /// Returns true if the output of this program is another one at any moment.
 pub(super) fn is_fleeting(program: &str) -> bool {
     FLEETING_PROGRAMS.contains(&program)
+}
+
+/// Returns true for a file that libc loads before it formats a date.
+pub(super) fn is_time_zone(path: &Path) -> bool {
+    path == "/etc/localtime" || path.starts_with("/usr/share/zoneinfo")
+}
+
+/// Returns true for a program that expands `__DATE__` and `__TIMESTAMP__`.
+pub(super) fn is_compiler_proper(program: &str) -> bool {
+    program.starts_with("cc1") || program.starts_with("clang")
 }
 
 /// Returns true for a shell.

@@ -21,6 +21,7 @@ use mesh_protocol::name::Digest;
 use super::elsewhere::Supplier;
 use super::inputs::{SECTION_MARK, Section};
 use super::observation::{Contents, Look, Observation, Status, digest_of, entries_of};
+use super::overlap::Claims;
 use super::paths::{LINKS_MAX, absolute, is_mount_point, is_writable, process_at, steps};
 use super::system::{self, Effect, Habits, Times};
 use crate::process::ancestors::{parent_of, process_of};
@@ -50,6 +51,8 @@ pub(super) struct Own {
     pub(super) before: Option<Status>,
     /// True if the command made or removed the entry itself, and did not only write to a file.
     pub(super) is_entry: bool,
+    /// True if the command moved a directory there, with its content.
+    pub(super) is_moved: bool,
     /// True if the command set the permissions or times.
     pub(super) has_mode: bool,
     /// True if the command set the owner.
@@ -61,7 +64,12 @@ pub(super) struct Own {
 impl Own {
     /// Returns what is known about an entry of a new directory.
     pub(super) fn of_new_entry() -> Self {
-        Self { before: None, is_entry: true, has_mode: true, has_owner: true, is_certain: true }
+        Self { has_mode: true, has_owner: true, is_certain: true, ..Self::of(None, true) }
+    }
+
+    fn of(before: Option<Status>, is_entry: bool) -> Self {
+        let (is_moved, has_mode, has_owner, is_certain) = Default::default();
+        Self { before, is_entry, is_moved, has_mode, has_owner, is_certain }
     }
 
     /// Returns true if the command has really changed what is at this path.
@@ -99,7 +107,8 @@ pub(super) struct Trace {
     /// Source of the files if the command runs in a sandbox, for another machine.
     pub(super) supplier: Option<Supplier>,
     /// Files that it opened to append to them, and had not written before.
-    pub(super) appended: BTreeSet<OsString>,
+    appended: BTreeSet<PathBuf>,
+    claims: Claims,
     /// Paths that the command tried to change, but may not in this sandbox.
     refused: BTreeSet<PathBuf>,
     /// Parts of the trace of a test; none for other commands.
@@ -122,6 +131,7 @@ impl Trace {
             programs: BTreeMap::new(),
             supplier: None,
             appended: BTreeSet::new(),
+            claims: Claims::new(),
             refused: BTreeSet::new(),
             sections: Vec::new(),
             doubt: None,
@@ -155,6 +165,8 @@ impl Trace {
         self.seen.retain(|path, _| is_kept(path));
         self.own.retain(|path, _| is_kept(path));
         self.refused.retain(|path| is_kept(path));
+        // The files of a test are not repeated.
+        self.appended.clear();
         self.check();
         if let Some(first) = self.sections.first_mut() {
             first.doubt = first.doubt.take().or(self.doubt.take());
@@ -222,6 +234,11 @@ impl Trace {
         if self.unique.values().any(|created| created.as_ref().is_none_or(|path| path.exists())) {
             self.doubt("the output of mktemp is a new one each time");
         }
+        for path in std::mem::take(&mut self.appended) {
+            if self.is_own(&path) && path.exists() {
+                self.doubt(format_args!("it appended to {}, as others may", path.display()));
+            }
+        }
         for (path, mut seen) in std::mem::take(&mut self.seen) {
             if !self.is_own(&path) {
                 let listing = match &seen {
@@ -246,6 +263,13 @@ impl Trace {
             seen.settle();
             self.seen.insert(path, seen);
         }
+    }
+
+    /// Returns the reason why the files of the command may contain the work of another one.
+    pub(super) fn overlap(&mut self) -> Option<String> {
+        let mut contested = self.claims.contested().into_iter();
+        let path = contested.find(|path| !system::is_python_cache(path) && self.is_own(path))?;
+        Some(format!("another command changed {} at the same time", path.display()))
     }
 
     /// Notes a reason why the result cannot be remembered.
@@ -302,8 +326,11 @@ impl Trace {
             Effect::Seen => {}
         }
         let habits = self.habits(pid);
-        if has(libc::O_APPEND) && !self.is_own(&place) {
-            self.appended.insert(place.clone().into());
+        if system::is_time_zone(&path) && system::is_compiler_proper(&name_of(pid)) {
+            self.doubt("the compiler may write a date");
+        }
+        if has(libc::O_APPEND) && !has(libc::O_TRUNC) && !is_new_only && !self.is_own(&place) {
+            self.appended.insert(place.clone());
         }
         let writes = flags & libc::O_ACCMODE as u64 != libc::O_RDONLY as u64 || has(libc::O_TRUNC);
         match fs::symlink_metadata(&place).map(|found| found.file_type()) {
@@ -480,7 +507,8 @@ impl Trace {
             self.supply(&to, Supplier::populate);
         }
         self.claim(from, true);
-        self.claim(to, true);
+        self.claim(to.clone(), true);
+        self.own.entry(to).and_modify(|own| own.is_moved |= is_directory);
     }
 
     /// Returns the place of a change, if it can be repeated.
@@ -731,8 +759,8 @@ impl Trace {
             // Without it, or without the permission to write there, the call would fail.
             self.observe(parent, Look::Kind, NONE);
         }
-        let own = Own { before, is_entry, has_mode: false, has_owner: false, is_certain: false };
-        self.own.insert(place, own);
+        self.claims.add(&place);
+        self.own.insert(place, Own::of(before, is_entry));
     }
 }
 

@@ -97,8 +97,8 @@ pub(crate) fn spawn_unwatched(command: &mut Command, options: SpawnOptions) -> i
     command.spawn()
 }
 
-/// Has a command killed when the thread that starts it ends. Outside of mesh's process group, nothing else would end it
-/// after `kill -9`.
+/// Has a command killed when the thread that starts it ends. After `kill -9` of mesh, it would otherwise go on with
+/// system calls that fail.
 pub(crate) fn end_with_this_thread(command: &mut Command) {
     // SAFETY: one system call between fork and exec.
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };

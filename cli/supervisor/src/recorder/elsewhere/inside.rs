@@ -348,7 +348,6 @@ fn report(trace: &mut Trace, started: SystemTime) -> Result<Report, String> {
         seen,
         changes,
         refused,
-        appended: std::mem::take(&mut trace.appended),
         time_ms: started
             .elapsed()
             .map_or(0, |time| time.as_millis().try_into().unwrap_or(u32::MAX)),

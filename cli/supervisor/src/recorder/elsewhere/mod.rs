@@ -90,7 +90,7 @@ const REPORT_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of sections of a report, each of which becomes an object here.
 const SECTIONS_MAX: usize = 1000;
 
-const REPORT_FORMAT: Format = Format { magic: *b"\x89MREPRT\x03", bytes_max: REPORT_BYTES_MAX };
+const REPORT_FORMAT: Format = Format { magic: *b"\x89MREPRT\x04", bytes_max: REPORT_BYTES_MAX };
 
 /// Maximum length of a reason in a report, in characters.
 const DOUBT_CHARS_MAX: usize = 500;
@@ -102,8 +102,6 @@ struct Report {
     changes: Changes,
     /// Paths that the sandbox did not allow the command to change.
     refused: Vec<OsString>,
-    /// Files to which it appended, as other commands may do at the same time.
-    appended: BTreeSet<OsString>,
     /// Number of its queries. Without any, the report depends only on the thunk.
     queries: u32,
     time_ms: u32,
@@ -215,9 +213,7 @@ impl RemoteCommand {
             let is_safe = !matches!(&change, Change::Link(target, _) if !self.sharing.may_link(place, target));
             let is_expected = self.writable.contains(place)
                 || is_new && place.ancestors().any(|above| self.writable.contains(above))
-                || !self.is_test
-                    && !report.appended.contains(&path)
-                    && self.sharing.may_change(place);
+                || !self.is_test && self.sharing.may_change(place);
             if is_expected
                 && is_safe
                 && is_direct(place, &change, &report.changes)

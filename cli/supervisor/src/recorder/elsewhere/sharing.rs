@@ -52,10 +52,20 @@ const SECRETS: &[&str] = &[
     "PRIVATE_KEY",
     "SECRET",
     "TOKEN",
+    "WEBHOOK",
+    "_AUTH",
     "_KEY",
     "_PAT",
     "_PWD",
+    "_SK",
 ];
+
+/// Parts of values that are secrets, in upper case: connection strings, keys in PEM, and tokens of common services.
+const SECRET_VALUES: &[&str] =
+    &["PASSWORD=", "PRIVATE KEY-----", "GHP_", "GITHUB_PAT_", "GLPAT-", "SK_LIVE_", "XOXB-"];
+
+/// Variables with which password managers stay unlocked.
+const VAULT_SESSIONS: &[&str] = &["BW_SESSION", "OP_SESSION"];
 
 /// Returns true if a variable probably contains a secret. That may also be a password in an address.
 pub(super) fn is_secret(name: &OsStr, value: &OsStr) -> bool {
@@ -67,7 +77,12 @@ pub(super) fn is_secret(name: &OsStr, value: &OsStr) -> bool {
     };
     // Images of Python and PHP name the public key of their release.
     let is_harmless = name == "GPG_KEY" || ["", "0", "1", "false", "true"].contains(&&*value);
-    host.contains('@') || !is_harmless && SECRETS.iter().any(is_name)
+    let is_named =
+        SECRETS.iter().any(is_name) || VAULT_SESSIONS.iter().any(|start| name.starts_with(start));
+    let upper = value.to_uppercase();
+    host.contains('@')
+        || SECRET_VALUES.iter().any(|part| upper.contains(part))
+        || !is_harmless && is_named
 }
 
 /// Returns true for a file of git that names a remote with its password, as those of checkouts in CI do.
@@ -286,11 +301,14 @@ mod tests {
     #[test]
     fn variables_with_secrets_are_recognised() {
         let is_secret = |name: &str, value: &str| is_secret(name.as_ref(), value.as_ref());
-        for name in ["GITHUB_TOKEN", "GH_PAT", "OPENAI_KEY", "MYSQL_PWD", "SSHPASS", "my_secret"] {
+        let names = "GITHUB_TOKEN GH_PAT OPENAI_KEY MYSQL_PWD SSHPASS my_secret npm_config__auth BW_SESSION";
+        for name in names.split(' ') {
             assert!(is_secret(name, "x"), "{name}");
         }
         assert!(is_secret("DATABASE_URL", "postgres://me:hidden@host/base"));
+        assert!(is_secret("CONNECTION", "Server=a;Password=b"));
         for (name, value) in [
+            ("GIT_AUTHOR_NAME", "me"),
             ("PWD", "/tmp"),
             ("TOKENIZERS_PARALLELISM", "false"),
             ("PATH", "/bin"),
