@@ -88,6 +88,10 @@ fn each_failure_of_a_gtest_program_is_blamed_on_its_test() {
     );
 
     assert_eq!(test(&project, &mesh, "unit -- --gtest_repeat=2").0.code, Some(64));
+    assert_eq!(test(&project, &mesh, "unit -- --gtest_list_tests").0.code, Some(64));
+    assert_eq!(test(&project, &mesh, "unit -- --gtest_shufle").failed(), ["(whole program)"]);
+    let brief = command(&project, &mesh, "-f Passes unit").env("GTEST_BRIEF", "1").output();
+    finished(brief.unwrap()).ok();
     project.edit("printf '#!/bin/sh\\ntest $# != 0' > other; chmod +x other");
     assert_eq!(test(&project, &mesh, "gtest other").failed(), ["(whole program)"]);
     for (mark, verdict) in [("skip", "skipped"), ("silent", "passed")] {
@@ -146,6 +150,22 @@ fn a_red_suite_does_not_turn_green_by_itself() {
     let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
     let [first, second] = [(); 2].map(|()| test(&project, &mesh, "-j1 test_fragile.py"));
     assert_eq!((first.failed().len(), first.failed()), (2, second.failed()));
+}
+
+#[test]
+fn pytest_explains_what_keeps_tests_from_running() {
+    let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
+    project.edit("mkdir -p own/tests; : > own/lib.py; printf '%s\\n' 'import lib, os, sys, __main__' \
+                  'def test(): assert os.path.samefile(__main__.__file__, sys.argv[0])' > own/tests/test_a.py");
+    let test = |line: &str| test(&project, &mesh, &format!("-C own pytest {line}")).0;
+    assert!(test("").stderr.contains("add `-- -o pythonpath=.`"));
+    test("-- -o pythonpath=.").ok();
+    assert!(test("-- -o pythonpath=. --setup-only").stderr.contains("run no tests"));
+    project.edit(
+        "printf '%s\\n' 'import os, pytest' '@pytest.mark.parametrize(\"n\", [os.getpid()])' \
+                  'def test(n): pass' > own/tests/test_a.py",
+    );
+    assert!(test("").stdout.contains("ids must be the same in every process"));
 }
 
 #[test]

@@ -14,7 +14,7 @@ import types
 import warnings
 from typing import Any, Dict, Iterator, List, Mapping, Sequence, Set, Tuple
 
-from ._encoding import SCALARS, STAYS, canonical, parts_of
+from ._encoding import DELETED, SCALARS, STAYS, canonical, parts_of
 from ._packages import is_local, parse
 from ._values import Error, File
 
@@ -55,6 +55,8 @@ class Scope:
         #: Names that are bound in any other way.
         self.bound: Set[str] = set()
         self.literals: Dict[str, Any] = {}
+        #: Names that are assigned or defined without a condition.
+        self.certain: Set[str] = {node.name for node in body if hasattr(node, "decorator_list")}  # type: ignore[attr-defined]
         #: Names that come from installed modules, with the module and the name there.
         self.installed: Dict[str, Tuple[str, str]] = {}
         nodes = list(body)
@@ -78,11 +80,16 @@ class Scope:
         for node in body:
             targets = node.targets if isinstance(node, ast.Assign) else [getattr(node, "target", None)]
             for target in targets:
-                if isinstance(target, ast.Name):
+                if isinstance(target, ast.Name) and getattr(node, "value", None):
+                    self.certain.add(target.id)
                     try:
                         self.literals[target.id] = ast.literal_eval(node.value)  # type: ignore[attr-defined]
                     except (ValueError, TypeError, AttributeError):
                         self.literals.pop(target.id, None)
+
+    def has_literal(self, variable: str, value: Any) -> bool:
+        """Returns whether a variable still has its literal value. `==` would ignore types and the order of keys."""
+        return variable in self.literals and canonical(value) == canonical(self.literals[variable])
 
     def is_installed(self, variable: str, value: Any) -> bool:
         """Returns whether a variable still has the value that it got from an installed module."""
@@ -193,6 +200,8 @@ def changes(name: str, path: str) -> Dict[str, Any]:
         return value.__module__ == name or "__module__" in class_scope(nodes[0]).bound
 
     def add(scope: Scope, variables: Mapping[str, Any], prefix: str, holder: Any, is_plain: bool) -> None:
+        if type(holder) in PLAIN_TYPES:
+            found.update({prefix + it: DELETED for it in scope.certain - set(variables) if not it.startswith("__")})
         for full_name, value in variables.items():
             # As the source of a class calls its private attributes.
             mangled = holder is not module and full_name.startswith(f"_{holder.__name__.lstrip('_')}__")
@@ -210,10 +219,9 @@ def changes(name: str, path: str) -> Dict[str, Any]:
                 if is_plain_definition and type(holder) in PLAIN_TYPES and not is_original(value, nodes):
                     found[prefix + full_name] = value
             elif variable in scope.literals:
-                expected = scope.literals[variable]
                 # Classes such as enumerations replace their values by others.
                 is_made = holder is not module and (hasattr(value, "__get__") or holder in type(value).__mro__)
-                if not is_made and (type(value) is not type(expected) or value != expected):
+                if not is_made and not scope.has_literal(variable, value):
                     found[prefix + full_name] = value
             elif not {variable, "*"} & scope.bound and not variable.startswith("__"):
                 is_submodule = holder is module and f"{name}.{variable}" in sys.modules
@@ -247,3 +255,16 @@ def changes(name: str, path: str) -> Dict[str, Any]:
         if variable in computed or canonical(value) is not None:
             found[variable] = portable(value, f"{name}.{variable}")
     return {variable: value for variable, value in sorted(found.items()) if value is not STAYS}
+
+
+def variables(name: str, path: str, changed: Mapping[str, Any]) -> Dict[int, Tuple[str, str]]:
+    """Returns the objects of a module that are the same in the sandbox after these changes, for `Policy.variables`."""
+    if name not in sys.modules or not path.endswith(".py"):
+        return {}
+    scope, _ = _source(path, _imported[name][1])
+    return {
+        id(value): (name, variable)
+        for variable, value in vars(sys.modules[name]).items()
+        if type(value) not in SCALARS and not isinstance(value, (tuple, type, types.FunctionType))
+        if changed.get(variable) is value or scope.has_literal(variable, value)
+    }

@@ -32,6 +32,9 @@ SINGLETONS = ("MISSING", "KW_ONLY", "_HAS_DEFAULT_FACTORY")
 #: Stands for a part of a module's variable that does not travel.
 STAYS = "\0mesh: as the module has it"
 
+#: Stands for a variable that the program has deleted from a module or a class.
+DELETED = "\0mesh: deleted"
+
 #: Types that no module contains before Python 3.10.
 _NAMELESS = {type(None): None, type(Ellipsis): Ellipsis, type(NotImplemented): NotImplemented}
 
@@ -104,6 +107,8 @@ class Policy:
         self.modules: Set[str] = set()
         #: Numbers (`id`) of functions and classes that a module contains only because the program put them there.
         self.replacements: Set[int] = set()
+        #: Module and name of objects that the sandbox has as variables, by their numbers. A copy would not be identical.
+        self.variables: Dict[int, Tuple[str, str]] = {}
 
     def is_by_value(self, module: str) -> bool:
         """Returns whether functions and classes of this module travel by value."""
@@ -145,6 +150,9 @@ class Encoder:
         known = self.known.get(id(item))
         if known is not None:
             return ("known", known)
+        variable = self.policy.variables.get(id(item))
+        if variable is not None:
+            return ("name", *variable)
         number = self.numbers.get(id(item))
         if number is not None:
             return ("again", number)

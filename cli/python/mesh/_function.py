@@ -94,6 +94,7 @@ class TravelFunction:
         self.function, self.options, self.definitions = function, options, list(definitions)
         as_files: Set[str] = set()
         changes: List[Tuple[str, Any]] = []
+        variables: Dict[int, Tuple[str, str]] = {}
         first = _packages.first_imports(function)
         while True:
             policy = TravelPolicy(as_files)
@@ -103,17 +104,20 @@ class TravelFunction:
                 if isinstance(value, (type, types.FunctionType)) and place == f"{value.__module__}:{value.__qualname__}"
             )
             encoder = Encoder(policy)
-            node = encoder.encode([changes, first, function, *definitions])
+            # The sandbox makes the changes before it decodes the rest.
+            node = [encoder.encode(changes)]
+            policy.variables = variables
+            node.append(encoder.encode([first, function, *definitions]))
             wanted = policy.modules | {*options.packages, *modules}
             local, others = _packages.local_modules({name for name in wanted if _packages.is_local(name)})
             if as_files.issuperset(local):
                 break
             as_files = as_files | set(local)
-            changes = [
-                (f"{name}:{variable}", value)
-                for name, module in sorted(local.items())
-                for variable, value in _changes.changes(name, module.path).items()
-            ]
+            changes, variables = [], {}
+            for name, module in sorted(local.items()):
+                changed = _changes.changes(name, module.path)
+                changes += [(f"{name}:{variable}", value) for variable, value in changed.items()]
+                variables.update(_changes.variables(name, module.path, changed))
         self.modules = wanted
         self.policy, self.objects, self.codes = policy, encoder.objects, encoder.codes
         self.content = dumps(node)
@@ -218,6 +222,7 @@ def travel(
     prepared = TravelFunction(function, options, environments=environments)
     while True:
         policy = TravelPolicy(prepared.policy.as_files)
+        policy.variables = prepared.policy.variables
         unknown: Dict[int, Any] = {}
         items = []
         modules: Set[str] = set()

@@ -223,7 +223,7 @@ def main() -> None:
     sys.meta_path.append(missing)
     # As functions from __main__ do not belong to this program.
     from mesh import _values
-    from mesh._encoding import Decoder, Encoder, Policy, dumps, reconciled
+    from mesh._encoding import DELETED, Decoder, Encoder, Policy, dumps, reconciled
 
     for module in ("mesh._calls", "mesh._commands"):
         sys.modules[module] = refusing(module)
@@ -245,7 +245,8 @@ def main() -> None:
     decoder = Decoder(file=file)
     try:
         with open(FUNCTION, "rb") as source:
-            changes, first, function, *_ = decoder.decode(pickle.load(source))
+            changes, rest = pickle.load(source)
+        changes = decoder.decode(changes)
         copies = set(map(id, decoder.objects))
         for path, value in changes:
             module, _, names = path.partition(":")
@@ -253,10 +254,15 @@ def main() -> None:
             place = importlib.import_module(module)
             for part in above:
                 place = getattr(place, part)
+            if type(value) is str and value == DELETED:
+                if name in vars(place):
+                    delattr(place, name)
+                continue
             old = getattr(place, name) if isinstance(place, types.FunctionType) else vars(place).get(name, place)
             value = reconciled(value, old, copies)
             if value is not old:
                 setattr(place, name, value)
+        first, function, *_ = decoder.decode(rest)
         for item in decoder.objects:
             # There pickle looks for it, and so `multiprocessing` does.
             if isinstance(item, (type, types.FunctionType)) and item.__module__ == "__main__":

@@ -279,6 +279,36 @@ def test_a_module_keeps_computed_values_except_secrets(tmp_path, monkeypatch):
             assert next(mesh.map(lambda _: module.state(), [0])) == (*[number] * 3, turn(0), "fast", None, True, True)
 
 
+SUBTLE = """
+ORDER = {"a": 1, "b": 2}
+WEIGHTS = [1, 2]
+SEEN = {}
+GONE = 5
+MISSING = object()
+class Base:
+    def name(self): return "base"
+class Derived(Base):
+    def name(self): return "derived"
+def find(key): return SEEN.get(key, MISSING)
+"""
+
+
+def test_a_module_keeps_deletions_types_order_and_identities(tmp_path, monkeypatch):
+    (tmp_path / "subtle.py").write_text(SUBTLE)
+    monkeypatch.syspath_prepend(str(tmp_path))
+    module = importlib.import_module("subtle")
+    module.ORDER, module.WEIGHTS = {"b": 2, "a": 1}, [1.0, 2]
+    del module.GONE, module.Derived.name
+    missing, seen = module.MISSING, module.SEEN
+
+    def state(item):
+        seen["key"] = 1
+        identities = module.find("other") is missing is item, module.find("key")
+        return repr([module.ORDER, module.WEIGHTS]), hasattr(module, "GONE"), module.Derived().name(), identities
+
+    assert next(mesh.map(state, [missing])) == state(missing)
+
+
 def test_decorated_functions_can_call_themselves():
     @functools.lru_cache(maxsize=None)
     def paths(steps):

@@ -26,7 +26,7 @@ def count(texts):
 
 
 def main(first, *others):
-    texts = [Path(path).read_text() for path in (first, *others)]
+    texts = [Path(path).read_text(errors="replace") for path in (first, *others)]
     for word, number in count(texts).result().most_common(10):
         print(number, word)
 

@@ -16,8 +16,17 @@ const ENDS: [(&str, Verdict); 3] = [
 ];
 
 /// Flags of GoogleTest that apply to a whole run, and the options of mesh that take their place.
-const REPLACED: [(&str, &str); 2] =
-    [("gtest_repeat", "--repeat N"), ("gtest_output", "--junit FILE")];
+const REPLACED: [(&str, &str); 3] = [
+    ("gtest_repeat", "--repeat N"),
+    ("gtest_output", "--junit FILE"),
+    ("gtest_list_tests", "--list"),
+];
+
+/// Variable that would hide verdicts.
+pub(super) const BRIEF_VARIABLE: &str = "GTEST_BRIEF";
+
+/// Beginning of the text that a program prints instead of running its tests if a flag is wrong. It then succeeds.
+const HELP: &str = "This program contains tests written using Google Test";
 
 /// The program and the arguments of the user.
 pub(super) struct Gtest(Vec<OsString>);
@@ -31,7 +40,7 @@ impl Gtest {
             if arguments.iter().any(sets)
                 || std::env::var_os(&variable).is_some_and(|it| !it.is_empty())
             {
-                let text = format!("--{flag} and {variable} do not work with several processes");
+                let text = format!("--{flag} and {variable} do not work under mesh test");
                 return Err(
                     CliError::new(exit::USAGE, text).hint(format!("use mesh test {option}"))
                 );
@@ -76,7 +85,10 @@ impl Runner for Gtest {
 
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript {
         if is_whole(tests) {
-            return Transcript::of_whole(output, code);
+            return Transcript::of_whole(
+                output,
+                code.map(|it| it.max(output.contains(HELP).into())),
+            );
         }
         let (mut found, mut current) = (Transcript::default(), None::<Case>);
         for line in output.split_inclusive('\n') {

@@ -5,7 +5,7 @@ mod libtest;
 mod lines;
 mod pytest;
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -169,7 +169,9 @@ pub(super) fn suites(args: &TestArgs, directory: &Path) -> Result<Vec<Suite>, Cl
                 suites.push(Suite::new(path, libtest::Libtest::new(file, arguments), directory))
             }
             Kind::Gtest => {
-                suites.push(Suite::new(path, gtest::Gtest::new(file, arguments)?, directory))
+                let mut suite = Suite::new(path, gtest::Gtest::new(file, arguments)?, directory);
+                suite.listing.environment.remove(OsStr::new(gtest::BRIEF_VARIABLE));
+                suites.push(suite);
             }
             Kind::Lines => {
                 suites.push(Suite::new(path, lines::Lines::new(file, arguments), directory))

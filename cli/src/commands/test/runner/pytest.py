@@ -26,12 +26,15 @@ gc.freeze()
 gc.enable()
 
 # pytest redirects the standard streams.
-EVENTS = os.fdopen(os.dup(1), "w")
+EVENTS = os.fdopen(os.dup(1), "w", buffering=1)
+
+# Tests may look for the file of the main program.
+__file__ = os.path.join(os.path.dirname(pytest.__file__), "__main__.py")
 
 
 def emit(event, value):
     sys.stdout.flush()
-    print("\x1e" + json.dumps({event: value}), file=EVENTS, flush=True)
+    print("\x1e" + json.dumps({event: value}), file=EVENTS)
 
 
 class Plugin:
@@ -55,8 +58,15 @@ class Lister(Plugin):
             raise pytest.UsageError("no process of mesh test sees the whole coverage: add `-- --no-cov`")
         if {"--co", "--collect-only", "--collectonly"}.intersection(sys.argv):
             raise pytest.UsageError("instead of --collect-only, use mesh test --list")
+        if options.get("setuponly") or options.get("setupplan"):
+            raise pytest.UsageError("--setup-only and --setup-plan run no tests: use them with pytest itself")
         if any(word.startswith(("--junitxml", "--junit-xml")) for word in sys.argv):
             raise pytest.UsageError("instead of --junitxml, use mesh test --junit FILE")
+
+    def pytest_collectreport(self, report):
+        name = report.longreprtext.partition("No module named '")[2].partition("'")[0]
+        if name and (os.path.isdir(name) or os.path.exists(f"{name}.py")):
+            print("hint: to find modules here, as `python3 -m pytest` does, add `-- -o pythonpath=.`", file=EVENTS)
 
     def pytest_collection_finish(self, session):
         shared = {owner for item in session.items for owner in fixture_owners(item)}
@@ -161,7 +171,7 @@ def run_pytest(arguments, plugin, *more):
 
 def main(mark, count, *rest):
     pairs, arguments = rest[: 2 * int(count)], rest[2 * int(count) :]
-    sys.argv = ["pytest", *arguments]
+    sys.argv = [__file__, *arguments]
     if not pairs:
         status = run_pytest([*arguments, "--collect-only", "-qq"], Lister)
         return 0 if status == pytest.ExitCode.NO_TESTS_COLLECTED else status
