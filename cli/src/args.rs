@@ -99,6 +99,9 @@ pub(crate) struct Args {
     /// Change to this directory first, as for git and make
     #[arg(short = 'C', value_name = "DIR")]
     pub(crate) directory: Option<PathBuf>,
+    /// Set by `mesh function`, with which its invocations end
+    #[arg(long, hide = true)]
+    pub(crate) with_parent: bool,
     #[command(subcommand)]
     pub(crate) command: Command,
 }

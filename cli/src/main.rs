@@ -13,6 +13,7 @@ use std::ffi::OsString;
 use std::path::Path;
 
 use clap::Parser;
+use rustix::process::{Signal, set_parent_process_death_signal};
 
 use args::{
     Args, Command, ConfigCommand, ServiceCommand, StoreCommand, ThunkCommand, ToolchainCommand,
@@ -42,6 +43,10 @@ fn main() -> std::process::ExitCode {
             return code.into();
         }
     };
+    if args.with_parent {
+        // Fails only for a wrong signal.
+        let _ = set_parent_process_death_signal(Some(Signal::TERM));
+    }
     match change_directory(&args).and_then(|()| dispatch(args.command)) {
         Ok(code) => code.into(),
         Err(error) => {

@@ -248,6 +248,8 @@ impl Node {
             transfers: transfers.clone(),
             leasing: leasing.clone(),
             sharing: owner.clone(),
+            isolation: profile.isolation,
+            min_isolation: options.min_isolation,
         })?;
         let connected = Arc::default();
         let policies = options.policies;

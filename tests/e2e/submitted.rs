@@ -68,6 +68,20 @@ fn a_job_survives_its_owner_and_its_leader_and_repeats_nothing() {
 }
 
 #[test]
+fn a_member_that_accepts_weaker_isolation_keeps_no_job() {
+    let project = Project::made([("in", "")]);
+    let mut members =
+        TestMesh::of(vec![MeshHome::new(), MeshHome::new()], &["--min-isolation=sandbox"]);
+    members.pass(&[]);
+    members.admit_another();
+    members.wait_until_all_connected();
+    let submitted = shell(&project, members.home(0), "mesh submit -- sh -c 'echo done'");
+    assert!(submitted.stderr.contains("not kept by n2: its engine or its --min-isolation"));
+    assert_eq!(jobs(members.home(0))[0]["keepers"], json!(["n1"]));
+    assert_eq!(members.home(0).ok(["attach"]), "done");
+}
+
+#[test]
 fn a_submitted_build_survives_restarts_and_equals_the_plain_one() {
     let (project, mut members) = (Project::units(6), TestMesh::on_loopback(2));
     project.build(With::Plain, "make ROUND=1").ok();

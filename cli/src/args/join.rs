@@ -76,9 +76,6 @@ pub(crate) struct JoinArgs {
     /// Print one JSON object in the end: the reason for it, times, and the thunks that ran for others
     #[arg(long, conflicts_with = "detach")]
     pub(crate) json: bool,
-    /// Set by `mesh function`, with which the node ends
-    #[arg(long, hide = true)]
-    pub(crate) with_parent: bool,
     /// Loopback address at which to serve metrics for Prometheus, or off. With port 0, the system chooses a
     /// port, which `mesh status` shows
     #[arg(long, value_name = "ADDRESS:PORT")]

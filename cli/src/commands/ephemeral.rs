@@ -1,42 +1,56 @@
 //! The temporary state of an ephemeral node, and the report of a node's life.
 
-use std::os::unix::fs::MetadataExt;
+use std::fs::{File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
 use std::time::Instant;
 
-use mesh_node::control::{EndReason, NodeNotice, with_home_locked};
+use mesh_node::control::{EndReason, NodeNotice};
 use mesh_node::leasing::JobEvent;
 use mesh_node::net::swarm::JoinState;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::thunk::Isolation;
 use serde::Serialize;
-use tempfile::TempDir;
-
-use crate::error::CliError;
+use tempfile::{NamedTempFile, TempDir};
 
 const PREFIX: &str = "mesh-node-";
+const LOCK: &str = "temporary.lock";
 
 /// Maximum number of receipts in a report. The response of a function may have 6 MB.
 const RECEIPTS_MAX: usize = 1000;
 
-/// Creates the home of an ephemeral node, and removes those that killed nodes of this user have left.
-pub(super) fn home() -> Result<TempDir, CliError> {
-    let parent = std::env::temp_dir();
-    for entry in parent.read_dir().into_iter().flatten().flatten() {
-        let is_own = || {
-            entry
-                .metadata()
-                .is_ok_and(|it| it.is_dir() && it.uid() == rustix::process::geteuid().as_raw())
-        };
-        // A node locks its home before it creates the socket, and removes the socket when it ends by itself.
-        let path = entry.path();
-        if entry.file_name().to_string_lossy().starts_with(PREFIX)
-            && is_own()
-            && path.join("node.sock").exists()
-        {
-            let _ = with_home_locked(&path, || Ok(std::fs::remove_dir_all(&path)));
+/// Home of an ephemeral node or of an invocation. It is private, and is removed on drop.
+pub(super) struct TemporaryHome {
+    directory: TempDir,
+    /// Shows that its process is alive.
+    _lock: File,
+}
+
+impl TemporaryHome {
+    /// Creates a home, and removes those that killed processes of this user have left.
+    pub(super) fn new() -> io::Result<Self> {
+        let user = rustix::process::geteuid().as_raw();
+        for entry in std::env::temp_dir().read_dir().into_iter().flatten().flatten() {
+            let is_own = || entry.metadata().is_ok_and(|it| it.is_dir() && it.uid() == user);
+            let is_left =
+                || File::open(entry.path().join(LOCK)).is_ok_and(|it| it.try_lock().is_ok());
+            if entry.file_name().to_string_lossy().starts_with(PREFIX) && is_own() && is_left() {
+                // Another process may be doing the same.
+                let _ = std::fs::remove_dir_all(entry.path());
+            }
         }
+        let private = Permissions::from_mode(0o700);
+        let directory = tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir()?;
+        // It gets its name when it is locked.
+        let lock = NamedTempFile::new_in(&directory)?;
+        lock.as_file().lock()?;
+        Ok(Self { _lock: lock.persist(directory.path().join(LOCK))?, directory })
     }
-    tempfile::Builder::new().prefix(PREFIX).tempdir().map_err(CliError::io(parent))
+
+    pub(super) fn path(&self) -> &Path {
+        self.directory.path()
+    }
 }
 
 /// Output of `mesh join --json`. Times are since the start of the command.

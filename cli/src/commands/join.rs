@@ -13,11 +13,10 @@ use mesh_protocol::limits;
 use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Ticket;
-use rustix::process::{Signal, set_parent_process_death_signal};
 use tracing_subscriber::filter::Targets;
 
 use super::detach::{self, Starter};
-use super::ephemeral::{self, LifeReport};
+use super::ephemeral::{LifeReport, TemporaryHome};
 use super::{one_line, print_line, runtime};
 use crate::args::{IdleExit, JoinArgs, Metrics};
 use crate::config::{self, Config, JoinSettings, home};
@@ -32,10 +31,6 @@ const EPHEMERAL_GRACE: Span = Span::from_s(5);
 
 pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let started = Instant::now();
-    if args.with_parent {
-        // Fails only for a wrong signal.
-        let _ = set_parent_process_death_signal(Some(Signal::TERM));
-    }
     let ticket = ticket(args)?;
     if args.ephemeral && ticket.is_none() {
         return Err(CliError::new(exit::USAGE, "an ephemeral node needs a ticket")
@@ -48,7 +43,8 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         return detach::start(&home::directory()?, args.ephemeral);
     }
     let mut starter = Starter::new(args.detached);
-    let temporary = args.ephemeral.then(ephemeral::home).transpose()?;
+    let temporary = args.ephemeral.then(TemporaryHome::new).transpose();
+    let temporary = temporary.map_err(CliError::io(std::env::temp_dir()))?;
     let home = temporary.as_ref().map_or_else(home::directory, |it| Ok(it.path().to_owned()))?;
     let name = config::name(&config, args.name.as_ref()).value;
     let quota_bytes = config::quota(&config, None).value;

@@ -238,7 +238,8 @@ impl<'a> JobLoop<'a> {
             }
         }));
         let store = self.submissions.parts.store.clone();
-        self.forcing.spawn(force(store, driver.clone(), self.tally.clone(), id, self.may_resign));
+        let (tally, name) = (self.tally.clone(), self.submissions.name_of(self.own));
+        self.forcing.spawn(force(store, driver.clone(), tally, id, name, self.may_resign));
         self.driver = Some(driver);
     }
 

@@ -70,13 +70,18 @@ impl TallyState {
     }
 }
 
+fn is_of_machine(error: &ForceError) -> bool {
+    matches!(error.cause, FailureCause::DiskFull | FailureCause::Machine)
+}
+
 /// Forces all targets, and returns the name of the [`SubmissionResult`]. With `may_resign`, a failure that another
-/// keeper might not have is an error, instead of a part of the result.
+/// keeper might not have is an error, instead of a part of the result. `leader` is the name of this member.
 pub(super) async fn force(
     store: Store,
     driver: Driver,
     tally: Tally,
     id: SubmissionId,
+    leader: String,
     may_resign: bool,
 ) -> Result<ValueName, SubmissionError> {
     let submission = in_place(|| read_submission(&store, id))?;
@@ -98,11 +103,7 @@ pub(super) async fn force(
         match answer {
             Ok(object) => result.outputs[index] = Some(object),
             Err(error) if error.is_absence() && !destination.is_required() => {}
-            Err(
-                error @ ForceError { cause: FailureCause::DiskFull | FailureCause::Machine, .. },
-            ) if may_resign => {
-                return Err(error.into());
-            }
+            Err(error) if is_of_machine(&error) && may_resign => return Err(error.into()),
             Err(error) => {
                 let run = tally.failures.to_blame(&error).map(|(_, run)| run);
                 let failure = result.failure.get_or_insert_with(|| {
@@ -110,7 +111,10 @@ pub(super) async fn force(
                         .streams
                         .extend(run.as_ref().map(|run| (output.thunk, [run.stdout, run.stderr])));
                     SubmissionFailure {
-                        reason: error.to_string(),
+                        reason: match is_of_machine(&error) {
+                            true => format!("on {leader}: {error}"),
+                            false => error.to_string(),
+                        },
                         exit: run.as_ref().map(|run| run.exit),
                     }
                 });

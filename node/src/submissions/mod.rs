@@ -26,6 +26,7 @@ use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::failover::{Group, Vote};
 use mesh_protocol::sched::force::ForceError;
+use mesh_protocol::thunk::Isolation;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::submission::{KeeperMessage, KeeperNote, SubmissionId, ThunkCounts};
 use mesh_store::{Store, StoreError};
@@ -52,6 +53,9 @@ pub enum SubmissionError {
     /// The node does not take the job, for this reason.
     #[error("{0}")]
     Refused(&'static str),
+    /// As a leader, the node would let thunks run with less than this isolation.
+    #[error("its engine or its --min-isolation is weaker than `{0}`")]
+    Isolation(Isolation),
     /// A keeper, with this name, copied the job but did not start it.
     #[error("{0} did not take the job: {1}")]
     Keeper(String, String),
@@ -100,6 +104,10 @@ pub(crate) struct SubmissionsParts {
     pub(crate) transfers: Transfers,
     pub(crate) leasing: Leasing,
     pub(crate) sharing: SharingController,
+    /// Isolation of this node's own engine.
+    pub(crate) isolation: Isolation,
+    /// Weakest isolation of the members to which this node sends thunks.
+    pub(crate) min_isolation: Isolation,
 }
 
 /// Handle for the jobs that a node owns or keeps; clones share them.
@@ -206,7 +214,12 @@ impl Submissions {
     async fn read_messages(&self, peer: PeerId, stream: &mut BoxStream) -> io::Result<()> {
         while let Some(KeeperMessage(id, note)) = links::read(stream).await? {
             let done = match note {
-                KeeperNote::Copy => self.accept(peer, id).await,
+                KeeperNote::Copy(least)
+                    if least > self.parts.isolation.min(self.parts.min_isolation) =>
+                {
+                    Err(SubmissionError::Isolation(least))
+                }
+                KeeperNote::Copy(_) => self.accept(peer, id).await,
                 // Nothing is fetched again, but the job may never have been copied.
                 KeeperNote::Keep(keepers) => self
                     .accept(peer, id)
@@ -246,7 +259,10 @@ impl Submissions {
             while keepers.len() + asked.len() < limits::KEEPERS
                 && let Some(member) = members.pop()
             {
-                let (links, request) = (self.links.clone(), KeeperMessage(id, KeeperNote::Copy));
+                let (links, request) = (
+                    self.links.clone(),
+                    KeeperMessage(id, KeeperNote::Copy(self.parts.min_isolation)),
+                );
                 asked.spawn(async move { (links.ask(member.peer, request).await, member) });
             }
             match tokio::time::timeout_at(deadline, asked.join_next()).await {

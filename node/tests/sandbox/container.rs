@@ -43,6 +43,8 @@ fn declines_what_it_cannot_isolate() {
     let world = World::new();
     for script in [
         "import _socket; _socket.socket()",
+        "import _socket; _socket.socket(1).bind('\\0name')",
+        "import _socket, ctypes; s = _socket.socket(1); ctypes.CDLL(None).ioctl(s.fileno(), 0x8912, bytes(16))",
         "import os; os.execv('/proc/self/exe', ['again'])",
         "import os; os.chdir('/proc')",
         "import os; os.listdir('/proc')",
@@ -91,6 +93,7 @@ fn no_way_out() {
     refused("another user", "os.setuid(0)", Errno::INVAL);
     refused("/proc/sys", "os.listdir('/proc/sys')", Errno::NOENT);
     refused("the mode of a device", "os.fchmod(os.open('/dev/null', 0), 0o666)", Errno::PERM);
+    refused("an attribute of a device", "os.getxattr('/dev/null', 'user.x')", Errno::NODATA);
     refused("kmsg", "open('/dev/kmsg')", Errno::NOENT);
     refused("a file in /", "open('/x', 'w')", Errno::ACCESS);
     refused("an input, written to", "open('/in/large', 'w')", Errno::ACCESS);

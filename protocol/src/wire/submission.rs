@@ -18,6 +18,7 @@ use crate::limits;
 use crate::name::{OutputRef, ThunkName, ValueName};
 use crate::peer::PeerId;
 use crate::sched::failover::Status;
+use crate::thunk::Isolation;
 use crate::time::Span;
 
 /// Name of the tree with a job's [`Submission`] and the thunks of its targets.
@@ -99,8 +100,8 @@ pub struct KeeperMessage(pub SubmissionId, pub KeeperNote);
 /// Content of a [`KeeperMessage`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum KeeperNote {
-    /// Request to fetch the job's graph with all inputs from the sender.
-    Copy,
+    /// Request to fetch the job's graph with all inputs from the sender, who accepts no weaker isolation.
+    Copy(Isolation),
     /// Request to be one of these keepers. The sender is the owner.
     Keep(Vec<PeerId>),
     /// Answer to a request, with the reason for a refusal.
@@ -115,7 +116,7 @@ pub enum KeeperNote {
 
 impl Message for KeeperMessage {
     const FORMAT: Format =
-        Format { magic: *b"\x89MKEEPR\x01", bytes_max: limits::KEEPER_MESSAGE_BYTES };
+        Format { magic: *b"\x89MKEEPR\x02", bytes_max: limits::KEEPER_MESSAGE_BYTES };
 
     fn check(&self) -> Result<(), CodecError> {
         match &self.1 {

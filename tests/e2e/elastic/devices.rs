@@ -62,3 +62,16 @@ fn a_thunk_runs_where_its_device_is_and_again_with_another_driver() {
         mesh_tests::wait_until("the farewell", || desk.members().is_empty());
     }
 }
+
+#[test]
+fn a_device_that_may_only_be_read_is_not_offered() {
+    let (mesh, directory) = (MeshHome::new(), tempfile::tempdir().unwrap());
+    for (permissions, is_offered) in [("r", false), ("rwm", true)] {
+        let node = format!("/dev/zero, permissions: {permissions}");
+        let text = DESCRIPTION.replace("DRIVER", "/bin/sh").replace("/dev/zero", &node);
+        fs::write(directory.path().join("gpu.yaml"), text).unwrap();
+        let line = "MESH_CDI_PATH=$PWD mesh run --device example.org/gpu -- true";
+        let done = run(&mut script(&mesh, directory.path(), line));
+        assert_eq!(done.code == Some(0), is_offered, "{done:?}");
+    }
+}

@@ -1,5 +1,6 @@
 //! `mesh function` under the Lambda emulators of AWS and of cargo-lambda, and as an HTTP endpoint.
 
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
@@ -212,6 +213,36 @@ fn a_burst_invokes_sixteen_functions_at_once() {
     mesh_tests::wait_until("sixteen workers", || desk.members().len() == 16);
     burst.interrupt();
     assert_eq!(desk.members(), [] as [Value; 0]);
+}
+
+#[test]
+fn an_invocation_is_private_and_ends_with_a_killed_function() {
+    let (mesh, place) = (MeshHome::new(), tempfile::tempdir().unwrap());
+    let start = || {
+        let address = format!("127.0.0.1:{}", free_port());
+        let mut command = mesh.command_with_parent(["function", "--listen", &address]);
+        command.env("MESH_FUNCTION_TOKEN", "secret").env("TMPDIR", place.path());
+        let mut function = NodeProcess::start(&mut command);
+        function.wait_for_line("listening on");
+        (function, format!("http://{address}/"))
+    };
+    let (mut function, url) = start();
+    let thunk = thunk_of(json!({"base64": compile(&mesh, "pause()", "base64 -w0")}), 0);
+    let event = mesh.home().join("event");
+    std::fs::write(&event, json!({"thunks": [thunk]}).to_string()).unwrap();
+    let words = ["-s", "--oauth2-bearer", "secret", "-d", &format!("@{}", event.display()), &url];
+    let _caller = NodeProcess::start(with_parent("KILL", "curl").args(words));
+    mesh_tests::wait_until("the thunk", || {
+        mesh_tests::descendants_named(function.pid(), "program") == 1
+    });
+    let homes = || Vec::from_iter(place.path().read_dir().unwrap().flatten());
+    assert_eq!(homes()[0].metadata().unwrap().permissions().mode() & 0o777, 0o700);
+    let processes = ProcessTree::of_process(function.pid());
+    function.kill();
+    processes.wait_until_gone();
+    let (_function, url) = start();
+    assert_eq!(post(&url, r#"{"thunks": []}"#, "secret").0, "200");
+    assert!(homes().is_empty());
 }
 
 #[test]

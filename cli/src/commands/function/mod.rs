@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
-use super::ephemeral;
+use super::ephemeral::{self, TemporaryHome};
 use super::runtime::{self, Termination};
 use crate::args::FunctionArgs;
 use crate::config::ENGINE_VARIABLE;
@@ -143,7 +143,7 @@ async fn invoke(
             }
             let mut words =
                 ephemeral::join_arguments(event.name.as_deref(), event.slots, idle_s, life_s);
-            words.extend(["--json", "--with-parent", "-"].map(str::to_owned));
+            words.extend(["--json", "-"].map(str::to_owned));
             let kill = kill.min(life + limits::DRAIN_TIMEOUT.into());
             let (mut lines, error) = run_mesh(&words, &ticket, kill, termination).await?;
             lines.pop().ok_or_else(|| Failure::of_worker(error))
@@ -203,7 +203,7 @@ async fn run_mesh(
     termination: &Termination,
 ) -> Result<(Vec<Value>, String), Failure> {
     let run = async {
-        let home = tempfile::Builder::new().prefix("mesh-function-").tempdir()?;
+        let home = TemporaryHome::new()?;
         let (stdin, stdout) = (home.path().join("stdin"), home.path().join("stdout"));
         fs::write(&stdin, input)?;
         let mut command = command(home.path());
@@ -234,7 +234,7 @@ fn command(home: &Path) -> Command {
     let mut command = Command::new(own_program::PATH);
     let kept =
         [ENGINE_VARIABLE, crate::ui::logging::VARIABLE, mesh_sandbox::devices::PATH_VARIABLE];
-    command.arg0("mesh").process_group(0).env_clear();
+    command.arg0("mesh").arg("--with-parent").process_group(0).env_clear();
     command.env("MESH_HOME", home).env("TMPDIR", home).env(ENGINE_VARIABLE, "auto");
     command.envs(kept.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     command

@@ -45,9 +45,18 @@ pub(super) struct Bind {
     #[serde(alias = "containerPath")]
     pub(super) path: AbsPath,
     host_path: Option<String>,
+    /// Letters for reading, writing and mknod(2); by default, all.
+    permissions: Option<String>,
 }
 
 impl Bind {
+    /// Returns true for a device that may only be read, or only be written. No mount can enforce that.
+    pub(super) fn is_restricted(&self) -> bool {
+        self.permissions
+            .as_ref()
+            .is_some_and(|it| !(it.is_empty() || it.contains('r') && it.contains('w')))
+    }
+
     pub(super) fn source(&self) -> &Path {
         self.host_path.as_deref().unwrap_or(self.path.as_str()).as_ref()
     }

@@ -142,6 +142,9 @@ impl DevicePool {
         if !given.hooks.is_empty() {
             self.notes.insert(format!("{kind}: hooks are ignored"));
         }
+        if let Some(node) = given.device_nodes.iter().find(|node| node.is_restricted()) {
+            return Err(format!("mesh cannot restrict the permissions of {}", node.path).into());
+        }
         let variables = given.env.iter().filter_map(|it| it.split_once('='));
         let environment =
             variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();

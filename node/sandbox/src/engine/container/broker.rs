@@ -2,10 +2,12 @@
 //!
 //! Results are shared with the whole mesh, so that a job must not succeed with another answer than elsewhere. Nothing
 //! here depends on the job's memory staying the same: a call with a path proceeds only within the root and as the
-//! job's user, and sockets are judged by registers.
+//! job's user, and sockets are judged by registers. The exception is the name of a socket: a job that changes it during
+//! the call can occupy an abstract one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
+use std::ops::RangeInclusive;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 
@@ -26,6 +28,12 @@ const NUMBERS: i64 = 512;
 
 /// Maximum number of relayed calls without an answer: more than a job has threads.
 const RELAYED_MAX: usize = 1 << 16;
+
+/// Requests of ioctl(2) about network interfaces, which work on any socket (netdevice(7), and those of wireless ones).
+const NETWORK_REQUESTS: RangeInclusive<u32> = 0x890b..=0x8bff;
+
+/// Position of the name in a `struct sockaddr_un`. An abstract one begins with a zero (unix(7)).
+const SOCKET_NAME_AT: u64 = 2;
 
 /// Length of each field of a `struct utsname`.
 const NAME_BYTES: usize = 65;
@@ -175,11 +183,23 @@ impl Broker {
             Some(CallKind::Socket) if first as i32 != libc::AF_UNIX => {
                 needs_sandbox("opens a network socket")
             }
+            Some(CallKind::Control) if NETWORK_REQUESTS.contains(&(second as u32)) => {
+                needs_sandbox("looks at network interfaces")
+            }
+            Some(CallKind::Bind) => {
+                match memory::read(call.pid, second.wrapping_add(SOCKET_NAME_AT)) {
+                    Some([0]) => needs_sandbox("binds an abstract socket"),
+                    Some(_) => Ok(Answer::Proceed),
+                    None => self.check_memory(call).and(Err(Errno::FAULT.into())),
+                }
+            }
             Some(CallKind::Seccomp) if second & libc::SECCOMP_FILTER_FLAG_NEW_LISTENER != 0 => {
                 needs_sandbox("watches system calls")
             }
             Some(CallKind::Ipc) => needs_sandbox("uses System V IPC or message queues"),
-            Some(CallKind::Socket | CallKind::Seccomp) | None => Ok(Answer::Proceed),
+            Some(CallKind::Socket | CallKind::Control | CallKind::Seccomp) | None => {
+                Ok(Answer::Proceed)
+            }
         }
     }
 
@@ -226,6 +246,7 @@ impl Broker {
                 rustix::fs::accessat(base, path, Access::from_bits_retain(first as _), flags)
                     .map(done)
             }
+            FileCall::Attribute => rustix::fs::statat(base, path, flags).and(Err(Errno::NODATA)),
             FileCall::SetMode => rustix::fs::chmodat(base, path, mode, AtFlags::empty()).map(done),
             FileCall::ReadLink => {
                 let mut target =

@@ -24,6 +24,8 @@ pub(super) enum FileCall {
     Stat,
     Access,
     ReadLink,
+    /// getxattr(2).
+    Attribute,
     SetMode,
     SetOwner,
     /// A call that only the caller itself can make.
@@ -36,13 +38,16 @@ pub(super) enum CallKind {
     Identity,
     HostName,
     Socket,
+    Bind,
+    /// ioctl(2).
+    Control,
     Seccomp,
     /// Objects that all processes of a container share, and that outlive them.
     Ipc,
 }
 
-use CallKind::{File, HostName, Identity, Ipc, Seccomp, Socket};
-use FileCall::{Access, Open, Other, ReadLink, SetMode, SetOwner, Stat};
+use CallKind::{Bind, Control, File, HostName, Identity, Ipc, Seccomp, Socket};
+use FileCall::{Access, Attribute, Open, Other, ReadLink, SetMode, SetOwner, Stat};
 use Naming::{At, AtWithFlags, Descriptor, Path};
 
 const CALLS: &[(i64, CallKind)] = &[
@@ -53,6 +58,7 @@ const CALLS: &[(i64, CallKind)] = &[
     (libc::SYS_faccessat, File(Access, At)),
     (libc::SYS_faccessat2, File(Access, AtWithFlags(3))),
     (libc::SYS_readlinkat, File(ReadLink, At)),
+    (libc::SYS_getxattr, File(Attribute, Path)),
     (libc::SYS_fchmodat, File(SetMode, At)),
     (libc::SYS_fchownat, File(SetOwner, AtWithFlags(4))),
     (libc::SYS_fchown, File(SetOwner, Descriptor)),
@@ -76,6 +82,8 @@ const CALLS: &[(i64, CallKind)] = &[
     (libc::SYS_setresgid, Identity),
     (libc::SYS_uname, HostName),
     (libc::SYS_socket, Socket),
+    (libc::SYS_bind, Bind),
+    (libc::SYS_ioctl, Control),
     (libc::SYS_seccomp, Seccomp),
     (libc::SYS_mq_open, Ipc),
     (libc::SYS_mq_unlink, Ipc),

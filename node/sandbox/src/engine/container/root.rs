@@ -96,7 +96,7 @@ pub(super) fn lay_out(
 }
 
 /// Inputs that are read-only in a sandbox, but that the job can change here because of their permissions.
-pub(super) struct Unprotected(Vec<(PathBuf, Option<(u32, i64)>)>);
+pub(super) struct Unprotected(Vec<(PathBuf, Option<State>)>);
 
 impl Unprotected {
     /// Returns one that the job has changed. The caller is inside the root.
@@ -105,8 +105,12 @@ impl Unprotected {
     }
 }
 
-fn state_of(path: &Path) -> Option<(u32, i64)> {
-    path.symlink_metadata().ok().map(|found| (found.mode(), found.mtime()))
+/// Mode, modification time and time of the last change, which also shows new attributes.
+type State = (u32, i64, (i64, i64));
+
+fn state_of(path: &Path) -> Option<State> {
+    let found = path.symlink_metadata().ok()?;
+    Some((found.mode(), found.mtime(), (found.ctime(), found.ctime_nsec())))
 }
 
 /// Returns true if a job can use a file of root as its owner could, except that it cannot change it.
