@@ -106,7 +106,9 @@ pub(crate) struct Args {
     pub(crate) command: Command,
 }
 
+// Building the options of all commands would take a tenth of the time of a remembered `mesh run`.
 #[derive(Subcommand, Debug)]
+#[command(defer = true)]
 pub(crate) enum Command {
     /// Run make, with cached and distributed compiler, linker and archiver calls. All options go to make; for
     /// options of mesh, use `mesh build [OPTIONS] -- make`

@@ -91,6 +91,10 @@ const SCRIPTS: &[(&str, &str)] = &[
         "the time of a source in an object",
         "echo 'char s[] = __TIMESTAMP__;' >a.c; for year in 2001 2002; do touch -d $year-06-15 a.c; $M gcc -c a.c; strings a.o | grep Jun; done",
     ),
+    (
+        "other files in a directory that is unpacked again",
+        "mkdir d; echo a >d/a; tar cf t d; for i in 1 2 3 4; do echo $i >d/other; $M sh -c 'mkdir d 2>&-; chmod 755 d'; $M tar xf t; cat d/*; done",
+    ),
     ("mesh in mesh", "$M $M echo hi"),
     ("a full device", "$M echo a >/dev/full 2>/dev/null; echo $?"),
     ("a file that is read and appended to", "echo 1 >big; LC_ALL=C $M cat big >>big; cat big"),

@@ -3,7 +3,7 @@
 //!
 //! With `mesh xargs`, the same holds for commands that run on another member.
 //!
-//! `MESH_RANDOM_COMMANDS` sets the number of directories (10,000 by hand).
+//! `MESH_RANDOM_COMMANDS` sets the number of directories. 700 give some 10,000 comparisons for `mesh run`.
 
 use std::fmt::Write as _;
 use std::fs::{self, Permissions};
@@ -122,8 +122,8 @@ fn said(output: &Output) -> String {
     format!("{:?}\n{stdout}{}", output.status.code(), stderr.join("\n"))
 }
 
-/// Runs the scripts of one seed, and returns how many results were repeated.
-fn trial(seed: u64) -> Result<usize, String> {
+/// Runs the scripts of one seed, and returns for each run whether its result was repeated.
+fn trial(seed: u64) -> Result<Vec<bool>, String> {
     let random = &mut Random::of(seed);
     let (mesh, place) = (MeshHome::new(), tempfile::tempdir().unwrap());
     let [plain, recorded] = ["plain", "recorded"].map(|name| place.path().join(name));
@@ -133,7 +133,7 @@ fn trial(seed: u64) -> Result<usize, String> {
         fs::write(directory.join("a"), "1\n2\n").unwrap();
     }
     let scripts: Vec<String> = (0..SCRIPTS).map(|_| script(random)).collect();
-    let (mut log, mut reused) = (String::new(), 0);
+    let (mut log, mut reused) = (String::new(), Vec::new());
     let mut script = &scripts[0];
     for _ in 0..STEPS {
         if random.below(4) == 0 {
@@ -150,7 +150,7 @@ fn trial(seed: u64) -> Result<usize, String> {
         let mut command = mesh.command(["run", "--", "sh", "-c", script]);
         let found = command.current_dir(&recorded).output().unwrap();
         let is_reused = String::from_utf8_lossy(&found.stderr).contains(", 1 reused");
-        reused += usize::from(is_reused);
+        reused.push(is_reused);
         writeln!(log, "{script}{}", if is_reused { "   # repeated" } else { "" }).unwrap();
         let (expected, found) = (said(&expected), said(&found));
         if expected != found {
@@ -169,17 +169,18 @@ fn trial(seed: u64) -> Result<usize, String> {
 fn a_repeated_result_is_the_one_that_the_command_would_have() {
     let count = std::env::var("MESH_RANDOM_COMMANDS").map_or(COUNT, |count| count.parse().unwrap());
     let first = Random::new().seed();
-    let mut reused = 0;
+    let mut runs = Vec::new();
     for seed in (0..count).map(|nth| first.wrapping_add(nth)) {
         match trial(seed) {
-            Ok(repeated) => reused += repeated,
+            Ok(repeated) => runs.extend(repeated),
             Err(difference) => panic!(
                 "to repeat this: MESH_TESTS_SEED={seed} MESH_RANDOM_COMMANDS=1 cargo nextest run -p mesh-tests \
                  random_commands\n{difference}"
             ),
         }
     }
-    eprintln!("{reused} results of {count} directories were repeated");
+    let reused = runs.iter().filter(|is_reused| **is_reused).count();
+    eprintln!("{reused} of {} results in {count} directories were repeated", runs.len());
     assert!(reused as u64 >= count / 2, "too few results were repeated to test anything: {reused}");
 }
 

@@ -31,14 +31,14 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         remembers_failure: args.remember_failures,
         ..RecordOptions::default()
     };
-    let (started, runtime) = (Instant::now(), runtime::start()?);
+    let started = Instant::now();
     let (end, member) = if args.remote_only {
         let task =
             Task { tag: (), command, options: options.with_own_streams(), items: Vec::new() };
-        runtime.block_on(run_elsewhere(store, task, args, settings.quiet.value))?
+        runtime::start()?.block_on(run_elsewhere(store, task, args, settings.quiet.value))?
     } else {
         let recorder = Recorder::new(store.clone(), &home::directory()?);
-        (runtime.block_on(recorder.run(command, options))?, None)
+        (runtime::start_without_threads()?.block_on(recorder.run(command, options))?, None)
     };
     if !settings.quiet.value {
         let counts = match member {

@@ -18,6 +18,11 @@ pub(crate) fn start() -> Result<Runtime, CliError> {
     builder.build().map_err(CliError::io("starting threads"))
 }
 
+/// Starts a runtime without threads, for a command that waits for one thing at a time.
+pub(crate) fn start_without_threads() -> Result<Runtime, CliError> {
+    Builder::new_current_thread().enable_all().build().map_err(CliError::io("starting the runtime"))
+}
+
 /// Remembers that SIGINT or SIGTERM has arrived.
 pub(crate) struct Termination(watch::Sender<bool>);
 

@@ -51,9 +51,17 @@ pub(crate) fn process_of(thread: Pid) -> Pid {
 
 /// Returns a field from the status of a process or thread (proc_pid_status(5)).
 pub(crate) fn status_of(pid: &str, field: &str) -> Option<String> {
-    let status = super::read_proc(pid, "status")?;
-    let value = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
-    Some(value.trim().to_owned())
+    let [value] = statuses_of(pid, [field]);
+    value
+}
+
+/// Returns several fields, with one read.
+pub(crate) fn statuses_of<const N: usize>(pid: &str, fields: [&str; N]) -> [Option<String>; N] {
+    let status = super::read_proc(pid, "status").unwrap_or_default();
+    fields.map(|field| {
+        let value = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
+        Some(value.trim().to_owned())
+    })
 }
 
 /// Returns the name of the compiler cache or distributor that made this call, if one did.

@@ -139,7 +139,8 @@ impl Collector<'_> {
         };
         let status = Status::of(&found);
         let is_touched = found.is_dir() && (own.has_mode || own.has_owner);
-        if own.before.is_some_and(|before| before.is_same(&status)) && !is_touched {
+        let is_old = own.before.is_some_and(|before| before.is_same(&status));
+        if is_old && !is_touched {
             return Ok(());
         }
         // A program that replaces its outputs writes to an existing file, and keeps its permissions.
@@ -164,7 +165,7 @@ impl Collector<'_> {
         if !is_same {
             self.insert(path, change)?;
         }
-        if found.is_dir() && own.is_entry {
+        if found.is_dir() && own.is_entry && !is_old {
             self.add_entries(path)?;
         }
         Ok(())

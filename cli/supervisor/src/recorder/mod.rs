@@ -62,7 +62,7 @@ use self::recording::{Recording, RecordingPlan};
 use self::trace::Trace;
 use crate::error::{BuildError, ErrorKind};
 use crate::output::{is_same, metadata_of};
-use crate::process::ancestors::status_of;
+use crate::process::ancestors::statuses_of;
 use crate::process::child::{RunningCommand, Signals, code_of, signal_of};
 use crate::step::streams::is_null;
 use crate::watch as watcher;
@@ -283,6 +283,9 @@ pub(crate) fn descriptors_of(process: &str, makeflags: &str) -> Vec<u32> {
     let open = std::fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().flatten();
     let names = open.filter_map(|entry| entry.file_name().into_string().ok());
     let is_passed_on = |number: &u32| {
+        if process == "self" {
+            return watcher::is_inherited(*number);
+        }
         let info = std::fs::read_to_string(format!("/proc/{process}/fdinfo/{number}"));
         let info = info.unwrap_or_default();
         let flags = info.lines().find_map(|line| line.strip_prefix("flags:"));
@@ -365,7 +368,7 @@ impl RecordedCommand {
         let (inherited, limits) = INHERITED.get_or_init(|| {
             let fields = ["Umask", "Uid", "Gid", "Groups", "Cpus_allowed"];
             (
-                fields.map(|field| status_of("self", field)),
+                statuses_of("self", fields),
                 std::fs::read_to_string("/proc/self/limits").unwrap_or_default(),
             )
         });

@@ -104,6 +104,13 @@ pub(crate) fn end_with_this_thread(command: &mut Command) {
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
 }
 
+/// Returns true if this descriptor is open, and stays so in programs that this process starts.
+pub(crate) fn is_inherited(descriptor: u32) -> bool {
+    // SAFETY: this call only reads a flag, and fails for a number that is not open.
+    let flags = unsafe { libc::fcntl(descriptor.cast_signed(), libc::F_GETFD) };
+    flags >= 0 && flags & libc::FD_CLOEXEC == 0
+}
+
 /// Keeps a command from inheriting other open files than its standard streams.
 pub(crate) fn inherit_only_streams(command: &mut Command) {
     // SAFETY: close_range(2) takes three numbers, and with this flag closes nothing before the exec.
