@@ -72,6 +72,7 @@ fn a_result_never_contains_the_work_of_another_command() {
     for (change, look) in [
         ("echo {} >> out", "cat out"),
         ("echo {} > out", "cat out"),
+        ("test {} = a || date >/dev/null; echo {} > out", "cat out"),
         ("mkdir -p out; echo {} > out/{}", "cat out/*"),
     ] {
         let bench = Bench::new();

@@ -238,7 +238,7 @@ impl<'a> JobLoop<'a> {
             }
         }));
         let store = self.submissions.parts.store.clone();
-        let (tally, name) = (self.tally.clone(), self.submissions.name_of(self.own));
+        let (tally, name) = (self.tally.clone(), self.submissions.parts.swarm.own_name());
         self.forcing.spawn(force(store, driver.clone(), tally, id, name, self.may_resign));
         self.driver = Some(driver);
     }

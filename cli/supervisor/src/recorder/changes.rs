@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::host::{Host, Permit};
 use super::observation::{Contents, Observation, Status};
-use super::overlap::Claims;
+use super::overlap::{Attempt, Claims};
 use super::trace::{Own, Trace};
 use crate::error::{BuildError, ErrorKind};
 use crate::watch::{self, SystemCall};
@@ -286,7 +286,7 @@ pub(super) fn repeat(
 ) -> Result<(), BuildError> {
     let claims = Claims::new();
     for (path, change) in changes {
-        claims.add(path.as_ref());
+        claims.add(path.as_ref(), Attempt::Write);
         if *change != Change::Removed {
             check_directory_of(path.as_ref()).map_err(|it| BuildError::new(ErrorKind::Data, it))?;
         }

@@ -554,7 +554,7 @@ impl Recorder {
             Ok(changes) => changes,
             Err(doubt) => return Ok(Err(doubt)),
         };
-        if let Some(doubt) = trace.overlap() {
+        if let Some(doubt) = trace.claims.doubt() {
             return Ok(Err(doubt));
         }
         let streams = [stdout.put(&self.store)?, stderr.put(&self.store)?];

@@ -110,10 +110,8 @@ const FLEETING_PROGRAMS: &[&str] = &[
 ];
 
 /// Programs that compare or write down the modification times of files and directories.
-const USE_TIMES: &[&str] = &[
-    "bsdtar", "cpio", "gmake", "install", "make", "ninja", "rsync", "samu", "stat", "tar", "touch",
-    "zip",
-];
+const USE_TIMES: &[&str] =
+    &["bsdtar", "cpio", "gmake", "make", "ninja", "rsync", "samu", "stat", "tar", "touch", "zip"];
 
 /// Programs that do so for files only, also for those that they read.
 const USE_TIMES_OF_FILES: &[&str] = &[
@@ -253,7 +251,7 @@ impl Habits {
         let is_compiler = matches!(Tool::of(program), Some(Tool::CompilerC | Tool::CompilerCxx));
         let all_if = |uses: bool| if uses { Times::OfAll } else { Times::Ignored };
         let times = match program {
-            "cp" => all_if(arguments.any(is_about_times)),
+            "cp" | "install" => all_if(arguments.any(is_about_times)),
             // Only some forms of output have times, but no form without options.
             "diff" => all_if(arguments.any(|word| word.starts_with(b"-"))),
             "optipng" if arguments.any(|word| word.starts_with(b"-p")) => Times::OfFiles,
@@ -294,7 +292,7 @@ fn is_about_precompiling(word: &[u8]) -> bool {
         .any(|part| word.contains(part))
 }
 
-/// Returns true for an option of cp(1) that keeps or compares modification times: `-a`, `-p` or `-u`.
+/// Returns true for an option of cp(1) or install(1) that keeps or compares modification times: `-a`, `-p` or `-u`.
 fn is_about_times(word: &[u8]) -> bool {
     let Some(letters) = word.strip_prefix(b"-") else { return false };
     let is_one = |letter: &u8| b"apu".contains(letter);
@@ -469,6 +467,7 @@ mod tests {
             "test a -nt b",
             "tar cf a.tar b",
             "cp -ru a b",
+            "install -p a b",
             "cp --preserve a b",
         ] {
             assert_eq!(times(line), Times::OfAll, "{line}");
@@ -479,7 +478,10 @@ mod tests {
             assert_eq!(times(line), Times::Ignored, "{line}");
         }
         assert_eq!(["gzip a", "ar rU a b", "clang-19 a.hpp"].map(times), [Times::OfFiles; 3]);
-        assert_eq!(["ar x a", "clang-19 a.c", "bison a.y"].map(times), [Times::Ignored; 3]);
+        assert_eq!(
+            ["ar x a", "clang-19 a.c", "bison a.y", "install -D a b"].map(times),
+            [Times::Ignored; 4]
+        );
         assert_eq!(times("python3 a.py"), Times::OfNamed);
         assert_eq!(Habits::of("sh", [b"-c".as_slice(), b"test a -nt b"]).times, Times::OfAll);
     }

@@ -108,7 +108,7 @@ pub(super) struct Trace {
     pub(super) supplier: Option<Supplier>,
     /// Files that it opened to append to them, and had not written before.
     appended: BTreeSet<PathBuf>,
-    claims: Claims,
+    pub(super) claims: Claims,
     /// Paths that the command tried to change, but may not in this sandbox.
     refused: BTreeSet<PathBuf>,
     /// Parts of the trace of a test; none for other commands.
@@ -181,6 +181,8 @@ impl Trace {
         {
             return self.begin_section();
         }
+        // Its changes concern other commands even if its own result is in doubt.
+        self.claims.add_call(call);
         if self.doubt.is_some() {
             return;
         }
@@ -263,13 +265,6 @@ impl Trace {
             seen.settle();
             self.seen.insert(path, seen);
         }
-    }
-
-    /// Returns the reason why the files of the command may contain the work of another one.
-    pub(super) fn overlap(&mut self) -> Option<String> {
-        let mut contested = self.claims.contested().into_iter();
-        let path = contested.find(|path| !system::is_python_cache(path) && self.is_own(path))?;
-        Some(format!("another command changed {} at the same time", path.display()))
     }
 
     /// Notes a reason why the result cannot be remembered.
@@ -759,7 +754,6 @@ impl Trace {
             // Without it, or without the permission to write there, the call would fail.
             self.observe(parent, Look::Kind, NONE);
         }
-        self.claims.add(&place);
         self.own.insert(place, Own::of(before, is_entry));
     }
 }

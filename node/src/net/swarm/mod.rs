@@ -390,6 +390,11 @@ impl SwarmHandle {
         membership.member(peer).map(|member| member.certificate.member.grant.name.clone())
     }
 
+    /// Returns the display name of this node.
+    pub fn own_name(&self) -> String {
+        self.membership.lock().name().to_owned()
+    }
+
     /// Waits until the state satisfies `until`, and returns it; `None` if the network ends first.
     pub async fn joined(&self, mut until: impl FnMut(&JoinState) -> bool) -> Option<JoinState> {
         let mut joined = self.joined.clone();
