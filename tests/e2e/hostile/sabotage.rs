@@ -26,6 +26,9 @@ const BY_HAND: [Way; 7] = [
 /// Number of compiles in one build: more than enough for each worker to get some.
 const UNITS: usize = 24;
 
+/// Maximum number of builds until each saboteur has had a lease. On a busy machine, few thunks are ready at a time.
+const ATTEMPTS: usize = 5;
+
 /// Memory for the messages of one member while they are read and checked: a few of the largest.
 const MEMBER_BYTES: u64 = 4 * mesh_protocol::limits::CLAIM_BYTES;
 
@@ -52,7 +55,6 @@ fn a_build_with_saboteurs_is_correct() {
     // After this build, the requester knows the usual duration of a compile.
     build(elsewhere, 0);
     for (round, ways) in (1..).zip(builds()) {
-        let plain = build(With::Plain, round);
         let (before, mut at_work) = (held(), JoinSet::new());
         let uses = ways.len().to_string();
         let ticket = members.home(0).ok(["invite", "--role", "member", "--uses", &uses]);
@@ -65,10 +67,17 @@ fn a_build_with_saboteurs_is_correct() {
         for (_, does) in ways.iter().zip(&mut doing).filter(|(way, _)| !way.takes_leases()) {
             runtime.block_on(does.recv());
         }
-        let built = build(elsewhere, round);
-        plain.snapshot.differences(&built.snapshot, &[]).assert_none(format_args!("{ways:?}"));
+        for attempt in 0..ATTEMPTS {
+            let [plain, built] =
+                [With::Plain, elsewhere].map(|with| build(with, round * ATTEMPTS + attempt));
+            plain.snapshot.differences(&built.snapshot, &[]).assert_none(format_args!("{ways:?}"));
+            eprintln!("{}", built.report().json);
+            if ways.iter().zip(&doing).all(|(way, does)| !way.takes_leases() || !does.is_empty()) {
+                break;
+            }
+        }
         let more = [0, 1].map(|number| held()[number].saturating_sub(before[number]));
-        eprintln!("the nodes needed {more:?} bytes more; {}", built.report().json);
+        eprintln!("the nodes needed {more:?} bytes more");
         let enough = SLACK_BYTES + ways.len() as u64 * MEMBER_BYTES;
         assert!(more.iter().all(|more| *more <= enough), "the nodes needed {more:?} bytes more");
         let seen = members.seen_by(0);
