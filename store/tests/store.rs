@@ -378,7 +378,8 @@ fn adding_objects_collects_unused_ones_in_the_background() {
     let new: Vec<Digest> = (100..115).map(|number| put(&store, number)).collect();
     let left = || old.iter().filter(|name| blob_path(&store, **name).exists()).count();
     // The collection runs in the background, so only this test waits for it.
-    let bytes = || (left() + new.len()) as u64 * OBJECT as u64;
+    // The last object may be less than the step after which a process checks the total.
+    let bytes = || (left() + new.len() - 1) as u64 * OBJECT as u64;
     let deadline = std::time::Instant::now() + Duration::from_secs(60);
     while bytes() > QUOTA && std::time::Instant::now() < deadline {
         std::thread::yield_now();

@@ -58,14 +58,15 @@ pub(crate) struct Growth {
     added: AtomicU64,
     /// Size and time of the last write for which there was no space.
     failed: Mutex<Option<(u64, Instant)>>,
-    is_collecting: Mutex<bool>,
+    /// Number of requests for a collection in the background that have not been served.
+    requests: Mutex<u64>,
     ended: Condvar,
 }
 
 impl Growth {
     pub(crate) fn new(quota_bytes: u64) -> Self {
-        let (added, failed, is_collecting, ended) = Default::default();
-        Self { quota_bytes, added, failed, is_collecting, ended }
+        let (added, failed, requests, ended) = Default::default();
+        Self { quota_bytes, added, failed, requests, ended }
     }
 
     /// Counts bytes that were added to the store.
@@ -102,20 +103,34 @@ impl Growth {
         self.added.load(Ordering::Relaxed) >= self.step()
     }
 
-    fn is_collecting(&self) -> MutexGuard<'_, bool> {
-        self.is_collecting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn requests(&self) -> MutexGuard<'_, u64> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn end_collecting(&self) {
-        *self.is_collecting() = false;
+    /// Adds a request, and returns true if no thread serves it yet.
+    fn request(&self) -> bool {
+        let mut requests = self.requests();
+        *requests += 1;
+        *requests == 1
+    }
+
+    /// Collects until no request is left. A collection may miss objects that are added while it runs.
+    fn serve(&self, collect: impl Fn()) {
+        let mut served = *self.requests();
+        while served > 0 {
+            collect();
+            let mut requests = self.requests();
+            *requests -= served;
+            served = *requests;
+        }
         self.ended.notify_all();
     }
 
     /// Waits a limited time for the thread that collects, if there is one.
     fn wait_for_collecting(&self) {
-        let collecting = self.is_collecting();
+        let requests = self.requests();
         // The next process that opens the store finishes the collection.
-        drop(self.ended.wait_timeout_while(collecting, CLOSE_TIMEOUT, |collecting| *collecting));
+        drop(self.ended.wait_timeout_while(requests, CLOSE_TIMEOUT, |requests| *requests > 0));
     }
 }
 
@@ -198,21 +213,20 @@ impl Store {
         Ok(())
     }
 
-    /// Starts a collection if the store exceeds its quota and this process is not collecting.
+    /// Starts a collection if the store exceeds its quota, after the one that this process may be running.
     pub fn collect_in_background(&self) {
         let growth = &self.inner().blobs.growth;
-        if std::mem::replace(&mut *growth.is_collecting(), true) {
+        if !growth.request() {
             return;
         }
         let store = self.clone();
         let thread = std::thread::Builder::new().name("store-collect".to_owned());
         let begun = thread.spawn(move || {
             // The next call tries again. A persistent problem also shows in other operations.
-            let _ = store.enforce_quota();
-            store.inner().blobs.growth.end_collecting();
+            store.inner().blobs.growth.serve(|| drop(store.enforce_quota()));
         });
         if begun.is_err() {
-            growth.end_collecting();
+            growth.serve(|| {});
         }
     }
 
