@@ -42,6 +42,26 @@ const SCRIPTS: &[(&str, &str)] = &[
         "echo 1 >a; $M cp a b; chmod 755 b; $M cp a b; stat -c %a b; chmod 600 b; $M cp a b; stat -c %a b",
     ),
     (
+        "an input that is missing, and that another program creates",
+        "for i in 1 2; do $M sh -c 'cp a b 2>&-; echo 1 >a'; ls; done; mkdir d; echo '#include <errno.h>' >c.c; for i in 1 2; do $M sh -c 'gcc -Id -E c.c | grep -c own; echo own >d/errno.h'; done",
+    ),
+    (
+        "options that keep an existing output",
+        "echo 1 >a; mkdir d; echo 1 >d/b; tar cf t -C d b; for c in 'cp -n a b' 'cp -b a b' 'install -b a b' 'tar xf t --skip-old-files' 'tar rf b a'; do rm -f b b~; $M $c; echo 2 >b; $M sh -c \"exec $c\" 2>&-; $M $c 2>&-; ls; wc -c <b; head -c 1 b; done",
+    ),
+    (
+        "another name and other permissions of a file that is replaced",
+        "echo 1 >a; echo nop >a.s; for c in 'cp a b' 'install a b' 'as a.s -o b'; do rm -f b c; $M $c; echo 2 >b; ln b c; $M $c; cksum c; rm c; for m in 640 600; do echo 3 >b; chmod $m b; $M $c; stat -c %a b; done; rm b; $M $c; stat -c %a b; done; echo 4 >e; chmod 600 e; for i in 1 2; do $M cp a e; stat -c %a e; rm e; done",
+    ),
+    (
+        "a file that is truncated, and then used",
+        "for c in 'rm t' 'mv t u' 'cp t u' 'test -x t; echo $?; chmod +x t' 'stat -c %a%h t' 'echo 2 >u; cat t'; do for before in : 'touch t' 'touch t; chmod 755 t' 'touch t u' 'touch t; ln t u'; do rm -f t u; eval $before; $M sh -c \"echo 1 >t; $c\"; stat -c '%n %a' *; done; done 2>&1",
+    ),
+    (
+        "a file that is replaced by another one, and then removed",
+        "for before in : 'touch b' 'mkdir b'; do touch a; eval $before; $M perl -e 'rename q(a), q(b) and unlink q(b)'; ls; done",
+    ),
+    (
         "a removed working directory",
         "mkdir d; cd d; rmdir ../d; for i in 1 2; do $M echo here; done",
     ),
@@ -89,7 +109,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ),
     (
         "the time of a source in an object",
-        "echo 'char s[] = __TIMESTAMP__;' >a.c; for year in 2001 2002; do touch -d $year-06-15 a.c; $M gcc -c a.c; strings a.o | grep Jun; done",
+        "echo 'char s[] = __TIMESTAMP__;' >a.c; for year in 2001 2002; do touch -d $year-06-15 a.c; $M gcc -c a.c; strings a.o | grep Jun; done; cp /usr/share/zoneinfo/UTC zone; for year in 2003 2004; do touch -d $year-06-15 a.c; TZ=:$PWD/zone $M gcc -c a.c; strings a.o | grep Jun; done",
     ),
     (
         "other files in a directory that is unpacked again",

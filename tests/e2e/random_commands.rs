@@ -54,6 +54,8 @@ const LINES: &[&str] = &[
     "sort %f > %g",
     "sed -i s/1/%w/ %f",
     "cp %f %g",
+    "cp -n %f %g",
+    "install -m 600 %f %g",
     "cp -r d new",
     "mv %f %g",
     "mv -n %f %g",
@@ -90,23 +92,29 @@ const EDITS: &[&str] = &[
     "touch %f",
     "mv %f %g",
     "cp %f %g",
+    "ln -f %f %g",
     "true",
     "true",
 ];
 
 const WORDS: &[&str] = &["1", "2", "11", "word"];
 
-fn line(random: &mut Random, lines: &[&str]) -> String {
+/// Returns the files of one trial. The fewer they are, the more often one line meets what another one has left.
+fn files(random: &mut Random) -> Vec<&'static str> {
+    (0..2 + random.below(FILES.len() as u64)).map(|_| *random.choose(FILES)).collect()
+}
+
+fn line(random: &mut Random, lines: &[&str], files: &[&str]) -> String {
     let mut line = (*random.choose(lines)).to_owned();
-    for (place, words) in [("%f", FILES), ("%g", FILES), ("%d", DIRECTORIES), ("%w", WORDS)] {
+    for (place, words) in [("%f", files), ("%g", files), ("%d", DIRECTORIES), ("%w", WORDS)] {
         line = line.replace(place, random.choose::<&str>(words));
     }
     line
 }
 
-fn script(random: &mut Random) -> String {
+fn script(random: &mut Random, files: &[&str]) -> String {
     let count = 1 + random.below(4);
-    (0..count).map(|_| line(random, LINES)).collect::<Vec<_>>().join("\n")
+    (0..count).map(|_| line(random, LINES, files)).collect::<Vec<_>>().join("\n")
 }
 
 fn shell(directory: &Path, script: &str) -> Output {
@@ -132,12 +140,13 @@ fn trial(seed: u64) -> Result<Vec<bool>, String> {
         fs::set_permissions(directory, Permissions::from_mode(0o755)).unwrap();
         fs::write(directory.join("a"), "1\n2\n").unwrap();
     }
-    let scripts: Vec<String> = (0..SCRIPTS).map(|_| script(random)).collect();
+    let files = files(random);
+    let scripts: Vec<String> = (0..SCRIPTS).map(|_| script(random, &files)).collect();
     let (mut log, mut reused) = (String::new(), Vec::new());
     let mut script = &scripts[0];
     for _ in 0..STEPS {
         if random.below(4) == 0 {
-            let edit = line(random, EDITS);
+            let edit = line(random, EDITS, &files);
             writeln!(log, "# {edit}").unwrap();
             shell(&plain, &edit);
             shell(&recorded, &edit);
@@ -190,9 +199,10 @@ fn trial_elsewhere(members: &TestMesh, seed: u64) -> Result<u64, String> {
     let place = tempfile::tempdir().unwrap();
     let [plain, elsewhere] = ["plain", "elsewhere"].map(|name| place.path().join(name));
     let items: Vec<String> = (0..ITEMS).map(|number| format!("item{number}")).collect();
-    let mut log = String::new();
+    let (files, mut log) = (files(random), String::new());
     for item in &items {
-        let edits: Vec<String> = (0..random.below(4)).map(|_| line(random, EDITS)).collect();
+        let edits: Vec<String> =
+            (0..random.below(4)).map(|_| line(random, EDITS, &files)).collect();
         writeln!(log, "# {item}: {}", edits.join("; ")).unwrap();
         for directory in [&plain, &elsewhere].map(|directory| directory.join(item)) {
             fs::create_dir_all(directory.join("d")).unwrap();
@@ -202,7 +212,7 @@ fn trial_elsewhere(members: &TestMesh, seed: u64) -> Result<u64, String> {
     }
     // The time of a touched file would not come back.
     let lines: Vec<&str> = LINES.iter().copied().filter(|line| !line.contains("touch")).collect();
-    let lines: Vec<String> = (0..=random.below(3)).map(|_| line(random, &lines)).collect();
+    let lines: Vec<String> = (0..=random.below(3)).map(|_| line(random, &lines, &files)).collect();
     let script = format!("cd $0 || exit\n{}\n:", lines.join("\n"));
     log.push_str(&script);
     let (mut expected, mut failures) = (String::new(), 0);

@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::host::{Host, Permit};
 use super::observation::{Contents, Observation, Status};
 use super::overlap::{Attempt, Claims};
-use super::trace::{Own, Trace};
+use super::own::Own;
+use super::trace::Trace;
 use crate::error::{BuildError, ErrorKind};
 use crate::watch::{self, SystemCall};
 
@@ -143,11 +144,7 @@ impl Collector<'_> {
         if is_old && !is_touched {
             return Ok(());
         }
-        // A program that replaces its outputs writes to an existing file, and keeps its permissions.
-        let is_entry = own.is_entry && !matches!(seen, Some(Observation::Replaceable));
-        let mut changed = *own;
-        changed.is_entry = is_entry;
-        let change = self.state(path, &found, &changed)?;
+        let change = self.state(path, &found, own)?;
         let is_same = match (&change, seen, own.before) {
             // A file that the command opened for writing, but did not change, or that had another name for a while.
             (

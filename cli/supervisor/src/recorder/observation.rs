@@ -98,6 +98,12 @@ impl Status {
         }
     }
 
+    /// Returns true for a file with one name that belongs to this user and their group.
+    pub(super) fn is_ordinary_file(&self) -> bool {
+        let own = (rustix::process::geteuid().as_raw(), rustix::process::getegid().as_raw());
+        (self.kind, self.links, self.owner) == (FILE, 1, own)
+    }
+
     /// Returns true if every later change gives another status.
     fn is_stable(&self) -> bool {
         times::is_stable(self.modified, self.changed, SystemTime::now())
@@ -107,7 +113,7 @@ impl Status {
     /// matter: profilers create and remove them.
     fn looks_like(&self, now: &Self, look: Look, uses_times: bool, is_of_system: bool) -> bool {
         let is_same_name = || {
-            // Two names of one file are the same file for programs that compare them.
+            // Two names of one file are the same file for programs that compare them, or that write to one.
             is_of_system
                 || self.kind == DIRECTORY
                 || self.links == now.links && (self.links == 1 || self.inode == now.inode)
@@ -115,7 +121,8 @@ impl Status {
         (self.kind, self.mode) == (now.kind, now.mode)
             // Such a directory passes on its group to new files.
             && (self.mode & libc::S_ISGID == 0 || self.owner.1 == now.owner.1)
-            && (look < Look::Metadata || self.owner == now.owner && is_same_name())
+            && is_same_name()
+&& (look < Look::Metadata || self.owner == now.owner)
             && (look < Look::Metadata || self.kind == DIRECTORY || self.length == now.length)
             && (!uses_times || self.modified == now.modified)
     }
@@ -137,8 +144,9 @@ pub(super) enum Look {
 pub(super) enum Observation {
     /// Nothing.
     Absent,
-    /// Nothing, or a file that the command replaced without reading it.
-    Replaceable,
+    /// A file that the command [replaced](super::replacing). It is this user's, has one name, and has the permissions of
+    /// the new file. It then makes no difference whether a program writes to it, or removes it first.
+    Replaced { mode: u32, may_be_absent: bool },
     /// A symbolic link with this text.
     Link(OsString),
     /// A regular file or a directory.
@@ -173,15 +181,6 @@ impl Observation {
             look: Look::Kind,
             uses_times: false,
             content: None,
-        }
-    }
-
-    /// Returns true if there was nothing, or a file whose content the command did not read.
-    pub(super) fn is_replaceable(&self) -> bool {
-        match self {
-            Self::Absent => true,
-            Self::Entry { found, content, .. } => found.kind != DIRECTORY && content.is_none(),
-            _ => false,
         }
     }
 
@@ -231,9 +230,12 @@ impl Observation {
         let found = fs::symlink_metadata(path);
         match (self, found) {
             (Self::Absent, found) => found.is_err(),
-            (Self::Replaceable, Err(_)) => true,
-            (Self::Replaceable, Ok(found)) => {
-                found.is_file() && rustix::fs::access(path, Access::WRITE_OK).is_ok()
+            (Self::Replaced { may_be_absent, .. }, Err(_)) => *may_be_absent,
+            (Self::Replaced { mode, .. }, Ok(now)) => {
+                let now = Status::of(&now);
+                now.is_ordinary_file()
+                    && now.mode == *mode
+                    && rustix::fs::access(path, Access::WRITE_OK).is_ok()
             }
             (_, Err(_)) => false,
             (Self::Link(text), Ok(found)) => {

@@ -1,5 +1,6 @@
 //! A command that runs on this machine, with its trace and its output.
 
+use std::ffi::OsStr;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -100,7 +101,8 @@ impl Recording {
         let open_files = getrlimit(Resource::Nofile);
         let (sender, trace) = mpsc::channel();
         let shared = Arc::new(Shared::default());
-        let mut own = Trace::new(Box::new(recorder.store.clone()), recorded.compares_times);
+        let zone = recorded.environment.get(OsStr::new("TZ")).cloned();
+        let mut own = Trace::new(Box::new(recorder.store.clone()), recorded.compares_times, zone);
         let files = foreign
             .iter()
             .filter_map(|number| std::fs::metadata(format!("/proc/self/fd/{number}")).ok());

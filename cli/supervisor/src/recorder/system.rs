@@ -1,11 +1,14 @@
 //! Paths and programs that belong to the running system, and what it means for a result to depend on them.
 
 use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
 use mesh_frontend::Tool;
 
+use super::replacing::replaces_outputs;
 use crate::pass::watched::known::is_generator;
+use crate::slots::Pid;
 
 /// Effect of looking at a path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -216,18 +219,12 @@ const IGNORE_TIMES: &[&str] = &[
     "xxd",
 ];
 
-/// Programs that replace an output, whatever it was. They only look whether they may.
-const REPLACE_OUTPUTS: &[&str] = &[
-    "as", "bsdtar", "cc1", "cc1plus", "collect2", "cp", "install", "ld", "ld.bfd", "ld.gold",
-    "ld.lld", "ld.mold", "tar",
-];
-
 /// Use that a program makes of existing files.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Habits {
     pub(super) times: Times,
-    /// It replaces its outputs, whatever they were.
-    pub(super) replaces: bool,
+    /// Its first process, if it replaces its outputs, whatever they were.
+    pub(super) replacer: Option<Pid>,
     /// It is a shell, so any file that it reads may be a script.
     pub(super) is_shell: bool,
 }
@@ -245,9 +242,9 @@ pub(super) enum Times {
 }
 
 impl Habits {
-    /// Returns the habits of a program that is called with these arguments.
-    pub(super) fn of<'a>(program: &str, arguments: impl IntoIterator<Item = &'a [u8]>) -> Self {
-        let mut arguments = arguments.into_iter();
+    /// Returns the habits of a program that is called with these words, and began with the process `first`.
+    pub(super) fn of(program: &str, words: &[&[u8]], first: Pid) -> Self {
+        let mut arguments = words.iter().copied();
         let is_compiler = matches!(Tool::of(program), Some(Tool::CompilerC | Tool::CompilerCxx));
         let all_if = |uses: bool| if uses { Times::OfAll } else { Times::Ignored };
         let times = match program {
@@ -278,7 +275,7 @@ impl Habits {
         Self {
             times,
             is_shell: is_shell(program),
-            replaces: is_compiler || REPLACE_OUTPUTS.contains(&program),
+            replacer: (is_compiler || replaces_outputs(program, words)).then_some(first),
         }
     }
 }
@@ -409,9 +406,14 @@ pub(super) fn is_fleeting(program: &str) -> bool {
     FLEETING_PROGRAMS.contains(&program)
 }
 
-/// Returns true for a file that libc loads before it formats a date.
-pub(super) fn is_time_zone(path: &Path) -> bool {
-    path == "/etc/localtime" || path.starts_with("/usr/share/zoneinfo")
+/// Returns true for a file that libc loads before it formats a date. `chosen` is the value of `TZ` (tzset(3)).
+pub(crate) fn is_time_zone(path: &Path, chosen: Option<&OsStr>) -> bool {
+    let zone = match chosen.map(OsStr::as_bytes) {
+        None | Some(b":") => b"/etc/localtime".as_slice(),
+        Some(b"") => b"Universal",
+        Some(zone) => zone.strip_prefix(b":").unwrap_or(zone),
+    };
+    path.ends_with(OsStr::from_bytes(zone)) || path.starts_with("/usr/share/zoneinfo")
 }
 
 /// Returns true for a program that expands `__DATE__` and `__TIMESTAMP__`.
@@ -457,7 +459,7 @@ mod tests {
         let times = |line: &str| {
             let mut words = line.split(' ').map(str::as_bytes);
             let program = std::str::from_utf8(words.next().unwrap()).unwrap();
-            Habits::of(program, words).times
+            Habits::of(program, &words.collect::<Vec<_>>(), 1).times
         };
         for line in [
             "make",
@@ -483,6 +485,6 @@ mod tests {
             [Times::Ignored; 4]
         );
         assert_eq!(times("python3 a.py"), Times::OfNamed);
-        assert_eq!(Habits::of("sh", [b"-c".as_slice(), b"test a -nt b"]).times, Times::OfAll);
+        assert_eq!(Habits::of("sh", &[b"-c", b"test a -nt b"], 1).times, Times::OfAll);
     }
 }

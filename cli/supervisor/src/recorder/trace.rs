@@ -22,7 +22,9 @@ use super::elsewhere::Supplier;
 use super::inputs::{SECTION_MARK, Section};
 use super::observation::{Contents, Look, Observation, Status, digest_of, entries_of};
 use super::overlap::Claims;
+use super::own::Own;
 use super::paths::{LINKS_MAX, absolute, is_mount_point, is_writable, process_at, steps};
+use super::replacing::Replaced;
 use super::system::{self, Effect, Habits, Times};
 use crate::process::ancestors::{parent_of, process_of};
 use crate::process::{interpreter, sockets};
@@ -44,50 +46,11 @@ enum Way {
     End,
 }
 
-/// A path that the command is about to change, or has changed.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Own {
-    /// State before the first change; none if nothing was there.
-    pub(super) before: Option<Status>,
-    /// True if the command made or removed the entry itself, and did not only write to a file.
-    pub(super) is_entry: bool,
-    /// True if the command moved a directory there, with its content.
-    pub(super) is_moved: bool,
-    /// True if the command set the permissions or times.
-    pub(super) has_mode: bool,
-    /// True if the command set the owner.
-    pub(super) has_owner: bool,
-    /// True once something has changed.
-    is_certain: bool,
-}
-
-impl Own {
-    /// Returns what is known about an entry of a new directory.
-    pub(super) fn of_new_entry() -> Self {
-        Self { has_mode: true, has_owner: true, is_certain: true, ..Self::of(None, true) }
-    }
-
-    fn of(before: Option<Status>, is_entry: bool) -> Self {
-        let (is_moved, has_mode, has_owner, is_certain) = Default::default();
-        Self { before, is_entry, is_moved, has_mode, has_owner, is_certain }
-    }
-
-    /// Returns true if the command has really changed what is at this path.
-    pub(super) fn has_changed(&mut self, place: &Path) -> bool {
-        let is_same = match (&self.before, Status::at(place)) {
-            (Some(before), Some(now)) => before.is_same(&now),
-            (before, now) => before.is_none() && now.is_none(),
-        };
-        self.is_certain |= !is_same;
-        self.is_certain
-    }
-}
-
 /// Habits of a program about which nothing is known.
-const STRICT: Habits = Habits { times: Times::OfAll, replaces: false, is_shell: false };
+const STRICT: Habits = Habits { times: Times::OfAll, replacer: None, is_shell: false };
 
 /// Habits of the recorder itself, when a call is about a name and not about what is there.
-const NONE: Habits = Habits { times: Times::Ignored, replaces: false, is_shell: false };
+const NONE: Habits = Habits { times: Times::Ignored, replacer: None, is_shell: false };
 
 /// Collects what a command sees and changes.
 pub(super) struct Trace {
@@ -97,8 +60,9 @@ pub(super) struct Trace {
     ways: BTreeMap<PathBuf, Way>,
     pub(super) seen: BTreeMap<PathBuf, Observation>,
     pub(super) own: BTreeMap<PathBuf, Own>,
-    /// Outputs at which only programs looked that replace them, whatever they are.
-    replaceable: BTreeSet<PathBuf>,
+    replaced: Replaced,
+    /// Value of `TZ`.
+    time_zone: Option<OsString>,
     programs: BTreeMap<Pid, Habits>,
     /// Device and inode of files that the caller of mesh opened, with the doubt that their use raises.
     pub(super) foreign: BTreeMap<(u64, u64), &'static str>,
@@ -118,7 +82,11 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    pub(super) fn new(contents: Box<dyn Contents + Send>, compares_times: bool) -> Self {
+    pub(super) fn new(
+        contents: Box<dyn Contents + Send>,
+        compares_times: bool,
+        time_zone: Option<OsString>,
+    ) -> Self {
         Self {
             foreign: BTreeMap::new(),
             unique: BTreeMap::new(),
@@ -127,7 +95,8 @@ impl Trace {
             ways: BTreeMap::new(),
             seen: BTreeMap::new(),
             own: BTreeMap::new(),
-            replaceable: BTreeSet::new(),
+            replaced: Replaced::default(),
+            time_zone,
             programs: BTreeMap::new(),
             supplier: None,
             appended: BTreeSet::new(),
@@ -259,8 +228,8 @@ impl Trace {
                 if !holds {
                     self.doubt(format_args!("{} changed meanwhile", path.display()));
                 }
-            } else if self.replaceable.contains(&path) && seen.is_replaceable() && path.is_file() {
-                seen = Observation::Replaceable;
+            } else if let Some(own) = self.own.get_mut(&path) {
+                seen = self.replaced.relax(&path, &seen, own).unwrap_or(seen);
             }
             seen.settle();
             self.seen.insert(path, seen);
@@ -321,28 +290,30 @@ impl Trace {
             Effect::Seen => {}
         }
         let habits = self.habits(pid);
-        if system::is_time_zone(&path) && system::is_compiler_proper(&name_of(pid)) {
+        if system::is_time_zone(&path, self.time_zone.as_deref())
+            && system::is_compiler_proper(&name_of(pid))
+        {
             self.doubt("the compiler may write a date");
         }
         if has(libc::O_APPEND) && !has(libc::O_TRUNC) && !is_new_only && !self.is_own(&place) {
             self.appended.insert(place.clone());
         }
-        let writes = flags & libc::O_ACCMODE as u64 != libc::O_RDONLY as u64 || has(libc::O_TRUNC);
+        let writes = flags & libc::O_ACCMODE as u64 != libc::O_RDONLY as u64;
+        let truncates = has(libc::O_TRUNC) && !is_new_only;
+        // Otherwise the program would use the content, if there were any.
+        let replacer = habits.replacer.filter(|_| is_new_only || truncates);
+        let habits = Habits { replacer, ..habits };
         match fs::symlink_metadata(&place).map(|found| found.file_type()) {
-            Err(_) if !has(libc::O_CREAT) => self.observe(&place, Look::Kind, habits),
+            Err(_) if !has(libc::O_CREAT) => self.observe(&place, Look::Kind, NONE),
+            Err(_) if truncates => self.overwrite(place, false, habits),
             Err(_) => {
-                if is_new_only || !has(libc::O_TRUNC) {
-                    self.observe(&place, Look::Kind, habits);
-                } else if !self.is_own(&place) {
-                    // A file that is truncated has the same content as a new one.
-                    self.seen.entry(place.clone()).or_insert(Observation::Replaceable);
-                }
+                self.observe(&place, Look::Kind, habits);
                 self.claim(place, is_new_only);
             }
             Ok(kind) if kind.is_file() && is_new_only => self.observe(&place, Look::Kind, habits),
+            Ok(kind) if kind.is_file() && truncates => self.overwrite(place, false, habits),
             Ok(kind) if kind.is_file() && writes => {
-                let look = if has(libc::O_TRUNC) { Look::Kind } else { Look::Content };
-                self.observe(&place, look, habits);
+                self.observe(&place, Look::Content, habits);
                 self.claim(place, false);
             }
             Ok(kind) if kind.is_file() => {
@@ -359,6 +330,16 @@ impl Trace {
         }
     }
 
+    /// Records that a file is created, or loses its content: with `is_entry`, because another file takes its name.
+    fn overwrite(&mut self, place: PathBuf, is_entry: bool, habits: Habits) {
+        let is_first_use = !self.seen.contains_key(&place);
+        self.observe(&place, Look::Kind, habits);
+        if is_first_use {
+            self.replaced.add(&place, habits.replacer);
+        }
+        self.claim(place, is_entry);
+    }
+
     fn execute(&mut self, pid: Pid, path: &Path, arguments: u64) {
         let Some(path) = absolute(path) else { return };
         let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default().to_owned();
@@ -368,8 +349,10 @@ impl Trace {
             return;
         }
         let arguments = read_arguments(pid, arguments);
-        let words = || arguments.iter().skip(1).map(|word| word.as_bytes());
-        let mut habits = Habits::of(&name, words());
+        let words: Vec<&[u8]> = arguments.iter().skip(1).map(|word| word.as_bytes()).collect();
+        // The parts of a compiler count as one program.
+        let first = self.habits(pid).replacer.unwrap_or(pid);
+        let mut habits = Habits::of(&name, &words, first);
         let mut file = program;
         for _ in 0..interpreter::DEPTH_MAX {
             let script = interpreter::named_by(&file);
@@ -448,12 +431,12 @@ impl Trace {
         match change {
             // If something is in the way, the call fails.
             Change::Make(path) | Change::Remove(path) => {
-                let Some(place) = self.place(path, false) else { return };
+                let Some(place) = self.place(path, false, habits) else { return };
                 self.observe(&place, Look::Kind, habits);
                 self.claim(place, true);
             }
             Change::RemoveDirectory(path) => {
-                let Some(place) = self.place(path, false) else { return };
+                let Some(place) = self.place(path, false, habits) else { return };
                 self.observe(&place, Look::Content, habits);
                 self.supply(&place, Supplier::populate);
                 self.claim(place, true);
@@ -461,7 +444,8 @@ impl Trace {
             Change::Move(from, to) => self.move_entry(from, to, habits, false),
             Change::MoveWithFlags(from, to) => self.move_entry(from, to, habits, true),
             Change::Link(from, to) => {
-                let (Some(from), Some(to)) = (self.place(from, false), self.place(to, false))
+                let (Some(from), Some(to)) =
+                    (self.place(from, false, habits), self.place(to, false, habits))
                 else {
                     return;
                 };
@@ -471,12 +455,12 @@ impl Trace {
                 self.claim(to, true);
             }
             Change::Truncate(path) => {
-                let Some(place) = self.place(path, true) else { return };
+                let Some(place) = self.place(path, true, habits) else { return };
                 self.observe(&place, Look::Content, habits);
                 self.claim(place, false);
             }
             Change::Attributes(path, follows) | Change::Owner(path, follows) => {
-                let Some(place) = self.place(path, *follows) else { return };
+                let Some(place) = self.place(path, *follows, habits) else { return };
                 let is_file = fs::symlink_metadata(&place).is_ok_and(|found| found.is_file());
                 self.observe(&place, if is_file { Look::Content } else { Look::Kind }, habits);
                 self.claim(place.clone(), false);
@@ -489,7 +473,9 @@ impl Trace {
     }
 
     fn move_entry(&mut self, from: &Path, to: &Path, habits: Habits, has_flags: bool) {
-        let (Some(from), Some(to)) = (self.place(from, false), self.place(to, false)) else {
+        let (Some(from), Some(to)) =
+            (self.place(from, false, habits), self.place(to, false, habits))
+        else {
             return;
         };
         let is_directory = fs::symlink_metadata(&from).is_ok_and(|found| found.is_dir());
@@ -502,13 +488,14 @@ impl Trace {
             self.supply(&to, Supplier::populate);
         }
         self.claim(from, true);
-        self.claim(to.clone(), true);
+        self.overwrite(to.clone(), true, habits);
         self.own.entry(to).and_modify(|own| own.is_moved |= is_directory);
     }
 
     /// Returns the place of a change, if it can be repeated.
-    fn place(&mut self, path: &Path, follows: bool) -> Option<PathBuf> {
+    fn place(&mut self, path: &Path, follows: bool, habits: Habits) -> Option<PathBuf> {
         let place = self.resolve(&absolute(path)?, follows)?;
+        self.replaced.confirm(&place, habits.replacer);
         match system::effect_of(&place) {
             Effect::Seen => Some(place),
             Effect::None => None,
@@ -535,7 +522,7 @@ impl Trace {
             Peer::Loopback(port) if sockets::is_served_by(pid, *port, processes) => return,
             Peer::Loopback(_) | Peer::Other => return self.doubt("it made a connection"),
         };
-        let Some(place) = self.place(path, true) else { return };
+        let Some(place) = self.place(path, true, NONE) else { return };
         if !place.exists() {
             self.observe(&place, Look::Kind, NONE);
         } else if !peer.is_name_service() && !self.is_own(&place) {
@@ -656,12 +643,11 @@ impl Trace {
         if look == Look::Content {
             self.fill(place);
         }
-        if !habits.replaces {
-            self.replaceable.remove(place);
-        } else if !self.seen.contains_key(place) {
-            self.replaceable.insert(place.to_owned());
+        let known = self.seen.remove(place);
+        match known {
+            None if habits.replacer.is_some() => self.replaced.add(place, habits.replacer),
+            _ => self.replaced.confirm(place, habits.replacer),
         }
-        let known = self.seen.remove(place).filter(|seen| *seen != Observation::Replaceable);
         let mut seen = known.unwrap_or_else(|| Observation::of(place));
         if let Observation::Entry { found, look: closest, uses_times, content, .. } = &mut seen {
             let is_file = place.is_file();

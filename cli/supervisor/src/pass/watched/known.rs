@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::{Call, LocalReason, Tool};
 
+use crate::recorder::system::is_time_zone;
 use crate::watch::SystemCall;
 
 /// Name that stands for these tools in a list of watched ones.
@@ -82,14 +83,9 @@ pub(super) fn probe_source(call: &Call) -> Option<PathBuf> {
 /// Returns the reason why the result of a known tool may contain the time. With `trusts_helpers`, the user vouches for
 /// the programs that it starts.
 pub(super) fn doubt(call: &Call, made: &SystemCall, trusts_helpers: bool) -> Option<String> {
-    let zone = match call.environment.get("TZ").map(String::as_str) {
-        Some("") => "Universal",
-        zone => zone.unwrap_or("/etc/localtime").trim_start_matches(':'),
-    };
+    let zone = call.environment.get("TZ").map(OsStr::new);
     match made {
-        SystemCall::Open { path, .. }
-            if path.ends_with(zone) || path.starts_with("/usr/share/zoneinfo") =>
-        {
+        SystemCall::Open { path, .. } if is_time_zone(path, zone) => {
             Some("it may write the date".to_owned())
         }
         SystemCall::Execute { path, .. } if !trusts_helpers && path.exists() => {

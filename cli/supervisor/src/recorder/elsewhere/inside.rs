@@ -97,7 +97,8 @@ fn run() -> io::Result<ExitCode> {
     for directory in OBJECTS {
         view.complete(read(Path::new(directory).join(VIEW))?);
     }
-    let mut trace = Trace::new(Box::new(Results), compares_times);
+    let zone = environment.get(OsStr::new("TZ")).cloned();
+    let mut trace = Trace::new(Box::new(Results), compares_times, zone);
     trace.supplier = Some(Supplier::new(view, user, QueryPipes::take()));
     if is_test {
         trace.begin_section();

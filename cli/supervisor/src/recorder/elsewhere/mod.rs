@@ -90,7 +90,7 @@ const REPORT_BYTES_MAX: u64 = 16 << 20;
 /// Maximum number of sections of a report, each of which becomes an object here.
 const SECTIONS_MAX: usize = 1000;
 
-const REPORT_FORMAT: Format = Format { magic: *b"\x89MREPRT\x04", bytes_max: REPORT_BYTES_MAX };
+const REPORT_FORMAT: Format = Format { magic: *b"\x89MREPRT\x05", bytes_max: REPORT_BYTES_MAX };
 
 /// Maximum length of a reason in a report, in characters.
 const DOUBT_CHARS_MAX: usize = 500;
