@@ -62,6 +62,14 @@ const SCRIPTS: &[(&str, &str)] = &[
         "for before in : 'touch b' 'mkdir b'; do touch a; eval $before; $M perl -e 'rename q(a), q(b) and unlink q(b)'; ls; done",
     ),
     (
+        "a change of a file that keeps only its other name",
+        "for c in 'echo 2 >o; rm o' 'chmod 600 o; rm o' 'mv o z; echo 2 >z; rm z'; do for i in 1 2; do rm -f o p; echo 1 >p; ln p o; $M sh -c \"$c\"; stat -c %a p; cat p; done; done",
+    ),
+    (
+        "an empty output of the assembler",
+        "echo nop >a.s; for text in '' old; do printf \"$text\" >o; chmod 755 o; $M as a.s -o o; stat -c %a o; done",
+    ),
+    (
         "a removed working directory",
         "mkdir d; cd d; rmdir ../d; for i in 1 2; do $M echo here; done",
     ),

@@ -65,6 +65,10 @@ impl Replaced {
         let replacer = self.0.get(place)?;
         let may_be_absent = match seen {
             Observation::Absent => true,
+            // The assembler writes to an empty file, but removes any other one.
+            Observation::Entry { found, .. } if found.length == 0 && replacer.is_some() => {
+                return None;
+            }
             // Otherwise the file has kept permissions that a new one might not get.
             Observation::Entry { found, content: None, .. } if found.kind == FILE => own.is_entry,
             _ => return None,

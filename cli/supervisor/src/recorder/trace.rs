@@ -20,7 +20,7 @@ use mesh_protocol::name::Digest;
 
 use super::elsewhere::Supplier;
 use super::inputs::{SECTION_MARK, Section};
-use super::observation::{Contents, Look, Observation, Status, digest_of, entries_of};
+use super::observation::{Contents, FILE, Look, Observation, Status, digest_of, entries_of};
 use super::overlap::Claims;
 use super::own::Own;
 use super::paths::{LINKS_MAX, absolute, is_mount_point, is_writable, process_at, steps};
@@ -731,11 +731,15 @@ impl Trace {
             }
             self.refused.insert(place.clone());
         }
+        let before = Status::at(&place);
+        // The other names keep the change, even if this one is gone in the end.
+        if !is_entry && before.is_some_and(|it| it.kind == FILE && it.links > 1) {
+            self.doubt(format_args!("{} has several names", place.display()));
+        }
         if let Some(own) = self.own.get_mut(&place) {
             own.is_entry |= is_entry;
             return;
         }
-        let before = Status::at(&place);
         if let Some(parent) = place.parent() {
             // Without it, or without the permission to write there, the call would fail.
             self.observe(parent, Look::Kind, NONE);
