@@ -178,6 +178,18 @@ fn a_hook_in_another_directory_applies_to_all_tests() {
 }
 
 #[test]
+fn a_process_of_pytest_collects_only_the_classes_of_its_tests() {
+    let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
+    project.edit(
+        "mkdir own; printf '%s\\n' 'seen = set()' 'def pytest_generate_tests(metafunc): seen.add(metafunc.cls.__name__)' \
+         'class TestA:' ' class TestInner:' '  def test_wanted(self): assert seen == {\"TestInner\"}' \
+         'class TestAB:' ' def test_other(self): pass' > own/test_a.py",
+    );
+    let done = test(&project, &mesh, "-C own -f wanted pytest");
+    assert_eq!(done.names("verdict", "passed"), ["test_a.py::TestA::TestInner::test_wanted"]);
+}
+
+#[test]
 fn a_test_that_looks_for_a_device_runs_here() {
     let (project, members) = (Project::own("suites"), TestMesh::on_loopback(2));
     project.edit("seq -f ': %g' 8 > list; echo '! test -e /sys/class/net' >> list");

@@ -36,9 +36,6 @@ use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
 
-/// Longest start of a program that is assumed. The listing, which gives the estimate, may load much more.
-const START_MAX: Duration = Duration::from_millis(500);
-
 /// Maximum size of the output of one test that is kept. The middle of a longer one is left out.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
@@ -234,7 +231,8 @@ impl Run<'_> {
         for inputs in earlier.collect::<BTreeSet<_>>() {
             self.pool.expect(|| inputs.footprint(self.store));
         }
-        let start = run.suite.runner.runs_several().then(|| record.listing_time.min(START_MAX));
+        let start =
+            run.suite.runner.runs_several().then(|| shards::start_of(tests, record.listing_time));
         run.shards =
             Shards::new(tests, &due, start, |test| Some(record.runs.get(&test.name)?.time));
         known.into_iter().try_for_each(|at| self.conclude(suite, at))

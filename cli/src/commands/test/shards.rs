@@ -4,13 +4,16 @@
 //! self-scheduling: Polychronopoulos and Kuck, 1987). Tests that share a fixture stay together.
 
 use std::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::runner::Test;
 
 /// Minimum duration of a shard, in starts of its program, unless a core would be idle otherwise.
 const STARTS: u32 = 10;
+
+/// Longest start of a program that is assumed, apart from loading a file of tests.
+const START_MAX: Duration = Duration::from_millis(500);
 
 /// Duration above which a shard is not made longer. A failure is shown when its shard ends.
 const LONG: Duration = Duration::from_secs(2);
@@ -47,6 +50,13 @@ pub(super) fn units<'p>(
     positions: &'p [usize],
 ) -> impl Iterator<Item = &'p [usize]> {
     positions.chunk_by(|one, next| one < next && tests[one + 1..=*next].iter().all(|it| it.is_tied))
+}
+
+/// Estimates how long a shard takes before its first test. The listing loads all files of tests, and a shard at least one.
+pub(super) fn start_of(tests: &[Test], listing: Duration) -> Duration {
+    let files = BTreeSet::from_iter(tests.iter().filter_map(|test| test.file.as_ref())).len();
+    let file = listing.checked_div(u32::try_from(files).unwrap_or(u32::MAX));
+    listing.min(START_MAX).max(file.unwrap_or_default())
 }
 
 impl Shards {
@@ -159,6 +169,15 @@ mod tests {
         let shards = shards_of(&tests, 300, 4);
         assert_eq!((&shards[0], shards[1].len()), (&vec![7], 300));
         assert!(shards.last().unwrap().len() <= 60 && shards.len() < 45, "{}", shards.len());
+    }
+
+    #[test]
+    fn a_large_file_makes_a_long_start() {
+        let start = |files: usize| {
+            let test = |nth| Test { file: Some(format!("{nth}.py")), ..Test::named("") };
+            start_of(&Vec::from_iter((0..files).map(test)), Duration::from_secs(4)).as_millis()
+        };
+        assert_eq!([0, 1, 2, 100].map(start), [500, 4000, 2000, 500]);
     }
 
     proptest! {

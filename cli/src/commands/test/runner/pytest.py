@@ -28,6 +28,9 @@ gc.enable()
 # pytest redirects the standard streams.
 EVENTS = os.fdopen(os.dup(1), "w", buffering=1)
 
+#: Thresholds of the garbage collector while modules are imported, which leaves little garbage.
+WHILE_COLLECTING = (200_000, 10, 10)
+
 # Tests may look for the file of the main program.
 __file__ = os.path.join(os.path.dirname(pytest.__file__), "__main__.py")
 
@@ -48,6 +51,14 @@ class Plugin:
         if hasattr(config.option, "numprocesses"):
             config.option.numprocesses = 0
         yield
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_make_collect_report(self):
+        usual = gc.get_threshold()
+        gc.set_threshold(*WHILE_COLLECTING)
+        yield
+        if gc.get_threshold()[0] == WHILE_COLLECTING[0]:
+            gc.set_threshold(*usual)
 
 
 class Lister(Plugin):
@@ -137,6 +148,16 @@ class Reporter(Plugin):
         # Otherwise, pytest looks at each file beside this one.
         return not (self.file + "/").startswith(f"{collection_path}/")
 
+    def pytest_collectstart(self, collector):
+        # Collecting a class takes about as long as running its tests, if these are short.
+        if isinstance(collector, pytest.Class) and self.lacks_tests(collector):
+            collector.collect = list
+
+    def lacks_tests(self, collector):
+        """Returns true if no test of this process is in a class. A plugin may rename tests, so all must be in its file."""
+        own, file = f"{collector.nodeid}::", f"{collector.getparent(pytest.File).nodeid}::"
+        return all(name.startswith(file) and not name.startswith(own) for name in self.names)
+
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items):
         items[:] = [item for item in items if item.nodeid in self.names]
@@ -173,7 +194,9 @@ def main(mark, count, *rest):
     pairs, arguments = rest[: 2 * int(count)], rest[2 * int(count) :]
     sys.argv = [__file__, *arguments]
     if not pairs:
-        status = run_pytest([*arguments, "--collect-only", "-qq"], Lister)
+        # Rewriting the assertions takes most of the time, and is only of use if the result is kept.
+        plain = ["--assert=plain"] * sys.dont_write_bytecode
+        status = run_pytest([*arguments, "--collect-only", "-qq", *plain], Lister)
         return 0 if status == pytest.ExitCode.NO_TESTS_COLLECTED else status
     # The listing has compiled the modules.
     sys.dont_write_bytecode = True
