@@ -23,6 +23,7 @@ fn force_writes_the_files_of_inferred_thunks() {
     let inferred = mesh(&project, &user, &["infer", "--", "make"]);
     assert_eq!(inferred.code, Some(0), "{inferred:?}");
     assert!(inferred.stderr.contains("0 run"), "{inferred:?}");
+    assert!(inferred.stderr.contains("planned 6 thunks for later"), "{inferred:?}");
     let waiting = project.snapshot();
     let found = waiting.files_that(is_placeholder);
     assert_eq!(found.len(), 6, "five objects and a program: {found:?}");

@@ -184,6 +184,15 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
     };
     let mut ended = ended?;
     console.note(&summary);
+    if options.mode == ExecutionMode::OnUse
+        && summary.unfinished > 0
+        && ended.code == Some(exit::SUCCESS)
+    {
+        let thunks = super::counted(summary.unfinished, "thunk");
+        console.note(&format!(
+            "planned {thunks} for later; `mesh force FILE` runs those that a file needs"
+        ));
+    }
     summary.local_reasons().iter().chain(&tools.summary()).for_each(|reason| console.note(reason));
     if store.is_ok() {
         // The build itself is complete.

@@ -286,6 +286,7 @@ impl BuildProgress {
     pub(super) fn finish(&mut self, now: Instant) -> Summary {
         let end = *self.finished.get_or_insert(now);
         self.summary.elapsed = end.saturating_duration_since(self.started);
+        self.summary.unfinished = self.total.saturating_sub(self.summary.thunks);
         self.summary.clone()
     }
 

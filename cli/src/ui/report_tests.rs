@@ -7,6 +7,7 @@ use super::*;
 
 fn report() -> Report {
     let summary = Summary {
+        unfinished: 0,
         tools: BTreeMap::new(),
         thunks: 5,
         executed: 2,

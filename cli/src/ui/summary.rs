@@ -62,6 +62,8 @@ pub(crate) struct Summary {
     pub(crate) executed: u64,
     pub(crate) reused: u64,
     pub(crate) failed: u64,
+    /// Further thunks that were planned, but have no result.
+    pub(crate) unfinished: u64,
     /// Runs that failed because of a machine and were repeated.
     pub(crate) retried: u64,
     /// First reasons for retries.

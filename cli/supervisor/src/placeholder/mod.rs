@@ -10,6 +10,7 @@ pub(crate) mod files;
 pub(crate) mod materialise;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs::{self, File, Metadata};
 use std::io::{self, Read, Seek, Write};
 use std::os::fd::AsRawFd;
@@ -96,21 +97,19 @@ impl Placeholders {
 
     fn insert(&self, inode: Inode, placeholder: Placeholder) {
         let mut table = self.table();
-        table.entry(inode).or_insert_with(|| Arc::new(placeholder));
-        self.recount(&table);
+        if let Entry::Vacant(place) = table.entry(inode) {
+            self.programs.fetch_add(placeholder.is_program().into(), Ordering::Release);
+            self.count.fetch_add(1, Ordering::Release);
+            place.insert(Arc::new(placeholder));
+        }
     }
 
     fn take(&self, inode: Inode) -> Option<Arc<Placeholder>> {
         let mut table = self.table();
-        let taken = table.remove(&inode);
-        self.recount(&table);
-        taken
-    }
-
-    fn recount(&self, table: &BTreeMap<Inode, Arc<Placeholder>>) {
-        self.count.store(table.len(), Ordering::Release);
-        let programs = table.values().filter(|placeholder| placeholder.is_program()).count();
-        self.programs.store(programs, Ordering::Release);
+        let taken = table.remove(&inode)?;
+        self.programs.fetch_sub(taken.is_program().into(), Ordering::Release);
+        self.count.fetch_sub(1, Ordering::Release);
+        Some(taken)
     }
 
     /// Returns true if there are no placeholders.
