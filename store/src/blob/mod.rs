@@ -12,6 +12,7 @@
 //! Objects that may not have reached the disk before a power failure are checked when the store is
 //! opened (see [`crate::durability::recovery`]).
 
+mod checksums;
 mod incoming;
 mod reader;
 pub(crate) mod single_flight;
@@ -251,13 +252,8 @@ impl Blobs {
         if before.len() != digest.length {
             return Ok(false);
         }
-        let mut hasher = Hasher::new();
-        let read = sys::read_through(file, |bytes| {
-            hasher.update(bytes);
-            Ok(())
-        });
         // A read error means that the disk has lost the bytes.
-        if read.is_err() || hasher.finish() != digest {
+        if !checksums::has_content(file, digest, &self.layout.path("checksums")).unwrap_or(false) {
             return Ok(false);
         }
         let mode = if form == FileForm::Executable { 0o555 } else { 0o444 };
