@@ -273,6 +273,8 @@ def prepare(modules: Set[str], local: Dict[str, LocalModule], programs: Sequence
     trees.update(_system(sorted(system)))
     variables = {
         "HOME": "/tmp",
+        # A call has one core. Numerical libraries would start a thread for each core of the machine.
+        "OMP_NUM_THREADS": "1",
         "PATH": ":".join(dict.fromkeys(os.path.dirname(program) for program in found)) or "/usr/bin",
         "PYTHONHASHSEED": "0",
         "PYTHONPATH": f"{_worker.SITE}/mesh",

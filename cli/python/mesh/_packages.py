@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import csv
 import dis
 import functools
 import importlib.machinery
@@ -213,10 +214,10 @@ def distributions() -> Dict[str, Distribution]:
         if not name or info is None or _plain(name) in found:
             continue
         directory = os.path.realpath(os.path.dirname(str(info)))
-        entries = {os.path.basename(str(info))}
-        for file in distribution.files or ():
-            if file.parts[0] not in ("..", "__pycache__", "/"):
-                entries.add(file.parts[0])
+        # `files` would make an object of each of thousands of paths.
+        record = distribution.read_text("RECORD")
+        paths = (row[0] for row in csv.reader(record.splitlines()) if row) if record else map(str, distribution.files or ())
+        entries = {os.path.basename(str(info)), *(path.partition("/")[0] for path in paths)} - {"", ".", "..", "__pycache__"}
         requires = []
         for requirement in distribution.requires or ():
             wanted, _, condition = requirement.partition(";")

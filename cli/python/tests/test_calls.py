@@ -252,6 +252,13 @@ def test_a_module_keeps_what_the_program_set(tmp_path, monkeypatch):
     assert list(mesh.map(configured, [0], variables={"GREETING": "hello"})) == [(5, "more", "hello", None)]
 
 
+def test_numerical_libraries_use_one_thread():
+    def threads(**variables):
+        return next(mesh.map(os.getenv, ["OMP_NUM_THREADS"], variables=variables))
+
+    assert (threads(), threads(OMP_NUM_THREADS="3")) == ("1", "3")
+
+
 COMPUTED = """
 import logging, math, os, threading, types
 SIZE, table, options, turn = 2 * 5, dict(a=1), types.SimpleNamespace(k=1), math.sin

@@ -75,7 +75,9 @@ def main(model, *photos):
     """Returns true if a photo could not be read."""
     labels = json.loads(Path(model, "config.json").read_text())["id2label"]
     files = [mesh.File(photo) for photo in photos]
-    batches = [files[start : start + BATCH] for start in range(0, len(files), BATCH)]
+    # A few photos at the end are not worth a call of their own.
+    starts = range(0, max(len(files) - BATCH // 4, 1), BATCH)
+    batches = [files[start:end] for start, end in zip(starts, [*starts[1:], None])]
     results = mesh.map(functools.partial(recognise, model=mesh.File(Path(model, "model.onnx"))), batches)
     has_failed = False
     for photo, objects in zip(photos, itertools.chain.from_iterable(results)):
