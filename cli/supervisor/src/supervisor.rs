@@ -229,8 +229,9 @@ async fn plain(
     console.note(&format_args!("{reason}; building as if mesh were absent"));
     let mut command = plain_command(&options.command)?;
     let _sharing = console.hide_block();
+    let signals = Signals::listen()?;
     let child = command.spawn().map_err(not_started(&options.command))?;
-    let status = run_to_end(child).await?;
+    let status = run_to_end(child, signals).await?;
     Ok(BuildEnd {
         code: Some(code_of(status)),
         signal: signal_of(status),

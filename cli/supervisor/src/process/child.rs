@@ -21,7 +21,7 @@ pub(crate) struct Signals {
 }
 
 impl Signals {
-    /// Starts to listen.
+    /// Starts to listen. Call it before a command starts, or an early signal ends this process instead of reaching that one.
     pub(crate) fn listen() -> Result<Self, BuildError> {
         let ignored = ignored_signals();
         let listen = |kind: SignalKind| {
@@ -108,8 +108,10 @@ impl RunningCommand {
 }
 
 /// Runs a command to its end, and forwards signals.
-pub(crate) async fn run_to_end(child: Child) -> Result<ExitStatus, BuildError> {
-    let mut signals = Signals::listen()?;
+pub(crate) async fn run_to_end(
+    child: Child,
+    mut signals: Signals,
+) -> Result<ExitStatus, BuildError> {
     let mut running = RunningCommand::new(child);
     loop {
         tokio::select! {

@@ -449,9 +449,11 @@ impl Recorder {
         }
         let (started, begin) = (SystemTime::now(), Instant::now());
         let plan = RecordingPlan { is_watched, ..plan };
+        let signals = Signals::listen()?;
         let (recording, child) = Recording::start(self, &command, plan, foreign)?;
         let stopped = self.is_stopped.subscribe();
-        let (status, was_signalled) = run_until(child, options, is_detached, stopped).await?;
+        let (status, was_signalled) =
+            run_until(child, signals, options, is_detached, stopped).await?;
         if was_signalled {
             doubt = Some("it received a signal");
         }
@@ -599,11 +601,11 @@ impl Recorder {
 /// signalled, no process remains.
 async fn run_until(
     child: Child,
+    mut signals: Signals,
     RecordOptions { timeout, is_test, .. }: RecordOptions,
     has_group: bool,
     mut stopped: watch::Receiver<bool>,
 ) -> Result<(ExitStatus, bool), BuildError> {
-    let mut signals = Signals::listen()?;
     let mut was_signalled = false;
     let mut running = RunningCommand::new(child);
     let send = |running: &RunningCommand, signal: Signal| match has_group {
