@@ -167,6 +167,26 @@ fn a_repeated_command_notices_what_a_plain_one_does() {
 }
 
 #[test]
+fn a_command_that_replaces_its_output_runs_once() {
+    let (mesh, place) = (MeshHome::new(), tempfile::tempdir().unwrap());
+    std::fs::write(place.path().join("a.c"), "int main() {}").unwrap();
+    for script in [
+        "gcc a.c",
+        "cp a.c b",
+        "install a.c c",
+        "tar cf d a.c",
+        "cat a.c >e; cat e",
+        "sed -n wf a.c",
+    ] {
+        let said = [(); 2].map(|()| {
+            let mut command = mesh.command(["run", "--", "sh", "-c", script]);
+            String::from_utf8(command.current_dir(place.path()).output().unwrap().stderr).unwrap()
+        });
+        assert!(said[1].contains(", 1 reused"), "{script}: {said:?}");
+    }
+}
+
+#[test]
 fn a_command_ends_with_a_killed_mesh() {
     let (mesh, place) = (MeshHome::new(), tempfile::tempdir().unwrap());
     let mut command = mesh.command(["run", "--", "sh", "-c", ": >ready; while :; do :; done"]);

@@ -133,6 +133,8 @@ def test_recognition(models, anywhere, clip, ffmpeg, tmp_path, monkeypatch, capf
     data = Path(importlib.util.find_spec("skimage").origin).parent / "data"
     photos = [data / "chelsea.png", data / "coffee.png"]
     main = runpy.run_path(str(EXAMPLES / "recognition/recognise.py"))["main"]
+    # Six files make two batches, and five make one.
+    main.__globals__["BATCH"] = 4
     for kind, files, words in [
         ("classifier", [*photos, *tmp_path.glob("*.png")], [" cat ", ": espresso "]),
         ("detector", photos, [": cat ", " cup "]),
