@@ -189,7 +189,7 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
         && ended.code == Some(exit::SUCCESS)
     {
         let thunks = super::counted(summary.unfinished, "thunk");
-        console.note(&format!(
+        console.note(format_args!(
             "planned {thunks} for later; `mesh force FILE` runs those that a file needs"
         ));
     }

@@ -122,7 +122,7 @@ impl Status {
             // Such a directory passes on its group to new files.
             && (self.mode & libc::S_ISGID == 0 || self.owner.1 == now.owner.1)
             && is_same_name()
-&& (look < Look::Metadata || self.owner == now.owner)
+            && (look < Look::Metadata || self.owner == now.owner)
             && (look < Look::Metadata || self.kind == DIRECTORY || self.length == now.length)
             && (!uses_times || self.modified == now.modified)
     }
