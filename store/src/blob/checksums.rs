@@ -1,6 +1,6 @@
 //! Checksums with which a large object is verified again, several times as fast as by its SHA-256 hash.
 //!
-//! Each process verifies the compiler or the Python packages that its thunks use (see [`super::verified`]). Whoever has
+//! Each process verifies the compiler or the Python packages that its thunks use (see [`super::verified`]). One that has
 //! found that the bytes match their name also notes their BLAKE3 hash, keyed with that name. Bytes with the same hash are
 //! then the same bytes.
 //!
