@@ -1,14 +1,17 @@
-//! History of builds: which thunks made the files of a project, so that `mesh explain` can compare them.
+//! History of builds: which thunks made the files of a project, so that `mesh explain` can compare them, and
+//! which ones `mesh force` may relocate.
 //!
 //! Each project has one file in `MESH_HOME/history`, named after the hash of its root directory. Nothing depends
 //! on these files: a missing or damaged one counts as empty.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::name::{Digest, ThunkName};
+use mesh_protocol::relocation::Relocation;
 use mesh_store::files;
 use mesh_supervisor::FinishedStep;
 use serde::de::DeserializeOwned;
@@ -28,6 +31,9 @@ const FILE_BYTES: u64 = 256 << 20;
 
 /// Maximum number of local calls that are kept.
 const CALLS_MAX: usize = 1000;
+
+/// Number of relocatable thunks above which those of earlier builds are dropped.
+const RELOCATABLE_MAX: usize = 50_000;
 
 /// The last two thunks that made a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,8 +57,10 @@ pub(crate) struct History {
     /// Local calls of the last build that had any.
     pub(crate) local: Vec<LocalCall>,
     /// The same for watched calls.
-    #[serde(default)]
     pub(crate) watched: Vec<LocalCall>,
+    /// Thunks of placeholders that need not run at the path of the project, with
+    /// [`Relocation::is_accepted_in_objects`].
+    relocatable: BTreeMap<ThunkName, bool>,
 }
 
 impl History {
@@ -64,7 +72,14 @@ impl History {
     }
 
     fn add(&mut self, steps: Vec<FinishedStep>, local: &[LocalCall], at_s: u64) {
-        for FinishedStep { outputs, thunk, reused, path_bound } in steps {
+        if self.relocatable.len() > RELOCATABLE_MAX {
+            self.relocatable.clear();
+        }
+        for FinishedStep { outputs, thunk, reused, path_bound, relocation } in steps {
+            match relocation {
+                Some(it) => self.relocatable.insert(thunk, it.is_accepted_in_objects()),
+                None => self.relocatable.remove(&thunk),
+            };
             for path in outputs {
                 let known = self.outputs.get(&path);
                 let previous = match known {
@@ -84,6 +99,25 @@ impl History {
 fn place(directory: &Path, root: &Path) -> PathBuf {
     let name = Digest::of(root.as_os_str().as_encoded_bytes()).hex();
     directory.join(name)
+}
+
+/// Returns the thunks that builds have left for later in the projects of these files, as far as they can be relocated.
+pub(crate) fn relocatable(
+    files: &[PathBuf],
+) -> Result<Vec<(ThunkName, Arc<Relocation>)>, CliError> {
+    let directory = home::directory()?.join(DIRECTORY);
+    let roots: BTreeSet<&Path> = files.iter().flat_map(|file| file.ancestors().skip(1)).collect();
+    let mut thunks = Vec::new();
+    for root in roots {
+        let relocation = root.to_str().and_then(|root| Relocation::of(root.parse().ok()?));
+        let Some(relocation) = relocation else { continue };
+        let kinds = [relocation.clone(), relocation.accepting_in_objects()].map(Arc::new);
+        let known = read::<History>(&place(&directory, root)).relocatable.into_iter();
+        thunks.extend(
+            known.map(|(thunk, accepts)| (thunk, Arc::clone(&kinds[usize::from(accepts)]))),
+        );
+    }
+    Ok(thunks)
 }
 
 /// Adds the steps and other calls of a build to the history of its project.
@@ -152,6 +186,7 @@ mod tests {
                 thunk: name(text),
                 reused: false,
                 path_bound: None,
+                relocation: None,
             };
             history.add(vec![step], &[], 7);
             history.outputs[Path::new("/p/a.o")].previous

@@ -290,7 +290,7 @@ async fn claiming(own_slots: u32, workers_slots: u32) {
         let (driver, thunk) = (driver.clone(), thunk(number, input));
         async move {
             let (name, _) = thunk.encode().unwrap();
-            driver.add(name, Arc::new(thunk), None).await;
+            driver.add(name, Arc::new(thunk)).await;
             let output = OutputRef { thunk: name, tag: "out".parse().unwrap() };
             driver.demand(output).await.unwrap();
         }

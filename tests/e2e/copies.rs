@@ -1,6 +1,6 @@
 //! Copies of a project at different paths: they share results, and each has the files of its own plain build.
 
-use mesh_tests::{MeshHome, Project, Report, With, is_installed};
+use mesh_tests::{MeshHome, Project, Report, With, binary, finished, is_installed};
 
 use crate::alike::crates;
 
@@ -108,6 +108,31 @@ fn copies_of_a_project_share_results_of_clang() {
     if is_installed("clang") {
         share("clang");
     }
+}
+
+#[test]
+fn copies_share_the_results_of_placeholders() {
+    let mesh = MeshHome::new();
+    let runs = ["first", "a/second-with-a-longer-path"].map(|place| {
+        let project = copy(place);
+        let run = |arguments: &[&str]| {
+            let mut command = project.command(binary());
+            let done =
+                finished(command.env("MESH_HOME", mesh.home()).args(arguments).output().unwrap());
+            assert_eq!(done.code, Some(0), "{done:?}");
+            done
+        };
+        let files = ["stripped", "debug.o", "named.o"];
+        let contents = || files.map(|file| std::fs::read(project.directory().join(file)).unwrap());
+        run(&[&["infer", "--root=.", "--", "make", "CC=gcc"][..], &files].concat());
+        let said = run(&[&["force"][..], &files].concat()).stderr;
+        let forced = contents();
+        project.reset();
+        project.build(With::Plain, &format!("make CC=gcc {}", files.join(" "))).ok();
+        assert!(forced == contents(), "{place}");
+        said
+    });
+    assert!(runs[0].contains(" 7 run, ") && runs[1].contains(" 2 run, "), "{runs:?}");
 }
 
 #[test]

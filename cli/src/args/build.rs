@@ -80,6 +80,9 @@ pub(crate) struct InferArgs {
     /// Root directory of the project, as for `mesh build` (default: that of version control)
     #[arg(long, value_name = "DIR")]
     pub(crate) root: Option<PathBuf>,
+    /// Replace the path of the project in debug information and __FILE__, as for `mesh build`
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    pub(crate) map_paths: Option<bool>,
     /// Print only errors, and the output of the build
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) quiet: Option<bool>,

@@ -184,7 +184,7 @@ impl From<&BuildArgs> for BuildFlags {
 
 impl From<&InferArgs> for BuildFlags {
     fn from(args: &InferArgs) -> Self {
-        Self { quiet: args.quiet, ..Self::default() }
+        Self { map_paths: args.map_paths, quiet: args.quiet, ..Self::default() }
     }
 }
 

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_protocol::name::ThunkName;
+use mesh_protocol::relocation::Relocation;
 use mesh_sandbox::{SandboxEngine, SandboxOptions};
 use mesh_store::{Store, files};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
@@ -125,6 +126,8 @@ pub struct FinishedStep {
     pub reused: bool,
     /// Reason why other copies of the project cannot use the result.
     pub path_bound: Option<String>,
+    /// Relocation with which the thunk should run, if the build may have left that for later.
+    pub relocation: Option<Arc<Relocation>>,
 }
 
 /// Outcome of a build.

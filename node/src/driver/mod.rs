@@ -85,7 +85,8 @@ pub enum Offload {
 }
 
 enum DriverRequest {
-    Add(ThunkName, Arc<Thunk>, Option<Arc<Relocation>>),
+    Add(ThunkName, Arc<Thunk>),
+    Relocate(ThunkName, Arc<Relocation>),
     Demand(OutputRef, oneshot::Sender<Answer>),
     Prefetch(ThunkName),
     Slots(u32),
@@ -162,15 +163,14 @@ impl Driver {
         self.load.clone()
     }
 
-    /// Adds a thunk that is not in the store. With `relocation`, the path of its project probably does
-    /// not matter.
-    pub async fn add(
-        &self,
-        name: ThunkName,
-        thunk: Arc<Thunk>,
-        relocation: Option<Arc<Relocation>>,
-    ) {
-        self.send(DriverRequest::Add(name, thunk, relocation)).await;
+    /// Adds a thunk that is not in the store.
+    pub async fn add(&self, name: ThunkName, thunk: Arc<Thunk>) {
+        self.send(DriverRequest::Add(name, thunk)).await;
+    }
+
+    /// Says that the path of a thunk's project probably does not matter. Call it before the first demand.
+    pub async fn relocate(&self, name: ThunkName, relocation: Arc<Relocation>) {
+        self.send(DriverRequest::Relocate(name, relocation)).await;
     }
 
     /// Reduces an output to a value.
@@ -308,12 +308,8 @@ impl DriverLoop {
 
     fn on_request(&mut self, request: DriverRequest) {
         match request {
-            DriverRequest::Add(name, thunk, relocation) => {
-                if let Some(relocation) = relocation {
-                    self.apply(Input::Relocatable(name, relocation));
-                }
-                self.apply(Input::Thunk(name, thunk));
-            }
+            DriverRequest::Add(name, thunk) => self.apply(Input::Thunk(name, thunk)),
+            DriverRequest::Relocate(name, it) => self.apply(Input::Relocatable(name, it)),
             DriverRequest::Prefetch(thunk) => drop(self.query_memo(thunk)),
             DriverRequest::Slots(slots) => self.set_slots(slots),
             DriverRequest::Withdraw(thunk) => {

@@ -98,7 +98,7 @@ impl World {
     async fn demand(&self, label: &str) -> (ThunkName, JoinHandle<bool>) {
         let thunk = thunk(label);
         let (name, _) = thunk.encode().unwrap();
-        self.driver.add(name, Arc::new(thunk), None).await;
+        self.driver.add(name, Arc::new(thunk)).await;
         let driver = self.driver.clone();
         let output = OutputRef { thunk: name, tag: "out".parse().unwrap() };
         (name, tokio::spawn(async move { driver.demand(output).await.is_ok() }))

@@ -80,7 +80,7 @@ async fn look_ups_beyond_the_limit_are_answered_later() {
     let mut demands = tokio::task::JoinSet::new();
     for thunk in unknown.chain(known.clone()) {
         let (name, _) = thunk.encode().unwrap();
-        driver.add(name, Arc::new(thunk), None).await;
+        driver.add(name, Arc::new(thunk)).await;
         let driver = driver.clone();
         let output = OutputRef { thunk: name, tag: tag() };
         demands.spawn(async move { (name, driver.demand(output).await.is_ok()) });

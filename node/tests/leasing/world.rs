@@ -387,7 +387,7 @@ pub(crate) async fn answers(
     let mut names: Vec<ThunkName> = Vec::new();
     for thunk in thunks {
         let (name, _) = thunk.encode().unwrap();
-        driver.add(name, Arc::new(thunk.clone()), None).await;
+        driver.add(name, Arc::new(thunk.clone())).await;
         names.push(name);
     }
     let mut demands = tokio::task::JoinSet::new();

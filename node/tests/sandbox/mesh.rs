@@ -123,7 +123,7 @@ async fn build(world: &World, driver: &Driver, thunks: Vec<(Thunk, Vec<u8>)>) {
     let mut demands = JoinSet::new();
     for (thunk, wanted) in thunks {
         let (name, _) = thunk.encode().unwrap();
-        driver.add(name, Arc::new(thunk), None).await;
+        driver.add(name, Arc::new(thunk)).await;
         let driver = driver.clone();
         let output = OutputRef { thunk: name, tag: tag("out") };
         demands.spawn(async move { (driver.demand(output).await, wanted) });

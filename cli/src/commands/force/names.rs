@@ -12,7 +12,7 @@ use serde_json::{Map, Value, json};
 use super::{ForceContext, ForceFailure};
 use crate::commands::{print_line, resolve};
 use crate::error::CliError;
-use crate::exit;
+use crate::{exit, history};
 
 /// Meaning of one argument.
 pub(crate) enum ForceTarget {
@@ -144,6 +144,13 @@ pub(super) async fn run(
     }
     let targets = words.iter().map(|text| ForceTarget::read(&context.store, text));
     let targets = targets.collect::<Result<Vec<_>, _>>()?;
+    let placeholders = targets.iter().filter_map(|target| match target {
+        ForceTarget::Placeholder(path, _) => path.canonicalize().ok(),
+        _ => None,
+    });
+    for (thunk, relocation) in history::relocatable(&placeholders.collect::<Vec<_>>())? {
+        context.driver.relocate(thunk, relocation).await;
+    }
     let mut demands = Vec::new();
     for target in targets {
         let context = context.clone();

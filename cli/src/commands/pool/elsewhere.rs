@@ -319,7 +319,7 @@ impl Elsewhere {
         let answerer = Answerer::register(&self.home, command.name).await;
         let answerer = answerer.map_err(|error| OnlyHere(error.to_string()))?;
         let output = OutputRef { thunk: command.name, tag: command.tag.clone() };
-        self.driver.add(command.name, Arc::clone(&command.thunk), None).await;
+        self.driver.add(command.name, Arc::clone(&command.thunk)).await;
         lock(&self.workers).offered.insert(command.name);
         let answer = tokio::select! {
             answer = self.driver.demand(output) => answer.map_err(|error| error.reason),

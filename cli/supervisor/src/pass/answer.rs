@@ -320,7 +320,8 @@ impl Pass {
                         // `mesh explain` compares it with later steps.
                         self.context.store.put_bytes(&bytes)?;
                     }
-                    self.record_step(&planned, name, true, None);
+                    self.context
+                        .record_step(FinishedStep { reused: true, ..finished(&planned, name) });
                     return self.write_outputs(result, pid);
                 }
                 // The damaged object was removed, so the step runs as if the memo did not have it.
@@ -336,10 +337,19 @@ impl Pass {
             self.context.console.path_bound(&reason);
             (relocation, path_bound) = (None, Some(reason));
         }
-        self.record_step(&planned, name, false, path_bound);
+        self.context.record_step(FinishedStep {
+            path_bound,
+            relocation: relocation.clone().filter(|_| self.mode == ExecutionMode::OnUse),
+            ..finished(&planned, name)
+        });
         let PlannedThunk { thunk, outputs, description, .. } = planned;
         let thunk = Arc::new(thunk);
-        self.runtime.block_on(self.driver.add(name, Arc::clone(&thunk), relocation));
+        self.runtime.block_on(async {
+            if let Some(relocation) = relocation {
+                self.driver.relocate(name, relocation).await;
+            }
+            self.driver.add(name, Arc::clone(&thunk)).await;
+        });
         let destination = match self.mode {
             ExecutionMode::OnUse => Destination::OWN,
             _ => streams.destination,
@@ -368,18 +378,6 @@ impl Pass {
         }
         let reduced = self.waiting(pid, self.reduce(&step));
         self.answer_reduced(call, &step, &origin, reduced)
-    }
-
-    /// Adds a step to the history of the project.
-    fn record_step(
-        &self,
-        planned: &PlannedThunk,
-        thunk: ThunkName,
-        reused: bool,
-        path_bound: Option<String>,
-    ) {
-        let outputs = planned.outputs.iter().map(|output| output.path.clone()).collect();
-        self.context.record_step(FinishedStep { outputs, thunk, reused, path_bound });
     }
 
     /// Runs a step as long as calls wait for their tools. Returns `None` if it takes longer: it
@@ -632,6 +630,12 @@ impl Pass {
         })?;
         Ok((stdout, stderr))
     }
+}
+
+/// Returns the entry of a step in the history of the project.
+fn finished(planned: &PlannedThunk, thunk: ThunkName) -> FinishedStep {
+    let outputs = planned.outputs.iter().map(|output| output.path.clone()).collect();
+    FinishedStep { outputs, thunk, reused: false, path_bound: None, relocation: None }
 }
 
 /// Returns true if the tool may leave an existing file as it is. No placeholder can stand for that.

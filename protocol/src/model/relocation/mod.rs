@@ -56,6 +56,11 @@ impl Relocation {
         Self { is_accepted_in_objects: true, ..self }
     }
 
+    /// Returns true after [`Relocation::accepting_in_objects`].
+    pub fn is_accepted_in_objects(&self) -> bool {
+        self.is_accepted_in_objects
+    }
+
     /// Returns true if the output with this tag may contain [`COMMON_ROOT`].
     pub fn accepts(&self, tag: &Tag) -> bool {
         self.is_accepted_in_objects && tag.as_str() == OBJECT
