@@ -257,7 +257,7 @@ def prepare(modules: Set[str], local: Dict[str, LocalModule], programs: Sequence
     paths = {PYTHON: os.path.realpath(sys.base_prefix)}
     wanted = _packages.packages(modules)
     for seldom in sorted(SELDOM & {name.partition(".")[0] for name in modules}):
-        wanted[seldom] = Distribution(STDLIB, (seldom,), ())
+        wanted[seldom] = Distribution(STDLIB, (seldom,))
     for name, distribution in sorted(wanted.items()):
         if name in ("mesh", "cloudpickle"):
             continue

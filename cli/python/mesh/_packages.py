@@ -197,7 +197,8 @@ class Distribution(NamedTuple):
 
     directory: str
     entries: Tuple[str, ...]
-    requires: Tuple[str, ...]
+    #: Path of its metadata, if it has any.
+    metadata: str = ""
 
 
 def _plain(name: str) -> str:
@@ -206,26 +207,35 @@ def _plain(name: str) -> str:
 
 @functools.lru_cache(maxsize=None)
 def distributions() -> Dict[str, Distribution]:
-    """Returns the installed packages by name."""
+    """Returns the installed packages by name. Parses no metadata, which would take several milliseconds for each."""
     found: Dict[str, Distribution] = {}
     for distribution in importlib.metadata.distributions():
-        name = distribution.metadata["Name"]
-        info: Any = getattr(distribution, "_path", None)
-        if not name or info is None or _plain(name) in found:
+        path: Any = getattr(distribution, "_path", None)
+        if path is None:
             continue
-        directory = os.path.realpath(os.path.dirname(str(info)))
+        directory, info = os.path.split(str(path))
+        # NAME-VERSION.dist-info, or NAME.egg-info with or without a version.
+        name = os.path.splitext(info)[0].partition("-")[0] if info != "EGG-INFO" else distribution.metadata["Name"]
+        if not name or _plain(name) in found:
+            continue
         # `files` would make an object of each of thousands of paths.
         record = distribution.read_text("RECORD")
         paths = (row[0] for row in csv.reader(record.splitlines()) if row) if record else map(str, distribution.files or ())
-        entries = {os.path.basename(str(info)), *(path.partition("/")[0] for path in paths)} - {"", ".", "..", "__pycache__"}
-        requires = []
-        for requirement in distribution.requires or ():
-            wanted, _, condition = requirement.partition(";")
-            match = re.match(r"[A-Za-z0-9._-]+", wanted.strip())
-            if match and "extra" not in condition:
-                requires.append(_plain(match.group()))
-        found[_plain(name)] = Distribution(directory, tuple(sorted(entries)), tuple(requires))
+        entries = {info, *(path.partition("/")[0] for path in paths)} - {"", ".", "..", "__pycache__"}
+        found[_plain(name)] = Distribution(os.path.realpath(directory), tuple(sorted(entries)), str(path))
     return found
+
+
+@functools.lru_cache(maxsize=None)
+def _requirements(metadata: str) -> List[str]:
+    """Returns the names of the packages that the one with this directory of metadata requires."""
+    names = []
+    for requirement in importlib.metadata.Distribution.at(metadata).requires or ():
+        wanted, _, condition = requirement.partition(";")
+        match = re.match(r"[A-Za-z0-9._-]+", wanted.strip())
+        if match and "extra" not in condition:
+            names.append(_plain(match.group()))
+    return names
 
 
 def packages(modules: Set[str]) -> Dict[str, Distribution]:
@@ -244,10 +254,10 @@ def packages(modules: Set[str]) -> Dict[str, Distribution]:
         open_names += names
         if not names:
             # A module without metadata.
-            found[entry] = Distribution(directory, (entry,), ())
+            found[entry] = Distribution(directory, (entry,))
     while open_names:
         name = open_names.pop()
         if name in distributions() and name not in found:
             found[name] = distributions()[name]
-            open_names += found[name].requires
+            open_names += _requirements(found[name].metadata)
     return found

@@ -17,7 +17,7 @@ use mesh_protocol::name::{Digest, Hasher};
 use crate::sys::{self, files};
 
 /// Minimum length of an object with a checksum. For smaller ones, the table costs about as much as it saves.
-const BYTES_MIN: u64 = 128 * 1024;
+pub(super) const BYTES_MIN: u64 = 128 * 1024;
 
 /// Number of slots. The table has up to 640 KiB.
 const SLOTS: u16 = 16 * 1024;

@@ -490,6 +490,10 @@ impl Blobs {
                 false => self.report_corrupt(digest),
             };
         }
+        if digest.length >= checksums::BYTES_MIN {
+            // Reading it twice is faster than SHA-256, or leaves a checksum for the next process.
+            self.ensure_verified(digest)?;
+        }
         let key = (FileForm::Blob, digest);
         let is_sound = source.metadata().is_ok_and(|found| self.verified.has(&key, &found));
         let mut write_failed = false;

@@ -333,15 +333,18 @@ pub(crate) fn read_through(
     file: &File,
     mut take: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut buffer = vec![0; BUFFER_BYTES];
+    // Most files are small, and clearing a large buffer takes longer than reading them.
+    let mut buffer = vec![0; BUFFER_BYTES / 16];
     let mut offset = 0;
     loop {
-        match read_at(file, &mut buffer, offset)? {
-            0 => return Ok(()),
-            read => {
-                take(&buffer[..read])?;
-                offset += read as u64;
-            }
+        let read = read_at(file, &mut buffer, offset)?;
+        if read == 0 {
+            return Ok(());
+        }
+        take(&buffer[..read])?;
+        offset += read as u64;
+        if read == buffer.len() {
+            buffer.resize(BUFFER_BYTES, 0);
         }
     }
 }
