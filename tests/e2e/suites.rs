@@ -150,6 +150,25 @@ fn a_red_suite_does_not_turn_green_by_itself() {
     let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
     let [first, second] = [(); 2].map(|()| test(&project, &mesh, "-j1 test_fragile.py"));
     assert_eq!((first.failed().len(), first.failed()), (2, second.failed()));
+    project.edit(
+        "mkdir own; printf '%s\\n' 'import pytest' '@pytest.fixture(scope=\"module\")' \
+         'def log(): seen = []; yield seen; assert len(seen) < 2' \
+         'def test_a(log): log.append(1)' 'def test_b(log): log.append(1)' > own/test_a.py",
+    );
+    assert_eq!(test(&project, &mesh, "-C own --retries 2 pytest").failed(), ["test_a.py::test_b"]);
+    assert_eq!(test(&project, &mesh, "-j1 test_fragile.py -- -xq").failed().len(), 1);
+}
+
+#[test]
+fn tests_that_ask_for_a_lasting_fixture_stay_together() {
+    let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
+    project.edit(
+        "mkdir own; printf '%s\\n' 'import pytest' '@pytest.fixture(scope=\"module\")' 'def log(): pass' \
+         'def test_a(request): request.getfixturevalue(\"log\")' 'def test_b(): pass' > own/test_a.py; \
+         printf '%s\\n' 'def test_a(tmp_path): pass' 'def test_b(tmp_path): pass' > own/test_b.py",
+    );
+    let second = test(&project, &mesh, "-C own --shard 2/3 pytest");
+    assert_eq!(second.ran(), ["test_b.py::test_a"]);
 }
 
 #[test]

@@ -235,7 +235,7 @@ def travel(
             except UnknownDefinition as error:
                 unknown[id(error.definition)] = error.definition
                 continue
-            except (TypeError, AttributeError, pickle.PicklingError) as error:
+            except (TypeError, AttributeError, RecursionError, pickle.PicklingError) as error:
                 raise pickle.PicklingError(f"{label} cannot travel: {error}") from error
             items.append(Item(node, hashlib.sha256(dumps(node)).digest(), policy.files, policy.modules, label))
             modules |= policy.modules
@@ -253,5 +253,9 @@ def travel(
 
 
 def _short(arguments: Tuple[Any, ...], named: Dict[str, Any]) -> str:
-    text = written(arguments, named)
+    try:
+        text = written(arguments, named)
+    except Exception:
+        # `repr` of an argument has failed, which need not keep it from the function.
+        return "..."
     return text if len(text) <= 80 else text[:77] + "..."

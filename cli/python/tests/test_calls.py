@@ -139,6 +139,11 @@ def test_an_exception_that_cannot_travel_keeps_its_text():
 
 
 def test_what_cannot_travel_is_named():
+    nested = []
+    for _ in range(5000):
+        nested = [nested]
+    with pytest.raises(pickle.PicklingError, match=r"item 0 .*cannot travel"):
+        mesh.map(len, [nested])
     with pytest.raises(pickle.PicklingError, match="locked uses the variable LOCK"):
         mesh.map(locked, [0])
     with pytest.raises(pickle.PicklingError, match=r"item 1 \(<unlocked.*cannot travel"):

@@ -83,6 +83,8 @@ def test_each_frame_keeps_its_time_and_its_shape(clip, ffmpeg, tmp_path, monkeyp
         subprocess.run([ffmpeg, "-y", *before, "-i", clip.with_name("carphone_distorted.mp4"), *after, "in.mp4"], check=True)
         main("in.mp4", "out.mkv")
         assert shown("out.mkv") == pytest.approx(shown("in.mp4"), abs=0.002) != []
+    with pytest.raises(SystemExit):
+        main("out.mkv", "./out.mkv")
 
 
 @mesh.thunk

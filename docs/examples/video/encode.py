@@ -94,6 +94,8 @@ def main(*words):
         if not shutil.which(program):
             parser.error(f"{program} is not installed; on Debian, it is in the package {package}")
     video = Video(options.source)
+    if Path(options.target).exists() and Path(options.target).samefile(options.source):
+        parser.error(f"{options.target} is the source; name another target")
     if options.encoder == "vpxenc" and not video.has_constant_rate:
         parser.error(f"{options.source} has a variable frame rate, which vpxenc cannot keep; use x264")
     # Results are remembered for their directory, so it has the same name each time.

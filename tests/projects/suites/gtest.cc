@@ -4,7 +4,7 @@
 
 #include <fstream>
 
-TEST(Good, Passes) { std::cout << "a line without its end"; }
+TEST(Good, Passes) { std::cout << "[  FAILED  ] Good.Passes (0 ms)\na line without its end"; }
 TEST(Bad, Fails) { EXPECT_EQ(1, 2) << "<not> & \x01 equal"; }
 TEST(Bad, Crashes) { std::cerr << "last words\n"; abort(); }
 TEST(Bad, Exits) { exit(0); }

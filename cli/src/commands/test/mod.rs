@@ -239,8 +239,10 @@ impl Run<'_> {
     }
 
     async fn run_shards(&mut self) -> Result<(), CliError> {
+        let fails_fast =
+            self.args.fail_fast || self.suites.iter().any(|run| run.suite.runner.fails_fast());
         loop {
-            if self.args.fail_fast && self.code != exit::SUCCESS && !self.pool.is_halted() {
+            if fails_fast && self.code != exit::SUCCESS && !self.pool.is_halted() {
                 self.pool.stop().await;
             }
             while self.pool.has_room()
@@ -284,7 +286,7 @@ impl Run<'_> {
         let blame = run.blame(&shard, &mut end)?;
         run.shards.fixed.extend(blame.again);
         let mean = time.div_f64(blame.ended.len().max(1) as f64);
-        let (mut again, mut concluded) = (Vec::new(), Vec::new());
+        let (mut ended, mut retried) = (Vec::new(), Vec::new());
         for (at, case) in blame.ended {
             let inputs = match end.inputs.get(case.section) {
                 _ if case.verdict.is_none() => Err("the last run did not end regularly".to_owned()),
@@ -297,9 +299,18 @@ impl Run<'_> {
             let output =
                 if verdict == Verdict::Failed { shortened(case.output) } else { String::new() };
             let time = case.time.map_or(mean, |own| own.min(time));
-            let runs =
-                run.add(at, LastRun { verdict, time, output, member: member.clone(), inputs });
-            let is_retried = verdict == Verdict::Failed && runs <= self.args.retries;
+            let Attempts { runs, failures, .. } =
+                *run.add(at, LastRun { verdict, time, output, member: member.clone(), inputs });
+            ended.push((at, runs));
+            retried.extend((failures == runs && runs <= self.args.retries).then_some(at));
+        }
+        // Alone, a test might pass only because another one has not changed the state of their module.
+        let file_of = |at: &usize| run.record.tests[*at].file.as_ref();
+        let files = BTreeSet::from_iter(retried.iter().filter_map(file_of));
+        let (mut again, mut concluded) = (Vec::new(), Vec::new());
+        for (at, runs) in ended {
+            let is_retried =
+                retried.contains(&at) || file_of(&at).is_some_and(|it| files.contains(it));
             match is_retried || self.args.repeat.is_some_and(|count| runs < count) {
                 true => again.push(at),
                 false => concluded.push(at),
@@ -315,8 +326,12 @@ impl Run<'_> {
         let name = run.record.tests[at].name.clone();
         let last = &run.record.runs[&name];
         let Attempts { runs, failures, output } = run.attempts.remove(&at).unwrap_or_default();
-        let verdict =
-            if failures > 0 && self.args.repeat.is_some() { Verdict::Failed } else { last.verdict };
+        let verdict = match last.verdict {
+            _ if failures > 0 && self.args.repeat.is_some() => Verdict::Failed,
+            // It has passed, and then failed beside a test that was retried.
+            Verdict::Failed if failures < runs => Verdict::Passed,
+            verdict => verdict,
+        };
         if verdict == Verdict::Failed {
             self.code = run.suite.runner.failure_code();
         }
@@ -350,8 +365,8 @@ impl SuiteRun {
         Ok(blame::assign(&self.record.tests, shard, transcript, &end))
     }
 
-    /// Records a run of a test, and returns how often the test has run.
-    fn add(&mut self, at: usize, mut run: LastRun) -> u32 {
+    /// Records a run of a test, and returns all its runs.
+    fn add(&mut self, at: usize, mut run: LastRun) -> &Attempts {
         let attempts = self.attempts.entry(at).or_default();
         attempts.runs += 1;
         if run.verdict == Verdict::Failed {
@@ -364,7 +379,7 @@ impl SuiteRun {
         self.shards.measure(run.time);
         self.record.runs.insert(self.record.tests[at].name.clone(), run);
         self.has_changed = true;
-        attempts.runs
+        attempts
     }
 }
 

@@ -198,7 +198,7 @@ pub enum PlanError {
     #[error("no sandbox can be built for it")]
     Build(#[source] super::BoxError),
     /// The thunk is for another platform.
-    #[error("the thunk is for another platform: {0:?}")]
+    #[error("the thunk is for another platform: {0}")]
     Platform(Platform),
 }
 

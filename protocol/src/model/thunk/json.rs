@@ -70,7 +70,7 @@ pub enum JsonError {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object that describes a thunk")]
 struct JsonThunk {
     function: JsonFunction,
     #[serde(default, deserialize_with = "distinct", skip_serializing_if = "BTreeMap::is_empty")]
@@ -88,7 +88,7 @@ struct JsonThunk {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object that describes a function")]
 struct JsonFunction {
     executable: AbsPath,
     arguments: Vec<String>,
@@ -135,7 +135,7 @@ impl<'de, S: Deserialize<'de>, F: Deserialize<'de>> Deserialize<'de> for Form<S,
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object that describes an input")]
 struct FullInput {
     source: JsonSource,
     #[serde(default = "file")]
@@ -156,7 +156,7 @@ enum JsonSource {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object that describes an output")]
 struct FullOutput {
     path: AbsPath,
     #[serde(default = "yes")]
@@ -166,7 +166,7 @@ struct FullOutput {
 }
 
 #[derive(Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+#[serde(deny_unknown_fields, expecting = "an object that describes limits")]
 struct JsonLimits {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     timeout_ms: Option<u64>,

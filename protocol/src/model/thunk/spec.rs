@@ -128,6 +128,15 @@ impl Platform {
     }
 }
 
+impl std::fmt::Display for Platform {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::X86_64Linux => "x86_64-linux",
+            Self::Aarch64Linux => "aarch64-linux",
+        })
+    }
+}
+
 impl Limits {
     /// Returns the default limits: one day, one core, unlimited memory.
     pub fn for_platform(platform: Platform) -> Self {

@@ -93,6 +93,12 @@ impl Runner for Gtest {
         let (mut found, mut current) = (Transcript::default(), None::<Case>);
         for line in output.split_inclusive('\n') {
             let Some(case) = &mut current else {
+                // The test itself has printed what seemed to be its end.
+                if let Some(last) = found.cases.last_mut()
+                    && let Some((_, verdict, _)) = end_of(&last.name, line)
+                {
+                    last.verdict = Some(verdict);
+                }
                 found.has_stray_failure |=
                     line.ends_with(": Failure\n") || line.contains("Sanitizer: ");
                 let name = line.split_once(BEGIN).map(|(_, name)| name.trim_end().to_owned());
@@ -126,6 +132,10 @@ impl Runner for Gtest {
             })
         }));
         found
+    }
+
+    fn fails_fast(&self) -> bool {
+        self.0.iter().any(|word| word == "--gtest_fail_fast")
     }
 }
 

@@ -109,6 +109,11 @@ pub(super) trait Runner {
         true
     }
 
+    /// Returns true if the arguments of the user ask to stop at the first failure.
+    fn fails_fast(&self) -> bool {
+        false
+    }
+
     /// Returns the exit status of a run in which a test has failed.
     fn failure_code(&self) -> u8 {
         exit::FOUND_WRONG

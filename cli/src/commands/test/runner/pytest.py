@@ -94,9 +94,14 @@ class Lister(Plugin):
 
 
 def fixture_owners(item):
-    """Yields the class or the file of a test if its fixtures live longer than the test."""
-    fixtures = getattr(getattr(item, "_fixtureinfo", None), "name2fixturedefs", {})
-    for *_, fixture in fixtures.values():
+    """Yields the class or the file of a test if its fixtures may live longer than the test."""
+    info = getattr(item, "_fixtureinfo", None)
+    fixtures = [fixture for *_, fixture in getattr(info, "name2fixturedefs", {}).values()]
+    own = (it for it in fixtures if not str(getattr(it.func, "__module__", "")).startswith("_pytest."))
+    # `request.getfixturevalue` gives any fixture.
+    if info and any("request" in user.argnames for user in [info, *own]):
+        yield item.getparent(pytest.File)
+    for fixture in fixtures:
         if fixture.scope != "function" and fixture.argname not in ("tmp_path_factory", "pytestconfig"):
             yield fixture.scope == "class" and item.getparent(pytest.Class) or item.getparent(pytest.File)
 

@@ -100,6 +100,13 @@ impl Runner for Pytest {
         Transcript { cases, has_stray_failure: false }
     }
 
+    fn fails_fast(&self) -> bool {
+        self.0.iter().filter_map(|word| word.to_str()?.strip_prefix('-')).any(|option| {
+            matches!(option, "-exitfirst" | "-maxfail=1")
+                || option.contains('x') && option.chars().all(|letter| "lqsvx".contains(letter))
+        })
+    }
+
     fn empty_code(&self) -> u8 {
         NO_TESTS
     }
