@@ -41,7 +41,7 @@ fn known(record: Record) -> Option<(Box<mesh_protocol::thunk::Reduction>, PeerId
 /// Fetches an object into the store, a tree with everything in it.
 pub(super) async fn fetch_to_store(node: &Node, key: RecordKey) -> Result<(), String> {
     if let RecordKey::Reduction(thunk) = key {
-        let fetched = node.records().fetch_reduction(thunk, None).await;
+        let fetched = node.records().fetch_reduction(thunk).await;
         return match fetched {
             Some(_) => Ok(()),
             None => Err(format!("no reachable member has the result of {thunk}")),

@@ -2,11 +2,13 @@
 //!
 //! Goals: if a build needs very many results at once, all are looked up in order, a bounded number
 //! at a time; when a build ends, its waiting look-ups are dropped; a thunk whose result the mesh knows does not run.
-//! A ready thunk therefore waits for its look-up, for at most [`limits::RECALL_WAIT`]. After a look-up that found
+//! A ready thunk therefore waits for its look-up, for at most [`limits::RECALL_WAIT`], and for at most
+//! [`limits::RECALL_FETCH_WAIT`] more while the outputs are fetched. After a look-up that found
 //! nothing or was late, those of that build do not wait until one succeeds again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
@@ -27,13 +29,21 @@ pub struct RecallCounts {
     pub dropped: u64,
 }
 
+/// A look-up that has not ended.
+#[derive(Default)]
+struct Lookup {
+    /// The [`Input::Ready`] that waits for it.
+    ready: Option<Input>,
+    /// Set by its task when only the outputs are missing.
+    is_found: Arc<AtomicBool>,
+}
+
 /// Running and waiting look-ups.
 #[derive(Default)]
 pub(super) struct ResultLookups {
     running: usize,
     waiting: VecDeque<(ClientId, ThunkName)>,
-    /// Look-ups that have not ended, with the [`Input::Ready`] that waits for each.
-    held: BTreeMap<(ClientId, ThunkName), Option<Input>>,
+    held: BTreeMap<(ClientId, ThunkName), Lookup>,
     /// Builds whose thunks do not wait.
     unlucky: BTreeSet<ClientId>,
     dropped: u64,
@@ -87,20 +97,26 @@ impl LeasingLoop {
 
     /// Passes a ready thunk on to the lease machine, now or after its look-up.
     pub(super) fn on_ready(&mut self, client: ClientId, name: ThunkName, ready: Input) {
-        match self.lookups.held.get_mut(&(client, name)) {
-            Some(held @ None) if !self.lookups.unlucky.contains(&client) => *held = Some(ready),
-            _ => return self.lease(ready),
-        }
+        let may_wait =
+            |it: &&mut Lookup| it.ready.is_none() && !self.lookups.unlucky.contains(&client);
+        let Some(lookup) = self.lookups.held.get_mut(&(client, name)).filter(may_wait) else {
+            return self.lease(ready);
+        };
+        lookup.ready = Some(ready);
+        let is_found = Arc::clone(&lookup.is_found);
         self.tasks.spawn(TaskResult::Waited(client, name), async move {
             tokio::time::sleep(limits::RECALL_WAIT.into()).await;
+            if is_found.load(Ordering::Relaxed) {
+                tokio::time::sleep(limits::RECALL_FETCH_WAIT.into()).await;
+            }
             TaskResult::Waited(client, name)
         });
     }
 
     /// Ends the wait of a thunk, which runs unless its driver has stopped it.
     pub(super) fn release(&mut self, client: ClientId, name: ThunkName) {
-        if let Some(Some(ready @ Input::Ready { run, .. })) =
-            self.lookups.held.remove(&(client, name))
+        if let Some(ready @ Input::Ready { run, .. }) =
+            self.lookups.held.remove(&(client, name)).and_then(|lookup| lookup.ready)
             && self.requester.runs.name(run).is_some()
         {
             self.lookups.unlucky.insert(client);
@@ -114,8 +130,16 @@ impl LeasingLoop {
             let records = records.clone();
             // If results are audited, only those of proven peers are accepted without a run.
             let from = self.audits.is_on().then(|| self.audits.proven());
+            let held = self.lookups.held.get(&(client, name));
+            let is_found = held.map(|lookup| Arc::clone(&lookup.is_found)).unwrap_or_default();
             self.tasks.spawn(TaskResult::LookedUp(client, name, None), async move {
-                let known = records.fetch_reduction(name, from.as_ref()).await;
+                let Some((reduction, publisher)) =
+                    records.find_reduction(name, from.as_ref()).await
+                else {
+                    return TaskResult::LookedUp(client, name, None);
+                };
+                is_found.store(true, Ordering::Relaxed);
+                let known = records.adopt_reduction(reduction, publisher).await;
                 TaskResult::LookedUp(client, name, known.map(|known| known.reduction))
             });
         }
@@ -134,7 +158,7 @@ impl LeasingLoop {
             self.requester.runs.send_event(client, LeasingEvent::Learned(name, outputs, by));
             self.lookups.unlucky.remove(&client);
             // The driver stops a run that waits.
-            if let Some(None) = self.lookups.held.get(&(client, name)) {
+            if let Some(Lookup { ready: None, .. }) = self.lookups.held.get(&(client, name)) {
                 self.release(client, name);
             }
         } else {

@@ -23,20 +23,35 @@ pub struct FetchedReduction {
 
 impl Records {
     /// Looks a thunk up, fetches its outputs, and records the reduction in the memo. Returns `None`
-    /// if no member knows the thunk, or if its outputs cannot be fetched. With `from`, accepts only
+    /// if no member knows the thunk, or if its outputs cannot be fetched.
+    pub async fn fetch_reduction(&self, thunk: ThunkName) -> Option<FetchedReduction> {
+        let (reduction, publisher) = self.find_reduction(thunk, None).await?;
+        self.adopt_reduction(reduction, publisher).await
+    }
+
+    /// Looks a thunk up, and returns its reduction with the publisher. With `from`, accepts only
     /// reductions that these peers ran and published.
-    pub async fn fetch_reduction(
+    pub(crate) async fn find_reduction(
         &self,
         thunk: ThunkName,
         from: Option<&BTreeSet<PeerId>>,
-    ) -> Option<FetchedReduction> {
+    ) -> Option<(Reduction, PeerId)> {
         let record = self.reduction(thunk).await?;
         let publisher = record.statement.publisher;
         let Fact::Reduced(reduction) = record.statement.fact else { return None };
         let is_of = |peer: &PeerId| from.is_none_or(|peers| peers.contains(peer));
-        if !is_of(&publisher) || !peer_of(&reduction.executor).is_none_or(|peer| is_of(&peer)) {
-            return None;
-        }
+        let is_accepted =
+            is_of(&publisher) && peer_of(&reduction.executor).is_none_or(|peer| is_of(&peer));
+        is_accepted.then_some((*reduction, publisher))
+    }
+
+    /// Fetches the outputs of a reduction that was found, and records it in the memo.
+    pub(crate) async fn adopt_reduction(
+        &self,
+        reduction: Reduction,
+        publisher: PeerId,
+    ) -> Option<FetchedReduction> {
+        let thunk = reduction.thunk;
         if let Err(error) = self.fetch_outputs(publisher, &reduction).await {
             tracing::debug!(%thunk, %publisher, %error, "cannot fetch the outputs of a reduction");
             return None;
@@ -45,7 +60,7 @@ impl Records {
         let written = tokio::task::spawn_blocking(move || match store.find_reduction(thunk)? {
             // This machine has recorded a result in the meantime.
             Some(own) => Ok(own),
-            None => store.record(&reduction).map(|()| Arc::new(*reduction)),
+            None => store.record(&reduction).map(|()| Arc::new(reduction)),
         });
         match written.await.ok()? {
             Ok(reduction) => {

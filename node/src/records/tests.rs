@@ -171,7 +171,7 @@ async fn a_result_can_be_fetched_after_its_executor_left() {
     a.records.publish_reduction(&reduction);
     // The reduction, the thunk and its output.
     b.knows(3).await;
-    let fetched = b.records.fetch_reduction(reduction.thunk, None).await.unwrap();
+    let fetched = b.records.fetch_reduction(reduction.thunk).await.unwrap();
     assert_eq!((&*fetched.reduction, fetched.publisher), (&reduction, a.peer));
     assert_eq!(*b.store.find_reduction(reduction.thunk).unwrap().unwrap(), reduction);
     a.leave(&net).await;
@@ -179,7 +179,7 @@ async fn a_result_can_be_fetched_after_its_executor_left() {
     let c = Node::start(&net, 3).await;
     c.sees(1).await;
     assert_eq!(c.records.providers(text(&reduction)).await, [b.peer], "a is disconnected");
-    let fetched = c.records.fetch_reduction(reduction.thunk, None).await.unwrap();
+    let fetched = c.records.fetch_reduction(reduction.thunk).await.unwrap();
     assert_eq!(fetched.publisher, b.peer);
     assert_eq!(fetched.reduction.executor, peer(1).to_string(), "it still names its executor");
     assert_eq!(c.store.read(text(&reduction), 100).unwrap(), b"hello");
@@ -202,10 +202,7 @@ async fn stored_records_survive_a_restart_and_name_no_disconnected_providers() {
     c.sees(1).await;
     let record = c.records.reduction(reduction.thunk).await.unwrap();
     assert_eq!(record.statement.publisher, a.peer);
-    assert!(
-        c.records.fetch_reduction(reduction.thunk, None).await.is_none(),
-        "nobody has the output"
-    );
+    assert!(c.records.fetch_reduction(reduction.thunk).await.is_none(), "nobody has the output");
     assert!(c.store.find_reduction(reduction.thunk).unwrap().is_none());
     assert_eq!(c.records.providers(text(&reduction)).await, [], "a is disconnected from c");
     net.heal(a.peer, c.peer).await;
@@ -316,7 +313,7 @@ async fn false_records_are_ignored() {
     liar(&net, 9, vec![record(peer(9), peer(9), &false_outputs, now_s)]).await;
     asks.sees(2).await;
     assert!(asks.records.reduction(wanted.thunk).await.is_some());
-    assert_eq!(asks.records.fetch_reduction(wanted.thunk, None).await, None);
+    assert_eq!(asks.records.fetch_reduction(wanted.thunk).await, None);
     assert!(asks.store.find_reduction(wanted.thunk).unwrap().is_none());
 }
 

@@ -1,6 +1,7 @@
 //! Members reuse the results of others, and stop runs whose results are known.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -93,6 +94,24 @@ async fn look_ups_beyond_the_limit_are_answered_later() {
     }
     assert_eq!(answered, known);
     assert_eq!(second.leasing.status().await.recalls, RecallCounts::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_thunk_waits_for_slow_outputs_but_not_for_ever() {
+    for (delay_s, runs) in [(3, 0), (60, 1)] {
+        let net = MemoryMesh::new();
+        let first = Node::start_with_records(&net, 1, 2).await;
+        let thunks = many(&first, 1, 10);
+        build(&first, &first.driver(2), thunks.clone()).await;
+        first.leasing.set_shared_slots(0).await;
+        first.transfer_delay_s.store(delay_s, SeqCst);
+        let second = Node::start_with_records(&net, 2, 2).await;
+        give_inputs(&first, &second, &thunks);
+        let began = tokio::time::Instant::now();
+        build(&second, &second.driver(2), thunks).await;
+        assert_eq!(second.engine.runs(), runs);
+        assert!((3..12).contains(&began.elapsed().as_secs()), "in virtual time");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -232,6 +232,8 @@ pub(crate) struct Node {
     pub(crate) transfers: Transfers,
     pub(crate) leasing: Leasing,
     pub(crate) events: Arc<Mutex<Vec<lease::LeaseEvent>>>,
+    /// Virtual time for which the node stalls before it serves a transfer.
+    pub(crate) transfer_delay_s: Arc<AtomicU64>,
     pump: JoinHandle<()>,
     _directory: tempfile::TempDir,
 }
@@ -299,11 +301,17 @@ impl Node {
             watcher: Box::new(move |event| watched.lock().unwrap().push(event)),
         });
         let (deliverer, served, records) = (leasing.clone(), transfers.clone(), records.clone());
+        let transfer_delay_s = Arc::new(AtomicU64::new(0));
+        let delay_s = Arc::clone(&transfer_delay_s);
         let pump = tokio::spawn(async move {
             while let Some(event) = events.recv().await {
                 all.update(&event);
                 match deliverer.deliver(event).await {
                     Some(NetworkEvent::Incoming { peer, service: Service::Transfer, stream }) => {
+                        let seconds = delay_s.load(SeqCst);
+                        if seconds > 0 {
+                            tokio::time::sleep(Duration::from_secs(seconds)).await;
+                        }
                         served.serve(peer, stream);
                     }
                     Some(NetworkEvent::Incoming { peer, service: Service::Records, stream }) => {
@@ -317,7 +325,17 @@ impl Node {
         });
         let events = lease_events;
         let _directory = directory;
-        Self { peer: own, store, engine, transfers, leasing, events, pump, _directory }
+        Self {
+            peer: own,
+            store,
+            engine,
+            transfers,
+            leasing,
+            events,
+            transfer_delay_s,
+            pump,
+            _directory,
+        }
     }
 
     /// Stops the node like `kill -9`: it sends no message, and its connections break.

@@ -114,3 +114,6 @@ pub const CLOSEST: usize = 20;
 
 /// Maximum time for which a ready thunk waits for its look-up: a few round trips between continents.
 pub const RECALL_WAIT: Span = Span::from_ms(500);
+
+/// Maximum further time for which it waits if a result was found, and its outputs are being fetched.
+pub const RECALL_FETCH_WAIT: Span = Span::from_s(10);
