@@ -43,6 +43,9 @@ pub(crate) struct Origin {
     pub(crate) previous: Option<ThunkName>,
     /// True if the result was in the memo.
     pub(crate) reused: bool,
+    /// True if it ran although the previous build had the same thunk.
+    #[serde(default)]
+    pub(crate) is_repeated: bool,
     /// Reason why other copies of the project cannot use the result.
     pub(crate) path_bound: Option<String>,
     /// Time of the build, in seconds since 1970.
@@ -75,6 +78,7 @@ impl History {
         if self.relocatable.len() > RELOCATABLE_MAX {
             self.relocatable.clear();
         }
+        let mut seen = BTreeSet::new();
         for FinishedStep { outputs, thunk, reused, path_bound, relocation } in steps {
             match relocation {
                 Some(it) => self.relocatable.insert(thunk, it.is_accepted_in_objects()),
@@ -86,8 +90,13 @@ impl History {
                     Some(known) if known.thunk == thunk => known.previous,
                     known => known.map(|known| known.thunk),
                 };
+                // After a rollback, one build has the same step twice.
+                let is_first = seen.insert(path.clone());
+                let is_repeated = !reused
+                    && known.is_some_and(|it| it.thunk == thunk && (is_first || it.is_repeated));
                 let path_bound = path_bound.clone();
-                self.outputs.insert(path, Origin { thunk, previous, reused, path_bound, at_s });
+                let origin = Origin { thunk, previous, reused, is_repeated, path_bound, at_s };
+                self.outputs.insert(path, origin);
             }
         }
         if !local.is_empty() {

@@ -136,6 +136,29 @@ fn copies_share_the_results_of_placeholders() {
 }
 
 #[test]
+fn copies_behind_symbolic_links_share_what_does_not_name_the_link() {
+    let mesh = MeshHome::new();
+    let script = "ln -sfn $PWD $PWD-link; cd $PWD-link; gcc -c src/a.c; gcc -g -c src/s.S; gcc -c $PWD/src/warns.c";
+    for (place, executed) in [("first", 3), ("second", 2)] {
+        let mut project = copy(place);
+        project.mesh_option("--root=.");
+        let [plain, built] = [With::Plain, With::Lazy(&mesh)].map(|with| {
+            project.reset();
+            std::fs::write(project.directory().join("call.sh"), script).unwrap();
+            project.build(with, "sh -e call.sh").ok()
+        });
+        plain.snapshot.differences(&built.snapshot, &[]).assert_none(place);
+        let report = built.report();
+        assert_eq!(
+            (report.executed, &report.json["local_count"]),
+            (executed, &0.into()),
+            "{}",
+            report.json
+        );
+    }
+}
+
+#[test]
 fn copies_share_crates_with_map_paths() {
     let (mesh, mut executed) = (MeshHome::new(), vec![]);
     for place in ["first", "a/second-with-a-longer-path"] {
@@ -226,6 +249,7 @@ const PITFALLS: &[&str] = &[
     "gcc -fmessage-length=60 -Wall -c $PWD/warns.c",
     "gcc -finstrument-functions -finstrument-functions-exclude-file-list=rather -c $PWD/y.c",
     "gcc -g -ffile-prefix-map=$PWD=/usr/src/app -c $PWD/y.c",
+    "gcc -c y.c && objcopy -O srec y.o $PWD/y.srec",
     "printf '.incbin \"y.c\"\\n' > b.s; as --MD b.d b.s -o $PWD/b.o",
 ];
 
@@ -233,6 +257,7 @@ const CLANG_PITFALLS: &[&str] = &[
     "clang -MD -c $PWD/includes.c -o $PWD/includes.o",
     "clang -MMD -c $PWD/bad.c -o bad.o",
     "clang -DW=__FILE__ -c $PWD/size.c -o size.o",
+    "clang++ -O2 -c $PWD/lambda.cc",
 ];
 
 #[test]
@@ -243,6 +268,7 @@ fn calls_give_the_results_of_the_real_path() {
         ("size.c", "int n = sizeof(W);\n"),
         ("pasted.c", "#define CAT(a, b) a##b\nint n = sizeof(CAT(__FI, LE__));\n"),
         ("continued.c", "int n = sizeof(__FI\\\nLE__);\n"),
+        ("lambda.cc", "template <class T> int f(T) { return sizeof __PRETTY_FUNCTION__; }\nint n = f([] {});\n"),
         ("y.c", "int y(void) { return 2; }\n"),
         ("patterns.ld", "SECTIONS { .first : { */rather/*y.o(.text) } .rest : { *(.text) } }\n"),
         ("grammar.y", "a\nint f(void) { int unused; return 1; }\n"),

@@ -162,6 +162,9 @@ fn a_step_can_be_predicted_and_forgotten_and_the_memo_emptied() {
     let said = run(mesh(&project, &home, make));
     assert!(said.stdout.contains("cc  -c a.c\n") && !said.stdout.contains("b.c"), "{said:?}");
     assert!(!said.stderr.contains(" 0 run"), "{said:?}");
+    assert!(
+        run(mesh(&project, &home, "explain sub/a.o")).ok().contains("again with the same inputs")
+    );
     project.edit("rm sub/*.o");
     let said = run(mesh(&project, &home, make));
     assert!(said.stderr.contains("mesh: 3 thunks, 0 run, 3 reused"), "{said:?}");

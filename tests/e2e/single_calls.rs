@@ -106,3 +106,30 @@ fn links_to_mesh_behave_like_the_tools() {
         }
     }
 }
+
+#[test]
+fn a_build_under_mesh_goes_through_links_to_mesh() {
+    let (project, user) = (project(), User(MeshHome::new()));
+    user.0.ok(["install-links".as_ref(), project.outside().join("links").as_os_str()]);
+    let line = format!(
+        "PATH={}/links:$PATH $MESH build -- sh -ec 'make CC=cc; echo \"int x;\" | cc -x c -c /dev/stdin -o x.o'",
+        project.outside().display()
+    );
+    let done = finished(user.shell(&project, &line).output().unwrap());
+    assert!(done.code == Some(0) && done.stderr.contains("3 thunks, 3 run"), "{done:?}");
+}
+
+#[test]
+fn a_service_recovers_from_an_emptied_memo() {
+    let (project, user) = (project(), User(MeshHome::new()));
+    let run = |line: &str| finished(user.shell(&project, line).output().unwrap()).ok();
+    run("$MESH gcc -c a.c; $MESH gc --clear; rm a.o; $MESH gcc -c a.c; test -s a.o");
+    let calls = user.0.home().join("calls");
+    wait_until("the service to end", || {
+        std::fs::read_dir(&calls).unwrap().all(|entry| !entry.unwrap().path().is_symlink())
+    });
+    wait_until("the step to run again", || {
+        run("$MESH gcc -c a.c");
+        user.reductions() > 0
+    });
+}

@@ -19,6 +19,7 @@ use crate::args::ExplainArgs;
 use crate::config::{BuildFlags, BuildSettings, Config};
 use crate::error::CliError;
 use crate::history::{History, Origin};
+use crate::ui::summary::MAPPABLE;
 use crate::{exit, tool_call};
 
 /// Maximum number of differences that are shown to people.
@@ -41,6 +42,7 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
     };
     let nearest = thunk(store, origin.thunk)
         .ok()
+        .filter(|_| !origin.is_repeated)
         .and_then(|new| nearest(store, &history, file, (origin.thunk, &new)));
     if json {
         return print_line(serde_json::json!({
@@ -53,6 +55,11 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
     let what = if origin.reused { "Its result was reused" } else { "The step ran" };
     match &nearest {
         Some(nearest) => nearest.print(what, file)?,
+        None if origin.is_repeated => {
+            print_line(format_args!(
+                "{what} again with the same inputs: the memo had no result for them."
+            ))?;
+        }
         None if origin.reused => {
             print_line(format_args!("{what}: the memo had the result of the same step."))?;
         }
@@ -65,8 +72,9 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
 
 fn print_path_dependence(reason: Option<&str>) -> Result<(), CliError> {
     let Some(reason) = reason else { return Ok(()) };
+    let hint = if MAPPABLE.contains(&reason) { ": see --map-paths of `mesh build`" } else { "" };
     print_line(format_args!(
-        "Its result depends on the path of the project, because of {reason}: see --map-paths of `mesh build`."
+        "Its result depends on the path of the project, because of {reason}{hint}."
     ))
 }
 

@@ -9,6 +9,9 @@ use mesh_protocol::time::Span;
 use mesh_supervisor::SANDBOX_FAILED;
 use serde::{Deserialize, Serialize};
 
+/// Reasons for path-bound steps that `--map-paths` removes.
+pub(crate) const MAPPABLE: &[&str] = &["-g", "-E", "-flto", "__FILE__", "__PRETTY_FUNCTION__"];
+
 /// Maximum number of reasons for local calls after the closing line.
 const REASONS_SHOWN: usize = 3;
 
@@ -162,8 +165,7 @@ impl fmt::Display for Summary {
         }
         let path_bound: u64 = self.path_bound.values().sum();
         if path_bound > 0 {
-            let is_mappable =
-                ["-g", "-E", "__FILE__"].iter().any(|it| self.path_bound.contains_key(*it));
+            let is_mappable = MAPPABLE.iter().any(|it| self.path_bound.contains_key(*it));
             write!(
                 f,
                 "{path_bound} path-bound{}, ",

@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mesh_interposer::frame::SOCKET_VARIABLE;
@@ -338,6 +339,8 @@ impl Build<'_> {
             match (changed, *calls.borrow()) {
                 (Ok(_), _) => is_saved = false,
                 (Err(_), 0) if is_saved => break,
+                // Only a new driver would run that step again.
+                (Err(_), 0) if self.context.has_lost_result.load(Ordering::Relaxed) => break,
                 (Err(_), 0) => {
                     self.context.console.save(&self.context.root, self.context.take_steps());
                     is_saved = true;

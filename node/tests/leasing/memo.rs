@@ -97,7 +97,7 @@ async fn look_ups_beyond_the_limit_are_answered_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_thunk_waits_for_slow_outputs_but_not_for_ever() {
+async fn a_thunk_waits_for_slow_outputs_but_not_forever() {
     for (delay_s, runs) in [(3, 0), (60, 1)] {
         let net = MemoryMesh::new();
         let first = Node::start_with_records(&net, 1, 2).await;

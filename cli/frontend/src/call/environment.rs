@@ -71,15 +71,12 @@ pub(crate) fn environment(
         }
     }
     environment.extend(crate::call::locale::variables(context, is_gcc));
-    if class != ToolClass::Binutils {
-        environment.extend(logical_directory(context).map(|path| ("PWD".to_owned(), path)));
-    }
     Ok(environment)
 }
 
 /// Returns `PWD` if it leads to the working directory by another path, because the shell followed a
 /// symbolic link. Compilers then record it as the directory.
-fn logical_directory(context: &mut Context<'_>) -> Option<String> {
+pub(crate) fn logical_directory(context: &mut Context<'_>) -> Option<String> {
     let logical = context.variable("PWD")?;
     let real = context.view.path_of(context.cwd);
     if logical == &*real || !logical.starts_with('/') {

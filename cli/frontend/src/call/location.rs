@@ -37,6 +37,8 @@ pub(crate) struct FileNameUses {
     pub(crate) is_named: bool,
     /// The translation unit includes `assert.h`.
     pub(crate) has_assert: bool,
+    /// A file of the project contains `__PRETTY_FUNCTION__`, in which clang names lambdas by their place.
+    pub(crate) is_in_types: bool,
 }
 
 /// Result of looking for the path of the project in the output of a call.
@@ -62,12 +64,11 @@ pub(crate) fn path_dependence(
     relocation: &Relocation,
 ) -> Found {
     let is_mapped = |options: &[&str]| is_mapped(words, options, relocation);
-    let is_recording = |word: &&String| RECORDING.iter().any(|name| word.starts_with(name));
     let is_mapped_everywhere = || {
         let sanitizes = words.iter().any(|word| word.starts_with("-fsanitize"));
         is_mapped(DEBUG_MAPS) && is_mapped(MACRO_MAPS) && !sanitizes
     };
-    let recording = words.iter().find(is_recording).cloned();
+    let recording = words.iter().find(|word| is_recording(word)).cloned();
     let recording = match call {
         _ if debugs(call, words) && !is_mapped(DEBUG_MAPS) => Some("-g".to_owned()),
         // Intermediate code is compressed, so that no search would find the path in it.
@@ -98,6 +99,9 @@ pub(crate) fn path_dependence(
         .chain([&call.quote, &call.bracket, &call.system, &call.after].into_iter().flatten());
     let is_absolute = named.any(|path| relocation.is_in(path));
     if is_absolute && !is_mapped(MACRO_MAPS) {
+        if uses.is_in_types {
+            return Found::Dependence("__PRETTY_FUNCTION__".to_owned());
+        }
         let asserts = uses.has_assert && !call.defines.iter().any(|it| it.starts_with("NDEBUG"));
         let is_defined = call.defines.iter().any(|it| it.contains("__") && it.contains("FILE"));
         if uses.is_named || is_defined || asserts {
@@ -105,6 +109,22 @@ pub(crate) fn path_dependence(
         }
     }
     Found::Nothing
+}
+
+fn is_recording(word: &str) -> bool {
+    RECORDING.iter().any(|name| word.starts_with(name))
+}
+
+/// Returns true if the compiler may use the path of its working directory, which it takes from `PWD`. With
+/// `maps_paths`, debug information does not count, because it then names neither of the paths.
+pub(crate) fn uses_directory(call: &Invocation, words: &[String], maps_paths: bool) -> bool {
+    const OPTIONS: &[&str] = &["-fworking-directory", "-fdiagnostics-absolute-paths"];
+    let is_in_output = call.coverage_notes || call.precompiles || call.time_trace || call.records;
+    is_in_output
+        || call.precompiled.is_some()
+        || call.uses_profile
+        || words.iter().any(|word| is_recording(word) || OPTIONS.contains(&word.as_str()))
+        || !maps_paths && (call.link_time || debugs(call, words))
 }
 
 /// Returns true if preprocessed text contains the path of the project, or something that the
@@ -171,9 +191,9 @@ mod tests {
     #[test]
     fn outputs_that_contain_the_path_are_recognised() {
         let relocation = Relocation::of("/home/p".parse().unwrap()).unwrap();
-        let named = FileNameUses { is_named: true, has_assert: false };
-        let asserts = FileNameUses { is_named: false, has_assert: true };
         let none = FileNameUses::default();
+        let named = FileNameUses { is_named: true, ..none };
+        let asserts = FileNameUses { has_assert: true, ..none };
         let yes = |option: &str| Found::Dependence(option.to_owned());
         for (line, uses, wanted) in [
             ("-c a.c", named, Found::Nothing),

@@ -474,7 +474,7 @@ impl<'a> Context<'a> {
         let path = path.collect::<Vec<_>>().join(":");
         environment.entry("PATH".to_owned()).or_insert(path);
         add_library_path(&mut environment, closure);
-        let path_dependence = self.path_dependence(closure);
+        let path_dependence = self.path_dependence(closure, &draft.arguments);
         let caches = self.caches;
         let ThunkInputs { inputs, symlinks, mut directories } =
             layout::place(&self.view, closure, &self.system_directories, &caches.trees)?;
@@ -519,14 +519,21 @@ impl<'a> Context<'a> {
     }
 
     /// Returns how the result depends on the path of the project.
-    fn path_dependence(&self, closure: &Closure) -> PathDependence {
+    fn path_dependence(&self, closure: &Closure, arguments: &[String]) -> PathDependence {
         let yes = |reason: &str| PathDependence::Yes(reason.to_owned());
         let Some(relocation) = self.view.relocation() else {
-            return yes("a file outside of the project, or an absolute path in a file");
+            return yes("a link or `..` that crosses its root, or an absolute path in a file");
         };
         let root = relocation.root().as_str();
         if closure.contains_directory(root) || closure.contains(root) {
             return yes("a tool in the project");
+        }
+        // They begin with the path of their file in hexadecimal, which no search of the output finds.
+        let mut parts = arguments.iter().flat_map(|word| word.split(['=', ',']));
+        if parts.any(|part| matches!(part.trim_start_matches("-O"), "srec" | "symbolsrec"))
+            && arguments.iter().any(|word| relocation.is_in(word))
+        {
+            return yes("S-records");
         }
         self.path_dependence.clone()
     }

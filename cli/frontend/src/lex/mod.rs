@@ -70,6 +70,8 @@ pub(crate) struct Directives {
     pub(crate) timestamp: bool,
     /// True if the file uses `__FILE__`, or something with the same effect.
     pub(crate) names_file: bool,
+    /// True if the file uses `__PRETTY_FUNCTION__`.
+    pub(crate) names_function: bool,
     /// True if the text contains ‘ or ’.
     pub(crate) has_typographic_quotes: bool,
     /// True for `#pragma once`: the compiler must be able to tell this file from others.
@@ -290,7 +292,9 @@ impl Lexer<'_> {
             _ => (false, None),
         };
         let (names_once, names_clock) = (is_part_of_once(word), is_part_of_clock(word));
+        let names_function = word == b"__PRETTY_FUNCTION__";
         self.found.names_file |= NAMING_FILE.contains(&word) || is_part_of_file_macro(word);
+        self.found.names_function |= names_function;
         self.found.names_once |= names_once;
         self.found.names_clock |= names_clock;
         match clock {

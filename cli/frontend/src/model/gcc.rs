@@ -16,7 +16,7 @@ use rustix::fs::Access;
 
 use super::option_test::{self, OutputPlace};
 use super::{check_probe, check_temporary};
-use crate::call::environment::{ToolClass, environment};
+use crate::call::environment::{ToolClass, environment, logical_directory};
 use crate::call::locale;
 use crate::call::location::{self, Found};
 use crate::call::options::{self, Invocation, Language, Mode, STANDARD_INPUT};
@@ -64,9 +64,15 @@ pub(super) fn plan(
         use_header_beside(&context, &mut call)?;
     }
     kind.check(&call)?;
+    if call.output.is_none() && words.iter().any(|word| word == "-emit-llvm") {
+        return Err(LocalReason::Unclear("-emit-llvm without -o").into());
+    }
     kind.check_temporary_directory(&context)?;
     let class = if call.mode == Mode::Link { ToolClass::Link } else { ToolClass::Compile };
     let mut environment = environment(&mut context, class, kind == CompilerKind::Gcc)?;
+    if location::uses_directory(&call, &words, context.maps_paths()) {
+        environment.extend(logical_directory(&mut context).map(|path| ("PWD".to_owned(), path)));
+    }
     let given = words.len();
     let SpelledOut { mut words, specs } =
         native::spell_out(&context.prober(), &compiler, &words, &call)?;
@@ -108,7 +114,9 @@ pub(super) fn plan(
         }
     }
     if let Some(relocation) = context.view.relocation() {
-        match location::path_dependence(&call, &words, context.file_name_uses, relocation) {
+        let mut uses = context.file_name_uses;
+        uses.is_in_types &= kind == CompilerKind::Clang;
+        match location::path_dependence(&call, &words, uses, relocation) {
             Found::Nothing => {}
             Found::Dependence(reason) => context.depend_on_path(PathDependence::Yes(reason)),
             Found::IntermediateCode => context.depend_on_path(match call.mode {

@@ -289,8 +289,10 @@ impl<'s, 'a> Scan<'s, 'a> {
         match &**real {
             "/usr/include/assert.h" => uses.has_assert = true,
             // Its own headers use `__FILE__` only in their own functions.
-            real if directives.names_file => {
-                uses.is_named |= !COMPILERS_OWN.iter().any(|directory| real.contains(directory));
+            real if directives.names_file || directives.names_function => {
+                let is_foreign = !COMPILERS_OWN.iter().any(|directory| real.contains(directory));
+                uses.is_named |= is_foreign && directives.names_file;
+                uses.is_in_types |= is_foreign && directives.names_function;
             }
             _ => {}
         }

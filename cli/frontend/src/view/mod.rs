@@ -352,7 +352,7 @@ struct Walk<'v, 'a> {
 impl<'v, 'a> Walk<'v, 'a> {
     fn new(view: &'v View<'a>, base: DirId, text: &'v str) -> Self {
         let (at, text) = if text.starts_with('/') { view.start_of(text) } else { (base, text) };
-        let names_root = view.root().is_some_and(|root| text.contains(root));
+        let names_root = view.root.as_ref().is_some_and(|root| root.relocation.is_in(text));
         let rest = components(text).map(|name| (name.into(), true)).collect();
         let traversed = TraversedPath::default();
         Self { view, rest, at, includer: at, links: 0, names_root, traversed }

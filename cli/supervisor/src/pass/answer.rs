@@ -2,6 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use mesh_frontend::{
@@ -166,7 +167,7 @@ impl Pass {
             return Some("its resource limits differ from those of mesh".to_owned());
         }
         launcher_above(pid)
-            .map(|name| format!("called by {name}, which handles compiler calls itself"))
+            .map(|name| format!("called by {name}, which handles compiler calls itself; turn it off, or remove it from the command"))
     }
 
     /// Returns the tool that the first argument of a call means. The argument is a path to the tool
@@ -487,6 +488,7 @@ impl Pass {
     pub(crate) fn reduction(&self, step: &Step) -> Result<Arc<Reduction>, BuildError> {
         let found = self.context.store.find_reduction(step.name)?;
         found.ok_or_else(|| {
+            self.context.has_lost_result.store(true, Ordering::Relaxed);
             let text = format!("{}: its result is missing in the store", step.description);
             BuildError::new(ErrorKind::NotFound, text)
         })

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -49,12 +49,17 @@ pub(crate) struct BuildContext {
     /// Directory of links to the interposer, which comes first in the build's `PATH`; `None` if no
     /// tool needs a link.
     pub(crate) links: Option<PathBuf>,
+    /// That directory, and those of `mesh install-links`. A compiler that finds its own name there does not find
+    /// its parts.
+    pub(super) hidden: Vec<PathBuf>,
     /// Mounts of the interposer over tools.
     pub(crate) binding: Option<Binding>,
     /// The program that takes the place of tools.
     pub(crate) interposer: Interposer,
     /// The file of this program.
     pub(crate) own: Option<Inode>,
+    /// The store no longer has a result that the driver knows, for example after `mesh gc --clear`.
+    pub(crate) has_lost_result: AtomicBool,
     /// Outcomes of tools whose sandboxes failed.
     pub(super) failures: FoundErrors,
     /// Calls whose sandbox failed in an earlier pass, with the reason. They run locally, unless the
@@ -112,8 +117,15 @@ impl BuildContext {
             options.root.as_ref().map(|root| root.canonicalize().map_err(BuildError::io(root)));
         let root = given.transpose()?.unwrap_or_else(|| project::root_of(&start));
         let relocation = project::relocation(&root);
+        let inode = |path: &Path| path.metadata().ok().map(|found| Inode::of(&found));
+        let own = inode("/proc/self/exe".as_ref());
+        let mut hidden = directories;
+        hidden.retain(|it| {
+            own.is_some() && links.names.iter().any(|name| inode(&it.join(name)) == own)
+        });
+        hidden.push(links.directory.clone());
         let settings = Settings {
-            hidden_directories: vec![links.directory.clone()],
+            hidden_directories: hidden.clone(),
             relocation: relocation.clone(),
             map_paths: options.map_paths,
         };
@@ -129,9 +141,11 @@ impl BuildContext {
             relocation,
             console,
             links: (!links.names.is_empty()).then_some(links.directory),
+            hidden,
             binding,
             interposer,
-            own: std::fs::metadata("/proc/self/exe").ok().map(|found| Inode::of(&found)),
+            own,
+            has_lost_result: AtomicBool::new(false),
             failures: FoundErrors::default(),
             failed_calls: Mutex::default(),
             inputs: Mutex::default(),

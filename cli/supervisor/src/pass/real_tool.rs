@@ -1,7 +1,7 @@
 //! Turns the caller of an interposed tool into the tool itself.
 
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::build_context::BuildContext;
 use crate::interpose::binding::below;
@@ -52,16 +52,17 @@ impl ToolCaller {
         RealTool { file: hidden.unwrap_or_else(|| path.to_owned()), name, scrub, is_watched }
     }
 
-    /// Returns `PATH` without our directory of links, if the call came through it.
+    /// Returns `PATH` without our directories of links, if the call came through one.
     fn path_without_links(&self, context: &BuildContext) -> Option<String> {
-        let (path, links) = (self.path.as_ref()?, context.links.as_ref()?);
-        (!self.is_bound).then(|| path_without(path, links))
+        let path = self.path.as_ref().filter(|_| !self.is_bound && context.links.is_some())?;
+        Some(path_without(path, &context.hidden))
     }
 }
 
-/// Removes a directory from the value of `PATH`.
-pub(super) fn path_without(path: &str, directory: &Path) -> String {
-    path.split(':').filter(|place| Path::new(place) != directory).collect::<Vec<_>>().join(":")
+/// Removes directories from the value of `PATH`.
+pub(super) fn path_without(path: &str, directories: &[PathBuf]) -> String {
+    let is_kept = |place: &&str| directories.iter().all(|it| it != Path::new(place));
+    path.split(':').filter(is_kept).collect::<Vec<_>>().join(":")
 }
 
 fn is_script(program: &Path) -> bool {

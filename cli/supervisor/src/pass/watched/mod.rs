@@ -199,8 +199,8 @@ impl Pass {
         {
             *flags = without_jobs(flags);
         }
-        if let (Some(path), Some(links)) = (environment.get_mut("PATH"), &self.context.links) {
-            *path = path_without(path, links);
+        if let Some(path) = environment.get_mut("PATH") {
+            *path = path_without(path, &self.context.hidden);
         }
         let mut words: Vec<OsString> = call.arguments.iter().map(OsString::from).collect();
         if let Some(called) = words.first_mut().filter(|it| Path::new(it).components().count() > 1)
