@@ -52,7 +52,18 @@ const STARTS_WITHIN: Duration = Duration::from_secs(10);
 pub(crate) fn run_if_asked() -> Option<u8> {
     let mut words = std::env::args_os();
     let called = words.next().unwrap_or_default();
-    let tool = if is_tool(&called) { called } else { words.next().filter(|word| is_tool(word))? };
+    let mut next = || words.next();
+    let (directory, tool) = match if is_tool(&called) { called } else { next()? } {
+        option if option == "-C" || option == "--directory" => (next(), next()?),
+        tool => (None, tool),
+    };
+    if !is_tool(&tool) {
+        return None;
+    }
+    if let Some(Err(error)) = directory.as_ref().map(std::env::set_current_dir) {
+        stderr::write_line(format_args!("mesh: {}: {error}", directory?.display()));
+        return Some(exit::NOT_FOUND);
+    }
     let is_off = std::env::var_os(DISABLE).is_some_and(|value| !value.is_empty());
     // A build under mesh interposes the tool itself, and a compiler starts its parts itself.
     let is_part =

@@ -123,7 +123,9 @@ fn a_build_under_mesh_goes_through_links_to_mesh() {
 fn a_service_recovers_from_an_emptied_memo() {
     let (project, user) = (project(), User(MeshHome::new()));
     let run = |line: &str| finished(user.shell(&project, line).output().unwrap()).ok();
-    run("$MESH gcc -c a.c; $MESH gc --clear; rm a.o; $MESH gcc -c a.c; test -s a.o");
+    run(
+        "$MESH gcc -c a.c; $MESH gc --clear; rm a.o; (cd /; $MESH -C $OLDPWD gcc -c a.c); test -s a.o",
+    );
     let calls = user.0.home().join("calls");
     wait_until("the service to end", || {
         std::fs::read_dir(&calls).unwrap().all(|entry| !entry.unwrap().path().is_symlink())

@@ -87,6 +87,7 @@ pub(crate) fn path_dependence(
     }
     // `-M` breaks lines by their length.
     let writes_paths = (call.mode == Mode::Preprocess || call.prints())
+        && !words.iter().any(|word| word == "-fsyntax-only")
         && words.iter().any(|it| relocation.is_in(it));
     if writes_paths && !is_mapped(MACRO_MAPS) {
         return Found::Dependence("-E".to_owned());
@@ -118,13 +119,16 @@ fn is_recording(word: &str) -> bool {
 /// Returns true if the compiler may use the path of its working directory, which it takes from `PWD`. With
 /// `maps_paths`, debug information does not count, because it then names neither of the paths.
 pub(crate) fn uses_directory(call: &Invocation, words: &[String], maps_paths: bool) -> bool {
-    const OPTIONS: &[&str] = &["-fworking-directory", "-fdiagnostics-absolute-paths"];
+    const OPTIONS: &[&str] =
+        &["-Xassembler", "-Xclang", "-fdiagnostics-absolute-paths", "-fworking-directory"];
+    // Its directives can ask for debug information.
+    let has_assembly = call.sources.iter().any(|source| source.language.is_assembler());
     let is_in_output = call.coverage_notes || call.precompiles || call.time_trace || call.records;
     is_in_output
         || call.precompiled.is_some()
         || call.uses_profile
         || words.iter().any(|word| is_recording(word) || OPTIONS.contains(&word.as_str()))
-        || !maps_paths && (call.link_time || debugs(call, words))
+        || !maps_paths && (call.link_time || has_assembly || debugs(call, words))
 }
 
 /// Returns true if preprocessed text contains the path of the project, or something that the
@@ -224,6 +228,12 @@ mod tests {
             ("-DDATA=\"/home/p/data\" -c a.c", none, yes("-DDATA=\"/home/p/data\"")),
             ("-D DATA=/home/p -c a.c", none, yes("-D")),
             ("-E /home/p/a.c", none, yes("-E")),
+            ("-fsyntax-only /home/p/a.c", none, Found::Nothing),
+            (
+                "-c /home/p/a.c",
+                FileNameUses { is_in_types: true, ..none },
+                yes("__PRETTY_FUNCTION__"),
+            ),
             ("/home/p/a.o -L/home/p/lib -lx -o /home/p/x", none, Found::Nothing),
             ("a.o -Wl,-rpath,/home/p/lib -o x", none, yes("-Wl,-rpath,/home/p/lib")),
             ("a.o -Wl,-T,/home/p/x.ld -o x", none, Found::Nothing),
