@@ -75,7 +75,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ),
     (
         "a signal to one process",
-        "perl -e '$SIG{INT} = \"DEFAULT\"; exec @ARGV' $M sh -c 'trap \"echo caught; exit 3\" INT; : >ready; while :; do sleep .01; done' & while ! test -e ready; do :; done; kill -INT $!; wait $!; echo $?",
+        "perl -e '$SIG{INT} = \"DEFAULT\"; exec @ARGV' $M sh -c 'trap \"echo caught; exit 3\" INT; touch ready; while :; do sleep .01; done' & while ! test -e ready; do :; done; kill -INT $!; wait $!; echo $?",
     ),
     ("a resource limit", "$M sh -c 'ulimit -n'; ulimit -n 50; $M sh -c 'ulimit -n'"),
     ("a niceness", "$M nice; nice -n 5 $M nice"),
@@ -133,7 +133,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("a sparse file", "for i in 1 2; do rm -f s; $M truncate -s 64M s; stat -c '%s %b' s; done"),
     (
         "an interruption",
-        "cat >i.sh <<'X'\ntrap 'echo partial; exit 0' TERM\n: >ready\ni=0; while [ $i -lt 5 ]; do sleep .1; i=$((i+1)); done; echo complete\nX\n$M sh i.sh & while ! test -e ready; do :; done; kill $!; wait; $M sh i.sh",
+        "cat >i.sh <<'X'\ntrap 'echo partial; exit 0' TERM\ntouch ready\ni=0; while [ $i -lt 5 ]; do sleep .1; i=$((i+1)); done; echo complete\nX\n$M sh i.sh & while ! test -e ready; do :; done; kill $!; wait; $M sh i.sh",
     ),
 ];
 
