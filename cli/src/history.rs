@@ -1,5 +1,5 @@
-//! History of builds: which thunks made the files of a project, so that `mesh explain` can compare them, and
-//! which ones `mesh force` may relocate.
+//! History of builds: which thunks made the files of a project, so that `mesh explain` can compare them. It also
+//! says whether `mesh force` may relocate them.
 //!
 //! Each project has one file in `MESH_HOME/history`, named after the hash of its root directory. Nothing depends
 //! on these files: a missing or damaged one counts as empty.

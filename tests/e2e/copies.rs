@@ -234,6 +234,25 @@ fn copies_share_link_time_optimisation_with_map_paths() {
     }
 }
 
+#[test]
+fn patterns_of_a_linker_script_matter_only_for_absolute_paths() {
+    let files = [
+        ("y.c", "int y(void) { return 2; }\n"),
+        ("p.ld", "SECTIONS { .first : { */second/*y.o(.text) } .rest : { *(.text) } }\n"),
+        ("call.sh", "gcc -c y.c; ld -r -T p.ld y.o -o near.o; ld -r -T p.ld $PWD/y.o -o far.o\n"),
+    ];
+    let mesh = MeshHome::new();
+    for (place, executed) in [("first", 3), ("a/second/copy", 1)] {
+        let mut project = Project::made(files).in_place(place);
+        project.mesh_option("--root=.");
+        let plain = project.build(With::Plain, "sh call.sh");
+        project.reset();
+        let built = project.build(With::Lazy(&mesh), "sh call.sh").ok();
+        plain.snapshot.differences(&built.snapshot, &[]).assert_none(place);
+        assert_eq!(built.report().executed, executed, "{}", built.report().json);
+    }
+}
+
 /// Calls whose result depends on the path of the project in a way that is easily missed.
 const PITFALLS: &[&str] = &[
     "gcc -MMD -c $PWD/bad.c -o bad.o",

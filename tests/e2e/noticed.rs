@@ -77,6 +77,10 @@ const SCRIPTS: &[(&str, &str)] = &[
         "a signal to one process",
         "perl -e '$SIG{INT} = \"DEFAULT\"; exec @ARGV' $M sh -c 'trap \"echo caught; exit 3\" INT; touch ready; while :; do sleep .01; done' & while ! test -e ready; do :; done; kill -INT $!; wait $!; echo $?",
     ),
+    (
+        "background jobs",
+        concat!("echo | $M dash ", env!("CARGO_MANIFEST_DIR"), "/projects/background.sh"),
+    ),
     ("a resource limit", "$M sh -c 'ulimit -n'; ulimit -n 50; $M sh -c 'ulimit -n'"),
     ("a niceness", "$M nice; nice -n 5 $M nice"),
     (

@@ -42,7 +42,7 @@ pub use plan::{
     ReadError, Settings, Statistics,
 };
 pub use reason::LocalReason;
-pub use tool::{Tool, is_executable, tool_names_in};
+pub use tool::{Tool, first_by_name, is_executable, tool_names_in, tools_in};
 pub use toolchain::closure::likely_libraries;
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of};
 pub use view::identity::Inode;

@@ -1,8 +1,11 @@
 //! Names of the tools that have a model.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::Metadata;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use crate::view::identity::Inode;
 
 /// A tool that has a model.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -133,22 +136,42 @@ fn is_target(text: &str) -> bool {
     (2..=4).contains(&words) && MACHINES.iter().any(|machine| text.starts_with(machine))
 }
 
-/// Returns the names of all modelled tools in these directories, sorted and without duplicates.
+/// Returns the paths of all modelled tools in these directories, in the order of the directories.
 /// rustc is not among them: a link with its name would hide rustup from Cargo.
-pub fn tool_names_in<P: AsRef<Path>>(directories: &[P]) -> Vec<String> {
-    let mut names = BTreeSet::new();
-    for directory in directories {
-        let Ok(entries) = std::fs::read_dir(directory) else { continue };
-        for entry in entries.flatten() {
-            if let Ok(name) = entry.file_name().into_string()
-                && Tool::of(&name).is_some_and(|tool| tool != Tool::Rustc)
-                && is_program(&entry.path())
-            {
-                names.insert(name);
-            }
+pub fn tools_in(directories: &[PathBuf]) -> Vec<PathBuf> {
+    // /bin and /usr/bin are mostly the same directory, and a large one.
+    let mut listed: BTreeMap<Inode, Vec<OsString>> = BTreeMap::new();
+    let mut tools = Vec::new();
+    for (at, directory) in directories.iter().enumerate() {
+        let found = directory.metadata().ok().filter(|_| !directories[..at].contains(directory));
+        let Some(found) = found else { continue };
+        let names = listed.entry(Inode::of(&found)).or_insert_with(|| {
+            let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
+            let is_tool = |name: &OsString| {
+                name.to_str().and_then(Tool::of).is_some_and(|tool| tool != Tool::Rustc)
+                    && is_program(&directory.join(name))
+            };
+            entries.map(|entry| entry.file_name()).filter(is_tool).collect()
+        });
+        tools.extend(names.iter().map(|name| directory.join(name)));
+    }
+    tools
+}
+
+/// Returns the first of these tools for each name.
+pub fn first_by_name(tools: &[PathBuf]) -> BTreeMap<&str, &Path> {
+    let mut first = BTreeMap::new();
+    for tool in tools {
+        if let Some(name) = tool.file_name().and_then(|name| name.to_str()) {
+            first.entry(name).or_insert(tool.as_path());
         }
     }
-    names.into_iter().collect()
+    first
+}
+
+/// Returns the names of [`tools_in`], sorted and without duplicates.
+pub fn tool_names_in(directories: &[PathBuf]) -> Vec<String> {
+    first_by_name(&tools_in(directories)).into_keys().map(str::to_owned).collect()
 }
 
 /// Returns true if `path` is a regular file with an execute bit.

@@ -19,6 +19,7 @@ pub(crate) const CASES: &[Case] = &[
     ("isolation::only_processes_in_proc", only_processes_in_proc),
     ("isolation::no_rare_system_call", no_rare_system_call),
     ("isolation::usual_devices", usual_devices),
+    ("isolation::no_call_is_interrupted_by_a_child", no_call_is_interrupted_by_a_child),
     ("isolation::no_file_of_an_earlier_job", no_file_of_an_earlier_job),
 ];
 
@@ -226,6 +227,12 @@ fn usual_devices() {
     let wanted = "fd\nfull\nnull\nrandom\nshm\nstderr\nstdin\nstdout\nurandom\nzero\n\
                   3\n3\ny\nz\nfull\n";
     assert_eq!(world.stdout_of(spec), wanted);
+}
+
+fn no_call_is_interrupted_by_a_child() {
+    let world = World::new();
+    let script = include_str!("../../../tests/projects/background.sh");
+    assert_eq!(world.stdout_of(world.script(script, &[])), "missed 0\n");
 }
 
 fn no_file_of_an_earlier_job() {

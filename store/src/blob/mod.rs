@@ -41,6 +41,7 @@ use crate::sys::files;
 use crate::sys::open_files;
 use crate::sys::{self, Temporary};
 
+use self::checksums::{Checksums, Hashers};
 pub use self::incoming::{Incoming, ReceiveResult};
 pub use self::reader::ObjectReader;
 use self::single_flight::SingleFlight;
@@ -53,6 +54,7 @@ pub(crate) struct Blobs {
     notices: Arc<Notices>,
     touched: Touched,
     verified: Verified,
+    checksums: Checksums,
     pub(crate) growth: Growth,
     pub(crate) single_flight: SingleFlight,
     /// True if there are objects that [`crate::durability::commit`] has not written to the disk
@@ -134,6 +136,7 @@ impl Blobs {
         let touched = Touched { epoch, shards: std::array::from_fn(|_| Mutex::default()) };
         let (single_flight, dirty) = (SingleFlight::default(), AtomicBool::new(false));
         Self {
+            checksums: Checksums(layout.path("checksums")),
             layout,
             notices,
             touched,
@@ -253,7 +256,7 @@ impl Blobs {
             return Ok(false);
         }
         // A read error means that the disk has lost the bytes.
-        if !checksums::has_content(file, digest, &self.layout.path("checksums")).unwrap_or(false) {
+        if !self.checksums.has_content(file, digest).unwrap_or(false) {
             return Ok(false);
         }
         let mode = if form == FileForm::Executable { 0o555 } else { 0o444 };
@@ -356,6 +359,7 @@ impl Blobs {
         }
         let temporary = Temporary::file(&self.layout.tmp())?;
         temporary.write_all(bytes)?;
+        self.checksums.note(digest, bytes);
         self.adopt(temporary, digest)
     }
 
@@ -371,7 +375,7 @@ impl Blobs {
         }
         let temporary = Temporary::file(&self.layout.tmp())?;
         let target = temporary.file_handle();
-        let mut hasher = Hasher::new();
+        let mut hasher = Hashers::default();
         // A clone is a snapshot, so the bytes hashed are the bytes stored, as with a copy.
         let result = if !is_file {
             sys::read_stream(file, |bytes| {
@@ -393,7 +397,7 @@ impl Blobs {
             })
         };
         result.with_path("copy to", temporary.path())?;
-        let digest = hasher.finish();
+        let digest = self.checksums.finish(hasher);
         if !self.contains(digest) {
             self.adopt(temporary, digest)?;
         }
@@ -434,7 +438,7 @@ impl Blobs {
         // One more byte shows whether the file is too long.
         let wanted = usize::try_from(digest.length.saturating_add(1)).unwrap_or(usize::MAX);
         match sys::read_up_to(&file, wanted) {
-            Ok(bytes) if Digest::of(&bytes) == digest => Ok(bytes),
+            Ok(bytes) if self.checksums.are_of(&bytes, digest) => Ok(bytes),
             _ => self.report_corrupt(digest),
         }
     }

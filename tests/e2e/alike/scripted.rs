@@ -143,6 +143,8 @@ open(my $f, '>', 'after'); print $f 'after';
     script_reads: Trial::script(
         "gcc -c bad.c 2>&1 | while read -r line; do echo \"> $line\"; done\n");
     script_ends_by_signal: Trial::script("gcc -c bad.c || kill -TERM $$\n");
+    script_has_background_jobs: Trial::script(
+        concat!("gcc -c ok.c\n", include_str!("../../projects/background.sh")));
     compiler_itself: Trial::of(&[("bad.c", "int a(\n")]).builds(&["gcc -c bad.c"]);
     compiler_itself_with_words: Trial::of(&[("bad.c", "int f(int x) { int u; return x; }\n")])
         .builds(&["gcc -Wall -c bad.c"]).fix("echo 'int a(' > bad.c");

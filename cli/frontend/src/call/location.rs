@@ -87,7 +87,7 @@ pub(crate) fn path_dependence(
     }
     // `-M` breaks lines by their length.
     let writes_paths = (call.mode == Mode::Preprocess || call.prints())
-        && !words.iter().any(|word| word == "-fsyntax-only")
+        && !call.syntax_only
         && words.iter().any(|it| relocation.is_in(it));
     if writes_paths && !is_mapped(MACRO_MAPS) {
         return Found::Dependence("-E".to_owned());

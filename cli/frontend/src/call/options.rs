@@ -85,6 +85,8 @@ pub(crate) struct Invocation {
     pub(crate) mode: Mode,
     pub(crate) sources: Vec<SourceFile>,
     pub(crate) output: Option<String>,
+    /// True for `-fsyntax-only`: the compiler only prints messages, and may write dependencies.
+    pub(crate) syntax_only: bool,
     /// Directories of `-iquote`, `-I`, `-isystem`, `-idirafter` and `--embed-dir=`, in the order of
     /// these fields.
     pub(crate) quote: Vec<String>,
@@ -173,7 +175,6 @@ pub(crate) fn parse(arguments: &[String], is_cxx: bool) -> PlanResult<Invocation
         language: None,
         is_cxx,
         is_dependencies_only: false,
-        is_syntax_only: false,
         dump: None,
         dump_name: None,
         pending_word: None,
@@ -196,8 +197,6 @@ struct Parser<'a> {
     dump_name: Option<String>,
     /// Option of the last `-Xclang`, if its value is the next one.
     pending_word: Option<String>,
-    /// True for `-fsyntax-only`: the compiler only prints messages, and may write dependencies.
-    is_syntax_only: bool,
 }
 
 impl Parser<'_> {
@@ -260,7 +259,7 @@ impl Parser<'_> {
             M::Dependencies => call.dependencies = true,
             M::DependencyFile => call.dependency_file = Some(value),
             M::Output => call.output = Some(value),
-            M::SyntaxOnly => self.is_syntax_only = true,
+            M::SyntaxOnly => call.syntax_only = true,
             M::Language => self.language = language_option(&value)?,
             M::Bracket => call.bracket.push(value),
             M::Quote => call.quote.push(value),
@@ -392,7 +391,7 @@ impl Parser<'_> {
             }
             call.mode = Mode::Preprocess;
         }
-        if self.is_syntax_only {
+        if call.syntax_only {
             if call.output.is_some() || call.mode == Mode::Preprocess {
                 return Err(LocalReason::Unclear("-fsyntax-only with an output").into());
             }

@@ -117,6 +117,8 @@ pub(crate) struct Context<'a> {
     pub(crate) names_clock: bool,
     /// True if the tool sorts its output by the rules of the locale.
     pub(crate) sorts: bool,
+    /// Reason why the output depends on the paths by which the call names its files, although it may not contain them.
+    pub(crate) use_of_names: Option<&'static str>,
     /// Dependence of the output on the path of the project.
     path_dependence: PathDependence,
     map_paths: bool,
@@ -167,6 +169,7 @@ impl<'a> Context<'a> {
             has_typographic_quotes: false,
             names_clock: false,
             sorts: false,
+            use_of_names: None,
             path_dependence: PathDependence::No,
             map_paths: settings.map_paths,
         })
@@ -474,7 +477,7 @@ impl<'a> Context<'a> {
         let path = path.collect::<Vec<_>>().join(":");
         environment.entry("PATH".to_owned()).or_insert(path);
         add_library_path(&mut environment, closure);
-        let path_dependence = self.path_dependence(closure, &draft.arguments);
+        let path_dependence = self.path_dependence(closure, &draft.arguments, &environment);
         let caches = self.caches;
         let ThunkInputs { inputs, symlinks, mut directories } =
             layout::place(&self.view, closure, &self.system_directories, &caches.trees)?;
@@ -519,7 +522,12 @@ impl<'a> Context<'a> {
     }
 
     /// Returns how the result depends on the path of the project.
-    fn path_dependence(&self, closure: &Closure, arguments: &[String]) -> PathDependence {
+    fn path_dependence(
+        &self,
+        closure: &Closure,
+        arguments: &[String],
+        environment: &BTreeMap<String, String>,
+    ) -> PathDependence {
         let yes = |reason: &str| PathDependence::Yes(reason.to_owned());
         let Some(relocation) = self.view.relocation() else {
             return yes("a link or `..` that crosses its root, or an absolute path in a file");
@@ -528,15 +536,22 @@ impl<'a> Context<'a> {
         if closure.contains_directory(root) || closure.contains(root) {
             return yes("a tool in the project");
         }
-        // They begin with the path of their file in hexadecimal, which no search of the output finds.
-        let mut parts = arguments.iter().flat_map(|word| word.split(['=', ',']));
-        if parts.any(|part| matches!(part.trim_start_matches("-O"), "srec" | "symbolsrec"))
-            && arguments.iter().any(|word| relocation.is_in(word))
-        {
-            return yes("S-records");
+        let names_root =
+            arguments.iter().chain(environment.values()).any(|it| relocation.is_in(it));
+        match names_root.then(|| self.use_of_names.or_else(|| s_records(arguments))).flatten() {
+            Some(reason) => yes(reason),
+            None => self.path_dependence.clone(),
         }
-        self.path_dependence.clone()
     }
+}
+
+/// Recognises the format of S-records, which objcopy, strip and linkers can write. They begin with the path of their file
+/// in hexadecimal, which no search of the output finds.
+fn s_records(arguments: &[String]) -> Option<&'static str> {
+    let mut parts = arguments.iter().flat_map(|word| word.split(['=', ',']));
+    parts
+        .any(|it| matches!(it.trim_start_matches("-O"), "srec" | "symbolsrec"))
+        .then_some("S-records")
 }
 
 /// Appends the directories of libraries that the loader does not find by default to

@@ -7,7 +7,7 @@ use std::path::Path;
 use super::ldargs::{Item, LinkLine};
 use super::{ldscript, thin_archive};
 use crate::context::Context;
-use crate::plan::{FileSource, PathDependence};
+use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 use crate::toolchain::closure::configured_directories;
 use crate::toolchain::elf;
@@ -219,8 +219,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
         let is_in_project = self.context.view.root().is_some_and(|it| is_below(&resolved.real, it));
         if is_in_project && memchr::memmem::find(&bytes, b"SECTIONS").is_some() {
             // Its patterns may match a part of an input's path.
-            let reason = "a linker script with patterns".to_owned();
-            self.context.depend_on_path(PathDependence::Yes(reason));
+            self.context.use_of_names = Some("a linker script with patterns");
         }
         for path in script.directories.iter().chain(&script.includes).chain(&script.files) {
             self.context.view.note_content_path(path);

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::reason::{LocalReason, PlanResult};
 use crate::view::identity::FileStamp;
@@ -53,10 +53,13 @@ const WITHHELD: &[&str] = &[
 
 type QueryKey = (ToolBinary, Vec<String>, Vec<Option<String>>, String);
 
+/// Output of one query. It is locked while the query runs, so that parallel calls do not repeat it.
+type QuerySlot = Arc<Mutex<Option<Arc<QueryOutput>>>>;
+
 /// Outputs of all queries so far.
 #[derive(Debug, Default)]
 pub(crate) struct QueryCache {
-    known: Mutex<HashMap<QueryKey, Arc<QueryOutput>>>,
+    known: Mutex<HashMap<QueryKey, QuerySlot>>,
     pub(crate) asked: AtomicU64,
 }
 
@@ -79,17 +82,14 @@ impl Prober<'_> {
         let variables = VARIABLES.iter().map(|name| self.environment.get(*name).cloned());
         let words = arguments.iter().map(|word| (*word).to_owned()).collect();
         let key = (tool.clone(), words, variables.collect(), self.path.to_owned());
-        if let Some(output) = self.known().get(&key) {
+        let slot = Arc::clone(lock(&self.cache.known).entry(key).or_default());
+        let mut known = lock(&slot);
+        if let Some(output) = &*known {
             return Ok(Arc::clone(output));
         }
         self.cache.asked.fetch_add(1, Ordering::Relaxed);
-        let output = Arc::new(self.run(&tool.program, arguments, Path::new("/"))?);
-        self.known().insert(key, Arc::clone(&output));
-        Ok(output)
-    }
-
-    fn known(&self) -> std::sync::MutexGuard<'_, HashMap<QueryKey, Arc<QueryOutput>>> {
-        self.cache.known.lock().unwrap_or_else(PoisonError::into_inner)
+        let output = self.run(&tool.program, arguments, Path::new("/"))?;
+        Ok(Arc::clone(known.insert(Arc::new(output))))
     }
 
     /// Runs a query in `directory`, without the cache.
@@ -144,6 +144,10 @@ impl Prober<'_> {
         let output = self.ask(tool, arguments)?;
         Ok(output.success.then(|| output.stdout.trim_end().to_owned()).filter(|l| !l.is_empty()))
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Splits a line that `-###` printed into its arguments: at blanks, unless they are in double

@@ -26,7 +26,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_frontend::{Inode, Tool, is_executable, tool_names_in};
+use mesh_frontend::{Inode, Tool};
 use rustix::fs::Access;
 
 use super::interposer::copy_with_time_of;
@@ -66,15 +66,16 @@ pub(super) fn may_be_bound(file: &Path) -> bool {
 }
 
 impl Binding {
-    /// Binds `interposer` over `generators`, and the tools in these directories and in the usual ones.
+    /// Binds `interposer` over those of `tools` and `generators` that allow it.
     /// Returns `None` if there are none, or if the system does not allow it. `real`: see [`real_directory`].
     pub(crate) fn new(
-        directories: &[PathBuf],
+        tools: &[PathBuf],
         generators: impl Iterator<Item = PathBuf>,
         interposer: &Path,
         real: PathBuf,
     ) -> Option<Self> {
-        let mut tools = tools_in(directories);
+        let mut tools = BTreeSet::from_iter(tools.iter().filter_map(|it| it.canonicalize().ok()));
+        tools.retain(|file| is_tool_itself(file) && !is_in_reach(file));
         tools.extend(generators.filter(|file| is_program(file) && !is_in_reach(file)));
         if tools.is_empty() {
             return None;
@@ -127,55 +128,26 @@ impl Binding {
         path.strip_prefix(&self.real).ok().map(|rest| Path::new("/").join(rest))
     }
 
-    /// Returns the names of tools for which the first program in `PATH` is not bound.
-    pub(crate) fn uncovered(&self, directories: &[PathBuf]) -> Vec<String> {
-        let is_covered = |name: &String| {
-            let found = directories.iter().map(|directory| directory.join(name));
-            let first = found
-                .into_iter()
-                .find(|path| std::fs::metadata(path).is_ok_and(|file| is_executable(&file)));
-            let first = first.and_then(|path| path.canonicalize().ok());
-            first.is_some_and(|path| self.tools.contains(&path))
-        };
-        let names = tool_names_in(directories).into_iter();
-        names.filter(|name| !is_covered(name)).collect()
+    /// Returns true if this path leads to a bound tool. Another hard link to it is not bound.
+    pub(crate) fn is_bound(&self, tool: &Path) -> bool {
+        tool.canonicalize().is_ok_and(|file| self.tools.contains(&file))
     }
 }
 
-/// Returns the directories of tools that the build command or a variable names by absolute path, such as
-/// `CC=/opt/gcc/bin/gcc`.
-pub(crate) fn named_directories<'a>(texts: impl Iterator<Item = &'a OsStr>) -> Vec<PathBuf> {
+/// Returns the directories of tools that are called by absolute path: the usual ones, and those that the build command
+/// or a variable names, such as `CC=/opt/gcc/bin/gcc`.
+pub(crate) fn other_directories<'a>(texts: impl Iterator<Item = &'a OsStr>) -> Vec<PathBuf> {
     let words = texts.filter_map(OsStr::to_str).flat_map(|text| text.split([' ', '=']));
     let tools = words.map(Path::new).filter(|word| {
         let name = word.file_name().and_then(OsStr::to_str);
         word.is_absolute() && name.is_some_and(|name| Tool::of(name).is_some())
     });
-    let directories: BTreeSet<PathBuf> =
-        tools.filter_map(|tool| tool.parent()).map(Path::to_owned).collect();
-    directories.into_iter().collect()
+    tools.filter_map(Path::parent).chain(USUAL.iter().map(Path::new)).map(Path::to_owned).collect()
 }
 
 /// Returns the place of the absolute path `path` in a directory that stands for `/`.
 pub(crate) fn below(real: &Path, path: &Path) -> PathBuf {
     real.join(path.strip_prefix("/").unwrap_or(path))
-}
-
-/// Returns the files of the modelled tools in these directories that may be bound.
-fn tools_in(directories: &[PathBuf]) -> BTreeSet<PathBuf> {
-    let usual = USUAL.iter().map(PathBuf::from);
-    let directories: Vec<PathBuf> = directories.iter().cloned().chain(usual).collect();
-    let mut tools = BTreeSet::new();
-    for name in tool_names_in(&directories) {
-        for directory in &directories {
-            if let Ok(file) = directory.join(&name).canonicalize()
-                && is_tool_itself(&file)
-                && !is_in_reach(&file)
-            {
-                tools.insert(file);
-            }
-        }
-    }
-    tools
 }
 
 /// Returns true if the file is a tool itself, not a program that only has the name of one, and
@@ -241,6 +213,7 @@ fn make_public(base: &Path, directory: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use mesh_frontend::{first_by_name, tools_in};
     use std::os::unix::fs::symlink;
 
     fn program(path: &Path, content: &str) {
@@ -268,8 +241,9 @@ mod tests {
     #[test]
     fn tools_that_a_command_names_by_absolute_path_are_found() {
         let texts = ["make", "CC=/opt/gcc/bin/gcc -m32", "/opt/ld", "bin/cc", "/etc/passwd"];
-        let found = named_directories(texts.into_iter().map(OsStr::new));
-        assert_eq!(found, [Path::new("/opt"), Path::new("/opt/gcc/bin")]);
+        let found = other_directories(texts.into_iter().map(OsStr::new));
+        let wanted = ["/opt/gcc/bin", "/opt"].iter().chain(USUAL).map(Path::new);
+        assert_eq!(found, Vec::from_iter(wanted));
     }
 
     #[test]
@@ -291,7 +265,10 @@ mod tests {
         program(&second.join("clang"), "\x7fELF");
         let tools = BTreeSet::from([second.join("gcc-12")]);
         let binding = Binding::of(tools, &second.join("ccache"), base.join("real")).unwrap();
-        assert_eq!(binding.uncovered(&[first, second.clone()]), ["cc", "clang"]);
+        let found = tools_in(&[first, second.clone()]);
+        let mut unbound = first_by_name(&found);
+        unbound.retain(|_, tool| !binding.is_bound(tool));
+        assert_eq!(Vec::from_iter(unbound.into_keys()), ["cc", "clang"]);
         let around = below(&base.join("real"), &second.join("gcc-12"));
         assert_eq!(binding.original(&around), Some(second.join("gcc-12")));
         assert_eq!(binding.original(&second.join("gcc-12")), None);

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use mesh_frontend::{Call, Frontends, Inode, PlannedThunk, Settings, tool_names_in};
+use mesh_frontend::{Call, Frontends, Inode, PlannedThunk, Settings, first_by_name, tools_in};
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
 use mesh_protocol::thunk::Thunk;
@@ -18,7 +18,7 @@ use mesh_store::Store;
 
 use super::watched::{RemoteTools, known};
 use crate::error::{BuildError, ErrorKind};
-use crate::interpose::binding::{Binding, named_directories, real_directory};
+use crate::interpose::binding::{Binding, other_directories, real_directory};
 use crate::interpose::interposer::Interposer;
 use crate::output::console::Console;
 use crate::pass::failures::FoundErrors;
@@ -91,12 +91,13 @@ impl BuildContext {
             Interposer::install(home, real.as_deref()).map_err(BuildError::io(home))?;
         let variables: Vec<OsString> = std::env::vars_os().map(|(_, value)| value).collect();
         let named = options.command.iter().chain(&variables).map(OsString::as_os_str);
-        let bound = [directories.clone(), named_directories(named)].concat();
+        let mut tools = tools_in(&[directories.clone(), other_directories(named)].concat());
         let watches_known = options.mode != super::ExecutionMode::OnUse
             && options.watched.iter().any(|name| name == known::KNOWN_TOOLS);
         let generators = watches_known.then(known::generators).into_iter().flatten();
         let binding =
-            real.and_then(|real| Binding::new(&bound, generators, interposer.path(), real));
+            real.and_then(|real| Binding::new(&tools, generators, interposer.path(), real));
+        tools.retain(|tool| directories.iter().any(|it| tool.parent() == Some(it)));
         // A link would make a missing tool look installed.
         let mut watched = options.watched.clone();
         watched.retain(|name| {
@@ -106,10 +107,12 @@ impl BuildContext {
             let is_bound = |file| binding.as_ref().is_some_and(|binding| binding.covers(&file));
             !Frontends::is_modelled(name) && file.is_some_and(|file| !is_bound(file))
         });
-        let links = match &binding {
-            Some(binding) => Links::of(home, [binding.uncovered(&directories), watched].concat()),
-            None if watched.is_empty() => Links::all(home, &directories),
-            None => Links::of(home, [tool_names_in(&directories), watched].concat()),
+        let mut unbound = first_by_name(&tools);
+        unbound.retain(|_, tool| !binding.as_ref().is_some_and(|binding| binding.is_bound(tool)));
+        let unbound = unbound.into_keys().map(str::to_owned).collect();
+        let links = match binding.is_none() && watched.is_empty() {
+            true => Links { directory: home.join(LINKS), names: unbound },
+            false => Links::of(home, [unbound, watched].concat()),
         };
         links.make(interposer.path()).map_err(BuildError::io(&links.directory))?;
         let start = std::env::current_dir().unwrap_or_default();
@@ -119,10 +122,9 @@ impl BuildContext {
         let relocation = project::relocation(&root);
         let inode = |path: &Path| path.metadata().ok().map(|found| Inode::of(&found));
         let own = inode("/proc/self/exe".as_ref());
-        let mut hidden = directories;
-        hidden.retain(|it| {
-            own.is_some() && links.names.iter().any(|name| inode(&it.join(name)) == own)
-        });
+        let to_mesh = tools.iter().filter(|tool| own.is_some() && inode(tool) == own);
+        let mut hidden = Vec::from_iter(to_mesh.filter_map(|it| it.parent()).map(Path::to_owned));
+        hidden.dedup();
         hidden.push(links.directory.clone());
         let settings = Settings {
             hidden_directories: hidden.clone(),
@@ -271,10 +273,6 @@ const LINKS: &str = "tools";
 const LINKS_OF_SOME: &str = "tools-by-name";
 
 impl Links {
-    fn all(home: &Path, directories: &[PathBuf]) -> Self {
-        Self { directory: home.join(LINKS), names: tool_names_in(directories) }
-    }
-
     fn of(home: &Path, names: Vec<String>) -> Self {
         let mut name = Digest::of(names.join("/").as_bytes()).hex();
         name.truncate(SHORT_NAME);

@@ -69,7 +69,7 @@ use crate::process::child::{RunningCommand, Signals, code_of, signal_of};
 use crate::step::streams::is_null;
 use crate::watch as watcher;
 
-const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x04", bytes_max: 64 << 20 };
+const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x05", bytes_max: 64 << 20 };
 
 /// Time that the processes of a command have to end after it. If one remains, the result is not remembered.
 const END: Duration = Duration::from_millis(50);

@@ -10,7 +10,9 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 
 use mesh_interposer::mark;
-use mesh_sandbox::notify::{self, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, jump, statement};
+use mesh_sandbox::notify::{
+    self, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, restart, statement,
+};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::{Resource, Rlimit, Signal, set_parent_process_death_signal, setrlimit};
 
@@ -175,11 +177,6 @@ const JUMP_BITS: u32 = libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K;
 /// Offset of a call's architecture in a `seccomp_data`.
 const ARCHITECTURE_AT: u32 = 4;
 
-/// Returns the offset of an argument's lower half. Both architectures are little-endian.
-fn argument_at(number: usize) -> u32 {
-    16 + 8 * u32::try_from(number).unwrap_or(0)
-}
-
 /// Builds the filter, which allows all calls but the watched ones.
 ///
 /// The kernel runs it only for calls that it does not always allow. Since Linux 5.11 it has a
@@ -203,6 +200,7 @@ fn filter(watch: WatchedCalls, descriptors: &[u32]) -> Vec<libc::sock_filter> {
         jump(JUMP_ABOVE, X32 as u32, 0, 1),
         statement(RETURN, foreign),
     ];
+    program.extend(restart::filter());
     for (call, at) in uses_of_descriptors() {
         if descriptors.is_empty() {
             break;

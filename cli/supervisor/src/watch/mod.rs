@@ -24,9 +24,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(crate) use mesh_sandbox::notify::metadata::MetadataChange;
-use mesh_sandbox::notify::{self, Answer, Call, memory, metadata, relay};
+use mesh_sandbox::notify::{self, Answer, Call, memory, metadata, relay, restart};
 use rustix::fs::{AtFlags, CWD};
 
+use crate::process::ancestors::program_of;
 pub(crate) use directory_entry::DirectoryEntry;
 pub use filter::can_listen;
 pub(crate) use filter::{
@@ -119,9 +120,11 @@ impl Listener {
     ) -> io::Result<Option<Notification>> {
         loop {
             let Some(raw) = self.receive()? else { return Ok(None) };
-            // A build that has nothing to do makes some thousands of these calls, so not even the
+            let is_handler =
+                !system_calls::is_foreign(&raw) && restart::adjust(&raw, || program_of(raw.pid));
+            // A build that has nothing to do makes some thousands of `stat` calls, so not even the
             // path is read.
-            if system_calls::is_stat(&raw) && !stat_matters(raw.pid) {
+            if is_handler || system_calls::is_stat(&raw) && !stat_matters(raw.pid) {
                 self.answer(&raw, Answer::Proceed)?;
                 continue;
             }

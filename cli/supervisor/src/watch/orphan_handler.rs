@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode, Stdio};
 
-use mesh_sandbox::notify::{self, Answer};
+use super::Listener;
 
 /// Name of the process, in `argv[0]`.
 const NAME: &str = "mesh-orphans";
@@ -35,17 +35,15 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
     let Ok(listener) = io::stdin().as_fd().try_clone_to_owned() else {
         return Some(ExitCode::FAILURE);
     };
-    Some(match serve(&listener) {
+    Some(match serve(&Listener::new(listener)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     })
 }
 
-fn serve(listener: &OwnedFd) -> io::Result<()> {
-    while !notify::is_abandoned(listener)? {
-        if let Some(call) = notify::receive(listener)? {
-            notify::answer(listener, call.id, Answer::Proceed)?;
-        }
+fn serve(listener: &Listener) -> io::Result<()> {
+    while let Some(notification) = listener.next(|_| false)? {
+        listener.allow(&notification)?;
     }
     Ok(())
 }

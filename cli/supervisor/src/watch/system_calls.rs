@@ -433,7 +433,7 @@ pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
 }
 
 /// Returns true for a call of another architecture, whose numbers have another meaning.
-fn is_foreign(raw: &Call) -> bool {
+pub(super) fn is_foreign(raw: &Call) -> bool {
     raw.architecture != super::filter::AUDIT_ARCH || raw.number >= super::filter::X32
 }
 

@@ -7,6 +7,7 @@
 pub mod memory;
 pub mod metadata;
 pub mod relay;
+pub mod restart;
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
@@ -82,6 +83,11 @@ impl Call {
             _ => None,
         }
     }
+}
+
+/// Returns the offset of an argument's lower half in a `seccomp_data`. Both architectures are little-endian.
+pub fn argument_at(number: usize) -> u32 {
+    16 + 8 * u32::try_from(number).unwrap_or(0)
 }
 
 /// Returns an instruction without a jump.

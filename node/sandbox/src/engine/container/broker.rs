@@ -21,7 +21,7 @@ use crate::engine::ipc::{self, Step, StepError};
 use crate::engine::launcher::namespaces::{HOST_NAME, JOB_ID};
 use crate::notify::metadata::{self, MetadataChange};
 use crate::notify::relay::{CALLS_VARIABLE, RelayMessage, SOCKET_VARIABLE};
-use crate::notify::{self, Answer, Call, memory};
+use crate::notify::{self, Answer, Call, memory, restart};
 
 /// Numbers of system calls are below this one.
 const NUMBERS: i64 = 512;
@@ -110,6 +110,9 @@ impl Broker {
 
     pub(crate) fn on_call(&mut self) -> Result<(), String> {
         let Ok(Some(call)) = notify::receive(&self.listener) else { return Ok(()) };
+        if restart::adjust(&call, || self.places.processes.program_of(call.pid)) {
+            return self.send(&call, Answer::Proceed);
+        }
         let relay = self.relay.as_mut().filter(|relay| {
             relay.calls.contains(&call.number)
                 && !self.places.processes.has_thread(self.program, call.pid)

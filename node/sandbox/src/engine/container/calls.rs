@@ -1,6 +1,6 @@
 //! The system calls that the broker answers, with the positions of their arguments.
 
-use crate::notify::{JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, jump, statement};
+use crate::notify::{JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, jump, restart, statement};
 
 /// Way in which the first arguments of a call name a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -123,6 +123,7 @@ pub(super) fn kind_of(number: i64) -> Option<CallKind> {
 /// Returns a filter that reports these calls and the `relayed` ones. Another filter kills other architectures.
 pub(super) fn filter(relayed: impl Iterator<Item = i64>) -> Vec<libc::sock_filter> {
     let mut program = vec![statement(LOAD, NUMBER_AT)];
+    program.extend(restart::filter());
     for number in OLD_CALLS.iter().chain(CALLS).map(|(number, _)| *number).chain(relayed) {
         program.push(jump(JUMP_EQUAL, number as u32, 0, 1));
         program.push(statement(RETURN, libc::SECCOMP_RET_USER_NOTIF));

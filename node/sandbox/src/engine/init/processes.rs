@@ -37,6 +37,12 @@ impl JobProcesses {
         rustix::fs::statat(self, format!("{process}/task/{thread}"), AtFlags::empty()).is_ok()
     }
 
+    /// Returns the file name of a thread's program.
+    pub(crate) fn program_of(&self, thread: u32) -> Option<String> {
+        let path = rustix::fs::readlinkat(self, format!("{thread}/exe"), Vec::new()).ok()?;
+        path.to_str().ok()?.rsplit('/').next().map(str::to_owned)
+    }
+
     pub(crate) fn process_of(&self, thread: u32) -> Option<u64> {
         self.sum_of(thread, &["Tgid"])
     }
