@@ -2,29 +2,25 @@
 //!
 //! Each process verifies the compiler or the Python packages that its thunks use (see [`super::verified`]). One that stores
 //! an object, or has found that the bytes match their name, also notes their BLAKE3 hash. Bytes with the same hash are then
-//! the same bytes.
-//!
-//! The file is a table with one slot for many names, so that it needs no collection. It needs no lock either, and may be
-//! missing or damaged: if a checksum differs, SHA-256 decides.
+//! the same bytes. If a checksum is missing or differs, SHA-256 decides.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::PathBuf;
 
 use mesh_protocol::name::{Digest, Hasher};
 
-use crate::sys::{self, files};
+use super::table::{Key, Table};
+use crate::sys;
 
 /// Minimum length of an object with a checksum. For smaller ones, the table costs about as much as it saves.
 pub(super) const BYTES_MIN: u64 = 32 * 1024;
 
-/// Length of the start of a name in a slot. The checksum follows it. There are 65,536 slots, or 2.5 MiB.
-const TAG_BYTES: usize = 8;
+/// Number of buckets in use. Names are random, so that each would otherwise take a block of the disk.
+const BUCKETS: u16 = 8 * 1024;
 
-/// The file with the checksums.
+/// Checksums by the names of objects.
 #[derive(Debug)]
-pub(super) struct Checksums(pub(super) PathBuf);
+pub(super) struct Checksums(pub(super) Table);
 
 /// Computes the name and the checksum in one pass, so that both are of the same bytes.
 #[derive(Default)]
@@ -44,39 +40,33 @@ impl Checksums {
     /// Returns the name of the bytes, and notes their checksum.
     pub(super) fn finish(&self, hashers: Hashers) -> Digest {
         let digest = hashers.name.finish();
-        if let Some(slot) = self.slot(digest) {
-            slot.write(hashers.checksum.finalize());
-        }
+        self.set(digest, || hashers.checksum.finalize());
         digest
     }
 
     /// Notes the checksum of bytes that have this name.
     pub(super) fn note(&self, digest: Digest, bytes: &[u8]) {
-        if let Some(slot) = self.slot(digest) {
-            slot.write(blake3::hash(bytes));
-        }
+        self.set(digest, || blake3::hash(bytes));
     }
 
     /// Returns true if the bytes have this name.
     pub(super) fn are_of(&self, bytes: &[u8], digest: Digest) -> bool {
-        let Some(slot) = self.slot(digest) else { return Digest::of(bytes) == digest };
-        let checksum = blake3::hash(bytes);
-        if slot.has(checksum) {
+        if self.get(digest).is_some_and(|known| known == blake3::hash(bytes)) {
             return true;
         }
         let is_good = Digest::of(bytes) == digest;
         if is_good {
-            slot.write(checksum);
+            self.note(digest, bytes);
         }
         is_good
     }
 
     /// Returns true if the content of a file has this name.
     pub(super) fn has_content(&self, file: &File, digest: Digest) -> io::Result<bool> {
-        if let Some(slot) = self.slot(digest).filter(|slot| slot.read().is_some()) {
+        if let Some(known) = self.get(digest) {
             let mut checksum = blake3::Hasher::new();
             sys::read_through(file, |bytes| io::Write::write_all(&mut checksum, bytes))?;
-            if slot.has(checksum.finalize()) {
+            if checksum.finalize() == known {
                 return Ok(true);
             }
         }
@@ -88,76 +78,51 @@ impl Checksums {
         Ok(self.finish(hashers) == digest)
     }
 
-    fn slot(&self, digest: Digest) -> Option<Slot> {
-        if digest.length < BYTES_MIN {
-            return None;
+    fn get(&self, digest: Digest) -> Option<blake3::Hash> {
+        self.0.get(&key_of(&digest)?).map(blake3::Hash::from_bytes)
+    }
+
+    fn set(&self, digest: Digest, checksum: impl FnOnce() -> blake3::Hash) {
+        if let Some(key) = key_of(&digest) {
+            self.0.set(&key, checksum().as_bytes());
         }
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false).mode(0o600);
-        let number = u16::from_le_bytes(*digest.sha256.last_chunk()?);
-        let offset = u64::from(number) * (TAG_BYTES + blake3::OUT_LEN) as u64;
-        Some(Slot { table: files::open(&self.0, &mut options).ok()?, offset, name: digest.sha256 })
     }
 }
 
-/// Place of one object's checksum.
-struct Slot {
-    table: File,
-    offset: u64,
-    name: [u8; 32],
-}
-
-impl Slot {
-    /// Binds a checksum to the whole name, of which the slot has only a part.
-    fn keyed(&self, checksum: blake3::Hash) -> blake3::Hash {
-        blake3::keyed_hash(&self.name, checksum.as_bytes())
-    }
-
-    fn read(&self) -> Option<blake3::Hash> {
-        let mut bytes = [0; TAG_BYTES + blake3::OUT_LEN];
-        self.table.read_exact_at(&mut bytes, self.offset).ok()?;
-        blake3::Hash::from_slice(bytes.strip_prefix(&self.name[..TAG_BYTES])?).ok()
-    }
-
-    fn has(&self, checksum: blake3::Hash) -> bool {
-        self.read() == Some(self.keyed(checksum))
-    }
-
-    fn write(&self, checksum: blake3::Hash) {
-        let bytes = [&self.name[..TAG_BYTES], self.keyed(checksum).as_bytes()].concat();
-        // After a failure, the next process is only slower.
-        let _ = self.table.write_all_at(&bytes, self.offset);
-    }
+fn key_of(digest: &Digest) -> Option<Key<'_>> {
+    let bucket = u16::from_le_bytes(*digest.sha256.last_chunk()?) % BUCKETS;
+    (digest.length >= BYTES_MIN).then_some(Key { bucket, subject: &digest.sha256, version: &[] })
 }
 
 #[cfg(test)]
 mod tests {
+    use std::os::unix::fs::FileExt;
+
     use super::*;
 
     #[test]
     fn damage_is_found_with_any_table() {
         let (directory, file) = (tempfile::tempdir().unwrap(), tempfile::tempfile().unwrap());
-        let checksums = Checksums(directory.path().join("table"));
         let bytes = |last| [&[7; BYTES_MIN as usize][..], &[last]].concat();
-        let digest = Digest::of(&bytes(7));
-        let slot = || checksums.slot(digest).unwrap();
-        let in_memory = |last| checksums.are_of(&bytes(last), digest);
-        let in_file = |last| {
-            file.write_all_at(&bytes(last), 0).unwrap();
-            checksums.has_content(&file, digest).unwrap()
-        };
-        for is_good in [&in_memory as &dyn Fn(u8) -> bool, &in_file] {
-            let verdicts = || [8, 7].map(is_good);
-            assert_eq!(verdicts(), [false, true], "without a checksum");
-            assert!(slot().has(blake3::hash(&bytes(7))));
-            assert_eq!(verdicts(), [false, true], "with the right one");
-            slot().write(blake3::hash(b"wrong"));
-            assert_eq!(verdicts(), [false, true], "with a wrong one");
-            assert!(slot().has(blake3::hash(&bytes(7))));
-            std::fs::remove_file(&checksums.0).unwrap();
-            std::fs::create_dir(&checksums.0).unwrap();
-            assert_eq!(verdicts(), [false, true], "without a table");
-            std::fs::remove_dir(&checksums.0).unwrap();
+        let (digest, right) = (Digest::of(&bytes(7)), Some(blake3::hash(&bytes(7))));
+        for place in ["memory", "file"] {
+            let is_good = |checksums: &Checksums, last| match place {
+                "memory" => checksums.are_of(&bytes(last), digest),
+                _ => {
+                    file.write_all_at(&bytes(last), 0).unwrap();
+                    checksums.has_content(&file, digest).unwrap()
+                }
+            };
+            let verdicts = |checksums| [8, 7].map(|last| is_good(checksums, last));
+            let checksums = Checksums(Table::at(directory.path().join(place)));
+            assert_eq!(verdicts(&checksums), [false, true], "without a checksum");
+            assert_eq!(checksums.get(digest), right);
+            assert_eq!(verdicts(&checksums), [false, true], "with the right one");
+            checksums.note(digest, b"wrong");
+            assert_eq!(verdicts(&checksums), [false, true], "with a wrong one");
+            assert_eq!(checksums.get(digest), right);
+            let unusable = Checksums(Table::at(directory.path().to_owned()));
+            assert_eq!(verdicts(&unusable), [false, true], "without a table");
         }
     }
 }

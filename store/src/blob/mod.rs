@@ -17,6 +17,7 @@ mod incoming;
 mod reader;
 pub(crate) mod single_flight;
 pub(crate) mod stat_cache;
+mod table;
 pub(crate) mod verified;
 
 use std::collections::HashSet;
@@ -45,6 +46,8 @@ use self::checksums::{Checksums, Hashers};
 pub use self::incoming::{Incoming, ReceiveResult};
 pub use self::reader::ObjectReader;
 use self::single_flight::SingleFlight;
+use self::stat_cache::StatCache;
+use self::table::Table;
 use self::verified::{Stamp, Verified};
 
 /// The objects of one store, as one process sees them.
@@ -55,6 +58,7 @@ pub(crate) struct Blobs {
     touched: Touched,
     verified: Verified,
     checksums: Checksums,
+    stat_cache: StatCache,
     pub(crate) growth: Growth,
     pub(crate) single_flight: SingleFlight,
     /// True if there are objects that [`crate::durability::commit`] has not written to the disk
@@ -136,7 +140,8 @@ impl Blobs {
         let touched = Touched { epoch, shards: std::array::from_fn(|_| Mutex::default()) };
         let (single_flight, dirty) = (SingleFlight::default(), AtomicBool::new(false));
         Self {
-            checksums: Checksums(layout.path("checksums")),
+            checksums: Checksums(Table::at(layout.path("checksums"))),
+            stat_cache: StatCache::new(Table::at(layout.path("stat-cache"))),
             layout,
             notices,
             touched,

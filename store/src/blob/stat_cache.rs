@@ -5,6 +5,9 @@
 //! again within the same tick of the clock, and keep its times. As in git's index, such a file is
 //! not cached, but hashed each time until it has been unchanged for long enough.
 //!
+//! All processes of a store share the cache, so that a build beside a node knows its compiler too. Entries end with the
+//! next start of the machine: a power failure may keep the times of a file, but not its content.
+//!
 //! Changes are missed if they are made through a memory map and not written back, or on a network
 //! file system whose clock lags behind the local one by more than that time.
 
@@ -15,9 +18,8 @@ use std::time::SystemTime;
 
 use mesh_protocol::name::{Digest, Hasher, ValueName};
 
+use super::table::{Key, Table};
 use crate::Store;
-use crate::memo::index::Table;
-use crate::memo::log::record;
 use crate::store::error::{Context, StoreError};
 use crate::sys::{self, times};
 
@@ -34,6 +36,40 @@ pub struct NamedFile {
     pub mtime: SystemTime,
     /// Permission bits.
     pub mode: u32,
+}
+
+/// Names of files by their metadata.
+#[derive(Debug)]
+pub(super) struct StatCache {
+    table: Table,
+    boot_id: String,
+}
+
+impl StatCache {
+    pub(super) fn new(table: Table) -> Self {
+        Self { table, boot_id: sys::boot_id() }
+    }
+
+    fn get(&self, metadata: &Metadata) -> Option<Digest> {
+        let sha256 = self.with_key(metadata, |key| self.table.get(key))?;
+        Some(Digest { sha256, length: metadata.len() })
+    }
+
+    fn set(&self, metadata: &Metadata, digest: Digest) {
+        if !self.boot_id.is_empty() {
+            self.with_key(metadata, |key| self.table.set(key, &digest.sha256));
+        }
+    }
+
+    fn with_key<T>(&self, metadata: &Metadata, take: impl FnOnce(&Key<'_>) -> T) -> T {
+        let (device, inode) = (metadata.dev(), metadata.ino());
+        take(&Key {
+            // The files of a directory mostly have neighbouring inodes.
+            bucket: (inode ^ inode >> 16 ^ inode >> 32) as u16,
+            subject: [device, inode].map(u64::to_le_bytes).as_flattened(),
+            version: &[&times_of(metadata), self.boot_id.as_bytes()].concat(),
+        })
+    }
 }
 
 impl Store {
@@ -72,11 +108,7 @@ impl Store {
         metadata: &Metadata,
     ) -> Result<Option<ValueName>, StoreError> {
         check_regular(path, metadata)?;
-        let Some(value) = self.inner().memo.cached(Table::Stat, &key_of(metadata))? else {
-            return Ok(None);
-        };
-        let digest = value.strip_prefix(&times_of(metadata)[..]).and_then(record::digest_from);
-        Ok(digest.filter(|digest| digest.length == metadata.len()).map(ValueName))
+        Ok(self.inner().blobs.stat_cache.get(metadata).map(ValueName))
     }
 
     fn read_and_name(
@@ -96,8 +128,7 @@ impl Store {
         let after = file.metadata().with_path("look at", path)?;
         let rested = times_of(&before) == times_of(&after) && is_stable(&before, now);
         if rested && digest.length == after.len() {
-            let value = [&times_of(&after)[..], &record::digest_bytes(digest)].concat();
-            self.inner().memo.cache(Table::Stat, key_of(&after), value)?;
+            self.inner().blobs.stat_cache.set(&after, digest);
         }
         Ok(named(ValueName(digest), &after))
     }
@@ -120,10 +151,6 @@ fn named(name: ValueName, metadata: &Metadata) -> NamedFile {
     }
 }
 
-fn key_of(metadata: &Metadata) -> Vec<u8> {
-    [metadata.dev().to_be_bytes(), metadata.ino().to_be_bytes()].concat()
-}
-
 /// Returns the metadata that changes whenever the file does.
 fn times_of(metadata: &Metadata) -> [u8; 40] {
     let mut bytes = [0; 40];
@@ -144,4 +171,23 @@ fn times_of(metadata: &Metadata) -> [u8; 40] {
 fn is_stable(metadata: &Metadata, now: SystemTime) -> bool {
     let modified = (metadata.mtime(), metadata.mtime_nsec());
     times::is_stable(modified, (metadata.ctime(), metadata.ctime_nsec()), now)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::StoreOptions;
+
+    #[test]
+    fn all_users_of_a_store_know_a_file_until_the_machine_restarts() {
+        let (home, file) = (tempfile::tempdir().unwrap(), Path::new("/bin/sh"));
+        let open = || Store::open(StoreOptions::new(home.path())).unwrap();
+        let (node, metadata) = (open(), fs::metadata(file).unwrap());
+        let name = open().hash_file(file).unwrap().name;
+        for store in [node, open()] {
+            assert_eq!(store.known_name(file, &metadata).unwrap(), Some(name));
+        }
+        let table = Table::at(home.path().join("stat-cache"));
+        assert_eq!(StatCache { table, boot_id: "another".to_owned() }.get(&metadata), None);
+    }
 }

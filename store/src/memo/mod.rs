@@ -274,7 +274,7 @@ impl Memo {
     /// Returns true if the last record of a thunk revokes its reductions.
     pub(crate) fn is_forgotten(&self, thunk: ThunkName) -> Result<bool, StoreError> {
         self.refresh()?;
-        let last = self.cached(Table::Reductions, &record::digest_bytes(thunk.digest()))?;
+        let last = self.indexed(Table::Reductions, &record::digest_bytes(thunk.digest()))?;
         Ok(last.is_some_and(|value| is_revocation(&value)))
     }
 
@@ -294,8 +294,8 @@ impl Memo {
         Ok(())
     }
 
-    /// Returns a value from the index that does not come from the log.
-    pub(crate) fn cached(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+    /// Returns a value of the index.
+    fn indexed(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         {
             let state = self.read();
             if let Some(index) = &state.index
@@ -305,25 +305,6 @@ impl Memo {
             }
         }
         self.with_index(&mut self.write(), |_, index| Ok(index.get(table, key)?))
-    }
-
-    /// Stores a value in the index.
-    pub(crate) fn cache(
-        &self,
-        table: Table,
-        key: Vec<u8>,
-        value: Vec<u8>,
-    ) -> Result<(), StoreError> {
-        let change = [Change { table, key, value: Some(value) }];
-        {
-            let state = self.read();
-            if let Some(index) = &state.index
-                && index.apply(&change).is_ok()
-            {
-                return Ok(());
-            }
-        }
-        self.with_index(&mut self.write(), |_, index| Ok(index.apply(&change)?))
     }
 
     /// Synchronises the log with the disk.

@@ -8,6 +8,7 @@
 //! log                    reductions, pins, tombstones           (log.lock: the appender)
 //! puts                   objects put by people, to be announced to others; may be deleted
 //! checksums              for verifying large objects again; may be deleted
+//! stat-cache             names of the user's files by their inodes and times; may be deleted
 //! durable                time up to which blobs are on the disk, not only in its cache
 //! index/sled  index/clean  data that can be rebuilt             (index.lock: the owner)
 //! sessions/…             one locked file per process that has the store open

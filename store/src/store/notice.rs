@@ -10,7 +10,7 @@ use mesh_protocol::name::Digest;
 /// A side effect of an operation. `Display` formats it as one line for a terminal.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Notice {
-    /// The index was dropped, and is rebuilt from the log. Only the stat cache was lost.
+    /// The index was dropped, and is rebuilt from the log. Nothing was lost.
     IndexRebuilt(RebuildReason),
     /// The log ended in the middle of a record, as after a power failure. The partial record was
     /// cut off.

@@ -116,6 +116,8 @@ const HARDWARE: &[&str] =
 #[derive(Debug, Default)]
 pub(crate) struct Closures {
     known: Mutex<HashMap<Key, Arc<Closure>>>,
+    /// Locked while a closure is built, so that parallel calls do not all hash a new compiler.
+    building: Mutex<()>,
 }
 
 impl Closures {
@@ -129,8 +131,15 @@ impl Closures {
     ) -> PlanResult<Arc<Closure>> {
         let list = |paths: &BTreeSet<PathBuf>| paths.iter().cloned().collect::<Vec<_>>();
         let key = (list(roots.files), list(roots.loads), roots.preferred.to_vec());
-        let known = self.lock().get(&key).cloned();
-        if let Some(closure) = known.filter(|closure| closure.still_holds()) {
+        let known = || {
+            let known = self.lock().get(&key).cloned();
+            known.filter(|closure| closure.still_holds())
+        };
+        if let Some(closure) = known() {
+            return Ok(closure);
+        }
+        let _alone = self.building.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(closure) = known() {
             return Ok(closure);
         }
         let closure = Arc::new(Builder::new(files, directories).build(roots, trees)?);

@@ -27,8 +27,6 @@ pub(crate) enum Table {
     Reductions,
     /// Note of a pinned object.
     Pins,
-    /// Name of a file's content when it was last hashed.
-    Stat,
 }
 
 impl Table {
@@ -38,7 +36,6 @@ impl Table {
             Self::Meta => b'm',
             Self::Reductions => b'r',
             Self::Pins => b'p',
-            Self::Stat => b's',
         }
     }
 
@@ -100,27 +97,27 @@ mod tests {
     }
 
     fn conforms(index: &dyn Index) {
-        assert_eq!(index.get(Table::Stat, b"k").unwrap(), None);
-        assert_eq!(contents(index, Table::Stat), []);
+        assert_eq!(index.get(Table::Meta, b"k").unwrap(), None);
+        assert_eq!(contents(index, Table::Meta), []);
         // In a batch, later changes win. Tables are separate. Keys may be empty and have any bytes.
         let batch = [
-            set(Table::Stat, b"k", b"1"),
-            set(Table::Stat, b"k", b"2"),
-            set(Table::Stat, b"", b"empty"),
-            set(Table::Stat, b"\xff\xff", b""),
+            set(Table::Meta, b"k", b"1"),
+            set(Table::Meta, b"k", b"2"),
+            set(Table::Meta, b"", b"empty"),
+            set(Table::Meta, b"\xff\xff", b""),
             set(Table::Pins, b"k", b"pin"),
-            Change { table: Table::Stat, key: b"never".to_vec(), value: None },
+            Change { table: Table::Meta, key: b"never".to_vec(), value: None },
         ];
         index.apply(&batch).unwrap();
-        assert_eq!(index.get(Table::Stat, b"k").unwrap().as_deref(), Some(&b"2"[..]));
+        assert_eq!(index.get(Table::Meta, b"k").unwrap().as_deref(), Some(&b"2"[..]));
         assert_eq!(index.get(Table::Reductions, b"k").unwrap(), None);
         let wanted = [pair(b"", b"empty"), pair(b"k", b"2"), pair(b"\xff\xff", b"")];
-        assert_eq!(contents(index, Table::Stat), wanted);
-        let gone = Change { table: Table::Stat, key: b"k".to_vec(), value: None };
+        assert_eq!(contents(index, Table::Meta), wanted);
+        let gone = Change { table: Table::Meta, key: b"k".to_vec(), value: None };
         index.apply(&[gone]).unwrap();
-        assert_eq!(index.get(Table::Stat, b"k").unwrap(), None);
-        index.clear(Table::Stat).unwrap();
-        assert_eq!(contents(index, Table::Stat), []);
+        assert_eq!(index.get(Table::Meta, b"k").unwrap(), None);
+        index.clear(Table::Meta).unwrap();
+        assert_eq!(contents(index, Table::Meta), []);
         assert_eq!(contents(index, Table::Pins), [pair(b"k", b"pin")]);
         index.flush().unwrap();
     }
