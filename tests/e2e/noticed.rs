@@ -191,6 +191,22 @@ fn a_command_that_replaces_its_output_runs_once() {
 }
 
 #[test]
+fn a_result_of_an_interrupted_call_is_not_remembered() {
+    let script = "$SIG{CHLD} = sub {}; for (1..500) { fork or exit; -e '/bin/sh' or $missed++ for 1..20; last if $missed }
+        1 while wait > 0; -e '/bin/sh'; print rand if $missed";
+    let (mesh, place) = (MeshHome::new(), tempfile::tempdir().unwrap());
+    let [first, second] = [(); 2].map(|()| {
+        let mut command = mesh.command(["run", "--", "perl", "-e", script]);
+        command.current_dir(&place).output().unwrap()
+    });
+    assert!(first.status.success(), "{first:?}");
+    if first.stdout.is_empty() {
+        return skip::unable("no signal arrived during a system call");
+    }
+    assert_ne!(first.stdout, second.stdout);
+}
+
+#[test]
 fn a_command_ends_with_a_killed_mesh() {
     let (mesh, place) = (MeshHome::new(), tempfile::tempdir().unwrap());
     let mut command = mesh.command(["run", "--", "sh", "-c", ": >ready; while :; do :; done"]);

@@ -115,8 +115,8 @@ pub enum LocalReason {
     /// rustc reads and writes its own cache.
     #[error("incremental compilation (CARGO_INCREMENTAL=0 turns it off)")]
     Incremental,
-    /// A path is not UTF-8, or is too long.
-    #[error("path {0:?} is not UTF-8 or too long")]
+    /// A path is not UTF-8, is too long, or is not normalised.
+    #[error("path {0:?} has `.`, `..` or `//`, is not UTF-8, or is too long")]
     Path(PathBuf),
     /// The file system or the store reported an error.
     #[error("{0}")]

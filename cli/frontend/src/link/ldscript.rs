@@ -35,6 +35,13 @@ pub(crate) fn parse(bytes: &[u8]) -> Option<Script> {
     Some(script)
 }
 
+/// Returns true if the output may depend on the paths of the link's files. Patterns in `SECTIONS` match parts of them,
+/// `TARGET(binary)` makes symbols of them, and S-records begin with one.
+pub(crate) fn may_use_names(bytes: &[u8]) -> bool {
+    let has = |word: &str| memchr::memmem::find(bytes, word.as_bytes()).is_some();
+    ["SECTIONS", "TARGET", "srec"].into_iter().any(has)
+}
+
 /// Appends the words between the parentheses at `at`, and returns the position after them.
 fn files(tokens: &[String], at: usize, found: &mut Vec<String>) -> usize {
     if tokens.get(at).is_none_or(|token| token != "(") {

@@ -11,7 +11,7 @@ use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 use crate::toolchain::closure::configured_directories;
 use crate::toolchain::elf;
-use crate::view::{ResolvedPath, View, is_below};
+use crate::view::{ResolvedPath, View};
 
 /// Maximum size of a linker script.
 const SCRIPT_BYTES_MAX: u64 = 1024 * 1024;
@@ -215,12 +215,10 @@ impl<'c, 'a> Libraries<'c, 'a> {
             return Ok(());
         }
         let bytes = self.context.view.read(&resolved.real)?;
-        let Some(script) = ldscript::parse(&bytes) else { return Ok(()) };
-        let is_in_project = self.context.view.root().is_some_and(|it| is_below(&resolved.real, it));
-        if is_in_project && memchr::memmem::find(&bytes, b"SECTIONS").is_some() {
-            // Its patterns may match a part of an input's path.
-            self.context.use_of_names = Some("a linker script with patterns");
+        if ldscript::may_use_names(&bytes) {
+            self.context.use_of_names = Some("a linker script that may use paths");
         }
+        let Some(script) = ldscript::parse(&bytes) else { return Ok(()) };
         for path in script.directories.iter().chain(&script.includes).chain(&script.files) {
             self.context.view.note_content_path(path);
         }

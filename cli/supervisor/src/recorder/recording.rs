@@ -242,5 +242,8 @@ fn listen(
             return None;
         }
     }
+    if let Some(doubt) = listener.doubt() {
+        trace.doubt(doubt);
+    }
     Some(trace)
 }

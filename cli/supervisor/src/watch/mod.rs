@@ -13,6 +13,7 @@
 
 mod directory_entry;
 mod filter;
+mod interruptions;
 pub(crate) mod orphan_handler;
 mod system_calls;
 
@@ -20,8 +21,8 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub(crate) use mesh_sandbox::notify::metadata::MetadataChange;
 use mesh_sandbox::notify::{self, Answer, Call, memory, metadata, relay, restart};
@@ -34,6 +35,7 @@ pub(crate) use filter::{
     SpawnOptions, end_with_this_thread, inherit_only_streams, is_available, is_inherited, spawn,
     spawn_unwatched,
 };
+use interruptions::Interruptions;
 pub(crate) use system_calls::{Change, INPUT_AND_SAVED, Peer, SystemCall, read_arguments};
 
 /// Set of calls that a build's filter reports.
@@ -91,6 +93,7 @@ pub(crate) struct Listener {
     descriptor: Arc<OwnedFd>,
     /// Some process may have another root directory than this one.
     has_roots: AtomicBool,
+    interruptions: Mutex<Interruptions>,
     /// The watched calls, if the descriptor is a relay of the container engine.
     relayed: Option<Vec<&'static system_calls::Watched>>,
 }
@@ -98,13 +101,23 @@ pub(crate) struct Listener {
 impl Listener {
     fn new(descriptor: OwnedFd) -> Self {
         notify::hand_over_processor(&descriptor);
-        Self { descriptor: Arc::new(descriptor), has_roots: AtomicBool::new(false), relayed: None }
+        Self {
+            descriptor: Arc::new(descriptor),
+            has_roots: AtomicBool::new(false),
+            interruptions: Mutex::default(),
+            relayed: None,
+        }
     }
 
     /// Returns a listener for the calls of [`relayed_calls`].
     pub(crate) fn of_relay(descriptor: Arc<OwnedFd>) -> Self {
         let relayed = Some(system_calls::watched_by(WatchedCalls::AllInSandbox));
-        Self { descriptor, has_roots: AtomicBool::new(false), relayed }
+        Self {
+            descriptor,
+            has_roots: AtomicBool::new(false),
+            interruptions: Mutex::default(),
+            relayed,
+        }
     }
 
     /// Returns the descriptor, for the process that answers after this one.
@@ -120,11 +133,14 @@ impl Listener {
     ) -> io::Result<Option<Notification>> {
         loop {
             let Some(raw) = self.receive()? else { return Ok(None) };
-            let is_handler =
-                !system_calls::is_foreign(&raw) && restart::adjust(&raw, || program_of(raw.pid));
+            let handler = match system_calls::is_foreign(&raw) {
+                true => None,
+                false => restart::adjust(&raw, || program_of(raw.pid)),
+            };
+            self.interruptions().note(raw.id, handler);
             // A build that has nothing to do makes some thousands of `stat` calls, so not even the
             // path is read.
-            if is_handler || system_calls::is_stat(&raw) && !stat_matters(raw.pid) {
+            if handler.is_some() || system_calls::is_stat(&raw) && !stat_matters(raw.pid) {
                 self.answer(&raw, Answer::Proceed)?;
                 continue;
             }
@@ -142,6 +158,15 @@ impl Listener {
                 None => self.answer(&raw, Answer::Proceed)?,
             }
         }
+    }
+
+    /// Returns the reason if a call may have failed only because it was watched.
+    pub(crate) fn doubt(&self) -> Option<&'static str> {
+        self.interruptions().doubt()
+    }
+
+    fn interruptions(&self) -> MutexGuard<'_, Interruptions> {
+        self.interruptions.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Lets the call continue.

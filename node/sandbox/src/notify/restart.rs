@@ -11,7 +11,7 @@
 use super::{Call, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, memory, statement};
 
 /// Names of the programs that contain Almquist's shell. In a thunk, `/bin/sh` may be a file instead of a link.
-const SHELLS: &[&str] = &["dash", "busybox", "sh"];
+const SHELLS: &[&str] = &["dash", "busybox", "ash", "sh"];
 
 /// Position of the flags in the kernel's `struct sigaction`, which begins with the handler.
 const FLAGS_AT: u64 = 8;
@@ -27,20 +27,39 @@ pub fn filter() -> [libc::sock_filter; 5] {
     ]
 }
 
-/// Adds the flag if a shell sets its handler. `program` returns the file name of the caller's program. Returns true for
-/// any call that [`filter`] reports, which should then proceed.
-pub fn adjust(call: &Call, program: impl FnOnce() -> Option<String>) -> bool {
+/// Effect of a handler for SIGCHLD on watched calls.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Handler {
+    /// Calls are restarted, or the signal has no handler.
+    Harmless,
+    /// Calls can fail with `EINTR`.
+    Interrupts,
+}
+
+/// Adds the flag if a shell sets its handler. `program` returns the file name of the caller's program. Returns `None` unless
+/// [`filter`] has reported the call, which should then proceed.
+pub fn adjust(call: &Call, program: impl FnOnce() -> Option<String>) -> Option<Handler> {
     let [signal, action, ..] = call.arguments;
     if call.number != libc::SYS_rt_sigaction || signal as i32 != libc::SIGCHLD {
-        return false;
+        return None;
     }
-    let (at, restart) = (action.wrapping_add(FLAGS_AT), libc::SA_RESTART as u64);
-    if let Some(flags) = memory::read(call.pid, at).map(u64::from_ne_bytes)
-        && flags & restart == 0
-        && program().is_some_and(|name| SHELLS.contains(&name.as_str()))
-    {
-        // This changes a copy that libc has made on the stack.
-        memory::write(call.pid, at, &(flags | restart).to_ne_bytes());
-    }
-    true
+    let word = |at| memory::read(call.pid, action.wrapping_add(at)).map(u64::from_ne_bytes);
+    let is_function = word(0).is_some_and(|handler| handler > libc::SIG_IGN as u64);
+    let restart = libc::SA_RESTART as u64;
+    let flags = word(FLAGS_AT).filter(|flags| is_function && flags & restart == 0);
+    // This changes a copy that libc has made on the stack.
+    let is_harmless = flags.is_none_or(|flags| {
+        program().is_some_and(|name| is_shell(&name))
+            && memory::write(
+                call.pid,
+                action.wrapping_add(FLAGS_AT),
+                &(flags | restart).to_ne_bytes(),
+            )
+    });
+    Some(if is_harmless { Handler::Harmless } else { Handler::Interrupts })
+}
+
+/// Also accepts names such as `dash-0.5.12` and `busybox.static`.
+fn is_shell(name: &str) -> bool {
+    name.split(['-', '.']).next().is_some_and(|name| SHELLS.contains(&name))
 }

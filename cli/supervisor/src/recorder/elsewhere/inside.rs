@@ -285,6 +285,9 @@ fn listen(listener: &Listener, trace: &mut Trace, is_test: bool, file_systems: &
             }
             call => trace.call(pid, call),
         }
+        if let Some(doubt) = listener.doubt() {
+            trace.doubt(doubt);
+        }
         let Some(supplier) = trace.supplier.as_ref().filter(|_| trace.doubt.is_none()) else {
             return;
         };

@@ -110,7 +110,7 @@ impl Broker {
 
     pub(crate) fn on_call(&mut self) -> Result<(), String> {
         let Ok(Some(call)) = notify::receive(&self.listener) else { return Ok(()) };
-        if restart::adjust(&call, || self.places.processes.program_of(call.pid)) {
+        if restart::adjust(&call, || self.places.processes.program_of(call.pid)).is_some() {
             return self.send(&call, Answer::Proceed);
         }
         let relay = self.relay.as_mut().filter(|relay| {
