@@ -2,7 +2,7 @@
 """Evaluates the files that tests/real leaves.
 
 real_figures.py tables DIRECTORY…    prints the tables of docs/performance.md; each directory is one package
-real_figures.py compiles TRACE       prints the number of compiles that ran in a build
+real_figures.py compiles TRACE       prints the number of compiles that ran and succeeded in a build
 """
 
 import json
@@ -86,7 +86,9 @@ def tables(*directories):
 
 def compiles(trace):
     runs = (event for event in json.loads(Path(trace).read_text())["traceEvents"] if event.get("cat") == "run")
-    print(len({run["args"]["thunk"] for run in runs if run["name"].split()[0] in ("cc", "c++")}))
+    # Failures are not results, so that a probe for an unknown option runs in every build.
+    succeeded = (run for run in runs if run["args"].get("succeeded"))
+    print(len({run["args"]["thunk"] for run in succeeded if run["name"].split()[0] in ("cc", "c++")}))
 
 
 {"tables": tables, "compiles": compiles}[sys.argv[1]](*sys.argv[2:])

@@ -253,6 +253,35 @@ fn patterns_of_a_linker_script_matter_only_for_absolute_paths() {
     }
 }
 
+#[test]
+fn a_search_outside_of_the_root_matters_only_if_it_can_find_something() {
+    let files = [
+        ("own.h", "int own;\n"),
+        ("inner/README", ""),
+        ("src/deep/own.c", "#include \"../own.h\"\n"),
+        (
+            "src/deep/system.c",
+            "#include <stdio.h>\n#if __has_include(<../usr/include/stdio.h>)\nint found;\n#endif\n",
+        ),
+        ("call.sh", "for c in src/deep/*; do gcc -I. -Iinner -c $c; done\n"),
+    ];
+    let mesh = MeshHome::new();
+    for (place, beside, executed) in
+        [("first", None, 2), ("a/second", None, 1), ("third", Some("int other;\n"), 2)]
+    {
+        let mut project = Project::made(files).in_place(place);
+        project.mesh_option("--root=.");
+        if let Some(text) = beside {
+            std::fs::write(project.directory().with_file_name("own.h"), text).unwrap();
+        }
+        let plain = project.build(With::Plain, "sh call.sh");
+        project.reset();
+        let built = project.build(With::Lazy(&mesh), "sh call.sh").ok();
+        plain.snapshot.differences(&built.snapshot, &[]).assert_none(place);
+        assert_eq!(built.report().executed, executed, "{place}: {}", built.report().json);
+    }
+}
+
 /// Calls whose result depends on the path of the project in a way that is easily missed.
 const PITFALLS: &[&str] = &[
     "gcc -MMD -c $PWD/bad.c -o bad.o",

@@ -486,21 +486,15 @@ impl<'s, 'a> Scan<'s, 'a> {
     /// Adds the precompiled version of a header. The directory need not contain the header itself.
     /// The compiler decides whether it uses that version.
     fn precompiled(&mut self, from: Option<DirId>, name: &str) -> PlanResult<()> {
-        let (parent, leaf) = name.rsplit_once('/').unwrap_or((".", name));
-        let gch = format!("{leaf}.gch");
+        let gch = format!("{name}.gch");
         let view = &self.context.view;
         let quote = if from.is_some() { &self.search.quote[..] } else { &[] };
         let mut found = Vec::new();
         for directory in from.iter().chain(quote).chain(&self.search.bracket) {
-            let directory = match parent {
-                "." => Some(*directory),
-                parent => view.directory(*directory, parent).map(|(id, _)| id),
-            };
-            let Some(directory) = directory else { continue };
-            if view.has_gch(directory, leaf) {
-                found.extend(view.resolve(directory, &gch));
+            if name.contains('/') || view.has_gch(*directory, name) {
+                found.extend(view.resolve(*directory, &gch));
             }
-            if view.kind(directory, leaf).is_some() {
+            if self.look(*directory, name).is_some() {
                 break;
             }
         }

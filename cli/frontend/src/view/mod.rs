@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use mesh_protocol::name::ValueName;
-use mesh_protocol::relocation::Relocation;
+use mesh_protocol::relocation::{COMMON_ROOT, Relocation};
 use mesh_protocol::thunk::Source;
 
 use crate::plan::{FileSource, Files, ReadError};
@@ -365,6 +365,7 @@ impl<'v, 'a> Walk<'v, 'a> {
             }
             match &*name {
                 "." => {}
+                ".." if self.leaves_root_in_vain() => return None,
                 ".." => {
                     self.traversed.directories.push(self.at);
                     self.view.note_crossing(self.at);
@@ -388,6 +389,20 @@ impl<'v, 'a> Walk<'v, 'a> {
         }
         let real = self.view.path_of(self.at);
         Some(self.end(real, true))
+    }
+
+    /// Returns true if `..` leaves the project for a name that is neither beside it, nor beside the relocated project,
+    /// whose parent is `/`. The search for `#include "../a.h"` with `-I.` does that.
+    fn leaves_root_in_vain(&self) -> bool {
+        let view = self.view;
+        let is_missing = |name: &str| {
+            ![".", "..", &COMMON_ROOT[1..]].contains(&name)
+                && [view.parent(self.at), View::ROOT]
+                    .iter()
+                    .all(|at| view.kind(*at, name).is_none())
+        };
+        view.root.as_ref().is_some_and(|root| root.id == self.at)
+            && self.rest.last().is_some_and(|(name, _)| is_missing(name))
     }
 
     fn follow(&mut self, name: &str) -> Option<()> {
