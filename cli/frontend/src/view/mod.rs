@@ -391,8 +391,8 @@ impl<'v, 'a> Walk<'v, 'a> {
         Some(self.end(real, true))
     }
 
-    /// Returns true if `..` leaves the project for a name that is neither beside it, nor beside the relocated project,
-    /// whose parent is `/`. The search for `#include "../a.h"` with `-I.` does that.
+    /// Returns true if `..` leaves the project for a name that exists neither beside it nor in `/`, the parent of the
+    /// relocated project. The search for `#include "../a.h"` with `-I.` does that.
     fn leaves_root_in_vain(&self) -> bool {
         let view = self.view;
         let is_missing = |name: &str| {

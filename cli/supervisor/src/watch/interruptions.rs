@@ -5,7 +5,7 @@
 
 use mesh_sandbox::notify::restart::Handler;
 
-/// What the calls of one listener tell about interruptions.
+/// Signs of interruptions in the calls of one listener.
 #[derive(Debug, Default)]
 pub(super) struct Interruptions {
     next_id: Option<u64>,
