@@ -110,7 +110,11 @@ async fn drive(mut muxer: StreamMuxerBox, give: mpsc::Sender<SubstreamBox>) {
     loop {
         let permit = tokio::select! {
             permit = give.reserve() => permit,
-            _ = poll_fn(|context| muxer.poll_unpin(context)) => continue,
+            event = poll_fn(|context| muxer.poll_unpin(context)) => match event {
+                Ok(_) => continue,
+                // A closed connection is always ready. Polling it again would block the thread.
+                Err(_) => return,
+            },
         };
         let Ok(permit) = permit else { break };
         let opened = poll_fn(|context| {
