@@ -35,8 +35,9 @@ class Package:
         ratios = (own / plain for own, plain in zip(self.times(build), self.times("plain")))
         return " / ".join(f"{ratio:.2f}" if ratio >= 0.1 else f"{ratio:.3f}" for ratio in ratios)
 
-    def requester_share(self):
-        return (self.times("members")[1] + float(self.read("members.node"))) / self.times("plain")[1]
+    def with_node(self, seconds):
+        """Returns CPU time of the build with members, and that of the requester's node, as a share of the plain build."""
+        return f'{100 * (seconds + float(self.read("members.node"))) / self.times("plain")[1]:.1f} %'
 
 
 def mebibytes(count):
@@ -61,7 +62,8 @@ TIMES = {
     },
 }
 REQUESTER = {
-    "CPU time with five members": lambda it: f"{100 * it.requester_share():.1f} %",
+    "CPU time with five members": lambda it: it.with_node(it.times("members")[1]),
+    "by mesh itself": lambda it: it.with_node(it.report("members")["own_cpu_ms"] / 1000),
     "sent to them": lambda it: mebibytes(sum(peer["bytes_in"] for peer in it.report("members")["peers"])),
     "peak memory": lambda it: mebibytes(it.first_report()["memory_peak_bytes"]),
     "thunks planned per second": lambda it: 1000 * it.report("warm")["thunks"] // max(it.report("warm")["infer_ms"], 1),

@@ -105,7 +105,8 @@ fn four_workers_run_all_thunks_of_a_requester_without_slots() {
     assert!(said.stderr.contains(&format!("{executed} run, {runs} on {peers} peers")), "{said:?}");
     for peer in report["peers"].as_array().unwrap() {
         assert!(number(peer, "busy_ms") > 0 && number(peer, "bytes_out") > 0, "{peer}");
-        assert!(number(peer, "bytes_in") > 1_000_000, "it received no compiler: {peer}");
+        let sources = 10_000..5_000_000;
+        assert!(sources.contains(&number(peer, "bytes_in")), "it has the compiler: {peer}");
     }
     // The requester now has all results, so nothing runs again.
     let child = start(&project, cluster.home(), &["--slots", "0"], LUA);

@@ -7,6 +7,7 @@ mod beginning;
 mod bench;
 mod chaos;
 mod clock;
+mod conditions;
 mod config;
 mod copies;
 mod corner;

@@ -7,6 +7,15 @@ use mesh_tests::{binary, skip};
 
 #[test]
 fn the_tests_of_the_python_package_pass() {
+    pytest("--ignore=tests/test_examples.py");
+}
+
+#[test]
+fn the_examples_give_the_results_of_plain_programs() {
+    pytest("tests/test_examples.py");
+}
+
+fn pytest(selection: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     // `tests/python` installs what they need.
     let target = binary().ancestors().nth(2).unwrap().join("python");
@@ -18,7 +27,7 @@ fn the_tests_of_the_python_package_pass() {
         ));
     }
     let output = Command::new(python)
-        .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "-rs"])
+        .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "-rs", selection])
         .current_dir(root.join("cli/python"))
         .env("MESH", binary())
         .env("PYTHONDONTWRITEBYTECODE", "1")

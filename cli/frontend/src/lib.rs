@@ -16,8 +16,8 @@
 //! [`Frontends`]. Threads share them, and every use checks them against the file system.
 //!
 //! **Non-goal:** to find out which of the headers the preprocessor would read. The scan follows
-//! both sides of every `#if`. If it misses a header, the tool fails in its sandbox, and the caller
-//! runs it locally.
+//! both sides of nearly every `#if`. If it misses a header, the tool fails in its sandbox, and the
+//! caller runs it locally.
 
 mod call;
 mod command;

@@ -19,7 +19,7 @@ use crate::args::ExplainArgs;
 use crate::config::{BuildFlags, BuildSettings, Config};
 use crate::error::CliError;
 use crate::history::{History, Origin};
-use crate::ui::summary::MAPPABLE;
+use crate::ui::summary::hint_for;
 use crate::{exit, tool_call};
 
 /// Maximum number of differences that are shown to people.
@@ -72,7 +72,7 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
 
 fn print_path_dependence(reason: Option<&str>) -> Result<(), CliError> {
     let Some(reason) = reason else { return Ok(()) };
-    let hint = if MAPPABLE.contains(&reason) { ": see --map-paths of `mesh build`" } else { "" };
+    let hint = hint_for([reason].into_iter()).map(|hint| format!(" ({hint})")).unwrap_or_default();
     print_line(format_args!(
         "Its result depends on the path of the project, because of {reason}{hint}."
     ))

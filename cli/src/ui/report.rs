@@ -57,6 +57,8 @@ pub(crate) struct Report {
     bytes_out: u64,
     /// Largest resident memory of this process, without the build's own.
     memory_peak_bytes: u64,
+    /// User and system time of this process, without the build's own.
+    own_cpu_ms: u64,
 }
 
 /// Calls that were answered before their tools had run.
@@ -130,6 +132,7 @@ impl Report {
             bytes_in,
             bytes_out,
             memory_peak_bytes: mesh_supervisor::memory_peak_bytes(),
+            own_cpu_ms: milliseconds(mesh_supervisor::own_cpu_time()),
         }
     }
 

@@ -40,7 +40,7 @@ fn report() -> Report {
     let ahead = Ahead { taken_back: true, ended_because: None };
     let report = Report::new(&summary, vec![peer], Duration::from_millis(7), (11, 13), ahead);
     assert!(report.memory_peak_bytes > 1 << 20);
-    Report { memory_peak_bytes: 17, ..report }
+    Report { memory_peak_bytes: 17, own_cpu_ms: 19, ..report }
 }
 
 fn expected() -> Value {
@@ -53,7 +53,7 @@ fn expected() -> Value {
         "peers": [{"peer": "ab", "name": null, "executed": 2, "busy_ms": 4, "bytes_in": 5, "bytes_out": 6}],
         "path_bound": {"-g": 2}, "local_count": 1, "local": [{"argv": ["sed", "s/a/b/"], "reason": "why"}],
         "wall_ms": 38_200, "cpu_ms": 1, "infer_ms": 7, "bytes_in": 11, "bytes_out": 13,
-        "memory_peak_bytes": 17, "watched": 4, "watched_reused": 3,
+        "memory_peak_bytes": 17, "own_cpu_ms": 19, "watched": 4, "watched_reused": 3,
     })
 }
 

@@ -10,7 +10,17 @@ use mesh_supervisor::SANDBOX_FAILED;
 use serde::{Deserialize, Serialize};
 
 /// Reasons for path-bound steps that `--map-paths` removes.
-pub(crate) const MAPPABLE: &[&str] = &["-g", "-E", "-flto", "__FILE__", "__PRETTY_FUNCTION__"];
+const MAPPABLE: &[&str] = &["-g", "-E", "-flto", "__FILE__", "__PRETTY_FUNCTION__"];
+
+/// Returns advice for steps that are path-bound for these reasons.
+pub(crate) fn hint_for<'r>(
+    mut reasons: impl Iterator<Item = &'r str> + Clone,
+) -> Option<&'static str> {
+    if reasons.clone().any(|it| MAPPABLE.contains(&it)) {
+        return Some("see --map-paths");
+    }
+    reasons.any(|it| it.starts_with("-Wl,-rpath")).then_some("use $ORIGIN in run paths")
+}
 
 /// Maximum number of reasons for local calls after the closing line.
 const REASONS_SHOWN: usize = 3;
@@ -165,12 +175,10 @@ impl fmt::Display for Summary {
         }
         let path_bound: u64 = self.path_bound.values().sum();
         if path_bound > 0 {
-            let is_mappable = MAPPABLE.iter().any(|it| self.path_bound.contains_key(*it));
-            write!(
-                f,
-                "{path_bound} path-bound{}, ",
-                if is_mappable { " (see --map-paths)" } else { "" }
-            )?;
+            match hint_for(self.path_bound.keys().map(String::as_str)) {
+                Some(hint) => write!(f, "{path_bound} path-bound ({hint}), ")?,
+                None => write!(f, "{path_bound} path-bound, ")?,
+            }
         }
         if self.watched > 0 {
             write!(f, "{} watched ({} reused), ", self.watched, self.watched_reused)?;
@@ -207,6 +215,9 @@ mod tests {
         assert_eq!(summary.to_string(), line);
         summary.path_bound = BTreeMap::from([("-g".to_owned(), 5), ("-flto".to_owned(), 2)]);
         let line = line.replace("0 local", "7 path-bound (see --map-paths), 0 local");
+        assert_eq!(summary.to_string(), line);
+        summary.path_bound = BTreeMap::from([("-Wl,-rpath,/p/lib".to_owned(), 7)]);
+        let line = line.replace("see --map-paths", "use $ORIGIN in run paths");
         assert_eq!(summary.to_string(), line);
         let call = |word: &str, reason: &str| LocalCall {
             argv: vec!["gcc".to_owned(), word.to_owned()],

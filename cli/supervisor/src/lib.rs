@@ -40,7 +40,7 @@ pub use pass::{ExecutionMode, SANDBOX_FAILED};
 pub use prediction::{PredictedStep, Unmodelled, predict};
 pub use process::own_program;
 pub use process::signal::{end_by, outlive_file_limit};
-pub use process::state::memory_peak_bytes;
+pub use process::state::{memory_peak_bytes, own_cpu_time};
 pub use project::root_of;
 pub use recorder::host::HostedCall;
 pub use recorder::{

@@ -12,13 +12,13 @@ use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::wire::claim::{InlineObject, Lease, SignedReduction};
 use mesh_store::{Store, StoreError};
 
-use super::compose::{inline, results, values};
+use super::compose::{inline, results};
 use super::queries::{JobPipes, Queries};
 use super::sign::{self, Signer};
 use crate::in_place::in_place;
 use crate::outcome;
 use crate::records::Records;
-use crate::transfer::{FetchError, Sources, Transfers};
+use crate::transfer::{Sources, Transfers};
 use mesh_sandbox::{Engine, EngineError, Outcome, SandboxJob, StartGate, query};
 
 /// Reason for a task that panicked.
@@ -100,11 +100,10 @@ impl ThunkExecutor {
         if !thunk.dependencies().is_empty() {
             return Err(Failure::of_program("the thunk depends on other thunks"));
         }
-        let (files, trees) = values(&thunk);
         let new_toolchain = thunk
             .toolchain()
             .filter(|toolchain| !in_place(|| self.store.contains(toolchain.digest())));
-        let fetched = self.fetch_objects(files, trees, &sources).await;
+        let fetched = self.transfers.fetch_inputs(&thunk, &sources).await;
         fetched.map_err(|error| outcome::failure(&error))?;
         if let (Some(records), Some(toolchain)) = (&self.records, new_toolchain) {
             records.publish_provider(toolchain);
@@ -128,18 +127,6 @@ impl ThunkExecutor {
         read.await.map_err(|_| broken())?.map_err(|error| outcome::failure(&error))
     }
 
-    async fn fetch_objects(
-        &self,
-        files: BTreeSet<ValueName>,
-        trees: BTreeSet<ValueName>,
-        sources: &Sources,
-    ) -> Result<(), FetchError> {
-        let files = self.transfers.fetch(files, sources);
-        let trees = self.transfers.fetch_trees(trees, sources);
-        tokio::try_join!(files, trees)?;
-        Ok(())
-    }
-
     /// Fetches the outputs in a worker's receipt.
     pub(super) async fn fetch_outputs(
         self,
@@ -150,7 +137,7 @@ impl ThunkExecutor {
         let sources = Sources::only(worker);
         let fetch = tokio::time::timeout(
             limits::FETCH_TIMEOUT.into(),
-            self.fetch_objects(files, trees, &sources),
+            self.transfers.fetch_both(files, trees, &sources),
         );
         match fetch.await {
             Ok(Ok(())) => Ok(()),

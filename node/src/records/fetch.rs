@@ -85,29 +85,17 @@ impl Records {
         let (files, trees) = results(reduction);
         let hints = peer_of(&reduction.executor).filter(|peer| self.may_query(*peer, publisher));
         let sources = Sources { origin: Some(publisher), hints: hints.into_iter().collect() };
-        let first = self.fetch_from(&files, &trees, &sources).await;
+        let transfers = &self.shared.transfers;
+        let first = transfers.fetch_both(files.clone(), trees.clone(), &sources).await;
         let Err(FetchError::Nowhere { name, .. }) = first else { return first };
         let hints = self.providers(name.digest()).await;
         let hints = hints.into_iter().filter(|peer| self.may_query(*peer, publisher)).collect();
-        self.fetch_from(&files, &trees, &Sources { origin: None, hints }).await
+        transfers.fetch_both(files, trees, &Sources { origin: None, hints }).await
     }
 
     fn may_query(&self, peer: PeerId, publisher: PeerId) -> bool {
         let shared = &self.shared;
         peer != publisher && peer != shared.own && shared.registry.roles(peer).is_some()
-    }
-
-    async fn fetch_from(
-        &self,
-        files: &BTreeSet<ValueName>,
-        trees: &BTreeSet<ValueName>,
-        sources: &Sources,
-    ) -> Result<(), FetchError> {
-        let transfers = &self.shared.transfers;
-        let files = transfers.fetch(files.clone(), sources);
-        let trees = transfers.fetch_trees(trees.clone(), sources);
-        tokio::try_join!(files, trees)?;
-        Ok(())
     }
 
     /// Fetches an object from members that have it, and returns these members. With `is_tree`,

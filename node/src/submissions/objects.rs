@@ -115,7 +115,7 @@ pub(super) async fn fetch_graph(
             let count = seen.len().max(files.len() + trees.len());
             require(count <= limits::SUBMISSION_THUNKS, "the graph of the job is too large")?;
         }
-        tokio::try_join!(transfers.fetch(files, &sources), transfers.fetch_trees(trees, &sources))?;
+        transfers.fetch_both(files, trees, &sources).await?;
     }
     Ok(())
 }

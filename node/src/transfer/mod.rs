@@ -28,6 +28,7 @@ mod client;
 mod compression;
 mod fetch;
 mod in_flight;
+mod installed;
 mod large;
 mod outboards;
 mod serve;
@@ -39,16 +40,20 @@ mod tree;
 
 use std::collections::BTreeSet;
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::thunk::{Source, Thunk};
 use mesh_store::{Store, StoreError};
 use thiserror::Error;
 
 pub use suspects::Suspicion;
 pub use traffic::Traffic;
 
+use crate::in_place::in_place;
+use crate::leasing::values;
 use crate::net::{BoxStream, Network};
 
 /// Members that may have the wanted objects, the best first.
@@ -111,6 +116,7 @@ struct TransferState {
     store: Store,
     client: client::TransferClient,
     in_flight: Arc<in_flight::InFlightFetches>,
+    installed: Arc<installed::Installed>,
     suspects: Arc<suspects::Suspects>,
     traffic: Arc<traffic::Ledger>,
     server: serve::Server,
@@ -125,6 +131,7 @@ impl Transfers {
         Self(Arc::new(TransferState {
             client: client::TransferClient::new(network, Arc::clone(&traffic)),
             in_flight: Arc::default(),
+            installed: Arc::new(installed::Installed::of_system()),
             suspects,
             server,
             traffic,
@@ -153,7 +160,46 @@ impl Transfers {
         roots: BTreeSet<ValueName>,
         sources: &Sources,
     ) -> Result<(), FetchError> {
-        self.0.fetch_trees(roots, sources).await
+        self.0.fetch_trees(roots, tree::Places::new(), sources).await
+    }
+
+    /// Fetches objects and trees at the same time.
+    pub(crate) async fn fetch_both(
+        &self,
+        files: BTreeSet<ValueName>,
+        trees: BTreeSet<ValueName>,
+        sources: &Sources,
+    ) -> Result<(), FetchError> {
+        tokio::try_join!(self.fetch(files, sources), self.fetch_trees(trees, sources))?;
+        Ok(())
+    }
+
+    /// Gets the values that a thunk reads into the store. Copies those that are [installed] on this machine at the
+    /// same paths, and fetches the others.
+    pub(crate) async fn fetch_inputs(
+        &self,
+        thunk: &Thunk,
+        sources: &Sources,
+    ) -> Result<(), FetchError> {
+        let state = &*self.0;
+        let (files, trees) = values(thunk);
+        let places = thunk.spec().inputs.iter().filter_map(|(path, input)| {
+            let Source::Value(name) = input.source else { return None };
+            let path = PathBuf::from(path.as_str());
+            state.installed.may_have(&path).then_some((name, path))
+        });
+        let (of_trees, mut of_files): (tree::Places, tree::Places) =
+            places.partition(|(name, _)| trees.contains(name));
+        in_place(|| of_files.retain(|name, _| !state.store.contains(name.digest())));
+        if !of_files.is_empty() {
+            let (store, installed) = (state.store.clone(), Arc::clone(&state.installed));
+            let copy = move || {
+                of_files.iter().for_each(|(name, path)| installed.copy(&store, path, *name))
+            };
+            blocking(copy).await?;
+        }
+        tokio::try_join!(state.fetch(files, sources), state.fetch_trees(trees, of_trees, sources))?;
+        Ok(())
     }
 
     /// Returns the peers that are not asked, or asked last, with the reasons.

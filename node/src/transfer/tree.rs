@@ -1,7 +1,9 @@
 //! Fetching trees with everything that they reach, level by level. Only missing objects are
 //! fetched.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
@@ -9,17 +11,23 @@ use mesh_protocol::tree::TreeEntry;
 
 use super::{FetchError, Sources, TransferState, blocking};
 
+/// Paths at which this machine may have the content of objects.
+pub(super) type Places = BTreeMap<ValueName, PathBuf>;
+
 /// Objects that the trees of one level name.
 #[derive(Default)]
 struct TreeChildren {
     directories: BTreeSet<ValueName>,
     files: BTreeSet<ValueName>,
+    /// Places of the directories.
+    places: Places,
 }
 
 impl TransferState {
     pub(super) async fn fetch_trees(
         &self,
         roots: BTreeSet<ValueName>,
+        mut places: Places,
         sources: &Sources,
     ) -> Result<(), FetchError> {
         let mut level = self.incomplete(roots).await?;
@@ -38,10 +46,11 @@ impl TransferState {
                 return Err(FetchError::TooMuch(*tree, "too large for a tree"));
             }
             self.fetch(wanted, sources).await?;
-            let TreeChildren { directories, files } = self.children(level).await?;
-            level = self.incomplete(directories).await?;
+            let children = self.children(level, places).await?;
+            places = children.places;
+            level = self.incomplete(children.directories).await?;
             level.retain(|tree| seen.insert(*tree));
-            wanted = &files | &level;
+            wanted = &children.files | &level;
         }
         match level.first() {
             Some(tree) => Err(FetchError::TooMuch(*tree, "nested too deeply for a tree")),
@@ -61,20 +70,33 @@ impl TransferState {
             .await
     }
 
-    async fn children(&self, level: BTreeSet<ValueName>) -> Result<TreeChildren, FetchError> {
+    /// Reads the trees of a level, and copies those of their files that are installed here.
+    async fn children(
+        &self,
+        level: BTreeSet<ValueName>,
+        places: Places,
+    ) -> Result<TreeChildren, FetchError> {
         if level.is_empty() {
             return Ok(TreeChildren::default());
         }
-        let store = self.store.clone();
+        let (store, installed) = (self.store.clone(), Arc::clone(&self.installed));
         let read = move || {
             let mut children = TreeChildren::default();
             for tree in level {
-                for (_, entry) in store.read_tree(tree)?.entries() {
+                for (own, entry) in store.read_tree(tree)?.entries() {
+                    let place = places.get(&tree).map(|directory| directory.join(own));
+                    let place = place.filter(|path| installed.may_have(path));
                     match entry {
-                        TreeEntry::File { name, .. } => children.files.insert(*name),
-                        TreeEntry::Directory(name) => children.directories.insert(*name),
-                        TreeEntry::Symlink(_) => continue,
-                    };
+                        TreeEntry::File { name, .. } => {
+                            place.iter().for_each(|path| installed.copy(&store, path, *name));
+                            children.files.insert(*name);
+                        }
+                        TreeEntry::Directory(name) => {
+                            children.places.extend(place.map(|path| (*name, path)));
+                            children.directories.insert(*name);
+                        }
+                        TreeEntry::Symlink(_) => {}
+                    }
                 }
             }
             Ok(children)

@@ -4,6 +4,7 @@
 //! continued lines, and reads every directive, whatever `#if` surrounds it. Trigraphs are not
 //! supported: `??=include` is missed, and the compiler then fails in its sandbox.
 
+pub(crate) mod conditions;
 pub(crate) mod fortran;
 pub(crate) mod has_include_macros;
 pub(crate) mod macros;
@@ -13,6 +14,8 @@ pub(crate) mod rust;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashSet};
+
+use conditions::{Branches, Clause, Fact, Facts};
 
 /// Operand of an include.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -40,6 +43,15 @@ pub(crate) enum Directive {
     Has,
 }
 
+/// One use of a [`Directive`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Include {
+    pub(crate) directive: Directive,
+    pub(crate) operand: Operand,
+    /// The preprocessor reaches it only if all of these are true.
+    pub(crate) condition: Vec<Clause>,
+}
+
 /// A file that an assembler directive reads.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum AsmFile {
@@ -54,7 +66,8 @@ pub(crate) enum AsmFile {
 /// Directives of one file that concern other files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Directives {
-    pub(crate) includes: Vec<(Directive, Operand)>,
+    pub(crate) includes: Vec<Include>,
+    pub(crate) facts: Facts,
     /// Files whose existence a definition tests. The search begins in the file that uses the macro.
     pub(crate) tested_files: Vec<Operand>,
     /// Macros that test the existence of their argument (see [`has_include_macros`]).
@@ -102,13 +115,21 @@ pub(crate) fn directives(bytes: &[u8], syntax: SourceSyntax) -> Directives {
         at: 0,
         syntax,
         found: Directives::default(),
+        branches: Branches::default(),
+        facts: Vec::new(),
+        has_split_directive: false,
         is_raw_unclosed: false,
         unclosed: [0; 2],
     };
     lexer.run();
-    lexer.found.has_typographic_quotes =
-        ["‘", "’"].iter().any(|it| memchr::memmem::find(bytes, it.as_bytes()).is_some());
-    lexer.found
+    let has = |text: &str| memchr::memmem::find(bytes, text.as_bytes()).is_some();
+    let mut found = lexer.found;
+    found.has_typographic_quotes = has("‘") || has("’");
+    found.facts = Facts::new(lexer.facts);
+    if lexer.has_split_directive || !lexer.branches.are_balanced() || has("??=") {
+        found.includes.iter_mut().for_each(|include| include.condition.clear());
+    }
+    found
 }
 
 /// Joins the adjacent string literals of a preprocessed text, as the compiler does.
@@ -168,6 +189,10 @@ struct Lexer<'a> {
     at: usize,
     syntax: SourceSyntax,
     found: Directives,
+    branches: Branches,
+    facts: Vec<Fact>,
+    /// True if the name of a directive continues on the next line.
+    has_split_directive: bool,
     /// True if a raw string has no end. Either this language has no raw strings, or the compiler
     /// stops here, so the end of further ones need not be searched.
     is_raw_unclosed: bool,
@@ -175,7 +200,7 @@ struct Lexer<'a> {
     unclosed: [usize; 2],
 }
 
-impl Lexer<'_> {
+impl<'a> Lexer<'a> {
     fn run(&mut self) {
         if self.bytes.starts_with(b"\xef\xbb\xbf") {
             self.at = 3;
@@ -225,11 +250,9 @@ impl Lexer<'_> {
         // do not do that.
         match self.bytes.get(self.at + 1) {
             Some(b'*') => {
-                self.at += 2;
-                while self.at < self.bytes.len() && !self.bytes[self.at..].starts_with(b"*/") {
-                    self.at += 1;
-                }
-                self.at = (self.at + 2).min(self.bytes.len());
+                let text = &self.bytes[self.at + 2..];
+                let end = memchr::memchr_iter(b'/', text).find(|at| text[..*at].ends_with(b"*"));
+                self.at += 2 + end.map_or(text.len(), |at| at + 1);
                 true
             }
             Some(b'/') if self.syntax != SourceSyntax::Assembler => {
@@ -272,17 +295,21 @@ impl Lexer<'_> {
         }
     }
 
-    fn word(&mut self) -> &[u8] {
-        let start = self.at;
-        while self.bytes.get(self.at).copied().is_some_and(is_word_byte) {
-            self.at += 1;
-        }
-        &self.bytes[start..self.at]
+    fn word(&mut self) -> &'a [u8] {
+        let rest = &self.bytes[self.at..];
+        let length = rest.iter().take_while(|byte| is_word_byte(**byte)).count();
+        self.at += length;
+        &rest[..length]
     }
 
     fn identifier(&mut self) {
-        let start = self.at;
         let word = self.word();
+        // Most words have no meaning here.
+        if !matches!(word, [b'_', ..] | [.., b'_' | b'R'] | b"source_location")
+            && !is_part_of_once(word)
+        {
+            return;
+        }
         let is_pragma = word == b"_Pragma";
         let (is_raw, clock) = match word {
             b"__DATE__" => (false, Some("__DATE__")),
@@ -307,10 +334,6 @@ impl Lexer<'_> {
         }
         if is_pragma {
             self.pragma_operator();
-        }
-        // Always advance, even if this byte belongs to no word.
-        if self.at == start {
-            self.at += 1;
         }
     }
 
@@ -442,9 +465,12 @@ impl Lexer<'_> {
     /// Reads a directive after its `#`. The main loop continues with the rest of the line.
     fn directive(&mut self) {
         self.blanks();
-        let start = self.at;
-        self.word();
-        let kind = match &self.bytes[start..self.at] {
+        let name = self.word();
+        self.has_split_directive |= self.continuation() > 0;
+        if matches!(name, b"elif" | b"elifdef" | b"elifndef" | b"else" | b"endif") {
+            self.branches.close();
+        }
+        let directive = match name {
             b"include" => Directive::Include,
             b"import" => {
                 self.found.once_elsewhere = true;
@@ -452,7 +478,18 @@ impl Lexer<'_> {
             }
             b"include_next" => Directive::IncludeNext,
             b"embed" => Directive::Embed,
-            b"if" | b"elif" => return self.conditional(None),
+            b"if" | b"elif" => {
+                let clauses = self.clauses_of_expression();
+                self.branches.open(clauses);
+                return self.conditional(None);
+            }
+            b"ifdef" => {
+                let clauses = self.clauses_of_name();
+                return self.branches.open(clauses);
+            }
+            b"ifndef" | b"elifdef" | b"elifndef" | b"else" => {
+                return self.branches.open(Vec::new());
+            }
             b"define" => return self.definition(),
             b"pragma" => return self.pragma(),
             // Free text follows, in which an apostrophe does not begin a character constant.
@@ -468,8 +505,14 @@ impl Lexer<'_> {
             }
             _ => return,
         };
-        let operand = self.operand();
-        self.found.includes.push((kind, operand));
+        let (operand, condition) = (self.operand(), self.branches.condition());
+        self.found.includes.push(Include { directive, operand, condition });
+    }
+
+    /// Records a test for a file. It has no condition, because a compiler would not fail if the file were missed.
+    fn has(&mut self, operand: Operand) {
+        let condition = Vec::new();
+        self.found.includes.push(Include { directive: Directive::Has, operand, condition });
     }
 
     /// Reads the file of a `#line`, after the number.
@@ -575,19 +618,21 @@ impl Lexer<'_> {
 
     fn definition(&mut self) {
         self.blanks();
-        let name = String::from_utf8_lossy(self.word()).into_owned();
+        let name = self.word();
+        let fact = self.fact_of_definition(name);
+        self.facts.extend(fact);
         let start = self.at;
         if self.bytes.get(self.at) == Some(&b'(') {
             while !matches!(self.bytes.get(self.at), None | Some(b')' | b'\n')) {
                 self.at += 1;
             }
         }
-        let parameters = String::from_utf8_lossy(&self.bytes[start..self.at]).into_owned();
+        let parameters = &self.bytes[start..self.at];
         self.conditional(Some(&Defined { name, parameters, words: OnceCell::new() }));
     }
 
     /// Scans the rest of an `#if` or a definition for `__has_include` and the macros of the clock.
-    fn conditional(&mut self, defined: Option<&Defined>) {
+    fn conditional(&mut self, defined: Option<&Defined<'_>>) {
         while let Some(&byte) = self.bytes.get(self.at) {
             match byte {
                 b'\n' => return,
@@ -600,7 +645,7 @@ impl Lexer<'_> {
         }
     }
 
-    fn has_operator(&mut self, defined: Option<&Defined>) {
+    fn has_operator(&mut self, defined: Option<&Defined<'_>>) {
         let start = self.at;
         self.word();
         let is_has = matches!(
@@ -614,33 +659,29 @@ impl Lexer<'_> {
         self.blanks();
         if self.bytes.get(self.at) != Some(&b'(') {
             // The macro is an alias of the operator.
-            self.found
-                .has_include_macros
-                .extend(defined.map(|defined| defined.name.as_str().into()));
+            self.found.has_include_macros.extend(defined.map(Defined::name));
             return;
         }
         self.at += 1;
         let operand = self.operand();
         match defined {
             Some(defined) => self.record_tested_file(defined, operand),
-            None => self.found.includes.push((Directive::Has, operand)),
+            None => self.has(operand),
         }
     }
 
     /// Records a file whose existence a definition tests. In a definition, the words of a name in
     /// `<…>` may be macros or parameters.
-    fn record_tested_file(&mut self, defined: &Defined, operand: Operand) {
+    fn record_tested_file(&mut self, defined: &Defined<'_>, operand: Operand) {
         let stands_for_itself = |word: &str| {
             let is_macro = word.contains(|c: char| c.is_ascii_uppercase());
             !is_macro && !defined.has_parameter(word)
         };
         let words = |name: &str| name.split(|c: char| !is_word_char(c)).all(stands_for_itself);
         match &operand {
-            Operand::Macro(_) => self.found.has_include_macros.push(defined.name.as_str().into()),
-            Operand::Angle(name) if !words(name) => {
-                return self.found.includes.push((Directive::Has, Operand::Opaque));
-            }
-            Operand::Opaque => return self.found.includes.push((Directive::Has, operand)),
+            Operand::Macro(_) => self.found.has_include_macros.push(defined.name()),
+            Operand::Angle(name) if !words(name) => return self.has(Operand::Opaque),
+            Operand::Opaque => return self.has(operand),
             Operand::Angle(_) | Operand::Quote(_) => {}
         }
         self.found.tested_files.push(operand);
@@ -648,17 +689,24 @@ impl Lexer<'_> {
 }
 
 /// Macro whose definition is being read.
-struct Defined {
-    name: String,
+struct Defined<'a> {
+    name: &'a [u8],
     /// Text of the parameters with the opening parenthesis, or empty if there are none.
-    parameters: String,
+    parameters: &'a [u8],
     /// The same as a set of words, created at first use.
     words: OnceCell<HashSet<Box<str>>>,
 }
 
-impl Defined {
+impl Defined<'_> {
+    fn name(&self) -> Box<str> {
+        String::from_utf8_lossy(self.name).into()
+    }
+
     fn has_parameter(&self, word: &str) -> bool {
-        let split = || self.parameters.split(|c: char| !is_word_char(c)).map(Into::into).collect();
+        let split = || {
+            let parameters = String::from_utf8_lossy(self.parameters);
+            parameters.split(|c: char| !is_word_char(c)).map(Into::into).collect()
+        };
         !word.is_empty() && self.words.get_or_init(split).contains(word)
     }
 }
@@ -669,7 +717,17 @@ pub(crate) fn is_word_char(c: char) -> bool {
 }
 
 fn is_word_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'$') || byte >= 0x80
+    // A table needs no branches.
+    static TABLE: [bool; 256] = {
+        let (mut table, mut at) = ([false; 256], 0);
+        while at < table.len() {
+            table[at] =
+                matches!(at as u8, b'0'..=b'9' | b'A'..=b'Z' | b'a'..=b'z' | b'_' | b'$' | 0x80..);
+            at += 1;
+        }
+        table
+    };
+    TABLE[usize::from(byte)]
 }
 
 #[cfg(test)]

@@ -12,7 +12,8 @@ fn angle(name: &str) -> (Directive, Operand) {
 }
 
 fn includes(source: &str) -> Vec<(Directive, Operand)> {
-    directives(source.as_bytes(), SourceSyntax::C).includes
+    let found = directives(source.as_bytes(), SourceSyntax::C).includes;
+    found.into_iter().map(|include| (include.directive, include.operand)).collect()
 }
 
 fn assembler(source: &str, syntax: SourceSyntax) -> Vec<AsmFile> {
@@ -99,7 +100,7 @@ fn definitions_with_has_include_are_recorded() {
     let found = |source: &str| {
         let found = directives(source.as_bytes(), SourceSyntax::C);
         let names: Vec<String> = found.has_include_macros.iter().map(ToString::to_string).collect();
-        (found.tested_files, names, found.includes)
+        (found.tested_files, names, includes(source))
     };
     let angle = Operand::Angle("a.h".into());
     assert_eq!(found("#define HAVE __has_include(<a.h>)"), (vec![angle], vec![], vec![]));

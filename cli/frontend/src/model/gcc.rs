@@ -9,6 +9,7 @@ mod linking;
 mod named_files;
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES};
@@ -29,7 +30,7 @@ use crate::lex::macros;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::{PathDependence, PlannedThunk, Preprocessing};
 use crate::reason::{LocalReason, PlanResult};
-use crate::scan::search::{SearchLanguage, default_directories};
+use crate::scan::search::{self, Defaults, SearchLanguage};
 use crate::scan::{self, Query, Scan, SearchPath};
 use crate::toolchain::closure;
 use crate::toolchain::native::{self, SpelledOut};
@@ -364,7 +365,7 @@ fn headers(
         given.push_str(&macros::directive_of_option(definition));
     }
     given.extend(context.call.input.as_deref());
-    let mut searches: Vec<(SearchLanguage, SearchPath)> = Vec::new();
+    let mut searches = BTreeMap::new();
     for source in &call.sources {
         let (language, syntax, preprocessed) = match source.language {
             Language::C => (SearchLanguage::C, SourceSyntax::C, true),
@@ -378,22 +379,27 @@ fn headers(
             Language::Assembler => (SearchLanguage::Assembler, SourceSyntax::Assembler, false),
             Language::Fortran | Language::FortranWithCpp => continue,
         };
-        if !searches.iter().any(|(known, _)| *known == language) {
-            let search = if preprocessed {
-                search_path(context, compiler, call, language)?
-            } else {
-                SearchPath { assembler: directories(context, &call.bracket), ..Default::default() }
-            };
-            searches.push((language, search));
-        }
-        let Some((_, search)) = searches.iter().find(|(known, _)| *known == language) else {
-            continue;
+        let key = (language, preprocessed);
+        let (search, predefined) = match searches.entry(key) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) if preprocessed => {
+                let Defaults { directories, macros } =
+                    search::defaults(&context.prober(), compiler, language, &call.search_flags)?;
+                place.insert((search_path(context, call, language, &directories), macros))
+            }
+            Entry::Vacant(place) => {
+                let assembler = directories(context, &call.bracket);
+                place.insert((SearchPath { assembler, ..Default::default() }, None))
+            }
         };
         if let Some(header) = call.precompiled.as_ref().filter(|_| preprocessed) {
             context.input(header)?;
             context.depend_on_path(PathDependence::Yes("a precompiled header".to_owned()));
         }
         let mut scan = Scan::new(context, search, &given);
+        if let Some(macros) = predefined.as_ref().filter(|_| !may_hide_macros(call, words)) {
+            scan = scan.with_predefined(macros);
+        }
         if kind == CompilerKind::Clang {
             scan = scan.by_inode();
             if call.precompiled.is_some() && preprocessed {
@@ -419,6 +425,14 @@ fn headers(
         })?;
     }
     Ok(())
+}
+
+/// Returns true if macros may come from elsewhere than the scan assumes, or directives may have another syntax.
+fn may_hide_macros(call: &Invocation, words: &[String]) -> bool {
+    const OPTIONS: &[&str] = &["-B", "-Xclang", "-fms", "-traditional"];
+    call.precompiled.is_some()
+        || !call.specs.is_empty()
+        || words.iter().any(|word| OPTIONS.iter().any(|option| word.starts_with(option)))
 }
 
 /// Removes the time of the build from the environment of a compile that does not use it. Each release
@@ -453,11 +467,10 @@ fn directories(context: &mut Context<'_>, list: &[String]) -> Vec<crate::view::D
 
 fn search_path(
     context: &mut Context<'_>,
-    compiler: &ToolBinary,
     call: &Invocation,
     language: SearchLanguage,
-) -> PlanResult<SearchPath> {
-    let defaults = default_directories(&context.prober(), compiler, language, &call.search_flags)?;
+    defaults: &[String],
+) -> SearchPath {
     let list = |value: Option<&str>| -> Vec<String> {
         let parts = value.into_iter().flat_map(|value| value.split(':'));
         parts.map(|part| if part.is_empty() { "." } else { part }.to_owned()).collect()
@@ -480,7 +493,7 @@ fn search_path(
     user.extend(directories(context, &list(context.variable("CPATH"))));
     let mut system = directories(context, &rooted(&call.system));
     system.extend(directories(context, &list(context.variable(by_language))));
-    let default_ids = directories(context, &defaults);
+    let default_ids = directories(context, defaults);
     for id in &default_ids {
         let path = context.view.path_of(*id);
         if !context.system_directories.contains(&path) {
@@ -491,7 +504,7 @@ fn search_path(
     system.extend(directories(context, &rooted(&call.after)));
     let embed = directories(context, &call.embed);
     let bracket = scan::without_repeats(&context.view, user, system);
-    Ok(SearchPath { quote, bracket, assembler, embed })
+    SearchPath { quote, bracket, assembler, embed }
 }
 
 fn sysroot(flags: &[String]) -> String {
@@ -674,7 +687,7 @@ fn clang_installation(
     call: &Invocation,
 ) -> PlanResult<()> {
     let mut arguments: Vec<&str> = call.search_flags.iter().map(String::as_str).collect();
-    arguments.extend(["-E", "-v", "-x", "c++", "/dev/null"]);
+    arguments.extend(["-E", "-v", "-dM", "-x", "c++", "/dev/null"]);
     let output = context.prober().ask(compiler, &arguments)?;
     let selected =
         output.stderr.lines().find_map(|l| l.strip_prefix("Selected GCC installation: "));

@@ -1,8 +1,8 @@
 //! Include scanner: finds every file that a translation unit may read.
 //!
-//! It follows each `#include` of each reached file along the compiler's search path, whatever `#if`
-//! surrounds it. So it finds at least the files that the preprocessor will read, with two
-//! exceptions:
+//! It follows each `#include` of each reached file along the compiler's search path, unless no
+//! reached definition can make [its condition](crate::lex::conditions) true. So it finds at least
+//! the files that the preprocessor will read, with two exceptions:
 //!
 //! - An include whose name is computed by macros. All definitions found are candidates. If they do
 //!   not resolve the name, the compiler's own `-M` lists the files.
@@ -12,6 +12,7 @@
 //! calls (see [`has_include_macros`]), are therefore looked up from every directory with a reached
 //! file.
 
+mod definitions;
 pub(crate) mod search;
 
 use std::rc::Rc;
@@ -25,11 +26,12 @@ use mesh_protocol::thunk::Source;
 use crate::context::{Context, HeaderDiscovery};
 use crate::lex::has_include_macros::{self, Uses};
 use crate::lex::macros::{self, MacroValue, Macros};
-use crate::lex::{self, AsmFile, Directive, Directives, Operand, SourceSyntax};
+use crate::lex::{self, AsmFile, Directive, Directives, Include, Operand, SourceSyntax};
 use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult, check_process_file};
 use crate::view::identity::FileStamp;
 use crate::view::{DirId, ResolvedPath, View};
+use definitions::Definitions;
 
 /// Parts of the paths of headers that belong to a compiler.
 const COMPILERS_OWN: &[&str] = &["/include/c++/", "/lib/gcc/", "/lib/clang/"];
@@ -53,6 +55,16 @@ pub(crate) struct SearchPath {
     pub(crate) embed: Vec<DirId>,
 }
 
+/// Include whose condition has not been found possible yet.
+struct Postponed {
+    /// Directory through which its text was reached.
+    at: DirId,
+    text: Arc<Directives>,
+    /// Position among the includes of the text.
+    index: usize,
+    is_first_possible: bool,
+}
+
 /// Question to the compiler about the source.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Query {
@@ -74,6 +86,8 @@ pub(crate) struct Scan<'s, 'a> {
     reached: HashSet<(DirId, Rc<str>)>,
     /// Includes that were looked up already, by directive and, for `"…"`, by directory.
     looked_up: HashMap<(Option<DirId>, Directive), HashSet<Box<str>>>,
+    definitions: Definitions,
+    postponed: Vec<Postponed>,
     computed: Vec<(DirId, Directive, Operand)>,
     /// File with an assembler directive whose file name comes from a macro.
     computed_assembler: Option<String>,
@@ -146,6 +160,8 @@ impl<'s, 'a> Scan<'s, 'a> {
             waiting: Vec::new(),
             reached: HashSet::with_capacity(USUAL_FILES),
             looked_up: HashMap::default(),
+            definitions: Definitions::default(),
+            postponed: Vec::new(),
             computed: Vec::new(),
             computed_assembler: None,
             tested_files: HashSet::default(),
@@ -165,6 +181,14 @@ impl<'s, 'a> Scan<'s, 'a> {
     /// Selects a compiler that uses precompiled headers: `a.h.gch` instead of `a.h`.
     pub(crate) fn with_precompiled(mut self) -> Self {
         self.is_precompiled_used = true;
+        self
+    }
+
+    /// Skips includes whose conditions need other macros than these, those of the command line, and those of the reached
+    /// files.
+    pub(crate) fn with_predefined(mut self, macros: &Arc<Directives>) -> Self {
+        self.definitions.add(macros);
+        self.definitions.are_complete = true;
         self
     }
 
@@ -207,7 +231,7 @@ impl<'s, 'a> Scan<'s, 'a> {
         mut self,
         ask_compiler: impl Fn(&Context<'a>, Query) -> PlanResult<String>,
     ) -> PlanResult<()> {
-        let given = lex::directives(self.given.as_bytes(), SourceSyntax::C);
+        let given = Arc::new(lex::directives(self.given.as_bytes(), SourceSyntax::C));
         let cwd = self.context.cwd;
         let mut is_asked = self.is_compiler_asked;
         self.apply_directives(cwd, GIVEN, &given)?;
@@ -216,7 +240,10 @@ impl<'s, 'a> Scan<'s, 'a> {
                 self.follow(directory, &real, &file, syntax)?;
                 self.files.push((real, file));
             }
-            self.add_tested_files()?;
+            self.follow_postponed()?;
+            if self.waiting.is_empty() {
+                self.add_tested_files()?;
+            }
             if !self.waiting.is_empty() {
                 continue;
             }
@@ -307,7 +334,7 @@ impl<'s, 'a> Scan<'s, 'a> {
         &mut self,
         at: DirId,
         real: &str,
-        directives: &Directives,
+        directives: &Arc<Directives>,
     ) -> PlanResult<()> {
         if directives.timestamp {
             return Err(LocalReason::Timestamp(real.to_owned()).into());
@@ -327,12 +354,13 @@ impl<'s, 'a> Scan<'s, 'a> {
         };
         self.tested_files.extend(directives.tested_files.iter().cloned());
         self.has_include_macros.extend(directives.has_include_macros.iter().cloned());
-        for (directive, operand) in &directives.includes {
-            match operand {
-                Operand::Macro(_) | Operand::Opaque => {
-                    self.computed.push((at, *directive, operand.clone()));
-                }
-                operand => self.include(at, *directive, operand)?,
+        self.definitions.add(directives);
+        for (index, include) in directives.includes.iter().enumerate() {
+            if include.condition.is_empty() {
+                self.follow_include(at, include)?;
+            } else {
+                let (text, is_first_possible) = (Arc::clone(directives), self.is_first_possible);
+                self.postponed.push(Postponed { at, text, index, is_first_possible });
             }
         }
         for file in &directives.assembler {
@@ -344,6 +372,30 @@ impl<'s, 'a> Scan<'s, 'a> {
             let found = view.resolve(self.context.cwd, name).filter(|found| !found.is_directory);
             if let Some(found) = found {
                 view.add(&found, true)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn follow_include(&mut self, at: DirId, include: &Include) -> PlanResult<()> {
+        match &include.operand {
+            Operand::Macro(_) | Operand::Opaque => {
+                self.computed.push((at, include.directive, include.operand.clone()));
+                Ok(())
+            }
+            operand => self.include(at, include.directive, operand),
+        }
+    }
+
+    /// Follows the includes whose conditions have become possible.
+    fn follow_postponed(&mut self) -> PlanResult<()> {
+        for postponed in std::mem::take(&mut self.postponed) {
+            let include = &postponed.text.includes[postponed.index];
+            if self.definitions.allow(&include.condition) {
+                self.is_first_possible = postponed.is_first_possible;
+                self.follow_include(postponed.at, include)?;
+            } else {
+                self.postponed.push(postponed);
             }
         }
         Ok(())
@@ -507,6 +559,8 @@ impl<'s, 'a> Scan<'s, 'a> {
             return Err(LocalReason::PrecompiledHeader(resolved.real.to_string()).into());
         }
         let file = self.context.view.add(resolved, false)?;
+        // Its sources may have changed, or be gone.
+        self.definitions.are_complete = false;
         for name in self.context.file_names(&resolved.real, &file)?.iter() {
             let view = &mut self.context.view;
             let found = view.resolve(self.context.cwd, name).filter(|found| !found.is_directory);
@@ -550,9 +604,9 @@ impl<'s, 'a> Scan<'s, 'a> {
         let tables = self.tables()?;
         let all: Vec<&Macros> = tables.iter().map(Arc::as_ref).collect();
         let mut settled = true;
-        let mut undefined = Vec::new();
-        for (at, directive, operand) in std::mem::take(&mut self.computed) {
-            let value = match &operand {
+        let computed = std::mem::take(&mut self.computed);
+        for &(at, directive, ref operand) in &computed {
+            let value = match operand {
                 Operand::Macro(name) => macros::macro_value(&all, name),
                 _ => MacroValue::Unclear,
             };
@@ -562,16 +616,16 @@ impl<'s, 'a> Scan<'s, 'a> {
                         self.include(at, directive, &header)?;
                     }
                 }
-                MacroValue::Undefined => undefined.push((at, directive, operand)),
+                MacroValue::Undefined => {}
                 MacroValue::Unclear if matches!(directive, Directive::Has | Directive::Embed) => {
                     return Err(self.computed_at(at));
                 }
                 MacroValue::Unclear => settled = false,
             }
         }
-        // A header that was just found may define these macros.
+        // A header that was just found may have further definitions of these macros.
         if !self.waiting.is_empty() {
-            self.computed = undefined;
+            self.computed = computed;
         }
         Ok(settled)
     }

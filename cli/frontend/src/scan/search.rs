@@ -1,9 +1,11 @@
-//! Default search paths of compilers.
+//! Default search paths and predefined macros of compilers.
 
 use std::path::Path;
+use std::sync::Arc;
 
+use crate::lex::{self, Directives, SourceSyntax};
 use crate::reason::{LocalReason, PlanResult};
-use crate::toolchain::probe::{Prober, ToolBinary};
+use crate::toolchain::probe::{Prober, QueryOutput, ToolBinary};
 
 /// Language with its own search path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -24,28 +26,42 @@ impl SearchLanguage {
     }
 }
 
-/// Returns the default directories of the search path, in order and as the compiler writes them.
-/// Runs `-E -v` once per compiler, language and relevant flags.
-pub(crate) fn default_directories(
+/// What a compiler uses without being told.
+pub(crate) struct Defaults {
+    /// Directories of the search path, in order and as the compiler writes them.
+    pub(crate) directories: Vec<String>,
+    /// Predefined macros, if the compiler lists them.
+    pub(crate) macros: Option<Arc<Directives>>,
+}
+
+/// Returns the defaults of a compiler. Runs `-E -v -dM` once per compiler, language and relevant flags.
+pub(crate) fn defaults(
     prober: &Prober<'_>,
     compiler: &ToolBinary,
     language: SearchLanguage,
     flags: &[String],
-) -> PlanResult<Vec<String>> {
+) -> PlanResult<Defaults> {
     let mut arguments: Vec<&str> = flags.iter().map(String::as_str).collect();
-    arguments.extend(["-E", "-v", "-x", language.option(), "/dev/null"]);
+    arguments.extend(["-E", "-v", "-dM", "-x", language.option(), "/dev/null"]);
     let unclear = || {
         let words = format!("{} does not print its include path", compiler.program.display());
         LocalReason::Toolchain(words)
     };
     let output = prober.ask(compiler, &arguments)?;
     let found = directories_in(&output.stderr).ok_or_else(unclear)?;
+    let macros = macros_in(&output);
     if !found.passed_over.iter().any(|directory| Path::new(directory).is_dir()) {
-        return Ok(found.listed);
+        return Ok(Defaults { directories: found.listed, macros });
     }
     // One of them exists now, and only the compiler knows its position in the list.
     let output = prober.run(&compiler.program, &arguments, Path::new("/"))?;
-    Ok(directories_in(&output.stderr).ok_or_else(unclear)?.listed)
+    Ok(Defaults { directories: directories_in(&output.stderr).ok_or_else(unclear)?.listed, macros })
+}
+
+fn macros_in(output: &QueryOutput) -> Option<Arc<Directives>> {
+    let read = || Arc::new(lex::directives(output.stdout.as_bytes(), SourceSyntax::C));
+    let is_list = output.success && output.stdout.starts_with("#define ");
+    is_list.then(|| Arc::clone(output.directives.get_or_init(read)))
 }
 
 struct Directories {

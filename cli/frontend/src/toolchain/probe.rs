@@ -7,8 +7,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use crate::lex::Directives;
 use crate::reason::{LocalReason, PlanResult};
 use crate::view::identity::FileStamp;
 
@@ -35,6 +36,8 @@ pub(crate) struct QueryOutput {
     pub(crate) success: bool,
     pub(crate) stdout: String,
     pub(crate) stderr: String,
+    /// Directives in `stdout`, once a plan has needed them.
+    pub(crate) directives: OnceLock<Arc<Directives>>,
 }
 
 /// Variables that change the output of a query.
@@ -136,6 +139,7 @@ impl Prober<'_> {
             success: output.status.success(),
             stdout: text(output.stdout),
             stderr: text(output.stderr),
+            directives: OnceLock::new(),
         })
     }
 

@@ -1,12 +1,21 @@
 //! The state and the resource limits of a process.
 
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
 use super::ancestors::status_of;
 use crate::slots::Pid;
 
 /// Returns the largest resident memory that this process has had (proc_pid_status(5)).
 pub fn memory_peak_bytes() -> u64 {
-    let peak = super::ancestors::status_of("self", "VmHWM");
+    let peak = status_of("self", "VmHWM");
     peak.and_then(|peak| peak.strip_suffix(" kB")?.parse::<u64>().ok()).unwrap_or(0) * 1024
+}
+
+/// Returns the CPU time of this process, without that of its children.
+pub fn own_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
 /// Limits that stop a compiler: those of `ulimit -t`, `-f`, `-d` and `-v`.
