@@ -3,10 +3,10 @@
 //! Goals: if a build needs very many results at once, all are looked up in order, a bounded number
 //! at a time; when a build ends, its waiting look-ups are dropped; a thunk whose result the mesh knows does not run.
 //! A ready thunk therefore waits for its look-up, for at most [`limits::RECALL_WAIT`], and for at most
-//! [`limits::RECALL_FETCH_WAIT`] more while the outputs are fetched. After a look-up that found
-//! nothing or was late, those of that build do not wait until one succeeds again.
+//! [`limits::RECALL_FETCH_WAIT`] more while the outputs are fetched. After a look-up that was
+//! late, or [`MISSES_MAX`] that found nothing, those of that build do not wait until one succeeds again.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -19,6 +19,9 @@ use super::client::{ClientId, LeasingEvent};
 use super::event_loop::LeasingLoop;
 use super::sign;
 use super::worker::TaskResult;
+
+/// Number of thunks in a row that may wait in vain. A build that the mesh mostly knows has some new steps too.
+const MISSES_MAX: u32 = 8;
 
 /// Look-ups of builds for results of other members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -44,8 +47,8 @@ pub(super) struct ResultLookups {
     running: usize,
     waiting: VecDeque<(ClientId, ThunkName)>,
     held: BTreeMap<(ClientId, ThunkName), Lookup>,
-    /// Builds whose thunks do not wait.
-    unlucky: BTreeSet<ClientId>,
+    /// For each build, the thunks that have waited in vain since its last successful look-up.
+    misses: BTreeMap<ClientId, u32>,
     dropped: u64,
 }
 
@@ -79,7 +82,7 @@ impl ResultLookups {
     pub(super) fn leave(&mut self, client: ClientId) {
         self.waiting.retain(|(of, _)| *of != client);
         self.held.retain(|(of, _), _| *of != client);
-        self.unlucky.remove(&client);
+        self.misses.remove(&client);
     }
 
     pub(super) fn counts(&self) -> RecallCounts {
@@ -97,8 +100,8 @@ impl LeasingLoop {
 
     /// Passes a ready thunk on to the lease machine, now or after its look-up.
     pub(super) fn on_ready(&mut self, client: ClientId, name: ThunkName, ready: Input) {
-        let may_wait =
-            |it: &&mut Lookup| it.ready.is_none() && !self.lookups.unlucky.contains(&client);
+        let is_promising = self.lookups.misses.get(&client).is_none_or(|count| *count < MISSES_MAX);
+        let may_wait = |it: &&mut Lookup| it.ready.is_none() && is_promising;
         let Some(lookup) = self.lookups.held.get_mut(&(client, name)).filter(may_wait) else {
             return self.lease(ready);
         };
@@ -113,13 +116,19 @@ impl LeasingLoop {
         });
     }
 
-    /// Ends the wait of a thunk, which runs unless its driver has stopped it.
-    pub(super) fn release(&mut self, client: ClientId, name: ThunkName) {
+    /// Ends the wait of a thunk whose look-up is late.
+    pub(super) fn on_waited(&mut self, client: ClientId, name: ThunkName) {
+        self.release(client, name, MISSES_MAX);
+    }
+
+    /// Ends the wait of a thunk, which runs unless its driver has stopped it. That counts as this number of misses.
+    fn release(&mut self, client: ClientId, name: ThunkName, misses: u32) {
         if let Some(ready @ Input::Ready { run, .. }) =
             self.lookups.held.remove(&(client, name)).and_then(|lookup| lookup.ready)
             && self.requester.runs.name(run).is_some()
         {
-            self.lookups.unlucky.insert(client);
+            let count = self.lookups.misses.entry(client).or_default();
+            *count = count.saturating_add(misses);
             self.lease(ready);
         }
     }
@@ -156,13 +165,13 @@ impl LeasingLoop {
             let by = sign::peer_of(&reduction.executor);
             let outputs = Arc::new(reduction.outputs.clone());
             self.requester.runs.send_event(client, LeasingEvent::Learned(name, outputs, by));
-            self.lookups.unlucky.remove(&client);
+            self.lookups.misses.remove(&client);
             // The driver stops a run that waits.
             if let Some(Lookup { ready: None, .. }) = self.lookups.held.get(&(client, name)) {
-                self.release(client, name);
+                self.release(client, name, 0);
             }
         } else {
-            self.release(client, name);
+            self.release(client, name, 1);
         }
         self.start_next();
     }

@@ -141,7 +141,7 @@ impl LeasingLoop {
                 self.claim(Input::Ended(job, end, objects));
             }
             TaskResult::Own(lease, name, end) => self.on_own_ended(lease, name, *end),
-            TaskResult::Waited(client, name) => self.release(client, name),
+            TaskResult::Waited(client, name) => self.on_waited(client, name),
             TaskResult::Recorded(all) => self.on_recorded(all),
             TaskResult::LookedUp(client, name, known) => self.on_looked_up(client, name, known),
             TaskResult::OutputsFetched(lease, result) => self.on_outputs_fetched(lease, result),

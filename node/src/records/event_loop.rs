@@ -101,6 +101,7 @@ impl RecordsLoop {
             Request::Publish(keys) => {
                 keys.into_iter().for_each(|key| self.publish(publish::Input::Publish(key)));
             }
+            Request::AskedBy(peer) => self.look_up(lookup::Input::AskedBy(peer)),
             Request::Joined(others) => self.publish(publish::Input::Joined(others)),
             Request::LookUp(key, sender) => {
                 let waiting = self.waiting.entry(key).or_default();

@@ -15,8 +15,7 @@
 //!   streams of others ─▶ serve ─▶ stored records, and this node's own store
 //! ```
 //!
-//! A node also answers queries about its own objects and reductions that it has not published. In a
-//! mesh of a few members, that is sufficient.
+//! A node also answers queries about its own objects and reductions that it has not published yet.
 
 mod client;
 mod event_loop;
@@ -119,12 +118,15 @@ struct RecordsState {
     disconnected: Mutex<BTreeSet<PeerId>>,
     client: client::RecordsClient,
     served_streams: ServedStreams,
+    /// Weak, so that the task ends with the last handle.
+    requests: mpsc::WeakSender<Request>,
 }
 
 /// Request to the task.
 enum Request {
     Publish(Vec<RecordKey>),
     LookUp(RecordKey, oneshot::Sender<Vec<Record>>),
+    AskedBy(PeerId),
     Joined(usize),
     Counts(oneshot::Sender<PublishCounters>),
 }
@@ -147,6 +149,7 @@ impl Records {
                 limits::RECORDS_SERVED_PER_PEER,
                 limits::RECORDS_SERVED,
             ),
+            requests: request_sender.downgrade(),
         });
         let event_loop =
             event_loop::RecordsLoop::new(Arc::clone(&shared), parts.neighbours, parts.seed);

@@ -11,7 +11,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::records::{Fact, Record, RecordKey, RecordRequest, RecordResponse};
 use mesh_store::record_store::{Key, PutResult};
 
-use super::RecordsState;
+use super::{RecordsState, Request};
 use crate::frame;
 use crate::net::BoxStream;
 use crate::net::membership::now_s;
@@ -68,7 +68,13 @@ impl RecordsState {
     fn answer(&self, peer: PeerId, bytes: &[u8]) -> io::Result<Vec<u8>> {
         let answer = match RecordRequest::decode(bytes).map_err(io::Error::other)? {
             RecordRequest::Publish(records) => RecordResponse::Kept(self.keep(peer, &records)?),
-            RecordRequest::Ask(keys) => RecordResponse::Found(self.find(&keys)),
+            RecordRequest::Ask(keys) => {
+                if keys.iter().any(|key| matches!(key, RecordKey::Reduction(_))) {
+                    // If the queue is full, look-ups only ask one member less.
+                    let _ = self.requests.upgrade().map(|it| it.try_send(Request::AskedBy(peer)));
+                }
+                RecordResponse::Found(self.find(&keys))
+            }
         };
         answer.encode().map_err(io::Error::other)
     }

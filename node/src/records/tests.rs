@@ -186,6 +186,28 @@ async fn a_result_can_be_fetched_after_its_executor_left() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn results_of_a_recent_build_are_found_before_they_are_published() {
+    let net = MemoryMesh::new();
+    let mut nodes = Vec::new();
+    for number in 1..=10 {
+        nodes.push(Node::start(&net, number).await);
+    }
+    for node in &nodes {
+        node.sees(9).await;
+    }
+    let mut thunks = Vec::new();
+    for number in 0..40 {
+        let label = number.to_string();
+        let thunk = ThunkName::of(format!("thunk {label}").as_bytes());
+        assert!(nodes[0].records.reduction(thunk).await.is_none());
+        thunks.push(nodes[0].result(&label).thunk);
+    }
+    for thunk in thunks {
+        assert!(nodes[1].records.reduction(thunk).await.is_some());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn stored_records_survive_a_restart_and_name_no_disconnected_providers() {
     let net = MemoryMesh::new();
     let a = Node::start(&net, 1).await;

@@ -63,6 +63,9 @@ pub const RECORDS_SENDING: usize = 4;
 /// Deadline of a look-up. Without an answer by then, nothing was found.
 pub const LOOKUP_TIMEOUT: Span = Span::from_s(2);
 
+/// Number of recent requesters that are asked for a reduction, in addition to the members that store its record.
+pub const LOOKUP_REQUESTERS: usize = 3;
+
 /// Time that a key waits for others to share one query.
 pub const LOOKUP_GATHER: Span = Span::from_ms(1);
 

@@ -4,8 +4,11 @@
 //! are, the longer they are gathered; all peers closest to a key are queried at once, and the first
 //! reduction ends the search; every search ends, at the latest at its deadline. Non-goals: judging
 //! answers (the driver passes on only those that it believes), and caching them.
+//!
+//! A reduction is published seconds after its run. Until then, only its worker and its requester know it. The peers that
+//! have last searched for reductions are probably such requesters, and are therefore queried too.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Closest, Target, Unplaced, unplaced};
 use crate::limits;
@@ -26,6 +29,8 @@ pub enum Input<T> {
     Closest(Closest),
     /// The answer to [`Effect::Ask`], empty if the peer knows nothing or cannot be queried.
     Answered(QuestionId, Vec<(RecordKey, T)>),
+    /// This peer has queried this node for reductions.
+    AskedBy(PeerId),
 }
 
 /// Effect for the driver to perform.
@@ -64,6 +69,8 @@ pub struct Lookups<T> {
     asked: Option<Target>,
     questions: BTreeMap<QuestionId, BTreeSet<RecordKey>>,
     next_question: u64,
+    /// Peers of the last [`Input::AskedBy`], the latest first.
+    requesters: VecDeque<PeerId>,
 }
 
 impl<T> Default for Lookups<T> {
@@ -78,6 +85,7 @@ impl<T> Default for Lookups<T> {
             asked: None,
             questions: BTreeMap::new(),
             next_question: 0,
+            requesters: VecDeque::new(),
         }
     }
 }
@@ -99,6 +107,11 @@ impl<T> Lookups<T> {
             Input::Look(key) => self.on_look(now, key, effects),
             Input::Closest(closest) => self.on_closest(now, &closest, effects),
             Input::Answered(question, found) => self.on_answered(question, found, effects),
+            Input::AskedBy(peer) => {
+                self.requesters.retain(|known| *known != peer);
+                self.requesters.push_front(peer);
+                self.requesters.truncate(limits::LOOKUP_REQUESTERS);
+            }
         }
     }
 
@@ -162,7 +175,14 @@ impl<T> Lookups<T> {
             placed.extend(rest.into_iter().map(|(_, key)| (key, Vec::new())));
         }
         self.placed += placed.len() as u64;
+        let is_reachable = |peer: &PeerId| closest.peers.contains(peer);
+        let requesters: Vec<PeerId> =
+            self.requesters.iter().copied().filter(is_reachable).collect();
         for (key, peers) in placed {
+            let mut peers = BTreeSet::from_iter(peers);
+            if matches!(key, RecordKey::Reduction(_)) {
+                peers.extend(&requesters);
+            }
             let Some(search) = self.searches.get_mut(&key) else { continue };
             (search.open, search.first) = (Some(peers.len()), QuestionId(self.next_question));
             if peers.is_empty() {

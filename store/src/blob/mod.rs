@@ -135,13 +135,14 @@ impl Blobs {
         notices: Arc<Notices>,
         session_start: SystemTime,
         growth: Growth,
+        boot_id: String,
     ) -> Self {
         let epoch = RwLock::new(Epoch { number: 0, start: session_start });
         let touched = Touched { epoch, shards: std::array::from_fn(|_| Mutex::default()) };
         let (single_flight, dirty) = (SingleFlight::default(), AtomicBool::new(false));
         Self {
             checksums: Checksums(Table::at(layout.path("checksums"))),
-            stat_cache: StatCache::new(Table::at(layout.path("stat-cache"))),
+            stat_cache: StatCache::new(Table::at(layout.path("stat-cache")), boot_id),
             layout,
             notices,
             touched,

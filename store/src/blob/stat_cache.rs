@@ -46,8 +46,8 @@ pub(super) struct StatCache {
 }
 
 impl StatCache {
-    pub(super) fn new(table: Table) -> Self {
-        Self { table, boot_id: sys::boot_id() }
+    pub(super) fn new(table: Table, boot_id: String) -> Self {
+        Self { table, boot_id }
     }
 
     fn get(&self, metadata: &Metadata) -> Option<Digest> {
@@ -188,6 +188,6 @@ mod tests {
             assert_eq!(store.known_name(file, &metadata).unwrap(), Some(name));
         }
         let table = Table::at(home.path().join("stat-cache"));
-        assert_eq!(StatCache { table, boot_id: "another".to_owned() }.get(&metadata), None);
+        assert_eq!(StatCache::new(table, "another".to_owned()).get(&metadata), None);
     }
 }

@@ -70,8 +70,13 @@ impl Store {
         let boot_id = options.boot_id.unwrap_or_else(sys::boot_id);
         let session = StoreSession::begin(&layout)?;
         let growth = Growth::new(options.quota_bytes);
-        let blobs =
-            Arc::new(Blobs::new(layout.clone(), Arc::clone(&notices), session.start, growth));
+        let blobs = Arc::new(Blobs::new(
+            layout.clone(),
+            Arc::clone(&notices),
+            session.start,
+            growth,
+            boot_id.clone(),
+        ));
         let mark = DurableMark::open(&layout)?;
         recovery::recover(&layout, &blobs, &mark, &notices, &boot_id)?;
         let memo = Arc::new(Memo::open(&layout, Arc::clone(&notices), boot_id.clone())?);
