@@ -29,7 +29,7 @@ pub enum LocalReason {
     #[error("precompiled header {0} may not be valid")]
     PrecompiledHeader(String),
     /// The call makes a precompiled header with clang.
-    #[error("clang stores the times of files in a precompiled header")]
+    #[error("a precompiled header of clang may contain the times of files")]
     TimesInHeader,
     /// The object would contain the date or time.
     #[error("uses {macro_name} without SOURCE_DATE_EPOCH ({file})")]

@@ -60,7 +60,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         console.on_event(&notice);
         let is_shown =
             console.is_live() && matches!(notice, NodeNotice::Job(_, JobEvent::Started { .. }));
-        for text in text(&notice).filter(|_| !is_shown).unwrap_or_default().lines() {
+        for text in text(&notice, args.detached).filter(|_| !is_shown).unwrap_or_default().lines() {
             let line = format!("mesh: {text}");
             console.print_line(&line);
             starter.send(&line);
@@ -153,12 +153,13 @@ fn membership(
 }
 
 /// Returns the message for an event, or `None` if it needs none.
-fn text(notice: &NodeNotice) -> Option<String> {
+fn text(notice: &NodeNotice, is_detached: bool) -> Option<String> {
     let text = match notice {
         NodeNotice::Listening(addresses) => format!("listening on {}", addresses.join(", ")),
         NodeNotice::Join(JoinState::Waiting) => "redeeming the ticket".to_owned(),
         NodeNotice::Join(JoinState::Joined) => {
-            "member of the mesh; Ctrl-C stops the node".to_owned()
+            let stop = if is_detached { "`mesh stop`" } else { "Ctrl-C" };
+            format!("member of the mesh; {stop} stops the node")
         }
         NodeNotice::Join(JoinState::Unreachable(why)) => {
             format!("the node that issued the ticket cannot be reached ({why}); trying again")

@@ -157,7 +157,8 @@ impl fmt::Display for Summary {
             write!(f, "{runs} on {peers} peer{plural}, ")?;
         }
         write!(f, "{} reused, ", self.reused)?;
-        let learned: u64 = self.learned.values().sum();
+        // A step that the mesh knows runs nevertheless if its result turns out to be path-bound.
+        let learned = self.learned.values().sum::<u64>().min(self.reused);
         if learned > 0 {
             write!(f, "{learned} of them known to the mesh, ")?;
         }

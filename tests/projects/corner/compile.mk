@@ -268,6 +268,8 @@ out/nasm/sum.o: sum.asm search/late/table.inc blob.bin
 	$(DIR)
 	nasm -f elf64 -DPIC -Isearch/late/ -Pforced.inc -MD $(@D)/sum.d -o $@ sum.asm
 	nasm -felf64 -g -F dwarf -I search/late -P forced.inc -o $(@D)/debug.o sum.asm
+	cp sum.asm $(@D)/unnamed.asm
+	nasm -f elf64 -Isearch/late/ -Pforced.inc $(@D)/unnamed.asm
 yasm: out/yasm/sum.o
 out/yasm/sum.o: sum.asm search/late/table.inc blob.bin
 	$(DIR)

@@ -83,6 +83,7 @@ out/linkers/done: main.c greet.c greet.h
 	$(DIR)
 	for name in bfd gold lld mold; do if command -v ld.$$name; then \
 	  $(CC) -fuse-ld=$$name -o $(@D)/$$name main.c greet.c -lm || exit 1; fi; done > $@
+	$(CC) -B/usr/bin -o $(@D)/prefixed main.c greet.c -lm
 
 assembler-only: out/assembler-only/start.o
 out/assembler-only/start.o: start.s

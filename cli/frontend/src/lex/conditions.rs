@@ -145,7 +145,9 @@ impl Lexer<'_> {
 
     /// Returns what a definition makes true, if conditions can depend on it. Does not advance.
     pub(super) fn fact_of_definition(&mut self, name: &[u8]) -> Option<Fact> {
-        let is_zero = |it: &mut Self| it.accept(b"0") && it.is_at_line_end();
+        // Depending on the language and the options, the name ends at a `$`.
+        let (whole, name) = (name, name.split(|byte| !is_basic(*byte)).next()?);
+        let is_zero = |it: &mut Self| name == whole && it.accept(b"0") && it.is_at_line_end();
         is_ordinary(name).then(|| Fact::new(name, !self.peek(is_zero)))
     }
 
@@ -221,20 +223,25 @@ impl Lexer<'_> {
 fn is_ordinary(name: &[u8]) -> bool {
     match name.first() {
         Some(b'_') => INDEPENDENT_OF_OPTIONS.iter().any(|it| it.as_bytes() == name),
-        Some(first) => first.is_ascii_uppercase() && name.is_ascii(),
+        Some(first) => first.is_ascii_uppercase() && name.iter().copied().all(is_basic),
         None => false,
     }
 }
 
+fn is_basic(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || byte == b'_'
+}
+
 #[cfg(test)]
 mod tests {
+    use super::Clause;
     use crate::lex::{SourceSyntax, directives};
 
-    /// Returns true if the scan follows the last include of the text.
+    /// Returns true if the scan follows an include of the text.
     fn is_followed(text: &str) -> bool {
         let found = directives(text.as_bytes(), SourceSyntax::C);
-        let condition = &found.includes.last().unwrap().condition;
-        condition.iter().all(|clause| clause.iter().any(|fact| found.facts.imply(*fact)))
+        let is_possible = |clause: &Clause| clause.iter().any(|fact| found.facts.imply(*fact));
+        found.includes.iter().any(|include| include.condition.iter().all(is_possible))
     }
 
     fn is_possible(condition: &str) -> bool {
@@ -296,9 +303,27 @@ mod tests {
     }
 
     #[test]
-    fn conditions_do_not_count_if_a_directive_is_missed() {
+    fn definitions_are_found_in_every_spelling() {
+        for definition in [
+            "#define FO\\\nO",
+            "#def\\ \r\nine FOO",
+            "#define ??/\nFOO",
+            "??=define FOO",
+            "int a;\r#define FOO",
+            "#define\0FOO",
+            "#define FOO$1",
+            "#define\u{a0}FOO",
+            "/* *\\\n/ #define FOO",
+        ] {
+            let text = format!("{definition}\n#ifdef FOO\n#include <a.h>\n#endif\n");
+            assert!(is_followed(&text), "{definition:?}");
+        }
+    }
+
+    #[test]
+    fn branches_end_in_every_spelling() {
         assert!(is_followed("#if 0\n#en\\\ndif\n#include <a.h>\n"));
-        assert!(is_followed("#i\\\nf 1\n#if 0\n#include <a.h>\n#endif\n#endif\n"));
+        assert!(is_followed("#if 0\n#include <a.h>\n"));
         assert!(is_followed("#if 0\n#el\\\nse\n#include <a.h>\n#endif\n"));
         assert!(is_followed("#if 0\n??=else\n#include <a.h>\n#endif\n"));
     }

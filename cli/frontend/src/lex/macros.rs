@@ -5,7 +5,7 @@
 
 use foldhash::{HashMap, HashSet};
 
-use super::{Operand, is_word_char};
+use super::{Operand, is_word_char, readings};
 
 /// Definitions in one text, by macro.
 pub(crate) type Macros = HashMap<Box<str>, Vec<Operand>>;
@@ -17,8 +17,8 @@ const MACROS_MAX: usize = 1024;
 pub(crate) fn macros(bytes: &[u8]) -> Macros {
     let mut found = Macros::default();
     for_each_directive(bytes, |word, rest| {
-        if word == "define" && rest.starts_with([' ', '\t']) {
-            define(&mut found, rest.trim_start());
+        if word == "define" {
+            define(&mut found, after_comments(rest));
         }
     });
     found
@@ -27,13 +27,32 @@ pub(crate) fn macros(bytes: &[u8]) -> Macros {
 /// Calls `take` with the name of each directive and the rest of its line. Continued lines are
 /// joined.
 pub(crate) fn for_each_directive(bytes: &[u8], mut take: impl FnMut(&str, &str)) {
-    let text = String::from_utf8_lossy(bytes).replace("\\\r\n", " ").replace("\\\n", " ");
-    for line in text.lines() {
-        let Some(line) = line.trim_start().strip_prefix('#') else { continue };
-        let line = line.trim_start();
-        let (word, rest) = line.split_at(line.find(|c| !is_word_char(c)).unwrap_or(line.len()));
-        take(word, rest);
+    for bytes in readings(bytes) {
+        let text = String::from_utf8_lossy(&bytes).replace("\\\r\n", " ").replace("\\\n", " ");
+        for line in text.lines() {
+            // A line may begin within a comment.
+            let after_comment = line.split_once("*/").map(|(_, rest)| rest);
+            for line in [line].into_iter().chain(after_comment).map(after_comments) {
+                let Some(line) = line.strip_prefix('#').or_else(|| line.strip_prefix("%:")) else {
+                    continue;
+                };
+                let line = after_comments(line);
+                let (word, rest) =
+                    line.split_at(line.find(|c| !is_word_char(c)).unwrap_or(line.len()));
+                take(word, rest);
+            }
+        }
     }
+}
+
+/// Returns a text without the blanks and comments at its beginning.
+fn after_comments(mut text: &str) -> &str {
+    while let Some((_, rest)) =
+        text.trim_start().strip_prefix("/*").and_then(|it| it.split_once("*/"))
+    {
+        text = rest;
+    }
+    text.trim_start()
 }
 
 /// Records a definition, given as the text after `#define`.
@@ -158,6 +177,14 @@ mod tests {
             assert_eq!(macro_value(&all, unclear), MacroValue::Unclear, "{unclear}");
         }
         assert_eq!(macro_value(&all, "F"), MacroValue::Undefined);
+    }
+
+    #[test]
+    fn comments_and_digraphs_hide_no_definition() {
+        for start in ["%:define", "/* a\n*/ #define", "#/**/define/**/", "#def\\\nine"] {
+            let found = macros(format!("{start} A \"a.h\"\n").as_bytes());
+            assert_eq!(macro_value(&[&found], "A"), MacroValue::Headers(vec![quote("a.h")]));
+        }
     }
 
     #[test]

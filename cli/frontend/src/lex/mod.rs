@@ -1,8 +1,8 @@
 //! Scanner for the directives of a source file. It does not preprocess.
 //!
 //! One pass over the bytes recognises comments, strings, raw strings, character constants and
-//! continued lines, and reads every directive, whatever `#if` surrounds it. Trigraphs are not
-//! supported: `??=include` is missed, and the compiler then fails in its sandbox.
+//! continued lines, and reads every directive, whatever `#if` surrounds it. A text with unusual
+//! bytes needs [further passes](mod@readings).
 
 pub(crate) mod conditions;
 pub(crate) mod fortran;
@@ -10,12 +10,14 @@ pub(crate) mod has_include_macros;
 pub(crate) mod macros;
 pub(crate) mod nasm;
 pub(crate) mod precompiled;
+mod readings;
 pub(crate) mod rust;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashSet};
 
 use conditions::{Branches, Clause, Fact, Facts};
+use readings::readings;
 
 /// Operand of an include.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -110,25 +112,31 @@ pub(crate) enum SourceSyntax {
 
 /// Reads the directives of `bytes`.
 pub(crate) fn directives(bytes: &[u8], syntax: SourceSyntax) -> Directives {
-    let mut lexer = Lexer {
-        bytes,
-        at: 0,
-        syntax,
-        found: Directives::default(),
-        branches: Branches::default(),
-        facts: Vec::new(),
-        has_split_directive: false,
-        is_raw_unclosed: false,
-        unclosed: [0; 2],
-    };
-    lexer.run();
-    let has = |text: &str| memchr::memmem::find(bytes, text.as_bytes()).is_some();
-    let mut found = lexer.found;
-    found.has_typographic_quotes = has("‘") || has("’");
-    found.facts = Facts::new(lexer.facts);
-    if lexer.has_split_directive || !lexer.branches.are_balanced() || has("??=") {
-        found.includes.iter_mut().for_each(|include| include.condition.clear());
+    let (mut found, mut facts) = (Directives::default(), Vec::new());
+    for bytes in readings(bytes) {
+        let mut lexer = Lexer {
+            bytes: &bytes,
+            at: 0,
+            syntax,
+            found: &mut found,
+            facts: &mut facts,
+            branches: Branches::default(),
+            is_raw_unclosed: false,
+            unclosed: [0; 2],
+        };
+        lexer.run();
+        if !lexer.branches.are_balanced() {
+            found.includes.iter_mut().for_each(|include| include.condition.clear());
+        }
+        // This pragma of clang gives the names of includes other meanings.
+        if memchr::memmem::find(&bytes, b"include_alias").is_some() {
+            let (directive, operand) = (Directive::Include, Operand::Opaque);
+            found.includes.push(Include { directive, operand, condition: Vec::new() });
+        }
     }
+    found.has_typographic_quotes =
+        ["‘", "’"].iter().any(|it| memchr::memmem::find(bytes, it.as_bytes()).is_some());
+    found.facts = Facts::new(facts);
     found
 }
 
@@ -166,8 +174,7 @@ pub(crate) fn join_strings(text: &str) -> String {
 const NAMING_FILE: [&[u8]; 4] =
     [b"__FILE__", b"__BASE_FILE__", b"__builtin_FILE", b"source_location"];
 
-/// Returns true for a part of `__FILE__` or `__BASE_FILE__` that `##` may complete, or that
-/// continues on the next line.
+/// Returns true for a part of `__FILE__` or `__BASE_FILE__` that `##` may complete.
 fn is_part_of_file_macro(word: &[u8]) -> bool {
     let names: [&[u8]; 2] = [b"__FILE__", b"__BASE_FILE__"];
     word.len() > 2 && names.iter().any(|name| name.starts_with(word) || name.ends_with(word))
@@ -188,11 +195,9 @@ struct Lexer<'a> {
     bytes: &'a [u8],
     at: usize,
     syntax: SourceSyntax,
-    found: Directives,
+    found: &'a mut Directives,
+    facts: &'a mut Vec<Fact>,
     branches: Branches,
-    facts: Vec<Fact>,
-    /// True if the name of a directive continues on the next line.
-    has_split_directive: bool,
     /// True if a raw string has no end. Either this language has no raw strings, or the compiler
     /// stops here, so the end of further ones need not be searched.
     is_raw_unclosed: bool,
@@ -233,21 +238,12 @@ impl<'a> Lexer<'a> {
         }
     }
 
-    /// Returns the length of a backslash with blanks and a line end at this position, or 0 if there
-    /// is none.
     fn continuation(&self) -> usize {
-        let rest = &self.bytes[self.at..];
-        if rest.first() != Some(&b'\\') {
-            return 0;
-        }
-        let blanks = rest[1..].iter().take_while(|b| matches!(b, b' ' | b'\t' | b'\r')).count();
-        if rest.get(1 + blanks) == Some(&b'\n') { blanks + 2 } else { 0 }
+        readings::continuation(&self.bytes[self.at..])
     }
 
     /// Skips a comment at this position. Returns false if there is none.
     fn comment(&mut self) -> bool {
-        // A line may be continued between the two characters that begin a comment, but real sources
-        // do not do that.
         match self.bytes.get(self.at + 1) {
             Some(b'*') => {
                 let text = &self.bytes[self.at + 2..];
@@ -466,7 +462,6 @@ impl<'a> Lexer<'a> {
     fn directive(&mut self) {
         self.blanks();
         let name = self.word();
-        self.has_split_directive |= self.continuation() > 0;
         if matches!(name, b"elif" | b"elifdef" | b"elifndef" | b"else" | b"endif") {
             self.branches.close();
         }
@@ -646,13 +641,16 @@ impl<'a> Lexer<'a> {
     }
 
     fn has_operator(&mut self, defined: Option<&Defined<'_>>) {
+        const OPERATORS: [&[u8]; 3] = [b"__has_include", b"__has_include_next", b"__has_embed"];
         let start = self.at;
-        self.word();
-        let is_has = matches!(
-            &self.bytes[start..self.at],
-            b"__has_include" | b"__has_include_next" | b"__has_embed"
-        );
-        if !is_has {
+        let word = self.word();
+        if !OPERATORS.contains(&word) {
+            // `##` may complete it. Definitions do not count, because libstdc++ composes other names from `__has_`.
+            let is_part =
+                word.starts_with(b"__ha") && OPERATORS.iter().any(|it| it.starts_with(word));
+            if is_part && defined.is_none() {
+                self.has(Operand::Opaque);
+            }
             self.at = start;
             return self.identifier();
         }

@@ -13,7 +13,10 @@ fn angle(name: &str) -> (Directive, Operand) {
 
 fn includes(source: &str) -> Vec<(Directive, Operand)> {
     let found = directives(source.as_bytes(), SourceSyntax::C).includes;
-    found.into_iter().map(|include| (include.directive, include.operand)).collect()
+    let mut found = Vec::from_iter(found.into_iter().map(|it| (it.directive, it.operand)));
+    // Several readings may have the same include.
+    found.dedup();
+    found
 }
 
 fn assembler(source: &str, syntax: SourceSyntax) -> Vec<AsmFile> {
@@ -40,8 +43,16 @@ fn includes_in_all_branches_are_found() {
 }
 
 #[test]
+fn aliases_and_pasted_operators_have_unknown_operands() {
+    assert_eq!(includes("#if JOIN(__has_, include)(<a.h>)"), [(Directive::Has, Operand::Opaque)]);
+    assert_eq!(includes("#define TRAIT(name) struct __has_##name"), []);
+    let alias = "#pragma include_alias(<a.h>, <b.h>)";
+    assert_eq!(includes(alias), [(Directive::Include, Operand::Opaque)]);
+}
+
+#[test]
 fn lines_may_be_continued() {
-    assert_eq!(includes("#inc\\\nlude <a.h>\n"), []);
+    assert_eq!(includes("#inc\\\nlude <a.h>\n"), [angle("a.h")]);
     assert_eq!(includes("#include \\\n <a.h>\n"), [angle("a.h")]);
     assert_eq!(includes("# \\\r\n include \"a.h\"\n"), [quote("a.h")]);
     assert_eq!(includes("// x \\\n#include <no.h>\n#include <a.h>"), [angle("a.h")]);

@@ -151,7 +151,9 @@ pub(super) fn plan(
 ) -> PlanResult<PlannedThunk> {
     let arguments = parse(tool, &words)?;
     let source = arguments.source.as_deref().ok_or(LocalReason::StandardInput)?;
-    let output = arguments.output.as_deref();
+    let stem = source.strip_suffix(".asm").filter(|_| tool == Tool::Nasm);
+    let output = arguments.output.clone().or_else(|| Some(format!("{}.o", stem?)));
+    let output = output.as_deref();
     // Other formats contain the time, or have other names without `-o`.
     let output = output.filter(|_| arguments.format.starts_with("elf"));
     let output = output.ok_or(LocalReason::Unclear("no ELF object (-f elf64 -o FILE)"))?;

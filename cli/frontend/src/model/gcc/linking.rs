@@ -110,13 +110,20 @@ fn linkers(
 ) -> PlanResult<PathBuf> {
     context.require_program(shown)?;
     let chosen = call.link_flags.iter().rev().find_map(|flag| flag.strip_prefix("-fuse-ld="));
-    let linker = match chosen {
-        None => program(context, compiler, call, "ld")?,
-        Some(name @ ("bfd" | "gold" | "lld" | "mold")) => {
-            program(context, compiler, call, &format!("ld.{name}"))?
-        }
+    let name = match chosen {
+        None => "ld".to_owned(),
+        Some(name @ ("bfd" | "gold" | "lld" | "mold")) => format!("ld.{name}"),
         Some(other) => return Err(LocalReason::Option(format!("-fuse-ld={other}")).into()),
     };
+    let linker = program(context, compiler, call, &name)?;
+    // In the directories of `-B`, the driver prefers names with the target, but collect2 does not.
+    for prefix in call.tool_flags.iter().filter_map(|flag| flag.strip_prefix("-B")) {
+        for candidate in [format!("{}/{name}", prefix.trim_end_matches('/')), name.clone()] {
+            if context.find_program(&candidate).is_some() {
+                context.require_program(&candidate)?;
+            }
+        }
+    }
     if let Some(directory) = linker.parent()
         && context.path.split(':').any(|entry| Path::new(entry) == directory)
     {
