@@ -19,7 +19,7 @@ pub(crate) fn hint_for<'r>(
     if reasons.clone().any(|it| MAPPABLE.contains(&it)) {
         return Some("see --map-paths");
     }
-    reasons.any(|it| it.starts_with("-Wl,-rpath")).then_some("use $ORIGIN in run paths")
+    reasons.any(|it| it == "a run path").then_some("use $ORIGIN in run paths")
 }
 
 /// Maximum number of reasons for local calls after the closing line.
@@ -217,7 +217,7 @@ mod tests {
         summary.path_bound = BTreeMap::from([("-g".to_owned(), 5), ("-flto".to_owned(), 2)]);
         let line = line.replace("0 local", "7 path-bound (see --map-paths), 0 local");
         assert_eq!(summary.to_string(), line);
-        summary.path_bound = BTreeMap::from([("-Wl,-rpath,/p/lib".to_owned(), 7)]);
+        summary.path_bound = BTreeMap::from([("a run path".to_owned(), 7)]);
         let line = line.replace("see --map-paths", "use $ORIGIN in run paths");
         assert_eq!(summary.to_string(), line);
         let call = |word: &str, reason: &str| LocalCall {

@@ -28,7 +28,10 @@ const RECORDING: &[&str] = &[
 ];
 
 /// Linker options whose value is written into the output.
-const RECORDING_LINK: &[&str] = &["-rpath", "--rpath", "-R", "-soname", "-h", "-Map", "--Map"];
+const RECORDING_LINK: &[&str] = &["-soname", "-h", "-Map", "--Map"];
+
+/// Reason for a link that writes the path of the project as a run path, or reads a library with one.
+pub(crate) const RUN_PATH: &str = "a run path";
 
 /// Use of the source's name in a translation unit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -77,6 +80,7 @@ pub(crate) fn path_dependence(
         _ if call.precompiles && words.iter().any(|it| relocation.is_in(it)) => {
             Some("a precompiled header".to_owned())
         }
+        _ if has_run_path(call, relocation) => Some(RUN_PATH.to_owned()),
         _ => recording.or_else(|| recorded_word(words, relocation)),
     };
     if let Some(reason) = recording {
@@ -110,6 +114,14 @@ pub(crate) fn path_dependence(
         }
     }
     Found::Nothing
+}
+
+/// Returns true if a run path of a link is in the project. libtool passes the option and its value separately.
+fn has_run_path(call: &Invocation, relocation: &Relocation) -> bool {
+    let parts = Vec::from_iter(call.link_words.iter().flat_map(|word| word.splitn(2, '=')));
+    parts
+        .windows(2)
+        .any(|it| ["-rpath", "--rpath", "-R"].contains(&it[0]) && relocation.is_in(it[1]))
 }
 
 fn is_recording(word: &str) -> bool {
@@ -235,7 +247,10 @@ mod tests {
                 yes("__PRETTY_FUNCTION__"),
             ),
             ("/home/p/a.o -L/home/p/lib -lx -o /home/p/x", none, Found::Nothing),
-            ("a.o -Wl,-rpath,/home/p/lib -o x", none, yes("-Wl,-rpath,/home/p/lib")),
+            ("a.o -Wl,-rpath,/home/p/lib -o x", none, yes(RUN_PATH)),
+            ("a.o -Wl,-rpath=/usr/lib:/home/p/lib -o x", none, yes(RUN_PATH)),
+            ("a.o -Wl,-rpath -Wl,/home/p/lib -o x", none, yes(RUN_PATH)),
+            ("a.o -Wl,-rpath,/usr/lib /home/p/b.o -o x", none, Found::Nothing),
             ("a.o -Wl,-T,/home/p/x.ld -o x", none, Found::Nothing),
         ] {
             let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();

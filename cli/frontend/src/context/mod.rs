@@ -530,7 +530,7 @@ impl<'a> Context<'a> {
     ) -> PathDependence {
         let yes = |reason: &str| PathDependence::Yes(reason.to_owned());
         let Some(relocation) = self.view.relocation() else {
-            return yes("a link or `..` that crosses its root, or an absolute path in a file");
+            return yes(self.view.obstacle().unwrap_or("unusual characters in the path"));
         };
         let root = relocation.root().as_str();
         if closure.contains_directory(root) || closure.contains(root) {

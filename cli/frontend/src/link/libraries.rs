@@ -6,6 +6,7 @@ use std::path::Path;
 
 use super::ldargs::{Item, LinkLine};
 use super::{ldscript, thin_archive};
+use crate::call::location::RUN_PATH;
 use crate::context::Context;
 use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
@@ -180,7 +181,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
         }
         let origin = resolved.real.rsplit_once('/').map_or("", |(directory, _)| directory);
         let own: Vec<String> = needs.search.iter().map(|d| d.replace("$ORIGIN", origin)).collect();
-        own.iter().for_each(|directory| self.context.view.note_content_path(directory));
+        own.iter().for_each(|directory| self.context.view.note_fixed_path(directory, RUN_PATH));
         for library in &needs.libraries {
             self.needed_library(library, &own)?;
         }

@@ -11,7 +11,7 @@ pub(crate) mod store_files;
 pub(crate) mod trees;
 
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
+use std::cell::{OnceCell, RefCell};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -98,8 +98,8 @@ pub(crate) struct View<'a> {
 struct ProjectRoot<'a> {
     relocation: &'a Relocation,
     id: DirId,
-    /// True if a path would lead elsewhere in the relocated project.
-    is_bound: Cell<bool>,
+    /// The first kind of path that would lead elsewhere in the relocated project.
+    obstacle: OnceCell<&'static str>,
 }
 
 impl<'a> View<'a> {
@@ -121,7 +121,7 @@ impl<'a> View<'a> {
     /// Notices from now on whether all paths would lead to the same files in the relocated project.
     pub(crate) fn relocate(&mut self, relocation: &'a Relocation) {
         let id = self.intern(relocation.root().as_str().into());
-        self.root = Some(ProjectRoot { relocation, id, is_bound: Cell::new(false) });
+        self.root = Some(ProjectRoot { relocation, id, obstacle: OnceCell::new() });
     }
 
     /// Returns the root directory of the project, if it is known.
@@ -131,15 +131,25 @@ impl<'a> View<'a> {
 
     /// Returns the relocation of the project, if all paths so far allow it.
     pub(crate) fn relocation(&self) -> Option<&'a Relocation> {
-        self.root.as_ref().filter(|root| !root.is_bound.get()).map(|root| root.relocation)
+        self.root.as_ref().filter(|_| self.obstacle().is_none()).map(|root| root.relocation)
+    }
+
+    /// Returns the kind of path that prevents the relocation of the project.
+    pub(crate) fn obstacle(&self) -> Option<&'static str> {
+        self.root.as_ref()?.obstacle.get().copied()
     }
 
     /// Notes a path that is part of a file's content. Only paths in the call itself are relocated.
     pub(crate) fn note_content_path(&self, path: &str) {
+        self.note_fixed_path(path, "an absolute path in a file");
+    }
+
+    /// Notes a path of this kind, which is not relocated.
+    pub(crate) fn note_fixed_path(&self, path: &str, kind: &'static str) {
         if let Some(root) = &self.root
             && root.relocation.is_in(path)
         {
-            root.is_bound.set(true);
+            root.obstacle.get_or_init(|| kind);
         }
     }
 
@@ -148,7 +158,7 @@ impl<'a> View<'a> {
     fn note_crossing(&self, id: DirId) {
         let Some(root) = &self.root else { return };
         if root.id == id || self.path_of(id).ends_with(root.relocation.root().as_str()) {
-            root.is_bound.set(true);
+            root.obstacle.get_or_init(|| "a link or `..` that crosses the root");
         }
     }
 
