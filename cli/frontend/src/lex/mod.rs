@@ -69,6 +69,7 @@ pub(crate) enum AsmFile {
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Directives {
     pub(crate) includes: Vec<Include>,
+    /// Effects of its definitions on the conditions of includes.
     pub(crate) facts: Facts,
     /// Files whose existence a definition tests. The search begins in the file that uses the macro.
     pub(crate) tested_files: Vec<Operand>,
