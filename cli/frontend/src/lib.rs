@@ -34,6 +34,7 @@ mod tool;
 mod toolchain;
 mod view;
 
+pub use call::location::RUN_PATH;
 pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
 pub use overwrite::{OverwriteMode, has_default_acl};

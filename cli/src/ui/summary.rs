@@ -19,7 +19,7 @@ pub(crate) fn hint_for<'r>(
     if reasons.clone().any(|it| MAPPABLE.contains(&it)) {
         return Some("see --map-paths");
     }
-    reasons.any(|it| it == "a run path").then_some("use $ORIGIN in run paths")
+    reasons.any(|it| it == mesh_frontend::RUN_PATH).then_some("use $ORIGIN in run paths")
 }
 
 /// Maximum number of reasons for local calls after the closing line.

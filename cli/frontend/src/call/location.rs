@@ -31,7 +31,7 @@ const RECORDING: &[&str] = &[
 const RECORDING_LINK: &[&str] = &["-soname", "-h", "-Map", "--Map"];
 
 /// Reason for a link that writes the path of the project as a run path, or reads a library with one.
-pub(crate) const RUN_PATH: &str = "a run path";
+pub const RUN_PATH: &str = "a run path";
 
 /// Use of the source's name in a translation unit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -379,8 +379,7 @@ fn headers(
             Language::Assembler => (SearchLanguage::Assembler, SourceSyntax::Assembler, false),
             Language::Fortran | Language::FortranWithCpp => continue,
         };
-        let key = (language, preprocessed);
-        let (search, predefined) = match searches.entry(key) {
+        let (search, predefined) = match searches.entry((language, preprocessed)) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(place) if preprocessed => {
                 let Defaults { directories, macros } =

@@ -26,7 +26,7 @@ impl SearchLanguage {
     }
 }
 
-/// What a compiler uses without being told.
+/// Search path and macros that a compiler has without options.
 pub(crate) struct Defaults {
     /// Directories of the search path, in order and as the compiler writes them.
     pub(crate) directories: Vec<String>,
