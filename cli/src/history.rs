@@ -132,8 +132,8 @@ pub(crate) fn relocatable(
 /// Adds the steps and other calls of a build to the history of its project.
 pub(crate) fn record(
     root: &Path,
-    steps: Vec<FinishedStep>,
-    Summary { calls: local, watched_calls, .. }: &Summary,
+    mut steps: Vec<FinishedStep>,
+    Summary { calls: local, watched_calls, reused_thunks, .. }: &Summary,
 ) -> Result<(), CliError> {
     if steps.is_empty() && local.is_empty() && watched_calls.is_empty() {
         return Ok(());
@@ -141,6 +141,8 @@ pub(crate) fn record(
     let path = place(&home::directory()?.join(DIRECTORY), root);
     let mut history: History = read(&path);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
+    // Some results are found only after the call: at other members, or when the inputs exist.
+    steps.iter_mut().for_each(|step| step.reused |= reused_thunks.contains(&step.thunk));
     history.add(steps, local, now);
     if !watched_calls.is_empty() {
         history.watched = watched_calls.iter().take(CALLS_MAX).cloned().collect();

@@ -6,19 +6,19 @@
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use mesh_frontend::Frontends;
+use mesh_frontend::{Frontends, Inode};
 use mesh_protocol::name::Digest;
 use mesh_store::files;
 use mesh_supervisor::{CallService, SOCKET_VARIABLE};
 
-use crate::config::{CALL_VARIABLES, home};
+use crate::commands::build::warning_without_workers;
+use crate::config::{CALL_VARIABLES, home, is_remote_only};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
@@ -101,8 +101,11 @@ fn is_tool(word: &OsStr) -> bool {
 
 /// Returns true if this path leads to mesh itself.
 fn is_mesh(path: &Path) -> bool {
-    let inode = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-    inode(path).is_some_and(|found| Some(found) == inode(Path::new("/proc/self/exe")))
+    inode_of(path).is_some_and(|found| Some(found) == inode_of(Path::new("/proc/self/exe")))
+}
+
+fn inode_of(path: &Path) -> Option<Inode> {
+    std::fs::metadata(path).ok().map(|found| Inode::of(&found))
 }
 
 /// Returns `PATH` without the directories in which this tool is a link to mesh. Compilers search `PATH` for
@@ -149,6 +152,9 @@ fn service(tool: &OsStr) -> Result<(PathBuf, PathBuf), CliError> {
         return Err(CliError::new(exit::USAGE, "the path of MESH_HOME is too long for a socket"));
     }
     if UnixStream::connect(&socket).is_err() {
+        if let Some(warning) = is_remote_only().then(warning_without_workers).flatten() {
+            stderr::write_line(format_args!("mesh: {warning}"));
+        }
         start_service(&root, &socket)?;
     }
     let program = mesh_supervisor::program_for_calls(&home).map_err(CliError::io(&home))?;
@@ -165,6 +171,10 @@ fn socket_of(home: &Path, root: &Path) -> PathBuf {
         key.push(0);
         key.extend(value.as_encoded_bytes());
     }
+    // So do callers that see other files, or have other rights.
+    let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
+    let view = ["/proc/self/ns/mnt", "/"].map(|path| inode_of(Path::new(path)));
+    key.extend(format!("{:?}", (view, user, group, rustix::process::getgroups())).bytes());
     let mut name = Digest::of(&key).hex();
     name.truncate(NAME);
     home.join(DIRECTORY).join(name)
@@ -176,7 +186,7 @@ fn start_service(root: &Path, socket: &Path) -> Result<(), CliError> {
     let mut service = Command::new(&own);
     service.arg0("mesh").arg(SERVE).arg(root).current_dir("/").process_group(0);
     service.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    service.spawn().map_err(CliError::io(&own))?;
+    mesh_supervisor::inherit_only_streams(&mut service).spawn().map_err(CliError::io(&own))?;
     let begin = Instant::now();
     while UnixStream::connect(socket).is_err() {
         if begin.elapsed() > STARTS_WITHIN {

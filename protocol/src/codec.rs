@@ -143,6 +143,8 @@ fn decode_bounded<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
 struct Appender(Vec<u8>);
 
 impl Writer for Appender {
+    // The bytes of a hash come one by one.
+    #[inline]
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
         self.0.extend_from_slice(bytes);
         Ok(())
@@ -155,6 +157,7 @@ struct Comparer<'a> {
 }
 
 impl Writer for Comparer<'_> {
+    #[inline]
     fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
         let rest = self.expected.strip_prefix(bytes);
         self.expected = rest.ok_or(EncodeError::Other("not the bytes that were expected"))?;

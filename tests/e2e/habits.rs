@@ -69,6 +69,7 @@ fn a_member_can_be_preferred_and_everything_can_run_again_elsewhere() {
     assert!(runs_of(&again, "worker1") >= 2, "{again}");
     assert_eq!(report(&project, cluster.home(), &[], "")["executed"], 0);
 
+    assert_eq!(report(&project, cluster.home(), &[], "--prefer desk")["reused"], 3);
     let unknown = run(mesh(&project, cluster.home(), "build --prefer lab -- make -C sub"));
     assert_eq!(unknown.code, Some(66), "{unknown:?}");
     let plain = run(mesh(&project, cluster.home(), "make -C sub --no-print-directory -s"));
@@ -139,6 +140,8 @@ fn a_compiler_that_only_the_requester_has_runs_on_workers_and_can_be_exported() 
     let imported = run(mesh(&project, &other, "toolchain import gcc.tar.zst")).ok();
     assert_eq!(imported.trim(), name, "it is the same toolchain");
     assert!(list(&other).as_array().unwrap().iter().any(|toolchain| toolchain["name"] == name));
+    let listed = run(mesh(&project, &other, "toolchain list")).ok();
+    assert!(listed.contains(" MiB  gcc, as\n"), "{listed}");
     let wrong = run(mesh(&project, &other, "toolchain import sub/a.c"));
     assert_eq!(wrong.code, Some(65), "{wrong:?}");
 }

@@ -8,7 +8,8 @@ use std::process::Output;
 use std::time::{Duration, Instant};
 
 use mesh_tests::{
-    BuildMode, MeshHome, Project, Random, Snapshot, Timed, With, commands_with_env, finished,
+    BuildMode, MeshHome, Project, Random, Snapshot, Timed, With, binary, commands_with_env,
+    descendants_named, end_env_processes, finished,
 };
 use rustix::process::{Signal, kill_process};
 use tempfile::TempDir;
@@ -349,8 +350,8 @@ fn killed_with_its_group_eager() {
     kill(BuildMode::Eager, true);
 }
 
-/// Starts a lazy build of `x.c` and of `slow.cc`, which never ends.
-fn start_endless(makefile: &str) -> (Project, Timed, MeshHome, TempDir) {
+/// Starts a build of `x.c` and of `slow.cc`, which never ends.
+fn start_endless(mode: BuildMode, makefile: &str) -> (Project, Timed, MeshHome, TempDir) {
     let project = Project::made([
         ("Makefile", makefile),
         ("x.c", "#include \"common.h\"\nint x = VALUE;\n"),
@@ -358,7 +359,7 @@ fn start_endless(makefile: &str) -> (Project, Timed, MeshHome, TempDir) {
         ("common.h", "#define VALUE 1\n"),
     ]);
     let (mesh, temporary) = (MeshHome::new(), tempfile::tempdir().unwrap());
-    let mut command = project.ready(With::Lazy(&mesh), "make -j2 ENDLESS=1");
+    let mut command = project.ready(mode.with(&mesh), "make -j2 ENDLESS=1");
     command.env("TMPDIR", temporary.path());
     let build = Timed::start(command, project.outside(), false);
     (project, build, mesh, temporary)
@@ -376,7 +377,7 @@ slow.o: slow.cc common.h
 	g++ $(if $(ENDLESS),-DENDLESS -fconstexpr-ops-limit=9223372036854775807) -c slow.cc -o slow.o && touch go
 ";
     for signal in [Signal::INT, Signal::KILL] {
-        let (project, build, mesh, temporary) = start_endless(makefile);
+        let (project, build, mesh, temporary) = start_endless(BuildMode::Lazy, makefile);
         let dependencies = project.directory().join("x.Po");
         until("the recipe to continue", || {
             assert!(!build.has_ended(), "{}", build.said());
@@ -409,7 +410,7 @@ slow.o: slow.cc common.h
 	while ! test -e written; do :; done
 	g++ $(if $(ENDLESS),-DENDLESS -fconstexpr-ops-limit=9223372036854775807) -c slow.cc -o slow.o && touch go
 ";
-    let (project, build, mesh, temporary) = start_endless(makefile);
+    let (project, build, mesh, temporary) = start_endless(BuildMode::Lazy, makefile);
     // The last step is answered early, after the target was written.
     let placeholder = project.directory().join("slow.o");
     until("the last step", || {
@@ -423,6 +424,53 @@ slow.o: slow.cc common.h
     project.build(With::Plain, "make -j2").ok();
     let made = fs::read_to_string(project.directory().join("x.Po")).unwrap();
     assert!(made.contains("common.h"), "{made}");
+}
+
+const ENDLESS_COMPILE: &str = "g++ -DENDLESS -fconstexpr-ops-limit=9223372036854775807 -c slow.cc";
+
+fn until_compiling(build: &Timed) {
+    until("the compile", || {
+        descendants_named(build.pid().as_raw_pid().cast_unsigned(), "cc1plus") > 0
+    });
+}
+
+/// make passes the signal on to the shell of a recipe, but not to the shell's children.
+#[test]
+fn no_compiler_starts_after_a_signal_to_mesh_alone() {
+    let makefile = format!("all:\n\t{ENDLESS_COMPILE} && true\n");
+    let (_project, build, mesh, temporary) = start_endless(BuildMode::Eager, &makefile);
+    until_compiling(&build);
+    kill_process(build.pid(), Signal::TERM).unwrap();
+    build.wait_for(ENDS_WITHIN).unwrap_or_else(|hang| panic!("{hang}"));
+    assert_no_trace(&mesh, &temporary, "terminated");
+}
+
+#[test]
+fn a_compile_that_outlives_the_build_is_no_failure() {
+    let makefile = format!(
+        "all:\n\t{ENDLESS_COMPILE} >/dev/null 2>&1 & until test -e go; do sleep 0.01; done\n"
+    );
+    let project = Project::made([
+        ("Makefile", &*makefile),
+        ("slow.cc", SLOW),
+        ("common.h", "#define VALUE 1\n"),
+    ]);
+    let (mesh, temporary) = (MeshHome::new(), tempfile::tempdir().unwrap());
+    let mut command = project.command(binary());
+    command
+        .args(["build", "--eager", "--", "make", "-s"])
+        .env("MESH_HOME", mesh.home())
+        .env("TMPDIR", temporary.path());
+    let build = Timed::start(command, project.outside(), false);
+    until_compiling(&build);
+    fs::write(project.directory().join("go"), "").unwrap();
+    until("the end of the build", || build.has_ended());
+    let said = build.said();
+    end_env_processes(&variable(&temporary));
+    assert!(
+        said.contains(" 0 local") && !said.contains("failed") && !said.contains("retr"),
+        "{said}"
+    );
 }
 
 /// nohup(1), and scripts with background commands, start programs with ignored signals.

@@ -108,6 +108,71 @@ fn links_to_mesh_behave_like_the_tools() {
 }
 
 #[test]
+fn the_first_call_says_so_if_it_cannot_run_elsewhere() {
+    let (project, user) = (project(), User(MeshHome::new()));
+    let line =
+        "export MESH_REMOTE_ONLY=1; echo 'int x;' > x.c; $MESH cc -c x.c && $MESH cc -c x.c -o y.o";
+    let done = finished(user.shell(&project, line).output().unwrap());
+    assert_eq!((done.code, done.stderr.matches("no node runs").count()), (Some(0), 1), "{done:?}");
+}
+
+#[test]
+fn a_step_runs_again_whenever_its_result_is_revoked() {
+    let (project, user) = (project(), User(MeshHome::new()));
+    let recached = "MESH_RECACHE=1 $MESH cc -c a.c";
+    let lines = [
+        "$MESH cc -c a.c",
+        "$MESH forget a.o; $MESH cc -c a.c",
+        "$MESH gc --clear; $MESH cc -c a.c",
+        recached,
+        recached,
+    ];
+    for (runs, line) in (1..).zip(lines) {
+        finished(user.shell(&project, line).output().unwrap()).ok();
+        wait_until(line, || {
+            let stats: Value = serde_json::from_str(&user.0.ok(["stats", "--json"])).unwrap();
+            let is_explained =
+                user.shell(&project, "$MESH explain a.o").output().unwrap().status.success();
+            stats["executed"] == runs && stats["local_count"] == 0 && is_explained
+        });
+    }
+}
+
+#[test]
+fn no_helper_keeps_the_open_files_of_its_caller() {
+    let (project, user) = (project(), User(MeshHome::new()));
+    for call in [
+        "$MESH cc -c a.c",
+        "$MESH build -- sh -c 'sleep 600 9>&- &' > log 2>&1",
+        "$MESH init; $MESH join --detach --no-mdns --listen /ip4/127.0.0.1/tcp/0",
+    ] {
+        let line = format!("(flock 9; {call}) 9> lock; flock -w 30 lock true");
+        finished(user.shell(&project, &line).output().unwrap()).ok();
+    }
+}
+
+#[test]
+fn a_caller_with_other_mounts_gets_its_own_headers() {
+    let files = [
+        ("inc/h.h", "int outside;\n"),
+        ("other/h.h", "int inside;\n"),
+        ("c.c", "#include \"inc/h.h\"\n"),
+    ];
+    let (project, user) = (Project::made(files), User(MeshHome::new()));
+    let inside = |name| format!("unshare -rm sh -ec 'mount --bind other inc; {name}'");
+    if !user.shell(&project, &inside("true")).output().unwrap().status.success() {
+        return mesh_tests::skip::missing("this user cannot create mounts");
+    }
+    let call = "$MESH cc -c c.c; nm c.o";
+    for (line, symbol) in
+        [(inside(call), "inside"), (call.to_owned(), "outside"), (inside(call), "inside")]
+    {
+        let symbols = finished(user.shell(&project, &line).output().unwrap()).ok();
+        assert!(symbols.contains(symbol), "{line}: {symbols}");
+    }
+}
+
+#[test]
 fn a_build_under_mesh_goes_through_links_to_mesh() {
     let (project, user) = (project(), User(MeshHome::new()));
     user.0.ok(["install-links".as_ref(), project.outside().join("links").as_os_str()]);

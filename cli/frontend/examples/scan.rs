@@ -2,19 +2,20 @@
 //!
 //! `cargo run --release -p mesh-frontend --example scan -- FILE… [-- OPTION…]`
 //!
-//! The files are planned as `gcc OPTION… -c FILE` in the working directory, in three passes: *cold*
-//! (empty caches and store), *restarted* (empty caches, store of the first pass) and *warm* (caches
-//! of the second pass). Each output line has tab-separated columns: pass, number of files, wall
+//! The files are planned as `gcc OPTION… -c FILE` in the working directory, in four passes: *cold*
+//! (empty caches and store), *restarted* (empty caches, store of the first pass), *warm* (caches
+//! of the second pass) and *parallel* (as the second, on all cores). Each output line has tab-separated columns: pass, number of files, wall
 //! time and CPU time of the pass in milliseconds. A call that would run locally is an error.
 
-use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use mesh_frontend::{Call, Frontends, Plan, Settings, StoreFiles};
 use mesh_store::{Store, StoreOptions};
 
-fn main() -> Result<(), Box<dyn Error>> {
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+fn main() -> Result<(), Error> {
     let mut arguments = std::env::args().skip(1);
     let units: Vec<String> = arguments.by_ref().take_while(|word| word != "--").collect();
     let options: Vec<String> = arguments.collect();
@@ -23,13 +24,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     let directory = tempfile::tempdir()?;
     let store = Store::open(StoreOptions::new(directory.path().join("store")))?;
     let first = Planner::new(&store);
-    first.pass("cold", &calls)?;
+    first.pass("cold", &calls, 1)?;
     let second = Planner::new(&store);
-    second.pass("restarted", &calls)?;
-    second.pass("warm", &calls)
+    second.pass("restarted", &calls, 1)?;
+    second.pass("warm", &calls, 1)?;
+    Planner::new(&store).pass("parallel", &calls, std::thread::available_parallelism()?.get())
 }
 
-fn calls(units: &[String], options: &[String]) -> Result<Vec<Call>, Box<dyn Error>> {
+fn calls(units: &[String], options: &[String]) -> Result<Vec<Call>, Error> {
     let program = gcc().ok_or("no gcc in PATH")?;
     let working_directory = std::env::current_dir()?;
     let environment = std::env::vars().collect();
@@ -66,8 +68,25 @@ impl Planner {
     }
 
     #[allow(clippy::disallowed_macros)] // Run by hand.
-    fn pass(&self, name: &str, calls: &[Call]) -> Result<(), Box<dyn Error>> {
-        let (began, cpu) = (Instant::now(), cpu_ms()?);
+    fn pass(&self, name: &str, calls: &[Call], threads: usize) -> Result<(), Error> {
+        let began = Instant::now();
+        let cpu = std::thread::scope(|scope| {
+            let part =
+                |first| scope.spawn(move || self.plan(calls.iter().skip(first).step_by(threads)));
+            let parts = Vec::from_iter((0..threads).map(part));
+            parts
+                .into_iter()
+                .map(|it| it.join().map_err(|_| "a thread panicked")?)
+                .sum::<Result<f64, _>>()
+        })?;
+        let wall = began.elapsed().as_secs_f64() * 1e3;
+        println!("{name}\t{}\t{wall:.3}\t{cpu:.3}", calls.len());
+        Ok(())
+    }
+
+    /// Returns the CPU time that the calls take, in milliseconds.
+    fn plan<'c>(&self, calls: impl Iterator<Item = &'c Call>) -> Result<f64, Error> {
+        let before = cpu_ms()?;
         for call in calls {
             match self.frontends.plan(call, &self.files) {
                 Plan::Thunk(planned) => drop(planned.thunk.encode()?),
@@ -75,15 +94,13 @@ impl Planner {
                 Plan::NeedsContent(paths) => return Err(format!("placeholders: {paths:?}").into()),
             }
         }
-        let wall = began.elapsed().as_secs_f64() * 1e3;
-        println!("{name}\t{}\t{wall:.3}\t{:.3}", calls.len(), cpu_ms()? - cpu);
-        Ok(())
+        Ok(cpu_ms()? - before)
     }
 }
 
-/// Returns the CPU time of this thread in milliseconds (`schedstat` in proc(5)). The thread plans
-/// all calls; the time of compilers that it runs is not included.
-fn cpu_ms() -> Result<f64, Box<dyn Error>> {
+/// Returns the CPU time of this thread in milliseconds (`schedstat` in proc(5)).
+/// The time of compilers that it runs is not included.
+fn cpu_ms() -> Result<f64, Error> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat")?;
     let ns: f64 = text.split(' ').next().unwrap_or_default().parse()?;
     Ok(ns / 1e6)

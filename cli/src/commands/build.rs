@@ -105,8 +105,8 @@ fn verbosity(settings: &BuildSettings) -> Verbosity {
 
 fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOptions, CliError> {
     let preferred = settings.prefer.value.as_deref().filter(|_| !settings.local.value);
-    let prefer = match preferred.map(members::find).transpose() {
-        Ok(member) => member.map(|member| member.peer),
+    let prefer = match preferred.map(members::preferred).transpose() {
+        Ok(peer) => peer.flatten(),
         // Without a node, there is no member to prefer.
         Err(error) if error.code() == exit::UNAVAILABLE => None,
         Err(error) => return Err(error),
@@ -133,20 +133,18 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
     })
 }
 
-/// Warns if a build that uses only other members has none.
-fn warn_without_workers(options: &BuildOptions, console: &BuildConsole) {
-    if !options.resources.mesh || options.resources.elsewhere != Offload::All {
-        return;
-    }
+/// Returns a warning for work that should run only on other members, if there are none.
+pub(crate) fn warning_without_workers() -> Option<String> {
     match members::connected_workers() {
-        Ok(workers) if workers.is_empty() => console.note(format_args!(
+        Ok(workers) if workers.is_empty() => Some(format!(
             "no other member is connected; thunks run on this machine if none comes within {} s",
             limits::LOCAL_FALLBACK.s()
         )),
-        Err(error) if error.code() == exit::UNAVAILABLE => console.note(
-            "no node runs for this home, so thunks run on this machine; start one with `mesh join`",
+        Err(error) if error.code() == exit::UNAVAILABLE => Some(
+            "no node runs for this home, so thunks run on this machine; start one with `mesh join`"
+                .to_owned(),
         ),
-        _ => {}
+        _ => None,
     }
 }
 
@@ -160,7 +158,12 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
     if records.trace.is_some() {
         console.record(options.resources.slots);
     }
-    warn_without_workers(options, &console);
+    if options.resources.mesh
+        && options.resources.elsewhere == Offload::All
+        && let Some(warning) = warning_without_workers()
+    {
+        console.note(warning);
+    }
     if console.is_live() && options.resources.mesh {
         // Without the names, ids appear.
         console.name_members(members::names().unwrap_or_default());

@@ -32,14 +32,22 @@ pub(super) fn connected_workers() -> Result<Vec<MemberInfo>, CliError> {
     Ok(peers()?.members.into_iter().filter(is_worker).collect())
 }
 
-/// Returns the one member with this name or id.
+/// Returns the member that `--prefer` names, or `None` for this machine, which is first anyway.
+pub(super) fn preferred(meant: &str) -> Result<Option<PeerId>, CliError> {
+    match find(meant) {
+        Err(_) if peers().is_ok_and(|own| is_meant(meant, own.own, &own.name)) => Ok(None),
+        found => found.map(|member| Some(member.peer)),
+    }
+}
+
+fn is_meant(meant: &str, peer: PeerId, name: &str) -> bool {
+    name == meant || meant.len() >= DIGITS_MIN && peer.to_string().starts_with(meant)
+}
+
+/// Returns the one other member with this name or id.
 pub(super) fn find(meant: &str) -> Result<MemberInfo, CliError> {
-    let is_meant = |member: &MemberInfo| {
-        let id = member.peer.to_string();
-        let by_id = meant.len() >= DIGITS_MIN && id.starts_with(meant);
-        by_id || member.name == meant
-    };
-    let mut all: Vec<MemberInfo> = peers()?.members.into_iter().filter(is_meant).collect();
+    let mut all = peers()?.members;
+    all.retain(|member| is_meant(meant, member.peer, &member.name));
     match (all.pop(), all.len()) {
         (Some(member), 0) => Ok(member),
         (found, others) => {

@@ -1,12 +1,12 @@
 //! `mesh toolchain`: the programs and libraries of compilers, which thunks name as one tree.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
-use mesh_frontend::Frontends;
+use mesh_frontend::{Frontends, Tool};
 use mesh_node::control::{Reply, Request};
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
@@ -72,13 +72,21 @@ pub(crate) fn list(store: &Store, args: &JsonArgs) -> Result<(), CliError> {
     }
     for Toolchain { name, programs, version, bytes, members } in &all {
         let known = version.as_deref().or(programs.first().map(String::as_str));
-        print_line(format_args!("{}  {}", known.unwrap_or_default(), size(*bytes)))?;
+        let tools = tool_names(programs).join(", ");
+        print_line(format_args!("{}  {}  {tools}", known.unwrap_or_default(), size(*bytes)))?;
         print_line(format_args!("  {name}"))?;
         if !members.is_empty() {
             print_line(format_args!("  also on {}", members.join(", ")))?;
         }
     }
     Ok(())
+}
+
+/// Returns the first name of each tool. A compiler has one toolchain with its assembler, and one with its linker.
+fn tool_names(programs: &[String]) -> Vec<&str> {
+    let mut seen = HashSet::new();
+    let names = programs.iter().filter_map(|path| path.rsplit('/').next());
+    names.filter(|name| seen.insert(Tool::of(name))).collect()
 }
 
 /// Returns the toolchains that thunks in the memo name, and those that were imported, the largest first.

@@ -39,6 +39,9 @@ const DESCRIPTION_CHARS: usize = 400;
 /// Interval between lines of progress where there is no live block.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
+/// Maximum number of names of a step: as it was planned, with values as inputs, and relocated.
+const VARIANTS_MAX: usize = 3;
+
 /// Result of a thunk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum ThunkEnd {
@@ -55,6 +58,8 @@ struct Entry {
     /// Whether a tool call asked for this name, and was counted.
     asked: bool,
     end: Option<ThunkEnd>,
+    /// The thunk that has taken its place.
+    variant: Option<ThunkName>,
     description: Option<Arc<str>>,
     /// Name of the tool.
     tool: Option<Arc<str>>,
@@ -116,8 +121,9 @@ impl BuildProgress {
 
     /// Returns the counts since the last call, and starts again. Nothing may be running.
     pub(super) fn take_summary(&mut self, now: Instant) -> Summary {
-        let members = std::mem::take(&mut self.members);
-        std::mem::replace(self, Self { members, ..Self::new(now) }).summary
+        let summary = self.finish(now);
+        *self = Self { members: std::mem::take(&mut self.members), ..Self::new(now) };
+        summary
     }
 
     /// Starts recording a trace.
@@ -173,9 +179,6 @@ impl BuildProgress {
         }
         // The driver stops a run that has started meanwhile.
         self.running.retain(|running| running.name != name);
-        if let Some(by) = self.learned.remove(&name) {
-            *self.summary.learned.entry(by).or_default() += 1;
-        }
         self.end(name, ThunkEnd::Reused);
     }
 
@@ -232,7 +235,11 @@ impl BuildProgress {
             }
             Progress::Event(event) => self.event(now, event),
             Progress::News(news) => self.mesh(news),
-            Progress::Learned(name, by) => drop(self.learned.insert(*name, *by)),
+            Progress::Learned(name, by) => {
+                if self.entries.get(name).is_none_or(|entry| entry.end.is_none()) {
+                    self.learned.insert(*name, *by);
+                }
+            }
             Progress::FellBack(_, reason) => self.retry(reason),
             Progress::Alone => {
                 self.news.push(
@@ -287,7 +294,16 @@ impl BuildProgress {
         let end = *self.finished.get_or_insert(now);
         self.summary.elapsed = end.saturating_duration_since(self.started);
         self.summary.unfinished = self.total.saturating_sub(self.summary.thunks);
-        self.summary.clone()
+        let reused = self.entries.keys().filter(|name| self.is_reused(**name));
+        Summary { reused_thunks: reused.copied().collect(), ..self.summary.clone() }
+    }
+
+    /// Returns true if the result of a thunk, or of the last one that took its place, was reused.
+    fn is_reused(&self, name: ThunkName) -> bool {
+        let variant = |entry: &&Entry| self.entries.get(&entry.variant?);
+        let mut variants =
+            std::iter::successors(self.entries.get(&name), variant).take(VARIANTS_MAX);
+        variants.find_map(|entry| entry.end) == Some(ThunkEnd::Reused)
     }
 
     fn event(&mut self, now: Instant, event: &ThunkEvent) {
@@ -355,6 +371,7 @@ impl BuildProgress {
         let Some(entry) = self.entries.get_mut(&name) else { return };
         let (shares, description) = (std::mem::take(&mut entry.shares), entry.description.take());
         let tool = entry.tool.clone();
+        entry.variant = Some(by);
         let other = self.entries.entry(by).or_default();
         other.tool = other.tool.take().or(tool);
         if other.end.is_none() && other.description.is_none() {
@@ -366,6 +383,7 @@ impl BuildProgress {
     /// Ignores the result of a relocated thunk, which the original one cannot use.
     fn take_back(&mut self, name: ThunkName, relocated: ThunkName) {
         self.path_bound("the output contains the path");
+        self.entries.entry(name).or_default().variant = None;
         let Some(end) = self.entries.get(&relocated).and_then(|entry| entry.end) else { return };
         let counts = &mut self.summary;
         let count = match end {
@@ -375,6 +393,10 @@ impl BuildProgress {
         };
         *count = count.saturating_sub(1);
         counts.thunks = counts.thunks.saturating_sub(1);
+        if let Some(count) = self.learned_count(relocated, end) {
+            *count = count.saturating_sub(1);
+        }
+        self.summary.learned.retain(|_, count| *count > 0);
         if let Some(counts) = self.tool_counts(relocated) {
             let count = if end == ThunkEnd::Reused { &mut counts.reused } else { &mut counts.run };
             *count = count.saturating_sub(1);
@@ -403,7 +425,19 @@ impl BuildProgress {
         }
     }
 
+    /// Returns the count of the member from whose result a thunk was reused.
+    fn learned_count(&mut self, name: ThunkName, end: ThunkEnd) -> Option<&mut u64> {
+        let by = self.learned.get(&name).filter(|_| end == ThunkEnd::Reused)?;
+        Some(self.summary.learned.entry(*by).or_default())
+    }
+
     fn count(&mut self, name: ThunkName, end: ThunkEnd, first: u64, others: u64) {
+        if first + others == 0 {
+            return;
+        }
+        if let Some(count) = self.learned_count(name, end) {
+            *count += first + others;
+        }
         if let Some(counts) = self.tool_counts(name) {
             let (run, reused) = match end {
                 ThunkEnd::Executed => (first, others),

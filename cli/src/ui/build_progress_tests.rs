@@ -314,3 +314,26 @@ fn a_thunk_that_runs_again_at_its_own_path_counts_once() {
         world.memo.remove(&name);
     }
 }
+
+#[test]
+fn only_steps_that_were_reused_count_as_known_to_the_mesh() {
+    let now = Instant::now();
+    let [step, relocated, late] = [1, 2, 3].map(|number| ThunkName::of(&[number]));
+    let counts_after = |rest: &[Progress]| {
+        let mut state = BuildProgress::new(now);
+        let first = [
+            Progress::Event(ThunkEvent::Substituted(step, relocated)),
+            Progress::Learned(relocated, None),
+            Progress::Event(ThunkEvent::Reused(relocated)),
+        ];
+        first.iter().chain(rest).for_each(|progress| state.on_progress(now, progress));
+        let summary = state.finish(now);
+        assert_eq!(summary.reused_thunks.contains(&step), summary.reused > 0);
+        (summary.reused, summary.learned.values().sum::<u64>())
+    };
+    let reused = |name| Progress::Event(ThunkEvent::Reused(name));
+    assert_eq!(counts_after(&[]), (1, 1));
+    assert_eq!(counts_after(&[Progress::Learned(step, None), reused(step)]), (1, 1));
+    assert_eq!(counts_after(&[Progress::Event(ThunkEvent::PathBound(step, relocated))]), (0, 0));
+    assert_eq!(counts_after(&[reused(late), Progress::Learned(late, None), reused(late)]), (2, 1));
+}

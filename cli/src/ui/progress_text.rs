@@ -1,5 +1,6 @@
 //! Text of the progress output, as pure functions of the state and the time.
 
+use std::borrow::Cow;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
@@ -31,7 +32,8 @@ pub(super) fn render(state: &BuildProgress, now: Instant, width: usize, colour: 
     for RunningThunk { since, description, place, .. } in state.running().iter().take(STEPS_SHOWN) {
         let age = format!("{:>6.1}s", now.saturating_duration_since(*since).as_secs_f64());
         let place = place.as_ref().map(|name| format!(" {name}:")).unwrap_or_default();
-        let rest = format!("{place} {description}");
+        let room = width.saturating_sub(1 + columns(&age) + columns(&place) + 1);
+        let rest = format!("{place} {}", with_file_name(description, room));
         push_line(&mut block, &age, &rest, width, colour.then_some(DIM));
     }
     block
@@ -96,6 +98,16 @@ pub(super) fn push_line(
     }
     block.push_str(cut(rest, room - columns(shown)));
     block.push('\n');
+}
+
+/// Shortens a description that does not fit to its tool and the name of its last file.
+fn with_file_name(description: &str, room: usize) -> Cow<'_, str> {
+    let parts =
+        description.split_once(' ').and_then(|(tool, rest)| Some((tool, rest.rsplit_once('/')?.1)));
+    match parts {
+        Some((tool, name)) if columns(description) > room => format!("{tool} .../{name}").into(),
+        _ => description.into(),
+    }
 }
 
 /// Returns the longest prefix that certainly fits.

@@ -92,6 +92,16 @@ fn lines_are_narrower_than_the_terminal() {
 }
 
 #[test]
+fn a_long_path_loses_its_directories_first() {
+    let begin = Instant::now();
+    let mut state = BuildProgress::new(begin);
+    state.planned(name(1), &format!("cc {}a.c", "deep/".repeat(20)));
+    state.on_progress(begin, &started(1));
+    assert!(render(&state, begin, 80, false).ends_with("0.0s cc .../a.c\n"));
+    assert!(render(&state, begin, 115, false).ends_with("/deep/a.c\n"));
+}
+
+#[test]
 fn colour_adds_only_escape_sequences() {
     let (mut state, now) = half_done();
     let strip =

@@ -13,6 +13,7 @@ fn report() -> Report {
         executed: 2,
         reused: 2,
         failed: 1,
+        reused_thunks: [].into(),
         retried: 3,
         retries: vec![Retry { reason: "no memory".into(), count: 3 }],
         speculated: 1,

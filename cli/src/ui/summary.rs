@@ -1,9 +1,10 @@
 //! Counts of a completed build, and its closing line.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
 use mesh_supervisor::SANDBOX_FAILED;
@@ -75,6 +76,8 @@ pub(crate) struct Summary {
     pub(crate) executed: u64,
     pub(crate) reused: u64,
     pub(crate) failed: u64,
+    /// Names of the thunks whose results were reused.
+    pub(crate) reused_thunks: BTreeSet<ThunkName>,
     /// Further thunks that were planned, but have no result.
     pub(crate) unfinished: u64,
     /// Runs that failed because of a machine and were repeated.
@@ -158,7 +161,7 @@ impl fmt::Display for Summary {
         }
         write!(f, "{} reused, ", self.reused)?;
         // A step that the mesh knows runs nevertheless if its result turns out to be path-bound.
-        let learned = self.learned.values().sum::<u64>().min(self.reused);
+        let learned = self.learned.values().sum::<u64>();
         if learned > 0 {
             write!(f, "{learned} of them known to the mesh, ")?;
         }

@@ -52,7 +52,7 @@ pub use step::driver::{DriverOptions, ExecutionResources};
 pub use supervisor::{
     BuildEnd, BuildOptions, CallService, FinishedStep, check_limits, run, run_plain,
 };
-pub use watch::can_listen as can_watch_opens;
+pub use watch::{can_listen as can_watch_opens, inherit_only_streams};
 
 /// Runs as a helper if this process was started as one: the cleanup process, the orphan handler, a
 /// relay for the output of programs that outlive the build, or the recorder of a sandbox.

@@ -8,7 +8,6 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mesh_interposer::frame::SOCKET_VARIABLE;
@@ -28,6 +27,7 @@ use crate::interpose::binding::REAL_VARIABLE;
 use crate::interpose::launcher;
 use crate::interpose::preload;
 use crate::interpose::protocol::{self, Answer};
+use crate::interpose::tools::InterposedTools;
 use crate::output::console::Console;
 use crate::output::{Cover, OutputCapture, PrintedLines};
 use crate::pass::answer::CallReply;
@@ -165,13 +165,24 @@ pub fn run(
     let builds = builds.canonicalize().map_err(BuildError::io(&builds))?;
     journal::clean_all(&builds).map_err(BuildError::io(&builds))?;
     let ended = runtime.block_on(async {
-        let engine = SandboxEngine::start(store.clone(), options.sandbox.clone());
+        let (engine, tools) = side_by_side(
+            || SandboxEngine::start(store.clone(), options.sandbox.clone()),
+            || InterposedTools::find(home, options),
+        );
         let engine = match engine {
             Ok(engine) => Arc::new(engine),
             Err(error) => return plain(options, &**console, &error).await,
         };
-        let context =
-            BuildContext::new(store.clone(), engine.clone(), Arc::clone(console), home, options);
+        let context = tools.and_then(|tools| {
+            BuildContext::new(
+                store.clone(),
+                engine.clone(),
+                Arc::clone(console),
+                home,
+                options,
+                tools,
+            )
+        });
         let context = match context {
             Ok(context) => Arc::new(context),
             Err(error) => return plain(options, &**console, &error).await,
@@ -188,6 +199,15 @@ pub fn run(
     // The remaining threads wait for processes that outlive the build.
     runtime.shutdown_background();
     ended
+}
+
+/// Runs two functions at the same time, or one after the other if no thread can be created.
+fn side_by_side<A: Send, B>(first: impl Fn() -> A + Sync, second: impl FnOnce() -> B) -> (A, B) {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().spawn_scoped(scope, &first);
+        let second = second();
+        (thread.ok().and_then(|thread| thread.join().ok()).unwrap_or_else(&first), second)
+    })
 }
 
 /// Runs a build as if mesh were absent, and reports the reason.
@@ -339,8 +359,6 @@ impl Build<'_> {
             match (changed, *calls.borrow()) {
                 (Ok(_), _) => is_saved = false,
                 (Err(_), 0) if is_saved => break,
-                // Only a new driver would run that step again.
-                (Err(_), 0) if self.context.has_lost_result.load(Ordering::Relaxed) => break,
                 (Err(_), 0) => {
                     self.context.console.save(&self.context.root, self.context.take_steps());
                     is_saved = true;
@@ -350,6 +368,7 @@ impl Build<'_> {
         }
         // A later caller finds no socket, and starts another service.
         let _ = std::fs::remove_file(&service.socket);
+        run.pass.cancel("the service has ended").await;
         run.pass.forbid_writes();
         run.close()?;
         Ok(BuildEnd { code: Some(0), ..self.end() })
@@ -458,10 +477,10 @@ impl Build<'_> {
     fn command(&self, run: &PassRun) -> Result<Command, BuildError> {
         let mut process = plain_command(&run.command.words)?;
         process.env(SOCKET_VARIABLE, &run.socket);
-        if let Some(links) = &self.context.links {
+        if let Some(links) = &self.context.tools.links {
             process.env("PATH", path_with(links)?);
         }
-        let binding = self.context.binding.as_ref();
+        let binding = self.context.tools.binding.as_ref();
         process.envs(binding.map(|binding| (REAL_VARIABLE, binding.real())));
         let check = std::env::var_os(CCACHE_CHECK).is_none_or(|check| check == "mtime");
         process.envs(check.then_some((CCACHE_CHECK, "%compiler% -v")));
@@ -470,7 +489,7 @@ impl Build<'_> {
         // Other builds keep the environment of the user.
         if run.command.words.iter().any(|word| word.to_string_lossy().contains(CARGO)) {
             let directory = std::env::current_dir().map_err(BuildError::io("."))?;
-            let launcher = launcher::for_cargo(self.context.interposer.path(), &directory);
+            let launcher = launcher::for_cargo(self.context.tools.interposer.path(), &directory);
             let launcher = launcher.map_err(BuildError::io(self.home))?;
             process.envs(launcher.map(|launcher| (launcher::VARIABLE, launcher)));
         }
@@ -511,7 +530,8 @@ impl Build<'_> {
 
     fn spawn(&self, process: &mut Command, run: &PassRun) -> Result<Child, BuildError> {
         let words = &self.options.command;
-        let mounts = self.context.binding.as_ref().map(|binding| Arc::clone(binding.mounts()));
+        let mounts =
+            self.context.tools.binding.as_ref().map(|binding| Arc::clone(binding.mounts()));
         let by_descriptor = run.command.client == Client::Descriptors;
         let inherited = if by_descriptor { vec![run.shared.as_raw_fd()] } else { Vec::new() };
         let options =
@@ -522,7 +542,7 @@ impl Build<'_> {
         let watched = match run.mode {
             ExecutionMode::Lazy if run.pass.input.is_some() => WatchedCalls::ChangesAndInput,
             ExecutionMode::Lazy | ExecutionMode::OnUse => WatchedCalls::Changes,
-            ExecutionMode::Eager if self.context.binding.is_some() => WatchedCalls::Opens,
+            ExecutionMode::Eager if self.context.tools.binding.is_some() => WatchedCalls::Opens,
             // Without placeholders and bound tools, opens do not matter.
             ExecutionMode::Eager => WatchedCalls::Executions,
         };
@@ -557,6 +577,8 @@ impl PassRun {
 
     /// Ends a pass in which everything was done. Remaining placeholders stay.
     async fn succeed(self, status: Result<ExitStatus, BuildError>) -> Result<PassEnd, BuildError> {
+        // Calls of programs that outlive the build run their real tools.
+        self.pass.cancel("the build has ended").await;
         self.pass.forbid_writes();
         let kept = match &self.pass.transaction {
             Some(transaction) => transaction.undo.commit(),
@@ -582,9 +604,12 @@ impl PassRun {
         self.pass.cancel("interrupted").await;
         running.signal(signal);
         let mut ended = tokio::time::timeout(FIRST_GRACE, running.ended()).await;
-        if ended.is_err() {
-            // Like a terminal: a command that received the signal alone may wait for its children.
+        if ended.is_err() || *self.pass.calls.borrow() > 0 {
+            // Like a terminal: a command that received the signal alone may wait for its children. Those that wait for
+            // a step would start their real tools.
             self.pass.signal_all(signal);
+        }
+        if ended.is_err() {
             ended = tokio::time::timeout(GRACE, running.ended()).await;
         }
         let is_pending =

@@ -87,6 +87,7 @@ pub enum Offload {
 enum DriverRequest {
     Add(ThunkName, Arc<Thunk>),
     Relocate(ThunkName, Arc<Relocation>),
+    Reopen(ThunkName),
     Demand(OutputRef, oneshot::Sender<Answer>),
     Prefetch(ThunkName),
     Slots(u32),
@@ -171,6 +172,11 @@ impl Driver {
     /// Says that the path of a thunk's project probably does not matter. Call it before the first demand.
     pub async fn relocate(&self, name: ThunkName, relocation: Arc<Relocation>) {
         self.send(DriverRequest::Relocate(name, relocation)).await;
+    }
+
+    /// Says that an earlier result of a thunk may be outdated. Call it before the thunk is added again.
+    pub async fn reopen(&self, name: ThunkName) {
+        self.send(DriverRequest::Reopen(name)).await;
     }
 
     /// Reduces an output to a value.
@@ -310,6 +316,7 @@ impl DriverLoop {
         match request {
             DriverRequest::Add(name, thunk) => self.apply(Input::Thunk(name, thunk)),
             DriverRequest::Relocate(name, it) => self.apply(Input::Relocatable(name, it)),
+            DriverRequest::Reopen(name) => self.apply(Input::Reopen(name)),
             DriverRequest::Prefetch(thunk) => drop(self.query_memo(thunk)),
             DriverRequest::Slots(slots) => self.set_slots(slots),
             DriverRequest::Withdraw(thunk) => {

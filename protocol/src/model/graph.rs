@@ -98,6 +98,8 @@ pub struct GraphNode {
     pub progress: Progress,
     /// Set if the path of the thunk's project does not matter, as far as its frontend knows.
     pub relocation: Option<Arc<Relocation>>,
+    /// True if earlier results of the thunk's variants are outdated too.
+    pub is_reopened: bool,
     waiters: Vec<Waiter>,
 }
 
@@ -139,6 +141,7 @@ impl Graph {
                 thunk: None,
                 progress: Progress::Idle,
                 relocation: None,
+                is_reopened: false,
                 waiters: Vec::new(),
             });
             id
@@ -194,6 +197,14 @@ impl Graph {
             Err(failure) => Progress::Failed(failure),
         };
         std::mem::take(&mut node.waiters)
+    }
+
+    /// Forgets how `id` has ended. Does nothing while it is in progress.
+    pub fn reopen(&mut self, id: GraphNodeId) {
+        let node = self.get_mut(id);
+        if matches!(node.progress, Progress::Idle | Progress::Done(_) | Progress::Failed(_)) {
+            (node.progress, node.is_reopened) = (Progress::Idle, true);
+        }
     }
 
     /// Follows an output through finished thunks to a value, an unfinished thunk, or a failure.

@@ -160,6 +160,7 @@ pub struct InlineObject {
     /// Name of the object. The receiver must check it against the bytes.
     pub name: ValueName,
     /// Content of the object.
+    #[serde(with = "serde_bytes")]
     pub bytes: Vec<u8>,
 }
 
@@ -187,6 +188,7 @@ pub struct Lease {
     /// Name of the thunk.
     pub thunk: ThunkName,
     /// Canonical encoding of the thunk, if it is small enough.
+    #[serde(with = "serde_bytes")]
     pub bytes: Option<Vec<u8>>,
     /// Peers that have inputs of the thunk, the best source first.
     pub sources: Vec<PeerId>,

@@ -685,8 +685,7 @@ fn clang_installation(
     compiler: &ToolBinary,
     call: &Invocation,
 ) -> PlanResult<()> {
-    let mut arguments: Vec<&str> = call.search_flags.iter().map(String::as_str).collect();
-    arguments.extend(["-E", "-v", "-dM", "-x", "c++", "/dev/null"]);
+    let arguments = search::query(SearchLanguage::Cxx, &call.search_flags);
     let output = context.prober().ask(compiler, &arguments)?;
     let selected =
         output.stderr.lines().find_map(|l| l.strip_prefix("Selected GCC installation: "));

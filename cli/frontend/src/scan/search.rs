@@ -41,8 +41,7 @@ pub(crate) fn defaults(
     language: SearchLanguage,
     flags: &[String],
 ) -> PlanResult<Defaults> {
-    let mut arguments: Vec<&str> = flags.iter().map(String::as_str).collect();
-    arguments.extend(["-E", "-v", "-dM", "-x", language.option(), "/dev/null"]);
+    let arguments = query(language, flags);
     let unclear = || {
         let words = format!("{} does not print its include path", compiler.program.display());
         LocalReason::Toolchain(words)
@@ -56,6 +55,12 @@ pub(crate) fn defaults(
     // One of them exists now, and only the compiler knows its position in the list.
     let output = prober.run(&compiler.program, &arguments, Path::new("/"))?;
     Ok(Defaults { directories: directories_in(&output.stderr).ok_or_else(unclear)?.listed, macros })
+}
+
+/// Returns the arguments with which a compiler prints its defaults.
+pub(crate) fn query(language: SearchLanguage, flags: &[String]) -> Vec<&str> {
+    let own = ["-E", "-v", "-dM", "-x", language.option(), "/dev/null"];
+    flags.iter().map(String::as_str).chain(own).collect()
 }
 
 fn macros_in(output: &QueryOutput) -> Option<Arc<Directives>> {

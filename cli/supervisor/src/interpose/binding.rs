@@ -22,12 +22,13 @@ use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::Metadata;
 use std::io::{self, Read};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh_frontend::{Inode, Tool};
-use rustix::fs::Access;
+use rustix::fs::{Access, Mode, OFlags};
 
 use super::interposer::copy_with_time_of;
 use super::mounts::Mounts;
@@ -74,7 +75,7 @@ impl Binding {
         interposer: &Path,
         real: PathBuf,
     ) -> Option<Self> {
-        let mut tools = BTreeSet::from_iter(tools.iter().filter_map(|it| it.canonicalize().ok()));
+        let mut tools = BTreeSet::from_iter(tools.iter().filter_map(|it| real_path(it)));
         tools.retain(|file| is_tool_itself(file) && !is_in_reach(file));
         tools.extend(generators.filter(|file| is_program(file) && !is_in_reach(file)));
         if tools.is_empty() {
@@ -130,7 +131,7 @@ impl Binding {
 
     /// Returns true if this path leads to a bound tool. Another hard link to it is not bound.
     pub(crate) fn is_bound(&self, tool: &Path) -> bool {
-        tool.canonicalize().is_ok_and(|file| self.tools.contains(&file))
+        real_path(tool).is_some_and(|file| self.tools.contains(&file))
     }
 }
 
@@ -143,6 +144,13 @@ pub(crate) fn other_directories<'a>(texts: impl Iterator<Item = &'a OsStr>) -> V
         word.is_absolute() && name.is_some_and(|name| Tool::of(name).is_some())
     });
     tools.filter_map(Path::parent).chain(USUAL.iter().map(Path::new)).map(Path::to_owned).collect()
+}
+
+/// Returns a path without symbolic links. The kernel resolves it in one step, whereas `canonicalize` needs a dozen
+/// system calls for a typical tool.
+fn real_path(path: &Path) -> Option<PathBuf> {
+    let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
+    std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
 }
 
 /// Returns the place of the absolute path `path` in a directory that stands for `/`.

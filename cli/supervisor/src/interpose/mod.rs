@@ -7,4 +7,5 @@ pub(crate) mod launcher;
 pub(crate) mod mounts;
 pub(crate) mod preload;
 pub(crate) mod protocol;
+pub(crate) mod tools;
 pub(crate) mod unmask;

@@ -18,7 +18,7 @@ pub(crate) fn start(source: &impl AsFd, to: Stream) {
             Stream::Out => std::io::stdout().as_fd().try_clone_to_owned()?,
             Stream::Err => std::io::stderr().as_fd().try_clone_to_owned()?,
         };
-        Command::new("/proc/self/exe")
+        crate::watch::inherit_only_streams(&mut Command::new("/proc/self/exe"))
             .arg0(NAME)
             .current_dir("/")
             .stdin(Stdio::from(input))

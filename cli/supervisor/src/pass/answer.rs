@@ -2,7 +2,6 @@
 
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use mesh_frontend::{
@@ -203,8 +202,8 @@ impl Pass {
     /// `mesh install-links` creates links.
     fn is_real_tool(&self, candidate: &Path) -> bool {
         std::fs::metadata(candidate).is_ok_and(|found| {
-            let is_interposer = self.context.interposer.is(&found);
-            let is_mesh = || self.context.own == Some(Inode::of(&found));
+            let is_interposer = self.context.tools.interposer.is(&found);
+            let is_mesh = || self.context.tools.own == Some(Inode::of(&found));
             is_executable(&found)
                 && !is_interposer
                 && !is_mesh()
@@ -346,6 +345,9 @@ impl Pass {
         let PlannedThunk { thunk, outputs, description, .. } = planned;
         let thunk = Arc::new(thunk);
         self.runtime.block_on(async {
+            if self.context.is_service {
+                self.driver.reopen(name).await;
+            }
             if let Some(relocation) = relocation {
                 self.driver.relocate(name, relocation).await;
             }
@@ -488,7 +490,6 @@ impl Pass {
     pub(crate) fn reduction(&self, step: &Step) -> Result<Arc<Reduction>, BuildError> {
         let found = self.context.store.find_reduction(step.name)?;
         found.ok_or_else(|| {
-            self.context.has_lost_result.store(true, Ordering::Relaxed);
             let text = format!("{}: its result is missing in the store", step.description);
             BuildError::new(ErrorKind::NotFound, text)
         })

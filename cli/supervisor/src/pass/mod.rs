@@ -36,6 +36,7 @@ use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::sched::force::{ForceError, ForcePolicy};
 use mesh_protocol::thunk::OutputObject;
+use mesh_sandbox::notify;
 use mesh_store::Store;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -451,7 +452,7 @@ impl Pass {
         /// Maximum time for calls to get the slot for which they wait.
         const PATIENCE: Duration = Duration::from_millis(500);
         let Some(listener) = self.listener.get() else { return };
-        if self.processes.is_empty() {
+        if notify::is_unused(listener) || self.processes.is_empty() {
             return;
         }
         self.is_handed_over.store(true, Ordering::Release);

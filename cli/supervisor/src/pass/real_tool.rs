@@ -38,10 +38,10 @@ impl ToolCaller {
     ) -> RealTool {
         let path = Path::new(program);
         // The path of a bound tool leads to the interposer again.
-        let hidden = context
-            .binding
-            .as_ref()
-            .filter(|binding| std::fs::metadata(path).is_ok_and(|found| binding.covers(&found)));
+        let hidden =
+            context.tools.binding.as_ref().filter(|binding| {
+                std::fs::metadata(path).is_ok_and(|found| binding.covers(&found))
+            });
         let hidden =
             hidden.and_then(|binding| Some(below(binding.real(), &path.canonicalize().ok()?)));
         // A compiler finds its parts by its name. Our links are not in the compiler's directory.
@@ -54,8 +54,9 @@ impl ToolCaller {
 
     /// Returns `PATH` without our directories of links, if the call came through one.
     fn path_without_links(&self, context: &BuildContext) -> Option<String> {
-        let path = self.path.as_ref().filter(|_| !self.is_bound && context.links.is_some())?;
-        Some(path_without(path, &context.hidden))
+        let path =
+            self.path.as_ref().filter(|_| !self.is_bound && context.tools.links.is_some())?;
+        Some(path_without(path, &context.tools.hidden))
     }
 }
 

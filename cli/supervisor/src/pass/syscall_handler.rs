@@ -164,8 +164,8 @@ impl SyscallHandler {
             false => self.recipe_runners.remove(&pid),
         };
         let is_bound = |binding: &Binding| !is_original && binding.covers(&metadata);
-        let is_interposer = pass.context.interposer.is(&metadata)
-            || pass.context.binding.as_ref().is_some_and(is_bound);
+        let is_interposer = pass.context.tools.interposer.is(&metadata)
+            || pass.context.tools.binding.as_ref().is_some_and(is_bound);
         let mut requirements = Requirements::default();
         requirements.materialise.extend(self.shared.rules().placeholder(&path, &metadata));
         let is_coordinator = COORDINATORS.contains(&name)
@@ -288,8 +288,8 @@ impl Rules<'_> {
     /// Returns the real tool if a program opens the interposer that is bound over it. Programs that
     /// copy or hash tools need their real content.
     fn tool(&self, path: &Path, found: &Metadata) -> Option<File> {
-        let binding = self.pass.context.binding.as_ref()?;
-        if !self.pass.context.interposer.is(found) && !binding.covers(found) {
+        let binding = self.pass.context.tools.binding.as_ref()?;
+        if !self.pass.context.tools.interposer.is(found) && !binding.covers(found) {
             return None;
         }
         // The path may lead through the caller's directory to what the caller sees. The canonical

@@ -12,10 +12,11 @@ use std::time::{Duration, Instant};
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_store::SYNC_NAME;
 use rustix::process::{
-    Pid as ProcessId, Signal, WaitOptions, getpgid, getpgrp, kill_process, waitpid,
+    Pid as ProcessId, Signal, WaitId, WaitIdOptions, WaitOptions, getpgid, getpgrp, kill_process,
+    waitid, waitpid,
 };
 
-use super::ancestors::status_of;
+use super::ancestors::{parent_of, status_of};
 use super::state::has_ended;
 use crate::slots::Pid;
 
@@ -42,9 +43,7 @@ impl Processes {
     pub(crate) fn before_build(are_watched: bool) -> Self {
         // Where this is not allowed, orphaned processes are not found.
         let _ = rustix::process::set_child_subreaper(Some(rustix::process::getpid()));
-        let this = std::process::id();
-        let own = parents().into_iter().filter(|(_, parent)| *parent == this);
-        Self { own: own.map(|(pid, _)| pid).collect(), are_watched }
+        Self { own: all_processes().filter(|pid| is_child(*pid)).collect(), are_watched }
     }
 
     /// Returns the processes of the build, including those that have ended and were not waited for.
@@ -121,7 +120,7 @@ pub(crate) fn kill_processes_of(place: &Path) {
     let variable = [SOCKET_VARIABLE.as_bytes(), b"=", place.as_os_str().as_bytes()].concat();
     for _ in 0..SEARCHES_MAX {
         let mut killed = false;
-        for pid in read_parents().into_keys() {
+        for pid in all_processes() {
             let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
             let is_of_build =
                 environment.split(|byte| *byte == 0).any(|it| it.starts_with(&variable));
@@ -166,7 +165,16 @@ fn parents() -> BTreeMap<Pid, Pid> {
 }
 
 fn read_parents() -> BTreeMap<Pid, Pid> {
+    all_processes().filter_map(|pid| Some((pid, parent_of(pid)?))).collect()
+}
+
+fn all_processes() -> impl Iterator<Item = Pid> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<Pid>().ok());
-    pids.filter_map(|pid| Some((pid, crate::process::ancestors::parent_of(pid)?))).collect()
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// Returns true for a child of this process. That is far cheaper than reading its parent.
+fn is_child(pid: Pid) -> bool {
+    let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+    process(pid).is_some_and(|pid| waitid(WaitId::Pid(pid), options).is_ok())
 }

@@ -113,8 +113,9 @@ pub(crate) fn is_inherited(descriptor: u32) -> bool {
     flags >= 0 && flags & libc::FD_CLOEXEC == 0
 }
 
-/// Keeps a command from inheriting other open files than its standard streams.
-pub(crate) fn inherit_only_streams(command: &mut Command) {
+/// Keeps a command from inheriting other open files than its standard streams. A process that outlives its caller
+/// would otherwise keep the caller's pipes and locks.
+pub fn inherit_only_streams(command: &mut Command) -> &mut Command {
     // SAFETY: close_range(2) takes three numbers, and with this flag closes nothing before the exec.
     unsafe {
         command.pre_exec(|| {
@@ -122,7 +123,7 @@ pub(crate) fn inherit_only_streams(command: &mut Command) {
                 0 => Ok(()),
                 _ => Err(io::Error::last_os_error()),
             }
-        });
+        })
     }
 }
 

@@ -30,11 +30,10 @@ use rustix::fs::{AtFlags, CWD};
 
 use crate::process::ancestors::program_of;
 pub(crate) use directory_entry::DirectoryEntry;
-pub use filter::can_listen;
 pub(crate) use filter::{
-    SpawnOptions, end_with_this_thread, inherit_only_streams, is_available, is_inherited, spawn,
-    spawn_unwatched,
+    SpawnOptions, end_with_this_thread, is_available, is_inherited, spawn, spawn_unwatched,
 };
+pub use filter::{can_listen, inherit_only_streams};
 use interruptions::Interruptions;
 pub(crate) use system_calls::{Change, INPUT_AND_SAVED, Peer, SystemCall, read_arguments};
 

@@ -9,14 +9,14 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode, Stdio};
 
-use super::Listener;
+use super::{Listener, inherit_only_streams};
 
 /// Name of the process, in `argv[0]`.
 const NAME: &str = "mesh-orphans";
 
 /// Starts an orphan handler for the calls that arrive at this listener.
 pub(crate) fn start(listener: &OwnedFd) -> io::Result<()> {
-    Command::new("/proc/self/exe")
+    inherit_only_streams(&mut Command::new("/proc/self/exe"))
         .arg0(NAME)
         .current_dir("/")
         .process_group(0)

@@ -12,7 +12,7 @@ pub mod restart;
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
-use rustix::event::{PollFd, PollFlags};
+use rustix::event::{PollFd, PollFlags, Timespec};
 use serde::{Deserialize, Serialize};
 
 /// Instruction that loads a word of the `seccomp_data`.
@@ -175,8 +175,17 @@ pub fn answer(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<()> {
 
 /// Waits for a call without receiving it. Returns true if no process is left that could make one.
 pub fn is_abandoned(listener: &OwnedFd) -> io::Result<bool> {
+    has_hung_up(listener, None)
+}
+
+/// Returns true if no process is left that could make a call. Does not wait.
+pub fn is_unused(listener: &OwnedFd) -> bool {
+    has_hung_up(listener, Some(&Timespec::default())).unwrap_or(false)
+}
+
+fn has_hung_up(listener: &OwnedFd, timeout: Option<&Timespec>) -> io::Result<bool> {
     let mut polled = [PollFd::new(listener, PollFlags::IN)];
-    rustix::io::retry_on_intr(|| rustix::event::poll(&mut polled, None))?;
+    rustix::io::retry_on_intr(|| rustix::event::poll(&mut polled, timeout))?;
     Ok(polled[0].revents().contains(PollFlags::HUP))
 }
 

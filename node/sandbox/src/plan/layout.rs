@@ -10,8 +10,8 @@ use mesh_protocol::tree::TreeEntry;
 
 use super::resolve::{PathResolver, relative, value};
 use super::{
-    COPY_FILE_BYTES, COPY_TREE_BYTES, COPY_TREE_ENTRIES, COPY_TREE_FILE_BYTES, COPY_TWICE_BYTES,
-    Entry, Layer, Lower, Mount, MountKind, PlanError,
+    COPY_FILE_BYTES, COPY_ROOT_ENTRIES, COPY_TREE_BYTES, COPY_TREE_ENTRIES, COPY_TREE_FILE_BYTES,
+    COPY_TWICE_BYTES, Entry, Layer, Lower, Mount, MountKind, PlanError,
 };
 
 /// Directories that exist in every sandbox.
@@ -34,6 +34,13 @@ struct LayerPlanner<'a> {
     writable: BTreeSet<AbsPath>,
     /// Trees that are copied entry by entry.
     copied: BTreeSet<AbsPath>,
+}
+
+#[derive(Default)]
+struct TreeSize {
+    entries: usize,
+    bytes: u64,
+    largest_bytes: u64,
 }
 
 pub(super) fn layout(
@@ -205,6 +212,9 @@ impl LayerPlanner<'_> {
         let mut left = limits::THUNK_ENTRIES;
         let mut mounted = BTreeSet::new();
         for (at, name) in &trees {
+            if at.is_root() && self.is_small_root(*name)? {
+                self.copied.insert(at.clone());
+            }
             if at.is_root() || self.copied.contains(at) {
                 continue;
             }
@@ -215,8 +225,10 @@ impl LayerPlanner<'_> {
             {
                 continue;
             }
-            if let Some(entries) = self.entries_if_small(*name)?
-                && let Some(rest) = left.checked_sub(entries)
+            if let Some(size) = self.size_of(*name, COPY_TREE_ENTRIES)?
+                && size.largest_bytes <= COPY_TREE_FILE_BYTES
+                && size.bytes <= COPY_TREE_BYTES
+                && let Some(rest) = left.checked_sub(size.entries)
             {
                 left = rest;
                 self.copied.insert(at.clone());
@@ -233,30 +245,39 @@ impl LayerPlanner<'_> {
         Ok(())
     }
 
-    /// Returns the number of entries of a tree, or `None` if it has too many or large files, or permissions.
-    fn entries_if_small(&self, root: ValueName) -> Result<Option<usize>, PlanError> {
-        let (mut todo, mut entries, mut bytes) = (vec![root], 0, 0);
+    /// Returns true if the tree at `/` needs no overlay. It must have nothing where the job writes, because a mounted
+    /// file cannot be removed, and nothing in the directories of the sandbox.
+    fn is_small_root(&self, tree: ValueName) -> Result<bool, PlanError> {
+        let reserved = Vec::from_iter(RESERVED.iter().filter_map(|path| path.parse().ok()));
+        for place in self.writable.iter().chain(&reserved) {
+            if self.resolver.lookup_in(tree, &AbsPath::root(), place)?.is_some() {
+                return Ok(false);
+            }
+        }
+        Ok(self.size_of(tree, COPY_ROOT_ENTRIES)?.is_some())
+    }
+
+    /// Returns the size of a tree, or `None` if it has too many entries, or permissions.
+    fn size_of(&self, root: ValueName, entries_max: usize) -> Result<Option<TreeSize>, PlanError> {
+        let (mut todo, mut size) = (vec![root], TreeSize::default());
         while let Some(name) = todo.pop() {
             let tree = self.resolver.tree(name)?;
-            entries += 1 + tree.entries().len();
-            if entries > COPY_TREE_ENTRIES || !tree.modes().is_empty() {
+            size.entries += 1 + tree.entries().len();
+            if size.entries > entries_max || !tree.modes().is_empty() {
                 return Ok(None);
             }
             for (_, entry) in tree.entries() {
                 match entry {
                     TreeEntry::File { name, .. } => {
-                        let length = name.digest().length;
-                        if length > COPY_TREE_FILE_BYTES.min(COPY_TREE_BYTES - bytes) {
-                            return Ok(None);
-                        }
-                        bytes += length;
+                        size.bytes = size.bytes.saturating_add(name.digest().length);
+                        size.largest_bytes = size.largest_bytes.max(name.digest().length);
                     }
                     TreeEntry::Directory(name) => todo.push(*name),
                     _ => {}
                 }
             }
         }
-        Ok(Some(entries))
+        Ok(Some(size))
     }
 
     fn copy_tree(
@@ -281,11 +302,21 @@ impl LayerPlanner<'_> {
             }
             // Trees inside this one take precedence.
             let inner = self.mounted_entry(&at)?.is_some_and(|(tree, _)| tree.is_below(root));
-            if inner || self.entries.contains_key(&at) {
+            if inner || self.entries.contains_key(&at) || self.has_entries_below(&at) {
                 continue;
             }
             let made = match entry {
                 TreeEntry::Symlink(target) => Entry::Symlink(target.clone()),
+                &TreeEntry::File { name, executable }
+                    if root.is_root()
+                        && !writable
+                        && name.digest().length > COPY_FILE_BYTES
+                        && !self.is_duplicate(&at, name, executable) =>
+                {
+                    let value = name.digest();
+                    self.mounts.insert(at.clone(), MountKind::File { value, executable });
+                    Entry::Stub
+                }
                 TreeEntry::File { name, executable } => {
                     Entry::File { value: name.digest(), executable: *executable, writable }
                 }

@@ -40,7 +40,11 @@ pub const COPY_FILE_BYTES: u64 = 64 * 1024;
 /// headers of their own, and a directory of links on the disk costs several times as much as a copy in memory.
 pub const COPY_TREE_ENTRIES: usize = 2048;
 
-/// Maximum size of a file in such a tree, and of all its files.
+/// Maximum number of entries of a tree at `/` whose files are copied or mounted one by one, such as a compiler.
+/// The root then needs no overlay, which slows down every look-up of a path.
+pub const COPY_ROOT_ENTRIES: usize = 128;
+
+/// Maximum size of a file in any other tree that is copied, and of all its files.
 const COPY_TREE_FILE_BYTES: u64 = 1024 * 1024;
 const COPY_TREE_BYTES: u64 = 16 * 1024 * 1024;
 

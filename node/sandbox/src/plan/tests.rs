@@ -12,7 +12,7 @@ use mesh_protocol::thunk::{Function, Input, Limits, Output, Platform, Thunk, Thu
 use mesh_protocol::tree::{Tree, TreeEntry};
 
 use super::resolve::PathResolver;
-use super::{COPY_TREE_ENTRIES, Entry, ExecPlan, MountKind, PlanError, Trees};
+use super::{COPY_ROOT_ENTRIES, COPY_TREE_ENTRIES, Entry, ExecPlan, MountKind, PlanError, Trees};
 
 #[derive(Default)]
 struct World {
@@ -135,6 +135,51 @@ fn headers_over_a_toolchain() {
         ("/home/src/a.c", Input::file(source)),
     ];
     insta::assert_snapshot!(world.show(spec(&inputs, "/home/build/a.o")));
+}
+
+/// A mounted file cannot be removed, and the tree must not add to the directories of the sandbox.
+#[test]
+fn only_a_small_root_that_the_job_cannot_change_needs_no_overlay() {
+    let mut world = World::default();
+    let (large, small) = (world.file("large", 1_100_000), world.file("small", 10));
+    let few = world.add_tree("few", &[("large", file(large))]);
+    let names = Vec::from_iter((0..COPY_ROOT_ENTRIES).map(|number| number.to_string()));
+    let many = world.add_tree("many", &Vec::from_iter(names.iter().map(|it| (&**it, file(small)))));
+    for (directory, content, output, has_overlay) in [
+        ("opt", few, "/home/out", false),
+        ("opt", many, "/home/out", true),
+        ("opt", few, "/opt/out", true),
+        ("opt", few, "/out", true),
+        ("tmp", few, "/home/out", true),
+        ("proc", few, "/home/out", true),
+        ("dev", few, "/home/out", true),
+    ] {
+        let root = world.add_tree("root", &[(directory, TreeEntry::Directory(content))]);
+        let shown = world.show(spec(&[("/", Input::tree(root))], output));
+        assert_eq!(shown.contains("Overlay"), has_overlay, "{shown}");
+    }
+}
+
+/// Both mounts would have one inode, which archives record as a hard link.
+#[test]
+fn a_large_file_of_a_small_root_is_mounted_only_once() {
+    let mut world = World::default();
+    let large = world.file("large", 1_100_000);
+    let root = world.add_tree("root", &[("a", file(large)), ("b", file(large))]);
+    let shown = world.show(spec(&[("/", Input::tree(root))], "/home/out"));
+    assert!(shown.contains("mount /a: file large") && shown.contains("  b: large"), "{shown}");
+}
+
+#[test]
+fn an_input_hides_a_file_of_a_copied_tree_that_is_in_its_path() {
+    let mut world = World::default();
+    let small = world.file("small", 10);
+    let tree = world.add_tree("tree", &[("a", file(small))]);
+    for (at, inside) in [("/", "/a/b"), ("/t", "/t/a/b")] {
+        let inputs = [(at, Input::tree(tree)), (inside, Input::file(small))];
+        let shown = world.show(spec(&inputs, "/home/out"));
+        assert!(shown.contains("a/b: small") && !shown.contains("a: small"), "{shown}");
+    }
 }
 
 /// The jobs of a build have the same headers. A directory in which the job writes is still copied.

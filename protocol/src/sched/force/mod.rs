@@ -53,6 +53,9 @@ pub enum Input {
     /// The path of this thunk's project probably does not matter. To be sent before the first demand
     /// for the thunk.
     Relocatable(ThunkName, Arc<Relocation>),
+    /// An earlier result of this thunk may be outdated, so the next demand queries the memo again. To be sent before
+    /// its content.
+    Reopen(ThunkName),
     /// The outputs of a thunk, converted from those of its relocated variant; `None` if the path of
     /// its project does matter.
     Restored(ThunkName, Option<Outputs>),
@@ -224,6 +227,10 @@ impl Force {
         match input {
             Input::Thunk(name, thunk) => self.on_thunk(name, thunk, effects),
             Input::Relocatable(name, relocation) => self.on_relocatable(name, relocation),
+            Input::Reopen(name) => {
+                let id = self.graph.node(name);
+                self.graph.reopen(id);
+            }
             Input::Restored(name, outputs) => self.on_restored(name, outputs, effects),
             Input::Missing(name) => self.on_missing(name),
             Input::MemoAnswer(name, outputs) => self.on_memo_answer(name, outputs, effects),
@@ -537,6 +544,9 @@ impl Force {
     ) {
         let names = (self.graph.get(id).name, self.graph.get(other).name);
         effects.push(Effect::Event(ThunkEvent::Substituted(names.0, names.1)));
+        if std::mem::take(&mut self.graph.get_mut(id).is_reopened) {
+            self.graph.reopen(other);
+        }
         match &self.graph.get(other).progress {
             Progress::Done(_) | Progress::Failed(_) => self.ended.push_back(Waiter::Node(id)),
             _ => {

@@ -677,3 +677,18 @@ fn a_failure_of_the_relocated_variant_is_that_of_the_thunk() {
     assert_eq!((&*error.reason, error.path), ("it broke", vec![name]));
     assert_eq!(world.executed, ["compile"]);
 }
+
+#[test]
+fn a_reopened_thunk_runs_again_only_if_the_memo_has_lost_it() {
+    let mut world = World::new(2, ForcePolicy::default(), Box::new(|_| Ok(file("made"))));
+    let relocation = Arc::new(Relocation::of(path("/home/a")).unwrap());
+    let name = world.add(step_in("/home/a", "compile", &[]));
+    world.force.handle(Input::Relocatable(name, relocation), &mut Vec::new());
+    for (is_lost, runs) in [(false, 1), (false, 1), (true, 2), (true, 3)] {
+        if is_lost {
+            world.memo.clear();
+        }
+        world.force.handle(Input::Reopen(name), &mut Vec::new());
+        assert_eq!((world.force(name).unwrap(), world.executed.len()), (file("made"), runs));
+    }
+}

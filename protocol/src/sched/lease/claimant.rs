@@ -27,6 +27,9 @@ pub(super) struct Claimant {
     pub(super) leases: BTreeSet<LeaseId>,
     /// Total cores of those leases.
     pub(super) cores: u32,
+    /// Time from which thunks may wait in its queue. Until then, the other workers that answer the same offer may
+    /// bring free slots.
+    pub(super) queue_opens: Time,
     /// Time of the last message from the claimant.
     pub(super) last_received: Time,
     /// Time of the last message to the claimant.
@@ -49,6 +52,7 @@ impl Claimant {
             window,
             leases: BTreeSet::new(),
             cores: 0,
+            queue_opens: if peer.is_some() { now + limits::CLAIM_SPREAD } else { now },
             last_received: now,
             last_sent: now,
             is_notified: false,

@@ -51,7 +51,7 @@ impl Leases {
         }
         self.notify_idle(now, effects);
         self.claimants.update_deadlines();
-        self.next_probe = if self.ready_queues.is_empty() { None } else { self.first_probe(now) };
+        self.next_grant = if self.ready_queues.is_empty() { None } else { self.next_room(now) };
         if self.granted.is_empty() {
             self.overdue.clear();
         } else if self.ready_queues.is_empty() {
@@ -103,8 +103,8 @@ impl Leases {
         target: FillTarget,
     ) -> Option<(u32, u32)> {
         let window = match target {
-            FillTarget::Slots => claimant.window.slots,
-            FillTarget::Queues => claimant.window.cores(),
+            FillTarget::Queues if claimant.queue_opens <= now => claimant.window.cores(),
+            FillTarget::Queues | FillTarget::Slots => claimant.window.slots,
         };
         if window <= claimant.cores {
             return None;
@@ -230,15 +230,17 @@ impl Leases {
         }
     }
 
-    fn first_probe(&self, now: Time) -> Option<Time> {
-        let with_free = self.claimants.with_free_cores().map(|(_, claimant)| claimant);
-        let idle = with_free.filter(|claimant| claimant.window.slots > claimant.cores);
+    /// Returns the next time at which a claimant accepts more: after its backoff, or in its queue.
+    fn next_room(&self, now: Time) -> Option<Time> {
+        let with_free = || self.claimants.with_free_cores().map(|(_, claimant)| claimant);
+        let queues = with_free().map(|claimant| claimant.queue_opens).filter(|at| *at > now);
+        let idle = with_free().filter(|claimant| claimant.window.slots > claimant.cores);
         let pardons =
             idle.filter_map(|claimant| match self.reputations.trust(now, claimant.peer) {
                 Trust::Nothing(until) => Some(until),
                 Trust::Full | Trust::Probe => None,
             });
-        pardons.min()
+        pardons.chain(queues).min()
     }
 
     /// Uses slots that are free although nothing is ready: moves stuck leases to them, or starts

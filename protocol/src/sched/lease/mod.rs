@@ -271,8 +271,8 @@ pub struct Leases {
     overdue: BTreeMap<ResourceClass, u32>,
     /// Time of the next check for uses of idle slots.
     next_check: Option<Time>,
-    /// Time when the next claimant in backoff may be probed, if there is a thunk for it.
-    next_probe: Option<Time>,
+    /// Time when the next claimant may be probed after its backoff, or its queue opens, if there is a thunk for it.
+    next_grant: Option<Time>,
     counts: LeaseCounters,
 }
 
@@ -300,7 +300,7 @@ impl Leases {
             next_order: 0,
             overdue: BTreeMap::new(),
             next_check: None,
-            next_probe: None,
+            next_grant: None,
             counts: LeaseCounters::default(),
         }
     }
@@ -402,7 +402,7 @@ impl Leases {
     /// Returns the time when [`Leases::handle_timeout`] must be called.
     pub fn next_deadline(&self) -> Option<Time> {
         let claimants = self.claimants.next_deadline().into_iter();
-        let waits = self.next_probe.into_iter().chain(self.preference_deadline);
+        let waits = self.next_grant.into_iter().chain(self.preference_deadline);
         claimants.chain(waits).chain(self.next_check).min()
     }
 

@@ -198,7 +198,7 @@ fn stream(number: u64) -> ClaimantId {
 #[test]
 fn own_slots_are_filled_first_then_others_then_queues() {
     let mut bench = Bench::new();
-    bench.send(Input::OwnSlots(1)).open(1, 2, 1).open(2, 2, 1);
+    bench.send(Input::OwnSlots(1)).open(1, 2, 1).open(2, 2, 1).pass(limits::CLAIM_SPREAD);
     for i in 0..9 {
         bench.ready(&i.to_string());
     }
@@ -211,6 +211,17 @@ fn own_slots_are_filled_first_then_others_then_queues() {
     let (ready, trees) = bench.leases.unleased_thunks();
     assert_eq!(ready.values().sum::<u32>(), 2);
     assert_eq!(trees, BTreeSet::from([ValueName::of(b"tree")]));
+}
+
+#[test]
+fn the_first_worker_leaves_work_for_the_others_that_answer_an_offer() {
+    let mut bench = Bench::new();
+    for label in ["a", "b", "c"] {
+        bench.ready(label);
+    }
+    bench.open(1, 1, 1).pass(limits::CLAIM_SPREAD / 2).open(2, 1, 1);
+    assert_eq!(bench.claimants(), [stream(1), stream(2)]);
+    assert_eq!(bench.pass(limits::CLAIM_SPREAD / 2).claimants(), [stream(1)]);
 }
 
 #[test]
@@ -704,7 +715,7 @@ fn a_late_lease_is_offered_if_no_slot_is_free_for_a_copy() {
 #[test]
 fn a_queued_lease_moves_to_an_idle_slot() {
     let mut bench = Bench::new();
-    bench.open(1, 1, 1);
+    bench.open(1, 1, 1).pass(limits::CLAIM_SPREAD);
     bench.ready("runs");
     bench.ready("waits");
     let granted = bench.granted_leases();

@@ -44,7 +44,10 @@ pub(crate) fn generators() -> impl Iterator<Item = PathBuf> {
     let places = DIRECTORIES
         .iter()
         .flat_map(|it| GENERATORS.iter().map(move |name| Path::new(it).join(name)));
-    places.filter_map(|place| place.canonicalize().ok()).filter(|file| is_generator(file))
+    places
+        .filter(|place| place.exists())
+        .filter_map(|place| place.canonicalize().ok())
+        .filter(|file| is_generator(file))
 }
 
 /// Returns true if a file has the name of a generator.

@@ -123,7 +123,7 @@ impl Pass {
         match known::is_known(&call.program) {
             _ if self.mode == ExecutionMode::OnUse => false,
             true => {
-                (self.context.watches_known || self.is_named(call))
+                (self.context.tools.watches_known || self.is_named(call))
                     && known::is_steady(call, reason)
             }
             false => self.is_named(call),
@@ -200,7 +200,7 @@ impl Pass {
             *flags = without_jobs(flags);
         }
         if let Some(path) = environment.get_mut("PATH") {
-            *path = path_without(path, &self.context.hidden);
+            *path = path_without(path, &self.context.tools.hidden);
         }
         let mut words: Vec<OsString> = call.arguments.iter().map(OsString::from).collect();
         if let Some(called) = words.first_mut().filter(|it| Path::new(it).components().count() > 1)

@@ -52,7 +52,7 @@ pub(super) const NAMESPACES: libc::c_int =
 const READY_MAX: u32 = 64;
 
 /// Idle time before an init process is created ahead. Jobs in quick succession would otherwise wait for it.
-const QUIET_NS: i64 = 20_000_000;
+const QUIET_NS: i64 = 5_000_000;
 
 /// Becomes the launcher if this process was started as one, and then does not return. Programs must call this
 /// at the start of `main`, before they create threads.

@@ -1,0 +1,126 @@
+//! Finds the tools of a build, and puts the interposer in their place: by mounts or by links.
+
+use std::ffi::OsString;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+
+use mesh_frontend::{Frontends, Inode, first_by_name, tools_in};
+use mesh_protocol::name::Digest;
+
+use super::binding::{Binding, other_directories, real_directory};
+use super::interposer::Interposer;
+use crate::error::BuildError;
+use crate::pass::ExecutionMode;
+use crate::pass::watched::known;
+use crate::supervisor::BuildOptions;
+
+/// Length of the name for a set of tools, in letters.
+const SHORT_NAME: usize = 16;
+
+/// The ways in which calls of tools reach a build.
+pub(crate) struct InterposedTools {
+    /// Directory of links to the interposer, which comes first in the build's `PATH`; `None` if no
+    /// tool needs a link.
+    pub(crate) links: Option<PathBuf>,
+    /// That directory, and those of `mesh install-links`. A compiler that finds its own name there does not find
+    /// its parts.
+    pub(crate) hidden: Vec<PathBuf>,
+    /// Mounts of the interposer over tools.
+    pub(crate) binding: Option<Binding>,
+    /// The program that takes the place of tools.
+    pub(crate) interposer: Interposer,
+    /// The file of this program.
+    pub(crate) own: Option<Inode>,
+    /// True if calls of [known tools](known) are recorded where no model covers them.
+    pub(crate) watches_known: bool,
+}
+
+impl InterposedTools {
+    /// Finds the tools, and creates their links. `home` is this user's state.
+    pub(crate) fn find(home: &Path, options: &BuildOptions) -> Result<Self, BuildError> {
+        let directories = path_directories(home);
+        let real = options.bind.then(|| real_directory(home).ok()).flatten();
+        let interposer =
+            Interposer::install(home, real.as_deref()).map_err(BuildError::io(home))?;
+        let variables: Vec<OsString> = std::env::vars_os().map(|(_, value)| value).collect();
+        let named = options.command.iter().chain(&variables).map(OsString::as_os_str);
+        let mut tools = tools_in(&[directories.clone(), other_directories(named)].concat());
+        let watches_known = options.mode != ExecutionMode::OnUse
+            && options.watched.iter().any(|name| name == known::KNOWN_TOOLS);
+        let generators = watches_known.then(known::generators).into_iter().flatten();
+        let binding =
+            real.and_then(|real| Binding::new(&tools, generators, interposer.path(), real));
+        tools.retain(|tool| directories.iter().any(|it| tool.parent() == Some(it)));
+        // A link would make a missing tool look installed.
+        let mut watched = options.watched.clone();
+        watched.retain(|name| {
+            let file = directories
+                .iter()
+                .find_map(|it| it.join(name).metadata().ok().filter(|it| it.is_file()));
+            let is_bound = |file| binding.as_ref().is_some_and(|binding| binding.covers(&file));
+            !Frontends::is_modelled(name) && file.is_some_and(|file| !is_bound(file))
+        });
+        let mut unbound = first_by_name(&tools);
+        unbound.retain(|_, tool| !binding.as_ref().is_some_and(|binding| binding.is_bound(tool)));
+        let unbound = unbound.into_keys().map(str::to_owned).collect();
+        let links = match binding.is_none() && watched.is_empty() {
+            true => Links { directory: home.join(LINKS), names: unbound },
+            false => Links::of(home, [unbound, watched].concat()),
+        };
+        links.make(interposer.path()).map_err(BuildError::io(&links.directory))?;
+        let inode = |path: &Path| path.metadata().ok().map(|found| Inode::of(&found));
+        let own = inode("/proc/self/exe".as_ref());
+        let to_mesh = tools.iter().filter(|tool| own.is_some() && inode(tool) == own);
+        let mut hidden = Vec::from_iter(to_mesh.filter_map(|it| it.parent()).map(Path::to_owned));
+        hidden.dedup();
+        hidden.push(links.directory.clone());
+        let links = (!links.names.is_empty()).then_some(links.directory);
+        Ok(Self { links, hidden, binding, interposer, own, watches_known })
+    }
+}
+
+/// Returns the directories of `PATH`, except for those of our links.
+fn path_directories(home: &Path) -> Vec<PathBuf> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let is_ours = |directory: &PathBuf| {
+        directory.starts_with(home.join(LINKS)) || directory.starts_with(home.join(LINKS_OF_SOME))
+    };
+    std::env::split_paths(&path).filter(|directory| !is_ours(directory)).collect()
+}
+
+/// Links to the interposer with the names of tools. Their directory stays, because configure
+/// scripts record the paths of tools. Later builds find the real tools through them.
+struct Links {
+    directory: PathBuf,
+    names: Vec<String>,
+}
+
+/// Name of the directory of links for all tools.
+const LINKS: &str = "tools";
+
+/// Name of the directory for links of tools that cannot be bound. Each set of names has its own
+/// subdirectory.
+const LINKS_OF_SOME: &str = "tools-by-name";
+
+impl Links {
+    fn of(home: &Path, names: Vec<String>) -> Self {
+        let mut name = Digest::of(names.join("/").as_bytes()).hex();
+        name.truncate(SHORT_NAME);
+        Self { directory: home.join(LINKS_OF_SOME).join(name), names }
+    }
+
+    fn make(&self, interposer: &Path) -> std::io::Result<()> {
+        std::fs::create_dir_all(&self.directory)?;
+        for name in &self.names {
+            let link = self.directory.join(name);
+            if std::fs::read_link(&link).is_ok_and(|target| target == interposer) {
+                continue;
+            }
+            // Another build may be creating the same link.
+            let fresh = self.directory.join(format!(".{name}.{}", std::process::id()));
+            symlink(interposer, &fresh)?;
+            std::fs::rename(&fresh, &link)?;
+        }
+        Ok(())
+    }
+}
