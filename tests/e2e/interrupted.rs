@@ -461,7 +461,7 @@ fn a_compile_that_outlives_the_build_is_no_failure() {
         .args(["build", "--eager", "--", "make", "-s"])
         .env("MESH_HOME", mesh.home())
         .env("TMPDIR", temporary.path());
-    let build = Timed::start(command, project.outside(), false);
+    let build = Timed::start(command, project.outside(), true);
     until_compiling(&build);
     fs::write(project.directory().join("go"), "").unwrap();
     until("the end of the build", || build.has_ended());

@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use foldhash::HashMap;
@@ -76,7 +76,12 @@ impl Listing {
 #[derive(Debug, Default)]
 pub(crate) struct DirectoryCache {
     listings: RwLock<HashMap<PathBuf, Arc<Listing>>>,
+    /// Number of plans that have used each directory without a listing.
+    uses: Mutex<HashMap<PathBuf, u64>>,
 }
+
+/// Size of a directory whose listing costs about as much as the look-ups of one plan, in bytes.
+const BYTES_PER_USE: u64 = 4096;
 
 /// Maximum number of entries in a directory that is listed again although it changed a moment ago.
 /// In larger ones, names are looked up one by one: objects are being written beside the sources,
@@ -87,7 +92,7 @@ const BUSY: Duration = Duration::from_secs(2);
 
 impl DirectoryCache {
     /// Returns the current listing of `path`. Returns `None` if the directory cannot be read, or
-    /// changes too often for a listing to be worth its cost.
+    /// changes too often or is used too seldom for a listing to be worth its cost.
     pub(crate) fn listing(&self, path: &Path) -> Option<Arc<Listing>> {
         let known = {
             let listings = self.listings.read().unwrap_or_else(PoisonError::into_inner);
@@ -100,6 +105,13 @@ impl DirectoryCache {
             }
             let busy = now.age().is_none_or(|age| age < BUSY);
             if busy && known.entries.len() > NAMES_TO_READ_AGAIN {
+                return None;
+            }
+        } else {
+            let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+            let uses = uses.entry(path.to_owned()).or_default();
+            *uses += 1;
+            if *uses * BYTES_PER_USE < fs::metadata(path).ok()?.len() {
                 return None;
             }
         }
@@ -129,8 +141,10 @@ mod tests {
     }
 
     #[test]
-    fn an_unchanged_directory_is_read_once() {
+    fn an_unchanged_directory_is_read_once_and_only_when_that_pays() {
         let cache = DirectoryCache::default();
+        let uses = fs::metadata("/usr/bin").unwrap().len().div_ceil(BYTES_PER_USE);
+        assert!((1..uses).all(|_| cache.listing(Path::new("/usr/bin")).is_none()));
         let first = cache.listing(Path::new("/usr/bin")).unwrap();
         let second = cache.listing(Path::new("/usr/bin")).unwrap();
         assert!(Arc::ptr_eq(&first, &second));
@@ -144,7 +158,7 @@ mod tests {
             fs::write(dir.path().join(format!("{index}.h")), "").unwrap();
         }
         let cache = DirectoryCache::default();
-        assert!(cache.listing(dir.path()).is_some());
+        assert!((0..8).any(|_| cache.listing(dir.path()).is_some()));
         fs::write(dir.path().join("new.o"), "").unwrap();
         assert!(cache.listing(dir.path()).is_none());
     }
