@@ -55,6 +55,7 @@ REUSE = {
 }
 TIMES = {
     "plain": lambda it: "{:.1f} s / {:.1f} s".format(*it.times("plain")),
+    "mesh, empty, paired": lambda it: f'{it.times("paired")[1] / it.times("paired.plain")[1]:.2f}',
     **{
         f"{tool}, {state}": lambda it, build=prefix + build: it.against_plain(build)
         for state, build in [("empty", "cold"), ("full", "warm")]
