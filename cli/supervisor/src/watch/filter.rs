@@ -14,7 +14,9 @@ use mesh_sandbox::notify::{
     self, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, restart, statement,
 };
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
-use rustix::process::{Resource, Rlimit, Signal, set_parent_process_death_signal, setrlimit};
+use rustix::process::{
+    Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit,
+};
 
 use super::system_calls::{Unless, Watched, uses_of_descriptors, watched_by};
 use super::{Listener, WatchedCalls};
@@ -113,16 +115,23 @@ pub(crate) fn is_inherited(descriptor: u32) -> bool {
     flags >= 0 && flags & libc::FD_CLOEXEC == 0
 }
 
+/// Maximum number of descriptors that are closed one by one: the default of `fs.nr_open`.
+const DESCRIPTORS_MAX: RawFd = 1 << 20;
+
 /// Keeps a command from inheriting other open files than its standard streams. A process that outlives its caller
 /// would otherwise keep the caller's pipes and locks.
 pub fn inherit_only_streams(command: &mut Command) -> &mut Command {
-    // SAFETY: close_range(2) takes three numbers, and with this flag closes nothing before the exec.
+    let limit = getrlimit(Resource::Nofile).current.and_then(|it| RawFd::try_from(it).ok());
+    // SAFETY: both calls take only numbers, and close nothing before the exec.
     unsafe {
-        command.pre_exec(|| {
-            match libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) {
-                0 => Ok(()),
-                _ => Err(io::Error::last_os_error()),
+        command.pre_exec(move || {
+            if libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) != 0 {
+                // Older kernels and container runtimes refuse that call.
+                for descriptor in 3..limit.unwrap_or(RawFd::MAX).min(DESCRIPTORS_MAX) {
+                    libc::fcntl(descriptor, libc::F_SETFD, libc::FD_CLOEXEC);
+                }
             }
+            Ok(())
         })
     }
 }
