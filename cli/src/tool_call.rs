@@ -101,11 +101,7 @@ fn is_tool(word: &OsStr) -> bool {
 
 /// Returns true if this path leads to mesh itself.
 fn is_mesh(path: &Path) -> bool {
-    inode_of(path).is_some_and(|found| Some(found) == inode_of(Path::new("/proc/self/exe")))
-}
-
-fn inode_of(path: &Path) -> Option<Inode> {
-    std::fs::metadata(path).ok().map(|found| Inode::of(&found))
+    Inode::at(path).is_some_and(|found| Some(found) == Inode::at("/proc/self/exe"))
 }
 
 /// Returns `PATH` without the directories in which this tool is a link to mesh. Compilers search `PATH` for
@@ -173,7 +169,7 @@ fn socket_of(home: &Path, root: &Path) -> PathBuf {
     }
     // So do callers that see other files, or have other rights.
     let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
-    let view = ["/proc/self/ns/mnt", "/"].map(|path| inode_of(Path::new(path)));
+    let view = ["/proc/self/ns/mnt", "/"].map(Inode::at);
     key.extend(format!("{:?}", (view, user, group, rustix::process::getgroups())).bytes());
     let mut name = Digest::of(&key).hex();
     name.truncate(NAME);

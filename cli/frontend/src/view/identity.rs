@@ -21,6 +21,11 @@ impl Inode {
         Self { device: metadata.dev(), number: metadata.ino() }
     }
 
+    /// Returns the inode at a path, or `None` if there is none. Follows symbolic links.
+    pub fn at(path: impl AsRef<std::path::Path>) -> Option<Self> {
+        std::fs::metadata(path).ok().map(|metadata| Self::of(&metadata))
+    }
+
     /// Returns the inode with this number on this device.
     pub fn of_parts(device: u64, number: u64) -> Self {
         Self { device, number }

@@ -148,7 +148,7 @@ pub(crate) fn other_directories<'a>(texts: impl Iterator<Item = &'a OsStr>) -> V
 
 /// Returns a path without symbolic links. The kernel resolves it in one step, whereas `canonicalize` needs a dozen
 /// system calls for a typical tool.
-fn real_path(path: &Path) -> Option<PathBuf> {
+pub(crate) fn real_path(path: &Path) -> Option<PathBuf> {
     let file = rustix::fs::open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()).ok()?;
     std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()
 }

@@ -68,9 +68,8 @@ impl InterposedTools {
             false => Links::of(home, [unbound, watched].concat()),
         };
         links.make(interposer.path()).map_err(BuildError::io(&links.directory))?;
-        let inode = |path: &Path| path.metadata().ok().map(|found| Inode::of(&found));
-        let own = inode("/proc/self/exe".as_ref());
-        let to_mesh = tools.iter().filter(|tool| own.is_some() && inode(tool) == own);
+        let own = Inode::at("/proc/self/exe");
+        let to_mesh = tools.iter().filter(|tool| own.is_some() && Inode::at(tool) == own);
         let mut hidden = Vec::from_iter(to_mesh.filter_map(|it| it.parent()).map(Path::to_owned));
         hidden.dedup();
         hidden.push(links.directory.clone());

@@ -32,6 +32,5 @@ fn mount_points() -> Vec<PathBuf> {
 
 /// Returns true if both exist, and are different files.
 fn are_different(one: &Path, other: &Path) -> bool {
-    let inode = |path: &Path| std::fs::metadata(path).ok().map(|found| Inode::of(&found));
-    inode(one).zip(inode(other)).is_some_and(|(one, other)| one != other)
+    Inode::at(one).zip(Inode::at(other)).is_some_and(|(one, other)| one != other)
 }

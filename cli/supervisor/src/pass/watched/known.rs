@@ -11,6 +11,8 @@ use mesh_frontend::{Call, LocalReason, Tool};
 use crate::recorder::system::is_time_zone;
 use crate::watch::SystemCall;
 
+use crate::interpose::binding::real_path;
+
 /// Name that stands for these tools in a list of watched ones.
 pub const KNOWN_TOOLS: &str = "auto";
 
@@ -44,10 +46,7 @@ pub(crate) fn generators() -> impl Iterator<Item = PathBuf> {
     let places = DIRECTORIES
         .iter()
         .flat_map(|it| GENERATORS.iter().map(move |name| Path::new(it).join(name)));
-    places
-        .filter(|place| place.exists())
-        .filter_map(|place| place.canonicalize().ok())
-        .filter(|file| is_generator(file))
+    places.filter_map(|place| real_path(&place)).filter(|file| is_generator(file))
 }
 
 /// Returns true if a file has the name of a generator.
