@@ -3,12 +3,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mesh_protocol::sched::sharing::{MachineLoad, Owner, SharingLimit, SharingSettings};
 use mesh_protocol::time::{Span, Time};
 use mesh_store::Store;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::in_place::in_place;
@@ -47,7 +48,7 @@ impl SharingController {
                     && let Some(load) = monitor.look()
                 {
                     let now = controller.now();
-                    controller.owner().update_load(now, load);
+                    controller.0.owner.lock().update_load(now, load);
                 }
                 controller.look_at_disk();
                 controller.apply().await;
@@ -60,18 +61,18 @@ impl SharingController {
 
     /// Pauses sharing, or resumes it.
     pub async fn pause(&self, paused: bool) {
-        self.owner().pause(paused);
+        self.0.owner.lock().pause(paused);
         self.apply().await;
     }
 
     /// Returns the number of cores that the machine shares now.
     pub(crate) fn shared_slots(&self) -> u32 {
-        self.owner().shared_slots().0
+        self.0.owner.lock().shared_slots().0
     }
 
     /// Returns the reason why the machine shares nothing now, or `None` if it shares.
     pub fn reason(&self) -> Option<SharingLimit> {
-        self.owner().shared_slots().1
+        self.0.owner.lock().shared_slots().1
     }
 
     /// Waits until the reason differs from `known`, and returns it. Cancel-safe.
@@ -84,13 +85,13 @@ impl SharingController {
     fn look_at_disk(&self) {
         let is_full = in_place(|| self.0.store.is_disk_low());
         // Not each time, because a collection lists the whole store.
-        if self.owner().update_disk(is_full) {
+        if self.0.owner.lock().update_disk(is_full) {
             self.0.store.collect_in_background();
         }
     }
 
     async fn apply(&self) {
-        let (slots, reason) = self.owner().shared_slots();
+        let (slots, reason) = self.0.owner.lock().shared_slots();
         self.0.leasing.set_shared_slots(slots).await;
         if self.0.limit.send_if_modified(|limit| std::mem::replace(limit, reason) != reason) {
             match reason {
@@ -102,10 +103,6 @@ impl SharingController {
 
     fn now(&self) -> Time {
         Time::ZERO + self.0.began.elapsed().into()
-    }
-
-    fn owner(&self) -> MutexGuard<'_, Owner> {
-        self.0.owner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

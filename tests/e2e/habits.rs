@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use mesh_tests::{Finished, MeshHome, Project, binary, finished, skip, wait_until};
 use serde_json::{Value, json};
@@ -144,6 +144,23 @@ fn a_compiler_that_only_the_requester_has_runs_on_workers_and_can_be_exported() 
     assert!(listed.contains(" MiB  gcc, as\n"), "{listed}");
     let wrong = run(mesh(&project, &other, "toolchain import sub/a.c"));
     assert_eq!(wrong.code, Some(65), "{wrong:?}");
+}
+
+#[test]
+fn all_toolchains_of_a_compiler_are_exported_together() {
+    let (project, home, other) = (project(), MeshHome::new(), MeshHome::new());
+    run(mesh(&project, &home, "make -C sub CC=gcc")).ok();
+    let names = |home| {
+        let all = json_of(mesh(&project, home, "toolchain list --json"));
+        Vec::from_iter(all.as_array().unwrap().iter().map(|toolchain| toolchain["name"].clone()))
+    };
+    assert_eq!(names(&home).len(), 2, "one compiles, and one links");
+    let mut export = mesh(&project, &home, "toolchain export gcc -");
+    let mut exporting = export.stdout(Stdio::piped()).spawn().unwrap();
+    let mut import = mesh(&project, &other, "toolchain import -");
+    let imported = import.stdin(exporting.stdout.take().unwrap()).output().unwrap();
+    assert!(exporting.wait().unwrap().success() && imported.status.success(), "{imported:?}");
+    assert_eq!(names(&other), names(&home));
 }
 
 #[test]

@@ -10,24 +10,24 @@ use super::JsonArgs;
 pub(crate) enum ToolchainCommand {
     /// List the toolchains that the store has: version, size, name, and the members that have it
     List(JsonArgs),
-    /// Write a toolchain to a file: a compressed archive of its programs and libraries
+    /// Write toolchains to a file: a compressed archive of their programs and libraries
     #[command(after_help = "Example:\n  mesh toolchain export gcc gcc.tar.zst")]
     Export(ToolchainExportArgs),
-    /// Store a toolchain from such a file, and protect it from garbage collection
+    /// Store the toolchains in such a file, and protect them from garbage collection
     #[command(after_help = "Example:\n  mesh toolchain import gcc.tar.zst")]
     Import(ToolchainImportArgs),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ToolchainExportArgs {
-    /// Name of a program, such as gcc, or the beginning of the toolchain's name (V…)
+    /// Name of a program, such as gcc, for all toolchains that have it, or the beginning of one toolchain's name (V…)
     pub(crate) toolchain: String,
-    /// File to write
+    /// File to write, or - for standard output
     pub(crate) file: PathBuf,
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct ToolchainImportArgs {
-    /// File that `mesh toolchain export` has written
+    /// File that `mesh toolchain export` has written, or - for standard input
     pub(crate) file: PathBuf,
 }

@@ -10,6 +10,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
 
 use mesh_protocol::name::ValueName;
+use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Input, InputMode, OutputObject, Source, Thunk, ThunkSpec};
 use mesh_protocol::tree::{Tree, TreeEntry};
 use mesh_store::{ExportOptions, Store};
@@ -143,7 +144,7 @@ impl<'a> OutputWriter<'a> {
 
     /// Returns the input of the thunk at `path`.
     fn given(&self, path: &Path) -> Option<TreeEntry> {
-        let path = path.to_str()?.parse().ok()?;
+        let path = path.to_str()?.parse::<AbsPath>().ok()?;
         if let Some(target) = self.spec.symlinks.get(&path) {
             return Some(TreeEntry::Symlink(target.clone()));
         }

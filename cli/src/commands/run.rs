@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh_frontend::{
     CommandError, CommandLine, FileSource, Files, Frontends, LocalReason, PlannedCommand,
@@ -19,6 +19,7 @@ use mesh_protocol::thunk::{OutputObject, Thunk};
 use mesh_sandbox::{Exit, Outcome, SandboxEngine};
 use mesh_store::Store;
 use mesh_supervisor::{DriverOptions, is_interposer, placeholder};
+use parking_lot::Mutex;
 use rustix::fs::FileType;
 use serde_json::{Map, Value, json};
 
@@ -288,7 +289,7 @@ async fn execute(
     };
     // Not an error yet: an optional output may be missing, and the outcome has the exit status.
     let answer = driver.demand(OutputRef { thunk: name, tag: tag.clone() }).await;
-    let finished: Option<Outcome> = outcome.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let finished: Option<Outcome> = outcome.lock().take();
     if let Some(finished) = finished {
         let run = RunResult::from(&finished);
         return Ok(CommandResult { run, outputs: finished.outputs, reused: false });
@@ -322,7 +323,7 @@ fn watcher(console: BuildConsole, outcome: Arc<Mutex<Option<Outcome>>>) -> Watch
     Box::new(move |progress| {
         console.on_progress(&progress);
         if let Progress::Ended(_, Ok(finished)) = progress {
-            *outcome.lock().unwrap_or_else(PoisonError::into_inner) = Some(finished);
+            *outcome.lock() = Some(finished);
         }
     })
 }

@@ -1,6 +1,6 @@
 //! `mesh toolchain`: the programs and libraries of compilers, which thunks name as one tree.
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::fs::File;
 use std::io::Write;
 use std::path::Path;
@@ -212,84 +212,103 @@ pub(crate) fn export(store: &Store, args: &ToolchainExportArgs) -> Result<(), Cl
         let by_name = meant.len() >= NAME_MIN && toolchain.name.to_string().starts_with(meant);
         by_name || toolchain.programs.iter().any(|path| path.rsplit('/').next() == Some(meant))
     };
-    // The largest one comes first: a linker alone is also a part of its compiler.
-    let Some(toolchain) = find_all(store)?.into_iter().find(is_meant) else {
+    let names = Vec::from_iter(find_all(store)?.into_iter().filter(is_meant).map(|it| it.name));
+    if names.is_empty() {
         return Err(CliError::new(exit::NOT_FOUND, format_args!("no toolchain has {meant}"))
             .hint("`mesh toolchain list` lists those that builds have used"));
-    };
-    write_archive(store, toolchain.name, &args.file)?;
-    print_line(toolchain.name)
-}
-
-fn write_archive(store: &Store, name: ValueName, path: &Path) -> Result<(), CliError> {
-    let failed = || CliError::io(path);
+    }
+    let path = &args.file;
+    if path == Path::new("-") {
+        return write_archive(store, &names, std::io::stdout().lock(), "standard output".as_ref());
+    }
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     let file = tempfile::NamedTempFile::new_in(directory.unwrap_or(Path::new(".")));
-    let mut file = file.map_err(failed())?;
-    let packed = zstd::Encoder::new(&mut file, LEVEL).map_err(failed())?;
-    let mut archive = tar::Builder::new(packed);
-    for (path, entry) in leaves(store, name)? {
-        append(store, &mut archive, &path[1..], &entry)?;
-    }
-    let packed = archive.into_inner().and_then(zstd::Encoder::finish);
-    packed.and_then(|file| file.flush()).map_err(failed())?;
+    let mut file = file.map_err(CliError::io(path))?;
+    write_archive(store, &names, &mut file, path)?;
     let mode = std::os::unix::fs::PermissionsExt::from_mode(0o644);
-    file.as_file().set_permissions(mode).map_err(failed())?;
-    file.persist(path).map(drop).map_err(|error| failed()(error.error))
+    file.as_file().set_permissions(mode).map_err(CliError::io(path))?;
+    file.persist(path).map_err(|error| CliError::io(path)(error.error))?;
+    names.iter().try_for_each(print_line)
 }
 
-fn append(
+/// Writes an archive with one directory for each toolchain, which has its name. Files that several toolchains have are
+/// hard links. `shown` names the destination in errors.
+fn write_archive(
     store: &Store,
-    archive: &mut tar::Builder<impl Write>,
-    path: &str,
-    entry: &TreeEntry,
+    names: &[ValueName],
+    destination: impl Write,
+    shown: &Path,
 ) -> Result<(), CliError> {
-    let mut header = tar::Header::new_gnu();
-    header.set_mtime(0);
-    let appended = match entry {
-        TreeEntry::File { name, executable } => {
-            header.set_size(name.digest().length);
-            header.set_mode(if *executable { 0o755 } else { 0o644 });
-            archive.append_data(&mut header, path, store.open_checked(name.digest())?)
-        }
-        TreeEntry::Symlink(target) => {
-            header.set_entry_type(tar::EntryType::Symlink);
-            header.set_size(0);
-            header.set_mode(0o777);
-            archive.append_link(&mut header, path, target)
-        }
-        TreeEntry::Directory(_) => {
-            header.set_entry_type(tar::EntryType::Directory);
+    let packed = zstd::Encoder::new(destination, LEVEL).map_err(CliError::io(shown))?;
+    let mut archive = tar::Builder::new(packed);
+    let mut written = HashMap::new();
+    for name in names {
+        for (path, entry) in leaves(store, *name)? {
+            let path = format!("{name}{path}");
+            let mut header = tar::Header::new_gnu();
+            header.set_mtime(0);
             header.set_size(0);
             header.set_mode(0o755);
-            archive.append_data(&mut header, format!("{path}/"), std::io::empty())
+            let appended = match entry {
+                TreeEntry::File { name, executable } => {
+                    header.set_mode(if executable { 0o755 } else { 0o644 });
+                    let first = written.entry((name, executable)).or_insert_with(|| path.clone());
+                    if *first == path {
+                        header.set_size(name.digest().length);
+                        archive.append_data(&mut header, path, store.open_checked(name.digest())?)
+                    } else {
+                        header.set_entry_type(tar::EntryType::Link);
+                        archive.append_link(&mut header, path, first)
+                    }
+                }
+                TreeEntry::Symlink(target) => {
+                    header.set_entry_type(tar::EntryType::Symlink);
+                    archive.append_link(&mut header, path, target)
+                }
+                TreeEntry::Directory(_) => {
+                    header.set_entry_type(tar::EntryType::Directory);
+                    archive.append_data(&mut header, format!("{path}/"), std::io::empty())
+                }
+            };
+            appended.map_err(CliError::io(shown))?;
         }
-    };
-    appended.map_err(CliError::io(path))
+    }
+    let packed = archive.into_inner().and_then(zstd::Encoder::finish);
+    packed.and_then(|mut destination| destination.flush()).map_err(CliError::io(shown))
 }
 
 pub(crate) fn import(store: &Store, args: &ToolchainImportArgs) -> Result<(), CliError> {
-    let wrong = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::StorageFull => CliError::io(&args.file)(error),
-        _ => CliError::new(exit::DATA, format_args!("{}: {error}", args.file.display()))
-            .hint("`mesh toolchain export` writes such a file"),
+    let path = if args.file == Path::new("-") { Path::new("/dev/stdin") } else { &args.file };
+    let invalid = |problem: &dyn std::fmt::Display| {
+        CliError::new(exit::DATA, format_args!("{}: {problem}", path.display()))
+            .hint("`mesh toolchain export` writes such a file")
     };
-    let file = File::open(&args.file).map_err(CliError::io(&args.file))?;
+    let failed = |error: std::io::Error| match error.kind() {
+        std::io::ErrorKind::StorageFull => CliError::io(path)(error),
+        _ => invalid(&error),
+    };
+    let file = File::open(path).map_err(CliError::io(path))?;
     let home = home::directory()?;
     let place = tempfile::tempdir_in(&home).map_err(CliError::io(&home))?;
-    let mut archive = tar::Archive::new(zstd::Decoder::new(file).map_err(wrong)?);
+    let mut archive = tar::Archive::new(zstd::Decoder::new(file).map_err(failed)?);
     archive.set_preserve_mtime(false);
-    archive.unpack(place.path()).map_err(wrong)?;
-    let name = store.put_tree(place.path())?;
-    if describe(name, &leaves(store, name)?).programs.is_empty() {
-        let text = format!("{} contains no compiler, linker or archiver", args.file.display());
-        return Err(CliError::new(exit::DATA, text));
+    archive.unpack(place.path()).map_err(failed)?;
+    let mut names = Vec::new();
+    for (label, entry) in store.read_tree(store.put_tree(place.path())?)?.entries() {
+        match entry {
+            TreeEntry::Directory(name) if name.to_string() == label => names.push(*name),
+            _ => return Err(invalid(&format_args!("{label} is not a toolchain of that name"))),
+        }
     }
-    store.pin(name.digest(), PIN_NOTE)?;
-    store.note_puts(&[name.digest()])?;
+    if names.is_empty() {
+        return Err(invalid(&"it is empty"));
+    }
+    let digests = Vec::from_iter(names.iter().map(|name| name.digest()));
+    digests.iter().try_for_each(|digest| store.pin(*digest, PIN_NOTE))?;
+    store.note_puts(&digests)?;
     store.flush()?;
-    put::notify_node(&[name.digest()]);
-    print_line(name)
+    put::notify_node(&digests);
+    names.iter().try_for_each(print_line)
 }
 
 const _: () = assert!(VERSION_BYTES <= limits::STREAM_BYTES);

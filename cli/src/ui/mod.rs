@@ -24,14 +24,15 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use mesh_node::driver::Progress;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_store::Store;
+use parking_lot::{Mutex, MutexGuard};
 
 use build_progress::BuildProgress;
 pub(crate) use build_progress::describe;
@@ -199,7 +200,7 @@ impl BuildConsole {
 
     /// Removes the block and returns the summary of the build.
     pub(crate) fn finish(&self) -> Summary {
-        let ticker = lock(&self.0.ticker).take();
+        let ticker = self.0.ticker.lock().take();
         ticker.into_iter().for_each(Ticker::end);
         self.0.print_news();
         self.0.screen().close();
@@ -225,7 +226,7 @@ impl BuildConsole {
 
     fn start_ticker(&self) {
         let draw = |shared: &ConsoleShared| shared.draw(Instant::now(), size());
-        *lock(&self.0.ticker) = Ticker::start(&self.0, draw);
+        *self.0.ticker.lock() = Ticker::start(&self.0, draw);
     }
 }
 
@@ -245,11 +246,11 @@ impl ConsoleShared {
     }
 
     fn state(&self) -> MutexGuard<'_, BuildProgress> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     fn screen(&self) -> MutexGuard<'_, Screen> {
-        lock(&self.screen)
+        self.screen.lock()
     }
 
     /// Prints the messages since the last drawing above the block.
@@ -277,11 +278,6 @@ impl Drop for ConsoleShared {
     fn drop(&mut self) {
         self.screen().close();
     }
-}
-
-/// Locks a mutex. Ignores poisoning, because a panic leaves counts that are off by one at most.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Cuts the block to the height of the terminal, less one line for the cursor, because lines that have

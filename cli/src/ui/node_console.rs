@@ -4,15 +4,16 @@
 //! above it. Only the drawing thread waits for the terminal. Elsewhere, there are only messages.
 
 use std::io::{self, IsTerminal, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
 
 use mesh_node::control::NodeNotice;
+use parking_lot::Mutex;
 
 use super::screen::Screen;
 use super::served_work::{ServedWork, render};
 use super::ticker::Ticker;
-use super::{TerminalMode, Verbosity, fitting, lock, size};
+use super::{TerminalMode, Verbosity, fitting, size};
 
 /// The owner of standard error while a node runs; clones share it.
 #[derive(Clone)]
@@ -32,7 +33,7 @@ impl NodeConsole {
         let mode = TerminalMode { live: mode.live && io::stderr().is_terminal(), ..mode };
         let console = Self::with(mode, Box::new(io::stderr()));
         if mode.live {
-            *lock(&console.0.ticker) = Ticker::start(&console.0, NodeConsoleShared::draw_now);
+            *console.0.ticker.lock() = Ticker::start(&console.0, NodeConsoleShared::draw_now);
         }
         console
     }
@@ -61,7 +62,7 @@ impl NodeConsole {
     /// Applies an event to the live block.
     pub(crate) fn on_event(&self, notice: &NodeNotice) {
         if self.0.live {
-            lock(&self.0.work).on_event(Instant::now(), notice);
+            self.0.work.lock().on_event(Instant::now(), notice);
         }
     }
 
@@ -69,17 +70,17 @@ impl NodeConsole {
     pub(crate) fn print_line(&self, line: &str) {
         let line = format!("{line}\n");
         match self.0.live {
-            true => lock(&self.0.work).queue_line(line),
-            false => lock(&self.0.screen).print_line(&line),
+            true => self.0.work.lock().queue_line(line),
+            false => self.0.screen.lock().print_line(&line),
         }
     }
 
     /// Removes the block permanently. Later lines are written at once.
     pub(crate) fn finish(&self) {
-        let ticker = lock(&self.0.ticker).take();
+        let ticker = self.0.ticker.lock().take();
         ticker.into_iter().for_each(Ticker::end);
         self.0.print_news();
-        lock(&self.0.screen).close();
+        self.0.screen.lock().close();
     }
 }
 
@@ -90,13 +91,13 @@ impl NodeConsoleShared {
 
     fn draw(&self, now: Instant, (columns, rows): (usize, usize)) {
         self.print_news();
-        let block = render(&lock(&self.work), now, columns, self.colour);
-        lock(&self.screen).draw(fitting(&block, rows));
+        let block = render(&self.work.lock(), now, columns, self.colour);
+        self.screen.lock().draw(fitting(&block, rows));
     }
 
     fn print_news(&self) {
-        let news = lock(&self.work).take_news();
-        news.iter().for_each(|line| lock(&self.screen).print_line(line));
+        let news = self.work.lock().take_news();
+        news.iter().for_each(|line| self.screen.lock().print_line(line));
     }
 }
 
@@ -104,7 +105,7 @@ impl NodeConsoleShared {
 impl Drop for NodeConsoleShared {
     fn drop(&mut self) {
         self.print_news();
-        lock(&self.screen).close();
+        self.screen.lock().close();
     }
 }
 

@@ -1,7 +1,9 @@
 //! Tests of the screen, write by write.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::*;
 
@@ -11,7 +13,7 @@ pub(in crate::ui) struct Writes(Arc<Mutex<Vec<String>>>);
 
 impl Write for Writes {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.lock().unwrap().push(String::from_utf8(bytes.to_vec()).unwrap());
+        self.0.lock().push(String::from_utf8(bytes.to_vec()).unwrap());
         Ok(bytes.len())
     }
 
@@ -22,7 +24,7 @@ impl Write for Writes {
 
 impl Writes {
     pub(in crate::ui) fn take(&self) -> Vec<String> {
-        std::mem::take(&mut self.0.lock().unwrap())
+        std::mem::take(&mut self.0.lock())
     }
 }
 

@@ -112,6 +112,6 @@ fn the_drawing_thread_ends_with_the_console() {
     let (console, _) = console(TerminalMode { live: true, ..PLAIN });
     console.start_ticker();
     console.finish();
-    assert!(lock(&console.0.ticker).is_none());
+    assert!(console.0.ticker.lock().is_none());
     assert_eq!(Arc::weak_count(&console.0), 0, "the thread has dropped its reference");
 }

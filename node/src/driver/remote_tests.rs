@@ -1,7 +1,7 @@
 //! Tests of a driver whose leasing task is simulated by the test.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
 use mesh_protocol::path::AbsPath;
@@ -10,6 +10,7 @@ use mesh_protocol::thunk::{
     Function, Limits, Output, OutputObject, Platform, Reduction, Thunk, ThunkSpec, Usage,
 };
 use mesh_store::{Store, StoreOptions};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
@@ -27,7 +28,7 @@ struct Counting {
 
 impl Engine for Counting {
     fn run(&self, job: SandboxJob) -> RunFuture<'_> {
-        self.runs.lock().unwrap().push(job.name);
+        self.runs.lock().push(job.name);
         let outcome = outcome(&self.store, 0);
         Box::pin(async move { Ok(outcome) })
     }
@@ -79,7 +80,7 @@ impl World {
                 Progress::Alone => "alone".to_owned(),
                 _ => return,
             };
-            seen.lock().unwrap().push(line);
+            seen.lock().push(line);
         });
         let driver = Driver::start_in_session(
             store.clone(),
@@ -119,11 +120,11 @@ impl World {
     }
 
     fn runs_here(&self) -> usize {
-        self.engine.runs.lock().unwrap().len()
+        self.engine.runs.lock().len()
     }
 
     fn reasons(&self) -> Vec<String> {
-        self.progress.lock().unwrap().clone()
+        self.progress.lock().clone()
     }
 }
 
@@ -207,9 +208,9 @@ async fn a_build_continues_after_its_node_ended() {
     for demand in demands {
         assert!(demand.await.unwrap());
     }
-    let ran: BTreeSet<ThunkName> = engine.runs.lock().unwrap().iter().copied().collect();
+    let ran: BTreeSet<ThunkName> = engine.runs.lock().iter().copied().collect();
     assert_eq!(ran.len(), 4);
-    assert_eq!(progress.lock().unwrap().last().map(String::as_str), Some("alone"));
+    assert_eq!(progress.lock().last().map(String::as_str), Some("alone"));
     drop(driver);
 }
 

@@ -1,11 +1,12 @@
 //! Failed runs, which the memo does not record.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::{ForceError, ThunkEvent};
 use mesh_sandbox::Outcome;
+use parking_lot::Mutex;
 
 use super::Progress;
 
@@ -21,18 +22,14 @@ struct FailureTables {
 }
 
 impl RunFailures {
-    fn lock(&self) -> MutexGuard<'_, FailureTables> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records an event of the driver.
     pub fn take(&self, progress: &Progress) {
         match progress {
             Progress::Event(ThunkEvent::Substituted(thunk, by)) => {
-                self.lock().stands_for.insert(*thunk, *by);
+                self.0.lock().stands_for.insert(*thunk, *by);
             }
             Progress::Ended(name, Ok(outcome)) if !outcome.is_success() => {
-                self.lock().failed.insert(*name, outcome.clone());
+                self.0.lock().failed.insert(*name, outcome.clone());
             }
             _ => {}
         }
@@ -40,7 +37,7 @@ impl RunFailures {
 
     /// Returns how the last failed run of a thunk ended.
     pub fn last_failure(&self, name: ThunkName) -> Option<Outcome> {
-        let tables = self.lock();
+        let tables = self.0.lock();
         let by = tables.stands_for.get(&name).copied().unwrap_or(name);
         tables.failed.get(&by).cloned()
     }

@@ -1,7 +1,7 @@
 //! Slow steps: fetching a lease's inputs, running its thunk, and fetching a receipt's outputs.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
@@ -11,6 +11,7 @@ use mesh_protocol::sched::force::Failure;
 use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::wire::claim::{InlineObject, Lease, SignedReduction};
 use mesh_store::{Store, StoreError};
+use parking_lot::Mutex;
 
 use super::compose::{inline, results};
 use super::queries::{JobPipes, Queries};
@@ -51,7 +52,7 @@ pub(super) struct Reruns(Arc<Mutex<BTreeSet<ThunkName>>>);
 
 impl Reruns {
     fn insert(&self, thunk: ThunkName) {
-        let mut thunks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut thunks = self.0.lock();
         // Leases that were cancelled before they started leave their thunks here.
         if thunks.len() >= limits::CLAIM_LEASES * limits::CLAIM_STREAMS {
             thunks.clear();
@@ -60,7 +61,7 @@ impl Reruns {
     }
 
     fn take(&self, thunk: ThunkName) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&thunk)
+        self.0.lock().remove(&thunk)
     }
 }
 

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
@@ -22,6 +22,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
 use mesh_sandbox::query::JobRequest;
 use mesh_store::Store;
+use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
@@ -171,7 +172,11 @@ impl Queries {
     }
 
     fn answerer(&self, thunk: ThunkName) -> io::Result<mpsc::Sender<Pending>> {
-        self.answerers().get(&thunk).and_then(|all| all.first().cloned()).ok_or_else(unanswered)
+        self.answerers
+            .lock()
+            .get(&thunk)
+            .and_then(|all| all.first().cloned())
+            .ok_or_else(unanswered)
     }
 
     /// Sends `welcome` to a command of this machine, and then the queries of a thunk, until it disconnects.
@@ -182,7 +187,7 @@ impl Queries {
         welcome: Vec<u8>,
     ) {
         let (sender, mut queries) = mpsc::channel::<Pending>(1);
-        self.answerers().entry(thunk).or_default().push(sender);
+        self.answerers.lock().entry(thunk).or_default().push(sender);
         // After a failure, the next read ends the loop.
         let _ = stream.write_all(&welcome).await;
         loop {
@@ -196,14 +201,10 @@ impl Queries {
             let _ = reply.send(answer);
         }
         queries.close();
-        self.answerers().retain(|_, all| {
+        self.answerers.lock().retain(|_, all| {
             all.retain(|answerer| !answerer.is_closed());
             !all.is_empty()
         });
-    }
-
-    fn answerers(&self) -> MutexGuard<'_, Answerers> {
-        self.answerers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::codec::{CodecError, Message as _};
 use mesh_protocol::limits;
@@ -14,6 +14,7 @@ use mesh_protocol::wire::claim::{
     FromRequester, FromWorker, InlineObject, LeaseFailure, LeaseId, Open,
 };
 use mesh_store::Store;
+use parking_lot::Mutex;
 use tokio::io::{AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 
@@ -278,17 +279,13 @@ struct OpenLeases(Mutex<BTreeSet<LeaseId>>);
 
 impl OpenLeases {
     fn begin(&self, lease: LeaseId) {
-        self.lock().insert(lease);
+        self.0.lock().insert(lease);
     }
 
     /// Removes leases. Returns false if none of them was open.
     fn end<'a>(&self, leases: impl IntoIterator<Item = &'a LeaseId>) -> bool {
-        let mut open = self.lock();
+        let mut open = self.0.lock();
         leases.into_iter().filter(|lease| open.remove(lease)).count() > 0
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<LeaseId>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -1,10 +1,11 @@
 //! Samples: the state of a node at one moment.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_store::Store;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::leasing::LeasingStatus;
@@ -78,7 +79,7 @@ impl Sampler {
     /// new one.
     async fn measure(&self) -> Option<(u64, u64)> {
         let is_due = {
-            let mut measured = self.measured();
+            let mut measured = self.store.lock();
             let is_due = measured.since.is_none_or(|since| since.elapsed() >= MEASURE_EVERY);
             if is_due {
                 measured.since = Some(Instant::now());
@@ -91,19 +92,16 @@ impl Sampler {
             let measuring = tokio::task::spawn_blocking(move || sampler.keep(&store));
             let _ = measuring.await;
         }
-        self.measured().last
+        self.store.lock().last
     }
 
     fn keep(&self, store: &Store) {
         match store.stats() {
             Ok(stats) => {
-                self.measured().last = Some((stats.blobs, stats.blob_bytes + stats.derived_bytes));
+                self.store.lock().last =
+                    Some((stats.blobs, stats.blob_bytes + stats.derived_bytes));
             }
             Err(error) => tracing::warn!(%error, "cannot measure the store"),
         }
-    }
-
-    fn measured(&self) -> MutexGuard<'_, Measured> {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,10 @@
 //! Limits the number of streams that this node serves at once.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::peer::PeerId;
+use parking_lot::Mutex;
 
 /// Streams that are open, counted by peer.
 #[derive(Clone)]
@@ -26,7 +27,7 @@ impl ServedStreams {
 
     /// Returns `None` if this peer, or all peers together, have too many streams.
     pub(crate) fn acquire(&self, peer: PeerId) -> Option<StreamSlot> {
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         let all: usize = open.values().sum();
         let own = open.get(&peer).copied().unwrap_or(0);
         if own >= self.max_per_peer || all >= self.max {
@@ -38,17 +39,13 @@ impl ServedStreams {
 
     #[cfg(test)]
     pub(crate) fn count(&self, peer: PeerId) -> usize {
-        self.lock().get(&peer).copied().unwrap_or(0)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, usize>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock().get(&peer).copied().unwrap_or(0)
     }
 }
 
 impl Drop for StreamSlot {
     fn drop(&mut self) {
-        let mut open = self.streams.lock();
+        let mut open = self.streams.open.lock();
         match open.get_mut(&self.peer) {
             Some(count) if *count > 1 => *count -= 1,
             _ => drop(open.remove(&self.peer)),

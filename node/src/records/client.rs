@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::records::{RecordRequest, RecordResponse};
+use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::frame;
@@ -31,11 +32,11 @@ struct PeerStreams {
 
 impl PeerStreams {
     fn take(&self) -> Option<BoxStream> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop()
+        self.idle.lock().pop()
     }
 
     fn keep(&self, stream: BoxStream) {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(stream);
+        self.idle.lock().push(stream);
     }
 }
 
@@ -45,11 +46,11 @@ impl RecordsClient {
     }
 
     pub(super) fn forget(&self, peer: PeerId) {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner).remove(&peer);
+        self.peers.lock().remove(&peer);
     }
 
     fn streams_to(&self, peer: PeerId) -> Arc<PeerStreams> {
-        let mut peers = self.peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.lock();
         let streams = peers.entry(peer).or_insert_with(|| {
             Arc::new(PeerStreams { permits: Semaphore::new(STREAMS), idle: Mutex::default() })
         });

@@ -30,7 +30,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
@@ -41,6 +41,7 @@ use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::records::{Fact, MemberRegistry, Record, RecordKey};
 use mesh_store::record_store::{RecordLimits, RecordStore};
 use mesh_store::{Store, StoreError};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 pub use self::fetch::FetchedReduction;
@@ -237,14 +238,14 @@ impl Records {
 
     /// Records that a member connected. `others` is the number of members that are connected now.
     pub fn connected(&self, peer: PeerId, others: usize) {
-        self.shared.disconnected().remove(&peer);
+        self.shared.disconnected.lock().remove(&peer);
         // If the queue is full, the member receives records in the next round.
         let _ = self.requests.try_send(Request::Joined(others));
     }
 
     /// Records that a member disconnected, so that it no longer counts as a provider.
     pub fn disconnected(&self, peer: PeerId) {
-        self.shared.disconnected().insert(peer);
+        self.shared.disconnected.lock().insert(peer);
         self.shared.client.forget(peer);
     }
 
@@ -257,20 +258,12 @@ impl Records {
 
     /// Returns the number of stored records of other members, and their size in bytes.
     pub fn kept(&self) -> (usize, u64) {
-        self.shared.kept().size()
+        self.shared.kept.lock().size()
     }
 }
 
 impl RecordsState {
-    fn disconnected(&self) -> std::sync::MutexGuard<'_, BTreeSet<PeerId>> {
-        self.disconnected.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn is_disconnected(&self, peer: PeerId) -> bool {
-        self.disconnected().contains(&peer)
-    }
-
-    fn kept(&self) -> std::sync::MutexGuard<'_, RecordStore> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disconnected.lock().contains(&peer)
     }
 }

@@ -96,7 +96,7 @@ impl RecordsState {
             }
             let bytes = record.encode().map_err(io::Error::other)?;
             let key = store_key(&statement.key());
-            let put = self.kept().put(now_s, key, peer.0, statement.expires_s, &bytes);
+            let put = self.kept.lock().put(now_s, key, peer.0, statement.expires_s, &bytes);
             if put.map_err(io::Error::other)? != PutResult::Stored {
                 break;
             }
@@ -126,7 +126,7 @@ impl RecordsState {
         if own.is_some() && matches!(key, RecordKey::Reduction(_)) {
             return own.into_iter().collect();
         }
-        let kept = self.kept().get(now_s(), store_key(&key)).unwrap_or_else(|error| {
+        let kept = self.kept.lock().get(now_s(), store_key(&key)).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read stored records");
             Vec::new()
         });

@@ -55,7 +55,7 @@ struct Connected(Arc<Mutex<BTreeSet<PeerId>>>);
 
 impl Neighbours for Connected {
     fn closest(&self, target: Target) -> ClosestFuture<'_> {
-        let peers = self.0.lock().unwrap().iter().copied().collect();
+        let peers = self.0.lock().iter().copied().collect();
         Box::pin(std::future::ready(Closest { target, peers, are_all: true }))
     }
 }
@@ -102,14 +102,14 @@ impl Node {
                     }
                     NetworkEvent::Connected(peer) => {
                         let others = {
-                            let mut here = here.0.lock().unwrap();
+                            let mut here = here.0.lock();
                             here.insert(peer);
                             here.len()
                         };
                         serves.connected(peer, others);
                     }
                     NetworkEvent::Disconnected(peer) => {
-                        here.0.lock().unwrap().remove(&peer);
+                        here.0.lock().remove(&peer);
                         serves.disconnected(peer);
                     }
                     _ => {}
@@ -147,7 +147,7 @@ impl Node {
     }
 
     async fn sees(&self, count: usize) {
-        until(|| self.connected.0.lock().unwrap().len() == count).await;
+        until(|| self.connected.0.lock().len() == count).await;
     }
 }
 

@@ -202,7 +202,7 @@ impl<'a> JobLoop<'a> {
             }
             Effect::Remove => {
                 in_place(|| self.saved.remove(&self.submissions.parts));
-                self.submissions.jobs().as_mut().and_then(|jobs| jobs.remove(&self.saved.id));
+                self.submissions.jobs.lock().as_mut().and_then(|jobs| jobs.remove(&self.saved.id));
                 for peer in self.saved.group.others(self.own) {
                     self.send(peer, KeeperNote::Unknown);
                 }

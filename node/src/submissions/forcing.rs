@@ -1,7 +1,7 @@
 //! Forces the graph of a job on its leader.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{ThunkName, ValueName};
@@ -9,6 +9,7 @@ use mesh_protocol::sched::force::{ForceError, ThunkEvent};
 use mesh_protocol::wire::submission::{Destination, SubmissionId, ThunkCounts};
 use mesh_sandbox::Exit;
 use mesh_store::Store;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 use super::objects::roots;
@@ -33,7 +34,7 @@ impl Tally {
     /// Records an event. Returns the thunk that has a result now, if any.
     pub(super) fn record(&self, progress: Progress) -> Option<ThunkName> {
         self.failures.take(&progress);
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         match progress {
             Progress::Event(ThunkEvent::Needed(name)) => state.need(name),
             Progress::Event(ThunkEvent::Substituted(name, by)) => {
@@ -51,14 +52,10 @@ impl Tally {
     }
 
     pub(super) fn counts(&self) -> ThunkCounts {
-        let state = self.lock();
+        let state = self.state.lock();
         let [finished, left] =
             [&state.finished, &state.left].map(|it| it.len().try_into().unwrap_or(u32::MAX));
         ThunkCounts { finished, left }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, TallyState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::submission::{KeeperMessage, KeeperNote};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::frame;
@@ -30,7 +31,7 @@ impl Links {
 
     /// Sends a message without a guarantee.
     pub(super) fn send(&self, peer: PeerId, message: KeeperMessage) {
-        let mut queues = self.queues.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.lock();
         queues.retain(|_, queue| !queue.is_closed());
         let queue = queues.entry(peer).or_insert_with(|| {
             let (queue, mut messages) = mpsc::channel(QUEUE_MAX);

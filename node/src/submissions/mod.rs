@@ -18,7 +18,7 @@ mod saved;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::codec::CodecError;
 use mesh_protocol::limits;
@@ -30,6 +30,7 @@ use mesh_protocol::thunk::Isolation;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::submission::{KeeperMessage, KeeperNote, SubmissionId, ThunkCounts};
 use mesh_store::{Store, StoreError};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::{mpsc, watch};
@@ -141,7 +142,7 @@ impl Submissions {
             ),
             jobs: Arc::default(),
         };
-        let mut jobs = submissions.jobs();
+        let mut jobs = submissions.jobs.lock();
         *jobs = Some(
             saved.into_iter().map(|it| (it.id, event_loop::spawn(&submissions, it))).collect(),
         );
@@ -151,12 +152,17 @@ impl Submissions {
 
     /// Stops all work on jobs, so that the end of this node does not look like their failure.
     pub(crate) fn stop(&self) {
-        *self.jobs() = None;
+        *self.jobs.lock() = None;
     }
 
     /// Returns all jobs.
     pub(crate) fn list(&self) -> Vec<SubmissionInfo> {
-        self.jobs().iter().flat_map(Jobs::values).map(|job| job.info.borrow().clone()).collect()
+        self.jobs
+            .lock()
+            .iter()
+            .flat_map(Jobs::values)
+            .map(|job| job.info.borrow().clone())
+            .collect()
     }
 
     /// Returns true if a job has not ended, or its owner has yet to fetch the result.
@@ -170,7 +176,7 @@ impl Submissions {
     /// Hands a job of [`put_submission`] to its keepers. Returns the members that refused it, with their reasons.
     pub(crate) async fn submit(&self, id: SubmissionId) -> Result<Vec<String>, SubmissionError> {
         let own = self.parts.swarm.own();
-        self.check_owner(&mut self.jobs(), own)?;
+        self.check_owner(&mut self.jobs.lock(), own)?;
         self.copy(own, id).await?;
         let (others, refusals) = self.find_keepers(id).await;
         let group = Group::choose(own, &others);
@@ -188,7 +194,8 @@ impl Submissions {
     /// Removes a job from this node, and from its keepers if this node is the owner.
     pub(crate) async fn remove(&self, id: SubmissionId) {
         let job = self
-            .jobs()
+            .jobs
+            .lock()
             .as_ref()
             .and_then(|jobs| jobs.get(&id))
             .map(|job| (job.inbox.clone(), job.info.borrow().saved.group.owner));
@@ -237,7 +244,7 @@ impl Submissions {
     }
 
     fn deliver(&self, peer: PeerId, id: SubmissionId, note: KeeperNote) {
-        match self.jobs().as_ref().map(|jobs| jobs.get(&id)) {
+        match self.jobs.lock().as_ref().map(|jobs| jobs.get(&id)) {
             // Messages may be lost.
             Some(Some(job)) => drop(job.inbox.try_send((peer, note))),
             Some(None) if matches!(note, KeeperNote::Status(..)) => {
@@ -281,7 +288,7 @@ impl Submissions {
         require(swarm.has_roles(swarm.own(), Roles::MEMBER), "its role does not allow it")?;
         require(!swarm.is_ephemeral(), "it is ephemeral")?;
         require(sharing.reason().is_none(), "it does not share at the moment")?;
-        self.check_owner(&mut self.jobs(), owner)?;
+        self.check_owner(&mut self.jobs.lock(), owner)?;
         self.copy(owner, id).await?;
         let jobs = self.list();
         let roots = jobs.iter().flat_map(|job| job.saved.pins()).chain([id.0.digest()]).collect();
@@ -320,7 +327,7 @@ impl Submissions {
             let submission = read_submission(&self.parts.store, id)?;
             // This takes long, and must not delay the heartbeats of other jobs.
             self.parts.store.flush()?;
-            let mut jobs = self.jobs();
+            let mut jobs = self.jobs.lock();
             let jobs = self.check_owner(&mut jobs, group.owner)?;
             require(!jobs.contains_key(&id), "the job exists already")?;
             let saved = SavedSubmission {
@@ -339,10 +346,6 @@ impl Submissions {
 
     fn name_of(&self, peer: PeerId) -> String {
         self.parts.swarm.name_of(peer).unwrap_or_else(|| peer.to_string())
-    }
-
-    fn jobs(&self) -> MutexGuard<'_, Option<Jobs>> {
-        self.jobs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

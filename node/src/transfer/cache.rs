@@ -2,9 +2,10 @@
 //! need it at the same time.
 
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use hashlink::LruCache;
+use parking_lot::Mutex;
 
 /// Cache with a maximum total weight. Evicts the least recently used entries.
 pub(super) struct WeightedCache<K, V> {
@@ -38,7 +39,7 @@ impl<K: Copy + Eq + Hash, V: Clone> WeightedCache<K, V> {
     /// Blocks.
     pub(super) fn get_or_make(&self, key: K, make: impl FnOnce() -> V) -> V {
         let fresh = || Slot { made: Arc::default(), weight: 0 };
-        let slot = Arc::clone(&self.lock().slots.entry(key).or_insert_with(fresh).made);
+        let slot = Arc::clone(&self.entries.lock().slots.entry(key).or_insert_with(fresh).made);
         let mut is_new = false;
         let made = slot.get_or_init(|| {
             is_new = true;
@@ -52,14 +53,14 @@ impl<K: Copy + Eq + Hash, V: Clone> WeightedCache<K, V> {
 
     /// Returns the value of a key if it has been computed.
     pub(super) fn get(&self, key: K) -> Option<V> {
-        self.lock().slots.get(&key).and_then(|slot| slot.made.get().cloned())
+        self.entries.lock().slots.get(&key).and_then(|slot| slot.made.get().cloned())
     }
 
     /// Adds a value that was computed elsewhere.
     pub(super) fn put(&self, key: K, made: V) {
         let made = Arc::new(OnceLock::from(made));
         {
-            let entries = &mut *self.lock();
+            let entries = &mut *self.entries.lock();
             let slot = Slot { made: Arc::clone(&made), weight: 0 };
             entries.weight -= entries.slots.insert(key, slot).map_or(0, |old| old.weight);
         }
@@ -68,13 +69,13 @@ impl<K: Copy + Eq + Hash, V: Clone> WeightedCache<K, V> {
 
     /// Removes a value, so that it is computed again.
     pub(super) fn forget(&self, key: K) {
-        let entries = &mut *self.lock();
+        let entries = &mut *self.entries.lock();
         entries.weight -= entries.slots.remove(&key).map_or(0, |slot| slot.weight);
     }
 
     /// Adds the weight of a new value, unless it has been removed already, and evicts old entries.
     fn count(&self, key: K, made: &Arc<OnceLock<V>>) {
-        let entries = &mut *self.lock();
+        let entries = &mut *self.entries.lock();
         if let Some(slot) = entries.slots.get_mut(&key).filter(|slot| Arc::ptr_eq(&slot.made, made))
         {
             let weight = made.get().map_or(0, self.weigh);
@@ -85,10 +86,6 @@ impl<K: Copy + Eq + Hash, V: Clone> WeightedCache<K, V> {
             let Some((_, slot)) = entries.slots.remove_lru() else { break };
             entries.weight -= slot.weight;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, CacheEntries<K, V>> {
-        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::codec::{CodecError, Message};
 use mesh_protocol::limits;
@@ -10,6 +10,7 @@ use mesh_protocol::outboard;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::transfer::{Answer, AnswerPart, AnswerTracker, Encoding, Want};
+use parking_lot::Mutex;
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::time::Instant;
@@ -123,7 +124,7 @@ impl TransferClient {
     /// do not block requests to others.
     async fn permit(&self, peer: PeerId) -> Result<Permit<'_>, NetworkError> {
         let of_peer = {
-            let mut of_peers = self.of_peers.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut of_peers = self.of_peers.lock();
             of_peers.retain(|_, semaphore| Arc::strong_count(semaphore) > 1);
             let new = || Arc::new(Semaphore::new(limits::TRANSFER_PER_PEER));
             Arc::clone(of_peers.entry(peer).or_insert_with(new))
@@ -151,7 +152,7 @@ impl TransferClient {
     }
 
     fn take(&self, peer: PeerId) -> Option<BoxStream> {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         let streams = idle.get_mut(&peer)?;
         let (stream, since) = streams.pop()?;
         // The peer closes streams that idle for too long. The other streams are older.
@@ -163,7 +164,7 @@ impl TransferClient {
     }
 
     fn keep(&self, peer: PeerId, stream: BoxStream) {
-        let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut idle = self.idle.lock();
         if idle.len() >= limits::SCORES_KEPT {
             idle.clear();
         }

@@ -10,12 +10,13 @@
 //! sources.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -65,7 +66,7 @@ impl InFlightFetches {
     ) -> JoinedFetches {
         let mut held = BTreeMap::new();
         let mut follows = Vec::new();
-        let mut fetches = self.lock();
+        let mut fetches = self.0.lock();
         for name in names {
             let fetch = fetches.get(&name);
             // Another follower may have replaced the late fetch already.
@@ -88,15 +89,11 @@ impl InFlightFetches {
 
     /// Removes a fetch unless a newer one has replaced it.
     fn end(&self, name: ValueName, sender: &watch::Sender<()>) {
-        let mut fetches = self.lock();
+        let mut fetches = self.0.lock();
         let own = sender.subscribe();
         if fetches.get(&name).is_some_and(|fetch| fetch.end.same_channel(&own)) {
             fetches.remove(&name);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ValueName, InFlightFetch>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -170,7 +167,7 @@ mod tests {
         for follow in second.follows.drain(..) {
             assert!(follow.wait(Instant::now() + PATIENCE.into()).await.is_none());
         }
-        assert!(fetches.lock().is_empty());
+        assert!(fetches.0.lock().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -189,9 +186,9 @@ mod tests {
         let late = follows.next().unwrap().wait(until).await.unwrap();
         assert_eq!(join(&other, &[late]).leads.names().count(), 0);
         drop(first);
-        assert_eq!(fetches.lock().len(), 1, "it has another leader");
+        assert_eq!(fetches.0.lock().len(), 1, "it has another leader");
         assert!(!join(&(&slow | &other), &[]).follows[0].knows_more);
         drop(second);
-        assert!(fetches.lock().is_empty());
+        assert!(fetches.0.lock().is_empty());
     }
 }

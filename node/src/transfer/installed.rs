@@ -7,10 +7,10 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use mesh_protocol::name::ValueName;
 use mesh_store::Store;
+use parking_lot::Mutex;
 
 /// Directories of the system's packages.
 const DIRECTORIES: &[&str] =
@@ -43,7 +43,7 @@ impl Installed {
         if !self.may_have(path) || store.contains(name.digest()) || !is_public(path, name) {
             return;
         }
-        let _alone = self.copying.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.copying.lock();
         if !store.contains(name.digest()) && store.hash_file(path).is_ok_and(|it| it.name == name) {
             let _ = store.name_file(path);
         }

@@ -5,7 +5,7 @@
 //! another root fills another file: one of the two lies, and neither can delay the other.
 
 use std::collections::{BTreeSet, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::codec::CodecError;
 use mesh_protocol::limits;
@@ -14,6 +14,7 @@ use mesh_protocol::outboard::{self, Outboard};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::transfer::{Want, WantedRange};
 use mesh_store::{Incoming, ReceiveResult, Store, StoreError};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::client::{AskError, ReceivedPart, TimeLimit};
 use super::{FetchError, Sources, TransferState, blocking};
@@ -231,7 +232,7 @@ impl TransferState {
         let PartialFile { name, incoming, state } = filled;
         let result = blocking(move || incoming.finish()).await??;
         if result == ReceiveResult::Stored {
-            let state = state.into_inner().unwrap_or_else(PoisonError::into_inner);
+            let state = state.into_inner();
             self.server.keep(name.digest(), Outboard::new(state.pieces));
         }
         Ok(result)
@@ -314,7 +315,7 @@ impl LargeFetch {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Arc<PartialFile>>> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+        self.files.lock()
     }
 }
 
@@ -359,7 +360,7 @@ impl PartialFile {
     }
 
     fn lock(&self) -> MutexGuard<'_, PartialState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mesh_protocol::codec::CodecError;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Reason to avoid a peer.
@@ -46,7 +46,7 @@ impl Suspects {
         peers: impl IntoIterator<Item = PeerId>,
     ) -> (Vec<PeerId>, Vec<PeerId>) {
         let now = Instant::now();
-        let suspects = self.lock();
+        let suspects = self.0.lock();
         let (mut good, mut doubtful) = (Vec::new(), Vec::new());
         for peer in peers {
             let list = match suspects.get(&peer).filter(|suspect| suspect.until > now) {
@@ -75,7 +75,7 @@ impl Suspects {
     }
 
     fn note_failure(&self, peer: PeerId, wait: impl FnOnce(u32) -> Span) {
-        let mut suspects = self.lock();
+        let mut suspects = self.0.lock();
         let before = match suspects.get(&peer).map(|suspect| &suspect.suspicion) {
             Some(Suspicion::Lied(_)) => return,
             Some(Suspicion::Failing(times)) => *times,
@@ -86,7 +86,7 @@ impl Suspects {
 
     /// Records a lie of a peer. Keeps the description of its first one.
     pub(super) fn lied(&self, peer: PeerId, what: String) {
-        let mut suspects = self.lock();
+        let mut suspects = self.0.lock();
         let known = suspects.get(&peer).filter(|suspect| suspect.until > Instant::now());
         let suspicion = match known.map(|suspect| &suspect.suspicion) {
             Some(Suspicion::Lied(first)) => Suspicion::Lied(first.clone()),
@@ -109,7 +109,7 @@ impl Suspects {
 
     /// Records that a peer sent what was requested. Clears earlier failures, but no lies.
     pub(super) fn worked(&self, peer: PeerId) {
-        let mut suspects = self.lock();
+        let mut suspects = self.0.lock();
         if let Some(Suspect { suspicion: Suspicion::Failing(_), .. }) = suspects.get(&peer) {
             suspects.remove(&peer);
         }
@@ -117,13 +117,9 @@ impl Suspects {
 
     pub(super) fn list(&self) -> Vec<(PeerId, Suspicion)> {
         let now = Instant::now();
-        let suspects = self.lock();
+        let suspects = self.0.lock();
         let current = suspects.iter().filter(|(_, suspect)| suspect.until > now);
         current.map(|(peer, suspect)| (*peer, suspect.suspicion.clone())).collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PeerId, Suspect>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

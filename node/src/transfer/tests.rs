@@ -196,24 +196,24 @@ async fn a_silent_source_is_replaced_and_asked_again_when_it_is_the_only_one() {
 #[tokio::test(start_paused = true)]
 async fn a_source_that_never_answers_is_replaced() {
     let mesh = MemoryMesh::new();
-    let held = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let held = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let keep = Arc::clone(&held);
-    let a = Member::with(&mesh, 1, move |_, _, stream| keep.lock().unwrap().push(stream)).await;
+    let a = Member::with(&mesh, 1, move |_, _, stream| keep.lock().push(stream)).await;
     let (b, c) = (Member::new(&mesh, 2).await, Member::new(&mesh, 3).await);
     let names = [b.put(&noise(1, LARGE)), b.put(b"small")];
     c.fetch(&names, &both(&a, &b)).await.unwrap();
-    assert!(!held.lock().unwrap().is_empty() && c.liars().is_empty());
+    assert!(!held.lock().is_empty() && c.liars().is_empty());
 }
 
 /// False content that a member sends for objects: bytes, and the tree for their proofs.
 #[derive(Clone, Default)]
-struct Lies(Arc<std::sync::Mutex<BTreeMap<ValueName, Lie>>>);
+struct Lies(Arc<parking_lot::Mutex<BTreeMap<ValueName, Lie>>>);
 
 type Lie = (Arc<Vec<u8>>, Arc<Outboard>);
 
 impl Lies {
     fn add(&self, name: ValueName, bytes: Vec<u8>, tree: Outboard) {
-        self.0.lock().unwrap().insert(name, (Arc::new(bytes), Arc::new(tree)));
+        self.0.lock().insert(name, (Arc::new(bytes), Arc::new(tree)));
     }
 
     /// Starts a member that sends only this content.
@@ -231,7 +231,7 @@ impl Lies {
         };
         while let Some(want) = read(&mut stream).await? {
             for (item, wanted) in (0..).zip(Want::decode(&want).unwrap().items) {
-                let (bytes, tree) = self.0.lock().unwrap()[&wanted.name].clone();
+                let (bytes, tree) = self.0.lock()[&wanted.name].clone();
                 let mut start = wanted.start as usize;
                 let end = start + wanted.length as usize;
                 while start < end {
@@ -530,9 +530,9 @@ async fn a_tree_that_is_too_deep_is_refused() {
 #[tokio::test(start_paused = true)]
 async fn requests_to_a_stalled_peer_are_bounded_and_do_not_block_others() {
     let mesh = MemoryMesh::new();
-    let held = Arc::new(std::sync::Mutex::new(Vec::new()));
+    let held = Arc::new(parking_lot::Mutex::new(Vec::new()));
     let keep = Arc::clone(&held);
-    let a = Member::with(&mesh, 1, move |_, _, stream| keep.lock().unwrap().push(stream)).await;
+    let a = Member::with(&mesh, 1, move |_, _, stream| keep.lock().push(stream)).await;
     let (b, c) = (Member::new(&mesh, 2).await, Member::new(&mesh, 3).await);
     let mut jobs = JoinSet::new();
     for i in 0..100_u32 {
@@ -540,11 +540,11 @@ async fn requests_to_a_stalled_peer_are_bounded_and_do_not_block_others() {
         let (transfers, sources) = (c.transfers.clone(), Sources::only(a.peer));
         jobs.spawn(async move { transfers.fetch(BTreeSet::from([name]), &sources).await });
     }
-    while held.lock().unwrap().is_empty() {
+    while held.lock().is_empty() {
         tokio::task::yield_now().await;
     }
     let name = b.put(b"x");
     c.fetch(&[name], &Sources::only(b.peer)).await.unwrap();
-    assert!(held.lock().unwrap().len() <= limits::TRANSFER_PER_PEER);
+    assert!(held.lock().len() <= limits::TRANSFER_PER_PEER);
     jobs.shutdown().await;
 }

@@ -1,10 +1,10 @@
 //! Traffic: bytes received from each peer, and sent to it.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
+use parking_lot::Mutex;
 
 /// Bytes of objects exchanged with a peer, uncompressed unless noted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -45,14 +45,14 @@ impl Ledger {
     }
 
     fn count(&self, peer: PeerId, add: impl FnOnce(&mut Traffic)) {
-        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.0.lock();
         if peers.len() < limits::SCORES_KEPT || peers.contains_key(&peer) {
             add(peers.entry(peer).or_default());
         }
     }
 
     pub(super) fn list(&self) -> Vec<(PeerId, Traffic)> {
-        let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.0.lock();
         peers.iter().map(|(peer, traffic)| (*peer, *traffic)).collect()
     }
 }

@@ -27,7 +27,7 @@ async fn a_build_survives_the_death_of_a_worker() {
     };
     let ((), runs) = tokio::join!(building, killing);
     assert!(runs < 100 && runs + other.engine.runs() >= 100);
-    let events = requester.events.lock().unwrap();
+    let events = requester.events.lock();
     assert!(events.iter().any(|event| matches!(event, LeaseEvent::Requeued(..))));
 }
 
@@ -157,7 +157,7 @@ async fn workers_stop_the_jobs_of_a_dead_requester_and_keep_its_results() {
     requester.kill(&net).await;
     until("all jobs have stopped", || worker.engine.running() == 0).await;
     assert_eq!(worker.leasing.status().await.jobs.0, 0);
-    let done = worker.engine.found.lock().unwrap().len() as u64;
+    let done = worker.engine.found.lock().len() as u64;
     let before = worker.engine.runs();
     let again = Node::start(&net, 2, 0).await;
     build(&again, &again.driver(0), thunks).await;

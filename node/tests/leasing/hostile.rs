@@ -43,7 +43,7 @@ fn open(slots: u32) -> FromWorker {
 }
 
 fn misbehaved(node: &Node) -> BTreeSet<PeerId> {
-    let events = node.events.lock().unwrap();
+    let events = node.events.lock();
     let peers = events.iter().filter_map(|event| match event {
         LeaseEvent::Misbehaved(peer, _) => Some(*peer),
         _ => None,
@@ -99,7 +99,7 @@ async fn results_whose_outputs_do_not_exist_are_rejected() {
         matches!(event, LeaseEvent::Requeued(_, Some(peer), reason)
         if *peer == liar.peer && reason.contains("cannot fetch its outputs"))
     };
-    assert!(requester.events.lock().unwrap().iter().any(blamed));
+    assert!(requester.events.lock().iter().any(blamed));
     let failed = requester.leasing.status().await.scores;
     assert!(failed.iter().any(|(peer, score)| *peer == Some(liar.peer) && score.failed > 0));
 }
@@ -167,10 +167,8 @@ async fn false_receipts_are_rejected() {
         let building = build(&requester, &driver, thunks);
         let joining = async {
             let was_refused = |event: &LeaseEvent| matches!(event, LeaseEvent::Requeued(_, _, reason) if reason.contains(wanted));
-            until("the receipt is rejected", || {
-                requester.events.lock().unwrap().iter().any(was_refused)
-            })
-            .await;
+            until("the receipt is rejected", || requester.events.lock().iter().any(was_refused))
+                .await;
             Node::start(&net, 3, 4).await
         };
         let ((), honest) = tokio::join!(building, joining);
@@ -228,8 +226,7 @@ async fn a_worker_that_does_not_read_is_disconnected() {
     let building = build(&requester, &driver, thunks);
     let joining = async {
         let is_leased = |event: &LeaseEvent| matches!(event, LeaseEvent::Leased(..));
-        until("the worker has leases", || requester.events.lock().unwrap().iter().any(is_leased))
-            .await;
+        until("the worker has leases", || requester.events.lock().iter().any(is_leased)).await;
         let honest = Node::start(&net, 3, 8).await;
         // The worker still sends heartbeats.
         loop {

@@ -1,8 +1,8 @@
 //! Members reuse the results of others, and stop runs whose results are known.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mesh_node::driver::Progress;
@@ -13,6 +13,7 @@ use mesh_protocol::name::OutputRef;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::ThunkEvent;
 use mesh_protocol::thunk::Thunk;
+use parking_lot::Mutex;
 
 use crate::world::*;
 
@@ -26,7 +27,7 @@ struct Counts {
 fn watch(counts: &Arc<Mutex<Counts>>) -> impl FnMut(Progress) + Send + 'static {
     let counts = Arc::clone(counts);
     move |progress| {
-        let mut counts = counts.lock().unwrap();
+        let mut counts = counts.lock();
         match progress {
             Progress::Learned(_, by) => counts.fetched.push(by),
             Progress::Event(ThunkEvent::Reused(_)) => counts.reused += 1,
@@ -62,7 +63,7 @@ async fn a_result_known_to_another_member_stops_the_run() {
     build(&second, &driver, thunks.clone()).await;
     assert!(began.elapsed().as_secs() < 60, "in virtual time");
     until("the runs are stopped", || second.engine.running() == 0).await;
-    let counts = counts.lock().unwrap();
+    let counts = counts.lock();
     assert_eq!((counts.executed, counts.reused), (0, 8));
     assert_eq!(counts.fetched, [Some(first.peer); 8], "the results name the member that ran them");
 }
@@ -125,7 +126,7 @@ async fn unanswered_look_ups_delay_no_run() {
     build(&node, &node.watched_driver(4, watch(&counts)), thunks).await;
     let took = began.elapsed().as_millis();
     assert!(took < 1000, "a run waited for an answer: {took} ms of virtual time");
-    assert_eq!((counts.lock().unwrap().executed, node.engine.runs()), (4, 4));
+    assert_eq!((counts.lock().executed, node.engine.runs()), (4, 4));
 }
 
 #[tokio::test(start_paused = true)]
@@ -141,7 +142,7 @@ async fn a_workers_earlier_result_is_reused_and_not_counted_as_a_run() {
     let counts = Arc::new(Mutex::new(Counts::default()));
     build(&second, &second.watched_driver(0, watch(&counts)), thunks).await;
     assert_eq!(worker.engine.runs(), 6, "nothing runs twice");
-    let counts = counts.lock().unwrap();
+    let counts = counts.lock();
     assert_eq!((counts.executed, counts.reused), (0, 6));
     assert_eq!(counts.fetched, [Some(worker.peer); 6]);
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::Mutex;
 use std::sync::atomic::Ordering::SeqCst;
 
 use mesh_node::driver::Progress;
@@ -10,6 +9,7 @@ use mesh_node::net::memory::MemoryMesh;
 use mesh_protocol::random::Random;
 use mesh_protocol::time::Span;
 use mesh_protocol::tree::{Tree, TreeEntry};
+use parking_lot::Mutex;
 
 use crate::world::{Node, answers, build, many, thunk, until};
 
@@ -26,9 +26,9 @@ async fn without_own_slots_workers_run_everything_and_progress_is_reported() {
     let counts = Arc::new(Mutex::new((0, 0)));
     let counted = Arc::clone(&counts);
     let driver = requester.watched_driver(0, move |progress| match progress {
-        Progress::Started(..) => counted.lock().unwrap().0 += 1,
+        Progress::Started(..) => counted.lock().0 += 1,
         Progress::Ended(_, Ok(outcome)) if outcome.usage.wall_time == Span::from_ms(50) => {
-            counted.lock().unwrap().1 += 1;
+            counted.lock().1 += 1;
         }
         _ => {}
     });
@@ -36,7 +36,7 @@ async fn without_own_slots_workers_run_everything_and_progress_is_reported() {
     let runs: Vec<u64> = workers.iter().map(|worker| worker.engine.runs()).collect();
     assert_eq!((requester.engine.runs(), runs.iter().sum::<u64>()), (0, 200));
     assert!(runs.iter().all(|runs| *runs > 50), "{runs:?}");
-    assert_eq!(*counts.lock().unwrap(), (200, 200));
+    assert_eq!(*counts.lock(), (200, 200));
     // Small inputs and outputs are part of the messages.
     assert!(workers.iter().all(|worker| worker.received_from(requester.peer) == 0));
     assert_eq!(requester.received_from(workers[0].peer), 0);
@@ -131,11 +131,11 @@ async fn inputs_of_the_next_job_are_fetched_while_another_runs() {
     let requester = Node::start(&net, 1, 0).await;
     let worker = Node::start(&net, 2, 1).await;
     let inputs = [requester.put(&noise(1, 200_000)), requester.put(&noise(2, 200_000))];
-    *worker.engine.looks_for.lock().unwrap() = inputs.into();
+    *worker.engine.looks_for.lock() = inputs.into();
     let driver = requester.driver(0);
     let thunks = inputs.iter().map(|input| thunk(500, "x", &[*input], &[])).collect();
     build(&requester, &driver, thunks).await;
-    assert_eq!(*worker.engine.found.lock().unwrap(), [2, 2], "at the end of each run");
+    assert_eq!(*worker.engine.found.lock(), [2, 2], "at the end of each run");
     assert_eq!(worker.engine.running_max.load(SeqCst), 1);
 }
 
@@ -160,7 +160,7 @@ async fn requesters_share_workers_and_work_for_each_other() {
         );
     }
     let served: Vec<u64> = {
-        let by = |i: usize| nodes[i].events.lock().unwrap().len() as u64;
+        let by = |i: usize| nodes[i].events.lock().len() as u64;
         vec![by(0), by(1)]
     };
     assert!(served.iter().all(|events| *events >= 100), "{served:?}");

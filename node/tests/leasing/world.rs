@@ -1,8 +1,8 @@
 //! Nodes, thunks, and an engine that computes an output from the inputs without running a program.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mesh_node::driver::{Driver, Progress};
@@ -26,6 +26,7 @@ use mesh_protocol::wire::claim::Capabilities;
 use mesh_protocol::wire::records::MemberRegistry;
 use mesh_sandbox::{Engine, EngineError, Exit, Outcome, RunFuture, SandboxJob, StartGate};
 use mesh_store::{Store, StoreOptions};
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 
 pub(crate) const PLATFORM: Platform = Platform::X86_64Linux;
@@ -108,9 +109,9 @@ impl Pretend {
         if self.never_ends.load(SeqCst) {
             std::future::pending::<()>().await;
         }
-        let sought = self.looks_for.lock().unwrap();
+        let sought = self.looks_for.lock();
         let found = sought.iter().filter(|name| self.store.contains(name.digest())).count();
-        self.found.lock().unwrap().push(found);
+        self.found.lock().push(found);
         drop(sought);
         let mut bytes = output_of(&self.store, &job.thunk);
         if self.falsifies.load(SeqCst) {
@@ -210,8 +211,8 @@ struct Connected(Arc<Mutex<BTreeSet<PeerId>>>);
 impl Connected {
     fn update(&self, event: &NetworkEvent) {
         match event {
-            NetworkEvent::Connected(peer) => self.0.lock().unwrap().insert(*peer),
-            NetworkEvent::Disconnected(peer) => self.0.lock().unwrap().remove(peer),
+            NetworkEvent::Connected(peer) => self.0.lock().insert(*peer),
+            NetworkEvent::Disconnected(peer) => self.0.lock().remove(peer),
             _ => false,
         };
     }
@@ -219,7 +220,7 @@ impl Connected {
 
 impl Neighbours for Connected {
     fn closest(&self, target: Target) -> ClosestFuture<'_> {
-        let peers = self.0.lock().unwrap().iter().copied().collect();
+        let peers = self.0.lock().iter().copied().collect();
         Box::pin(std::future::ready(Closest { target, peers, are_all: true }))
     }
 }
@@ -298,7 +299,7 @@ impl Node {
             policy: LeasePolicy::default(),
             check_permille,
             seed: u64::from(number),
-            watcher: Box::new(move |event| watched.lock().unwrap().push(event)),
+            watcher: Box::new(move |event| watched.lock().push(event)),
         });
         let (deliverer, served, records) = (leasing.clone(), transfers.clone(), records.clone());
         let transfer_delay_s = Arc::new(AtomicU64::new(0));

@@ -11,6 +11,7 @@ pub(crate) const CASES: &[Case] = &[
     ("inputs::files_small_and_large", files_small_and_large),
     ("inputs::all_have_the_same_time_and_owner", one_time_and_owner),
     ("inputs::a_large_file_at_two_paths_is_two_files", large_twice),
+    ("inputs::a_tree_is_the_same_for_every_job_that_has_it", reused_tree),
     ("inputs::cannot_be_changed", cannot_be_changed),
     ("inputs::trees_are_copied_mounted_and_overlaid", trees),
     ("inputs::links_in_trees_stay_inside", links_in_trees_stay_inside),
@@ -126,6 +127,19 @@ fn large_twice() {
     spec.inputs.insert(path("/in/b"), Input::file(big));
     let text = world.stdout_of(spec);
     assert!(!text.contains("the same") && text.contains(" 2200000\n"), "{text}");
+}
+
+/// The first jobs get copies, and later ones a mount.
+fn reused_tree() {
+    let world = World::new();
+    let file = |text| TreeEntry::File { name: world.put(text), executable: false };
+    let tree = world.tree(&[("a", file("same ")), ("b", file("same ")), ("c", file(""))]);
+    let script = "[ /in/a -ef /in/b ] && echo linked; cat /in/*; [ -w /in/c ] || echo read-only";
+    for job in 0..5 {
+        let mut spec = world.script(script, &["cat"]);
+        spec.inputs.insert(path("/in"), Input::tree(tree));
+        assert_eq!(world.stdout_of(spec), "same same read-only\n", "job {job}");
+    }
 }
 
 fn cannot_be_changed() {

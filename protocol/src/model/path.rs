@@ -1,5 +1,6 @@
 //! Absolute, normalised paths: the only paths that a thunk may name.
 
+use std::borrow::Borrow;
 use std::fmt;
 use std::str::FromStr;
 
@@ -63,6 +64,11 @@ impl AbsPath {
         parent_text(&self.0).map(|text| Self(text.to_owned()))
     }
 
+    /// Returns this path and the directories above it, up to the root.
+    pub fn ancestors(&self) -> impl Iterator<Item = &str> {
+        std::iter::once(self.as_str()).chain(ancestors(&self.0))
+    }
+
     /// Returns the last component; `None` for the root.
     pub fn file_name(&self) -> Option<&str> {
         self.0.rsplit('/').next().filter(|name| !name.is_empty())
@@ -79,18 +85,17 @@ impl AbsPath {
     /// Resolves `relative` from this directory. `.`, `..` and doubled slashes are resolved in the
     /// text alone, as in a shell's logical paths. An absolute `relative` replaces the whole path.
     pub fn join(&self, relative: &str) -> Result<Self, PathError> {
-        let mut parts: Vec<&str> =
-            if relative.starts_with('/') { Vec::new() } else { self.components().collect() };
+        let start = if relative.starts_with('/') || self.is_root() { "" } else { &self.0 };
+        let mut text = String::with_capacity(start.len() + 1 + relative.len());
+        text.push_str(start);
         for component in relative.split('/') {
             match component {
                 "" | "." => {}
-                ".." => {
-                    parts.pop();
-                }
-                name => parts.push(name),
+                ".." => text.truncate(text.rfind('/').unwrap_or(0)),
+                name => text.extend(["/", name]),
             }
         }
-        format!("/{}", parts.join("/")).parse()
+        if text.is_empty() { Ok(Self::root()) } else { text.try_into() }
     }
 }
 
@@ -159,6 +164,12 @@ impl From<AbsPath> for String {
 impl fmt::Display for AbsPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
+    }
+}
+
+impl Borrow<str> for AbsPath {
+    fn borrow(&self) -> &str {
+        &self.0
     }
 }
 

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileExt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mesh_protocol::name::{Digest, Hasher};
+use parking_lot::Mutex;
 
 use crate::Store;
 use crate::store::error::{Context, StoreError};
@@ -65,7 +65,7 @@ impl Incoming {
     pub fn write_at(&self, start: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let file = self.temporary.file_handle();
         file.write_all_at(bytes, start).with_path("write", self.temporary.path())?;
-        let mut arrived = self.lock();
+        let mut arrived = self.arrived.lock();
         if arrived.hashed != start {
             arrived.ahead.insert(start, bytes.len() as u64);
             return Ok(());
@@ -84,7 +84,7 @@ impl Incoming {
 
     /// Checks the complete object and adds it to the store.
     pub fn finish(self) -> Result<ReceiveResult, StoreError> {
-        let hasher = std::mem::replace(&mut self.lock().hasher, Hasher::new());
+        let hasher = std::mem::replace(&mut self.arrived.lock().hasher, Hasher::new());
         if hasher.finish() != self.digest {
             return Ok(ReceiveResult::Refused);
         }
@@ -94,10 +94,6 @@ impl Incoming {
             store.check_growth();
         }
         Ok(ReceiveResult::Stored)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Arrived> {
-        self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

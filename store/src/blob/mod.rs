@@ -25,12 +25,13 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::SystemTime;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, Hasher};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 use crate::fault::{self, FaultPoint};
 use crate::gc::quota::Growth;
@@ -105,11 +106,11 @@ pub(crate) enum CheckResult {
 
 impl Touched {
     fn epoch(&self) -> Epoch {
-        *self.epoch.read().unwrap_or_else(PoisonError::into_inner)
+        *self.epoch.read()
     }
 
     fn shard(&self, digest: Digest) -> MutexGuard<'_, HashSet<FileKey>> {
-        lock(&self.shards[usize::from(digest.sha256[0] & 15)])
+        self.shards[usize::from(digest.sha256[0] & 15)].lock()
     }
 
     /// Ignores marks from another epoch, because they must be renewed.
@@ -121,12 +122,8 @@ impl Touched {
     }
 
     fn retain(&self, keep: impl Fn(&FileKey) -> bool) {
-        self.shards.iter().for_each(|shard| lock(shard).retain(&keep));
+        self.shards.iter().for_each(|shard| shard.lock().retain(&keep));
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Blobs {
@@ -162,7 +159,7 @@ impl Blobs {
     /// previous one.
     pub(crate) fn begin_epoch(&self, now: SystemTime) -> SystemTime {
         let ended = {
-            let mut epoch = self.touched.epoch.write().unwrap_or_else(PoisonError::into_inner);
+            let mut epoch = self.touched.epoch.write();
             let next = Epoch { number: epoch.number + 1, start: now.max(epoch.start) };
             std::mem::replace(&mut *epoch, next)
         };

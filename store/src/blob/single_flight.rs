@@ -5,7 +5,8 @@
 //! would be discarded.
 
 use std::collections::HashSet;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::blob::FileKey;
 
@@ -28,21 +29,17 @@ impl SingleFlight {
     /// A thread that creates a tree also creates programs, but never the other way round, so there
     /// is no deadlock.
     pub(crate) fn begin(&self, key: FileKey) -> Flight<'_> {
-        let mut under_way = self.lock();
+        let mut under_way = self.under_way.lock();
         while !under_way.insert(key) {
-            under_way = self.ended.wait(under_way).unwrap_or_else(PoisonError::into_inner);
+            self.ended.wait(&mut under_way);
         }
         Flight { single_flight: self, key }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashSet<FileKey>> {
-        self.under_way.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Drop for Flight<'_> {
     fn drop(&mut self) {
-        self.single_flight.lock().remove(&self.key);
+        self.single_flight.under_way.lock().remove(&self.key);
         self.single_flight.ended.notify_all();
     }
 }

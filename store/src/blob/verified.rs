@@ -12,9 +12,9 @@
 use std::collections::{HashMap, HashSet};
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use mesh_protocol::name::Digest;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::blob::FileKey;
 
@@ -43,8 +43,7 @@ pub(crate) struct Verified {
 
 impl Verified {
     fn shard(&self, key: &FileKey) -> MutexGuard<'_, HashMap<FileKey, Stamp>> {
-        let shard = &self.shards[usize::from(key.1.sha256[0] & 15)];
-        shard.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shards[usize::from(key.1.sha256[0] & 15)].lock()
     }
 
     /// Returns true if the file with this metadata was found good.
@@ -56,26 +55,22 @@ impl Verified {
         self.shard(&key).insert(key, stamp);
     }
 
-    fn trees(&self) -> MutexGuard<'_, HashSet<Digest>> {
-        self.trees.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn has_tree(&self, tree: &Digest) -> bool {
-        self.trees().contains(tree)
+        self.trees.lock().contains(tree)
     }
 
     pub(crate) fn insert_tree(&self, tree: Digest) {
-        self.trees().insert(tree);
+        self.trees.lock().insert(tree);
     }
 
     pub(crate) fn clear_trees(&self) {
-        self.trees().clear();
+        self.trees.lock().clear();
     }
 
     pub(crate) fn clear(&self) {
         self.clear_trees();
         for shard in &self.shards {
-            shard.lock().unwrap_or_else(PoisonError::into_inner).clear();
+            shard.lock().clear();
         }
     }
 }

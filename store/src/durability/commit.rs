@@ -14,10 +14,12 @@
 //! the committer waits longer after a slow one.
 
 use std::fs::File;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::blob::Blobs;
 use crate::durability::mark::DurableMark;
@@ -89,17 +91,13 @@ impl Committer {
         }
     }
 
-    fn wanted(&self) -> MutexGuard<'_, Wanted> {
-        self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Schedules a commit, because a record was appended to the log.
     pub(crate) fn request(self: &Arc<Self>) {
         self.log_dirty.store(true, Ordering::Release);
         if !self.durable {
             return;
         }
-        let mut wanted = self.wanted();
+        let mut wanted = self.wanted.lock();
         wanted.pending = true;
         if wanted.thread.is_none() && !wanted.stop {
             let this = Arc::clone(self);
@@ -126,21 +124,16 @@ impl Committer {
 
     /// Waits for a request, and then for more. Returns false when the committer stops.
     fn wait(&self, interval: Duration) -> bool {
-        let wanted = self.wanted();
-        let idle = |wanted: &mut Wanted| !wanted.pending && !wanted.stop;
-        let wanted = self.wake.wait_while(wanted, idle).unwrap_or_else(PoisonError::into_inner);
-        let going_on = |wanted: &mut Wanted| !wanted.stop;
-        let (mut wanted, _) = self
-            .wake
-            .wait_timeout_while(wanted, interval, going_on)
-            .unwrap_or_else(PoisonError::into_inner);
+        let mut wanted = self.wanted.lock();
+        self.wake.wait_while(&mut wanted, |wanted| !wanted.pending && !wanted.stop);
+        self.wake.wait_while_for(&mut wanted, |wanted| !wanted.stop, interval);
         wanted.pending = false;
         !wanted.stop
     }
 
     /// Writes everything so far to the disk, unless it is there already.
     pub(crate) fn commit(&self) -> Result<(), StoreError> {
-        let _one = self.committing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.committing.lock();
         let log_dirty = self.log_dirty.swap(false, Ordering::AcqRel);
         let blobs_dirty = self.blobs.dirty.swap(false, Ordering::AcqRel);
         if !log_dirty && !blobs_dirty {
@@ -168,7 +161,7 @@ impl Committer {
     /// Stops the thread. If results must be durable, commits the remaining ones.
     pub(crate) fn close(&self) {
         let thread = {
-            let mut wanted = self.wanted();
+            let mut wanted = self.wanted.lock();
             wanted.stop = true;
             wanted.thread.take()
         };

@@ -95,7 +95,8 @@ mod planned {
     use std::os::unix::process::ExitStatusExt;
     use std::path::{Path, PathBuf};
     use std::process::Command;
-    use std::sync::Mutex;
+
+    use parking_lot::Mutex;
 
     use super::*;
 
@@ -182,14 +183,14 @@ mod planned {
         let numbers: Vec<u32> = text.split(' ').map(|word| word.parse().unwrap()).collect();
         let point = *FaultPoint::ALL.iter().find(|point| **point as u32 == numbers[0]).unwrap();
         let kind = FaultKind::ALL[numbers[1] as usize];
-        *PLAN.lock().unwrap() = Some(Plan { point, passes: numbers[2], kind });
+        *PLAN.lock() = Some(Plan { point, passes: numbers[2], kind });
         work(&PathBuf::from(std::env::var_os("MESH_TEST_HOME").unwrap()));
-        println!("\ninjected {}", INJECTED.lock().unwrap());
+        println!("\ninjected {}", INJECTED.lock());
     }
 
     /// Returns the planned fault if it is due at this point.
     fn next_fault(point: FaultPoint) -> Option<FaultKind> {
-        let mut plan = PLAN.lock().unwrap();
+        let mut plan = PLAN.lock();
         let known = plan.as_mut().filter(|plan| plan.point == point)?;
         if known.passes > 0 {
             known.passes -= 1;
@@ -199,7 +200,7 @@ mod planned {
         if !matches!(kind, FaultKind::Always(_)) {
             *plan = None;
         }
-        *INJECTED.lock().unwrap() = true;
+        *INJECTED.lock() = true;
         Some(kind)
     }
 

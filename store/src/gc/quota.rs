@@ -21,8 +21,9 @@ use std::io::{ErrorKind, Read, Seek, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::Store;
 use crate::gc::session;
@@ -81,13 +82,13 @@ impl Growth {
     /// Returns the size of the last write for which there was no space. It counts for a while, so that
     /// long-running processes can release the objects that they no longer use.
     pub(crate) fn failed_bytes(&self) -> u64 {
-        let failed = *self.failed.lock().unwrap_or_else(PoisonError::into_inner);
+        let failed = *self.failed.lock();
         failed.map_or(0, |(bytes, at)| if at.elapsed() < FAILED_COUNTS { bytes } else { 0 })
     }
 
     fn set_failed(&self, bytes: Option<u64>) {
         let failed = bytes.map(|bytes| (bytes, Instant::now()));
-        *self.failed.lock().unwrap_or_else(PoisonError::into_inner) = failed;
+        *self.failed.lock() = failed;
     }
 
     fn forget(&self, bytes: u64) {
@@ -103,23 +104,19 @@ impl Growth {
         self.added.load(Ordering::Relaxed) >= self.step()
     }
 
-    fn requests(&self) -> MutexGuard<'_, u64> {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a request, and returns true if no thread serves it yet.
     fn request(&self) -> bool {
-        let mut requests = self.requests();
+        let mut requests = self.requests.lock();
         *requests += 1;
         *requests == 1
     }
 
     /// Collects until no request is left. A collection may miss objects that are added while it runs.
     fn serve(&self, collect: impl Fn()) {
-        let mut served = *self.requests();
+        let mut served = *self.requests.lock();
         while served > 0 {
             collect();
-            let mut requests = self.requests();
+            let mut requests = self.requests.lock();
             *requests -= served;
             served = *requests;
         }
@@ -128,9 +125,9 @@ impl Growth {
 
     /// Waits a limited time for the thread that collects, if there is one.
     fn wait_for_collecting(&self) {
-        let requests = self.requests();
+        let mut requests = self.requests.lock();
         // The next process that opens the store finishes the collection.
-        drop(self.ended.wait_timeout_while(requests, CLOSE_TIMEOUT, |requests| *requests > 0));
+        self.ended.wait_while_for(&mut requests, |requests| *requests > 0, CLOSE_TIMEOUT);
     }
 }
 

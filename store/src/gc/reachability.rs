@@ -11,6 +11,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
 use mesh_protocol::tree::{Tree, TreeEntry};
+use parking_lot::Mutex;
 
 use crate::Store;
 use crate::store::error::{Context, StoreError};
@@ -132,19 +133,19 @@ fn value_of(entry: &TreeEntry) -> Option<ValueName> {
 
 /// Trees that were found complete. Valid until an object goes to quarantine, or the epoch ends.
 #[derive(Default, Debug)]
-pub(crate) struct CompleteTrees(std::sync::Mutex<(Seal, HashSet<ValueName>)>);
+pub(crate) struct CompleteTrees(Mutex<(Seal, HashSet<ValueName>)>);
 
 /// Time of the last change of the quarantine, and number of the epoch.
 type Seal = (Option<SystemTime>, u64);
 
 impl CompleteTrees {
     fn has(&self, name: ValueName, seal: Seal) -> bool {
-        let known = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let known = self.0.lock();
         seal.0.is_some() && known.0 == seal && known.1.contains(&name)
     }
 
     fn add(&self, name: ValueName, seal: Seal) {
-        let mut known = self.0.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut known = self.0.lock();
         if known.0 != seal {
             *known = (seal, HashSet::new());
         }

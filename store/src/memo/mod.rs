@@ -13,12 +13,13 @@ use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::thunk::Reduction;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use self::index::{Change, Index, IndexError, MemoryIndex, SledIndex, Table};
 use self::log::record::{self, Kind, Record};
@@ -103,11 +104,11 @@ impl Memo {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, MemoState> {
-        self.state.read().unwrap_or_else(PoisonError::into_inner)
+        self.state.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, MemoState> {
-        self.state.write().unwrap_or_else(PoisonError::into_inner)
+        self.state.write()
     }
 
     /// Reads records that other processes appended.

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 
 use mesh_protocol::name::Digest;
+use parking_lot::Mutex;
 
 /// A side effect of an operation. `Display` formats it as one line for a terminal.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -110,7 +110,7 @@ const NOTICES_MAX: usize = 256;
 
 impl Notices {
     pub(crate) fn push(&self, notice: Notice) {
-        let mut list = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut list = self.0.lock();
         if list.contains(&notice) {
             return;
         }
@@ -121,6 +121,6 @@ impl Notices {
     }
 
     pub(crate) fn take(&self) -> Vec<Notice> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).drain(..).collect()
+        self.0.lock().drain(..).collect()
     }
 }

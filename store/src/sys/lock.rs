@@ -8,9 +8,9 @@
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
 use rustix::fs::FlockOperation;
 use rustix::io::Errno;
 
@@ -117,7 +117,7 @@ struct Turn<'lock>(&'lock SharedLock);
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
-        *self.0.taken() = false;
+        *self.0.taken.lock() = false;
         self.0.freed.notify_one();
     }
 }
@@ -128,10 +128,6 @@ impl SharedLock {
         Ok(Self { file, path, taken: Mutex::default(), freed: Condvar::new() })
     }
 
-    fn taken(&self) -> MutexGuard<'_, bool> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits for the lock, for at most [`TIMEOUT`].
     pub(crate) fn lock(&self) -> Result<LockGuard<'_>, StoreError> {
         self.lock_within(TIMEOUT)
@@ -139,8 +135,8 @@ impl SharedLock {
 
     fn lock_within(&self, patience: Duration) -> Result<LockGuard<'_>, StoreError> {
         let until = Instant::now() + patience;
-        let waited = self.freed.wait_timeout_while(self.taken(), patience, |taken| *taken);
-        let (mut taken, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        let mut taken = self.taken.lock();
+        self.freed.wait_while_for(&mut taken, |taken| *taken, patience);
         if *taken {
             let (path, holder) = (self.path.clone(), holder(&self.file));
             return Err(StoreError::Locked { path, seconds: patience.as_secs(), holder });
@@ -155,7 +151,7 @@ impl SharedLock {
 
     /// Returns the lock; `None` if anybody has it.
     pub(crate) fn try_lock(&self) -> Result<Option<LockGuard<'_>>, StoreError> {
-        let mut taken = self.taken();
+        let mut taken = self.taken.lock();
         if *taken {
             return Ok(None);
         }

@@ -5,13 +5,14 @@ pub(crate) mod layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use foldhash::HashMap;
 use mesh_protocol::name::{Tag, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Function, Limits, Output, Platform, Source, Thunk, ThunkSpec};
+use parking_lot::RwLock;
 
 use crate::call::location::FileNameUses;
 use crate::diagnostics::DiagnosticFormat;
@@ -439,7 +440,7 @@ impl<'a> Context<'a> {
             return Err(crate::reason::FrontendError::NeedsContent(vec![real.into()]));
         };
         let key = (name, syntax);
-        if let Some(known) = cache.read().unwrap_or_else(PoisonError::into_inner).get(&key) {
+        if let Some(known) = cache.read().get(&key) {
             return Ok(Arc::clone(known));
         }
         let bytes = self.view.read(real)?;
@@ -447,8 +448,7 @@ impl<'a> Context<'a> {
         // The file may have changed since it was hashed. The result must not be cached under the
         // old name then.
         if ValueName::of(&bytes) == name {
-            let mut cache = cache.write().unwrap_or_else(PoisonError::into_inner);
-            cache.insert(key, Arc::clone(&made));
+            cache.write().insert(key, Arc::clone(&made));
         }
         Ok(made)
     }

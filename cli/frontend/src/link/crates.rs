@@ -7,12 +7,13 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use aho_corasick::AhoCorasick;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::thunk::Source;
 use object::{Object as _, ObjectSymbol as _};
+use parking_lot::Mutex;
 
 use crate::context::Context;
 use crate::lex::rust;
@@ -214,15 +215,14 @@ fn by_content<K: Eq + std::hash::Hash, T>(
         return Err(FrontendError::NeedsContent(vec![path.into()]));
     };
     let key = (name, key);
-    let lock = || cache.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(known) = lock().get(&key) {
+    if let Some(known) = cache.lock().get(&key) {
         return Ok(Arc::clone(known));
     }
     let bytes = context.view.read(path)?;
     let made = Arc::new(make(&bytes));
     // The file may have changed since it was hashed.
     if ValueName::of(&bytes) == name {
-        lock().insert(key, Arc::clone(&made));
+        cache.lock().insert(key, Arc::clone(&made));
     }
     Ok(made)
 }

@@ -8,11 +8,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::name::ValueName;
 use mesh_protocol::thunk::Source;
 use mesh_protocol::tree::Leaf;
+use parking_lot::Mutex;
 
 use super::elf::{self, Needs};
 use crate::plan::Files;
@@ -132,23 +133,19 @@ impl Closures {
         let list = |paths: &BTreeSet<PathBuf>| paths.iter().cloned().collect::<Vec<_>>();
         let key = (list(roots.files), list(roots.loads), roots.preferred.to_vec());
         let known = || {
-            let known = self.lock().get(&key).cloned();
+            let known = self.known.lock().get(&key).cloned();
             known.filter(|closure| closure.still_holds())
         };
         if let Some(closure) = known() {
             return Ok(closure);
         }
-        let _alone = self.building.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.building.lock();
         if let Some(closure) = known() {
             return Ok(closure);
         }
         let closure = Arc::new(Builder::new(files, directories).build(roots, trees)?);
-        self.lock().insert(key, Arc::clone(&closure));
+        self.known.lock().insert(key, Arc::clone(&closure));
         Ok(closure)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<Key, Arc<Closure>>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
+
+use parking_lot::Mutex;
 
 use crate::lex::Directives;
 use crate::reason::{LocalReason, PlanResult};
@@ -85,8 +87,8 @@ impl Prober<'_> {
         let variables = VARIABLES.iter().map(|name| self.environment.get(*name).cloned());
         let words = arguments.iter().map(|word| (*word).to_owned()).collect();
         let key = (tool.clone(), words, variables.collect(), self.path.to_owned());
-        let slot = Arc::clone(lock(&self.cache.known).entry(key).or_default());
-        let mut known = lock(&slot);
+        let slot = Arc::clone(self.cache.known.lock().entry(key).or_default());
+        let mut known = slot.lock();
         if let Some(output) = &*known {
             return Ok(Arc::clone(output));
         }
@@ -148,10 +150,6 @@ impl Prober<'_> {
         let output = self.ask(tool, arguments)?;
         Ok(output.success.then(|| output.stdout.trim_end().to_owned()).filter(|l| !l.is_empty()))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Splits a line that `-###` printed into its arguments: at blanks, unless they are in double

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use mesh_protocol::name::ValueName;
+use parking_lot::Mutex;
 
 use crate::command::directory::{self, DirectoryKind};
 use crate::context::Context;
@@ -61,7 +61,7 @@ pub(crate) fn add(context: &mut Context<'_>, target: Option<&str>, links: bool) 
 fn add_part(context: &mut Context<'_>, rustlib: &Path, part: &Path) -> PlanResult<()> {
     let text = part.to_str().ok_or_else(|| LocalReason::Path(part.to_owned()))?;
     let stamps = [FileStamp::at(rustlib.join("components")), FileStamp::at(part)];
-    let known = context.caches.sysroots.lock().get(text).cloned();
+    let known = context.caches.sysroots.known.lock().get(text).cloned();
     if let Some(known) = known.filter(|known| known.stamps == stamps) {
         context.view.trees.insert(text.into(), known.tree);
         context.loads.extend(known.loads);
@@ -71,13 +71,7 @@ fn add_part(context: &mut Context<'_>, rustlib: &Path, part: &Path) -> PlanResul
     // It is not below this path if the path has symbolic links.
     if let Some(tree) = context.view.trees.get(text).copied() {
         let loads = context.loads.iter().filter(|path| path.starts_with(part)).cloned().collect();
-        context.caches.sysroots.lock().insert(text.to_owned(), Part { stamps, tree, loads });
+        context.caches.sysroots.known.lock().insert(text.to_owned(), Part { stamps, tree, loads });
     }
     Ok(())
-}
-
-impl SysrootCache {
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashMap<String, Part>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }

@@ -5,10 +5,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use foldhash::HashMap;
+use parking_lot::{Mutex, RwLock};
 
 use super::identity::FileStamp;
 
@@ -94,10 +95,7 @@ impl DirectoryCache {
     /// Returns the current listing of `path`. Returns `None` if the directory cannot be read, or
     /// changes too often or is used too seldom for a listing to be worth its cost.
     pub(crate) fn listing(&self, path: &Path) -> Option<Arc<Listing>> {
-        let known = {
-            let listings = self.listings.read().unwrap_or_else(PoisonError::into_inner);
-            listings.get(path).cloned()
-        };
+        let known = self.listings.read().get(path).cloned();
         if let Some(known) = known {
             let now = FileStamp::at(path)?;
             if known.settled && known.stamp == now {
@@ -108,7 +106,7 @@ impl DirectoryCache {
                 return None;
             }
         } else {
-            let mut uses = self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut uses = self.uses.lock();
             let uses = uses.entry(path.to_owned()).or_default();
             *uses += 1;
             if *uses * BYTES_PER_USE < fs::metadata(path).ok()?.len() {
@@ -116,8 +114,7 @@ impl DirectoryCache {
             }
         }
         let fresh = Arc::new(Listing::read(path)?);
-        let mut listings = self.listings.write().unwrap_or_else(PoisonError::into_inner);
-        listings.insert(path.to_owned(), Arc::clone(&fresh));
+        self.listings.write().insert(path.to_owned(), Arc::clone(&fresh));
         Some(fresh)
     }
 }

@@ -4,13 +4,14 @@ use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use foldhash::HashMap;
 use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::thunk::{Source, Thunk};
 use mesh_store::{Store, StoreError};
+use parking_lot::RwLock;
 
 use super::identity::{FileStamp, Inode};
 use crate::plan::{FileSource, Files, ReadError};
@@ -40,7 +41,7 @@ impl StoreFiles {
 
     /// Returns the content of the file with this metadata, if it is in the cache.
     pub fn known(&self, metadata: &Metadata) -> Option<FileSource> {
-        let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
+        let names = self.names.read();
         let (stamp, name) = names.get(&Inode::of(metadata))?;
         (*stamp == FileStamp::of(metadata)).then(|| file_source(*name, metadata))
     }
@@ -61,20 +62,16 @@ impl StoreFiles {
     }
 
     fn cache_name(&self, stamp: FileStamp, name: ValueName) {
-        let mut names = self.names.write().unwrap_or_else(PoisonError::into_inner);
-        names.insert(stamp.inode(), (stamp, name));
+        self.names.write().insert(stamp.inode(), (stamp, name));
     }
 
     /// Forgets a file that is about to change. The change may happen within one tick of the file
     /// system's clock, and leave the same stamp.
     pub fn forget(&self, metadata: &Metadata) {
         let inode = Inode::of(metadata);
-        let is_known = {
-            let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
-            names.contains_key(&inode)
-        };
+        let is_known = self.names.read().contains_key(&inode);
         if is_known {
-            self.names.write().unwrap_or_else(PoisonError::into_inner).remove(&inode);
+            self.names.write().remove(&inode);
         }
     }
 }

@@ -1,11 +1,10 @@
 //! Construction of trees from files whose contents are in the store.
 
-use std::sync::{Mutex, PoisonError};
-
 use foldhash::{HashMap, HashSet};
 use mesh_protocol::codec::Message;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::tree::{self, Entries, Leaf, Tree};
+use parking_lot::Mutex;
 
 use crate::plan::Files;
 use crate::reason::{LocalReason, PlanResult};
@@ -26,14 +25,13 @@ impl TreeStore {
         files: &dyn Files,
         leaves: &[(&str, Leaf<'_>)],
     ) -> PlanResult<ValueName> {
-        let built = || self.built.lock().unwrap_or_else(PoisonError::into_inner);
         let key = digest_of(leaves);
-        if let Some(name) = built().get(&key) {
+        if let Some(name) = self.built.lock().get(&key) {
             return Ok(*name);
         }
         let name =
             tree::build(leaves.iter().copied(), &mut |entries| self.put_tree(files, entries))?;
-        built().insert(key, name);
+        self.built.lock().insert(key, name);
         Ok(name)
     }
 
@@ -41,17 +39,13 @@ impl TreeStore {
         let tree = Tree::new(entries).map_err(|error| LocalReason::Failed(error.to_string()))?;
         let bytes = tree.encode().map_err(|error| LocalReason::Failed(error.to_string()))?;
         let name = ValueName::of(&bytes);
-        if self.lock().contains(&name) {
+        if self.put.lock().contains(&name) {
             return Ok(name);
         }
         let put = files.put(&bytes);
         put.map_err(|error| LocalReason::of_io("cannot store a tree", &error))?;
-        self.lock().insert(name);
+        self.put.lock().insert(name);
         Ok(name)
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, HashSet<ValueName>> {
-        self.put.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,13 +2,13 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesh_store::Store;
 use mesh_supervisor::{
     RecordOptions, RecordedCommand, RecordedEnd, Recorder, RemoteRun, RemoteTools,
 };
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 
 use super::elsewhere::OtherMembers;
@@ -42,10 +42,6 @@ impl BuildTools {
         Self { args: PoolArgs { remote_only, ..PoolArgs::default() }, state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn connect(&self, store: &Store) -> Option<OtherMembers> {
         let (home, directory) = (home::directory().ok()?, std::env::current_dir().ok()?);
         Handle::current().block_on(OtherMembers::open(store, &home, &directory, &self.args))
@@ -53,7 +49,7 @@ impl BuildTools {
 
     /// Returns lines that say how many calls other members ran, and why not more.
     pub(crate) fn summary(&self) -> Vec<String> {
-        let state = self.state();
+        let state = self.state.lock();
         let Some(Some(others)) = &state.others else { return Vec::new() };
         let ran = format!(
             "other members ran {}",
@@ -68,7 +64,7 @@ struct Offer<'a>(&'a BuildTools);
 
 impl Drop for Offer<'_> {
     fn drop(&mut self) {
-        self.0.state().offered -= 1;
+        self.0.state.lock().offered -= 1;
     }
 }
 
@@ -80,7 +76,7 @@ impl RemoteTools for BuildTools {
         command: &'a RecordedCommand,
         options: RecordOptions,
     ) -> Option<RemoteRun<'a>> {
-        let State { others, calls, offered } = &mut *self.state();
+        let State { others, calls, offered } = &mut *self.state.lock();
         *calls += 1;
         let others = others.get_or_insert_with(|| self.connect(store)).as_mut()?;
         others.update(|| 0, 0);
@@ -99,7 +95,7 @@ impl RemoteTools for BuildTools {
                 Ok((end, _)) => return Some(end),
                 Err(reason) => reason?,
             };
-            self.state().others.as_mut()?.as_mut()?.refuse(reason);
+            self.state.lock().others.as_mut()?.as_mut()?.refuse(reason);
             None
         }))
     }
@@ -110,7 +106,7 @@ impl RemoteTools for BuildTools {
         end: Option<&mut RecordedEnd>,
         time_here: Option<Duration>,
     ) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.calls -= 1;
         if let (Some(Some(others)), Some(end)) = (&mut state.others, end) {
             let time = time_here.unwrap_or(end.remote_time);

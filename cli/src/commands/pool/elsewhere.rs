@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mesh_node::control::{Answerer, BuildSession};
@@ -20,6 +20,7 @@ use mesh_supervisor::{
     BuildError, OnlyHere, Prediction, RecordOptions, RecordedCommand, RecordedEnd, Recorder,
     RemoteCommand, RemotePlanner,
 };
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::experience::Experience;
@@ -102,7 +103,7 @@ impl OtherMembers {
 
     /// Returns true if another command may be offered while `offered` have not ended.
     pub(super) fn has_room(&self, offered: usize) -> bool {
-        let running = lock(&self.elsewhere.workers).running.len();
+        let running = self.elsewhere.workers.lock().running.len();
         (self.has_workers || self.is_forced)
             && self.is_worth_it()
             && !self.elsewhere.is_paused()
@@ -218,10 +219,6 @@ struct Workers {
     paused_until: Option<Instant>,
 }
 
-fn lock(workers: &Mutex<Workers>) -> MutexGuard<'_, Workers> {
-    workers.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Elsewhere {
     fn new(store: &Store, home: &Path, session: BuildSession, planner: RemotePlanner) -> Self {
         let (workers, started) = (Arc::default(), Arc::default());
@@ -245,7 +242,7 @@ impl Elsewhere {
     /// Returns true if any worker is connected. A new one ends a pause.
     fn find_workers(&self) -> bool {
         let connected = members::connected_workers().unwrap_or_default();
-        let mut workers = lock(&self.workers);
+        let mut workers = self.workers.lock();
         for member in &connected {
             if workers.names.insert(member.peer, member.name.clone()).is_none() {
                 workers.paused_until = None;
@@ -260,13 +257,13 @@ impl Elsewhere {
     }
 
     fn is_paused(&self) -> bool {
-        lock(&self.workers).paused_until.is_some_and(|until| until > Instant::now())
+        self.workers.lock().paused_until.is_some_and(|until| until > Instant::now())
     }
 
     /// Takes back offered commands that nobody has started, because this machine has room for them.
     pub(super) async fn withdraw(&self, count: usize) {
         let names: Vec<ThunkName> = {
-            let mut workers = lock(&self.workers);
+            let mut workers = self.workers.lock();
             let idle = workers.offered.difference(&workers.running);
             let names: Vec<_> = idle
                 .filter(|name| !workers.withdrawn.contains(name))
@@ -320,12 +317,12 @@ impl Elsewhere {
         let answerer = answerer.map_err(|error| OnlyHere(error.to_string()))?;
         let output = OutputRef { thunk: command.name, tag: command.tag.clone() };
         self.driver.add(command.name, Arc::clone(&command.thunk)).await;
-        lock(&self.workers).offered.insert(command.name);
+        self.workers.lock().offered.insert(command.name);
         let answer = tokio::select! {
             answer = self.driver.demand(output) => answer.map_err(|error| error.reason),
             Err(error) = answerer.serve(|query| command.answer(query)) => Err(error.to_string().into()),
         };
-        let mut workers = lock(&self.workers);
+        let mut workers = self.workers.lock();
         workers.offered.remove(&command.name);
         let member = match workers.places.remove(&command.name) {
             Some(peer) => workers.names.get(&peer).cloned().unwrap_or_else(|| short(peer)),
@@ -345,7 +342,7 @@ impl Elsewhere {
 /// Returns a watcher that knows which commands run.
 fn watcher(workers: Arc<Mutex<Workers>>, started: Arc<Notify>) -> Watcher {
     Box::new(move |progress| {
-        let mut workers = lock(&workers);
+        let mut workers = workers.lock();
         match progress {
             Progress::Started(name, _, at) => {
                 workers.places.extend(at.map(|at| (name, at)));

@@ -28,8 +28,9 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, Timespec};
 use tokio::sync::watch;
 
@@ -147,7 +148,7 @@ impl OutputCapture {
 
     /// Passes the substitutes to a command. Works once.
     pub(crate) fn redirect(&self, command: &mut Command) {
-        let [stdout, stderr] = std::mem::take(&mut *lock(&self.given));
+        let [stdout, stderr] = std::mem::take(&mut *self.given.lock());
         if let Some(stdout) = stdout {
             command.stdout(Stdio::from(stdout));
         }
@@ -230,7 +231,7 @@ impl OutputCapture {
 
 impl CaptureShared {
     fn state(&self) -> MutexGuard<'_, CaptureState> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     /// Runs the thread, which copies output until the other end of `woken` closes.
@@ -375,10 +376,6 @@ impl CaptureShared {
             }
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Returns the metadata of an open file.

@@ -2,8 +2,9 @@
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::fs::OFlags;
 use rustix::pipe::PipeFlags;
 use rustix::pty::OpenptFlags;
@@ -121,7 +122,7 @@ impl Source {
         let Ok(size) = tcgetwinsize(io::stderr()).or_else(|_| tcgetwinsize(io::stdout())) else {
             return;
         };
-        let mut known = self.size.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.size.lock();
         let seen = Some((size.ws_row, size.ws_col));
         if *known != seen {
             *known = seen;

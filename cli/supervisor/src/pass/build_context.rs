@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use mesh_frontend::{Call, Frontends, PlannedThunk, Settings};
@@ -13,6 +13,7 @@ use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
 use mesh_sandbox::Engine;
 use mesh_store::Store;
+use parking_lot::Mutex;
 
 use super::watched::RemoteTools;
 use crate::error::{BuildError, ErrorKind};
@@ -111,18 +112,14 @@ impl BuildContext {
         project::path_dependence(&self.frontends, self.relocation.is_some(), call, planned)
     }
 
-    fn failed_calls(&self) -> MutexGuard<'_, BTreeMap<CallKey, String>> {
-        self.failed_calls.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records that the sandbox of a call failed, so that the call does not run in one again.
     pub(crate) fn record_failure(&self, call: CallKey, reason: String) {
-        self.failed_calls().insert(call, reason);
+        self.failed_calls.lock().insert(call, reason);
     }
 
     /// Returns the reason why this call's sandbox failed.
     pub(crate) fn failure_reason(&self, call: &CallKey) -> Option<String> {
-        self.failed_calls().get(call).cloned()
+        self.failed_calls.lock().get(call).cloned()
     }
 
     /// Returns the tool's own path and true, if the build uses `path` to bypass the interposer.
@@ -134,7 +131,7 @@ impl BuildContext {
 
     /// Reports an error because of which calls run locally, but only the first of each kind.
     pub(crate) fn report_error(&self, error: &BuildError) {
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported.lock();
         if reported.insert(error.kind()) {
             self.console.note(&format_args!("{error}; affected calls run as if mesh were absent"));
         }
@@ -143,7 +140,7 @@ impl BuildContext {
     /// Adds the inputs of a thunk, and the time that planning took.
     pub(crate) fn planned(&self, thunk: &Thunk, took: Duration) {
         self.infer_us.fetch_add(Span::from(took).us(), Ordering::Relaxed);
-        let mut inputs = self.inputs.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inputs = self.inputs.lock();
         inputs.extend(thunk.values());
     }
 
@@ -155,7 +152,7 @@ impl BuildContext {
     /// Revokes the earlier result of a thunk if every step has to run again. A result of this build stays valid.
     pub(crate) fn revoke_earlier_result(&self, thunk: ThunkName) -> Result<(), BuildError> {
         let Some(revoked) = &self.revoked else { return Ok(()) };
-        if self.is_service || revoked.lock().unwrap_or_else(PoisonError::into_inner).insert(thunk) {
+        if self.is_service || revoked.lock().insert(thunk) {
             self.store.forget(thunk)?;
         }
         Ok(())
@@ -163,12 +160,12 @@ impl BuildContext {
 
     /// Adds a step that was reused, or that will run.
     pub(crate) fn record_step(&self, step: FinishedStep) {
-        self.steps.lock().unwrap_or_else(PoisonError::into_inner).push(step);
+        self.steps.lock().push(step);
     }
 
     /// Returns all steps so far, and forgets them.
     pub(crate) fn take_steps(&self) -> Vec<FinishedStep> {
-        std::mem::take(&mut self.steps.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.steps.lock())
     }
 
     /// Adds the size of a file that was written.
@@ -184,7 +181,7 @@ impl BuildContext {
     /// Returns the total size of the distinct values that thunks named, and of the files that were
     /// written, in bytes. A tree counts with the size of its own listing.
     pub(crate) fn bytes(&self) -> (u64, u64) {
-        let inputs = self.inputs.lock().unwrap_or_else(PoisonError::into_inner);
+        let inputs = self.inputs.lock();
         let given = inputs.iter().map(|name| name.digest().length).sum();
         (given, self.bytes_out.load(Ordering::Relaxed))
     }

@@ -1,12 +1,13 @@
 //! Thunks that failed themselves, not because of other thunks, and the results of their tools.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_node::driver::Progress;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::ThunkEvent;
 use mesh_sandbox::{Exit, Outcome};
+use parking_lot::Mutex;
 
 use super::proof::FOUND_ERRORS;
 
@@ -22,12 +23,8 @@ struct Failures {
 }
 
 impl FailedRuns {
-    fn lock(&self) -> MutexGuard<'_, Failures> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn take(&self, event: &ThunkEvent) {
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         match event {
             ThunkEvent::Substituted(thunk, by) => {
                 known.stands_for.entry(*by).or_default().push(*thunk);
@@ -44,7 +41,7 @@ impl FailedRuns {
     }
 
     pub(crate) fn contains(&self, name: &ThunkName) -> bool {
-        self.lock().failed.contains(name)
+        self.0.lock().failed.contains(name)
     }
 }
 
@@ -54,19 +51,15 @@ impl FailedRuns {
 pub(crate) struct FoundErrors(Mutex<BTreeMap<ThunkName, Outcome>>);
 
 impl FoundErrors {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ThunkName, Outcome>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn take(&self, progress: &Progress) {
         if let Progress::Ended(name, Ok(outcome)) = progress
             && outcome.exit == Exit::Code(FOUND_ERRORS.into())
         {
-            self.lock().insert(*name, outcome.clone());
+            self.0.lock().insert(*name, outcome.clone());
         }
     }
 
     pub(super) fn outcome(&self, thunk: ThunkName) -> Option<Outcome> {
-        self.lock().get(&thunk).cloned()
+        self.0.lock().get(&thunk).cloned()
     }
 }

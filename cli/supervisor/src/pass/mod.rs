@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use mesh_frontend::{Inode, PlannedOutput};
@@ -38,6 +38,7 @@ use mesh_protocol::sched::force::{ForceError, ForcePolicy};
 use mesh_protocol::thunk::OutputObject;
 use mesh_sandbox::notify;
 use mesh_store::Store;
+use parking_lot::{Mutex, MutexGuard, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -190,7 +191,7 @@ impl Pass {
     }
 
     pub(super) fn state(&self) -> MutexGuard<'_, PassState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Makes the placeholder at `path` a file, or waits until another caller has done so.
@@ -400,7 +401,7 @@ impl Pass {
     /// Returns the guard that is necessary to write a file of the build, or an error once the pass
     /// is over.
     pub(super) fn writing(&self) -> Result<Permit<'_>, BuildError> {
-        let is_over = self.is_over.read().unwrap_or_else(PoisonError::into_inner);
+        let is_over = self.is_over.read();
         match *is_over {
             false => Ok(is_over),
             true => Err(BuildError::new(ErrorKind::Internal, "the build has been rolled back")),
@@ -409,7 +410,7 @@ impl Pass {
 
     /// Ends the pass. From now on, it writes no files of the build.
     pub(crate) fn forbid_writes(&self) {
-        *self.is_over.write().unwrap_or_else(PoisonError::into_inner) = true;
+        *self.is_over.write() = true;
     }
 
     /// Stops answering calls early.

@@ -4,8 +4,8 @@
 //! is interrupted in between, the object looks complete to `make`, and therefore has to be undone.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::process::{Pid as ProcessId, test_kill_process};
 
 use crate::process::ancestors::shell_of_recipe;
@@ -17,15 +17,11 @@ use crate::undo::journal::{OpenRecipes, StepNumber};
 pub(crate) struct Recipes(Mutex<BTreeMap<Pid, StepNumber>>);
 
 impl Recipes {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Pid, StepNumber>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a step of this caller that will be answered. Returns the latest steps of all recipes
     /// that may continue, with their shells.
     pub(crate) fn step(&self, caller: Pid, step: StepNumber) -> OpenRecipes {
         let shell = shell_of_recipe(caller);
-        let mut running = self.lock();
+        let mut running = self.0.lock();
         running.extend(shell.map(|shell| (shell, step)));
         running.retain(|shell, _| is_alive(*shell));
         running.iter().map(|(shell, step)| (*step, *shell)).collect()
@@ -33,7 +29,7 @@ impl Recipes {
 
     /// Returns the latest steps of all recipes that may continue.
     pub(crate) fn running(&self) -> BTreeSet<StepNumber> {
-        let running = self.lock();
+        let running = self.0.lock();
         let alive = running.iter().filter(|(shell, _)| is_alive(**shell));
         alive.map(|(_, step)| *step).collect()
     }

@@ -11,10 +11,11 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_frontend::Inode;
 use mesh_protocol::name::OutputRef;
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
@@ -563,20 +564,16 @@ struct Siblings {
 }
 
 impl Siblings {
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<Pid, u32>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the parent of this process, if another of its children waits.
     fn waiting_parent_of(&self, pid: Pid) -> Option<Pid> {
-        if self.waiting().is_empty() {
+        if self.waiting.lock().is_empty() {
             return None;
         }
-        parent_of(pid).filter(|parent| self.waiting().contains_key(parent))
+        parent_of(pid).filter(|parent| self.waiting.lock().contains_key(parent))
     }
 
     fn waits(&self, parent: Pid) -> Waiting<'_> {
-        *self.waiting().entry(parent).or_default() += 1;
+        *self.waiting.lock().entry(parent).or_default() += 1;
         Waiting { siblings: self, parent }
     }
 
@@ -585,7 +582,7 @@ impl Siblings {
             let changed = self.changed.notified();
             tokio::pin!(changed);
             changed.as_mut().enable();
-            if !self.waiting().contains_key(&parent) {
+            if !self.waiting.lock().contains_key(&parent) {
                 return;
             }
             changed.await;
@@ -600,7 +597,7 @@ struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        let mut waiting = self.siblings.waiting();
+        let mut waiting = self.siblings.waiting.lock();
         if let Some(count) = waiting.get_mut(&self.parent) {
             *count -= 1;
             if *count == 0 {

@@ -16,8 +16,9 @@
 //! ```
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::step::Step;
@@ -60,10 +61,6 @@ impl Transaction {
         Self { undo, state: Mutex::default(), phase: watch::Sender::new(Phase::Running) }
     }
 
-    fn state(&self) -> MutexGuard<'_, TransactionState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a step that is answered early; `None` if that is no longer allowed. `open`: see
     /// [`UndoLog::savepoint`].
     pub(crate) fn begin(
@@ -71,7 +68,7 @@ impl Transaction {
         step: &Arc<Step>,
         open: impl FnOnce(StepNumber) -> OpenRecipes,
     ) -> Option<StepNumber> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.closed.is_some() || state.failed {
             return None;
         }
@@ -84,20 +81,20 @@ impl Transaction {
     pub(crate) fn finished(&self, number: StepNumber) {
         // Without this record, more than necessary is undone if the build is killed.
         let _ = self.undo.finished(number);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.pending.remove(&number);
         self.commit_if_done(&state);
     }
 
     /// Records that a pending step has failed, or that its early answer was not possible.
     pub(crate) fn failed(&self) {
-        self.state().failed = true;
+        self.state.lock().failed = true;
         self.phase.send_replace(Phase::Failed);
     }
 
     /// Stops answering calls early.
     pub(crate) fn stop(&self, reason: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.closed.get_or_insert_with(|| reason.to_owned());
         self.commit_if_done(&state);
     }
@@ -135,18 +132,18 @@ impl Transaction {
 
     /// Returns true if a pending step has failed.
     pub(crate) fn has_failed(&self) -> bool {
-        self.state().failed
+        self.state.lock().failed
     }
 
     /// Returns true if a step is pending.
     pub(crate) fn is_pending(&self) -> bool {
-        !self.state().pending.is_empty()
+        !self.state.lock().pending.is_empty()
     }
 
     /// Returns the reason why the build stopped answering calls early, if it did so before its
     /// command ended.
     pub(crate) fn stop_reason(&self) -> Option<String> {
-        self.state().closed.clone().filter(|reason| reason != COMMAND_ENDED)
+        self.state.lock().closed.clone().filter(|reason| reason != COMMAND_ENDED)
     }
 
     /// Calls `change` to save an old state. Returns the reason if that is not possible.

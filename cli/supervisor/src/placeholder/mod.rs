@@ -16,12 +16,13 @@ use std::io::{self, Read, Seek, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use mesh_frontend::Inode;
 use mesh_protocol::name::OutputRef;
 use mesh_store::ObjectReader;
+use parking_lot::Mutex;
 
 use crate::undo::journal::Journal;
 
@@ -91,12 +92,8 @@ impl Placeholders {
         Self { table: Mutex::default(), count: 0.into(), programs: 0.into(), journal }
     }
 
-    fn table(&self) -> MutexGuard<'_, BTreeMap<Inode, Arc<Placeholder>>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn insert(&self, inode: Inode, placeholder: Placeholder) {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         if let Entry::Vacant(place) = table.entry(inode) {
             self.programs.fetch_add(placeholder.is_program().into(), Ordering::Release);
             self.count.fetch_add(1, Ordering::Release);
@@ -105,7 +102,7 @@ impl Placeholders {
     }
 
     fn take(&self, inode: Inode) -> Option<Arc<Placeholder>> {
-        let mut table = self.table();
+        let mut table = self.table.lock();
         let taken = table.remove(&inode)?;
         self.programs.fetch_sub(taken.is_program().into(), Ordering::Release);
         self.count.fetch_sub(1, Ordering::Release);
@@ -124,7 +121,7 @@ impl Placeholders {
 
     /// Returns the output that the placeholder with this inode stands for, if it will be a program.
     pub(crate) fn program(&self, inode: Inode) -> Option<OutputRef> {
-        let table = self.table();
+        let table = self.table.lock();
         let placeholder = table.get(&inode).filter(|placeholder| placeholder.is_program());
         placeholder.map(|placeholder| placeholder.output.clone())
     }
@@ -147,12 +144,12 @@ impl Placeholders {
     /// Returns the output that the file with this inode stands for, if it is one of this build's
     /// placeholders.
     pub(crate) fn output(&self, inode: Inode) -> Option<OutputRef> {
-        self.table().get(&inode).map(|placeholder| placeholder.output.clone())
+        self.table.lock().get(&inode).map(|placeholder| placeholder.output.clone())
     }
 
     /// Returns the path at which the placeholder was created.
     pub(crate) fn path(&self, inode: Inode) -> Option<PathBuf> {
-        self.table().get(&inode).map(|placeholder| placeholder.path.clone())
+        self.table.lock().get(&inode).map(|placeholder| placeholder.path.clone())
     }
 
     /// Adds a placeholder that another build left at `path`.
@@ -176,8 +173,8 @@ impl Placeholders {
         bytes: &mut ObjectReader,
         executable: bool,
     ) -> io::Result<Option<Filled>> {
-        let Some(placeholder) = self.table().get(&inode).cloned() else { return Ok(None) };
-        let mut file = placeholder.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(placeholder) = self.table.lock().get(&inode).cloned() else { return Ok(None) };
+        let mut file = placeholder.file.lock();
         let before = file.metadata()?;
         let lives = before.nlink() > 0 && is_untouched(&mut file, &placeholder.output)?;
         if lives {
@@ -202,7 +199,7 @@ impl Placeholders {
     /// Removes a placeholder whose output will never exist, even if the build has renamed it.
     pub(crate) fn remove(&self, inode: Inode) -> io::Result<()> {
         let Some(placeholder) = self.take(inode) else { return Ok(()) };
-        let mut file = placeholder.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = placeholder.file.lock();
         if file.metadata()?.nlink() == 0 || !is_untouched(&mut file, &placeholder.output)? {
             return Ok(());
         }

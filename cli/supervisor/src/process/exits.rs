@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::event::epoll;
 use rustix::process::{PidfdFlags, pidfd_open};
 
@@ -31,12 +32,6 @@ struct WatchedProcesses {
     watched: Mutex<BTreeMap<Pid, OwnedFd>>,
 }
 
-impl WatchedProcesses {
-    fn watched(&self) -> MutexGuard<'_, BTreeMap<Pid, OwnedFd>> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Exits {
     /// Starts the thread, which calls `ended` for each watched process that has ended.
     pub(crate) fn start(ended: impl Fn(Pid) + Send + 'static) -> io::Result<Self> {
@@ -60,7 +55,7 @@ impl Exits {
         };
         let Ok(process) = pidfd_open(number, PidfdFlags::empty()) else { return false };
         let data = epoll::EventData::new_u64(u64::from(pid));
-        let mut watched = self.shared.watched();
+        let mut watched = self.shared.watched.lock();
         if watched.contains_key(&pid) {
             return true;
         }
@@ -86,7 +81,7 @@ fn watch(shared: &WatchedProcesses, ended: impl Fn(Pid)) {
             }
             let Ok(pid) = Pid::try_from(data) else { continue };
             // Closing the descriptor removes it from the set.
-            shared.watched().remove(&pid);
+            shared.watched.lock().remove(&pid);
             ended(pid);
         }
     }

@@ -3,10 +3,11 @@
 use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, PoisonError, Weak, mpsc};
+use std::sync::{Arc, Weak, mpsc};
 use std::thread::JoinHandle;
 
 use mesh_protocol::limits;
+use parking_lot::Mutex;
 
 use super::host::{Host, HostStream};
 use super::{END, Kept, print};
@@ -74,7 +75,7 @@ impl Copier {
 
 /// Takes the output that was kept. What follows is printed.
 fn take(kept: &Mutex<Option<Kept>>) -> Option<Kept> {
-    let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner).take()?;
+    let mut kept = kept.lock().take()?;
     kept.0.rewind().ok()?;
     Some(kept)
 }
@@ -99,7 +100,7 @@ fn keep(from: &File, kept: &Mutex<Option<Kept>>, to: Stream) -> io::Result<()> {
         if bytes.is_empty() {
             return Ok(());
         }
-        match (&mut *kept.lock().unwrap_or_else(PoisonError::into_inner), to) {
+        match (&mut *kept.lock(), to) {
             (Some(kept), _) => kept.0.write_all(bytes)?,
             (None, Stream::Out) => print(&mut io::stdout(), bytes)?,
             (None, Stream::Err) => print(&mut io::stderr(), bytes)?,

@@ -3,10 +3,10 @@
 use std::fmt::Debug;
 use std::io::{self, Write};
 use std::os::fd::BorrowedFd;
-use std::sync::RwLockReadGuard;
 
 use mesh_protocol::name::Digest;
 use mesh_store::Store;
+use parking_lot::RwLockReadGuard;
 
 use super::Input;
 use crate::error::BuildError;

@@ -6,7 +6,9 @@
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
 
 use super::paths::absolute;
 use super::system::{Effect, effect_of, is_python_cache};
@@ -71,7 +73,7 @@ pub(super) struct Claims(Arc<Mutex<Paths>>);
 
 impl Claims {
     pub(super) fn new() -> Self {
-        let (paths, mut running) = (Arc::default(), lock(&RUNNING));
+        let (paths, mut running) = (Arc::default(), RUNNING.lock());
         running.retain(|other| other.strong_count() > 0);
         running.push(Arc::downgrade(&paths));
         Self(paths)
@@ -107,11 +109,11 @@ impl Claims {
         if is_python_cache(path) || !attempt.matters_at(path) {
             return;
         }
-        let running = lock(&RUNNING);
+        let running = RUNNING.lock();
         let others = running.iter().filter_map(Weak::upgrade);
-        let mut own = lock(&self.0);
+        let mut own = self.0.lock();
         for other in others.filter(|other| !Arc::ptr_eq(other, &self.0)) {
-            let mut other = lock(&other);
+            let mut other = other.lock();
             if other.claimed.contains(path) || attempt == Attempt::Move && other.has_any_below(path)
             {
                 other.contest(path);
@@ -126,13 +128,9 @@ impl Claims {
 
     /// Returns the reason why the files of the command may contain the work of another one.
     pub(super) fn doubt(&self) -> Option<String> {
-        let path = lock(&self.0).contested.clone()?;
+        let path = self.0.lock().contested.clone()?;
         Some(format!("another command changed {} at the same time", path.display()))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

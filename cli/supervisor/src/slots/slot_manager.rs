@@ -1,10 +1,11 @@
 //! Carries out the decisions of [`crate::slots`] about tokens, slots of the driver, and commands.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mesh_node::driver::{Driver, Load};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::jobserver::{Jobserver, Slot};
@@ -70,7 +71,7 @@ impl SlotManager {
 
     /// Returns the time during which unmodelled commands ran and did not wait for a thunk.
     pub(crate) fn busy(&self) -> Duration {
-        self.busy.lock().unwrap_or_else(PoisonError::into_inner).total()
+        self.busy.lock().total()
     }
 
     /// Reports that an unmodelled command is about to start. It counts from now on, until
@@ -184,6 +185,6 @@ impl SlotTask {
             }
         }
         let is_busy = self.slots.is_busy();
-        self.busy.lock().unwrap_or_else(PoisonError::into_inner).update(is_busy);
+        self.busy.lock().update(is_busy);
     }
 }

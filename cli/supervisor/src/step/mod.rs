@@ -3,10 +3,11 @@
 pub(crate) mod driver;
 pub(crate) mod streams;
 
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::OnceLock;
 
 use mesh_frontend::{Inode, PlannedOutput};
 use mesh_protocol::name::{OutputRef, Tag, ThunkName};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::undo::journal::StepNumber;
@@ -79,13 +80,13 @@ impl Step {
 
     /// Adds one of its placeholders.
     pub(crate) fn add_placeholder(&self, tag: Tag, inode: Inode) {
-        let mut placeholders = self.placeholders.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut placeholders = self.placeholders.lock();
         placeholders.push((tag, inode));
     }
 
     /// Returns the placeholders for the output with this tag.
     pub(crate) fn placeholders(&self, tag: &Tag) -> Vec<Inode> {
-        let placeholders = self.placeholders.lock().unwrap_or_else(PoisonError::into_inner);
+        let placeholders = self.placeholders.lock();
         placeholders.iter().filter(|(own, _)| own == tag).map(|(_, inode)| *inode).collect()
     }
 

@@ -30,9 +30,10 @@ use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_frontend::Inode;
+use parking_lot::Mutex;
 
 use backup::BackupDirectories;
 use journal::{Attributes, Journal, OpenRecipes, Record, StepNumber};
@@ -109,17 +110,13 @@ impl UndoLog {
         Self { journal, excluded, state: Mutex::new(state) }
     }
 
-    fn state(&self) -> MutexGuard<'_, UndoState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Marks the state before a step is answered. `open` returns the latest steps of recipes that
     /// have not ended, including the new step if its recipe may continue.
     pub(crate) fn savepoint(
         &self,
         open: impl FnOnce(StepNumber) -> OpenRecipes,
     ) -> io::Result<StepNumber> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.steps += 1;
         let step = state.steps;
         self.write(&mut state, &Record::Step { step, open: open(step) })?;
@@ -129,7 +126,7 @@ impl UndoLog {
 
     /// Records that a step has finished, and that its outputs exist.
     pub(crate) fn finished(&self, step: StepNumber) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         self.write(&mut state, &Record::Finished(step))
     }
 
@@ -141,7 +138,7 @@ impl UndoLog {
         step: Option<StepNumber>,
     ) -> Result<(), CannotUndo> {
         let Some(path) = self.place_of(path, false) else { return Ok(()) };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.closed {
             return Ok(());
         }
@@ -160,7 +157,7 @@ impl UndoLog {
         self.save_entry(path, None)?;
         let Some(path) = self.place_of(path, false) else { return Ok(()) };
         let Ok(found) = std::fs::symlink_metadata(&path) else { return Ok(()) };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match state.closed {
             true => Ok(()),
             false => self.save(&mut state, &Record::CleanedUp { path, inode: Inode::of(&found) }),
@@ -170,7 +167,7 @@ impl UndoLog {
     /// Saves a directory that may be removed.
     pub(crate) fn save_directory(&self, path: &Path) -> Result<(), CannotUndo> {
         let Some(path) = self.place_of(path, false) else { return Ok(()) };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match std::fs::symlink_metadata(&path) {
             Ok(found) if found.is_dir() && !state.closed => {
                 self.times_of_parent(&mut state, &path)?;
@@ -198,7 +195,7 @@ impl UndoLog {
         }
         let inode = Inode::of(&found);
         self.save_entry(&to, None)?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         self.times_of_parent(&mut state, &from)?;
         state.renamed.insert(inode);
         let at = state.count;
@@ -213,7 +210,7 @@ impl UndoLog {
         if let Some(from) = self.place_of(from, false)
             && let Ok(found) = std::fs::symlink_metadata(&from)
         {
-            self.state().renamed.insert(Inode::of(&found));
+            self.state.lock().renamed.insert(Inode::of(&found));
         }
         Ok(())
     }
@@ -222,7 +219,7 @@ impl UndoLog {
     /// Follows symbolic links at the end of the path.
     pub(crate) fn save_content(&self, path: &Path) -> Result<(), CannotUndo> {
         let Some(path) = self.place_of(path, true) else { return Ok(()) };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.closed {
             return Ok(());
         }
@@ -250,7 +247,7 @@ impl UndoLog {
     /// Saves permissions and times before they change.
     pub(crate) fn save_attributes(&self, path: &Path, follow: bool) -> Result<(), CannotUndo> {
         let Some(path) = self.place_of(path, follow) else { return Ok(()) };
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Ok(found) = std::fs::symlink_metadata(&path) else { return Ok(()) };
         if state.closed {
             return Ok(());
@@ -273,7 +270,7 @@ impl UndoLog {
     /// saved.
     pub(crate) fn check_owner_change(&self, path: &Path, follow: bool) -> Result<(), CannotUndo> {
         let Some(path) = self.place_of(path, follow) else { return Ok(()) };
-        let state = self.state();
+        let state = self.state.lock();
         let Ok(found) = std::fs::symlink_metadata(&path) else { return Ok(()) };
         if !state.closed && state.is_old(&path, Inode::of(&found)) {
             return Err(CannotUndo(format!("a change of owner or attributes: {}", path.display())));
@@ -283,12 +280,12 @@ impl UndoLog {
 
     /// Returns true if nothing existed at this path when the build began.
     pub(crate) fn is_born(&self, path: &Path) -> bool {
-        self.place_of(path, false).is_some_and(|path| self.state().born.contains(&path))
+        self.place_of(path, false).is_some_and(|path| self.state.lock().born.contains(&path))
     }
 
     /// Makes all changes final: saves nothing from now on, and removes the saved files.
     pub(crate) fn commit(&self) -> io::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if !std::mem::replace(&mut state.closed, true) {
             // Cleared first, so that the cleanup process of a killed build does not look for the
             // saved files.
@@ -317,7 +314,7 @@ impl UndoLog {
         to: restore::RestorePoint,
         running: Option<&BTreeSet<StepNumber>>,
     ) -> io::Result<Vec<Unrestored>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if std::mem::replace(&mut state.closed, true) {
             return Ok(Vec::new());
         }

@@ -21,11 +21,12 @@ use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 pub(crate) use mesh_sandbox::notify::metadata::MetadataChange;
 use mesh_sandbox::notify::{self, Answer, Call, memory, metadata, relay, restart};
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD};
 
 use crate::process::ancestors::program_of;
@@ -136,7 +137,7 @@ impl Listener {
                 true => None,
                 false => restart::adjust(&raw, || program_of(raw.pid)),
             };
-            self.interruptions().note(raw.id, handler);
+            self.interruptions.lock().note(raw.id, handler);
             // A build that has nothing to do makes some thousands of `stat` calls, so not even the
             // path is read.
             if handler.is_some() || system_calls::is_stat(&raw) && !stat_matters(raw.pid) {
@@ -161,11 +162,7 @@ impl Listener {
 
     /// Returns the reason if a call may have failed only because it was watched.
     pub(crate) fn doubt(&self) -> Option<&'static str> {
-        self.interruptions().doubt()
-    }
-
-    fn interruptions(&self) -> MutexGuard<'_, Interruptions> {
-        self.interruptions.lock().unwrap_or_else(PoisonError::into_inner)
+        self.interruptions.lock().doubt()
     }
 
     /// Lets the call continue.

@@ -9,13 +9,14 @@ mod cdi;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Devices, are_valid_devices};
 use mesh_store::Store;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{BoxError, EngineError};
@@ -81,7 +82,7 @@ pub(crate) struct DeviceLease {
 impl Drop for DeviceLease {
     fn drop(&mut self) {
         for (kind, devices, _) in &self.taken {
-            kind.free.lock().unwrap_or_else(PoisonError::into_inner).extend(devices);
+            kind.free.lock().extend(devices);
         }
     }
 }
@@ -225,7 +226,7 @@ impl DevicePool {
             }
             let permit = Arc::clone(&kind.permits).acquire_many_owned((*count).into()).await;
             let permit = permit.map_err(|_| EngineError::Died)?;
-            let mut free = kind.free.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut free = kind.free.lock();
             let devices: Vec<usize> = free.drain(..usize::from(*count)).collect();
             lease.edits.add(&kind.common);
             devices.iter().for_each(|device| lease.edits.add(&kind.devices[*device]));

@@ -2,13 +2,14 @@
 //!
 //! All three are the same program, so the encoding needs no versions. It is bounded like any other. Messages
 //! and file descriptors travel over sequenced-packet sockets. The [`SandboxSpec`], which may be large, is
-//! in a memory file of its own, followed by the small files.
+//! in a memory file of its own.
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{IoSlice, IoSliceMut, Read, Seek, Write};
+use std::io::{IoSlice, IoSliceMut, Read};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::fs::FileExt;
 
 use mesh_protocol::codec::{self, CodecError, Format};
 use mesh_protocol::limits;
@@ -181,7 +182,7 @@ pub(super) enum EntrySpec {
     Directory {
         mode: u32,
     },
-    /// A copy of a part of the memory file. The offset counts from the end of the [`SandboxSpec`].
+    /// A copy of a part of the memory file with the small files.
     Packed {
         mode: u32,
         offset: u64,
@@ -274,30 +275,17 @@ pub(super) fn encode_spec(spec: &SandboxSpec) -> Result<Vec<u8>, CodecError> {
     codec::encode(SPEC, spec)
 }
 
-/// Writes an encoded spec, followed by the small files, to a new memory file.
-pub(super) fn write_spec(spec: &[u8], packed: &[impl AsRef<[u8]>]) -> std::io::Result<OwnedFd> {
-    let fd = rustix::fs::memfd_create("mesh-spec", MemfdFlags::CLOEXEC)?;
-    let mut file = std::io::BufWriter::with_capacity(256 * 1024, File::from(fd));
-    file.write_all(&(spec.len() as u64).to_le_bytes())?;
-    file.write_all(spec)?;
-    for piece in packed {
-        file.write_all(piece.as_ref())?;
-    }
-    let mut file = file.into_inner().map_err(|error| error.into_error())?;
-    file.rewind()?;
+/// Writes an encoded spec to a new memory file.
+pub(super) fn write_spec(spec: &[u8]) -> std::io::Result<OwnedFd> {
+    let file = File::from(rustix::fs::memfd_create("mesh-spec", MemfdFlags::CLOEXEC)?);
+    file.write_all_at(spec, 0)?;
     Ok(file.into())
 }
 
-/// Reads the spec. Afterwards the offset of the file is at the start of the small files.
+/// Reads the spec.
 pub(super) fn read_spec(file: &mut File) -> Result<SandboxSpec, Errno> {
-    let mut length = [0; 8];
-    file.read_exact(&mut length).map_err(invalid)?;
-    let length = u64::from_le_bytes(length);
-    if length > limits::SANDBOX_ORDER_BYTES {
-        return Err(Errno::FBIG);
-    }
     let mut bytes = Vec::new();
-    Read::by_ref(file).take(length).read_to_end(&mut bytes).map_err(invalid)?;
+    file.read_to_end(&mut bytes).map_err(invalid)?;
     codec::decode(SPEC, &bytes).map_err(invalid)
 }
 

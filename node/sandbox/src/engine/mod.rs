@@ -26,12 +26,13 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
 use mesh_protocol::thunk::Isolation;
 use mesh_store::Store;
+use parking_lot::Mutex;
 
 use self::ipc::{LauncherConfig, LauncherReply};
 use self::supervise::cache::CachedStore;
@@ -266,7 +267,7 @@ impl LauncherHandle {
     fn stop(&self) {
         // The launcher sees the end of the socket, and ends with all remaining jobs.
         let _ = rustix::net::shutdown(self.control.as_fd(), rustix::net::Shutdown::Both);
-        if let Some(monitor) = self.monitor.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        if let Some(monitor) = self.monitor.lock().take() {
             let _ = monitor.join();
         }
     }

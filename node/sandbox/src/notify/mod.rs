@@ -203,9 +203,9 @@ fn ioctl(
 
 /// Takes the descriptor with this number, if this process has inherited it and nobody has taken it yet.
 pub(crate) fn inherited(number: &str) -> Option<OwnedFd> {
-    static TAKING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    static TAKING: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let number: RawFd = number.parse().ok().filter(|number| *number > 2)?;
-    let _alone = TAKING.lock().ok()?;
+    let _alone = TAKING.lock();
     // SAFETY: fcntl(2) accepts any number. All descriptors that a value owns are closed on exec.
     unsafe {
         let is_free = libc::fcntl(number, libc::F_GETFD) == 0

@@ -1,6 +1,7 @@
 //! Decides how each entry of the file system is created: as a copy, in a layer or by a mount.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
@@ -154,19 +155,8 @@ impl LayerPlanner<'_> {
     }
 
     /// Returns the entry that a mounted (not copied) tree has at a place, and the path of that tree.
-    fn mounted_entry(&self, place: &AbsPath) -> Result<Option<(AbsPath, TreeEntry)>, PlanError> {
-        let mut root = Some(place.clone()).filter(|_| !self.resolver.at.is_empty());
-        while let Some(at) = root {
-            self.resolver.count_lookup(place)?;
-            if let Some(&name) = self.resolver.at.get(&at)
-                && !self.copied.contains(&at)
-                && let Some(entry) = self.resolver.lookup_in(name, &at, place)?
-            {
-                return Ok(Some((at, entry)));
-            }
-            root = at.parent();
-        }
-        Ok(None)
+    fn mounted_entry(&self, place: &AbsPath) -> Result<Option<(&AbsPath, TreeEntry)>, PlanError> {
+        self.resolver.lookup(place, |at| !self.copied.contains(at))
     }
 
     fn insert_entry(&mut self, place: AbsPath, entry: Entry) -> Result<(), PlanError> {
@@ -205,7 +195,7 @@ impl LayerPlanner<'_> {
         Ok(())
     }
 
-    /// Copies the trees that are small and new, and those that the job changes, inner ones first.
+    /// Copies the trees that are small and seldom used, and those that the job changes, inner ones first.
     fn copy_trees(&mut self) -> Result<(), PlanError> {
         let trees: Vec<_> = self.resolver.at.iter().map(|(at, name)| (at.clone(), *name)).collect();
         // One tree may have many paths, so all copies together are bounded. Other trees are mounted.
@@ -373,8 +363,11 @@ impl LayerPlanner<'_> {
     /// Drops directories and links that a mounted tree already has. Writable directories stay, because a job
     /// can only write to a directory that it owns.
     fn drop_redundant(&mut self) -> Result<(), PlanError> {
-        let mut kept = BTreeMap::new();
+        let mut redundant = Vec::new();
         for (place, entry) in &self.entries {
+            if !matches!(entry, Entry::Directory | Entry::Symlink(_)) {
+                continue;
+            }
             let same = match (entry, self.mounted_entry(place)?) {
                 (Entry::Directory, Some((_, TreeEntry::Directory(_)))) => {
                     !self.writable.contains(place)
@@ -384,36 +377,33 @@ impl LayerPlanner<'_> {
                 }
                 _ => false,
             };
-            if !same {
-                kept.insert(place.clone(), entry.clone());
-            }
+            redundant.extend(same.then(|| place.clone()));
         }
-        self.entries = kept;
+        for place in redundant {
+            self.entries.remove(&place);
+        }
         Ok(())
     }
 
     fn has_entries_below(&self, at: &AbsPath) -> bool {
-        // The first path, in order, that can be below `at`. If it is too long, nothing is below.
-        let Ok(first) = at.join("\u{1}") else { return self.writable.contains(at) };
+        let prefix = [at.as_str().trim_end_matches('/'), "/"].concat();
+        let later = (Bound::Excluded(prefix.as_str()), Bound::Unbounded);
         let is_below = |place: Option<&AbsPath>| place.is_some_and(|place| place.is_below(at));
         self.writable.contains(at)
-            || is_below(self.writable.range(&first..).next())
-            || is_below(self.entries.range(&first..).next().map(|(place, _)| place))
-            || is_below(self.resolver.at.range(&first..).next().map(|(place, _)| place))
+            || is_below(self.writable.range::<str, _>(later).next())
+            || is_below(self.entries.range::<str, _>(later).next().map(|(place, _)| place))
+            || is_below(self.resolver.at.range::<str, _>(later).next().map(|(place, _)| place))
     }
 
     /// Returns a layer over the mounted trees that have a directory at `at`, inner trees first.
     fn layer(&self, at: AbsPath) -> Result<Layer, PlanError> {
         let mut lower = Vec::new();
-        let mut root = Some(at.clone());
-        while let Some(outer) = root {
-            if let Some(&tree) = self.resolver.at.get(&outer)
-                && !self.copied.contains(&outer)
-                && let Some(TreeEntry::Directory(_)) = self.resolver.lookup_in(tree, &outer, &at)?
+        for (outer, &tree) in at.ancestors().filter_map(|it| self.resolver.at.get_key_value(it)) {
+            if !self.copied.contains(outer)
+                && let Some(TreeEntry::Directory(_)) = self.resolver.lookup_in(tree, outer, &at)?
             {
-                lower.push(Lower { tree, below: relative(&at, &outer).to_owned() });
+                lower.push(Lower { tree, below: relative(&at, outer).to_owned() });
             }
-            root = outer.parent();
         }
         let writable = self.writable.contains(&at);
         Ok(Layer { at, lower, entries: BTreeMap::new(), writable })
@@ -424,14 +414,10 @@ impl LayerPlanner<'_> {
         let places = layers.iter().enumerate().map(|(index, layer)| (layer.at.clone(), index));
         let places: BTreeMap<AbsPath, usize> = places.collect();
         for (place, entry) in &self.entries {
-            let mut around = place.parent();
-            while let Some(at) = around {
-                if let Some(&index) = places.get(&at) {
-                    let path = relative(place, &at).to_owned();
-                    layers[index].entries.insert(path, entry.clone());
-                    break;
-                }
-                around = at.parent();
+            if let Some((at, &index)) =
+                place.ancestors().skip(1).find_map(|it| places.get_key_value(it))
+            {
+                layers[index].entries.insert(relative(place, at).to_owned(), entry.clone());
             }
         }
     }

@@ -27,8 +27,8 @@ pub trait Trees {
     /// Returns the tree of that name.
     fn tree(&self, name: ValueName) -> Result<Arc<Tree>, Box<dyn std::error::Error + Send + Sync>>;
 
-    /// Records that a job has this tree, and returns true if an earlier job had it. A directory that jobs
-    /// share is then cheaper than a copy for each.
+    /// Records that a job has this tree, and returns true if it is used often. A directory that
+    /// jobs share is then cheaper than a copy for each.
     fn is_reused(&self, name: ValueName) -> bool;
 }
 
@@ -36,7 +36,7 @@ pub trait Trees {
 /// takes 8 microseconds, and a mount 11. A copy of 64 KiB takes slightly longer than a mount.
 pub const COPY_FILE_BYTES: u64 = 64 * 1024;
 
-/// Maximum number of entries of a tree that is copied if no earlier job had it. Most compiles have a set of
+/// Maximum number of entries of a tree that is copied unless it is reused. Most compiles have a set of
 /// headers of their own, and a directory of links on the disk costs several times as much as a copy in memory.
 pub const COPY_TREE_ENTRIES: usize = 2048;
 

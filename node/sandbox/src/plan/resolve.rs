@@ -96,30 +96,28 @@ impl<'a> PathResolver<'a> {
         if let Some(target) = self.links.get(place) {
             return Ok(Some(target.clone()));
         }
-        match self.lookup(place)? {
-            Some(TreeEntry::Symlink(target)) => Ok(Some(target)),
+        match self.lookup(place, |_| true)? {
+            Some((_, TreeEntry::Symlink(target))) => Ok(Some(target)),
             _ => Ok(None),
         }
     }
 
-    /// Counts a look-up.
-    pub(super) fn count_lookup(&self, place: &AbsPath) -> Result<(), PlanError> {
-        let left = self.lookups_left.get().checked_sub(1);
-        self.lookups_left.set(left.ok_or_else(|| PlanError::Depth(place.clone()))?);
-        Ok(())
-    }
-
-    /// Returns the entry at a resolved path. Inner trees take precedence.
-    pub(super) fn lookup(&self, place: &AbsPath) -> Result<Option<TreeEntry>, PlanError> {
-        let mut root = Some(place.clone()).filter(|_| !self.at.is_empty());
-        while let Some(at) = root {
-            self.count_lookup(place)?;
-            if let Some(&name) = self.at.get(&at)
-                && let Some(entry) = self.lookup_in(name, &at, place)?
+    /// Returns the entry at a resolved path, and the path of the tree that has it. Inner trees take precedence. Only
+    /// the trees at paths that `includes` accepts count.
+    pub(super) fn lookup(
+        &self,
+        place: &AbsPath,
+        includes: impl Fn(&AbsPath) -> bool,
+    ) -> Result<Option<(&AbsPath, TreeEntry)>, PlanError> {
+        for outer in place.ancestors().take_while(|_| !self.at.is_empty()) {
+            let left = self.lookups_left.get().checked_sub(1);
+            self.lookups_left.set(left.ok_or_else(|| PlanError::Depth(place.clone()))?);
+            if let Some((at, &name)) = self.at.get_key_value(outer)
+                && includes(at)
+                && let Some(entry) = self.lookup_in(name, at, place)?
             {
-                return Ok(Some(entry));
+                return Ok(Some((at, entry)));
             }
-            root = at.parent();
         }
         Ok(None)
     }

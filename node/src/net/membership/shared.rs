@@ -1,6 +1,8 @@
 //! A membership that several tasks share.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use super::{Membership, MembershipError};
 
@@ -19,7 +21,7 @@ impl SharedMembership {
     }
 
     pub(in crate::net) fn lock(&self) -> MutexGuard<'_, Membership> {
-        self.membership.lock().unwrap_or_else(PoisonError::into_inner)
+        self.membership.lock()
     }
 
     /// Performs [`Membership::commit`] on a thread that may wait for the disk. Facts learned
@@ -34,7 +36,7 @@ impl SharedMembership {
     {
         let shared = self.clone();
         let committed = tokio::task::spawn_blocking(move || {
-            let _writing = shared.writing.lock().unwrap_or_else(PoisonError::into_inner);
+            let _writing = shared.writing.lock();
             let mut changed = shared.lock().clone();
             change(&mut changed)?;
             changed.write()?;
@@ -45,7 +47,7 @@ impl SharedMembership {
 
     /// Writes the changes since the last call. Waits for the disk.
     pub(in crate::net) fn save(&self) -> Result<(), MembershipError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = self.writing.lock();
         let learned = {
             let mut membership = self.lock();
             std::mem::take(&mut membership.is_dirty).then(|| membership.clone())

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 
 /// State of a link.
@@ -35,12 +36,12 @@ struct Inner {
 
 impl SimulatedLink {
     pub(super) fn state(&self) -> LinkState {
-        self.lock().state
+        self.0.lock().state
     }
 
     pub(super) fn set(&self, state: LinkState) {
         let woken = {
-            let mut inner = self.lock();
+            let mut inner = self.0.lock();
             inner.state = state;
             std::mem::take(&mut inner.waiting)
         };
@@ -49,7 +50,7 @@ impl SimulatedLink {
 
     /// Returns ready if bytes can pass. Otherwise, the next change of state wakes the task.
     fn poll_up(&self, end: u64, reads: bool, context: &Context<'_>) -> Poll<io::Result<()>> {
-        let mut inner = self.lock();
+        let mut inner = self.0.lock();
         if inner.state == LinkState::Cut {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
@@ -58,10 +59,6 @@ impl SimulatedLink {
             LinkState::Silent => Poll::Pending,
             _ => Poll::Ready(Ok(())),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -75,7 +72,7 @@ pub(super) struct LinkStream {
 impl LinkStream {
     pub(super) fn new(bytes: DuplexStream, link: Arc<SimulatedLink>) -> Self {
         let end = {
-            let mut inner = link.lock();
+            let mut inner = link.0.lock();
             inner.ends += 1;
             inner.ends
         };
@@ -85,7 +82,7 @@ impl LinkStream {
 
 impl Drop for LinkStream {
     fn drop(&mut self) {
-        let mut inner = self.link.lock();
+        let mut inner = self.link.0.lock();
         inner.waiting.remove(&(self.end, true));
         inner.waiting.remove(&(self.end, false));
     }

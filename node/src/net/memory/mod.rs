@@ -9,10 +9,11 @@
 mod link;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use self::link::{LinkState, LinkStream, SimulatedLink};
@@ -54,7 +55,7 @@ impl MemoryMesh {
         self.leave(own).await;
         let (sender, receiver) = mpsc::channel(limits::NETWORK_EVENTS);
         let others: Vec<PeerId> = {
-            let mut nodes = self.lock();
+            let mut nodes = self.0.lock();
             let others = nodes.events.keys().copied().collect();
             nodes.events.insert(own, sender);
             others
@@ -67,16 +68,16 @@ impl MemoryMesh {
 
     /// Removes a node as if its process had ended. The others receive events.
     pub async fn leave(&self, own: PeerId) {
-        let linked: Vec<PeerId> = self.lock().events.keys().copied().collect();
+        let linked: Vec<PeerId> = self.0.lock().events.keys().copied().collect();
         for other in linked {
             self.cut(own, other).await;
         }
-        self.lock().events.remove(&own);
+        self.0.lock().events.remove(&own);
     }
 
     /// Closes the link between two nodes. Their streams fail, and both receive an event.
     pub async fn cut(&self, a: PeerId, b: PeerId) {
-        let link = self.lock().links.remove(&ends(a, b));
+        let link = self.0.lock().links.remove(&ends(a, b));
         if let Some(link) = link {
             link.set(LinkState::Cut);
             self.emit(a, NetworkEvent::Disconnected(b)).await;
@@ -88,7 +89,7 @@ impl MemoryMesh {
     /// [`MemoryMesh::heal`], or are lost by [`MemoryMesh::cut`]. Gossip and streams opened
     /// meanwhile are lost.
     pub fn silence(&self, a: PeerId, b: PeerId) {
-        if let Some(link) = self.lock().links.get(&ends(a, b)) {
+        if let Some(link) = self.0.lock().links.get(&ends(a, b)) {
             link.set(LinkState::Silent);
         }
     }
@@ -97,7 +98,7 @@ impl MemoryMesh {
     /// continue after a silence.
     pub async fn heal(&self, a: PeerId, b: PeerId) {
         let is_new = {
-            let mut nodes = self.lock();
+            let mut nodes = self.0.lock();
             let both = nodes.events.contains_key(&a) && nodes.events.contains_key(&b);
             match nodes.links.get(&ends(a, b)) {
                 Some(link) => {
@@ -118,7 +119,7 @@ impl MemoryMesh {
     }
 
     async fn emit(&self, peer: PeerId, event: NetworkEvent) {
-        let sender = self.lock().events.get(&peer).cloned();
+        let sender = self.0.lock().events.get(&peer).cloned();
         if let Some(sender) = sender {
             // A node that dropped its events counts as gone.
             let _ = sender.send(event).await;
@@ -128,23 +129,19 @@ impl MemoryMesh {
     /// Returns the event channels of all nodes that gossip of `own` reaches now, in the order of
     /// their ids.
     fn reached_by(&self, own: PeerId) -> Vec<mpsc::Sender<NetworkEvent>> {
-        let nodes = self.lock();
+        let nodes = self.0.lock();
         let up = |peer: &PeerId| {
             nodes.links.get(&ends(own, *peer)).is_some_and(|link| link.state() == LinkState::Up)
         };
         let reached = nodes.events.iter().filter(|(peer, _)| up(peer));
         reached.map(|(_, sender)| sender.clone()).collect()
     }
-
-    fn lock(&self) -> MutexGuard<'_, Nodes> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl MemoryNetwork {
     async fn open_stream(&self, peer: PeerId, service: Service) -> Result<BoxStream, NetworkError> {
         let (link, sender) = {
-            let nodes = self.mesh.lock();
+            let nodes = self.mesh.0.lock();
             let link = nodes.links.get(&ends(self.own, peer)).cloned();
             (link, nodes.events.get(&peer).cloned())
         };

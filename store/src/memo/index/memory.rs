@@ -2,7 +2,8 @@
 //! at the end of the process.
 
 use std::collections::BTreeMap;
-use std::sync::{PoisonError, RwLock};
+
+use parking_lot::RwLock;
 
 use super::{Change, Index, IndexError, Table};
 
@@ -16,12 +17,12 @@ impl Index for MemoryIndex {
     }
 
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, IndexError> {
-        let map = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let map = self.0.read();
         Ok(map.get(&table.key(key)).cloned())
     }
 
     fn apply(&self, changes: &[Change]) -> Result<(), IndexError> {
-        let mut map = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.0.write();
         for change in changes {
             let key = change.table.key(&change.key);
             match &change.value {
@@ -33,7 +34,7 @@ impl Index for MemoryIndex {
     }
 
     fn scan(&self, table: Table, take: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), IndexError> {
-        let map = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let map = self.0.read();
         let (from, to) = (vec![table.prefix()], vec![table.prefix() + 1]);
         for (key, value) in map.range(from..to) {
             take(&key[1..], value);
@@ -42,7 +43,7 @@ impl Index for MemoryIndex {
     }
 
     fn clear(&self, table: Table) -> Result<(), IndexError> {
-        let mut map = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut map = self.0.write();
         map.retain(|key, _| key[0] != table.prefix());
         Ok(())
     }

@@ -38,7 +38,7 @@ use std::fmt::Display;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use mesh_protocol::codec::{self, Format, Message};
@@ -47,6 +47,7 @@ use mesh_protocol::name::{Digest, Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
 use mesh_protocol::tree::TreeEntry;
 use mesh_store::Store;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use self::describe::Describer;
@@ -259,7 +260,7 @@ impl Recorder {
         let report = self.report(&result.report);
         // Otherwise, two commands could both find a file unchanged, and then both change it.
         static ADOPTING: Mutex<()> = Mutex::new(());
-        let _alone = ADOPTING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = ADOPTING.lock();
         let (seen, report) = match report.and_then(|report| self.check(command, report)) {
             Ok(checked) => checked,
             Err(reason) => return Ok(Err(reason)),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::hash::{BuildHasher, RandomState};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
@@ -15,6 +15,7 @@ use mesh_protocol::tree::{Entries, Tree, TreeEntry};
 use mesh_sandbox::notify::relay;
 use mesh_sandbox::query;
 use mesh_store::Store;
+use parking_lot::Mutex;
 use rustix::process::{getegid, geteuid};
 
 use super::describe::Describer;
@@ -156,7 +157,7 @@ impl RemotePlanner {
         footprint: &Arc<Footprint>,
         sharing: &Sharing,
     ) -> Result<(Arc<Common>, Footprint), OnlyHere> {
-        let mut kept = self.common.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.common.lock();
         if let Some(common) = kept.as_ref().filter(|it| Arc::ptr_eq(&it.footprint, footprint))
             && let Some(changed) = common.changed_directories()
         {

@@ -194,7 +194,7 @@ fn damaged_queries() {
     let query =
         Query { path: "/usr/../absent/./a".into(), used: Use::Listed, has_neighbours: false };
     Fuzz::new("query").with([query.encode().unwrap()]).run(|bytes| {
-        let mut command = command.lock().unwrap();
+        let mut command = command.lock();
         command.refusal = None;
         !command.answer(bytes).is_empty()
     });

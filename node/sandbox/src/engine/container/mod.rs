@@ -107,7 +107,8 @@ impl ContainerLauncher {
             Ok(entered) => entered,
             Err(error) => return report(&job.socket, error),
         };
-        let JobFds { socket, stdout, stderr, .. } = job;
+        let JobFds { socket, small_files, stdout, stderr, .. } = job;
+        drop(small_files);
         let Ok(Some(_)) = ipc::receive::<()>(&socket) else { return };
         let streams = [stdin, stdout, stderr];
         let start = || {
@@ -150,7 +151,7 @@ impl ContainerLauncher {
     ) -> Result<(SandboxSpec, OwnedFd, Places, root::Unprotected), StepError> {
         adopt_orphans()?;
         let spec = job.read_spec()?;
-        let (root, unprotected) = root::lay_out(&spec, &mut job.spec, user)?;
+        let (root, unprotected) = root::lay_out(&spec, job.small_files.as_fd(), user)?;
         let input = spec.stdin.as_deref().unwrap_or("/dev/null");
         let stdin = rustix::fs::open(input, OFlags::RDONLY | OFlags::CLOEXEC, Mode::empty());
         let stdin = stdin.step_at("open", input)?;

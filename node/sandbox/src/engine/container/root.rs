@@ -5,8 +5,9 @@
 //! that no link of a thunk is ever followed.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ use mesh_protocol::limits;
 use rustix::io::Errno;
 
 use super::user::JobUser;
-use crate::engine::init::rootfs::{self, Packed};
+use crate::engine::init::rootfs;
 use crate::engine::ipc::{EntrySpec, LayerSpec, MountSpec, SandboxSpec, Step, StepError};
 use crate::engine::launcher::namespaces::{DEVICE_NODES, LINKS};
 
@@ -50,14 +51,13 @@ fn path_of(user: &JobUser) -> String {
 }
 
 /// Creates the root of a job, and returns its path and what only the broker protects in it.
-/// `packed` contains the small files, from its current offset on.
 pub(super) fn lay_out(
     spec: &SandboxSpec,
-    packed: &mut File,
+    small_files: BorrowedFd<'_>,
     user: &JobUser,
 ) -> Result<(String, Unprotected), StepError> {
     let merged = Merged::of(spec).step("read the trees")?;
-    let (root, mut packed) = (path_of(user), Packed::new(packed));
+    let root = path_of(user);
     let full = |path: &Path| format!("{root}/{}", path.display());
     let mut unprotected = Vec::new();
     for (path, item) in &merged.items {
@@ -65,7 +65,7 @@ pub(super) fn lay_out(
         match item {
             Item::New(entry) => {
                 is_owned |= matches!(entry, EntrySpec::Directory { mode } if !is_read_only_for_others(*mode));
-                rootfs::create(&full, entry, &mut packed, ".")?;
+                rootfs::create(&full, entry, small_files, ".")?;
             }
             Item::Linked(source) => {
                 let found = fs::metadata(source).step_at("read", &full)?;
@@ -77,7 +77,7 @@ pub(super) fn lay_out(
                     continue;
                 }
                 let (mode, path) = (found.permissions().mode(), source.display().to_string());
-                rootfs::create(&full, &EntrySpec::Stored { mode, path }, &mut packed, ".")?;
+                rootfs::create(&full, &EntrySpec::Stored { mode, path }, small_files, ".")?;
             }
         }
         if is_owned {

@@ -41,7 +41,9 @@ const FILES: &str = "/tmp";
 /// The descriptors that the engine sends for one job.
 pub(super) struct JobFds {
     pub(super) socket: OwnedFd,
-    pub(super) spec: File,
+    spec: File,
+    /// Contents of small inputs, also of other jobs. It must be closed before the program starts.
+    pub(super) small_files: OwnedFd,
     pub(super) stdout: OwnedFd,
     pub(super) stderr: OwnedFd,
     pipes: Option<[OwnedFd; 2]>,
@@ -50,15 +52,16 @@ pub(super) struct JobFds {
 impl JobFds {
     /// Returns `None` if the number of descriptors is wrong.
     pub(super) fn new(mut fds: Vec<OwnedFd>) -> Option<Self> {
-        let pipes = fds.split_off(fds.len().min(4)).try_into().ok();
-        let [socket, spec, stdout, stderr] = fds.try_into().ok()?;
-        Some(Self { socket, spec: File::from(spec), stdout, stderr, pipes })
+        let pipes = fds.split_off(fds.len().min(5)).try_into().ok();
+        let [socket, spec, small_files, stdout, stderr] = fds.try_into().ok()?;
+        Some(Self { socket, spec: File::from(spec), small_files, stdout, stderr, pipes })
     }
 
     /// Returns the descriptors in the order in which they are sent.
     pub(super) fn fds(&self) -> Vec<BorrowedFd<'_>> {
-        let Self { socket, spec, stdout, stderr, pipes } = self;
-        let always = [socket.as_fd(), spec.as_fd(), stdout.as_fd(), stderr.as_fd()];
+        let Self { socket, spec, small_files, stdout, stderr, pipes } = self;
+        let always =
+            [socket.as_fd(), spec.as_fd(), small_files.as_fd(), stdout.as_fd(), stderr.as_fd()];
         always.into_iter().chain(pipes.iter().flatten().map(AsFd::as_fd)).collect()
     }
 
@@ -108,7 +111,8 @@ fn run_job(source: JobSource, context: &InitContext<'_>) -> Result<(), Errno> {
         }
     };
     let prepared = begun.and_then(|score| Ok((prepare(&mut job, context)?, score)));
-    let JobFds { socket, stdout, stderr, .. } = job;
+    let JobFds { socket, small_files, stdout, stderr, .. } = job;
+    drop(small_files);
     let failed = |error| ipc::send(&socket, &SandboxEvent::Failed(error), &[]);
     let ((spec, stdin), score) = match prepared {
         Ok(prepared) => prepared,
@@ -162,7 +166,7 @@ fn prepare(
     };
     let stored = spec.stdin.as_ref().map(|path| open(&format!("{}/{path}", namespaces::STORE)));
     let stored = stored.transpose()?;
-    rootfs::build(&spec, &mut job.spec)?;
+    rootfs::build(&spec, job.small_files.as_fd())?;
     let stdin = stored.map_or_else(|| open("/dev/null"), Ok)?;
     Ok((spec, stdin))
 }

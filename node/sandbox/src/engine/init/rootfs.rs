@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io::{BufReader, Read, Write};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::ops::Range;
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 
 use mesh_protocol::limits;
 use mesh_store::OBJECT_MTIME_S;
@@ -43,41 +43,10 @@ pub(super) fn shrink(files_bytes: u64) -> Result<(), StepError> {
         .step("limit the file system in memory")
 }
 
-/// The small files of a job, which follow the spec of its sandbox. They are read in sequence, except that a
-/// file with several paths is read again for each.
-pub(crate) struct Packed<'f> {
-    file: BufReader<&'f mut File>,
-    at: u64,
-    buffer: Vec<u8>,
-}
-
-impl<'f> Packed<'f> {
-    pub(crate) fn new(file: &'f mut File) -> Self {
-        Self { file: BufReader::with_capacity(256 * 1024, file), at: 0, buffer: Vec::new() }
-    }
-
-    fn read(&mut self, offset: u64, length: u64) -> std::io::Result<&[u8]> {
-        if length == 0 {
-            return Ok(&[]);
-        }
-        self.buffer.clear();
-        self.file.seek_relative(offset.wrapping_sub(self.at) as i64)?;
-        let read = Read::by_ref(&mut self.file).take(length).read_to_end(&mut self.buffer)? as u64;
-        self.at = offset + read;
-        if read == length {
-            Ok(&self.buffer)
-        } else {
-            Err(std::io::ErrorKind::UnexpectedEof.into())
-        }
-    }
-}
-
-/// Builds the file system that `spec` describes, and makes it the root. `packed` contains the small
-/// files, from its current offset on.
-pub(super) fn build(spec: &SandboxSpec, packed: &mut File) -> Result<(), StepError> {
-    let mut packed = Packed::new(packed);
+/// Builds the file system that `spec` describes, and makes it the root.
+pub(super) fn build(spec: &SandboxSpec, small_files: BorrowedFd<'_>) -> Result<(), StepError> {
     for (index, layer) in spec.layers.iter().enumerate() {
-        fill(index, layer, &mut packed)?;
+        fill(index, layer, small_files)?;
     }
     mount_all(spec)?;
     enter()
@@ -99,7 +68,7 @@ fn directory_of(index: usize, layer: &LayerSpec) -> String {
     if layer.lower.is_empty() { ROOT.to_owned() } else { format!("upper{index}") }
 }
 
-fn fill(index: usize, layer: &LayerSpec, packed: &mut Packed<'_>) -> Result<(), StepError> {
+fn fill(index: usize, layer: &LayerSpec, small_files: BorrowedFd<'_>) -> Result<(), StepError> {
     let directory = directory_of(index, layer);
     if !layer.lower.is_empty() {
         make_directory(&directory, 0o755)?;
@@ -109,7 +78,7 @@ fn fill(index: usize, layer: &LayerSpec, packed: &mut Packed<'_>) -> Result<(), 
     for (path, entry) in &layer.entries {
         make_parents(&directory, path, &mut made)?;
         if !matches!(entry, EntrySpec::Directory { .. }) || made.insert(path.as_str()) {
-            create(&format!("{directory}/{path}"), entry, packed, namespaces::STORE)?;
+            create(&format!("{directory}/{path}"), entry, small_files, namespaces::STORE)?;
         }
     }
     // Only now, because creating an entry changes the time of its directory.
@@ -121,7 +90,7 @@ fn fill(index: usize, layer: &LayerSpec, packed: &mut Packed<'_>) -> Result<(), 
 pub(in crate::engine) fn create(
     at: &str,
     entry: &EntrySpec,
-    packed: &mut Packed<'_>,
+    small_files: BorrowedFd<'_>,
     store: &str,
 ) -> Result<(), StepError> {
     match entry {
@@ -131,8 +100,7 @@ pub(in crate::engine) fn create(
             set_time(at)
         }
         EntrySpec::Packed { mode, offset, length } => {
-            let bytes = packed.read(*offset, *length).step_at("read", at)?;
-            make_file(at, *mode, |file| file.write_all(bytes))
+            make_file(at, *mode, |file| copy_range(small_files, *offset..offset + length, file))
         }
         EntrySpec::Stored { mode, path } => {
             let from = format!("{store}/{path}");
@@ -140,6 +108,17 @@ pub(in crate::engine) fn create(
             make_file(at, *mode, |file| std::io::copy(&mut from, file).map(drop))
         }
     }
+}
+
+/// Copies a part of a file within the kernel. The position in that file stays, because other processes share it.
+fn copy_range(from: BorrowedFd<'_>, mut range: Range<u64>, to: &File) -> std::io::Result<()> {
+    while !range.is_empty() {
+        let length = (range.end - range.start) as usize;
+        if rustix::fs::sendfile(to, from, Some(&mut range.start), length)? == 0 {
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
+        }
+    }
+    Ok(())
 }
 
 /// Times of all inputs. They are those of objects in the store, so that copied and mounted inputs look alike.

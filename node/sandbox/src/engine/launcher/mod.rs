@@ -6,7 +6,7 @@
 //!
 //! ```text
 //!   engine ──LauncherConfig──▶ launcher ──LauncherReply──▶ engine
-//!   engine ──(job socket, spec, stdout, stderr)──▶ launcher ──clone──▶ init (pid 1)
+//!   engine ──(job socket, spec, files, streams)──▶ launcher ──clone──▶ init (pid 1)
 //!                                              init ◀──job socket──▶ engine
 //! ```
 //!

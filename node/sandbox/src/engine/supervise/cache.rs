@@ -1,64 +1,95 @@
 //! Caches small files and trees of the store, which many jobs read.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::fs::File;
+use std::os::fd::{AsFd, BorrowedFd};
+use std::os::unix::fs::FileExt;
+use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::tree::Tree;
 use mesh_store::Store;
+use parking_lot::Mutex;
+use rustix::fs::MemfdFlags;
 
 use crate::plan::{COPY_FILE_BYTES, Trees};
 use crate::{BoxError, EngineError};
+
+/// Number of jobs that get a copy of a tree before it is mounted. A directory of links on the disk costs about as much as
+/// that many copies, so that neither choice is ever much worse than the other (Karlin et al., Algorithmica 1988).
+const COPIES_BEFORE_MOUNT: u8 = 3;
 
 /// A cache of two generations. When the young one is full, it replaces the old one, which is dropped.
 struct GenerationalCache<V> {
     young: HashMap<Digest, V>,
     old: HashMap<Digest, V>,
-    weight: usize,
-    weight_max: usize,
+    entries_max: usize,
 }
 
 impl<V: Clone> GenerationalCache<V> {
-    fn new(weight_max: usize) -> Self {
-        Self { young: HashMap::new(), old: HashMap::new(), weight: 0, weight_max }
+    fn new(entries_max: usize) -> Self {
+        Self { young: HashMap::new(), old: HashMap::new(), entries_max }
     }
 
-    fn get(&mut self, digest: &Digest, weight: impl Fn(&V) -> usize) -> Option<V> {
+    fn get(&mut self, digest: &Digest) -> Option<V> {
         if let Some(value) = self.young.get(digest) {
             return Some(value.clone());
         }
         let value = self.old.remove(digest)?;
-        let weight = weight(&value);
-        self.put(*digest, value.clone(), weight);
+        self.put(*digest, value.clone());
         Some(value)
     }
 
-    fn put(&mut self, digest: Digest, value: V, weight: usize) {
-        if self.weight + weight > self.weight_max / 2 {
+    fn put(&mut self, digest: Digest, value: V) {
+        if self.young.len() >= self.entries_max / 2 {
             self.old = std::mem::take(&mut self.young);
-            self.weight = 0;
         }
-        self.weight += weight;
         self.young.insert(digest, value);
+    }
+}
+
+/// A memory file with the verified contents of small files, from which init processes copy the inputs of their jobs.
+/// It only grows, so that all of them can read it at the same time.
+pub(crate) struct SmallFiles {
+    file: File,
+    index: Mutex<SmallFilesIndex>,
+}
+
+#[derive(Default)]
+struct SmallFilesIndex {
+    offsets: HashMap<Digest, u64>,
+    bytes: u64,
+}
+
+impl SmallFilesIndex {
+    fn is_full(&self) -> bool {
+        let bytes = self.bytes as usize + self.offsets.len() * size_of::<(Digest, u64)>();
+        bytes > limits::SMALL_FILES_BYTES
+    }
+}
+
+impl AsFd for SmallFiles {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
     }
 }
 
 /// The store with caches in front of it.
 pub(crate) struct CachedStore {
     store: Store,
-    files: Mutex<GenerationalCache<Arc<[u8]>>>,
+    /// The file for new jobs. A full one ends with the last job that has it.
+    small_files: Mutex<Option<Arc<SmallFiles>>>,
     trees: Mutex<GenerationalCache<Arc<Tree>>>,
-    /// The trees of earlier jobs.
-    used: Mutex<GenerationalCache<()>>,
+    /// Number of earlier jobs that had each tree.
+    uses: Mutex<GenerationalCache<u8>>,
 }
 
 impl CachedStore {
     pub(crate) fn new(store: Store) -> Self {
-        let files = Mutex::new(GenerationalCache::new(limits::SMALL_FILES_BYTES));
         let trees = Mutex::new(GenerationalCache::new(limits::TREES_KEPT));
-        let used = Mutex::new(GenerationalCache::new(limits::TREES_KEPT));
-        Self { store, files, trees, used }
+        let uses = Mutex::new(GenerationalCache::new(limits::TREES_KEPT));
+        Self { store, small_files: Mutex::default(), trees, uses }
     }
 
     /// Returns the store without the caches.
@@ -66,43 +97,62 @@ impl CachedStore {
         &self.store
     }
 
-    /// Returns the content of a small file.
-    pub(crate) fn small_file(&self, digest: Digest) -> Result<Arc<[u8]>, EngineError> {
-        let weight = |bytes: &Arc<[u8]>| bytes.len();
-        let lock = || self.files.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(bytes) = lock().get(&digest, weight) {
-            return Ok(bytes);
+    /// Returns the memory file for the small inputs of a new job.
+    pub(crate) fn small_files(&self) -> std::io::Result<Arc<SmallFiles>> {
+        let mut current = self.small_files.lock();
+        if let Some(files) = &*current {
+            return Ok(Arc::clone(files));
+        }
+        let file = rustix::fs::memfd_create("mesh-small-files", MemfdFlags::CLOEXEC)?.into();
+        Ok(Arc::clone(current.insert(Arc::new(SmallFiles { file, index: Mutex::default() }))))
+    }
+
+    /// Returns the offset of a small file in `files`, and adds it if necessary.
+    pub(crate) fn offset_in(
+        &self,
+        files: &Arc<SmallFiles>,
+        digest: Digest,
+    ) -> Result<u64, EngineError> {
+        if let Some(offset) = files.index.lock().offsets.get(&digest) {
+            return Ok(*offset);
         }
         let read = self.store.read(digest, COPY_FILE_BYTES);
-        let bytes: Arc<[u8]> = read.map_err(|error| EngineError::Store(error.into()))?.into();
-        lock().put(digest, Arc::clone(&bytes), bytes.len());
-        Ok(bytes)
+        let content = read.map_err(|error| EngineError::Store(error.into()))?;
+        let mut index = files.index.lock();
+        let offset = index.bytes;
+        index.bytes += digest.length;
+        let written = files.file.write_all_at(&content, offset);
+        if written.is_err() || index.is_full() {
+            self.small_files.lock().take_if(|current| Arc::ptr_eq(current, files));
+        }
+        written?;
+        index.offsets.insert(digest, offset);
+        Ok(offset)
     }
 }
 
 impl Trees for CachedStore {
     fn tree(&self, name: ValueName) -> Result<Arc<Tree>, BoxError> {
-        let lock = || self.trees.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(tree) = lock().get(&name.digest(), |_| 1) {
+        if let Some(tree) = self.trees.lock().get(&name.digest()) {
             return Ok(tree);
         }
         let tree = Arc::new(self.store.read_tree(name)?);
-        lock().put(name.digest(), Arc::clone(&tree), 1);
+        self.trees.lock().put(name.digest(), Arc::clone(&tree));
         Ok(tree)
     }
 
     fn is_reused(&self, name: ValueName) -> bool {
-        let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_reused = used.get(&name.digest(), |()| 1).is_some();
-        if !is_reused {
-            used.put(name.digest(), (), 1);
-        }
-        is_reused
+        let mut uses = self.uses.lock();
+        let earlier = uses.get(&name.digest()).unwrap_or(0);
+        uses.put(name.digest(), earlier.saturating_add(1));
+        earlier >= COPIES_BEFORE_MOUNT
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use mesh_store::StoreOptions;
+
     use super::*;
 
     #[test]
@@ -110,10 +160,30 @@ mod tests {
         let digest = |n: u8| Digest::of(&[n]);
         let mut cache = GenerationalCache::new(8);
         for n in 0..20 {
-            cache.put(digest(n), n, 1);
-            assert_eq!(cache.get(&digest(0), |_| 1), Some(0));
+            cache.put(digest(n), n);
+            assert_eq!(cache.get(&digest(0)), Some(0));
             assert!(cache.young.len() + cache.old.len() <= 8);
         }
-        assert_eq!(cache.get(&digest(1), |_| 1), None);
+        assert_eq!(cache.get(&digest(1)), None);
+    }
+
+    #[test]
+    fn a_full_memory_file_stays_valid_for_its_jobs_and_later_ones_get_another() {
+        let place = tempfile::tempdir().unwrap();
+        let store = CachedStore::new(Store::open(StoreOptions::new(place.path())).unwrap());
+        let content =
+            |n: usize| n.to_le_bytes().repeat(COPY_FILE_BYTES as usize / size_of::<usize>());
+        let first = store.small_files().unwrap();
+        for n in 0..limits::SMALL_FILES_BYTES / COPY_FILE_BYTES as usize + 2 {
+            let digest = store.inner().put_bytes(&content(n)).unwrap();
+            let offset = store.offset_in(&first, digest).unwrap();
+            assert_eq!(store.offset_in(&first, digest).unwrap(), offset);
+            let mut read = vec![0; COPY_FILE_BYTES as usize];
+            first.file.read_exact_at(&mut read, offset).unwrap();
+            assert!(read == content(n));
+        }
+        let second = store.small_files().unwrap();
+        assert_eq!(second.file.metadata().unwrap().len(), 0);
+        assert!(Arc::ptr_eq(&second, &store.small_files().unwrap()));
     }
 }

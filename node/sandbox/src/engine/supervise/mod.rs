@@ -114,7 +114,7 @@ struct PollResult {
 impl Running {
     /// Sends a job to the launcher.
     pub(super) fn launch(
-        spec: OwnedFd,
+        (spec, small_files): (OwnedFd, Arc<cache::SmallFiles>),
         thunk: Arc<Thunk>,
         memory_bytes: Option<u64>,
         send: impl FnOnce(&[BorrowedFd<'_>]) -> Result<(), Errno>,
@@ -122,8 +122,13 @@ impl Running {
         let (near, far) = ipc::socket_pair().map_err(std::io::Error::from)?;
         let (stdout, stdout_write) = Stream::open().map_err(std::io::Error::from)?;
         let (stderr, stderr_write) = Stream::open().map_err(std::io::Error::from)?;
-        let fds = [&far, &spec, &stdout_write, &stderr_write];
-        match send(&fds.map(|fd| fd.as_fd())) {
+        match send(&[
+            far.as_fd(),
+            spec.as_fd(),
+            small_files.as_fd(),
+            stdout_write.as_fd(),
+            stderr_write.as_fd(),
+        ]) {
             Ok(()) => {}
             Err(Errno::PIPE | Errno::CONNRESET) => return Err(EngineError::Died),
             Err(error) => return Err(EngineError::System(error.into())),

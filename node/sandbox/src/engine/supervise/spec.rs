@@ -1,6 +1,5 @@
-//! Converts a plan to a [`SandboxSpec`]: names become paths in the store, and small files are included.
+//! Converts a plan to a [`SandboxSpec`]: names become paths in the store, or places in a memory file.
 
-use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,7 +8,7 @@ use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Platform, Thunk};
 
-use super::cache::CachedStore;
+use super::cache::{CachedStore, SmallFiles};
 use crate::devices::DeviceEdits;
 use crate::engine::SandboxOptions;
 use crate::engine::ipc::{self, EntrySpec, LayerSpec, MountSpec, SandboxSpec};
@@ -20,19 +19,19 @@ use crate::{BoxError, EngineError};
 const MEMORY_BYTES_MIN: u64 = 8 << 20;
 
 /// Plans a job and looks up its inputs in the store. Returns a memory file with the spec of the sandbox,
-/// followed by the small files.
+/// and one with its small files.
 pub(crate) fn prepare(
     thunk: &Thunk,
     store: &CachedStore,
     options: &SandboxOptions,
     devices: &DeviceEdits,
-) -> Result<OwnedFd, EngineError> {
+) -> Result<(OwnedFd, Arc<SmallFiles>), EngineError> {
     let limits = &thunk.spec().limits;
     if Platform::host() != Some(limits.platform) {
         return Err(PlanError::Platform(limits.platform).into());
     }
     let plan = ExecPlan::with_devices(thunk, store, devices)?;
-    let mut builder = SpecBuilder::new(store);
+    let mut builder = SpecBuilder { store, small_files: store.small_files()?, copied_bytes: 0 };
     let layers = plan.layers.iter().map(|layer| builder.layer(layer)).collect::<Result<_, _>>()?;
     let mount = |mount: &crate::plan::Mount| {
         Ok((mount.at.below_root().to_owned(), builder.mount(&mount.what, devices)?))
@@ -62,7 +61,7 @@ pub(crate) fn prepare(
         processes: options.processes_max,
     };
     let encoded = ipc::encode_spec(&spec).map_err(PlanError::Spec)?;
-    Ok(ipc::write_spec(&encoded, &builder.packed)?)
+    Ok((ipc::write_spec(&encoded)?, builder.small_files))
 }
 
 fn store_error(error: impl Into<BoxError>) -> EngineError {
@@ -71,20 +70,12 @@ fn store_error(error: impl Into<BoxError>) -> EngineError {
 
 struct SpecBuilder<'a> {
     store: &'a CachedStore,
-    packed: Vec<Arc<[u8]>>,
-    packed_bytes: u64,
-    /// Offset of each packed file. A file with many paths is packed once.
-    offsets: HashMap<Digest, u64>,
+    small_files: Arc<SmallFiles>,
     /// Total size of the files that are copied into the sandbox.
     copied_bytes: u64,
 }
 
-impl<'a> SpecBuilder<'a> {
-    fn new(store: &'a CachedStore) -> Self {
-        let (packed, offsets) = (Vec::new(), HashMap::new());
-        Self { store, packed, packed_bytes: 0, offsets, copied_bytes: 0 }
-    }
-
+impl SpecBuilder<'_> {
     fn layer(&mut self, layer: &Layer) -> Result<LayerSpec, EngineError> {
         let lower = layer.lower.iter().map(|lower| {
             let directory = self.tree(lower.tree)?;
@@ -126,15 +117,8 @@ impl<'a> SpecBuilder<'a> {
         if value.length > COPY_FILE_BYTES {
             return Ok(EntrySpec::Stored { mode, path: self.blob(value, false)? });
         }
-        let length = value.length;
-        if let Some(&offset) = self.offsets.get(&value) {
-            return Ok(EntrySpec::Packed { mode, offset, length });
-        }
-        let offset = self.packed_bytes;
-        self.packed.push(self.store.small_file(value)?);
-        self.packed_bytes += length;
-        self.offsets.insert(value, offset);
-        Ok(EntrySpec::Packed { mode, offset, length })
+        let offset = self.store.offset_in(&self.small_files, value)?;
+        Ok(EntrySpec::Packed { mode, offset, length: value.length })
     }
 
     fn mount(&self, what: &MountKind, devices: &DeviceEdits) -> Result<MountSpec, EngineError> {
