@@ -178,6 +178,34 @@ fn copies_share_crates_with_map_paths() {
     assert_eq!(executed, [3, 0]);
 }
 
+#[test]
+fn a_rust_constant_is_computed_from_the_real_path() {
+    let main =
+        "const N: usize = env!(\"CARGO_MANIFEST_DIR\").len();\nfn main() { print!(\"{N}\") }\n";
+    let manifest = "[package]\nname = \"x\"\nedition = \"2021\"\n[workspace]\n";
+    let mut project = Project::made([("Cargo.toml", manifest), ("src/main.rs", main)]);
+    crates::variables().into_iter().for_each(|(name, value)| project.set(name, value));
+    project.mesh_option("--root=.");
+    let built =
+        project.build(With::Lazy(&MeshHome::new()), "cargo run -q --release --offline").ok();
+    assert_eq!(built.report().executed, 1);
+    assert_eq!(built.finished.stdout, project.directory().as_os_str().len().to_string());
+}
+
+#[test]
+fn a_build_directory_beside_the_sources_is_shared_with_a_root_above_both() {
+    let (mesh, mut executed) = (MeshHome::new(), vec![]);
+    for place in ["first", "a/second-with-a-longer-path"] {
+        let rules = "project(p C)\nadd_executable(m m.c)\n";
+        let files = [("source/CMakeLists.txt", rules), ("source/m.c", "int main(void) {}\n")];
+        let mut project = Project::made(files).in_place(place);
+        project.mesh_option("--root=.");
+        project.edit("cmake -Wno-dev -S source -B build > /dev/null");
+        executed.push(project.build(With::Lazy(&mesh), "make -C build").ok().report().executed);
+    }
+    assert_eq!(executed, [2, 0]);
+}
+
 /// These assemblers cannot replace paths in debug information.
 #[test]
 fn copies_share_debug_information_of_assemblers_with_map_paths() {
@@ -300,6 +328,7 @@ const PITFALLS: &[&str] = &[
     "gcc -fmessage-length=60 -Wall -c $PWD/warns.c",
     "gcc -finstrument-functions -finstrument-functions-exclude-file-list=rather -c $PWD/y.c",
     "gcc -g -ffile-prefix-map=$PWD=/usr/src/app -c $PWD/y.c",
+    "gcc -c y.c && ar rcPf y.a $PWD/y.o",
     "gcc -c y.c && objcopy -O srec y.o $PWD/y.srec",
     "printf '.incbin \"y.c\"\\n' > b.s; as --MD b.d b.s -o $PWD/b.o",
 ];
@@ -309,6 +338,14 @@ const CLANG_PITFALLS: &[&str] = &[
     "clang -MMD -c $PWD/bad.c -o bad.o",
     "clang -DW=__FILE__ -c $PWD/size.c -o size.o",
     "clang++ -O2 -c $PWD/lambda.cc",
+    "clang -fsanitize=undefined -fsanitize-undefined-strip-path-components=2 -c $PWD/sum.c",
+    "clang -fsanitize=hwaddress --target=aarch64-linux-gnu -c $PWD/sum.c",
+    "clang -emit-llvm -c $PWD/y.c -o y.bc",
+    "clang -fembed-bitcode -c y.c",
+    "clang -g -grecord-command-line -c y.c",
+    "clang -target x86_64-pc-windows-msvc -mno-incremental-linker-compatible -c $PWD/anonymous.cc",
+    "clang --target=x86_64-pc-windows-msvc -mno-incremental-linker-compatible -g -c y.c",
+    "ln once.h link.h && clang -c twice.c && rm link.h && cp once.h link.h && ! clang -c twice.c",
 ];
 
 #[test]
@@ -321,6 +358,10 @@ fn calls_give_the_results_of_the_real_path() {
         ("continued.c", "int n = sizeof(__FI\\\nLE__);\n"),
         ("lambda.cc", "template <class T> int f(T) { return sizeof __PRETTY_FUNCTION__; }\nint n = f([] {});\n"),
         ("y.c", "int y(void) { return 2; }\n"),
+        ("sum.c", "int g[4];\nint sum(int a) { return a + g[a]; }\n"),
+        ("anonymous.cc", "namespace { struct A { virtual void f() {} }; }\nvoid *g() { return new A; }\n"),
+        ("once.h", "#pragma once\nint v = 1;\n"),
+        ("twice.c", "#include \"once.h\"\n#include \"link.h\"\n"),
         ("patterns.ld", "SECTIONS { .first : { */rather/*y.o(.text) } .rest : { *(.text) } }\n"),
         ("grammar.y", "a\nint f(void) { int unused; return 1; }\n"),
         ("from-grammar.c", "#line 2 \"grammar.y\"\nint f(void) { int unused; return 1; }\n"),

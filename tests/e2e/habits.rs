@@ -161,6 +161,15 @@ fn all_toolchains_of_a_compiler_are_exported_together() {
     let imported = import.stdin(exporting.stdout.take().unwrap()).output().unwrap();
     assert!(exporting.wait().unwrap().success() && imported.status.success(), "{imported:?}");
     assert_eq!(names(&other), names(&home));
+
+    project.edit("ln -s target link; mkdir -p deep/$(seq -s / 200); tar --zstd -cf deep.zst deep");
+    run(mesh(&project, &home, "toolchain export gcc link")).ok();
+    assert!(project.directory().join("link").is_symlink());
+    project.edit("head -c 100000 target > cut; tar --zstd -cf other.zst sub");
+    for file in ["cut", "deep.zst", "other.zst"] {
+        let refused = run(mesh(&project, &other, &format!("toolchain import {file}")));
+        assert_eq!(refused.code, Some(65), "{file}: {refused:?}");
+    }
 }
 
 #[test]

@@ -91,8 +91,10 @@ pub enum LocalReason {
     /// The name of an included or embedded file comes from a macro that cannot be resolved.
     #[error("an include or embedded file with a computed name ({0})")]
     ComputedInclude(String),
-    /// In a sandbox, the compiler might take two files for one.
-    #[error("{0} and {1} have the same content: a sandboxed compiler may confuse them")]
+    /// A sandbox may change whether the compiler takes two files for one.
+    #[error(
+        "{0} and {1} have the same content: a sandbox may change whether they count as one file"
+    )]
     DuplicateContent(String, String),
     /// The archive is thin: its members are separate files.
     #[error("thin archive ({0})")]

@@ -20,7 +20,7 @@ pub(crate) enum ToolchainCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct ToolchainExportArgs {
-    /// Name of a program, such as gcc, for all toolchains that have it, or the beginning of one toolchain's name (V…)
+    /// Name of a program, such as gcc, for all toolchains that have it, or at least 8 characters of one toolchain's name (V…)
     pub(crate) toolchain: String,
     /// File to write, or - for standard output
     pub(crate) file: PathBuf,

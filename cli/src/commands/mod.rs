@@ -28,6 +28,7 @@ pub(crate) mod ls;
 pub(crate) mod manual;
 mod members;
 mod new_directory;
+pub(crate) mod output_file;
 mod output_streams;
 mod output_writer;
 pub(crate) mod pause;
@@ -120,9 +121,13 @@ pub(crate) fn print_line(line: impl Display) -> Result<(), CliError> {
 
 /// Writes data to standard output.
 pub(crate) fn print_bytes(bytes: &[u8]) -> Result<(), CliError> {
+    print_with(|stdout| stdout.write_all(bytes))
+}
+
+fn print_with(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Result<(), CliError> {
     let mut stdout = io::stdout().lock();
     // Errors would be lost if the buffer were flushed only when the process exits.
-    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
+    match write(&mut stdout).and_then(|()| stdout.flush()) {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Err(CliError::reader_gone()),
         other => other.map_err(CliError::io("standard output")),
     }

@@ -1,8 +1,6 @@
 //! `--report FILE`: the counts of a build as JSON.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::Write;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,7 +9,7 @@ use serde::Serialize;
 
 use super::Summary;
 use super::summary::{LocalCall, Retry};
-use crate::commands;
+use crate::commands::output_file;
 use crate::error::CliError;
 use crate::exit;
 
@@ -138,38 +136,15 @@ impl Report {
 
     /// Writes the report as one line of JSON; `-` is standard output.
     pub(crate) fn write(&self, path: &Path) -> Result<(), CliError> {
-        let json = serde_json::to_vec(self);
-        write_file(path, json.map_err(|error| CliError::new(exit::INTERNAL, error))?)
+        write_json(path, self)
     }
 }
 
-/// Writes a line to a file, which is replaced atomically; `-` is standard output.
-pub(super) fn write_file(path: &Path, mut json: Vec<u8>) -> Result<(), CliError> {
-    json.push(b'\n');
-    if path == Path::new("-") {
-        return commands::print_bytes(&json);
-    }
-    // Replaces the target of a symbolic link, not the link.
-    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    // A pipe or a device must be written to, not replaced.
-    let special = fs::metadata(&target).is_ok_and(|found| !found.is_file());
-    let written = if special { fs::write(&target, &json) } else { replace(&target, &json) };
-    written.map_err(CliError::io(path))
-}
-
-fn replace(target: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let mut name = std::ffi::OsString::from(".");
-    name.push(target.file_name().unwrap_or_default());
-    name.push(format!(".{}.tmp", std::process::id()));
-    let beside = target.with_file_name(name);
-    let written = fs::File::create(&beside)
-        .and_then(|mut file| file.write_all(bytes))
-        .and_then(|()| fs::rename(&beside, target));
-    if written.is_err() {
-        // Only the first error matters; the file may not exist at all.
-        let _ = fs::remove_file(&beside);
-    }
-    written
+/// Writes one line of JSON to a file; `-` is standard output.
+pub(super) fn write_json(path: &Path, value: &impl Serialize) -> Result<(), CliError> {
+    let json =
+        serde_json::to_string(value).map_err(|error| CliError::new(exit::INTERNAL, error))?;
+    output_file::write(path, |file| writeln!(file, "{json}"))
 }
 
 fn milliseconds(time: Duration) -> u64 {

@@ -1,5 +1,7 @@
 //! Tests of the report's format, and of writing it.
 
+use std::fs;
+
 use mesh_protocol::time::Span;
 use serde_json::{Value, json};
 

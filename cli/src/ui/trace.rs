@@ -23,7 +23,6 @@ use serde_json::{Map, Value, json};
 use super::lease_times::{self, Clocks, Lease, LeaseTimings};
 use super::report;
 use crate::error::CliError;
-use crate::exit;
 
 /// Version of the schema.
 const SCHEMA: &str = "mesh-trace/1";
@@ -345,9 +344,7 @@ impl Trace {
 
     /// Writes the trace to a file; `-` is standard output.
     pub(crate) fn write(&self, path: &Path) -> Result<(), CliError> {
-        let json = serde_json::to_vec(&self.to_json());
-        let json = json.map_err(|error| CliError::new(exit::INTERNAL, error))?;
-        report::write_file(path, json)
+        report::write_json(path, &self.to_json())
     }
 }
 

@@ -4,7 +4,7 @@
 //! at a time; when a build ends, its waiting look-ups are dropped; a thunk whose result the mesh knows does not run.
 //! A ready thunk therefore waits for its look-up, for at most [`limits::RECALL_WAIT`], and for at most
 //! [`limits::RECALL_FETCH_WAIT`] more while the outputs are fetched. After a look-up that was
-//! late, or [`MISSES_MAX`] that found nothing, those of that build do not wait until one succeeds again.
+//! late, or too many that found nothing ([`Patience`]), those of that build do not wait until one succeeds again.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -20,8 +20,34 @@ use super::event_loop::LeasingLoop;
 use super::sign;
 use super::worker::TaskResult;
 
-/// Number of thunks in a row that may wait in vain. A build that the mesh mostly knows has some new steps too.
+/// Number of thunks in a row that may wait in vain in any build.
 const MISSES_MAX: u32 = 8;
+
+/// Decides whether the thunks of one build wait for their look-ups. Each result that was found allows one more miss in a
+/// row: a build that the mesh mostly knows has series of new steps too, such as a directory that is path-bound.
+#[derive(Default)]
+struct Patience {
+    hits: u32,
+    /// Thunks that have waited in vain since the last hit.
+    misses: u32,
+}
+
+impl Patience {
+    /// Number of misses that a late look-up counts as.
+    const LATE: u32 = u32::MAX;
+
+    fn is_left(&self) -> bool {
+        self.misses < MISSES_MAX.saturating_add(self.hits)
+    }
+
+    fn hit(&mut self) {
+        *self = Self { hits: self.hits.saturating_add(1), misses: 0 };
+    }
+
+    fn miss(&mut self, count: u32) {
+        self.misses = self.misses.saturating_add(count);
+    }
+}
 
 /// Look-ups of builds for results of other members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -47,8 +73,7 @@ pub(super) struct ResultLookups {
     running: usize,
     waiting: VecDeque<(ClientId, ThunkName)>,
     held: BTreeMap<(ClientId, ThunkName), Lookup>,
-    /// For each build, the thunks that have waited in vain since its last successful look-up.
-    misses: BTreeMap<ClientId, u32>,
+    patience: BTreeMap<ClientId, Patience>,
     dropped: u64,
 }
 
@@ -58,6 +83,7 @@ impl ResultLookups {
             true => {
                 self.waiting.push_back((client, name));
                 self.held.entry((client, name)).or_default();
+                self.patience.entry(client).or_default();
             }
             false => self.dropped += 1,
         }
@@ -82,7 +108,7 @@ impl ResultLookups {
     pub(super) fn leave(&mut self, client: ClientId) {
         self.waiting.retain(|(of, _)| *of != client);
         self.held.retain(|(of, _), _| *of != client);
-        self.misses.remove(&client);
+        self.patience.remove(&client);
     }
 
     pub(super) fn counts(&self) -> RecallCounts {
@@ -100,7 +126,7 @@ impl LeasingLoop {
 
     /// Passes a ready thunk on to the lease machine, now or after its look-up.
     pub(super) fn on_ready(&mut self, client: ClientId, name: ThunkName, ready: Input) {
-        let is_promising = self.lookups.misses.get(&client).is_none_or(|count| *count < MISSES_MAX);
+        let is_promising = self.lookups.patience.get(&client).is_none_or(Patience::is_left);
         let may_wait = |it: &&mut Lookup| it.ready.is_none() && is_promising;
         let Some(lookup) = self.lookups.held.get_mut(&(client, name)).filter(may_wait) else {
             return self.lease(ready);
@@ -118,7 +144,7 @@ impl LeasingLoop {
 
     /// Ends the wait of a thunk whose look-up is late.
     pub(super) fn on_waited(&mut self, client: ClientId, name: ThunkName) {
-        self.release(client, name, MISSES_MAX);
+        self.release(client, name, Patience::LATE);
     }
 
     /// Ends the wait of a thunk, which runs unless its driver has stopped it. That counts as this number of misses.
@@ -127,8 +153,7 @@ impl LeasingLoop {
             self.lookups.held.remove(&(client, name)).and_then(|lookup| lookup.ready)
             && self.requester.runs.name(run).is_some()
         {
-            let count = self.lookups.misses.entry(client).or_default();
-            *count = count.saturating_add(misses);
+            self.lookups.patience.entry(client).or_default().miss(misses);
             self.lease(ready);
         }
     }
@@ -165,7 +190,7 @@ impl LeasingLoop {
             let by = sign::peer_of(&reduction.executor);
             let outputs = Arc::new(reduction.outputs.clone());
             self.requester.runs.send_event(client, LeasingEvent::Learned(name, outputs, by));
-            self.lookups.misses.remove(&client);
+            self.lookups.patience.get_mut(&client).into_iter().for_each(Patience::hit);
             // The driver stops a run that waits.
             if let Some(Lookup { ready: None, .. }) = self.lookups.held.get(&(client, name)) {
                 self.release(client, name, 0);
@@ -183,6 +208,20 @@ mod tests {
 
     fn name(number: usize) -> ThunkName {
         ThunkName::of(&number.to_le_bytes())
+    }
+
+    #[test]
+    fn results_that_were_found_allow_longer_series_of_misses() {
+        let waits = |patience: &mut Patience| {
+            std::iter::from_fn(|| patience.is_left().then(|| patience.miss(1))).count()
+        };
+        let mut patience = Patience::default();
+        assert_eq!(waits(&mut patience), 8);
+        (0..100).for_each(|_| patience.hit());
+        assert_eq!(waits(&mut patience), 108);
+        patience.hit();
+        patience.miss(Patience::LATE);
+        assert_eq!(waits(&mut patience), 0);
     }
 
     #[test]

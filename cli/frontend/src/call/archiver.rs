@@ -79,6 +79,11 @@ impl Arguments {
         })
     }
 
+    /// Returns true if the names of members are the beginnings of their paths.
+    pub(crate) fn cuts_paths(&self) -> bool {
+        self.letters.contains('f') && self.letters.contains(['P', 'T'])
+    }
+
     /// Returns true if the archive will be thin: it names its members, but does not contain them.
     pub(crate) fn is_thin(&self) -> bool {
         self.letters.contains('T')

@@ -27,6 +27,11 @@ const RECORDING: &[&str] = &[
     "-fprofile-exclude-files=",
 ];
 
+/// Options with which a compiler may write a part or a hash of a source's path, or pack it into bits. No search of the
+/// output would find that.
+const DERIVING: &[&str] =
+    &["-fsanitize", "-emit-llvm", "-fembed-bitcode", "-fopenmp-targets", "-fpseudo-probe"];
+
 /// Linker options whose value is written into the output.
 const RECORDING_LINK: &[&str] = &["-soname", "-h", "-Map", "--Map"];
 
@@ -42,6 +47,8 @@ pub(crate) struct FileNameUses {
     pub(crate) has_assert: bool,
     /// A file of the project contains `__PRETTY_FUNCTION__`, in which clang names lambdas by their place.
     pub(crate) is_in_types: bool,
+    /// Names of symbols may contain a hash of it, as those in anonymous namespaces do for MSVC.
+    pub(crate) is_in_symbols: bool,
 }
 
 /// Result of looking for the path of the project in the output of a call.
@@ -103,6 +110,13 @@ pub(crate) fn path_dependence(
         .chain(&call.forced)
         .chain([&call.quote, &call.bracket, &call.system, &call.after].into_iter().flatten());
     let is_absolute = named.any(|path| relocation.is_in(path));
+    let is_deriving = |word: &&String| DERIVING.iter().any(|name| word.starts_with(name));
+    if is_absolute && let Some(option) = words.iter().find(is_deriving) {
+        return Found::Dependence(option.clone());
+    }
+    if is_absolute && uses.is_in_symbols {
+        return Found::Dependence("the names of symbols for this target".to_owned());
+    }
     if is_absolute && !is_mapped(MACRO_MAPS) {
         if uses.is_in_types {
             return Found::Dependence("__PRETTY_FUNCTION__".to_owned());
@@ -235,6 +249,8 @@ mod tests {
             ("-flto -ffile-prefix-map=/home/p=. -c a.c", none, Found::IntermediateCode),
             ("-flto -fdebug-prefix-map=/home/p=. -c a.c", none, yes("-flto")),
             ("-flto -fsanitize=undefined -ffile-prefix-map=/home/p=. -c a.c", none, yes("-flto")),
+            ("-fsanitize=address -c a.c", none, Found::Nothing),
+            ("-fsanitize=address -c /home/p/a.c", none, yes("-fsanitize=address")),
             ("--coverage -c a.c", none, yes("--coverage")),
             ("-fprofile-generate -c a.c", none, yes("-fprofile-generate")),
             ("-DDATA=\"/home/p/data\" -c a.c", none, yes("-DDATA=\"/home/p/data\"")),

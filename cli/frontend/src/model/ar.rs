@@ -19,6 +19,9 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
         None => is_deterministic(&context, "[D]")?,
     }
     require_plugins(&mut context);
+    if arguments.cuts_paths() {
+        context.use_of_names = Some("ar f");
+    }
     if arguments.prints() {
         let (resolved, file) = context.input(&arguments.archive)?;
         thin_archive::add_members(&mut context, &resolved, &file)?;

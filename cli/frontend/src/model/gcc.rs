@@ -65,6 +65,10 @@ pub(super) fn plan(
         use_header_beside(&context, &mut call)?;
     }
     kind.check(&call)?;
+    let is_foreign =
+        kind == CompilerKind::Clang && has_foreign_target(&context, &compiler, &words)?;
+    // CodeView, the debug information for MSVC, contains the command line.
+    call.records |= is_foreign;
     if call.output.is_none() && words.iter().any(|word| word == "-emit-llvm") {
         return Err(LocalReason::Unclear("-emit-llvm without -o").into());
     }
@@ -117,6 +121,7 @@ pub(super) fn plan(
     if let Some(relocation) = context.view.relocation() {
         let mut uses = context.file_name_uses;
         uses.is_in_types &= kind == CompilerKind::Clang;
+        uses.is_in_symbols = is_foreign;
         match location::path_dependence(&call, &words, uses, relocation) {
             Found::Nothing => {}
             Found::Dependence(reason) => context.depend_on_path(PathDependence::Yes(reason)),
@@ -178,6 +183,24 @@ pub(super) fn plan(
         _ => 0,
     });
     Ok(planned)
+}
+
+/// Returns true unless clang compiles for a system whose objects are known to get their names as on Linux.
+fn has_foreign_target(
+    context: &Context<'_>,
+    clang: &ToolBinary,
+    words: &[String],
+) -> PlanResult<bool> {
+    const SYSTEMS: &[&str] =
+        &["linux", "gnu", "mingw", "bsd", "apple", "elf", "none", "eabi", "wasm", "bpf"];
+    let given = words.iter().enumerate().rev().find_map(|(at, word)| match word.as_str() {
+        "-target" => words.get(at + 1).map(String::as_str),
+        word => word.strip_prefix("--target="),
+    });
+    let version = context.prober().ask(clang, &["--version"])?;
+    let default = || version.stdout.lines().find_map(|line| line.strip_prefix("Target: "));
+    let target = given.or_else(default).unwrap_or_default();
+    Ok(!SYSTEMS.iter().any(|system| target.contains(system)))
 }
 
 fn describe(call: &Invocation) -> String {

@@ -44,6 +44,10 @@ const PASSED: &[&str] = &[
     "SOURCE_DATE_EPOCH",
 ];
 
+/// Those of them that name files and directories. Cargo sets them for some crates only.
+const PATHS: &[&str] =
+    &[PACKAGE, "CARGO_MANIFEST_PATH", "CARGO_TARGET_TMPDIR", "CARGO_BIN_EXE_", GENERATED];
+
 /// Variables that have another value in the sandbox, or none. Macros that run programs use `PATH`,
 /// but those programs are not in the sandbox.
 const WITHHELD: &[&str] = &[
@@ -92,8 +96,8 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
         link(&mut context, &arguments)?;
     }
     outputs(&mut context, &arguments)?;
-    let (environment, uses_generated) = environment(&context, &files)?;
-    path_dependence(&mut context, &arguments, uses_generated);
+    let (environment, named) = environment(&context, &files)?;
+    path_dependence(&mut context, &arguments, &named);
     let mut all = vec![context.program.to_string_lossy().into_owned()];
     all.extend(words);
     if let Some(relocation) = context.view.relocation().filter(|_| context.maps_paths()) {
@@ -196,38 +200,32 @@ fn requested_libraries(printed: &str) -> Vec<String> {
 /// Meaning of a text that occurs in a file of the call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Occurrence {
-    /// A variable with this value may be read.
-    Variable(String),
+    /// The variable of this name may be read.
+    Variable,
     /// This variable has another value in the sandbox.
     Withheld(&'static str),
-    /// The sources include outputs of the build script.
-    Generated,
 }
 
 /// Returns the texts to look for, with their meanings.
 fn occurrences(variables: &BTreeMap<String, String>) -> Vec<(String, Occurrence)> {
     // The shell sets `_` to the program that it runs, and the name occurs everywhere.
     let is_other = |name: &str| name != "_" && !WITHHELD.contains(&name) && !is_passed(name);
-    let others = variables.iter().filter(|(name, _)| is_other(name));
+    let names = variables.keys().map(String::as_str).filter(|name| is_other(name));
     let withheld =
         WITHHELD.iter().map(|name| (format!("env!(\"{name}\""), Occurrence::Withheld(name)));
-    others
-        .map(|(name, value)| (name.clone(), Occurrence::Variable(value.clone())))
-        .chain(withheld)
-        .chain([(GENERATED.to_owned(), Occurrence::Generated)])
-        .collect()
+    let names = names.chain(PATHS.iter().copied());
+    names.map(|name| (name.to_owned(), Occurrence::Variable)).chain(withheld).collect()
 }
 
 fn is_passed(name: &str) -> bool {
     PASSED.iter().any(|known| name.starts_with(known))
 }
 
-/// Returns the variables that the call may read, and whether its sources include outputs of the
-/// build script.
+/// Returns the variables that the call may read, and the names or beginnings of names that occur in its files.
 fn environment(
     context: &Context<'_>,
     files: &[String],
-) -> PlanResult<(BTreeMap<String, String>, bool)> {
+) -> PlanResult<(BTreeMap<String, String>, BTreeSet<String>)> {
     let variables = &context.call.environment;
     let passed = variables.iter().filter(|(name, _)| is_passed(name));
     let mut passed: BTreeMap<_, _> =
@@ -237,27 +235,27 @@ fn environment(
     let words: Arc<[String]> = words.into();
     let failed = |error: aho_corasick::BuildError| LocalReason::Failed(error.to_string());
     let finder = AhoCorasick::new(words.iter()).map_err(failed)?;
-    let mut uses_generated = false;
+    let mut named = BTreeSet::new();
     for path in files {
         let file = context.view.source(path)?;
         for index in crates::occurring(context, path, &file, &words, &finder)?.iter().copied() {
             match &meanings[index] {
-                Occurrence::Variable(value) => {
-                    passed.insert(words[index].clone(), value.clone());
-                }
-                Occurrence::Generated => uses_generated = true,
+                Occurrence::Variable => drop(named.insert(words[index].clone())),
                 Occurrence::Withheld(name) => {
                     return Err(LocalReason::Environment((*name).to_owned()).into());
                 }
             }
         }
     }
-    Ok((passed, uses_generated))
+    passed
+        .extend(named.iter().filter_map(|name| Some((name.clone(), variables.get(name)?.clone()))));
+    Ok((passed, named))
 }
 
 /// Records whether the outputs contain the path of the project. The metadata of a crate name its
-/// sources, and debug information names the working directory.
-fn path_dependence(context: &mut Context<'_>, arguments: &Arguments, uses_generated: bool) {
+/// sources, and debug information names the working directory. Constants and macros can compute anything from a
+/// variable with that path.
+fn path_dependence(context: &mut Context<'_>, arguments: &Arguments, named: &BTreeSet<String>) {
     if context.maps_paths() {
         return;
     }
@@ -268,11 +266,15 @@ fn path_dependence(context: &mut Context<'_>, arguments: &Arguments, uses_genera
         Product::Linked => !path.ends_with(".so"),
         Product::Metadata | Product::Archive => false,
     });
-    let reason = match () {
-        () if is_in_project && arguments.has_debug => "-C debuginfo",
-        () if is_in_project && !is_program => "the metadata of a crate",
-        () if uses_generated && context.variable(GENERATED).is_some() => GENERATED,
-        () => return,
+    let has_path = |name: &&String| {
+        let mut variables = context.call.environment.iter();
+        variables.any(|(known, value)| known.starts_with(*name) && relocation.is_in(value))
+    };
+    let reason = match named.iter().find(has_path) {
+        _ if is_in_project && arguments.has_debug => "-C debuginfo",
+        _ if is_in_project && !is_program => "the metadata of a crate",
+        Some(variable) => variable,
+        None => return,
     };
     context.depend_on_path(PathDependence::Yes(reason.to_owned()));
 }

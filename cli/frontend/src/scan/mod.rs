@@ -99,6 +99,8 @@ pub(crate) struct Scan<'s, 'a> {
     clock_allowed: bool,
     /// Contents for which the compiler may take two files for one.
     merged: Merged,
+    /// True if the compiler takes hard links for one file, and copies for two.
+    is_by_inode: bool,
     /// True if the compiler lists the headers, in addition to the scan.
     is_compiler_asked: bool,
     /// True if the compiler uses precompiled headers.
@@ -118,7 +120,7 @@ pub(crate) struct Scan<'s, 'a> {
 ///
 /// GCC identifies a file that is to be included only once with any other file of the same size,
 /// time and content. clang always identifies files by their inodes. In a sandbox, files with the
-/// same content have the same time, and often the same inode.
+/// same content have the same time, and may or may not have the same inode.
 #[derive(Debug, Default)]
 enum Merged {
     #[default]
@@ -169,6 +171,7 @@ impl<'s, 'a> Scan<'s, 'a> {
             files: Vec::with_capacity(USUAL_FILES),
             clock_allowed,
             merged: Merged::None,
+            is_by_inode: false,
             is_compiler_asked: context_asks,
             is_precompiled_used: false,
             main: None,
@@ -194,7 +197,7 @@ impl<'s, 'a> Scan<'s, 'a> {
 
     /// Selects a compiler that identifies files by their inodes.
     pub(crate) fn by_inode(mut self) -> Self {
-        self.merged = Merged::All;
+        (self.merged, self.is_by_inode) = (Merged::All, true);
         self
     }
 
@@ -273,7 +276,7 @@ impl<'s, 'a> Scan<'s, 'a> {
         }
     }
 
-    /// Rejects a pair of files that the compiler would take for one in a sandbox, but not here.
+    /// Rejects a pair of files that the compiler may take for one only in a sandbox, or only here.
     fn check_duplicates(&self) -> PlanResult<()> {
         let mut known: HashMap<ValueName, &Rc<str>> = HashMap::default();
         for (real, file) in &self.files {
@@ -283,7 +286,7 @@ impl<'s, 'a> Scan<'s, 'a> {
             }
             let first = *known.entry(content).or_insert(real);
             let inode = |path: &Rc<str>| FileStamp::at(&**path).map(|stamp| stamp.inode());
-            if first != real && inode(first) != inode(real) {
+            if first != real && (self.is_by_inode || inode(first) != inode(real)) {
                 return Err(
                     LocalReason::DuplicateContent(first.to_string(), real.to_string()).into()
                 );

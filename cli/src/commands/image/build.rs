@@ -1,9 +1,8 @@
 //! `mesh image build`. Nothing here reads a clock, a user or the order of a directory.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, Permissions};
+use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use flate2::Compression;
@@ -14,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{ARCHITECTURE, blob_path, digest_text};
 use crate::args::ImageBuildArgs;
-use crate::commands::{new_directory, print_line};
+use crate::commands::{new_directory, output_file, print_line};
 use crate::error::CliError;
 use crate::exit;
 
@@ -52,7 +51,7 @@ pub(super) fn run(args: &ImageBuildArgs) -> Result<(), CliError> {
     }
     let (files, digest) = layout(name, tag).map_err(CliError::io(own_program::PATH))?;
     match is_archive {
-        true => write_archive(path, &files).map_err(CliError::io(path))?,
+        true => output_file::write(path, |file| file.write_all(&archive(&files, 0o644, &[])?))?,
         false => new_directory::create(path, |made| {
             write_directory(made, &files).map_err(CliError::io(path))
         })?,
@@ -146,14 +145,6 @@ fn archive(files: &Files, mode: u32, temporary: &[&str]) -> io::Result<Vec<u8>> 
         .iter()
         .try_for_each(|(path, bytes)| append(path, tar::EntryType::Regular, mode, bytes))?;
     archive.into_inner()
-}
-
-fn write_archive(path: &Path, files: &Files) -> io::Result<()> {
-    let mut builder = tempfile::Builder::new();
-    let mut file =
-        builder.permissions(Permissions::from_mode(0o666)).tempfile_in(path.with_file_name("."))?;
-    file.write_all(&archive(files, 0o644, &[])?)?;
-    file.persist(path).map(drop).map_err(|failed| failed.error)
 }
 
 fn write_directory(directory: &Path, files: &Files) -> io::Result<()> {

@@ -88,7 +88,7 @@ pub(super) fn doubt(call: &Call, made: &SystemCall, trusts_helpers: bool) -> Opt
     let zone = call.environment.get("TZ").map(OsStr::new);
     match made {
         SystemCall::Open { path, .. } if is_time_zone(path, zone) => {
-            Some("it may write the date".to_owned())
+            Some("it reads the time zone, and may write the date".to_owned())
         }
         SystemCall::Execute { path, .. } if !trusts_helpers && path.exists() => {
             let is_helper = is_known(path) || HELPERS.iter().any(|name| path.ends_with(name));

@@ -1,8 +1,9 @@
 //! `mesh toolchain`: the programs and libraries of compilers, which thunks name as one tree.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+mod archive;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::fs::File;
-use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -18,17 +19,14 @@ use mesh_sandbox::{Engine, SandboxEngine, SandboxJob, SandboxOptions};
 use mesh_store::Store;
 use serde::Serialize;
 
-use super::{print_line, put, runtime, size, try_node};
+use self::archive::ReadError;
+use super::{one_line, output_file, print_line, put, runtime, size, try_node};
 use crate::args::{JsonArgs, ToolchainExportArgs, ToolchainImportArgs};
-use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
 
 /// Note of the pins that protect imported toolchains.
 const PIN_NOTE: &str = "toolchain";
-
-/// Compression level of exported files.
-const LEVEL: i32 = 10;
 
 /// Maximum number of bytes of a version that are read.
 const VERSION_BYTES: u64 = 64 * 1024;
@@ -217,92 +215,23 @@ pub(crate) fn export(store: &Store, args: &ToolchainExportArgs) -> Result<(), Cl
         return Err(CliError::new(exit::NOT_FOUND, format_args!("no toolchain has {meant}"))
             .hint("`mesh toolchain list` lists those that builds have used"));
     }
-    let path = &args.file;
-    if path == Path::new("-") {
-        return write_archive(store, &names, std::io::stdout().lock(), "standard output".as_ref());
-    }
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let file = tempfile::NamedTempFile::new_in(directory.unwrap_or(Path::new(".")));
-    let mut file = file.map_err(CliError::io(path))?;
-    write_archive(store, &names, &mut file, path)?;
-    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o644);
-    file.as_file().set_permissions(mode).map_err(CliError::io(path))?;
-    file.persist(path).map_err(|error| CliError::io(path)(error.error))?;
-    names.iter().try_for_each(print_line)
-}
-
-/// Writes an archive with one directory for each toolchain, which has its name. Files that several toolchains have are
-/// hard links. `shown` names the destination in errors.
-fn write_archive(
-    store: &Store,
-    names: &[ValueName],
-    destination: impl Write,
-    shown: &Path,
-) -> Result<(), CliError> {
-    let packed = zstd::Encoder::new(destination, LEVEL).map_err(CliError::io(shown))?;
-    let mut archive = tar::Builder::new(packed);
-    let mut written = HashMap::new();
-    for name in names {
-        for (path, entry) in leaves(store, *name)? {
-            let path = format!("{name}{path}");
-            let mut header = tar::Header::new_gnu();
-            header.set_mtime(0);
-            header.set_size(0);
-            header.set_mode(0o755);
-            let appended = match entry {
-                TreeEntry::File { name, executable } => {
-                    header.set_mode(if executable { 0o755 } else { 0o644 });
-                    let first = written.entry((name, executable)).or_insert_with(|| path.clone());
-                    if *first == path {
-                        header.set_size(name.digest().length);
-                        archive.append_data(&mut header, path, store.open_checked(name.digest())?)
-                    } else {
-                        header.set_entry_type(tar::EntryType::Link);
-                        archive.append_link(&mut header, path, first)
-                    }
-                }
-                TreeEntry::Symlink(target) => {
-                    header.set_entry_type(tar::EntryType::Symlink);
-                    archive.append_link(&mut header, path, target)
-                }
-                TreeEntry::Directory(_) => {
-                    header.set_entry_type(tar::EntryType::Directory);
-                    archive.append_data(&mut header, format!("{path}/"), std::io::empty())
-                }
-            };
-            appended.map_err(CliError::io(shown))?;
-        }
-    }
-    let packed = archive.into_inner().and_then(zstd::Encoder::finish);
-    packed.and_then(|mut destination| destination.flush()).map_err(CliError::io(shown))
+    let toolchains = names.iter().map(|name| Ok((*name, leaves(store, *name)?)));
+    let toolchains = toolchains.collect::<Result<Vec<_>, CliError>>()?;
+    output_file::write(&args.file, |file| archive::write(store, &toolchains, file))?;
+    names.iter().filter(|_| !output_file::is_stdout(&args.file)).try_for_each(print_line)
 }
 
 pub(crate) fn import(store: &Store, args: &ToolchainImportArgs) -> Result<(), CliError> {
     let path = if args.file == Path::new("-") { Path::new("/dev/stdin") } else { &args.file };
-    let invalid = |problem: &dyn std::fmt::Display| {
-        CliError::new(exit::DATA, format_args!("{}: {problem}", path.display()))
-            .hint("`mesh toolchain export` writes such a file")
-    };
-    let failed = |error: std::io::Error| match error.kind() {
-        std::io::ErrorKind::StorageFull => CliError::io(path)(error),
-        _ => invalid(&error),
-    };
     let file = File::open(path).map_err(CliError::io(path))?;
-    let home = home::directory()?;
-    let place = tempfile::tempdir_in(&home).map_err(CliError::io(&home))?;
-    let mut archive = tar::Archive::new(zstd::Decoder::new(file).map_err(failed)?);
-    archive.set_preserve_mtime(false);
-    archive.unpack(place.path()).map_err(failed)?;
-    let mut names = Vec::new();
-    for (label, entry) in store.read_tree(store.put_tree(place.path())?)?.entries() {
-        match entry {
-            TreeEntry::Directory(name) if name.to_string() == label => names.push(*name),
-            _ => return Err(invalid(&format_args!("{label} is not a toolchain of that name"))),
+    let names = archive::read(store, file).map_err(|error| match error {
+        ReadError::Store(error) => error.into(),
+        ReadError::Buffer(error) => CliError::io(store.root())(error),
+        ReadError::Invalid(problem) => {
+            CliError::new(exit::DATA, format_args!("{}: {}", path.display(), one_line(&problem)))
+                .hint("`mesh toolchain export` writes such a file")
         }
-    }
-    if names.is_empty() {
-        return Err(invalid(&"it is empty"));
-    }
+    })?;
     let digests = Vec::from_iter(names.iter().map(|name| name.digest()));
     digests.iter().try_for_each(|digest| store.pin(*digest, PIN_NOTE))?;
     store.note_puts(&digests)?;

@@ -1,0 +1,38 @@
+//! Files that the user names as the destination of a command's data.
+
+use std::fs::{self, File, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use crate::error::CliError;
+
+/// Returns true for `-`, which stands for standard output.
+pub(crate) fn is_stdout(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+/// Has `fill` write the content of a file. A regular file is replaced when its content is complete, or not at all.
+/// Symbolic links, pipes and devices stay what they are.
+pub(crate) fn write(
+    path: &Path,
+    fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> Result<(), CliError> {
+    if is_stdout(path) {
+        return super::print_with(fill);
+    }
+    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
+    let written = match fs::symlink_metadata(&target) {
+        Ok(found) if !found.is_file() => File::create(path).and_then(|mut file| fill(&mut file)),
+        _ => replace(&target, fill),
+    };
+    written.map_err(CliError::io(path))
+}
+
+fn replace(path: &Path, fill: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
+    let mut builder = tempfile::Builder::new();
+    builder.permissions(Permissions::from_mode(0o666));
+    let mut file = builder.tempfile_in(path.with_file_name("."))?;
+    fill(file.as_file_mut())?;
+    file.persist(path).map(drop).map_err(|failed| failed.error)
+}
