@@ -178,6 +178,23 @@ fn copies_share_crates_with_map_paths() {
     assert_eq!(executed, [3, 0]);
 }
 
+/// Linux tests its linker with such an object.
+#[test]
+fn a_compile_of_standard_input_to_a_temporary_file_is_shared() {
+    let script = "t=$(mktemp); echo 'int a;' | gcc -c -x c - -o $t.o && mv $t.o a.o; rm $t";
+    let (mesh, mut executed) = (MeshHome::new(), vec![]);
+    for place in ["first", "second"] {
+        let mut project = Project::made([("call.sh", script)]).in_place(place);
+        project.mesh_option("--root=.");
+        let plain = project.build(With::Plain, "sh call.sh");
+        project.reset();
+        let built = project.build(With::Lazy(&mesh), "sh call.sh").ok();
+        plain.snapshot.differences(&built.snapshot, &[]).assert_none(place);
+        executed.push(built.report().executed);
+    }
+    assert_eq!(executed, [1, 0]);
+}
+
 #[test]
 fn a_rust_constant_is_computed_from_the_real_path() {
     let main =
@@ -310,7 +327,7 @@ fn a_search_outside_of_the_root_matters_only_if_it_can_find_something() {
     }
 }
 
-/// Calls whose result depends on the path of the project in a way that is easily missed.
+/// Calls whose result depends on paths or on the identity of files in a way that is easily missed.
 const PITFALLS: &[&str] = &[
     "gcc -MMD -c $PWD/bad.c -o bad.o",
     "gcc -Werror -Wall -MD -c $PWD/warns.c -o warns.o",
@@ -328,6 +345,7 @@ const PITFALLS: &[&str] = &[
     "gcc -fmessage-length=60 -Wall -c $PWD/warns.c",
     "gcc -finstrument-functions -finstrument-functions-exclude-file-list=rather -c $PWD/y.c",
     "gcc -g -ffile-prefix-map=$PWD=/usr/src/app -c $PWD/y.c",
+    "gcc -save-temps=obj -c -x c /dev/null -o nothing.o",
     "gcc -c y.c && ar rcPf y.a $PWD/y.o",
     "gcc -c y.c && objcopy -O srec y.o $PWD/y.srec",
     "printf '.incbin \"y.c\"\\n' > b.s; as --MD b.d b.s -o $PWD/b.o",
@@ -342,6 +360,8 @@ const CLANG_PITFALLS: &[&str] = &[
     "clang -fsanitize=hwaddress --target=aarch64-linux-gnu -c $PWD/sum.c",
     "clang -emit-llvm -c $PWD/y.c -o y.bc",
     "clang -fembed-bitcode -c y.c",
+    "clang -MJ nothing.json -c -x c /dev/null -o /dev/null",
+    "clang -frecord-command-line -c -x c /dev/null -o nothing.o",
     "clang -g -grecord-command-line -c y.c",
     "clang -target x86_64-pc-windows-msvc -mno-incremental-linker-compatible -c $PWD/anonymous.cc",
     "clang --target=x86_64-pc-windows-msvc -mno-incremental-linker-compatible -g -c y.c",

@@ -29,13 +29,20 @@ pub(super) fn check_probe(path: &str) -> PlanResult<()> {
     Ok(())
 }
 
+/// Returns the directories for temporary files, without trailing slashes.
+pub(super) fn temporary_directories<'a>(
+    context: &Context<'a>,
+) -> impl Iterator<Item = &'a str> + use<'a> {
+    let all = context.variable("TMPDIR").into_iter().chain(["/tmp", "/var/tmp"]);
+    all.map(|path| path.trim_end_matches('/'))
+}
+
 /// Rejects a source in a temporary directory. It is a probe, or the assembler file of a compiler,
 /// and its name is never used again.
 pub(super) fn check_temporary(context: &Context<'_>, path: &str) -> PlanResult<()> {
-    let temporary = context.variable("TMPDIR").into_iter().chain(["/tmp", "/var/tmp"]);
     let cwd = context.view.path_of(context.cwd);
     let resolved = context.resolve(path)?;
-    for directory in temporary.map(|path| path.trim_end_matches('/')) {
+    for directory in temporary_directories(context) {
         // Accept a project in a temporary directory: its calls come from the same subdirectory.
         let entry = |path: &str| {
             let rest = path.strip_prefix(directory)?.strip_prefix('/')?;

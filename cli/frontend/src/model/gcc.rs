@@ -90,7 +90,7 @@ pub(super) fn plan(
         // It would contain the words that replace those of the call.
         return Err(LocalReason::Option("-MJ".to_owned()).into());
     }
-    let place = option_test::place_output(&call, &mut words)?;
+    let place = option_test::place_output(&context, &call, &mut words)?;
     add_specs(&mut context, &call)?;
     add_read_files(&mut context, &call)?;
     headers(&mut context, &compiler, kind, &call, &words)?;

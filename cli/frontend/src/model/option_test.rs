@@ -1,11 +1,15 @@
 //! Compiles of nothing, with which the Makefiles of Linux and others test the options of a compiler:
-//! `gcc -Wsomething -c -x c /dev/null -o .tmp_4711/tmp`.
+//! `gcc -Wsomething -c -x c /dev/null -o .tmp_4711/tmp`. Others compile their standard input to a file of mktemp(1).
 //!
 //! The outputs have new names each time. In the sandbox, they therefore have a fixed one, so that the
 //! memo has the answer the next time.
 
-use super::configure_probe::check_probe;
+use std::path::Path;
+
+use super::configure_probe::{check_probe, temporary_directories};
 use crate::call::options::{Invocation, Mode, STANDARD_INPUT};
+use crate::call::outputs;
+use crate::context::Context;
 use crate::reason::{LocalReason, PlanResult};
 
 /// Source of such a compile.
@@ -26,12 +30,19 @@ pub(super) enum OutputPlace {
 }
 
 /// Replaces the output in the arguments of a test of options, and returns its place.
-pub(super) fn place_output(call: &Invocation, words: &mut [String]) -> PlanResult<OutputPlace> {
+pub(super) fn place_output(
+    context: &Context<'_>,
+    call: &Invocation,
+    words: &mut [String],
+) -> PlanResult<OutputPlace> {
     let output = call.output.as_deref();
-    let has_others =
-        call.dependencies || call.coverage_notes || call.stack_usage || call.split_debug;
-    let is_simple = !has_others && call.mode != Mode::Link;
-    let is_test = |path: &str| path == NOTHING || path == STANDARD_INPUT && output == Some(NOTHING);
+    let is_simple = has_one_nameless_output(call, words);
+    let directory = output.and_then(|output| Path::new(output).parent());
+    let is_temporary = temporary_directories(context).any(|it| directory == Some(it.as_ref()));
+    let is_test = |path: &str| match path {
+        STANDARD_INPUT => output == Some(NOTHING) || is_temporary && is_simple,
+        path => path == NOTHING,
+    };
     let is_alone = matches!(&call.sources[..], [source] if is_test(&source.path));
     if !is_alone {
         let mut paths = call.sources.iter().map(|source| &source.path).chain(&call.output);
@@ -54,4 +65,14 @@ pub(super) fn place_output(call: &Invocation, words: &mut [String]) -> PlanResul
         }
         _ => Ok(OutputPlace::Same),
     }
+}
+
+/// Returns true if a compile writes at most one file, whose content does not depend on its name.
+fn has_one_nameless_output(call: &Invocation, words: &[String]) -> bool {
+    let uses_name = call.records
+        || call.link_time
+        || call.precompiles
+        || words.iter().any(|word| word.starts_with("-fprofile"));
+    let files = outputs::expected(call).len() + outputs::saved(call, true).len();
+    call.mode != Mode::Link && !uses_name && files <= 1
 }
