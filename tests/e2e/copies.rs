@@ -196,17 +196,27 @@ fn a_compile_of_standard_input_to_a_temporary_file_is_shared() {
 }
 
 #[test]
-fn a_rust_constant_is_computed_from_the_real_path() {
-    let main =
-        "const N: usize = env!(\"CARGO_MANIFEST_DIR\").len();\nfn main() { print!(\"{N}\") }\n";
+fn a_rust_program_is_path_bound_if_it_uses_a_variable_with_the_path() {
     let manifest = "[package]\nname = \"x\"\nedition = \"2021\"\n[workspace]\n";
-    let mut project = Project::made([("Cargo.toml", manifest), ("src/main.rs", main)]);
-    crates::variables().into_iter().for_each(|(name, value)| project.set(name, value));
-    project.mesh_option("--root=.");
-    let built =
-        project.build(With::Lazy(&MeshHome::new()), "cargo run -q --release --offline").ok();
-    assert_eq!(built.report().executed, 1);
-    assert_eq!(built.finished.stdout, project.directory().as_os_str().len().to_string());
+    for (text, is_bound) in [
+        (r#"env!("CARGO_MANIFEST_DIR")"#, true),
+        (r#"env!("PLACE")"#, true),
+        (r#""REPLACE""#, false),
+    ] {
+        let main = format!("const N: usize = {text}.len();\nfn main() {{ print!(\"{{N}}\") }}\n");
+        let mut project = Project::made([("Cargo.toml", manifest), ("src/main.rs", &main)]);
+        crates::variables().into_iter().for_each(|(name, value)| project.set(name, value));
+        let place = project.directory().to_str().unwrap().to_owned();
+        project.set("PLACE", &place);
+        project.mesh_option("--root=.");
+        let built =
+            project.build(With::Lazy(&MeshHome::new()), "cargo run -q --release --offline").ok();
+        let length = if is_bound { place.len() } else { "REPLACE".len() };
+        assert_eq!(built.finished.stdout, length.to_string(), "{text}");
+        let report = built.report();
+        assert_eq!(report.executed, 1, "{text}");
+        assert_eq!(report.json["path_bound"] != serde_json::json!({}), is_bound, "{text}");
+    }
 }
 
 #[test]

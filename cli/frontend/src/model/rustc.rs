@@ -96,8 +96,8 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
         link(&mut context, &arguments)?;
     }
     outputs(&mut context, &arguments)?;
-    let (environment, named) = environment(&context, &files)?;
-    path_dependence(&mut context, &arguments, &named);
+    let (environment, used) = environment(&context, &files)?;
+    path_dependence(&mut context, &arguments, &used);
     let mut all = vec![context.program.to_string_lossy().into_owned()];
     all.extend(words);
     if let Some(relocation) = context.view.relocation().filter(|_| context.maps_paths()) {
@@ -200,28 +200,35 @@ fn requested_libraries(printed: &str) -> Vec<String> {
 /// Meaning of a text that occurs in a file of the call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Occurrence {
-    /// The variable of this name may be read.
-    Variable,
+    /// A variable with this value may be read. Short names also occur by chance.
+    Variable(String),
     /// This variable has another value in the sandbox.
     Withheld(&'static str),
+    /// The variables whose names begin with this are probably read.
+    Use(String),
 }
 
 /// Returns the texts to look for, with their meanings.
 fn occurrences(variables: &BTreeMap<String, String>) -> Vec<(String, Occurrence)> {
     // The shell sets `_` to the program that it runs, and the name occurs everywhere.
     let is_other = |name: &str| name != "_" && !WITHHELD.contains(&name) && !is_passed(name);
-    let names = variables.keys().map(String::as_str).filter(|name| is_other(name));
-    let withheld =
-        WITHHELD.iter().map(|name| (format!("env!(\"{name}\""), Occurrence::Withheld(name)));
-    let names = names.chain(PATHS.iter().copied());
-    names.map(|name| (name.to_owned(), Occurrence::Variable)).chain(withheld).collect()
+    let read = |name: &str| format!("env!(\"{name}\"");
+    let others = variables.iter().filter(|(name, _)| is_other(name)).flat_map(|(name, value)| {
+        [
+            (name.clone(), Occurrence::Variable(value.clone())),
+            (read(name), Occurrence::Use(name.clone())),
+        ]
+    });
+    let withheld = WITHHELD.iter().map(|name| (read(name), Occurrence::Withheld(name)));
+    let paths = PATHS.iter().map(|&name| (name.to_owned(), Occurrence::Use(name.to_owned())));
+    others.chain(withheld).chain(paths).collect()
 }
 
 fn is_passed(name: &str) -> bool {
     PASSED.iter().any(|known| name.starts_with(known))
 }
 
-/// Returns the variables that the call may read, and the names or beginnings of names that occur in its files.
+/// Returns the variables that the call may read, and the names of those that it [uses](Occurrence::Use).
 fn environment(
     context: &Context<'_>,
     files: &[String],
@@ -235,27 +242,28 @@ fn environment(
     let words: Arc<[String]> = words.into();
     let failed = |error: aho_corasick::BuildError| LocalReason::Failed(error.to_string());
     let finder = AhoCorasick::new(words.iter()).map_err(failed)?;
-    let mut named = BTreeSet::new();
+    let mut used = BTreeSet::new();
     for path in files {
         let file = context.view.source(path)?;
         for index in crates::occurring(context, path, &file, &words, &finder)?.iter().copied() {
             match &meanings[index] {
-                Occurrence::Variable => drop(named.insert(words[index].clone())),
+                Occurrence::Variable(value) => {
+                    passed.insert(words[index].clone(), value.clone());
+                }
+                Occurrence::Use(name) => drop(used.insert(name.clone())),
                 Occurrence::Withheld(name) => {
                     return Err(LocalReason::Environment((*name).to_owned()).into());
                 }
             }
         }
     }
-    passed
-        .extend(named.iter().filter_map(|name| Some((name.clone(), variables.get(name)?.clone()))));
-    Ok((passed, named))
+    Ok((passed, used))
 }
 
 /// Records whether the outputs contain the path of the project. The metadata of a crate name its
 /// sources, and debug information names the working directory. Constants and macros can compute anything from a
 /// variable with that path.
-fn path_dependence(context: &mut Context<'_>, arguments: &Arguments, named: &BTreeSet<String>) {
+fn path_dependence(context: &mut Context<'_>, arguments: &Arguments, used: &BTreeSet<String>) {
     if context.maps_paths() {
         return;
     }
@@ -270,7 +278,7 @@ fn path_dependence(context: &mut Context<'_>, arguments: &Arguments, named: &BTr
         let mut variables = context.call.environment.iter();
         variables.any(|(known, value)| known.starts_with(*name) && relocation.is_in(value))
     };
-    let reason = match named.iter().find(has_path) {
+    let reason = match used.iter().find(has_path) {
         _ if is_in_project && arguments.has_debug => "-C debuginfo",
         _ if is_in_project && !is_program => "the metadata of a crate",
         Some(variable) => variable,
