@@ -11,7 +11,8 @@ from pathlib import Path
 
 
 class Package:
-    """The measurements of one package. A method raises FileNotFoundError if its build has not run."""
+    """The measurements of one package. A method raises FileNotFoundError if its build has not run, and
+    ValueError if it was interrupted."""
 
     def __init__(self, directory):
         self.directory = Path(directory)
@@ -75,7 +76,7 @@ REQUESTER = {
 def cell(column, package):
     try:
         return column(package)
-    except FileNotFoundError:
+    except (FileNotFoundError, ValueError):
         return ""
 
 
