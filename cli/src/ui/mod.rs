@@ -32,7 +32,7 @@ use mesh_node::driver::Progress;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_store::Store;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use build_progress::BuildProgress;
 pub(crate) use build_progress::describe;
@@ -120,12 +120,12 @@ impl BuildConsole {
 
     /// Starts recording a trace. `slots` is the number of cores of this machine.
     pub(crate) fn record(&self, slots: u32) {
-        self.0.state().record(slots);
+        self.0.state.lock().record(slots);
     }
 
     /// Returns the recorded trace, with the contents of the trees that the store has.
     pub(crate) fn take_trace(&self, store: Option<&Store>) -> Option<Trace> {
-        let mut trace = self.0.state().take_trace()?;
+        let mut trace = self.0.state.lock().take_trace()?;
         if let Some(store) = store {
             trace.look_into_trees(store);
         }
@@ -165,37 +165,37 @@ impl BuildConsole {
 
     /// Writes output of a program to standard error in a single call.
     pub(crate) fn print(&self, bytes: &[u8]) {
-        self.0.screen().print(bytes);
+        self.0.screen.lock().print(bytes);
     }
 
     /// Writes `mesh: …` on a line of its own.
     pub(crate) fn note(&self, text: impl Display) {
         if self.0.mode.verbosity == Verbosity::Normal {
-            self.0.screen().print_line(&format!("mesh: {text}\n"));
+            self.0.screen.lock().print_line(&format!("mesh: {text}\n"));
         }
     }
 
     /// Hides the block while `work` writes whole lines to standard output.
     pub(crate) fn with_block_hidden<T>(&self, work: impl FnOnce() -> T) -> T {
-        if self.0.mode.stdout { self.0.screen().with_block_hidden(work) } else { work() }
+        if self.0.mode.stdout { self.0.screen.lock().with_block_hidden(work) } else { work() }
     }
 
     /// Hides the block until the result is dropped, for another program that writes to the same terminal:
     /// redrawing the block would erase its output. Meanwhile, progress appears as lines.
     pub(crate) fn hide_block(&self) -> Sharing {
         self.0.sharers.fetch_add(1, Ordering::SeqCst);
-        self.0.screen().draw(String::new());
+        self.0.screen.lock().draw(String::new());
         Sharing(self.clone())
     }
 
     /// Sets the names under which other members appear.
     pub(crate) fn name_members(&self, members: BTreeMap<PeerId, String>) {
-        self.0.state().name_members(members);
+        self.0.state.lock().name_members(members);
     }
 
     /// Returns the counts since the last call. Nothing may be running.
     fn take_summary(&self) -> Summary {
-        self.0.state().take_summary(Instant::now())
+        self.0.state.lock().take_summary(Instant::now())
     }
 
     /// Removes the block and returns the summary of the build.
@@ -203,8 +203,8 @@ impl BuildConsole {
         let ticker = self.0.ticker.lock().take();
         ticker.into_iter().for_each(Ticker::end);
         self.0.print_news();
-        self.0.screen().close();
-        self.0.state().finish(Instant::now())
+        self.0.screen.lock().close();
+        self.0.state.lock().finish(Instant::now())
     }
 
     fn update(&self, what: impl FnOnce(&mut BuildProgress, Instant)) {
@@ -212,7 +212,7 @@ impl BuildConsole {
         let shown = self.0.mode.live && !self.0.is_shared();
         let plain = !shown && self.0.mode.verbosity == Verbosity::Normal;
         let due: Vec<String> = {
-            let mut state = self.0.state();
+            let mut state = self.0.state.lock();
             what(&mut state, now);
             if plain {
                 let news = state.take_news();
@@ -221,7 +221,7 @@ impl BuildConsole {
                 Vec::new()
             }
         };
-        due.iter().for_each(|line| self.0.screen().print_line(line));
+        due.iter().for_each(|line| self.0.screen.lock().print_line(line));
     }
 
     fn start_ticker(&self) {
@@ -245,27 +245,19 @@ impl ConsoleShared {
         self.sharers.load(Ordering::SeqCst) > 0
     }
 
-    fn state(&self) -> MutexGuard<'_, BuildProgress> {
-        self.state.lock()
-    }
-
-    fn screen(&self) -> MutexGuard<'_, Screen> {
-        self.screen.lock()
-    }
-
     /// Prints the messages since the last drawing above the block.
     fn print_news(&self) {
-        let news = self.state().take_news();
+        let news = self.state.lock().take_news();
         if self.mode.verbosity == Verbosity::Normal {
-            news.iter().for_each(|line| self.screen().print_line(line));
+            news.iter().for_each(|line| self.screen.lock().print_line(line));
         }
     }
 
     fn draw(&self, now: Instant, (columns, rows): (usize, usize)) {
         self.print_news();
-        let block = progress_text::render(&self.state(), now, columns, self.mode.colour);
+        let block = progress_text::render(&self.state.lock(), now, columns, self.mode.colour);
         let block = fitting(&block, rows);
-        let mut screen = self.screen();
+        let mut screen = self.screen.lock();
         // Checked under the lock of the screen, because `hide_block` removes what was drawn before.
         if !self.is_shared() {
             screen.draw(block);
@@ -276,7 +268,7 @@ impl ConsoleShared {
 /// Removes the block if `finish` was not called.
 impl Drop for ConsoleShared {
     fn drop(&mut self) {
-        self.screen().close();
+        self.screen.lock().close();
     }
 }
 

@@ -19,7 +19,7 @@ use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::thunk::Reduction;
-use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use parking_lot::RwLock;
 
 use self::index::{Change, Index, IndexError, MemoryIndex, SledIndex, Table};
 use self::log::record::{self, Kind, Record};
@@ -103,23 +103,15 @@ impl Memo {
         Ok(Self { state, lock, notices, files })
     }
 
-    fn read(&self) -> RwLockReadGuard<'_, MemoState> {
-        self.state.read()
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, MemoState> {
-        self.state.write()
-    }
-
     /// Reads records that other processes appended.
     fn refresh(&self) -> Result<(), StoreError> {
         {
-            let state = self.read();
+            let state = self.state.read();
             if state.index.is_some() && !state.log.has_changed() {
                 return Ok(());
             }
         }
-        let mut state = self.write();
+        let mut state = self.state.write();
         self.with_index(&mut state, |state, index| {
             feed(state, index, |log, sink| log.refresh(sink))
         })
@@ -212,7 +204,7 @@ impl Memo {
         self.refresh()?;
         let key = record::digest_bytes(thunk.digest());
         let found = {
-            let state = self.read();
+            let state = self.state.read();
             match &state.index {
                 Some(index) => lookup(&state.log, &**index, &key),
                 None => Ok(None),
@@ -222,7 +214,7 @@ impl Memo {
             Ok(found) => Ok(found.filter(|reduction| reduction.thunk == thunk)),
             Err(MemoError::Store(error)) => Err(error),
             Err(MemoError::Index(error)) => {
-                let mut state = self.write();
+                let mut state = self.state.write();
                 self.replace_index(&mut state, &error)?;
                 self.with_index(&mut state, |state, index| lookup(&state.log, index, &key))
             }
@@ -233,7 +225,7 @@ impl Memo {
     /// power failure.
     pub(crate) fn append(&self, kind: Kind, digest: Digest, body: &[u8]) -> Result<(), StoreError> {
         let held = self.lock.lock()?;
-        let mut state = self.write();
+        let mut state = self.state.write();
         self.with_index(&mut state, |_, _| Ok(()))?;
         let mut appended = false;
         self.with_index(&mut state, |state, index| {
@@ -281,7 +273,7 @@ impl Memo {
 
     fn scan(&self, table: Table, take: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), StoreError> {
         self.refresh()?;
-        let mut state = self.write();
+        let mut state = self.state.write();
         let mut entries = Vec::new();
         self.with_index(&mut state, |_, index| {
             entries.clear();
@@ -298,26 +290,26 @@ impl Memo {
     /// Returns a value of the index.
     fn indexed(&self, table: Table, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         {
-            let state = self.read();
+            let state = self.state.read();
             if let Some(index) = &state.index
                 && let Ok(found) = index.get(table, key)
             {
                 return Ok(found);
             }
         }
-        self.with_index(&mut self.write(), |_, index| Ok(index.get(table, key)?))
+        self.with_index(&mut self.state.write(), |_, index| Ok(index.get(table, key)?))
     }
 
     /// Synchronises the log with the disk.
     pub(crate) fn sync(&self) -> Result<(), StoreError> {
-        let (file, path) = self.read().log.file();
+        let (file, path) = self.state.read().log.file();
         file.sync_data().map_err(|error| StoreError::io("write", &path, error))
     }
 
     /// Returns the size of the log, and the kind of the index.
     pub(crate) fn describe(&self) -> Result<(u64, &'static str), StoreError> {
         self.refresh()?;
-        let state = self.read();
+        let state = self.state.read();
         Ok((state.log.length(), state.index.as_ref().map_or("none", |index| index.kind())))
     }
 
@@ -329,7 +321,7 @@ impl Memo {
         keep: &dyn Fn(ThunkName) -> bool,
     ) -> Result<bool, StoreError> {
         let held = self.lock.lock()?;
-        let chosen = self.with_index(&mut self.write(), |state, index| {
+        let chosen = self.with_index(&mut self.state.write(), |state, index| {
             feed(state, index, |log, sink| log.read_new_locked(&held, sink))?;
             if !force && state.log.length() < COMPACT_BYTES_MIN.max(2 * live_bytes(index)?) {
                 return Ok(None);
@@ -345,7 +337,7 @@ impl Memo {
 
     /// Closes the index, so that its next owner can continue with it.
     pub(crate) fn close(&self) {
-        let mut state = self.write();
+        let mut state = self.state.write();
         let Some(index) = state.index.take() else { return };
         let ours = index.kind() == "sled";
         let flushed = index.flush().is_ok();

@@ -29,7 +29,7 @@ use crate::lex::macros::{self, MacroValue, Macros};
 use crate::lex::{self, AsmFile, Directive, Directives, Include, Operand, SourceSyntax};
 use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult, check_process_file};
-use crate::view::identity::FileStamp;
+use crate::view::identity::Inode;
 use crate::view::{DirId, ResolvedPath, View};
 use definitions::Definitions;
 
@@ -197,7 +197,7 @@ impl<'s, 'a> Scan<'s, 'a> {
 
     /// Selects a compiler that identifies files by their inodes.
     pub(crate) fn by_inode(mut self) -> Self {
-        (self.merged, self.is_by_inode) = (Merged::All, true);
+        self.is_by_inode = true;
         self
     }
 
@@ -281,12 +281,11 @@ impl<'s, 'a> Scan<'s, 'a> {
         let mut known: HashMap<ValueName, &Rc<str>> = HashMap::default();
         for (real, file) in &self.files {
             let Source::Value(content) = file.source else { continue };
-            if !self.merged.contains(&content) {
+            if !self.is_by_inode && !self.merged.contains(&content) {
                 continue;
             }
             let first = *known.entry(content).or_insert(real);
-            let inode = |path: &Rc<str>| FileStamp::at(&**path).map(|stamp| stamp.inode());
-            if first != real && (self.is_by_inode || inode(first) != inode(real)) {
+            if first != real && (self.is_by_inode || Inode::at(&**first) != Inode::at(&**real)) {
                 return Err(
                     LocalReason::DuplicateContent(first.to_string(), real.to_string()).into()
                 );

@@ -30,7 +30,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use tokio::sync::watch;
 
@@ -170,19 +170,19 @@ impl OutputCapture {
 
     /// Returns true if more was printed than the next pass could leave out.
     pub(crate) fn is_full(&self) -> bool {
-        self.shared.state().printed.is_full()
+        self.shared.state.lock().printed.is_full()
     }
 
     /// Marks the place of this step's output, which precedes everything written from now on.
     pub(crate) fn mark(&self, step: StepNumber) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         self.shared.read(&mut state);
         state.queue.push_back(Item::Step(step));
     }
 
     /// Records that a marked step has finished, with its output.
     pub(crate) fn finished(&self, step: StepNumber, output: Vec<(Stream, Vec<u8>)>) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.finished.insert(step, output);
         self.shared.show(&mut state);
         // The thread may have stopped reading, because too much was held back.
@@ -191,7 +191,7 @@ impl OutputCapture {
 
     /// Prints the output of a step without a mark.
     pub(crate) fn print(&self, output: Vec<(Stream, Vec<u8>)>) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         for (stream, bytes) in output {
             self.shared.emit(&mut state, stream, &bytes);
         }
@@ -200,7 +200,7 @@ impl OutputCapture {
     /// Prints all remaining output after the end of the build command. Starts a relay for programs
     /// that outlive the build.
     pub(crate) fn finish(&self) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         self.shared.read(&mut state);
         self.shared.show(&mut state);
         self.shared.flush(&mut state);
@@ -221,7 +221,7 @@ impl OutputCapture {
     /// Discards output that was not printed, because the pass is rolled back. Returns what was
     /// printed.
     pub(crate) fn discard(&self) -> PrintedLines {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.sources.clear();
         state.queue.clear();
         self.shared.flush(&mut state);
@@ -230,16 +230,12 @@ impl OutputCapture {
 }
 
 impl CaptureShared {
-    fn state(&self) -> MutexGuard<'_, CaptureState> {
-        self.state.lock()
-    }
-
     /// Runs the thread, which copies output until the other end of `woken` closes.
     fn copy(&self, woken: &UnixStream) {
         let _ = woken.set_nonblocking(true);
         loop {
             let sources = {
-                let state = self.state();
+                let state = self.state.lock();
                 if state.held > HELD_BYTES_MAX { Vec::new() } else { state.sources.clone() }
             };
             let mut polled: Vec<PollFd<'_>> = sources
@@ -258,7 +254,7 @@ impl CaptureShared {
             let mut byte = [0; 64];
             let _ = io::Read::read(&mut &*woken, &mut byte);
             sources.iter().for_each(|source| source.follow_size());
-            let mut state = self.state();
+            let mut state = self.state.lock();
             match ready {
                 Ok(0) => {
                     let rest = state.printed.give_up_on_partial_lines();

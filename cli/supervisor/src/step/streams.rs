@@ -99,10 +99,9 @@ pub(crate) fn with_plain_quotes(messages: &[u8]) -> Option<Vec<u8>> {
     let mut plain = Vec::with_capacity(messages.len());
     for line in messages.split_inclusive(|byte| *byte == b'\n') {
         let margin = line.iter().take_while(|byte| byte.is_ascii_digit() || **byte == b' ').count();
-        let is_drawing =
-            |it: char| matches!(it, '‘' | '’' | '\u{2190}'..='\u{2bff}' | '\u{1f000}'..);
+        let is_added = |it: char| matches!(it, '‘' | '’' | '\u{2190}'..='\u{2bff}' | '\u{1f000}'..);
         if line[margin..].starts_with(b"|") {
-            if String::from_utf8_lossy(line).contains(is_drawing) {
+            if String::from_utf8_lossy(line).contains(is_added) {
                 return None;
             }
             plain.extend_from_slice(line);
@@ -134,8 +133,12 @@ mod tests {
         let wanted =
             "a.c: In function 'f':\na.c:1:2: error: 'x' undeclared\n  1 | x; // ü\n    | ^\n";
         assert_eq!(with_plain_quotes(messages.as_bytes()).as_deref(), Some(wanted.as_bytes()));
-        for other in ["a.c:1:2: error: ‘ü’ undeclared\n", "    |  ┌─> f\n", "    |  (1) ‘f’\n"]
-        {
+        for other in [
+            "a.c:1:2: error: ‘ü’ undeclared\n",
+            "    |  ┌─> ‘f’\n",
+            "    |  ┌─> f\n",
+            "    |  (1) ‘f’\n",
+        ] {
             assert_eq!(with_plain_quotes(other.as_bytes()), None, "{other}");
         }
     }

@@ -285,7 +285,8 @@ pub(super) fn write_spec(spec: &[u8]) -> std::io::Result<OwnedFd> {
 /// Reads the spec.
 pub(super) fn read_spec(file: &mut File) -> Result<SandboxSpec, Errno> {
     let mut bytes = Vec::new();
-    file.read_to_end(&mut bytes).map_err(invalid)?;
+    // One more byte, so that a longer spec is refused.
+    file.take(SPEC.bytes_max + 1).read_to_end(&mut bytes).map_err(invalid)?;
     codec::decode(SPEC, &bytes).map_err(invalid)
 }
 
