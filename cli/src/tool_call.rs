@@ -122,7 +122,7 @@ pub(crate) fn find_tool(tool: &OsStr) -> (Option<PathBuf>, OsString) {
 /// Returns the tool that a name or path means.
 fn real_tool(tool: &OsStr, path: &OsStr) -> Option<PathBuf> {
     let given = Path::new(tool);
-    if given.is_absolute() && !is_mesh(given) {
+    if tool.as_bytes().contains(&b'/') && !is_mesh(given) {
         return Some(given.to_owned());
     }
     let name = given.file_name()?;

@@ -1,4 +1,4 @@
-//! Tools called by their absolute paths, which the build's mount namespace interposes too.
+//! Tools called by their paths: the build's mount namespace interposes them, or mesh redirects their start.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, chown};
@@ -6,7 +6,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use mesh_tests::{Finished, ProcessTree, Report, Snapshot, binary, finished, skip};
+use mesh_tests::{Finished, ProcessTree, Report, Snapshot, binary, finished, is_installed, skip};
 
 use crate::generators::ANY_ORDER;
 
@@ -136,6 +136,15 @@ impl User {
         (finished, Report::read(&report))
     }
 
+    /// Runs a script without mesh.
+    fn run(&self, script: &str) -> Finished {
+        let mut plain = self.command("sh");
+        plain.args(["-ec", script]);
+        let plain = ended(plain);
+        assert_eq!(plain.code, Some(0), "{plain:#?}");
+        plain
+    }
+
     fn snapshot(&self) -> Snapshot {
         Snapshot::take(&self.path("work"), &[])
     }
@@ -149,10 +158,7 @@ fn ended(mut command: Command) -> Finished {
 #[test]
 fn tools_found_without_path_make_the_same_files() {
     for user in User::all() {
-        let mut plain = user.command("sh");
-        plain.args(["-ec", BUILD]);
-        let plain = ended(plain);
-        assert_eq!(plain.code, Some(0), "{plain:#?}");
+        let plain = user.run(BUILD);
         let wanted = user.snapshot();
         for (options, again) in [(&[][..], false), (&[], true), (&["--eager"], true)] {
             user.start_over();
@@ -176,8 +182,8 @@ const CMAKE_IGNORED: &[&str] = &[
 ];
 
 /// Configures and builds with CMake, which calls every tool by its absolute path.
-fn cmake(generator: &str, build: &str) {
-    let script = format!("cmake -S . -B build -G '{generator}' > /dev/null; {build} > /dev/null");
+fn cmake(options: &str, build: &str) {
+    let script = format!("cmake -S . -B build {options} > /dev/null; {build} > /dev/null");
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("projects/cmake");
     for user in User::all() {
         let start_over = || {
@@ -191,10 +197,7 @@ fn cmake(generator: &str, build: &str) {
         };
         let snapshot = || Snapshot::take(&user.path("work"), CMAKE_IGNORED);
         start_over();
-        let mut plain = user.command("sh");
-        plain.args(["-ec", &script]);
-        let plain = ended(plain);
-        assert_eq!(plain.code, Some(0), "{plain:#?}");
+        user.run(&script);
         let wanted = snapshot();
         assert!(wanted.contains("build/CMakeCache.txt") && wanted.contains("build/measure"));
         for again in [false, true] {
@@ -210,28 +213,184 @@ fn cmake(generator: &str, build: &str) {
 
 #[test]
 fn a_cmake_build_with_ninja_makes_the_same_files() {
-    cmake("Ninja", "ninja -C build");
+    cmake("-G Ninja", "ninja -C build");
 }
 
 #[test]
 fn a_cmake_build_with_make_makes_the_same_files() {
-    cmake("Unix Makefiles", "make -C build");
+    cmake("-G 'Unix Makefiles'", "make -C build");
 }
 
 #[test]
-fn without_bind_mounts_only_calls_through_path_become_thunks() {
+fn without_bind_mounts_a_build_has_no_mounts_and_the_same_thunks() {
     let user = User::new(None);
-    let script = "/usr/bin/cc -c one.c -o one.o; cc -c two.c -o two.o";
+    let script = "/usr/bin/cc -c one.c; cc -c two.c; ! grep mesh-real /proc/self/mountinfo";
     let (_, report) = user.build(&["--no-bind"], script);
-    assert_eq!((report.thunks, report.local.len()), (1, 0), "{}", report.json);
-    user.start_over();
-    let mut make = user.command(user.path("mesh"));
-    fs::write(user.path("work/Makefile"), "all:\n\t/usr/bin/cc -c one.c\n").unwrap();
-    let made = ended({
-        make.arg("make").env("MESH_NO_BIND", "1");
-        make
-    });
-    assert!(made.code == Some(0) && made.stderr.contains("mesh: 0 thunks"), "{made:#?}");
+    let wanted = if can_redirect() { (2, 0) } else { (1, 1) };
+    assert_eq!((report.thunks, report.local.len()), wanted, "{}", report.json);
+    fs::write(user.path("work/Makefile"), format!("all:\n\t{script}\n")).unwrap();
+    user.run("MESH_NO_BIND=1 ../mesh make");
+}
+
+fn can_redirect() -> bool {
+    let can = cfg!(target_arch = "x86_64");
+    if !can {
+        skip::unable("mesh redirects calls only on x86-64");
+    }
+    can
+}
+
+/// Installs a compiler and two of its tools where the user may replace them, and a program that only has the name of one.
+const SDK: &str = r#"
+    mkdir -p ../sdk/bin ../own; ln -s /usr/lib ../sdk/lib
+    cp /usr/bin/gcc /usr/bin/ar /usr/bin/objcopy ../sdk/bin
+    cp /usr/bin/touch ../own/size
+"#;
+
+/// Seven steps, started in different ways, and calls that are none. No mount covers these tools.
+const UNBOUND: &str = r#"
+    ../sdk/bin/gcc -g -c one.c
+    "$(cd ../sdk && pwd)/bin/gcc" -MD -c two.c
+    (PATH=../sdk/bin:$PATH; gcc -c main.c)
+    ../sdk/bin/ar rcs lib.a one.o two.o
+    python3 -c 'import os, threading
+threading.Thread(target=os.execv, args=("../sdk/bin/gcc", ["../sdk/bin/gcc", "-S", "one.c"])).start()'
+    ../own/size touched.o
+    env -i PATH=/usr/bin ../sdk/bin/gcc -c one.c -o cleared.o
+    ../sdk/bin/gcc -c one.c -o "$(printf 'not\377utf-8.o')"; mv not*.o renamed.o
+    ../sdk/bin/gcc -c absent.c 2> words || true
+    ../sdk/bin/gcc -print-prog-name=cc1 >> words
+    /usr/bin/clang -MD -c main.c -o clang.o
+    exec /usr/bin/clang main.o lib.a -o main
+"#;
+
+#[test]
+fn tools_without_a_mount_become_thunks_by_any_path() {
+    if !can_redirect() || !is_installed("clang") {
+        return;
+    }
+    for user in User::all() {
+        user.run(SDK);
+        user.run(UNBOUND);
+        let wanted = user.snapshot();
+        for (options, executed) in [(&[][..], 7), (&["--eager"], 0), (&["--no-bind"], 0)] {
+            user.start_over();
+            let (_, report) = user.build(options, UNBOUND);
+            let differences = wanted.differences(&user.snapshot(), &[]);
+            differences.assert_none(format_args!("{options:?}:\n{}", report.reasons()));
+            assert_eq!((report.thunks, report.executed), (7, executed), "{}", report.json);
+        }
+        let alone = user.run("../mesh build -- ../sdk/bin/gcc -g -c one.c");
+        assert!(alone.stderr.contains("1 thunk, 0 run, 1 reused"), "{alone:#?}");
+        let replaced =
+            "../sdk/bin/gcc -c two.c; cp ../sdk/bin/gcc ../new; mv ../new ../sdk/bin/gcc";
+        user.build(&[], replaced);
+    }
+}
+
+/// Installs compilers that take options from files of their installation, as those of conda do.
+const CONFIGURED_SDK: &str = r#"
+    mkdir -p ../sdk/bin ../sdk/lib; cd ../sdk
+    cp -rs /usr/lib/gcc lib; ln -s /usr/lib/clang lib; ln -s /usr/include .
+    cp /usr/bin/gcc /usr/bin/clang bin; ln -s clang bin/x86_64-linux-gnu-clang
+    specs=lib/gcc/$(gcc -dumpmachine)/$(gcc -dumpversion)/specs
+    gcc -dumpspecs | sed '/^\*link:/{n;s|$| -rpath /from/specs|}; /^\*cc1:/{n;s|.*|-O2|}' > $specs
+    printf '# Comment\n-O2\n@more.cfg\n' > bin/x86_64-linux-gnu-clang.cfg
+    echo -fstack-usage > bin/more.cfg
+"#;
+
+#[test]
+fn options_in_the_files_of_an_installation_apply_to_thunks() {
+    if !can_redirect() || !is_installed("clang") {
+        return;
+    }
+    let user = User::new(None);
+    user.run(CONFIGURED_SDK);
+    let script = "../sdk/bin/gcc -c one.c; ../sdk/bin/gcc main.c one.o two.c -o main
+        ../sdk/bin/x86_64-linux-gnu-clang -c two.c
+        echo '#include <vector>' > names.cc; ../sdk/bin/clang -MD -c names.cc
+        ../sdk/bin/clang -no-canonical-prefixes -MD -c main.c";
+    let edits = "sed -i s/^-O2/-Os/ ../sdk/lib/gcc/*/*/specs; echo -g >> ../sdk/bin/more.cfg";
+    for (edit, executed) in [("true", 5), (edits, 3)] {
+        user.run(edit);
+        user.start_over();
+        user.run(script);
+        let wanted = user.snapshot();
+        assert!(wanted.contains("two.su"));
+        user.start_over();
+        let (_, report) = user.build(&[], script);
+        wanted.differences(&user.snapshot(), &[]).assert_none(edit);
+        assert_eq!((report.thunks, report.executed), (5, executed), "{}", report.json);
+    }
+}
+
+#[test]
+fn a_cmake_build_with_clang_makes_the_same_files() {
+    if can_redirect() && is_installed("clang") {
+        let options = "-G Ninja -DCMAKE_C_COMPILER=clang -DCMAKE_CXX_COMPILER=clang++";
+        cmake(options, "ninja -C build");
+    }
+}
+
+/// Executes a command for which the system call `REFUSED` fails, as in some containers.
+const REFUSER: &str = "#include <linux/filter.h>
+#include <linux/seccomp.h>
+#include <sys/prctl.h>
+#include <sys/syscall.h>
+#include <unistd.h>
+int main(int count, char **words) {
+    struct sock_filter filter[] = {
+        BPF_STMT(BPF_LD | BPF_W | BPF_ABS, 0), BPF_JUMP(BPF_JMP | BPF_JEQ, REFUSED, 0, 1),
+        BPF_STMT(BPF_RET, SECCOMP_RET_ERRNO | 1), BPF_STMT(BPF_RET, SECCOMP_RET_ALLOW)};
+    struct sock_fprog program = {4, filter};
+    return prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
+        || prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) || execvp(words[1], words + 1);
+}
+";
+
+/// Returns a user with a program `../refuser` for this system call.
+fn user_without(call: &str) -> User {
+    let user = User::new(None);
+    fs::write(user.path("refuser.c"), REFUSER).unwrap();
+    user.run(&format!("gcc -DREFUSED=SYS_{call} ../refuser.c -o ../refuser"));
+    user
+}
+
+#[test]
+fn a_call_that_cannot_be_redirected_is_reported_as_local() {
+    let user = user_without("ptrace");
+    user.run(SDK);
+    let built = user.run("../refuser ../mesh build -- ../sdk/bin/gcc -c one.c; test -s one.o");
+    assert!(built.stderr.contains("0 reused, 1 local"), "{built:#?}");
+    assert!(built.stderr.contains("cannot intercept its start"), "{built:#?}");
+}
+
+/// A compile that takes long enough for an early answer.
+const SLOW: &str = "echo '#include <regex>' > slow.cc; g++ -c slow.cc";
+
+#[test]
+fn without_access_to_the_memory_of_programs_none_gets_a_placeholder_or_a_stale_result() {
+    let user = user_without("process_vm_readv");
+    user.run(&format!("../refuser ../mesh build -- sh -ec \"{SLOW}; grep -q ELF slow.o\""));
+    for text in ["one", "two"] {
+        let read = user.run(&format!("echo {text} > text; ../refuser ../mesh run -- cat text"));
+        assert_eq!(read.stdout.trim(), text);
+    }
+}
+
+#[test]
+fn a_program_that_hides_its_memory_gets_no_placeholder_and_no_stale_result() {
+    // Root may read any memory, and so may the owner of the build's user namespace.
+    let Some(user) = User::all().pop() else { return };
+    let reader = "import ctypes, sys\nctypes.CDLL(None).prctl(4, 0, 0, 0, 0)\n\
+                  print(open(sys.argv[1], 'rb').read(4))\n";
+    fs::write(user.path("work/read.py"), reader).unwrap();
+    let (built, _) = user.build(&["--no-bind"], &format!("{SLOW}; python3 read.py slow.o"));
+    assert!(built.stdout.contains("ELF"), "{built:#?}");
+    for text in ["one", "two"] {
+        let read = user.run(&format!("echo {text} > text; ../mesh run -- python3 read.py text"));
+        assert!(read.stdout.contains(text), "{read:#?}");
+    }
 }
 
 /// The inner mesh must run the real tools, not the interposer.

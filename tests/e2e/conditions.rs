@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use mesh_tests::{MeshHome, Project, Random, With};
+use mesh_tests::{MeshHome, Project, Random, With, is_installed};
 
 const SOURCE: &str = r#"#include "config.h"
 #if defined(_WIN32) || USE_OTHER
@@ -35,6 +35,25 @@ fn a_header_is_an_input_only_if_a_definition_can_select_it() {
     assert_eq!(ways.map(executed), [0, 1, 1]);
     project.edit("echo '#define USE_OTHER 0 + 1' > config.h");
     assert_eq!(executed(""), 1);
+}
+
+/// Enough headers for a tree, which sandboxes mount from its fourth use on.
+#[test]
+fn equal_headers_stay_different_files_for_clang() {
+    if !is_installed("clang") {
+        return;
+    }
+    let rule = "%.o:\n\tclang -DN=$* -MD -c a.c -o $@\n";
+    let project = Project::made([("Makefile", rule), ("start.h", "#pragma once\n+ 1\n")]);
+    project.edit(
+        "for i in 1 2 3 4 5 6 7 8 9; do cp start.h $i.h; echo \"#include \\\"$i.h\\\"\"; done > all.h
+         printf 'int nine = 0\\n#include \"all.h\"\\n;\\n' > a.c",
+    );
+    let line = "make -rB 1.o 2.o 3.o 4.o 5.o 6.o";
+    let plain = project.build(With::Plain, line).ok();
+    let built = project.build(With::Eager(&MeshHome::new()), line).ok();
+    plain.snapshot.differences(&built.snapshot, &[]).assert_none(line);
+    assert_eq!(built.report().executed, 6, "{}", built.report().json);
 }
 
 /// Names that are predefined, depend on options, are given as options, or are defined by headers.

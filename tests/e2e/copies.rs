@@ -233,6 +233,20 @@ fn a_build_directory_beside_the_sources_is_shared_with_a_root_above_both() {
     assert_eq!(executed, [2, 0]);
 }
 
+#[test]
+fn sources_beside_the_root_bring_a_hint_and_are_shared_by_its_build_directories() {
+    let project = Project::made([("source/m.c", "int m;\n"), ("one/.git", ""), ("two/.git", "")]);
+    let (mesh, source) = (MeshHome::new(), project.directory().join("source/m.c"));
+    let build = |directory: &str| {
+        let mut command = mesh.command(["build", "--", "gcc", "-c"]);
+        command.current_dir(project.directory().join(directory));
+        finished(command.arg(&source).output().unwrap()).stderr
+    };
+    let (first, second) = (build("one"), build("two"));
+    assert!(first.contains("1 run, 0 reused, 1 path-bound (see --root)"), "{first}");
+    assert!(second.contains("0 run, 1 reused"), "{second}");
+}
+
 /// These assemblers cannot replace paths in debug information.
 #[test]
 fn copies_share_debug_information_of_assemblers_with_map_paths() {

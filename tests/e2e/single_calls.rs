@@ -61,6 +61,14 @@ fn a_makefile_can_call_compilers_through_mesh() {
 }
 
 #[test]
+fn a_relative_path_names_the_tool_itself() {
+    let (project, user) = (project(), User(MeshHome::new()));
+    let line = "mkdir sdk; cp /usr/bin/nm sdk/size; gcc -c a.c; nm a.o > wanted
+        $MESH sdk/size a.o | cmp - wanted; MESH_DISABLE=1 $MESH sdk/size a.o | cmp - wanted";
+    finished(user.shell(&project, line).output().unwrap()).ok();
+}
+
+#[test]
 fn cargo_can_call_rustc_through_mesh() {
     let (mut project, user) = (Project::made(crates::workspace()), User(MeshHome::new()));
     crates::variables().into_iter().for_each(|(name, value)| project.set(name, value));

@@ -43,9 +43,10 @@ pub use plan::{
     ReadError, Settings, Statistics,
 };
 pub use reason::LocalReason;
-pub use tool::{Tool, first_by_name, is_executable, tool_names_in, tools_in};
+pub use tool::{Tool, first_by_name, is_executable, plain_path, tool_names_in, tools_in};
 pub use toolchain::closure::likely_libraries;
-pub use toolchain::elf::{libraries_of, loaded_length, loader_of};
+pub use toolchain::elf::{libraries_of, loaded_length, loader_of, uses_origin};
+pub use view::CROSSES_ROOT;
 pub use view::identity::Inode;
 pub use view::store_files::{StoreFiles, regular_file};
 

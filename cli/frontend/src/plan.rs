@@ -13,6 +13,7 @@ use thiserror::Error;
 use crate::diagnostics::DiagnosticFormat;
 use crate::overwrite::OverwriteMode;
 use crate::reason::LocalReason;
+use crate::tool::plain_path;
 
 /// Settings for all calls.
 #[derive(Debug, Clone, Default)]
@@ -50,6 +51,13 @@ pub struct Call {
     pub environment: BTreeMap<String, String>,
     /// Content of standard input. The caller provides it after [`LocalReason::StandardInput`].
     pub input: Option<String>,
+}
+
+impl Call {
+    /// Returns true if this path is another spelling of [`Call::program`], and not, for example, a link to the interposer.
+    pub fn spells_program(&self, path: &str) -> bool {
+        plain_path(&self.working_directory.join(path)).as_ref() == Some(&self.program)
+    }
 }
 
 /// Source of a host file's bytes.
@@ -122,6 +130,8 @@ pub struct PlannedThunk {
     pub description: String,
     /// Dependence of the result on the path of the project.
     pub path_dependence: PathDependence,
+    /// True if the source is beside the root of the project, so that the step names its real path.
+    pub has_source_beside_root: bool,
 }
 
 /// Dependence of a result on the path of its project.

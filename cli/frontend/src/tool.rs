@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs::Metadata;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 
 use crate::view::identity::Inode;
 
@@ -172,6 +172,15 @@ pub fn first_by_name(tools: &[PathBuf]) -> BTreeMap<&str, &Path> {
 /// Returns the names of [`tools_in`], sorted and without duplicates.
 pub fn tool_names_in(directories: &[PathBuf]) -> Vec<String> {
     first_by_name(&tools_in(directories)).into_keys().map(str::to_owned).collect()
+}
+
+/// Returns the absolute path of a tool without `.` and `..`, which thunks do not allow. Keeps its name, by which it may
+/// select its mode.
+pub fn plain_path(tool: &Path) -> Option<PathBuf> {
+    match tool.components().any(|part| part == Component::ParentDir) {
+        true => Some(tool.parent()?.canonicalize().ok()?.join(tool.file_name()?)),
+        false => Some(tool.components().collect()),
+    }
 }
 
 /// Returns true if `path` is a regular file with an execute bit.

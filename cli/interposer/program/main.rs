@@ -1,5 +1,5 @@
-//! The interposer: takes the place of a compiler during a build, by a link early in `PATH` or a
-//! mount over the compiler's own file.
+//! The interposer: takes the place of a compiler during a build, by a link early in `PATH`, a
+//! mount over the compiler's own file, or a redirection of its start.
 //!
 //! It sends the call to the supervisor and carries out the answer. Everything slow is in the
 //! supervisor: caches, scanning, hashing, decisions. Without a supervisor, for example if a link
@@ -21,7 +21,7 @@ use core::ffi::CStr;
 
 use frame::{
     ANSWER_HEAD, DONE, LAUNCHER, MAGIC, REQUEST_HEAD, ROOM, ROOM_MAGIC, SCRUBBED, SOCKET_VARIABLE,
-    TOOL, WATCHED_TOOL,
+    TOOL, TOOL_MARK, WATCHED_TOOL,
 };
 use sys::{Buffer, Descriptor, Error, Kind, Start};
 
@@ -32,7 +32,7 @@ const NOT_FOUND: u8 = 127;
 /// runs locally.
 const GCC_VARIABLE: &str = "COLLECT_GCC";
 
-/// Path of the directory that stands for `/`, filled in when this program is written to its file.
+/// Path of the directory that stands for `/`, or of one tool, filled in when this program is written to its file.
 #[repr(C)]
 struct Real {
     magic: [u8; ROOM_MAGIC.len()],
@@ -76,7 +76,9 @@ fn supervisor(start: &Start) -> Option<Descriptor> {
 fn send_call(start: &Start, socket: &Descriptor) -> Result<(), Error> {
     let (mut directory, mut file) = (Buffer::new(), Buffer::new());
     directory.read_working_directory()?;
-    file.read_link(c"/proc/self/exe")?;
+    if !read_own_tool(&mut file) {
+        file.read_link(c"/proc/self/exe")?;
+    }
     let (arguments, environment) = (start.arguments.block()?, start.environment.block()?);
     let parts = [arguments, environment, directory.bytes(), file.bytes()];
     let mut head = [0; REQUEST_HEAD];
@@ -161,8 +163,11 @@ impl Answer {
 
 /// Finds and executes the real tool without a supervisor.
 fn run_unsupervised(start: &mut Start) -> u8 {
-    let Some(called) = start.arguments.first() else { return NOT_FOUND };
     let mut own = Buffer::new();
+    if read_own_tool(&mut own) {
+        return become_program(start, own.text());
+    }
+    let Some(called) = start.arguments.first() else { return NOT_FOUND };
     if own.read_link(c"/proc/self/exe").is_ok()
         && let Some(original) = original(own.bytes())
     {
@@ -214,13 +219,24 @@ fn program_at(path: &Buffer) -> Option<Buffer> {
 /// Returns the path of the real tool if an interposer is mounted over `file`.
 fn original(file: &[u8]) -> Option<Buffer> {
     let mut path = Buffer::new();
-    // The optimiser assumes the zeros that were there at compile time, so read each byte again.
-    for byte in REAL.path.iter().map(sys::read_anew).take_while(|byte| *byte != 0) {
+    for byte in room() {
         path.push(&[byte]);
     }
     let is_whole = !path.bytes().is_empty() && path.push(file);
     let found = is_whole.then(|| Kind::of(path.text())).flatten()?;
     (!found.is_this_program()).then_some(path)
+}
+
+/// Reads the path of the tool for which this copy of the program stands. Returns false if there is none.
+fn read_own_tool(path: &mut Buffer) -> bool {
+    let mut bytes = room();
+    bytes.next() == Some(TOOL_MARK) && bytes.all(|byte| path.push(&[byte]))
+}
+
+/// Returns the text in [`REAL`].
+fn room() -> impl Iterator<Item = u8> {
+    // The optimiser assumes the zeros that were there at compile time, so read each byte again.
+    REAL.path.iter().map(sys::read_anew).take_while(|byte| *byte != 0)
 }
 
 fn become_program(start: &Start, file: &CStr) -> u8 {

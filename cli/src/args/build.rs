@@ -44,11 +44,11 @@ pub(crate) struct BuildArgs {
     /// Other members, and this machine, run the rest. MESH_PREFER has the same effect.
     #[arg(long, value_name = "MEMBER")]
     pub(crate) prefer: Option<String>,
-    /// Do not intercept tools that the build calls by absolute path; such calls run without mesh
+    /// Run the build without a mount namespace
     ///
     /// By default, the build runs in a mount namespace, in which /usr/bin/cc and the paths of other tools lead
-    /// to mesh. With this option, there is no mount namespace, and mesh intercepts only tools that are found
-    /// through PATH.
+    /// to mesh. With this option, mesh redirects the start of each tool instead. Where the system does not
+    /// allow that, it intercepts only tools that are found through PATH.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) no_bind: Option<bool>,
     /// Root directory of the project; results do not depend on its path (default: that of version control)

@@ -56,8 +56,8 @@ fn opens() -> Check {
         hint: match works {
             true => "",
             false => {
-                "lazy builds need seccomp user notification (kernel 5.0 or newer), which is not \
-                      available inside another mesh build"
+                "lazy builds need permission for process_vm_readv, and seccomp user notification, \
+                 which is not available inside another mesh build"
             }
         },
     }
@@ -65,12 +65,17 @@ fn opens() -> Check {
 
 /// Checks whether mesh can interpose tools that a build calls by absolute path.
 fn paths() -> Check {
-    let works = mesh_supervisor::can_bind();
+    let works = mesh_supervisor::can_redirect();
+    let detail = match works {
+        true => "interposed",
+        false if mesh_supervisor::can_bind() => "clang and those that you may replace run locally",
+        false => "run locally",
+    };
     Check {
         name: "tools called by path".to_owned(),
         status: if works { Status::Works } else { Status::Limited },
-        detail: if works { "interposed" } else { "run locally" }.to_owned(),
-        hint: if works { "" } else { "needs mount namespaces for this user; see docs/build.md" },
+        detail: detail.to_owned(),
+        hint: if works { "" } else { "needs x86-64, and permission for ptrace; see docs/build.md" },
     }
 }
 

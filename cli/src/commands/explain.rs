@@ -72,7 +72,7 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
 
 fn print_path_dependence(reason: Option<&str>) -> Result<(), CliError> {
     let Some(reason) = reason else { return Ok(()) };
-    let hint = hint_for([reason].into_iter()).map(|hint| format!(" ({hint})")).unwrap_or_default();
+    let hint = hint_for(reason).map(|hint| format!(" ({hint})")).unwrap_or_default();
     print_line(format_args!(
         "Its result depends on the path of the project, because of {reason}{hint}."
     ))
@@ -81,11 +81,12 @@ fn print_path_dependence(reason: Option<&str>) -> Result<(), CliError> {
 /// Predicts what a build would do with a call, and compares it with earlier steps.
 fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), CliError> {
     let name = words.first().map_or("", String::as_str);
+    let directory = std::env::current_dir().map_err(CliError::io("."))?;
     let (program, path) = tool_call::find_tool(OsStr::new(name));
-    let Some(program) = program else {
+    let Some(program) = program.and_then(|it| mesh_frontend::plain_path(&directory.join(it)))
+    else {
         return Err(CliError::new(exit::NOT_FOUND, format_args!("{name}: not found in PATH")));
     };
-    let directory = std::env::current_dir().map_err(CliError::io("."))?;
     let variables = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let mut environment: BTreeMap<String, String> = variables.collect();

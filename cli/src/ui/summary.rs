@@ -4,23 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use mesh_frontend::{CROSSES_ROOT, RUN_PATH};
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
-use mesh_supervisor::SANDBOX_FAILED;
+use mesh_supervisor::{BESIDE_ROOT, SANDBOX_FAILED};
 use serde::{Deserialize, Serialize};
 
-/// Reasons for path-bound steps that `--map-paths` removes.
-const MAPPABLE: &[&str] = &["-g", "-E", "-flto", "__FILE__", "__PRETTY_FUNCTION__"];
+/// Advice for path-bound steps with the reasons that it removes.
+const HINTS: &[(&str, &[&str])] = &[
+    ("see --root", &[BESIDE_ROOT, CROSSES_ROOT]),
+    ("see --map-paths", &["-g", "-E", "-flto", "__FILE__", "__PRETTY_FUNCTION__"]),
+    ("use $ORIGIN in run paths", &[RUN_PATH]),
+];
 
-/// Returns advice for steps that are path-bound for these reasons.
-pub(crate) fn hint_for<'r>(
-    mut reasons: impl Iterator<Item = &'r str> + Clone,
-) -> Option<&'static str> {
-    if reasons.clone().any(|it| MAPPABLE.contains(&it)) {
-        return Some("see --map-paths");
-    }
-    reasons.any(|it| it == mesh_frontend::RUN_PATH).then_some("use $ORIGIN in run paths")
+/// Returns advice for a step that is path-bound for this reason.
+pub(crate) fn hint_for(reason: &str) -> Option<&'static str> {
+    HINTS.iter().find(|(_, removed)| removed.contains(&reason)).map(|(hint, _)| *hint)
 }
 
 /// Maximum number of reasons for local calls after the closing line.
@@ -179,8 +179,10 @@ impl fmt::Display for Summary {
         }
         let path_bound: u64 = self.path_bound.values().sum();
         if path_bound > 0 {
-            match hint_for(self.path_bound.keys().map(String::as_str)) {
-                Some(hint) => write!(f, "{path_bound} path-bound ({hint}), ")?,
+            let hints =
+                self.path_bound.iter().filter_map(|(it, count)| Some((count, hint_for(it)?)));
+            match hints.max() {
+                Some((_, hint)) => write!(f, "{path_bound} path-bound ({hint}), ")?,
                 None => write!(f, "{path_bound} path-bound, ")?,
             }
         }
@@ -217,7 +219,7 @@ mod tests {
         summary.learned = [(peer(1), 3), (None, 1)].into();
         let line = line.replace("12 reused", "12 reused, 4 of them known to the mesh");
         assert_eq!(summary.to_string(), line);
-        summary.path_bound = BTreeMap::from([("-g".to_owned(), 5), ("-flto".to_owned(), 2)]);
+        summary.path_bound = BTreeMap::from([("-g".to_owned(), 5), (BESIDE_ROOT.to_owned(), 2)]);
         let line = line.replace("0 local", "7 path-bound (see --map-paths), 0 local");
         assert_eq!(summary.to_string(), line);
         summary.path_bound = BTreeMap::from([("a run path".to_owned(), 7)]);

@@ -41,7 +41,7 @@ pub use prediction::{PredictedStep, Unmodelled, predict};
 pub use process::own_program;
 pub use process::signal::{end_by, outlive_file_limit};
 pub use process::state::{memory_peak_bytes, own_cpu_time};
-pub use project::root_of;
+pub use project::{BESIDE_ROOT, root_of};
 pub use recorder::host::HostedCall;
 pub use recorder::{
     Footprint, InputChecker, Inputs, OnlyHere, Prediction, RecordOptions, RecordedCommand,
@@ -52,7 +52,7 @@ pub use step::driver::{DriverOptions, ExecutionResources};
 pub use supervisor::{
     BuildEnd, BuildOptions, CallService, FinishedStep, check_limits, run, run_plain,
 };
-pub use watch::{can_listen as can_watch_opens, inherit_only_streams};
+pub use watch::{can_listen as can_watch_opens, can_redirect, inherit_only_streams};
 
 /// Runs as a helper if this process was started as one: the cleanup process, the orphan handler, a
 /// relay for the output of programs that outlive the build, or the recorder of a sandbox.

@@ -9,6 +9,9 @@ use mesh_protocol::relocation::Relocation;
 /// Files or directories that version control systems keep in the root of a project.
 const MARKERS: &[&str] = &[".git", ".hg", ".svn", ".jj", "_darcs", ".bzr", ".fslckout"];
 
+/// Reason for a step that runs in the common root, but names a source by a path that other copies do not have.
+pub const BESIDE_ROOT: &str = "a source beside the root";
+
 /// Returns the relocation of a project. Returns `None` if its path has unusual characters.
 pub(crate) fn relocation(root: &Path) -> Option<Arc<Relocation>> {
     Relocation::of(root.to_str()?.parse().ok()?).map(Arc::new)
@@ -45,6 +48,11 @@ pub(crate) fn path_dependence(
             is_expanded.then(|| "__FILE__".to_owned())
         }
     }
+}
+
+/// Returns the reason why other copies of the project cannot use a result, although [`path_dependence`] has found none.
+pub(crate) fn other_obstacle(planned: &PlannedThunk) -> Option<String> {
+    planned.has_source_beside_root.then(|| BESIDE_ROOT.to_owned())
 }
 
 /// Returns the root of the nearest version control above `start`, or else `start`, without symbolic

@@ -19,7 +19,7 @@ use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use rustix::rand::GetRandomFlags;
 use tempfile::TempDir;
 use tokio::net::UnixListener;
-use tokio::runtime::{Handle, Runtime};
+use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
 use crate::error::{BuildError, ErrorKind};
@@ -546,8 +546,8 @@ impl Build<'_> {
             // Without placeholders and bound tools, opens do not matter.
             ExecutionMode::Eager => WatchedCalls::Executions,
         };
-        let (pass, runtime) = (Arc::clone(&run.pass), Handle::current());
-        let serve = move |listener| syscall_handler::serve(listener, &pass, &runtime);
+        let pass = Arc::clone(&run.pass);
+        let serve = move |listener| syscall_handler::serve(listener, &pass);
         watch::spawn(process, watched, options, serve).map_err(not_started(words))
     }
 }

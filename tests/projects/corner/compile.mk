@@ -270,6 +270,9 @@ out/nasm/sum.o: sum.asm search/late/table.inc blob.bin
 	nasm -felf64 -g -F dwarf -I search/late -P forced.inc -o $(@D)/debug.o sum.asm
 	cp sum.asm $(@D)/unnamed.asm
 	nasm -f elf64 -Isearch/late/ -Pforced.inc $(@D)/unnamed.asm
+	nasm -f macho64 -Isearch/late/ -Pforced.inc -o $(@D)/macho.o sum.asm
+	printf 'org 0x7c00\nincbin "blob.bin"\n' > $(@D)/flat.asm
+	nasm $(@D)/flat.asm
 yasm: out/yasm/sum.o
 out/yasm/sum.o: sum.asm search/late/table.inc blob.bin
 	$(DIR)

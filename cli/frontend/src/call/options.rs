@@ -296,9 +296,6 @@ impl Parser<'_> {
                 return Err(LocalReason::Option(format!("-B {value}")).into());
             }
             M::ToolDirectory => call.tool_flags.push(format!("-B{value}")),
-            M::Specs if !value.starts_with('/') => {
-                return Err(LocalReason::Option(given.word.to_owned()).into());
-            }
             M::Specs => call.specs.push(value),
             M::InputFile => call.read_files.push(value),
             M::ProfileUse => {
@@ -456,7 +453,7 @@ impl Parser<'_> {
     }
 }
 
-/// Returns true if all options in a specs file are harmless: those for the search for headers and
+/// Returns true if all options in these specs are harmless: those for the search for headers and
 /// libraries, for the linker, and those without effect on files.
 pub(crate) fn are_plain_specs(text: &str) -> bool {
     use Meaning as M;
@@ -469,7 +466,7 @@ pub(crate) fn are_plain_specs(text: &str) -> bool {
         }
     };
     let mut words = text.split(|it: char| it.is_whitespace() || "{}();:|".contains(it));
-    !text.contains("%include") && words.all(|word| !word.starts_with('-') || is_plain(word))
+    words.all(|word| !word.starts_with('-') || is_plain(word))
 }
 
 /// Options of clang's compiler proper without effect on files, which drivers do not know.

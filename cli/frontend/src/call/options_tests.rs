@@ -188,7 +188,6 @@ fn questions_and_standard_streams_are_local() {
 fn unmodelled_options_are_local() {
     for line in [
         "-fplugin=x.so -c a.c",
-        "-specs=x -c a.c",
         "-save-temps=x -c a.c",
         "-dM -c a.c",
         "-da -c a.c",
@@ -280,7 +279,7 @@ fn only_specs_without_effect_on_other_files_are_accepted() {
     let hardened = "*self_spec:\n+ %{!static:%{!shared:%{!r:-pie}}}\n\n*link:\n+ -z now\n\n\
                     *cc1_options:\n+ %{!r:%{!fpie:%{!fPIE:-fPIE}}}\n";
     assert!(are_plain_specs(hardened));
-    for line in ["-fplugin=gcc-annobin", "%{g:-dumpdir x}", "%include <x>", "-save-temps"] {
+    for line in ["-fplugin=gcc-annobin", "%{g:-dumpdir x}", "-save-temps"] {
         assert!(!are_plain_specs(&format!("*cc1:\n+ {line}\n")), "{line}");
     }
 }

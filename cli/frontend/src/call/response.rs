@@ -42,7 +42,7 @@ fn expand_into(
 
 /// Splits the text like libiberty's `buildargv`: at white space, unless it is quoted or follows a
 /// backslash.
-fn split(text: &str) -> Vec<String> {
+pub(crate) fn split(text: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;

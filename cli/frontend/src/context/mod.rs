@@ -122,6 +122,8 @@ pub(crate) struct Context<'a> {
     pub(crate) use_of_names: Option<&'static str>,
     /// Dependence of the output on the path of the project.
     path_dependence: PathDependence,
+    /// True if a source is beside the root of the project.
+    pub(crate) has_source_beside_root: bool,
     map_paths: bool,
 }
 
@@ -172,6 +174,7 @@ impl<'a> Context<'a> {
             sorts: false,
             use_of_names: None,
             path_dependence: PathDependence::No,
+            has_source_beside_root: false,
             map_paths: settings.map_paths,
         })
     }
@@ -388,6 +391,28 @@ impl<'a> Context<'a> {
         candidates.map(|directory| Path::new(directory).join(name)).find(|path| is_program(path))
     }
 
+    /// Returns the path of the program as the call or its `PATH` spells it, and adds what that path traverses. Some tools
+    /// find their parts by appending to this text.
+    pub(crate) fn spelled_program(&mut self) -> String {
+        let plain = self.program.to_string_lossy().into_owned();
+        let called = self.call.arguments.first().map_or("", String::as_str);
+        let in_path = |place: &str| match place {
+            "" => format!("./{called}"),
+            place => format!("{}/{called}", place.strip_suffix('/').unwrap_or(place)),
+        };
+        let spellings = match called.contains('/') {
+            true => vec![called.to_owned()],
+            false => self.path.split(':').map(in_path).collect(),
+        };
+        let spelled = spellings.into_iter().find(|text| self.call.spells_program(text));
+        // The program of the call may be a launcher.
+        let spelled = spelled.filter(|text| *text != plain && self.program == self.call.program);
+        let found = spelled.and_then(|text| Some((self.view.resolve(self.cwd, &text)?, text)));
+        let Some((resolved, text)) = found else { return plain };
+        self.view.add_traversed(&resolved);
+        text
+    }
+
     /// Returns the directives of a file, cached by its content.
     pub(crate) fn directives(
         &self,
@@ -518,6 +543,7 @@ impl<'a> Context<'a> {
             diagnostics: draft.diagnostics,
             description: draft.description,
             path_dependence,
+            has_source_beside_root: self.has_source_beside_root,
         })
     }
 

@@ -16,6 +16,7 @@ use super::Lexer;
 const INDEPENDENT_OF_OPTIONS: &[&str] = &[
     "_AIX",
     "_LIBC",
+    "_LIBCPP_USE_FROZEN_CXX03_HEADERS",
     "_MSC_VER",
     "_WIN32",
     "_WIN64",

@@ -16,6 +16,8 @@ pub(crate) struct NasmDirectives {
     pub(crate) reads_clock: bool,
     /// True if the source uses its own path.
     pub(crate) names_file: bool,
+    /// True if the source has the word `map`, with which a flat binary gets a map file.
+    pub(crate) names_map: bool,
 }
 
 /// Beginnings of macros that stand for the date or the time. New versions write `__?DATE?__`.
@@ -46,6 +48,7 @@ pub(crate) fn directives(source: &[u8]) -> NasmDirectives {
             word => {
                 found.reads_clock |= CLOCKS.iter().any(|clock| word.starts_with(clock));
                 found.names_file |= word == "__file__";
+                found.names_map |= word == "map";
             }
         }
     }

@@ -4,6 +4,7 @@
 //! does all of it at once. The thunk runs the driver itself with the arguments of the call, so that
 //! dependency files and diagnostics are the same.
 
+mod configuration;
 mod fortran;
 mod linking;
 mod named_files;
@@ -37,7 +38,7 @@ use crate::toolchain::native::{self, SpelledOut};
 use crate::toolchain::probe::ToolBinary;
 use linking::link;
 pub(super) use linking::link_for;
-use named_files::{add_read_files, add_specs, use_header_beside};
+use named_files::{add_read_files, use_header_beside};
 
 /// Header of glibc that compilers include into every translation unit.
 const PREINCLUDED: &str = "stdc-predef.h";
@@ -47,6 +48,9 @@ const NATIVE_SPECS: &str = "/tmp/.mesh-native.specs";
 
 /// Variable with the time that `__DATE__` and `__TIME__` give.
 const BUILD_TIME: &str = "SOURCE_DATE_EPOCH";
+
+/// Option with which a compiler finds its parts by its name, without following links.
+const NOT_CANONICAL: &str = "-no-canonical-prefixes";
 
 /// Launchers: programs that stand before the compiler in `PATH`, under its name.
 const LAUNCHERS: &[&str] = &["ccache", "sccache", "distcc", "icecc", "colorgcc"];
@@ -61,6 +65,10 @@ pub(super) fn plan(
     skip_launchers(&mut context)?;
     let compiler = ToolBinary::at(&context.program)?;
     let kind = CompilerKind::of(&context, &compiler)?;
+    let configured = configuration::add(&mut context, &compiler, kind, &call)?;
+    if !configured.is_empty() {
+        call = options::parse(&[configured, words.clone()].concat(), is_cxx)?;
+    }
     if kind == CompilerKind::Clang {
         use_header_beside(&context, &mut call)?;
     }
@@ -75,7 +83,12 @@ pub(super) fn plan(
     kind.check_temporary_directory(&context)?;
     let class = if call.mode == Mode::Link { ToolClass::Link } else { ToolClass::Compile };
     let mut environment = environment(&mut context, class, kind == CompilerKind::Gcc)?;
-    if location::uses_directory(&call, &words, context.maps_paths()) {
+    // GCC otherwise begins with its real path.
+    let name = match kind == CompilerKind::Clang || words.iter().any(|it| it == NOT_CANONICAL) {
+        true => context.spelled_program(),
+        false => context.program.to_string_lossy().into_owned(),
+    };
+    if !name.starts_with('/') || location::uses_directory(&call, &words, context.maps_paths()) {
         environment.extend(logical_directory(&mut context).map(|path| ("PWD".to_owned(), path)));
     }
     let given = words.len();
@@ -91,7 +104,6 @@ pub(super) fn plan(
         return Err(LocalReason::Option("-MJ".to_owned()).into());
     }
     let place = option_test::place_output(&context, &call, &mut words)?;
-    add_specs(&mut context, &call)?;
     add_read_files(&mut context, &call)?;
     headers(&mut context, &compiler, kind, &call, &words)?;
     fortran::add_sources(&mut context, &compiler, &call, &words)?;
@@ -148,7 +160,7 @@ pub(super) fn plan(
     // A driver that only assembles or links would warn that the option is unused.
     let diagnoses = call.sources.iter().any(|source| source.language != Language::Assembler);
     let colour = diagnoses && !(call.colour || call.records || call.link_time);
-    let mut arguments = vec![context.program.to_string_lossy().into_owned()];
+    let mut arguments = vec![name];
     arguments.extend(colour.then(|| super::COLOUR.to_owned()));
     arguments.extend(words);
     if call.precompiled.is_some() {

@@ -26,6 +26,8 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
         }
     }
     require_plugins(&mut context);
+    // Its default directories are relative to that path.
+    context.spelled_program();
     collect(&mut context, &line, &search)?;
     let overwrite = overwrite_mode(&context.program);
     let kind = OutputKind { required: true, executable: !line.relocatable, overwrite };

@@ -83,6 +83,9 @@ const YASM_PLAIN: &[&str] = &[
     "--suffix=",
 ];
 
+/// Beginnings of the modelled formats of objects. Most others contain the time.
+const OBJECT_FORMATS: &[&str] = &["elf", "macho"];
+
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Arguments {
     source: Option<String>,
@@ -151,12 +154,14 @@ pub(super) fn plan(
 ) -> PlanResult<PlannedThunk> {
     let arguments = parse(tool, &words)?;
     let source = arguments.source.as_deref().ok_or(LocalReason::StandardInput)?;
+    let is_flat = matches!(arguments.format.as_str(), "" | "bin");
+    if !is_flat && !OBJECT_FORMATS.iter().any(|format| arguments.format.starts_with(format)) {
+        return Err(LocalReason::Option(format!("-f {}", arguments.format)).into());
+    }
     let stem = source.strip_suffix(".asm").filter(|_| tool == Tool::Nasm);
-    let output = arguments.output.clone().or_else(|| Some(format!("{}.o", stem?)));
-    let output = output.as_deref();
-    // Other formats contain the time, or have other names without `-o`.
-    let output = output.filter(|_| arguments.format.starts_with("elf"));
-    let output = output.ok_or(LocalReason::Unclear("no ELF object (-f elf64 -o FILE)"))?;
+    let suffix = if is_flat { "" } else { ".o" };
+    let output = arguments.output.clone().or_else(|| Some(format!("{}{suffix}", stem?)));
+    let output = output.as_deref().ok_or(LocalReason::Unclear("it does not name its output"))?;
     for path in [source, output] {
         check_probe(path)?;
     }
@@ -172,7 +177,8 @@ pub(super) fn plan(
     }
     let mut search = vec![context.cwd];
     search.extend(arguments.directories.iter().filter_map(|it| context.directory(it)));
-    let scan = Scan { context: &mut context, search, waiting: vec![], reached: BTreeSet::new() };
+    let (waiting, reached) = (Vec::new(), BTreeSet::new());
+    let scan = Scan { context: &mut context, search, waiting, reached, is_flat };
     scan.run(source, &arguments.forced)?;
     let files = [
         ("out", Some(output)),
@@ -195,6 +201,8 @@ struct Scan<'s, 'a> {
     search: Vec<DirId>,
     waiting: Vec<ResolvedPath>,
     reached: BTreeSet<Rc<str>>,
+    /// True if the output is a flat binary.
+    is_flat: bool,
 }
 
 impl Scan<'_, '_> {
@@ -226,6 +234,9 @@ impl Scan<'_, '_> {
         }
         if found.reads_environment {
             return Err(LocalReason::Unclear("the source uses environment variables").into());
+        }
+        if found.names_map && self.is_flat {
+            return Err(LocalReason::Unclear("the source may write a map file").into());
         }
         if found.reads_clock {
             return Err(LocalReason::Clock { macro_name: "the time", file: file.to_owned() }.into());

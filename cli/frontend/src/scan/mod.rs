@@ -120,7 +120,7 @@ pub(crate) struct Scan<'s, 'a> {
 ///
 /// GCC identifies a file that is to be included only once with any other file of the same size,
 /// time and content. clang always identifies files by their inodes. In a sandbox, files with the
-/// same content have the same time, and may or may not have the same inode.
+/// same content have the same time. They have different inodes if they are separate inputs.
 #[derive(Debug, Default)]
 enum Merged {
     #[default]
@@ -210,6 +210,7 @@ impl<'s, 'a> Scan<'s, 'a> {
     /// Adds the source file.
     pub(crate) fn source(&mut self, path: &str, syntax: SourceSyntax) -> PlanResult<()> {
         let (resolved, file) = self.context.input(path)?;
+        self.context.has_source_beside_root |= self.context.view.is_beside_root(&resolved.real);
         self.main = Some((Rc::clone(&resolved.real), syntax));
         self.enqueue(&resolved, file, syntax);
         Ok(())
@@ -277,19 +278,26 @@ impl<'s, 'a> Scan<'s, 'a> {
     }
 
     /// Rejects a pair of files that the compiler may take for one only in a sandbox, or only here.
-    fn check_duplicates(&self) -> PlanResult<()> {
-        let mut known: HashMap<ValueName, &Rc<str>> = HashMap::default();
+    fn check_duplicates(&mut self) -> PlanResult<()> {
+        let mut known: HashMap<ValueName, Vec<&Rc<str>>> = HashMap::default();
         for (real, file) in &self.files {
             let Source::Value(content) = file.source else { continue };
             if !self.is_by_inode && !self.merged.contains(&content) {
                 continue;
             }
-            let first = *known.entry(content).or_insert(real);
-            if first != real && (self.is_by_inode || Inode::at(&**first) != Inode::at(&**real)) {
-                return Err(
-                    LocalReason::DuplicateContent(first.to_string(), real.to_string()).into()
-                );
+            let others = known.entry(content).or_default();
+            for other in others.iter().filter(|other| **other != real) {
+                let is_linked = Inode::at(&***other) == Inode::at(&**real);
+                if is_linked == self.is_by_inode {
+                    let reason = LocalReason::DuplicateContent(other.to_string(), real.to_string());
+                    return Err(reason.into());
+                }
+                // In a tree, they would be hard links.
+                for path in [other, real].into_iter().filter(|_| self.is_by_inode) {
+                    self.context.view.keep_separate(path);
+                }
             }
+            others.push(real);
         }
         Ok(())
     }

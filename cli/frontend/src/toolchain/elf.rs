@@ -32,6 +32,11 @@ pub fn loader_of(program: &Path) -> Option<PathBuf> {
     needs(program)?.interpreter.map(PathBuf::from)
 }
 
+/// Returns true if a program finds libraries relative to its own file.
+pub fn uses_origin(program: &Path) -> bool {
+    needs(program).is_some_and(|needs| needs.search.iter().any(|it| it.contains("ORIGIN")))
+}
+
 /// Returns the length of the part of a 64-bit program that the kernel and the loader read. Debug information follows.
 pub fn loaded_length(program: &Path) -> Option<u64> {
     let cache = ReadCache::new(File::open(program).ok()?);

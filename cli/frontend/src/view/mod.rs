@@ -30,6 +30,9 @@ use listing::{DirectoryCache, EntryKind, Listing};
 /// Maximum number of symbolic links that Linux follows in one path.
 const LINKS_MAX: usize = 40;
 
+/// Reason for a path-bound step that reaches a file through the name of the root, or through its parent.
+pub const CROSSES_ROOT: &str = "a link or `..` that crosses the root";
+
 /// Number of a real directory in one plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) struct DirId(u32);
@@ -129,6 +132,12 @@ impl<'a> View<'a> {
         self.root.as_ref().map(|root| root.relocation.root().as_str())
     }
 
+    /// Returns true if a real path is outside of the project, but a root other than `/` would contain both.
+    pub(crate) fn is_beside_root(&self, path: &str) -> bool {
+        let top = |path| Path::new(path).iter().nth(1);
+        self.root().is_some_and(|root| !is_below(path, root) && top(root) == top(path))
+    }
+
     /// Returns the relocation of the project, if all paths so far allow it.
     pub(crate) fn relocation(&self) -> Option<&'a Relocation> {
         self.root.as_ref().filter(|_| self.obstacle().is_none()).map(|root| root.relocation)
@@ -158,7 +167,7 @@ impl<'a> View<'a> {
     fn note_crossing(&self, id: DirId) {
         let Some(root) = &self.root else { return };
         if root.id == id || self.path_of(id).ends_with(root.relocation.root().as_str()) {
-            root.obstacle.get_or_init(|| "a link or `..` that crosses the root");
+            root.obstacle.get_or_init(|| CROSSES_ROOT);
         }
     }
 
@@ -292,6 +301,13 @@ impl<'a> View<'a> {
         };
         known.groupable &= groupable;
         Ok(known.file.clone())
+    }
+
+    /// Makes a file of the view an input of its own.
+    pub(crate) fn keep_separate(&mut self, real: &str) {
+        if let Some(file) = self.regular_files.get_mut(real) {
+            file.groupable = false;
+        }
     }
 
     /// Returns the content of a file without adding it.

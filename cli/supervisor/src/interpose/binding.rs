@@ -13,10 +13,10 @@
 //!
 //! Only the build sees these mounts. This process and its thunks see the tools.
 //!
-//! Non-goals: tools that depend on the place of their file (clang finds its headers relative to
-//! `/proc/self/exe`), scripts, and launchers with a compiler's name (ccache). These have links in
-//! `PATH`. So do tools that the user could replace during the build, because a file with a mount
-//! over it can be neither removed nor renamed.
+//! Non-goals: tools that find headers (clang) or libraries (`$ORIGIN`) relative to their file, and
+//! tools that the user could replace during the build, because a file with a mount over it can be
+//! neither removed nor renamed. Their start is [redirected](super::by_path). Scripts and launchers
+//! with a compiler's name (ccache) have links in `PATH`.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -27,7 +27,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_frontend::{Inode, Tool};
+use mesh_frontend::{Inode, Tool, uses_origin};
 use rustix::fs::{Access, Mode, OFlags};
 
 use super::interposer::copy_with_time_of;
@@ -162,10 +162,15 @@ pub(crate) fn below(real: &Path, path: &Path) -> PathBuf {
 /// works from another place.
 fn is_tool_itself(file: &Path) -> bool {
     let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    Tool::of(name).is_some() && !name.contains("clang") && is_program(file)
+    let is_of_system = file.parent() == Some(Path::new(USUAL[0]));
+    Tool::of(name).is_some()
+        && !name.contains("clang")
+        && is_program(file)
+        && (is_of_system || !uses_origin(file))
 }
 
-fn is_program(file: &Path) -> bool {
+/// Returns true for a program in ELF format.
+pub(super) fn is_program(file: &Path) -> bool {
     let mut head = [0; 4];
     let read = std::fs::File::open(file).and_then(|mut file| file.read_exact(&mut head));
     read.is_ok() && head == *b"\x7fELF"

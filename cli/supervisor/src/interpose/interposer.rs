@@ -5,18 +5,18 @@
 //! ([`super::protocol`]). Each version is written once to this user's state. It stays there,
 //! because links to it may outlive their build.
 
-use std::fs::{Metadata, Permissions};
-use std::io;
+use std::fs::{File, Metadata, Permissions};
+use std::io::{self, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::Inode;
 use mesh_interposer::PROGRAM;
-use mesh_interposer::frame::{ROOM, ROOM_MAGIC};
+use mesh_interposer::frame::{ROOM, ROOM_MAGIC, TOOL_MARK};
 use mesh_protocol::name::Digest;
 use mesh_store::{Store, files};
-use rustix::fs::StatVfsMountFlags;
+use rustix::fs::{MemfdFlags, StatVfsMountFlags, memfd_create};
 
 /// Directory of its files in this user's state.
 const DIRECTORY: &str = "interposers";
@@ -35,6 +35,7 @@ impl Interposer {
     /// Writes the program to `home`, if it is not there. `real` is the directory that stands for
     /// `/` and contains the tools themselves, if the program is to be bound over them.
     pub(crate) fn install(home: &Path, real: Option<&Path>) -> io::Result<Self> {
+        let real = real.map_or(&b""[..], |path| path.as_os_str().as_bytes());
         let path = keep(home, &program(real)?)?;
         let inode = Inode::of(&std::fs::metadata(&path)?);
         Ok(Self { path, inode })
@@ -57,6 +58,18 @@ pub fn program_for_calls(home: &Path) -> io::Result<PathBuf> {
     Interposer::install(home, None).map(|interposer| interposer.path)
 }
 
+/// Returns an interposer that stands for the tool at this real path, in a file without a name.
+pub(crate) fn for_tool(tool: &Path) -> io::Result<File> {
+    let create = |flags| memfd_create(DIRECTORY, MemfdFlags::CLOEXEC | flags);
+    // Before Linux 6.3, there is no such flag, and all these files can be executed.
+    let mut file = File::from(match create(MemfdFlags::EXEC) {
+        Err(rustix::io::Errno::INVAL) => create(MemfdFlags::empty())?,
+        created => created?,
+    });
+    file.write_all(&program(&[&[TOOL_MARK], tool.as_os_str().as_bytes()].concat())?)?;
+    Ok(file)
+}
+
 /// Returns true if the file at `path` is the interposer of any build, whatever its home is.
 pub fn is_any(path: &Path, found: &Metadata) -> bool {
     let Ok(length) = usize::try_from(found.len()) else { return false };
@@ -74,14 +87,14 @@ fn room() -> Option<usize> {
     Some(found + ROOM_MAGIC.len())
 }
 
-fn program(real: Option<&Path>) -> io::Result<Vec<u8>> {
+/// Returns the program with this text in its room.
+fn program(text: &[u8]) -> io::Result<Vec<u8>> {
     let mut bytes = PROGRAM.to_vec();
-    let real = real.map_or(&b""[..], |path| path.as_os_str().as_bytes());
-    // The path ends with a zero byte.
+    // The text ends with a zero byte.
     let place = room().and_then(|room| bytes.get_mut(room..room + ROOM));
-    let place = place.and_then(|room| room.get_mut(..real.len() + 1));
+    let place = place.and_then(|room| room.get_mut(..text.len() + 1));
     let place = place.ok_or(io::ErrorKind::InvalidFilename)?;
-    place[..real.len()].copy_from_slice(real);
+    place[..text.len()].copy_from_slice(text);
     Ok(bytes)
 }
 
@@ -110,7 +123,7 @@ pub(super) fn copy_with_time_of(interposer: &Path, tool: &Path) -> io::Result<Pa
     if std::fs::read(&path).ok().as_ref() != Some(&bytes) {
         write(&path, &bytes)?;
     }
-    std::fs::File::open(&path)?.set_modified(found.modified()?)?;
+    File::open(&path)?.set_modified(found.modified()?)?;
     Ok(path)
 }
 

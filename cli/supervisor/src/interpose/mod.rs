@@ -2,6 +2,7 @@
 //! supervisor.
 
 pub(crate) mod binding;
+pub(crate) mod by_path;
 pub(crate) mod interposer;
 pub(crate) mod launcher;
 pub(crate) mod mounts;

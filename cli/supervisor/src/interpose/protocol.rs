@@ -26,7 +26,7 @@ const REQUEST_BYTES_MAX: u64 = 8 * 1024 * 1024;
 pub(crate) struct Request {
     /// `argv`, as the tool was called.
     pub(crate) arguments: Vec<String>,
-    /// The tool's own file, without symbolic links, if the interposer is bound over it.
+    /// The tool's own file, without symbolic links, unless the interposer was called through a link.
     pub(crate) file: Option<String>,
     /// Working directory of the caller.
     pub(crate) working_directory: String,

@@ -1,4 +1,4 @@
-//! Finds the tools of a build, and puts the interposer in their place: by mounts or by links.
+//! Finds the tools of a build, and puts the interposer in their place: by mounts, redirection or links.
 
 use std::ffi::OsString;
 use std::os::unix::fs::symlink;
@@ -8,11 +8,13 @@ use mesh_frontend::{Frontends, Inode, first_by_name, tools_in};
 use mesh_protocol::name::Digest;
 
 use super::binding::{Binding, other_directories, real_directory};
+use super::by_path;
 use super::interposer::Interposer;
 use crate::error::BuildError;
 use crate::pass::ExecutionMode;
 use crate::pass::watched::known;
 use crate::supervisor::BuildOptions;
+use crate::watch::can_redirect;
 
 /// Length of the name for a set of tools, in letters.
 const SHORT_NAME: usize = 16;
@@ -62,11 +64,12 @@ impl InterposedTools {
         });
         let mut unbound = first_by_name(&tools);
         unbound.retain(|_, tool| !binding.as_ref().is_some_and(|binding| binding.is_bound(tool)));
+        // A configure script would record the link.
+        if !unbound.is_empty() && can_redirect() {
+            unbound.retain(|_, tool| by_path::real_tool(tool).is_none());
+        }
         let unbound = unbound.into_keys().map(str::to_owned).collect();
-        let links = match binding.is_none() && watched.is_empty() {
-            true => Links { directory: home.join(LINKS), names: unbound },
-            false => Links::of(home, [unbound, watched].concat()),
-        };
+        let links = Links::of(home, [unbound, watched].concat());
         links.make(interposer.path()).map_err(BuildError::io(&links.directory))?;
         let own = Inode::at("/proc/self/exe");
         let to_mesh = tools.iter().filter(|tool| own.is_some() && Inode::at(tool) == own);
@@ -81,10 +84,7 @@ impl InterposedTools {
 /// Returns the directories of `PATH`, except for those of our links.
 fn path_directories(home: &Path) -> Vec<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let is_ours = |directory: &PathBuf| {
-        directory.starts_with(home.join(LINKS)) || directory.starts_with(home.join(LINKS_OF_SOME))
-    };
-    std::env::split_paths(&path).filter(|directory| !is_ours(directory)).collect()
+    std::env::split_paths(&path).filter(|it| !it.starts_with(home.join(LINKS))).collect()
 }
 
 /// Links to the interposer with the names of tools. Their directory stays, because configure
@@ -94,18 +94,14 @@ struct Links {
     names: Vec<String>,
 }
 
-/// Name of the directory of links for all tools.
-const LINKS: &str = "tools";
-
-/// Name of the directory for links of tools that cannot be bound. Each set of names has its own
-/// subdirectory.
-const LINKS_OF_SOME: &str = "tools-by-name";
+/// Name of the directory for these links. Each set of names has its own subdirectory.
+const LINKS: &str = "tools-by-name";
 
 impl Links {
     fn of(home: &Path, names: Vec<String>) -> Self {
         let mut name = Digest::of(names.join("/").as_bytes()).hex();
         name.truncate(SHORT_NAME);
-        Self { directory: home.join(LINKS_OF_SOME).join(name), names }
+        Self { directory: home.join(LINKS).join(name), names }
     }
 
     fn make(&self, interposer: &Path) -> std::io::Result<()> {

@@ -1,12 +1,12 @@
 //! Answers one call of a tool. The diagram in [`crate::pass`] shows the possible ways.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mesh_frontend::{
     Call, Files, Frontends, Inode, LocalReason, OverwriteMode, Plan, PlannedOutput, PlannedThunk,
-    is_executable,
+    is_executable, plain_path,
 };
 use mesh_node::ansi::strip_ansi;
 use mesh_node::driver::find_result;
@@ -24,6 +24,7 @@ use crate::interpose::protocol::{Done, Request, Streams};
 use crate::placeholder::materialise::{self, OutputFile};
 use crate::process::ancestors::{is_timed, launcher_above};
 use crate::process::state::{ResourceLimits, has_ended};
+use crate::project;
 use crate::slots::Pid;
 use crate::step::streams::{CallerStreams, Destination, OutputRules, with_plain_quotes};
 use crate::step::{CallKey, Step, StepEnd};
@@ -80,7 +81,7 @@ impl Pass {
         let directory = PathBuf::from(&working_directory);
         let path = environment.get("PATH").map_or("", String::as_str);
         let called = arguments.first().map_or("", String::as_str);
-        let found = self.find_tool(called, path, &directory, file.is_some());
+        let found = self.find_tool(called, path, &directory);
         if let Some(file) = file {
             let leads_there = |found: &PathBuf| found.canonicalize().is_ok_and(|it| it == file);
             if !found.as_ref().is_some_and(leads_there) {
@@ -169,33 +170,13 @@ impl Pass {
             .map(|name| format!("called by {name}, which handles compiler calls itself; turn it off, or remove it from the command"))
     }
 
-    /// Returns the tool that the first argument of a call means. The argument is a path to the tool
-    /// if the tool's own file was executed. Otherwise one of our links was executed, and only the
-    /// name counts.
-    fn find_tool(
-        &self,
-        called: &str,
-        path: &str,
-        directory: &Path,
-        is_file: bool,
-    ) -> Option<PathBuf> {
-        let called = Path::new(called);
-        if called.is_absolute() && self.is_real_tool(called) {
-            return Some(called.to_owned());
-        }
-        if is_file && called.as_os_str().as_encoded_bytes().contains(&b'/') {
-            let path: PathBuf = directory.join(called).components().collect();
-            let is_plain = path.components().all(|part| part != Component::ParentDir);
-            // Thunks have no names for paths with `..`.
-            return if is_plain { Some(path) } else { path.canonicalize().ok() };
-        }
-        self.look_up(Path::new(called.file_name()?), path, directory)
-    }
-
-    /// Returns the first program of this name in `PATH`, except for our own links.
-    fn look_up(&self, name: &Path, path: &str, directory: &Path) -> Option<PathBuf> {
-        let places = path.split(':').map(|place| directory.join(place).join(name));
-        places.into_iter().find(|candidate| self.is_real_tool(candidate))
+    /// Returns the tool that the first argument of a call means: the file at that path, or else the first program of that
+    /// name in `PATH`. Our own links do not count.
+    fn find_tool(&self, called: &str, path: &str, directory: &Path) -> Option<PathBuf> {
+        let name = Path::new(called).file_name()?;
+        let given = called.contains('/').then(|| directory.join(called));
+        let by_name = path.split(':').map(|place| directory.join(place).join(name));
+        plain_path(&given.into_iter().chain(by_name).find(|it| self.is_real_tool(it))?)
     }
 
     /// Returns true for a program that is neither an interposer nor mesh itself, to which
@@ -332,10 +313,11 @@ impl Pass {
             }
         }
         self.context.store.put_bytes(&bytes)?;
-        let mut path_bound = None;
-        if let Some(reason) = self.context.path_dependence(call, &planned) {
-            self.context.console.path_bound(&reason);
-            (relocation, path_bound) = (None, Some(reason));
+        let path_bound = self.context.path_dependence(call, &planned);
+        relocation.take_if(|_| path_bound.is_some());
+        let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
+        if let Some(reason) = &path_bound {
+            self.context.console.path_bound(reason);
         }
         self.context.record_step(FinishedStep {
             path_bound,

@@ -12,8 +12,8 @@ use crate::interpose::protocol::{RealTool, Request, Scrub};
 pub(crate) struct ToolCaller {
     /// `argv[0]`.
     called: String,
-    /// The interposer is bound over the tool. Otherwise, it was called through one of our links.
-    is_bound: bool,
+    /// The caller executed the tool's own file. Otherwise, it executed one of our links.
+    is_direct: bool,
     /// Its `PATH`.
     path: Option<String>,
 }
@@ -22,7 +22,7 @@ impl ToolCaller {
     pub(crate) fn of(request: &Request) -> Self {
         Self {
             called: request.arguments.first().cloned().unwrap_or_default(),
-            is_bound: request.file.is_some(),
+            is_direct: request.file.is_some(),
             path: request.environment.get("PATH").cloned(),
         }
     }
@@ -46,7 +46,7 @@ impl ToolCaller {
             hidden.and_then(|binding| Some(below(binding.real(), &path.canonicalize().ok()?)));
         // A compiler finds its parts by its name. Our links are not in the compiler's directory.
         // Any other path, and a name without a path, lead there.
-        let keeps_name = self.is_bound || !self.called.contains('/');
+        let keeps_name = self.is_direct || !self.called.contains('/');
         let name = (!keeps_name).then(|| program.to_owned());
         let scrub = (!is_script(path)).then(|| Scrub { path: self.path_without_links(context) });
         RealTool { file: hidden.unwrap_or_else(|| path.to_owned()), name, scrub, is_watched }
@@ -55,7 +55,7 @@ impl ToolCaller {
     /// Returns `PATH` without our directories of links, if the call came through one.
     fn path_without_links(&self, context: &BuildContext) -> Option<String> {
         let path =
-            self.path.as_ref().filter(|_| !self.is_bound && context.tools.links.is_some())?;
+            self.path.as_ref().filter(|_| !self.is_direct && context.tools.links.is_some())?;
         Some(path_without(path, &context.tools.hidden))
     }
 }

@@ -16,11 +16,11 @@ use std::sync::Arc;
 use mesh_frontend::Inode;
 use mesh_protocol::name::OutputRef;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 use super::{ExecutionMode, Pass};
 use crate::interpose::binding::Binding;
+use crate::interpose::{by_path, interposer};
 use crate::process::ancestors::{RUN_RECIPES, parent_of, process_of, program_of};
 use crate::process::interpreter;
 use crate::slots::Pid;
@@ -45,14 +45,13 @@ const HARMLESS_MEMORY_DEVICES: &[u32] = &[3, 5, 7, 8, 9];
 const OWN_TERMINAL: (u32, u32) = (5, 0);
 
 /// Answers calls until no process of the build is left. Blocks.
-pub(crate) fn serve(listener: Listener, pass: &Arc<Pass>, runtime: &Handle) {
+pub(crate) fn serve(listener: Listener, pass: &Arc<Pass>) {
     let mut handler = SyscallHandler {
         shared: Arc::new(HandlerContext {
             listener,
             pass: Arc::clone(pass),
             siblings: Siblings::default(),
         }),
-        runtime: runtime.clone(),
         recipe_runners: BTreeSet::new(),
     };
     pass.watched_through(handler.shared.listener.descriptor());
@@ -71,7 +70,6 @@ pub(crate) fn serve(listener: Listener, pass: &Arc<Pass>, runtime: &Handle) {
 
 struct SyscallHandler {
     shared: Arc<HandlerContext>,
-    runtime: Handle,
     /// Processes that run one of [`RUN_RECIPES`].
     recipe_runners: BTreeSet<Pid>,
 }
@@ -97,6 +95,8 @@ struct Requirements {
     shell: Option<Pid>,
     /// The shell that starts it, if another of its commands waits.
     sibling: Option<Pid>,
+    /// Tool that the call starts, although the interposer should take its place.
+    tool: Option<PathBuf>,
 }
 
 type Save = Box<dyn FnOnce(&UndoLog) -> Result<(), CannotUndo> + Send>;
@@ -145,7 +145,7 @@ impl SyscallHandler {
         }
         let shared = Arc::clone(shared);
         shared.pass.waiting_calls.send_modify(|count| *count += 1);
-        self.runtime.spawn(async move {
+        self.shared.pass.runtime.spawn(async move {
             let pass = Arc::clone(&shared.pass);
             shared.wait(requirements, &notification).await;
             pass.waiting_calls.send_modify(|count| *count -= 1);
@@ -166,7 +166,8 @@ impl SyscallHandler {
         };
         let is_bound = |binding: &Binding| !is_original && binding.covers(&metadata);
         let is_interposer = pass.context.tools.interposer.is(&metadata)
-            || pass.context.tools.binding.as_ref().is_some_and(is_bound);
+            || pass.context.tools.binding.as_ref().is_some_and(is_bound)
+            || interposer::is_any(&path, &metadata);
         let mut requirements = Requirements::default();
         requirements.materialise.extend(self.shared.rules().placeholder(&path, &metadata));
         let is_coordinator = COORDINATORS.contains(&name)
@@ -188,6 +189,9 @@ impl SyscallHandler {
                 parent_of(pid).filter(|parent| !self.recipe_runners.contains(parent));
         }
         requirements.sibling = self.shared.siblings.waiting_parent_of(pid);
+        if !is_interposer && !is_original {
+            requirements.tool = by_path::tool_at(&path, pid);
+        }
         requirements
     }
 }
@@ -476,8 +480,27 @@ impl HandlerContext {
         Rules { pass: &self.pass }
     }
 
+    /// Makes the caller execute the interposer instead of a tool. Returns false if the system forbids that, and counts a
+    /// local call.
+    async fn interpose(self: &Arc<Self>, tool: PathBuf, notification: &Notification) -> bool {
+        let SystemCall::Execute { arguments, .. } = notification.call else { return false };
+        let (shared, call) = (Arc::clone(self), notification.raw);
+        let redirect = move || shared.listener.redirect(&call, &interposer::for_tool(&tool)?);
+        let Ok(Err(error)) = tokio::task::spawn_blocking(redirect).await else { return true };
+        let words = read_arguments(call.pid, arguments);
+        let words = Vec::from_iter(words.iter().map(|word| word.display().to_string()));
+        let reason = format!("mesh cannot intercept its start ({})", error.kind());
+        self.pass.context.console.local_call(&words, &reason);
+        false
+    }
+
     async fn wait(self: Arc<Self>, requirements: Requirements, notification: &Notification) {
         let (pass, pid) = (&self.pass, notification.pid);
+        if let Some(tool) = requirements.tool
+            && self.interpose(tool, notification).await
+        {
+            return;
+        }
         if let Some(parent) = requirements.sibling {
             self.siblings.wait(parent).await;
         }
@@ -518,6 +541,7 @@ impl Requirements {
             && self.quiesce.is_none()
             && self.starts.is_none()
             && self.sibling.is_none()
+            && self.tool.is_none()
     }
 }
 

@@ -3,7 +3,11 @@
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};
 
-use rustix::process::{Pid as ProcessId, Signal as Number, kill_process, kill_process_group};
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use rustix::process::{
+    Pid as ProcessId, PidfdFlags, Signal as Number, kill_process, kill_process_group, pidfd_open,
+};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinHandle;
 
@@ -72,7 +76,14 @@ pub(crate) struct RunningCommand {
 impl RunningCommand {
     pub(crate) fn new(mut child: Child) -> Self {
         let pid = ProcessId::from_child(&child);
-        Self { pid, end: tokio::task::spawn_blocking(move || child.wait()), status: None }
+        let wait = move || {
+            // A wait would also return while another thread redirects the process, and stops it for that.
+            if let Ok(process) = pidfd_open(pid, PidfdFlags::empty()) {
+                retry_on_intr(|| poll(&mut [PollFd::new(&process, PollFlags::IN)], None))?;
+            }
+            child.wait()
+        };
+        Self { pid, end: tokio::task::spawn_blocking(wait), status: None }
     }
 
     /// Returns the id of its process.

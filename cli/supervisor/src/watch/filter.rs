@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use mesh_interposer::mark;
 use mesh_sandbox::notify::{
-    self, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, restart, statement,
+    self, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, memory, restart, statement,
 };
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::{
@@ -35,7 +35,23 @@ pub(super) const X32: i64 = 0x4000_0000;
 pub(crate) fn is_available() -> bool {
     // The kernel refuses a second listener only when its filter is installed. A process without a
     // filter needs no test, on a kernel that counts them.
-    status_of("self", "Seccomp_filters").is_some_and(|count| count == "0") || can_listen()
+    let has_no_filter = status_of("self", "Seccomp_filters").is_some_and(|count| count == "0");
+    has_no_filter && may_read_memory() || can_listen()
+}
+
+/// Returns false if the system forbids all processes to read the memory of their children, where the paths of calls are.
+fn may_read_memory() -> bool {
+    ptrace_scope() < SCOPE_OF_NOBODY && !memory::is_hidden(std::process::id())
+}
+
+/// Values of [`ptrace_scope`] with which a process may debug its descendants, and with which none may debug any.
+pub(super) const SCOPE_OF_DESCENDANTS: u8 = 1;
+const SCOPE_OF_NOBODY: u8 = 3;
+
+/// Returns the restriction of debuggers (ptrace(2), "/proc/sys/kernel/yama/ptrace_scope").
+pub(super) fn ptrace_scope() -> u8 {
+    let scope = std::fs::read_to_string("/proc/sys/kernel/yama/ptrace_scope");
+    scope.ok().and_then(|scope| scope.trim().parse().ok()).unwrap_or(0)
 }
 
 /// Returns true if the kernel allows a listener. Tries it in a child process that does nothing
@@ -57,7 +73,7 @@ pub fn can_listen() -> bool {
         let _ = child.wait();
     }
     drop(theirs);
-    matches!(receive_descriptor(&ours), Ok(Some(_)))
+    matches!(receive_descriptor(&ours), Ok(Some(_))) && may_read_memory()
 }
 
 /// Starts a command. Its system calls are reported, and those of all its descendants.

@@ -15,6 +15,7 @@ mod directory_entry;
 mod filter;
 mod interruptions;
 pub(crate) mod orphan_handler;
+mod redirect;
 mod system_calls;
 
 use std::fs::File;
@@ -36,7 +37,11 @@ pub(crate) use filter::{
 };
 pub use filter::{can_listen, inherit_only_streams};
 use interruptions::Interruptions;
+pub use redirect::can_redirect;
 pub(crate) use system_calls::{Change, INPUT_AND_SAVED, Peer, SystemCall, read_arguments};
+
+/// Description of a call of a process whose memory mesh may not read.
+const HIDDEN: &str = "a system call that mesh may not inspect";
 
 /// Set of calls that a build's filter reports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -148,7 +153,9 @@ impl Listener {
                 pid: raw.pid,
                 has_own_root: self.has_roots.load(Ordering::Relaxed),
             };
-            match system_calls::decode(&raw, &caller) {
+            // Nobody knows which files such a call concerns.
+            let hidden = || memory::is_hidden(raw.pid).then_some(SystemCall::Final(HIDDEN));
+            match system_calls::decode(&raw, &caller).or_else(hidden) {
                 Some(call) => {
                     if matches!(call, SystemCall::ChangeRoot) {
                         self.has_roots.store(true, Ordering::Relaxed);

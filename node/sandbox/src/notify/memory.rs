@@ -7,6 +7,12 @@ const WORDS_MAX: usize = 64;
 /// Maximum length of a word, in bytes.
 const WORD_BYTES_MAX: usize = 64 * 1024;
 
+/// Returns true if the system does not let this process read the memory of that one.
+pub fn is_hidden(pid: u32) -> bool {
+    let error = || std::io::Error::last_os_error().raw_os_error();
+    read_some(pid, 0, &mut [0]).is_none() && !matches!(error(), Some(libc::EFAULT | libc::ESRCH))
+}
+
 /// Reads exactly `N` bytes.
 pub fn read<const N: usize>(pid: u32, address: u64) -> Option<[u8; N]> {
     let mut bytes = [0; N];

@@ -138,7 +138,7 @@ pub fn receive(listener: &OwnedFd) -> io::Result<Option<Call>> {
     match ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_RECV as _, (&raw mut raw).cast()) {
         Err(error) if matches!(error.raw_os_error(), Some(libc::EINTR | libc::ENOENT)) => Ok(None),
         Err(error) => Err(error),
-        Ok(()) => {
+        Ok(_) => {
             let libc::seccomp_notif { id, pid, data, .. } = raw;
             let (architecture, number, arguments) = (data.arch, data.nr.into(), data.args);
             Ok(Some(Call { id, pid, architecture, number, arguments }))
@@ -157,20 +157,33 @@ pub fn answer(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<()> {
         Answer::Proceed => send(0, libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32),
         Answer::Value(value) => send(value, 0),
         Answer::File(file, close_on_exec) => {
-            let mut given = libc::seccomp_notif_addfd {
-                id,
-                flags: libc::SECCOMP_ADDFD_FLAG_SEND as u32,
-                srcfd: file.as_raw_fd() as u32,
-                newfd: 0,
-                newfd_flags: if close_on_exec { libc::O_CLOEXEC as u32 } else { 0 },
-            };
-            ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_ADDFD as _, (&raw mut given).cast())
+            let flags = libc::SECCOMP_ADDFD_FLAG_SEND as u32;
+            give(listener, id, file.as_raw_fd(), flags, close_on_exec)
         }
     };
     match sent {
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => Ok(()),
-        sent => sent,
+        sent => sent.map(drop),
     }
+}
+
+/// Gives the caller a descriptor of this file until its next execve(2), and returns the number (Linux 5.9). The call still
+/// waits for its answer.
+pub fn add_file(listener: &OwnedFd, id: u64, file: &impl AsRawFd) -> io::Result<u32> {
+    give(listener, id, file.as_raw_fd(), 0, true)
+}
+
+fn give(
+    listener: &OwnedFd,
+    id: u64,
+    file: RawFd,
+    flags: u32,
+    close_on_exec: bool,
+) -> io::Result<u32> {
+    let newfd_flags = if close_on_exec { libc::O_CLOEXEC as u32 } else { 0 };
+    let mut given =
+        libc::seccomp_notif_addfd { id, flags, srcfd: file as u32, newfd: 0, newfd_flags };
+    ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_ADDFD as _, (&raw mut given).cast())
 }
 
 /// Waits for a call without receiving it. Returns true if no process is left that could make one.
@@ -193,11 +206,11 @@ fn ioctl(
     listener: &OwnedFd,
     request: libc::c_ulong,
     argument: *mut libc::c_void,
-) -> io::Result<()> {
+) -> io::Result<u32> {
     // SAFETY: each caller passes the structure that its request requires.
     match unsafe { libc::ioctl(listener.as_raw_fd(), request as _, argument) } {
         -1 => Err(io::Error::last_os_error()),
-        _ => Ok(()),
+        value => Ok(value.cast_unsigned()),
     }
 }
 

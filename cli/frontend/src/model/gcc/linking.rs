@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{CompilerKind, clang_installation, gcc_file, is_launcher, program};
+use super::{CompilerKind, clang_installation, configuration, gcc_file, is_launcher, program};
 use crate::call::options::{self, Invocation};
 use crate::context::Context;
 use crate::link::ldargs;
@@ -10,6 +10,17 @@ use crate::model::ld;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::reason::{LocalReason, PlanResult};
 use crate::toolchain::probe::{ToolBinary, words as words_of};
+
+/// Files by which clang recognises the distribution, for which it selects options of the linker such as `-z relro`.
+const DISTRIBUTION_FILES: &[&str] = &[
+    "/etc/SuSE-release",
+    "/etc/debian_version",
+    "/etc/gentoo-release",
+    "/etc/lsb-release",
+    "/etc/os-release",
+    "/etc/redhat-release",
+    "/usr/lib/os-release",
+];
 
 /// Adds everything that a link by another compiler reads, which starts this driver with these
 /// options and its own objects.
@@ -33,6 +44,7 @@ pub(in crate::model) fn link_for(
     let real = driver.canonicalize().unwrap_or_default();
     let is_clang = real.file_name().is_some_and(|name| name.to_string_lossy().contains("clang"));
     let kind = if is_clang { CompilerKind::Clang } else { CompilerKind::Gcc };
+    configuration::add(context, &compiler, kind, &call)?;
     if kind == CompilerKind::Clang {
         clang_installation(context, &compiler, &call)?;
     }
@@ -74,6 +86,10 @@ pub(super) fn link(
                 None => all.push(word.to_owned()),
             },
         }
+    }
+    if kind == CompilerKind::Clang {
+        let present = DISTRIBUTION_FILES.iter().map(PathBuf::from).filter(|path| path.is_file());
+        context.roots.extend(present);
     }
     if all.iter().any(|word| word == "-lgfortran") {
         gcc_file(context, compiler, call, "libgfortran.spec")?;

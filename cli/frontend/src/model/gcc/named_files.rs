@@ -1,7 +1,6 @@
-//! Files that a compiler reads because of options or by their names: precompiled headers, profiles and
-//! specs.
+//! Files that a compiler reads because of options or by their names: precompiled headers and profiles.
 
-use crate::call::options::{self, Invocation};
+use crate::call::options::Invocation;
 use crate::call::outputs;
 use crate::context::Context;
 use crate::reason::{LocalReason, PlanResult};
@@ -63,21 +62,10 @@ fn profiles(call: &Invocation, directories: &[&str]) -> Vec<String> {
     names
 }
 
-/// Adds the files of `-specs=`. Rejects specs with options that may write files.
-pub(super) fn add_specs(context: &mut Context<'_>, call: &Invocation) -> PlanResult<()> {
-    for path in &call.specs {
-        let (resolved, _) = context.input(path)?;
-        let bytes = context.view.read(&resolved.real)?;
-        if !std::str::from_utf8(&bytes).is_ok_and(options::are_plain_specs) {
-            return Err(LocalReason::Option(format!("-specs={path}")).into());
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::call::options;
 
     /// Names that GCC 12 opens.
     #[test]

@@ -10,7 +10,6 @@ use std::ffi::OsString;
 use std::fmt::{self, Debug};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::path::Path;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -203,9 +202,8 @@ impl Pass {
             *path = path_without(path, &self.context.tools.hidden);
         }
         let mut words: Vec<OsString> = call.arguments.iter().map(OsString::from).collect();
-        if let Some(called) = words.first_mut().filter(|it| Path::new(it).components().count() > 1)
-        {
-            call.program.as_os_str().clone_into(called);
+        if call.arguments.first().is_some_and(|it| it.contains('/') && !call.spells_program(it)) {
+            words[0] = call.program.clone().into();
         }
         RecordedCommand {
             words,

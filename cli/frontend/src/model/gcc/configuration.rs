@@ -1,0 +1,144 @@
+//! Files from which a driver takes further options: the specs of GCC (GCC manual, "Spec Files") and the configuration files of
+//! clang (Clang User's Manual, "Configuration files"). A driver reads some without being asked, and names them all with `-v`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::CompilerKind;
+use crate::call::options::{self, Invocation};
+use crate::call::response;
+use crate::context::Context;
+use crate::reason::{LocalReason, PlanResult};
+use crate::scan::search::{self, SearchLanguage};
+use crate::toolchain::probe::ToolBinary;
+
+/// Parts of the names of specs that concern only the linker. The driver shows their effect with `-###`.
+const LINK_SPECS: &[&str] = &["link", "lib", "startfile", "endfile"];
+
+/// Maximum number of configuration files of one call. They may include each other.
+const FILES_MAX: usize = 64;
+
+/// Adds these files. Returns the options that clang takes from them, which come before those of the call.
+pub(super) fn add(
+    context: &mut Context<'_>,
+    compiler: &ToolBinary,
+    kind: CompilerKind,
+    call: &Invocation,
+) -> PlanResult<Vec<String>> {
+    let mut words = Vec::new();
+    match kind {
+        CompilerKind::Gcc => add_specs(context, compiler, call)?,
+        CompilerKind::Clang => {
+            let query = search::query(SearchLanguage::Cxx, &call.search_flags);
+            let printed = context.prober().ask(compiler, &query)?;
+            let mut files_left = FILES_MAX;
+            for path in named_after("Configuration file: ", &printed.stderr) {
+                read_options(context, path, &mut words, &mut files_left)?;
+            }
+        }
+    }
+    Ok(words)
+}
+
+fn named_after<'t>(beginning: &'t str, text: &'t str) -> impl Iterator<Item = &'t str> {
+    text.lines().filter_map(move |line| line.strip_prefix(beginning))
+}
+
+/// Adds a file, and returns its text.
+fn read(context: &mut Context<'_>, path: &str) -> PlanResult<String> {
+    let (resolved, _) = context.input(path)?;
+    Ok(String::from_utf8_lossy(&context.view.read(&resolved.real)?).into_owned())
+}
+
+/// Rejects specs with which a compile may use other files.
+fn add_specs(
+    context: &mut Context<'_>,
+    compiler: &ToolBinary,
+    call: &Invocation,
+) -> PlanResult<()> {
+    let unmodelled = |path: &str| LocalReason::Option(format!("-specs={path}")).into();
+    // The driver must not get a placeholder.
+    for path in call.specs.iter().filter(|path| path.starts_with('/')) {
+        read(context, path)?;
+    }
+    let query = Vec::from_iter(call.search_flags.iter().map(String::as_str).chain(["-v"]));
+    let printed = context.prober().ask(compiler, &query)?;
+    for path in named_after("Reading specs from ", &printed.stderr) {
+        // The query does not run in the directory of the call.
+        if !path.starts_with('/') {
+            return Err(unmodelled(path));
+        }
+        let text = read(context, path)?;
+        if !call.sources.is_empty() || call.link_time {
+            let built_in = context.prober().ask(compiler, &["-dumpspecs"])?;
+            if !lines_for_compiles(&text, &built_in.stdout).all(options::are_plain_specs) {
+                return Err(unmodelled(path));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Returns the lines of specs that may change a compile. Those of an installation are mostly a copy of the built-in ones.
+fn lines_for_compiles<'t>(text: &'t str, built_in: &'t str) -> impl Iterator<Item = &'t str> {
+    let built_in = BTreeSet::from_iter(built_in.lines().map(str::trim_end));
+    let mut is_for_linker = false;
+    text.lines().map(str::trim_end).filter(move |line| {
+        if line.is_empty() || line.starts_with('*') {
+            is_for_linker = LINK_SPECS.iter().any(|part| line.contains(part));
+        }
+        let is_skipped = line.starts_with('#') || line.starts_with("%include");
+        !is_for_linker && !is_skipped && !built_in.contains(line)
+    })
+}
+
+/// Appends the options of a configuration file to `words`.
+fn read_options(
+    context: &mut Context<'_>,
+    path: &str,
+    words: &mut Vec<String>,
+    files_left: &mut usize,
+) -> PlanResult<()> {
+    let unmodelled = || LocalReason::Option(format!("--config={path}"));
+    *files_left = files_left.checked_sub(1).ok_or_else(unmodelled)?;
+    let directory = Path::new(path).parent().ok_or_else(unmodelled)?;
+    for word in options_in(&read(context, path)?, directory) {
+        match word.strip_prefix('@') {
+            Some(name) => {
+                read_options(context, &directory.join(name).to_string_lossy(), words, files_left)?;
+            }
+            // Only the words of a call can be spelled out for other machines.
+            None if word.ends_with("=native") => return Err(unmodelled().into()),
+            None => words.push(word),
+        }
+    }
+    Ok(())
+}
+
+/// Splits the text of a configuration file. Leaves out the options with `$`, which only go to the linker.
+fn options_in(text: &str, directory: &Path) -> Vec<String> {
+    let text = text.replace("\\\n", "");
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+    let words = lines.flat_map(response::split).filter(|word| !word.starts_with('$'));
+    words.map(|word| word.replace("<CFGDIR>", &directory.to_string_lossy())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_new_specs_for_compiles_are_checked() {
+        let built_in = "*cpp:\n%{MD:-MD %b.d}\n\n*link:\n-m elf\n";
+        let text =
+            "%include <more>\n*cpp:\n%{MD:-MD %b.d}\n\n*link:\n-rpath /x\n\n.c:\n-include y\n";
+        assert_eq!(Vec::from_iter(lines_for_compiles(text, built_in)), [".c:", "-include y"]);
+    }
+
+    #[test]
+    fn a_configuration_file_has_comments_and_long_lines() {
+        let text = " # -no\n-isystem '<CFGDIR>/a b' -DA=\\\n1\n$-lm\n@more.cfg";
+        let wanted = ["-isystem", "/etc/a b", "-DA=1", "@more.cfg"];
+        assert_eq!(options_in(text, Path::new("/etc")), wanted);
+    }
+}
