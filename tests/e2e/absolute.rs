@@ -25,6 +25,8 @@ const BUILD: &str = r#"
     /usr/bin/gcc -S one.c -o one.s
     /usr/bin/as one.s -o again.o
     env -i /usr/bin/gcc -c one.c -o cleared.o
+    env -i /usr/bin/gcc one.o two.o main.o -o no-path 2> no-path.words || true
+    env -i PATH=/usr/bin gcc -O1 -c one.c -o only-path.o
     ln -s /usr/bin/gcc other && ./other -c one.c -o other.o
     sh -c './other -c absent.c' 2> words || true
     /usr/bin/cc -c absent.c 2>> words || true
@@ -44,7 +46,7 @@ const BUILD: &str = r#"
 "#;
 
 /// Minimum number of calls in [`BUILD`] that become thunks.
-const THUNKS_MIN: u64 = 9;
+const THUNKS_MIN: u64 = 10;
 
 const SOURCES: &[(&str, &str)] = &[
     ("one.c", "int one(void) { return 1; }\n"),
@@ -247,7 +249,7 @@ const SDK: &str = r#"
     cp /usr/bin/touch ../own/size
 "#;
 
-/// Seven steps, started in different ways, and calls that are none. No mount covers these tools.
+/// Eight steps, started in different ways, and calls that are none. No mount covers these tools.
 const UNBOUND: &str = r#"
     ../sdk/bin/gcc -g -c one.c
     "$(cd ../sdk && pwd)/bin/gcc" -MD -c two.c
@@ -273,12 +275,12 @@ fn tools_without_a_mount_become_thunks_by_any_path() {
         user.run(SDK);
         user.run(UNBOUND);
         let wanted = user.snapshot();
-        for (options, executed) in [(&[][..], 7), (&["--eager"], 0), (&["--no-bind"], 0)] {
+        for (options, executed) in [(&[][..], 8), (&["--eager"], 0), (&["--no-bind"], 0)] {
             user.start_over();
             let (_, report) = user.build(options, UNBOUND);
             let differences = wanted.differences(&user.snapshot(), &[]);
             differences.assert_none(format_args!("{options:?}:\n{}", report.reasons()));
-            assert_eq!((report.thunks, report.executed), (7, executed), "{}", report.json);
+            assert_eq!((report.thunks, report.executed), (8, executed), "{}", report.json);
         }
         let alone = user.run("../mesh build -- ../sdk/bin/gcc -g -c one.c");
         assert!(alone.stderr.contains("1 thunk, 0 run, 1 reused"), "{alone:#?}");
@@ -322,6 +324,19 @@ fn options_in_the_files_of_an_installation_apply_to_thunks() {
         wanted.differences(&user.snapshot(), &[]).assert_none(edit);
         assert_eq!((report.thunks, report.executed), (5, executed), "{}", report.json);
     }
+}
+
+/// On Alpine, clang links with `-z now`.
+#[test]
+fn a_link_with_clang_has_the_options_of_the_distribution() {
+    let user = User::new(None);
+    if !is_installed("clang") || !user.may_mount() {
+        return;
+    }
+    let script = "clang *.c -o here; echo ID=alpine > release; mount --bind release /etc/os-release
+        clang *.c -o plain; ../mesh build -- clang *.c -o built; cmp plain built; ! cmp -s here plain";
+    let is_root = fs::metadata("/proc/self").unwrap().uid() == 0;
+    user.run(&format!("unshare {} --mount sh -ec '{script}'", if is_root { "" } else { "-r" }));
 }
 
 #[test]

@@ -33,11 +33,15 @@ pub const TOOL: u8 = 2;
 pub const WATCHED_TOOL: u8 = 3;
 
 /// Status byte for a tool whose own child processes are not interposed; otherwise, the byte is
-/// zero. The tool gets the `PATH` of the answer, if there is one, and no [`SOCKET_VARIABLE`].
+/// zero. The tool gets the `PATH` of the answer, if there is one, and an empty [`SOCKET_VARIABLE`].
 pub const SCRUBBED: u8 = 1;
 
 /// Variable with the path of the supervisor's socket.
 pub const SOCKET_VARIABLE: &str = "MESH_BUILD_SOCKET";
+
+/// File that never exists. An interposer without [`SOCKET_VARIABLE`] calls execve(2) for it, with a buffer of [`ROOM`] bytes as
+/// the arguments. If a supervisor watches that call, it writes the path of its socket there, and returns the length.
+pub const SOCKET_QUESTION: &core::ffi::CStr = c"/proc/self/mesh-build-socket";
 
 /// Name of a link through which the program is called as a launcher: the tool is its first argument.
 pub const LAUNCHER: &str = "mesh-launcher";

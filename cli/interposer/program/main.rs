@@ -32,6 +32,9 @@ const NOT_FOUND: u8 = 127;
 /// runs locally.
 const GCC_VARIABLE: &str = "COLLECT_GCC";
 
+/// [`SOCKET_VARIABLE`] for the programs of a call that runs locally.
+const NO_SOCKET: &CStr = c"MESH_BUILD_SOCKET=";
+
 /// Path of the directory that stands for `/`, or of one tool, filled in when this program is written to its file.
 #[repr(C)]
 struct Real {
@@ -65,11 +68,16 @@ fn run(start: &mut Start) -> u8 {
 /// Connects to the supervisor. Returns `None` if there is none, or if the call belongs to a local
 /// compile.
 fn supervisor(start: &Start) -> Option<Descriptor> {
-    let path = start.environment.variable(SOCKET_VARIABLE)?;
-    match start.environment.variable(GCC_VARIABLE) {
-        Some(_) => None,
-        None => Descriptor::connect(path).ok(),
+    if start.environment.variable(GCC_VARIABLE).is_some() {
+        return None;
     }
+    let mut asked = Buffer::new();
+    let path = match start.environment.variable(SOCKET_VARIABLE) {
+        Some(path) => path,
+        // Some build tools, such as SCons, pass only variables that they know.
+        None => asked.read_socket().ok().map(|()| asked.text())?,
+    };
+    (!path.is_empty()).then(|| Descriptor::connect(path).ok())?
 }
 
 /// Sends the call with its standard streams.
@@ -142,7 +150,7 @@ impl Answer {
             start.arguments.set(0, name);
         }
         if self.status == SCRUBBED {
-            start.environment.remove(SOCKET_VARIABLE);
+            start.environment.replace(SOCKET_VARIABLE, NO_SOCKET);
             if !path.is_empty() {
                 start.environment.replace("PATH", path);
             }

@@ -10,6 +10,7 @@ use core::ffi::CStr;
 use core::mem::MaybeUninit;
 use core::ptr;
 
+use super::frame::SOCKET_QUESTION;
 use super::syscall::call_six;
 
 /// Size of a buffer for a path below another path, each of maximum length, in bytes.
@@ -254,14 +255,6 @@ impl StringArray {
             self.set(i, variable);
         }
     }
-
-    pub(crate) fn remove(&mut self, name: &str) {
-        while let Some((i, _)) = self.find(name) {
-            // SAFETY: this moves the pointers after it, including the null at the end.
-            unsafe { ptr::copy(self.first.add(i + 1), self.first.add(i), self.count - i) };
-            self.count -= 1;
-        }
-    }
 }
 
 /// Buffer for a path that ends with a zero byte.
@@ -316,6 +309,13 @@ impl Buffer {
         let here = AT_FDCWD;
         // SAFETY: the kernel writes at most `room` bytes, and `path` ends with a zero byte.
         self.fill(|at, room| unsafe { call(number::READLINKAT, [here, path, at.addr(), room, 0]) })
+    }
+
+    /// Reads the answer of a supervisor to [`SOCKET_QUESTION`].
+    pub(crate) fn read_socket(&mut self) -> Result<(), Error> {
+        let question = SOCKET_QUESTION.as_ptr().addr();
+        // SAFETY: for the kernel, the zeros of a new buffer are an empty list. The path of a socket is shorter than the buffer.
+        self.fill(|at, _| unsafe { call(number::EXECVE, [question, at.addr(), 0, 0, 0]) })
     }
 
     /// Reads the real path of `path`, after following all symbolic links.

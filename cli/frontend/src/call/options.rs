@@ -522,11 +522,21 @@ fn debug_level(value: &str) -> Option<bool> {
     }
 }
 
-/// Accepts an option of a family that names no files, unless the value looks like a path.
+/// Endings of the names of options whose value is a file, also in compilers that the table does not know yet.
+const NAMES_FILE: &[&str] = &["-dir", "-file", "-generate", "-output", "-path", "-tar", "-use"];
+
+/// Accepts an option of a family that names no files, unless its name or its value suggests one.
 fn plain(word: &str) -> PlanResult<()> {
-    let value = word.split_once('=').map_or("", |(_, value)| value);
-    let suspicious = word.starts_with("-f") && value.contains('/');
-    if suspicious && !PATH_LIKE.iter().any(|known| word.starts_with(known)) {
+    let suggests_file = match word.split_once('=') {
+        Some((name, value)) => {
+            value.contains('/') || NAMES_FILE.iter().any(|it| name.ends_with(it))
+        }
+        None => word.ends_with("-coverage") && !word.starts_with("-fno-"),
+    };
+    if word.starts_with("-f")
+        && suggests_file
+        && !PATH_LIKE.iter().any(|known| word.starts_with(known))
+    {
         return Err(LocalReason::Option(word.to_owned()).into());
     }
     Ok(())

@@ -200,6 +200,8 @@ fn unmodelled_options_are_local() {
         "-Wa,-al -c a.c",
         "-Wp,-v -c a.c",
         "-fnew-thing=some/file -c a.c",
+        "-fnew-thing-use=data -c a.c",
+        "-fnew-coverage -c a.c",
         "-fexec-charset=latin1 -c a.c",
         "-MG -MD -c a.c",
         "-fmodules-ts -c a.cc",

@@ -117,7 +117,7 @@ fn a_local_call_becomes_the_real_tool() {
         let world = World::new();
         let mut call = world.command(world.link("gcc"));
         call.env("PATH", "linked").arg("-c");
-        call.arg(format!("echo $0 $PATH ${{{SOCKET_VARIABLE}+set}}; exit 7"));
+        call.arg(format!("echo $0 $PATH ${{{SOCKET_VARIABLE}:+set}}; exit 7"));
         let (file, name) = (PathBuf::from("/bin/sh"), None);
         let (output, _, after) =
             world.answered(call, Answer::Tool(RealTool { file, name, scrub, is_watched }));

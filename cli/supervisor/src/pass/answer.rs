@@ -97,7 +97,7 @@ impl Pass {
         let key = CallKey { arguments: arguments.clone(), working_directory };
         let call =
             Call { program, arguments, working_directory: directory, environment, input: None };
-        if let Some(reason) = self.needs_real_tool(umask, pid) {
+        if let Some(reason) = self.needs_real_tool(&call, umask, pid) {
             return self.local(&call, &reason);
         }
         let origin = CallerInfo { streams: CallerStreams::of(&streams, &self.output), umask, pid };
@@ -159,7 +159,10 @@ impl Pass {
     }
 
     /// Returns the reason if a thunk would not behave like a tool in the caller's process.
-    fn needs_real_tool(&self, umask: u32, pid: Pid) -> Option<String> {
+    fn needs_real_tool(&self, call: &Call, umask: u32, pid: Pid) -> Option<String> {
+        if !call.environment.contains_key("PATH") {
+            return Some("it has no PATH".to_owned());
+        }
         if umask & OWNER_ACCESS != 0 {
             return Some("the umask denies new files to their owner".to_owned());
         }

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh_frontend::Inode;
+use mesh_interposer::frame::SOCKET_QUESTION;
 use mesh_protocol::name::OutputRef;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -119,6 +120,14 @@ impl SyscallHandler {
     fn on_call(&mut self, notification: Notification) {
         let pid = notification.pid;
         let requirements = match &notification.call {
+            SystemCall::Execute { path, arguments } if asks_for_socket(path) => {
+                let socket = self.shared.pass.socket.as_os_str().as_bytes();
+                return drop(self.shared.listener.reply_with_bytes(
+                    &notification,
+                    *arguments,
+                    socket,
+                ));
+            }
             SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
             call => match self.shared.rules().requirements(
                 pid,
@@ -194,6 +203,12 @@ impl SyscallHandler {
         }
         requirements
     }
+}
+
+/// Returns true for [`SOCKET_QUESTION`], in which the id of the caller has replaced `self`.
+fn asks_for_socket(path: &Path) -> bool {
+    let question = Path::new(OsStr::from_bytes(SOCKET_QUESTION.to_bytes()));
+    path.starts_with("/proc") && path.file_name() == question.file_name()
 }
 
 enum Opened {

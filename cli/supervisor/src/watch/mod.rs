@@ -208,8 +208,17 @@ impl Listener {
         address: u64,
         entries: &[DirectoryEntry],
     ) -> io::Result<()> {
-        let bytes = directory_entry::encode(entries);
-        match memory::write(notification.pid, address, &bytes) {
+        self.reply_with_bytes(notification, address, &directory_entry::encode(entries))
+    }
+
+    /// Writes these bytes to the caller's memory, and answers with their number.
+    pub(crate) fn reply_with_bytes(
+        &self,
+        notification: &Notification,
+        address: u64,
+        bytes: &[u8],
+    ) -> io::Result<()> {
+        match memory::write(notification.pid, address, bytes) {
             true => self.reply_with_value(notification, bytes.len() as i64),
             // The kernel reports the error.
             false => self.allow(notification),

@@ -36,7 +36,8 @@ const GENERATORS: &[&str] = &[
 const DIRECTORIES: &[&str] = &["/usr/bin", "/usr/lib/qt5/bin", "/usr/lib/qt6/libexec"];
 
 /// Other programs that known tools start.
-const HELPERS: &[&str] = &["cc1", "cc1obj", "cc1objplus", "cc1plus", "collect2", "f951", "xmllint"];
+const HELPERS: &[&str] =
+    &["cc1", "cc1obj", "cc1objplus", "cc1plus", "collect2", "f951", "ld.lld", "ld.mold", "xmllint"];
 
 /// Parts of options whose effect depends on the moment, or on the process of the caller.
 const UNSTEADY: &[&str] = &["-flto", "-ftime-", "-report", "-stats", "-time", "-wrapper", "=uuid"];
