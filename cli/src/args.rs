@@ -69,7 +69,7 @@ pub(crate) use submit::{CancelArgs, ResultArgs, SubmitArgs};
 pub(crate) use test::TestArgs;
 pub(crate) use thunk::{ThunkCommand, ThunkCreateArgs, ThunkGraphArgs, ThunkShowArgs};
 pub(crate) use toolchain::{ToolchainCommand, ToolchainExportArgs, ToolchainImportArgs};
-pub(crate) use values::{PERCENT_MAX, SLOTS, parse_size};
+pub(crate) use values::{PERCENT_MAX, SLOTS, is_stream, parse_size};
 pub(crate) use withdraw::WithdrawArgs;
 pub(crate) use xargs::{Halt, XargsArgs};
 

@@ -1,6 +1,7 @@
 //! Parsers for values of options: sizes, times and ranges.
 
 use std::ops::RangeInclusive;
+use std::path::Path;
 
 use mesh_node::net::swarm::check_address;
 use mesh_protocol::limits;
@@ -11,6 +12,11 @@ pub(crate) const SLOTS: RangeInclusive<u64> = 0..=limits::CLAIM_CORES as u64;
 
 /// Maximum of a percentage.
 pub(crate) const PERCENT_MAX: u32 = 100;
+
+/// Returns true for `-`, which stands for standard input or output.
+pub(crate) fn is_stream(path: &Path) -> bool {
+    path == Path::new("-")
+}
 
 pub(super) fn slots() -> clap::builder::RangedI64ValueParser<u32> {
     clap::value_parser!(u32).range(0..=i64::from(limits::CLAIM_CORES))

@@ -12,7 +12,7 @@ use mesh_store::{ExportOptions, Store};
 use super::cat;
 use super::new_directory;
 use super::resolve::{self, Found};
-use crate::args::GetArgs;
+use crate::args::{GetArgs, is_stream};
 use crate::error::CliError;
 use crate::exit;
 
@@ -30,14 +30,14 @@ pub(crate) fn run(store: &Store, args: &GetArgs) -> Result<(), CliError> {
         }
     };
     if is_tree {
-        if args.path == Path::new("-") {
+        if is_stream(&args.path) {
             let text = format!("{name} is a directory, which cannot be written to standard output");
             return Err(CliError::new(exit::USAGE, text).hint("name a new directory instead of -"));
         }
         // Fails if the directory exists, so that two trees never mix.
         return new_directory::create(&args.path, |made| Ok(store.export_tree(name, made)?));
     }
-    if args.path == Path::new("-") {
+    if is_stream(&args.path) {
         return cat::print(store, name.digest());
     }
     let executable = matches!(found, Found::File { executable: true, .. });

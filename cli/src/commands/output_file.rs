@@ -5,12 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use crate::args::is_stream;
 use crate::error::CliError;
-
-/// Returns true for `-`, which stands for standard output.
-pub(crate) fn is_stdout(path: &Path) -> bool {
-    path == Path::new("-")
-}
 
 /// Has `fill` write the content of a file. A regular file is replaced when its content is complete, or not at all.
 /// Symbolic links, pipes and devices stay what they are.
@@ -18,7 +14,7 @@ pub(crate) fn write(
     path: &Path,
     fill: impl FnOnce(&mut dyn Write) -> io::Result<()>,
 ) -> Result<(), CliError> {
-    if is_stdout(path) {
+    if is_stream(path) {
         return super::print_with(fill);
     }
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());

@@ -9,7 +9,7 @@ use mesh_protocol::name::{Digest, ValueName};
 use mesh_store::Store;
 
 use super::{print_line, try_node};
-use crate::args::PutArgs;
+use crate::args::{PutArgs, is_stream};
 use crate::error::CliError;
 use crate::ui::stderr;
 
@@ -43,7 +43,7 @@ pub(super) fn notify_node(names: &[Digest]) {
 }
 
 fn put(store: &Store, path: &Path) -> Result<ValueName, CliError> {
-    if path == Path::new("-") {
+    if is_stream(path) {
         let stdin = File::open("/dev/stdin").map_err(CliError::io("standard input"))?;
         return Ok(ValueName(store.put_file(&stdin)?));
     }

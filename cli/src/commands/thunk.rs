@@ -9,7 +9,7 @@ use mesh_protocol::thunk::Thunk;
 use mesh_store::Store;
 
 use super::{devices, print_line, resolve};
-use crate::args::{ThunkCreateArgs, ThunkShowArgs};
+use crate::args::{ThunkCreateArgs, ThunkShowArgs, is_stream};
 use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
@@ -44,7 +44,7 @@ pub(crate) fn create(args: &ThunkCreateArgs) -> Result<(), CliError> {
 
 fn read_text(path: &Path) -> Result<String, CliError> {
     let mut text = String::new();
-    let opened = match path == Path::new("-") {
+    let opened = match is_stream(path) {
         true => fs::File::open("/dev/stdin"),
         false => fs::File::open(path),
     };

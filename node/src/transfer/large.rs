@@ -14,7 +14,7 @@ use mesh_protocol::outboard::{self, Outboard};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::transfer::{Want, WantedRange};
 use mesh_store::{Incoming, ReceiveResult, Store, StoreError};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::client::{AskError, ReceivedPart, TimeLimit};
 use super::{FetchError, Sources, TransferState, blocking};
@@ -117,7 +117,7 @@ impl TransferState {
                     return Err(FetchError::Nowhere { name, asked, last });
                 }
                 // No peer is left that could complete one of the files.
-                fetch.lock().clear();
+                fetch.files.lock().clear();
                 waiting.extend(dissenters.drain(..));
                 continue;
             };
@@ -138,10 +138,15 @@ impl TransferState {
                 StopReason::Store(error) => return Err(error),
             }
             let Some(filled) = fetch.take_filled() else { continue };
-            let senders = filled.lock().senders.clone();
+            let senders = filled.state.lock().senders.clone();
             match self.finish(filled).await? {
                 ReceiveResult::Stored => {
-                    let others = fetch.lock().iter().map(|it| it.lock().senders.clone()).collect();
+                    let others = fetch
+                        .files
+                        .lock()
+                        .iter()
+                        .map(|it| it.state.lock().senders.clone())
+                        .collect();
                     let others: Vec<BTreeSet<PeerId>> = others;
                     let liars = others.into_iter().flatten().chain(dissenters);
                     liars.for_each(|liar| self.lied(liar, name));
@@ -245,13 +250,13 @@ impl LargeFetch {
         &self,
         waiting: &mut VecDeque<PeerId>,
     ) -> Result<Option<(PeerId, Arc<PartialFile>)>, FetchError> {
-        if !waiting.is_empty() && self.lock().is_empty() {
+        if !waiting.is_empty() && self.files.lock().is_empty() {
             let new = self.begin(None).await?;
-            self.lock().push(new);
+            self.files.lock().push(new);
         }
-        let files = self.lock();
+        let files = self.files.lock();
         let of = |peer: &PeerId| {
-            let own = files.iter().find(|file| file.lock().senders.contains(peer));
+            let own = files.iter().find(|file| file.state.lock().senders.contains(peer));
             let open = || files.iter().find(|file| file.has_left());
             own.map_or_else(open, |own| Some(own).filter(|own| own.has_left())).map(Arc::clone)
         };
@@ -267,8 +272,8 @@ impl LargeFetch {
         peer: PeerId,
     ) -> Result<Option<Arc<PartialFile>>, FetchError> {
         let find = || {
-            let files = self.lock();
-            let of_root = |file: &&Arc<PartialFile>| file.lock().root == Some(root);
+            let files = self.files.lock();
+            let of_root = |file: &&Arc<PartialFile>| file.state.lock().root == Some(root);
             (files.iter().find(of_root).map(Arc::clone), files.len())
         };
         let found = match find() {
@@ -278,12 +283,12 @@ impl LargeFetch {
             (None, _) => {
                 let new = self.begin(Some(root)).await?;
                 find().0.unwrap_or_else(|| {
-                    self.lock().push(Arc::clone(&new));
+                    self.files.lock().push(Arc::clone(&new));
                     new
                 })
             }
         };
-        found.lock().senders.insert(peer);
+        found.state.lock().senders.insert(peer);
         Ok(Some(found))
     }
 
@@ -305,17 +310,13 @@ impl LargeFetch {
 
     /// Removes and returns a complete file that no peer is filling any more.
     fn take_filled(&self) -> Option<PartialFile> {
-        let mut files = self.lock();
+        let mut files = self.files.lock();
         let is_filled = |file: &Arc<PartialFile>| {
-            let complete = file.lock().written_bytes == self.name.digest().length;
+            let complete = file.state.lock().written_bytes == self.name.digest().length;
             complete && Arc::strong_count(file) == 1
         };
         let at = files.iter().position(is_filled)?;
         Arc::into_inner(files.remove(at))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Arc<PartialFile>>> {
-        self.files.lock()
     }
 }
 
@@ -332,7 +333,7 @@ impl PartialFile {
         let root = outboard::root(self.name.digest().length, start, piece, proof);
         let Some(root) = root else { return Ok(PieceResult::False) };
         {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if *state.root.get_or_insert(root) != root {
                 let has_sent = state.senders.contains(&peer);
                 return Ok(if has_sent { PieceResult::False } else { PieceResult::Dissents(root) });
@@ -347,20 +348,16 @@ impl PartialFile {
             }
         }
         self.incoming.write_at(start, bytes)?;
-        self.lock().written_bytes += bytes.len() as u64;
+        self.state.lock().written_bytes += bytes.len() as u64;
         Ok(PieceResult::Written)
     }
 
     fn next_part(&self) -> Option<Part> {
-        self.lock().left.pop_front()
+        self.state.lock().left.pop_front()
     }
 
     fn has_left(&self) -> bool {
-        !self.lock().left.is_empty()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PartialState> {
-        self.state.lock()
+        !self.state.lock().left.is_empty()
     }
 }
 
@@ -376,7 +373,7 @@ impl Drop for AssignedPart<'_> {
         let Part { start, length } = self.part;
         if self.length < length {
             let rest = Part { start: start + self.length, length: length - self.length };
-            self.file.lock().left.push_front(rest);
+            self.file.state.lock().left.push_front(rest);
         }
     }
 }

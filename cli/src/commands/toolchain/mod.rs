@@ -21,7 +21,7 @@ use serde::Serialize;
 
 use self::archive::ReadError;
 use super::{one_line, output_file, print_line, put, runtime, size, try_node};
-use crate::args::{JsonArgs, ToolchainExportArgs, ToolchainImportArgs};
+use crate::args::{JsonArgs, ToolchainExportArgs, ToolchainImportArgs, is_stream};
 use crate::error::CliError;
 use crate::exit;
 
@@ -218,11 +218,11 @@ pub(crate) fn export(store: &Store, args: &ToolchainExportArgs) -> Result<(), Cl
     let toolchains = names.iter().map(|name| Ok((*name, leaves(store, *name)?)));
     let toolchains = toolchains.collect::<Result<Vec<_>, CliError>>()?;
     output_file::write(&args.file, |file| archive::write(store, &toolchains, file))?;
-    names.iter().filter(|_| !output_file::is_stdout(&args.file)).try_for_each(print_line)
+    names.iter().filter(|_| !is_stream(&args.file)).try_for_each(print_line)
 }
 
 pub(crate) fn import(store: &Store, args: &ToolchainImportArgs) -> Result<(), CliError> {
-    let path = if args.file == Path::new("-") { Path::new("/dev/stdin") } else { &args.file };
+    let path = if is_stream(&args.file) { Path::new("/dev/stdin") } else { &args.file };
     let file = File::open(path).map_err(CliError::io(path))?;
     let names = archive::read(store, file).map_err(|error| match error {
         ReadError::Store(error) => error.into(),

@@ -6,7 +6,7 @@ use std::io::{self, BufRead, BufReader};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
-use crate::args::XargsArgs;
+use crate::args::{XargsArgs, is_stream};
 use crate::commands::pool::item::Items;
 use crate::error::CliError;
 use crate::exit;
@@ -85,7 +85,7 @@ fn separator(word: &OsStr) -> Option<(bool, bool)> {
 }
 
 fn read(path: &Path, delimiter: u8) -> Result<Vec<OsString>, CliError> {
-    if path == Path::new("-") {
+    if is_stream(path) {
         return pieces(io::stdin().lock(), delimiter).collect();
     }
     let file = File::open(path).map_err(CliError::io(path))?;

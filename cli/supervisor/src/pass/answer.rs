@@ -345,7 +345,7 @@ impl Pass {
         let mut step = Step::new(name, key, description, outputs, rules, destination);
         step.printer = thunk.primary_output().map(|tag| step.output(tag));
         let step = Arc::new(step);
-        self.state().names.insert(name);
+        self.state.lock().names.insert(name);
         // A step without files prints what its caller wants to know.
         let may_be_early = !step.outputs.is_empty()
             && match self.mode {
@@ -439,7 +439,7 @@ impl Pass {
                 .create(&output.path, step.output(&output.tag), mode)
                 .map_err(BuildError::io(&output.path))?;
             step.add_placeholder(output.tag.clone(), inode);
-            self.state().by_placeholder.insert(inode, Arc::clone(step));
+            self.state.lock().by_placeholder.insert(inode, Arc::clone(step));
         }
         Ok(())
     }

@@ -38,7 +38,7 @@ use mesh_protocol::sched::force::{ForceError, ForcePolicy};
 use mesh_protocol::thunk::OutputObject;
 use mesh_sandbox::notify;
 use mesh_store::Store;
-use parking_lot::{Mutex, MutexGuard, RwLock};
+use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
@@ -190,10 +190,6 @@ impl Pass {
         }))
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, PassState> {
-        self.state.lock()
-    }
-
     /// Makes the placeholder at `path` a file, or waits until another caller has done so.
     pub(crate) async fn materialise(
         self: &Arc<Self>,
@@ -201,7 +197,7 @@ impl Pass {
         inode: Inode,
         output: OutputRef,
     ) -> StepEnd {
-        let step = self.state().by_placeholder.get(&inode).cloned();
+        let step = self.state.lock().by_placeholder.get(&inode).cloned();
         match step {
             Some(step) => {
                 self.begin(&step);
@@ -340,7 +336,7 @@ impl Pass {
     /// Returns true if the step failed itself, and not because of another step that it needs.
     pub(super) fn is_own_failure(&self, step: &Step, error: &ForceError) -> bool {
         let blamed = error.path.last().is_some_and(|name| self.failed.contains(name));
-        let state = self.state();
+        let state = self.state.lock();
         let others = error.path.iter().any(|name| *name != step.name && state.names.contains(name));
         blamed && !others
     }
@@ -365,7 +361,7 @@ impl Pass {
                         return Err(BuildError::new(ErrorKind::NotFound, text));
                     }
                 }
-                self.state().by_placeholder.remove(&inode);
+                self.state.lock().by_placeholder.remove(&inode);
             }
         }
         let reduction = self.reduction(step)?;

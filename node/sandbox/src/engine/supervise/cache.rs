@@ -6,6 +6,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
+use hashlink::LruCache;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::tree::Tree;
@@ -19,35 +20,6 @@ use crate::{BoxError, EngineError};
 /// Number of jobs that get a copy of a tree before it is mounted. A directory of links on the disk costs about as much as
 /// that many copies, so that neither choice is ever much worse than the other (Karlin et al., Algorithmica 1988).
 const COPIES_BEFORE_MOUNT: u8 = 3;
-
-/// A cache of two generations. When the young one is full, it replaces the old one, which is dropped.
-struct GenerationalCache<V> {
-    young: HashMap<Digest, V>,
-    old: HashMap<Digest, V>,
-    entries_max: usize,
-}
-
-impl<V: Clone> GenerationalCache<V> {
-    fn new(entries_max: usize) -> Self {
-        Self { young: HashMap::new(), old: HashMap::new(), entries_max }
-    }
-
-    fn get(&mut self, digest: &Digest) -> Option<V> {
-        if let Some(value) = self.young.get(digest) {
-            return Some(value.clone());
-        }
-        let value = self.old.remove(digest)?;
-        self.put(*digest, value.clone());
-        Some(value)
-    }
-
-    fn put(&mut self, digest: Digest, value: V) {
-        if self.young.len() >= self.entries_max / 2 {
-            self.old = std::mem::take(&mut self.young);
-        }
-        self.young.insert(digest, value);
-    }
-}
 
 /// A memory file with the verified contents of small files, from which init processes copy the inputs of their jobs.
 /// It only grows, so that all of them can read it at the same time.
@@ -80,15 +52,15 @@ pub(crate) struct CachedStore {
     store: Store,
     /// The file for new jobs. A full one ends with the last job that has it.
     small_files: Mutex<Option<Arc<SmallFiles>>>,
-    trees: Mutex<GenerationalCache<Arc<Tree>>>,
+    trees: Mutex<LruCache<Digest, Arc<Tree>>>,
     /// Number of earlier jobs that had each tree.
-    uses: Mutex<GenerationalCache<u8>>,
+    uses: Mutex<LruCache<Digest, u8>>,
 }
 
 impl CachedStore {
     pub(crate) fn new(store: Store) -> Self {
-        let trees = Mutex::new(GenerationalCache::new(limits::TREES_KEPT));
-        let uses = Mutex::new(GenerationalCache::new(limits::TREES_KEPT));
+        let trees = Mutex::new(LruCache::new(limits::TREES_KEPT));
+        let uses = Mutex::new(LruCache::new(limits::TREES_KEPT));
         Self { store, small_files: Mutex::default(), trees, uses }
     }
 
@@ -134,17 +106,17 @@ impl CachedStore {
 impl Trees for CachedStore {
     fn tree(&self, name: ValueName) -> Result<Arc<Tree>, BoxError> {
         if let Some(tree) = self.trees.lock().get(&name.digest()) {
-            return Ok(tree);
+            return Ok(Arc::clone(tree));
         }
         let tree = Arc::new(self.store.read_tree(name)?);
-        self.trees.lock().put(name.digest(), Arc::clone(&tree));
+        self.trees.lock().insert(name.digest(), Arc::clone(&tree));
         Ok(tree)
     }
 
     fn is_reused(&self, name: ValueName) -> bool {
         let mut uses = self.uses.lock();
-        let earlier = uses.get(&name.digest()).unwrap_or(0);
-        uses.put(name.digest(), earlier.saturating_add(1));
+        let earlier = uses.get(&name.digest()).copied().unwrap_or(0);
+        uses.insert(name.digest(), earlier.saturating_add(1));
         earlier >= COPIES_BEFORE_MOUNT
     }
 }
@@ -154,18 +126,6 @@ mod tests {
     use mesh_store::StoreOptions;
 
     use super::*;
-
-    #[test]
-    fn used_entries_stay_and_others_are_evicted() {
-        let digest = |n: u8| Digest::of(&[n]);
-        let mut cache = GenerationalCache::new(8);
-        for n in 0..20 {
-            cache.put(digest(n), n);
-            assert_eq!(cache.get(&digest(0)), Some(0));
-            assert!(cache.young.len() + cache.old.len() <= 8);
-        }
-        assert_eq!(cache.get(&digest(1)), None);
-    }
 
     #[test]
     fn a_full_memory_file_stays_valid_for_its_jobs_and_later_ones_get_another() {
