@@ -242,16 +242,17 @@ fn can_redirect() -> bool {
     can
 }
 
-/// Installs a compiler and two of its tools where the user may replace them, and a program that only has the name of one.
+/// Installs a compiler and an archiver where the user may replace them, and programs that only have the name of one.
 const SDK: &str = r#"
     mkdir -p ../sdk/bin ../own; ln -s /usr/lib ../sdk/lib
-    cp /usr/bin/gcc /usr/bin/ar /usr/bin/objcopy ../sdk/bin
-    cp /usr/bin/touch ../own/size
+    cp /usr/bin/gcc /usr/bin/ar ../sdk/bin
+    echo 'int main(int n, char **words) { return creat(words[1], 0644) < 0; }' | gcc -w -xc - -o ../own/size
+    echo 'int main(int n, char **words) { execv(*words = "../sdk/bin/gcc", words); }' | gcc -w -xc - -o ../own/gcc
 "#;
 
 /// Eight steps, started in different ways, and calls that are none. No mount covers these tools.
 const UNBOUND: &str = r#"
-    ../sdk/bin/gcc -g -c one.c
+    ../own/gcc -g -c one.c
     "$(cd ../sdk && pwd)/bin/gcc" -MD -c two.c
     (PATH=../sdk/bin:$PATH; gcc -c main.c)
     ../sdk/bin/ar rcs lib.a one.o two.o

@@ -138,6 +138,11 @@ fn has_run_path(call: &Invocation, relocation: &Relocation) -> bool {
         .any(|it| ["-rpath", "--rpath", "-R"].contains(&it[0]) && relocation.is_in(it[1]))
 }
 
+/// Returns true for an option with which the output may depend on the path of the project.
+pub(crate) fn may_write_path(word: &str) -> bool {
+    word.starts_with("-g") || is_recording(word) || DERIVING.iter().any(|it| word.starts_with(it))
+}
+
 fn is_recording(word: &str) -> bool {
     RECORDING.iter().any(|name| word.starts_with(name))
 }

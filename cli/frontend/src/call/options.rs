@@ -2,6 +2,7 @@
 //! I/O.
 
 use super::assembler;
+use super::location;
 use super::table::{self, Form, Meaning, PATH_LIKE};
 use crate::reason::{LocalReason, PlanResult};
 
@@ -460,7 +461,7 @@ pub(crate) fn are_plain_specs(text: &str) -> bool {
     let is_plain = |word: &str| {
         let Some(((.., meaning), _)) = table::row(word) else { return false };
         match meaning {
-            M::Plain => plain(word).is_ok(),
+            M::Plain => plain(word).is_ok() && !location::may_write_path(word),
             M::Search | M::LinkPlain | M::LinkValue | M::Library | M::LibraryDirectory => true,
             _ => false,
         }

@@ -281,7 +281,7 @@ fn only_specs_without_effect_on_other_files_are_accepted() {
     let hardened = "*self_spec:\n+ %{!static:%{!shared:%{!r:-pie}}}\n\n*link:\n+ -z now\n\n\
                     *cc1_options:\n+ %{!r:%{!fpie:%{!fPIE:-fPIE}}}\n";
     assert!(are_plain_specs(hardened));
-    for line in ["-fplugin=gcc-annobin", "%{g:-dumpdir x}", "-save-temps"] {
+    for line in ["-fplugin=gcc-annobin", "%{g:-dumpdir x}", "-g", "-save-temps"] {
         assert!(!are_plain_specs(&format!("*cc1:\n+ {line}\n")), "{line}");
     }
 }

@@ -179,8 +179,10 @@ impl<'c, 'a> Libraries<'c, 'a> {
         if needs.kind != object::elf::ET_DYN || !self.follows_needed {
             return Ok(());
         }
-        let origin = resolved.real.rsplit_once('/').map_or("", |(directory, _)| directory);
-        let own: Vec<String> = needs.search.iter().map(|d| d.replace("$ORIGIN", origin)).collect();
+        // The linker does not follow a link to the library.
+        let origin = self.context.view.path_of(resolved.includer);
+        let own = needs.search.iter().map(|it| it.replace("${ORIGIN}", "$ORIGIN"));
+        let own = Vec::from_iter(own.map(|it| it.replace("$ORIGIN", &origin)));
         own.iter().for_each(|directory| self.context.view.note_fixed_path(directory, RUN_PATH));
         for library in &needs.libraries {
             self.needed_library(library, &own)?;
@@ -191,12 +193,16 @@ impl<'c, 'a> Libraries<'c, 'a> {
     /// Adds a library that another one needs. It is no error if it is missing, because the linker
     /// may not need it.
     fn needed_library(&mut self, name: &str, own: &[String]) -> PlanResult<()> {
-        let directories = self.needed_directories.iter().chain(own).cloned();
-        for directory in directories.collect::<Vec<_>>() {
-            let path = format!("{directory}/{name}");
-            if self.regular(&path).is_some_and(|resolved| self.fits(&resolved)) {
-                return self.file(&path);
-            }
+        let directories = self.needed_directories.iter().chain(own);
+        let paths = directories.map(|directory| format!("{directory}/{name}"));
+        let fits = |path: &String| self.regular(path).is_some_and(|found| self.fits(&found));
+        let found: Vec<String> = match &self.sysroot {
+            None => paths.filter(fits).take(1).collect(),
+            // The linker puts it before some of these directories.
+            Some(root) => paths.flat_map(|it| [format!("{root}{it}"), it]).filter(fits).collect(),
+        };
+        if !found.is_empty() {
+            return found.iter().try_for_each(|path| self.file(path));
         }
         for directory in configured_directories() {
             let path = format!("{directory}/{name}");

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{check_probe, finish_utility, is_deterministic, require_plugins, take_plugin};
+use super::{check_deterministic, check_probe, finish_utility, require_plugins, take_plugin};
 use crate::call::archiver::{Arguments, parse};
 use crate::context::Context;
 use crate::link::thin_archive;
@@ -13,11 +13,7 @@ use crate::reason::{LocalReason, PlanResult};
 pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<PlannedThunk> {
     let words = take_plugin(&mut context, &words)?;
     let arguments = parse(&words)?;
-    match arguments.deterministic {
-        Some(true) => {}
-        Some(false) => return Err(LocalReason::NotDeterministic("ar U".to_owned()).into()),
-        None => is_deterministic(&context, "[D]")?,
-    }
+    check_deterministic(&context, arguments.deterministic, "[D]")?;
     require_plugins(&mut context);
     if arguments.cuts_paths() {
         context.use_of_names = Some("ar f");

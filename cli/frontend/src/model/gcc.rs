@@ -66,8 +66,9 @@ pub(super) fn plan(
     let compiler = ToolBinary::at(&context.program)?;
     let kind = CompilerKind::of(&context, &compiler)?;
     let configured = configuration::add(&mut context, &compiler, kind, &call)?;
+    let with_configured = |words: &[String]| [&configured, words].concat();
     if !configured.is_empty() {
-        call = options::parse(&[configured, words.clone()].concat(), is_cxx)?;
+        call = options::parse(&with_configured(&words), is_cxx)?;
     }
     if kind == CompilerKind::Clang {
         use_header_beside(&context, &mut call)?;
@@ -88,7 +89,9 @@ pub(super) fn plan(
         true => context.spelled_program(),
         false => context.program.to_string_lossy().into_owned(),
     };
-    if !name.starts_with('/') || location::uses_directory(&call, &words, context.maps_paths()) {
+    if !name.starts_with('/')
+        || location::uses_directory(&call, &with_configured(&words), context.maps_paths())
+    {
         environment.extend(logical_directory(&mut context).map(|path| ("PWD".to_owned(), path)));
     }
     let given = words.len();
@@ -134,7 +137,7 @@ pub(super) fn plan(
         let mut uses = context.file_name_uses;
         uses.is_in_types &= kind == CompilerKind::Clang;
         uses.is_in_symbols = is_foreign;
-        match location::path_dependence(&call, &words, uses, relocation) {
+        match location::path_dependence(&call, &with_configured(&words), uses, relocation) {
             Found::Nothing => {}
             Found::Dependence(reason) => context.depend_on_path(PathDependence::Yes(reason)),
             Found::IntermediateCode => context.depend_on_path(match call.mode {
@@ -672,7 +675,10 @@ fn toolchain(
     // If the call only lists dependencies, the driver searches for the plugin as it would for a
     // link.
     if call.link_time && call.mode != Mode::Preprocess || call.prints() {
-        gcc_file(context, compiler, call, "liblto_plugin.so")?;
+        // It is beside the driver's programs, which may not be with its other files.
+        let beside = ask_place(context, compiler, call, "-print-prog-name=lto-wrapper")?;
+        let plugin = beside.map(|it| Path::new(&it).with_file_name("liblto_plugin.so"));
+        context.roots.extend(plugin.filter(|path| path.is_absolute() && path.exists()));
     }
     Ok(())
 }

@@ -110,17 +110,50 @@ fn take_plugin(context: &mut Context<'_>, words: &[String]) -> PlanResult<Vec<St
     Ok(rest)
 }
 
-/// Rejects a tool that writes times into its output by default, according to `--help` (`-D` is not
-/// the default).
-fn is_deterministic(context: &Context<'_>, marker: &str) -> PlanResult<()> {
-    let tool = ToolBinary::at(&context.program)?;
-    let output = context.prober().ask(&tool, &["--help"])?;
-    let says = |text: &str| {
-        let mut after = text.lines().skip_while(|line| !line.contains(marker)).take(2);
-        after.any(|line| line.contains("(default)"))
+/// Rejects a tool that writes times into archives. `given` is true for its option `D`, and false for `U`. Otherwise, its
+/// `--help` has the default in the description that begins with `marker`.
+fn check_deterministic(context: &Context<'_>, given: Option<bool>, marker: &str) -> PlanResult<()> {
+    let name = context.program.file_name().unwrap_or_default().display();
+    let output = match given {
+        Some(true) => return Ok(()),
+        Some(false) => return Err(LocalReason::NotDeterministic(format!("{name} -U")).into()),
+        None => context.prober().ask(&ToolBinary::at(&context.program)?, &["--help"])?,
     };
-    if says(&output.stdout) || says(&output.stderr) {
-        return Ok(());
+    match [&output.stdout, &output.stderr].iter().any(|help| is_default(help, marker)) {
+        true => Ok(()),
+        false => Err(LocalReason::NotDeterministic(name.to_string()).into()),
     }
-    Err(LocalReason::NotDeterministic(context.program.display().to_string()).into())
+}
+
+fn is_default(help: &str, marker: &str) -> bool {
+    let mut lines = help.lines().map(str::trim).skip_while(|line| !line.starts_with(marker));
+    let first = lines.next().into_iter();
+    let mut description = first.chain(lines.take_while(|line| !line.starts_with(['-', '['])));
+    description.any(|line| line.contains("(default)"))
+}
+
+/// The same for strip and objcopy, which mostly get other files than archives.
+fn check_copy_deterministic(
+    context: &Context<'_>,
+    given: Option<bool>,
+    input: &str,
+) -> PlanResult<()> {
+    let Err(reason) = check_deterministic(context, given, "-D") else { return Ok(()) };
+    match context.view.read(&context.resolve(input)?.real)?.starts_with(b"!<") {
+        true => Err(reason),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_default_of_the_next_option_does_not_count() {
+        assert!(is_default("  [D] - zero (default)\n  [U] - actual\n", "[D]"));
+        assert!(!is_default("  [D] - zero\n  [U] - actual (default)\n", "[D]"));
+        assert!(is_default("  -D --enable\n     Produce (default)\n  -U --disable\n", "-D"));
+        assert!(!is_default("  -D --enable\n     Produce\n  -U --disable\n  (default)\n", "-D"));
+    }
 }

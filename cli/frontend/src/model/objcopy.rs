@@ -1,7 +1,7 @@
 //! Model of `objcopy`, which copies one file to another, or changes it in place (GNU objcopy
 //! manual).
 
-use super::{finish_utility, is_deterministic, require_plugins};
+use super::{check_copy_deterministic, finish_utility, require_plugins};
 use crate::context::Context;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::{PathDependence, PlannedThunk};
@@ -142,11 +142,7 @@ fn parse(words: &[String]) -> PlanResult<Arguments> {
 
 pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<PlannedThunk> {
     let arguments = parse(&words)?;
-    match arguments.deterministic {
-        Some(true) => {}
-        Some(false) => return Err(LocalReason::NotDeterministic("objcopy -U".to_owned()).into()),
-        None => is_deterministic(&context, "-D --enable-deterministic-archives")?,
-    }
+    check_copy_deterministic(&context, arguments.deterministic, &arguments.source)?;
     require_plugins(&mut context);
     let (_, source) = context.input(&arguments.source)?;
     for file in &arguments.inputs {

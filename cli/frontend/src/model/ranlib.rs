@@ -1,7 +1,7 @@
 //! Model of the archive indexer, which changes an archive in place.
 
 use super::ar::existing_archive;
-use super::{finish_utility, is_deterministic, require_plugins, take_plugin};
+use super::{check_deterministic, finish_utility, require_plugins, take_plugin};
 use crate::context::Context;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::PlannedThunk;
@@ -21,11 +21,7 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
             _ => archives.push(word.clone()),
         }
     }
-    match deterministic {
-        Some(true) => {}
-        Some(false) => return Err(LocalReason::NotDeterministic("ranlib -U".to_owned()).into()),
-        None => is_deterministic(&context, "-D")?,
-    }
+    check_deterministic(&context, deterministic, "-D")?;
     if archives.is_empty() {
         return Err(LocalReason::Unclear("ranlib without an archive").into());
     }

@@ -1,6 +1,6 @@
 //! Model of the symbol remover, which changes files in place or writes to `-o`.
 
-use super::{finish_utility, is_deterministic, require_plugins};
+use super::{check_copy_deterministic, finish_utility, require_plugins};
 use crate::context::Context;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::PlannedThunk;
@@ -75,13 +75,9 @@ fn parse(words: &[String]) -> PlanResult<Arguments> {
 
 pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<PlannedThunk> {
     let arguments = parse(&words)?;
-    match arguments.deterministic {
-        Some(true) => {}
-        Some(false) => return Err(LocalReason::NotDeterministic("strip -U".to_owned()).into()),
-        None => is_deterministic(&context, "-D --enable-deterministic-archives")?,
-    }
     require_plugins(&mut context);
     for file in &arguments.files {
+        check_copy_deterministic(&context, arguments.deterministic, file)?;
         let (_, source) = context.input(file)?;
         let target = arguments.output.as_ref().unwrap_or(file);
         let is_in_place = arguments.output.is_none();

@@ -18,6 +18,7 @@
 //! neither removed nor renamed. Their start is [redirected](super::by_path). Scripts and launchers
 //! with a compiler's name (ccache) have links in `PATH`.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::Metadata;
@@ -33,6 +34,7 @@ use rustix::fs::{Access, Mode, OFlags};
 use super::interposer::copy_with_time_of;
 use super::mounts::Mounts;
 use crate::pass::watched::known::is_generator;
+use crate::watch::can_redirect;
 
 /// Variable with the directory that stands for `/`, in which the build finds the tools themselves.
 pub(crate) const REAL_VARIABLE: &str = "MESH_BUILD_REAL";
@@ -40,8 +42,11 @@ pub(crate) const REAL_VARIABLE: &str = "MESH_BUILD_REAL";
 /// Name of that directory.
 const REAL_NAME: &str = "mesh-real";
 
+/// Directory of the system's own tools.
+const SYSTEM: &str = "/usr/bin";
+
 /// Directories whose tools are called by absolute path, whatever `PATH` contains.
-const USUAL: &[&str] = &["/usr/bin", "/usr/local/bin", "/bin"];
+const USUAL: &[&str] = &[SYSTEM, "/usr/local/bin", "/bin"];
 
 /// Directory of the system's headers.
 const HEADERS: &str = "/usr/include";
@@ -77,6 +82,11 @@ impl Binding {
     ) -> Option<Self> {
         let mut tools = BTreeSet::from_iter(tools.iter().filter_map(|it| real_path(it)));
         tools.retain(|file| is_tool_itself(file) && !is_in_reach(file));
+        // Less is known about other installations, so they stay in their place if possible.
+        let is_redirected = LazyCell::new(can_redirect);
+        tools.retain(|file| {
+            file.parent() == Some(SYSTEM.as_ref()) || !*is_redirected && !uses_origin(file)
+        });
         tools.extend(generators.filter(|file| is_program(file) && !is_in_reach(file)));
         if tools.is_empty() {
             return None;
@@ -162,11 +172,7 @@ pub(crate) fn below(real: &Path, path: &Path) -> PathBuf {
 /// works from another place.
 fn is_tool_itself(file: &Path) -> bool {
     let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    let is_of_system = file.parent() == Some(Path::new(USUAL[0]));
-    Tool::of(name).is_some()
-        && !name.contains("clang")
-        && is_program(file)
-        && (is_of_system || !uses_origin(file))
+    Tool::of(name).is_some() && !name.contains("clang") && is_program(file)
 }
 
 /// Returns true for a program in ELF format.

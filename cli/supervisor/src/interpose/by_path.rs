@@ -4,49 +4,82 @@
 //! [bound](super::binding), and are not known before the build runs. Such a start is
 //! [redirected](crate::watch::Listener::redirect) to an interposer [for that tool](super::interposer::for_tool).
 
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use memchr::memmem;
 use mesh_frontend::{Inode, Tool};
 
 use super::binding::{below, is_program, real_path};
 use super::interposer;
-use crate::process::ancestors::program_of;
 use crate::slots::Pid;
 
-/// Names of tools that a project may well give to a program of its own.
-const AMBIGUOUS: &[&str] = &["ar", "as", "c++", "cc", "f77", "f95", "ld", "nm", "size", "strip"];
+/// Texts of which each modelled tool contains one: those of GNU, clang, NASM and Yasm. A project may have a program of its
+/// own with the name of a tool, and some SDKs have wrappers. Running these to ask them would have effects.
+const SIGNATURES: &[&str] =
+    &["Free Software Foundation", "CCC_OVERRIDE_OPTIONS", "NASMENV", "Libyasm"];
 
-/// Programs beside which these names mean the tools.
-const COMPANIONS: &[&str] = &["gcc", "objcopy"];
+/// Maximum length of a signature, and the number of bytes that are searched at once.
+const SIGNATURE_BYTES_MAX: usize = 32;
+const PIECE_BYTES: u64 = 256 * 1024;
 
-/// Returns the real path of the tool that a process is about to execute at `path`, if its call is a step of the build.
-pub(crate) fn tool_at(path: &Path, caller: Pid) -> Option<PathBuf> {
-    real_tool(path).filter(|file| is_seen_by(caller, file) && !is_part_of_call(caller))
+/// Programs that are known to have a signature or to lack one, by their inodes and change times.
+#[derive(Debug, Default)]
+pub(crate) struct ToolFiles(BTreeMap<(Inode, i64, i64), bool>);
+
+impl ToolFiles {
+    /// Returns the real path of the tool that a process is about to execute at `path`, if its call is a step of the build.
+    pub(crate) fn started_at(&mut self, path: &Path, caller: Pid) -> Option<PathBuf> {
+        let file = real_program(path).filter(|file| is_seen_by(caller, file))?;
+        (self.is_tool(&file) && !self.is_part_of_call(caller)).then_some(file)
+    }
+
+    fn is_tool(&mut self, file: &Path) -> bool {
+        file.metadata().is_ok_and(|found| {
+            let version = (Inode::of(&found), found.ctime(), found.ctime_nsec());
+            *self.0.entry(version).or_insert_with(|| has_signature(file))
+        })
+    }
+
+    /// Returns true if the caller is an interposer that becomes its tool, or a compiler that starts one of its parts.
+    fn is_part_of_call(&mut self, caller: Pid) -> bool {
+        let link = PathBuf::from(format!("/proc/{caller}/exe"));
+        let file = link.read_link().unwrap_or_default();
+        link.metadata().is_ok_and(|found| interposer::is_any(&link, &found))
+            || file.ends_with("collect2")
+            || has_name_of_tool(&file) && self.is_tool(&link)
+    }
 }
 
-/// Returns the real path of a file, if it is a tool itself, and not a script or a launcher.
-pub(super) fn real_tool(path: &Path) -> Option<PathBuf> {
-    let file = tool_name(path).and_then(|_| real_path(path))?;
-    let has_companion = || COMPANIONS.iter().any(|name| file.with_file_name(name).exists());
-    let is_meant = !AMBIGUOUS.contains(&tool_name(&file)?) || has_companion();
-    (is_meant && is_program(&file)).then_some(file)
+/// Returns the real path of a program that has the name of a tool, and is neither a script nor a link to a launcher.
+pub(super) fn real_program(path: &Path) -> Option<PathBuf> {
+    let file = has_name_of_tool(path).then(|| real_path(path))??;
+    (has_name_of_tool(&file) && is_program(&file)).then_some(file)
 }
 
-/// Returns the name of a file, if it is that of a tool. Cargo has [its own way](super::launcher) for rustc.
-fn tool_name(file: &Path) -> Option<&str> {
-    let name = file.file_name()?.to_str()?;
-    Tool::of(name).is_some_and(|tool| tool != Tool::Rustc).then_some(name)
+/// Cargo has [its own way](super::launcher) for rustc.
+fn has_name_of_tool(file: &Path) -> bool {
+    let tool = file.file_name().and_then(|name| Tool::of(name.to_str()?));
+    tool.is_some_and(|tool| tool != Tool::Rustc)
+}
+
+fn has_signature(program: &Path) -> bool {
+    let Ok(file) = File::open(program) else { return false };
+    let mut bytes = Vec::new();
+    while (&file).take(PIECE_BYTES).read_to_end(&mut bytes).is_ok_and(|count| count > 0) {
+        if SIGNATURES.iter().any(|text| memmem::find(&bytes, text.as_bytes()).is_some()) {
+            return true;
+        }
+        bytes.drain(..bytes.len().saturating_sub(SIGNATURE_BYTES_MAX));
+    }
+    false
 }
 
 /// Returns true if the caller has our root directory, and finds this file at its path.
 fn is_seen_by(caller: Pid, file: &Path) -> bool {
     let root = PathBuf::from(format!("/proc/{caller}/root"));
     [Path::new("/"), file].into_iter().all(|path| Inode::at(path) == Inode::at(below(&root, path)))
-}
-
-/// Returns true if the caller is an interposer that becomes its tool, or a compiler that starts one of its parts.
-fn is_part_of_call(caller: Pid) -> bool {
-    let program = PathBuf::from(format!("/proc/{caller}/exe"));
-    program_of(caller).is_some_and(|name| name == "collect2" || Tool::of(&name).is_some())
-        || program.metadata().is_ok_and(|found| interposer::is_any(&program, &found))
 }

@@ -66,7 +66,7 @@ impl InterposedTools {
         unbound.retain(|_, tool| !binding.as_ref().is_some_and(|binding| binding.is_bound(tool)));
         // A configure script would record the link.
         if !unbound.is_empty() && can_redirect() {
-            unbound.retain(|_, tool| by_path::real_tool(tool).is_none());
+            unbound.retain(|_, tool| by_path::real_program(tool).is_none());
         }
         let unbound = unbound.into_keys().map(str::to_owned).collect();
         let links = Links::of(home, [unbound, watched].concat());

@@ -167,7 +167,11 @@ impl Pass {
             return Some("the umask denies new files to their owner".to_owned());
         }
         if ResourceLimits::of(pid) != self.limits {
-            return Some("its resource limits differ from those of mesh".to_owned());
+            let reason = match has_ended(pid) {
+                true => "its caller is gone",
+                false => "its resource limits differ from those of mesh",
+            };
+            return Some(reason.to_owned());
         }
         launcher_above(pid)
             .map(|name| format!("called by {name}, which handles compiler calls itself; turn it off, or remove it from the command"))

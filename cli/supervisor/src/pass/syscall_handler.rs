@@ -21,7 +21,8 @@ use tokio::sync::Notify;
 
 use super::{ExecutionMode, Pass};
 use crate::interpose::binding::Binding;
-use crate::interpose::{by_path, interposer};
+use crate::interpose::by_path::ToolFiles;
+use crate::interpose::interposer;
 use crate::process::ancestors::{RUN_RECIPES, parent_of, process_of, program_of};
 use crate::process::interpreter;
 use crate::slots::Pid;
@@ -54,6 +55,7 @@ pub(crate) fn serve(listener: Listener, pass: &Arc<Pass>) {
             siblings: Siblings::default(),
         }),
         recipe_runners: BTreeSet::new(),
+        tool_files: ToolFiles::default(),
     };
     pass.watched_through(handler.shared.listener.descriptor());
     loop {
@@ -73,6 +75,7 @@ struct SyscallHandler {
     shared: Arc<HandlerContext>,
     /// Processes that run one of [`RUN_RECIPES`].
     recipe_runners: BTreeSet<Pid>,
+    tool_files: ToolFiles,
 }
 
 struct HandlerContext {
@@ -199,7 +202,7 @@ impl SyscallHandler {
         }
         requirements.sibling = self.shared.siblings.waiting_parent_of(pid);
         if !is_interposer && !is_original {
-            requirements.tool = by_path::tool_at(&path, pid);
+            requirements.tool = self.tool_files.started_at(&path, pid);
         }
         requirements
     }
