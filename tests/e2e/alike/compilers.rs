@@ -131,6 +131,17 @@ trials! {
         "gcc -frandom-seed=1 -O2 -flto -flto-partition=none m.c g.c -o prog\n./prog; echo $$? > out")
         .file("m.c", "int g(int);\nint main(void) { return g(3); }\n")
         .file("g.c", "int g(int x) { return x * 2; }\n").fix("touch ok.c");
+    archive_of_bitcode: files(
+        "clang -flto -c f.c\nar rcs f.a f.o\nar rcS u.a f.o\nranlib u.a\nnm f.o f.a > out").needs("clang");
+    thin_archive_with_plugin: files("gcc -c f.c m.c\ngcc-ar rcT f.a f.o\ngcc m.o f.a -Wl,-u,f -o u");
+    indirect_library_in_library_path: files(
+        "gcc -shared f.c -o real/libf.so\ngcc -shared -xc /dev/null -Wl,--no-as-needed -Lreal -lf -o u.so\n\
+         LD_LIBRARY_PATH=real gcc m.c -Wl,--no-as-needed ./u.so -o u");
+    preprocessed_fortran: files(
+        "echo end > real/p.f90; gfortran -cpp -E $$PWD/real/p.f90 -o u.f90\ngfortran -fpreprocessed -c u.f90")
+        .needs("gfortran");
+    log_by_variable: files("CC_PRINT_HEADERS=1 CC_PRINT_HEADERS_FILE=out clang -include stddef.h -c f.c")
+        .needs("clang");
     once_of_other_times: Trial::makefile("
 m.o: m.c
     touch -d 2020-01-01 a/all.h; touch -d 2021-01-01 b/all.h

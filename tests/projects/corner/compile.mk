@@ -68,6 +68,8 @@ embed: out/embed/embed.o
 out/embed/embed.o: embed.c blob.bin
 	$(DIR)
 	$(EMBED_CC) -std=c23 -c -o $@ embed.c
+	printf '#if __has_embed(<table.inc>)\nint found;\n#endif\n' > $(@D)/has.c
+	$(EMBED_CC) -std=c23 --embed-dir=search/late -c -o $(@D)/has.o $(@D)/has.c
 
 include-next: out/include-next/next.o
 out/include-next/next.o: next.c

@@ -30,6 +30,8 @@ pub(crate) fn parse(words: &[String]) -> PlanResult<Arguments> {
             "--version" | "--help" | "-V" => {
                 return Err(LocalReason::Question(word.to_string()).into());
             }
+            "--plugin" => drop(words.next()),
+            word if word.starts_with("--plugin=") => {}
             word if word.starts_with("--") => {
                 return Err(LocalReason::Option(word.to_owned()).into());
             }
@@ -218,7 +220,7 @@ mod tests {
             "ps l.a",
             "dN 2 l.a a.o",
             "rcs",
-            "--plugin x rcs l.a",
+            "--target x rcs l.a",
             "-M",
             "ro l.a a.o",
             "--thin rcs l.a a.o",

@@ -19,10 +19,28 @@ const KEEP_HERE_COMPILER: &[&str] = &[
     "CCC_OVERRIDE_OPTIONS",
     "CLANG_CONFIG_FILE_USER_DIR",
     "CLANG_CONFIG_FILE_SYSTEM_DIR",
+    "CC_LOG_DIAGNOSTICS",
+    "CC_PRINT_HEADERS",
+    "CC_PRINT_HEADERS_FORMAT",
+    "CC_PRINT_INTERNAL_STAT",
+    "CC_PRINT_OPTIONS",
+    "CC_PRINT_PROC_STAT",
+    "GCC_DIAGNOSTICS_LOG",
+    "LLD_REPRODUCE",
+    "MOLD_REPRO",
 ];
 
 /// Variables with effects on every tool that are not modelled, whatever their value.
-const KEEP_HERE_ALL: &[&str] = &["LOCPATH", "NLSPATH", "GCONV_PATH", "LD_AUDIT", "LDEMULATION"];
+const KEEP_HERE_ALL: &[&str] = &[
+    "LOCPATH",
+    "NLSPATH",
+    "GCONV_PATH",
+    "LD_AUDIT",
+    "LDEMULATION",
+    "LD_STATS",
+    "GNUTARGET",
+    "COLLECT_NO_DEMANGLE",
+];
 
 /// Variables that a compiler uses, and that a thunk can contain.
 const PASSED_COMPILER: &[&str] = &[
@@ -33,10 +51,13 @@ const PASSED_COMPILER: &[&str] = &[
     "OBJCPLUS_INCLUDE_PATH",
     "SOURCE_DATE_EPOCH",
     "GCC_COLORS",
+    "CLANG_NO_DEFAULT_CONFIG",
+    "CONDA_BUILD_SYSROOT",
+    "LLVM_OVERRIDE_PRODUCER",
 ];
 
 /// Variables that a link uses.
-const PASSED_LINK: &[&str] = &["LIBRARY_PATH", "LD_RUN_PATH"];
+const PASSED_LINK: &[&str] = &["LIBRARY_PATH", "LD_RUN_PATH", "LLD_VERSION", "MOLD_DEBUG"];
 
 /// Kind of tool that an environment is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

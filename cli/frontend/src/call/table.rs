@@ -293,6 +293,7 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-flto", Prefix, M::LinkTime),
     // The driver loads its plugin even if `-fno-lto` follows.
     ("-fno-lto", Exact, M::LinkPlain),
+    ("-flto-incremental", Prefix, M::Local),
     ("-fuse-linker-plugin", Exact, M::LinkTime),
     ("-fno-use-linker-plugin", Exact, M::LinkPlain),
     ("-flinker-output=", Prefix, M::LinkPlain),

@@ -101,6 +101,8 @@ pub(crate) struct Context<'a> {
     pub(crate) loads: BTreeSet<PathBuf>,
     /// Directories of the `LD_LIBRARY_PATH` that is passed to the program.
     pub(crate) library_directories: Vec<String>,
+    /// True if a linker finds a library through the `LD_LIBRARY_PATH` of the call.
+    pub(crate) needs_library_path: bool,
     /// Real paths of system include directories.
     pub(crate) system_directories: Vec<Rc<str>>,
     /// Interpreters whose standard library has been added.
@@ -163,6 +165,7 @@ impl<'a> Context<'a> {
             roots: BTreeSet::new(),
             loads: BTreeSet::new(),
             library_directories: Vec::new(),
+            needs_library_path: false,
             system_directories: Vec::new(),
             runtimes: BTreeSet::new(),
             outputs: BTreeMap::new(),
@@ -501,6 +504,9 @@ impl<'a> Context<'a> {
         let path = self.extra_path.iter().map(String::as_str).chain(SANDBOX_PATH.iter().copied());
         let path = path.collect::<Vec<_>>().join(":");
         environment.entry("PATH".to_owned()).or_insert(path);
+        if let Some(path) = self.variable("LD_LIBRARY_PATH").filter(|_| self.needs_library_path) {
+            environment.insert("LD_LIBRARY_PATH".to_owned(), path.to_owned());
+        }
         add_library_path(&mut environment, closure);
         let path_dependence = self.path_dependence(closure, &draft.arguments, &environment);
         let caches = self.caches;
@@ -593,8 +599,8 @@ fn add_library_path(environment: &mut BTreeMap<String, String>, closure: &Closur
     path.push_str(&closure.library_path.join(":"));
 }
 
-/// Rejects an `LD_LIBRARY_PATH` that replaces a library of the toolchain. Otherwise, the thunk does
-/// not need the variable.
+/// Rejects an `LD_LIBRARY_PATH` that replaces a library of the toolchain. Otherwise, only a linker
+/// may need the variable.
 fn check_library_path(context: &Context<'_>, closure: &Closure) -> PlanResult<()> {
     let Some(path) = context.variable("LD_LIBRARY_PATH") else { return Ok(()) };
     for directory in path.split([':', ';']).filter(|directory| !directory.is_empty()) {

@@ -31,8 +31,8 @@ pub(crate) struct Libraries<'c, 'a> {
     context: &'c mut Context<'a>,
     /// Search path for `-l`.
     directories: Vec<String>,
-    /// Search path for libraries that other libraries need.
-    needed_directories: Vec<String>,
+    /// Search path for libraries that other libraries need, before and after the run path of those.
+    needed_directories: [Vec<String>; 2],
     sysroot: Option<String>,
     waiting: VecDeque<Item>,
     seen: HashSet<String>,
@@ -53,7 +53,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
         let mut libraries = Self {
             context,
             directories: Vec::new(),
-            needed_directories: Vec::new(),
+            needed_directories: Default::default(),
             sysroot,
             waiting: line.items.iter().cloned().collect(),
             seen: HashSet::new(),
@@ -77,14 +77,14 @@ impl<'c, 'a> Libraries<'c, 'a> {
     }
 
     fn add_needed_directories(&mut self, line: &LinkLine, defaults: &[String]) {
-        let mut all: Vec<String> = line.needed_directories.clone();
+        let mut given: Vec<String> = line.needed_directories.clone();
         for name in ["LD_RUN_PATH", "LD_LIBRARY_PATH"] {
             let value = self.context.variable(name).unwrap_or_default();
-            all.extend(value.split(':').filter(|d| !d.is_empty()).map(str::to_owned));
+            given.extend(value.split(':').filter(|d| !d.is_empty()).map(str::to_owned));
         }
-        all.extend(defaults.iter().cloned());
-        all.extend(["/lib", "/usr/lib", "/lib64", "/usr/lib64"].map(str::to_owned));
-        self.needed_directories = all.iter().map(|d| self.below_sysroot(d)).collect();
+        let usual = ["/lib", "/usr/lib", "/lib64", "/usr/lib64"].map(str::to_owned);
+        let rooted = |all: Vec<String>| all.iter().map(|it| self.below_sysroot(it)).collect();
+        self.needed_directories = [given, [defaults, &usual].concat()].map(rooted);
     }
 
     /// Resolves `=/usr/lib` and `$SYSROOT/usr/lib`, which are below the sysroot.
@@ -193,7 +193,8 @@ impl<'c, 'a> Libraries<'c, 'a> {
     /// Adds a library that another one needs. It is no error if it is missing, because the linker
     /// may not need it.
     fn needed_library(&mut self, name: &str, own: &[String]) -> PlanResult<()> {
-        let directories = self.needed_directories.iter().chain(own);
+        let [given, defaults] = &self.needed_directories;
+        let directories = given.iter().chain(own).chain(defaults);
         let paths = directories.map(|directory| format!("{directory}/{name}"));
         let fits = |path: &String| self.regular(path).is_some_and(|found| self.fits(&found));
         let found: Vec<String> = match &self.sysroot {
@@ -201,6 +202,9 @@ impl<'c, 'a> Libraries<'c, 'a> {
             // The linker puts it before some of these directories.
             Some(root) => paths.flat_map(|it| [format!("{root}{it}"), it]).filter(fits).collect(),
         };
+        let variable = self.context.variable("LD_LIBRARY_PATH").unwrap_or_default();
+        let is_used = |directory: &str| found.contains(&format!("{directory}/{name}"));
+        self.context.needs_library_path |= variable.split(':').any(is_used);
         if !found.is_empty() {
             return found.iter().try_for_each(|path| self.file(path));
         }
@@ -271,7 +275,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
 }
 
 /// Reads the first bytes of a file, and returns their number.
-pub(super) fn read_head(path: &str, head: &mut [u8; 8]) -> usize {
+pub(crate) fn read_head(path: &str, head: &mut [u8; 8]) -> usize {
     use std::io::Read as _;
     std::fs::File::open(path).and_then(|mut file| file.read(head)).unwrap_or(0)
 }

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::{check_deterministic, check_probe, finish_utility, require_plugins, take_plugin};
+use super::plugins::{require_plugins_for_symbols, take_plugin};
+use super::{check_deterministic, check_probe, finish_utility};
 use crate::call::archiver::{Arguments, parse};
 use crate::context::Context;
 use crate::link::thin_archive;
@@ -11,10 +12,8 @@ use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 
 pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<PlannedThunk> {
-    let words = take_plugin(&mut context, &words)?;
-    let arguments = parse(&words)?;
+    let arguments = parse(&take_plugin(&mut context, &words)?)?;
     check_deterministic(&context, arguments.deterministic, "[D]")?;
-    require_plugins(&mut context);
     if arguments.cuts_paths() {
         context.use_of_names = Some("ar f");
     }
@@ -40,6 +39,7 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     if !is_made_anew(&context, &arguments)? {
         existing_archive(&mut context, &arguments.archive)?;
     }
+    require_plugins_for_symbols(&mut context)?;
     context.output("out", &arguments.archive, OutputKind::file(OverwriteMode::InPlace))?;
     finish_utility(context, words, "ar", &arguments.archive)
 }

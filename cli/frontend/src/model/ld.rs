@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use super::{check_probe, finish_utility, require_plugins};
+use super::plugins::require_plugins;
+use super::{check_probe, finish_utility};
 use crate::context::Context;
 use crate::link::ldargs::{self, LinkLine};
 use crate::link::libraries::{Libraries, LibrarySearch};

@@ -9,6 +9,7 @@ mod nasm;
 mod nm;
 mod objcopy;
 mod option_test;
+mod plugins;
 mod ranlib;
 mod rustc;
 mod strip;
@@ -70,44 +71,6 @@ fn finish_utility(
         diagnostics: None,
         description,
     })
-}
-
-/// Directories in which binutils search for plugins (`bfd/plugin.c`). GCC's plugin is added to the
-/// closure, so that binutils can read objects for link-time optimisation.
-const PLUGIN_DIRECTORIES: &[&str] =
-    &["/usr/lib/bfd-plugins", "/usr/lib/x86_64-linux-gnu/bfd-plugins"];
-
-fn require_plugins(context: &mut Context<'_>) {
-    for directory in PLUGIN_DIRECTORIES {
-        for name in ["liblto_plugin.so", "libdep.so"] {
-            let path = std::path::Path::new(directory).join(name);
-            if path.exists() {
-                context.roots.insert(path);
-            }
-        }
-    }
-}
-
-/// Removes `--plugin FILE`, with which `gcc-ar` and `gcc-ranlib` call binutils. The plugin belongs
-/// to the toolchain.
-fn take_plugin(context: &mut Context<'_>, words: &[String]) -> PlanResult<Vec<String>> {
-    let mut rest = Vec::new();
-    let mut words = words.iter();
-    while let Some(word) = words.next() {
-        let plugin = match word.strip_prefix("--plugin") {
-            Some("") => words.next().map(String::as_str),
-            Some(joined) => joined.strip_prefix('='),
-            None => None,
-        };
-        match plugin {
-            Some(plugin) if plugin.starts_with('/') => {
-                context.roots.insert(plugin.into());
-            }
-            Some(_) => return Err(LocalReason::Option("--plugin".to_owned()).into()),
-            None => rest.push(word.clone()),
-        }
-    }
-    Ok(rest)
 }
 
 /// Rejects a tool that writes times into archives. `given` is true for its option `D`, and false for `U`. Otherwise, its

@@ -23,7 +23,10 @@ enum Effect {
     /// A file that is read before the source.
     Forced,
     Listing,
+    /// Writes dependencies, to its value if it has one.
     Dependencies,
+    /// Names their file, but has no effect by itself.
+    DependencyFile,
     /// The language of the source. Only NASM's is modelled.
     Parser,
 }
@@ -50,7 +53,7 @@ const NASM: Options = &[
     ("-p", Effect::Forced),
     ("-F", Effect::Plain),
     ("-MD", Effect::Dependencies),
-    ("-MF", Effect::Dependencies),
+    ("-MF", Effect::DependencyFile),
     ("-MT", Effect::Plain),
     ("-MQ", Effect::Plain),
     ("--prefix", Effect::Plain),
@@ -103,7 +106,8 @@ fn parse(tool: Tool, words: &[String]) -> PlanResult<Arguments> {
         _ => (NASM, NASM_PLAIN),
     };
     let mut found = Arguments::default();
-    let mut words = words.iter();
+    let mut writes_dependencies = false;
+    let mut words = words.iter().peekable();
     while let Some(word) = words.next() {
         if !word.starts_with('-') {
             if found.source.replace(word.clone()).is_some() {
@@ -127,6 +131,10 @@ fn parse(tool: Tool, words: &[String]) -> PlanResult<Arguments> {
         if name.starts_with("--") && !joined.is_empty() {
             return Err(LocalReason::UnknownOption(word.clone()).into());
         }
+        writes_dependencies |= *effect == Effect::Dependencies;
+        if word == "-MD" && words.peek().is_some_and(|next| next.starts_with('-')) {
+            continue;
+        }
         let value = match joined {
             "" => words.next().cloned(),
             joined => Some(joined.to_owned()),
@@ -139,10 +147,14 @@ fn parse(tool: Tool, words: &[String]) -> PlanResult<Arguments> {
             Effect::Directory => found.directories.push(value),
             Effect::Forced => found.forced.push(value),
             Effect::Listing => found.listing = Some(value),
-            Effect::Dependencies => found.dependencies = Some(value),
+            Effect::Dependencies | Effect::DependencyFile => found.dependencies = Some(value),
             Effect::Parser if value == "nasm" => {}
             Effect::Parser => return Err(LocalReason::Language(value).into()),
         }
+    }
+    found.dependencies.take_if(|_| !writes_dependencies);
+    if writes_dependencies && found.dependencies.is_none() {
+        return Err(LocalReason::Unclear("-MD without a file").into());
     }
     Ok(found)
 }
@@ -278,6 +290,7 @@ mod tests {
         for line in [
             "-f elf64 -DPIC -g -F dwarf -I./ -Isub/ -Pconfig.asm -MD x.d -o x.o x.asm",
             "-felf64 -D PIC -gdwarf -Ox -I ./ -I sub/ -P config.asm -MDx.d -ox.o -w-orphan x.asm",
+            "-felf64 -I./ -Isub/ -Pconfig.asm -MD -MF x.d -ox.o x.asm",
         ] {
             let found = parsed(Tool::Nasm, line).unwrap();
             assert_eq!(found.directories, ["./", "sub/"], "{line}");
@@ -286,6 +299,7 @@ mod tests {
             assert_eq!(found.dependencies.as_deref(), Some("x.d"), "{line}");
             assert_eq!((found.format.as_str(), found.output.as_deref()), ("elf64", Some("x.o")));
         }
+        assert_eq!(parsed(Tool::Nasm, "-MQ x.o -MF x.d x.asm").unwrap().dependencies, None);
         let found = parsed(Tool::Yasm, "-f elf64 -g dwarf2 -m amd64 -p nasm -o x.o x.asm").unwrap();
         assert_eq!(found.source.as_deref(), Some("x.asm"));
     }

@@ -1,6 +1,7 @@
 //! Model of `nm` and `size`, which print the symbols and the sections of files.
 
-use super::{finish_utility, require_plugins, take_plugin};
+use super::finish_utility;
+use super::plugins::{require_plugins_for_symbols, take_plugin};
 use crate::context::Context;
 use crate::link::thin_archive;
 use crate::plan::PlannedThunk;
@@ -65,7 +66,7 @@ pub(super) fn plan(
         let (resolved, source) = context.input(file)?;
         thin_archive::add_members(&mut context, &resolved, &source)?;
     }
-    require_plugins(&mut context);
+    require_plugins_for_symbols(&mut context)?;
     context.sorts = tool == Tool::Nm;
     finish_utility(context, words, verb, &files.join(" "))
 }

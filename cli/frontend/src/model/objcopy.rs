@@ -1,7 +1,8 @@
 //! Model of `objcopy`, which copies one file to another, or changes it in place (GNU objcopy
 //! manual).
 
-use super::{check_copy_deterministic, finish_utility, require_plugins};
+use super::plugins::require_plugins;
+use super::{check_copy_deterministic, finish_utility};
 use crate::context::Context;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::{PathDependence, PlannedThunk};

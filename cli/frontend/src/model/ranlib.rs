@@ -1,7 +1,8 @@
 //! Model of the archive indexer, which changes an archive in place.
 
 use super::ar::existing_archive;
-use super::{check_deterministic, finish_utility, require_plugins, take_plugin};
+use super::plugins::{require_plugins_for_symbols, take_plugin};
+use super::{check_deterministic, finish_utility};
 use crate::context::Context;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::PlannedThunk;
@@ -25,13 +26,13 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     if archives.is_empty() {
         return Err(LocalReason::Unclear("ranlib without an archive").into());
     }
-    require_plugins(&mut context);
     for archive in &archives {
         if !existing_archive(&mut context, archive)? {
             return Err(LocalReason::Missing(archive.clone()).into());
         }
         context.output("out", archive, OutputKind::file(OverwriteMode::InPlace))?;
     }
+    require_plugins_for_symbols(&mut context)?;
     let subject = archives.join(" ");
     finish_utility(context, words, "ranlib", &subject)
 }

@@ -1,6 +1,7 @@
 //! Model of the symbol remover, which changes files in place or writes to `-o`.
 
-use super::{check_copy_deterministic, finish_utility, require_plugins};
+use super::plugins::require_plugins;
+use super::{check_copy_deterministic, finish_utility};
 use crate::context::Context;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::PlannedThunk;

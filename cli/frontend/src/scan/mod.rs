@@ -516,6 +516,12 @@ impl<'s, 'a> Scan<'s, 'a> {
         looked_up.insert(name.clone());
         check_process_file(name)?;
         let search = self.search;
+        // `__has_embed` is not distinguished from `__has_include`.
+        for directory in search.embed.iter().filter(|_| directive == Directive::Has) {
+            if let Some(resolved) = self.look(*directory, name) {
+                self.context.view.add(&resolved, false)?;
+            }
+        }
         let embed = if directive == Directive::Embed { &search.embed[..] } else { &[] };
         let quote = if from.is_some() { &search.quote[..] } else { &[] };
         let list = from.iter().chain(embed).chain(quote).chain(&search.bracket);

@@ -25,9 +25,9 @@ pub(crate) struct BuildCommand {
 pub(crate) enum Client {
     /// None.
     No,
-    /// By inherited descriptors: any GNU make.
+    /// By inherited descriptors: GNU make before 4.4.
     Descriptors,
-    /// By the pipe's path: ninja from 1.13 on, unless its arguments set the number of jobs.
+    /// By the pipe's path: newer versions of make, and ninja from 1.13 on, unless its arguments set the number of jobs.
     Path,
 }
 
@@ -45,7 +45,7 @@ impl BuildCommand {
         let name = words.first().map(Path::new).and_then(Path::file_name);
         if !name.is_some_and(|name| name == "make" || name == "gmake") {
             let is_ninja = name.is_some_and(|name| name == "ninja");
-            let knows = || version(&words[0]).is_some_and(|line| knows_jobserver(&line));
+            let knows = || version(&words[0]).is_some_and(|line| is_at_least(&line, (1, 13)));
             let (client, jobs) =
                 if is_ninja && knows() { (Client::Path, JOBS_MAX) } else { (Client::No, 0) };
             return Self { words, makeflags: String::new(), client, jobs };
@@ -60,15 +60,25 @@ impl BuildCommand {
         let rest: Vec<OsString> = words.collect();
         kept.extend(if has_server { rest } else { found.take_jobs(rest) });
         let jobs = if has_server { 0 } else { found.jobs };
-        let client = if jobs > 1 { Client::Descriptors } else { Client::No };
+        // Its recipes may start a ninja, which takes no descriptors.
+        let uses_path = || {
+            !kept.iter().any(|word| word == "--jobserver-style=pipe")
+                && version(&kept[0]).is_some_and(|line| is_at_least(&line, (4, 4)))
+        };
+        let client = match jobs {
+            0 | 1 => Client::No,
+            _ if uses_path() => Client::Path,
+            _ => Client::Descriptors,
+        };
         Self { words: kept, makeflags, client, jobs }
     }
 }
 
-/// Returns true for ninja 1.13.0 and newer.
-fn knows_jobserver(version: &str) -> bool {
-    let mut parts = version.trim().split('.').map(|part| part.parse::<u32>().unwrap_or(0));
-    (parts.next().unwrap_or(0), parts.next().unwrap_or(0)) >= (1, 13)
+/// Compares the major and minor number in what make or ninja prints about its version.
+fn is_at_least(version: &str, wanted: (u32, u32)) -> bool {
+    let numbers = version.trim_start_matches("GNU Make ").split(['.', '\n']);
+    let mut numbers = numbers.map(|part| part.parse::<u32>().unwrap_or(0));
+    (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0)) >= wanted
 }
 
 #[derive(Default)]
@@ -205,16 +215,18 @@ mod tests {
     }
 
     #[test]
-    fn a_ninja_that_knows_the_jobserver_is_its_client() {
+    fn programs_that_know_its_path_get_it() {
         let read = |program: &str, version: Option<&str>| {
             let version = |_: &OsStr| version.map(str::to_owned);
-            BuildCommand::new(vec![program.into()], None, version).client
+            BuildCommand::new(vec![program.into(), "-j2".into()], None, version).client
         };
         assert_eq!(read("/usr/bin/ninja", Some("1.13.0.git\n")), Client::Path);
         assert_eq!(read("ninja", Some("2.0")), Client::Path);
         assert_eq!(read("ninja", Some("1.11.1\n")), Client::No);
         assert_eq!(read("ninja", None), Client::No);
         assert_eq!(read("sh", Some("9.9")), Client::No);
+        assert_eq!(read("make", Some("GNU Make 4.4\nBuilt for")), Client::Path);
+        assert_eq!(read("make", Some("GNU Make 4.3\nBuilt for")), Client::Descriptors);
     }
 
     #[test]

@@ -92,7 +92,7 @@ impl Jobserver {
         &self.shared
     }
 
-    /// Returns the part of `MAKEFLAGS` for ninja, which has the path of the pipe.
+    /// Returns the part of `MAKEFLAGS` that has the path of the pipe.
     pub(crate) fn flags_by_path(path: &Path) -> String {
         format!(" -j --jobserver-auth=fifo:{}", path.display())
     }

@@ -52,10 +52,12 @@ impl Listener {
         /// `ERESTARTNOINTR`. The kernel restarts a call that ends with one of these errors.
         const RESTART: i64 = -513;
 
+        if call.number != libc::SYS_execve {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         let [path, arguments, environment, ..] = call.arguments;
         let descriptor = notify::add_file(&self.descriptor, call.id, program)?;
-        let text = memory::path(call.pid, path).filter(|_| call.number == libc::SYS_execve);
-        let empty_path = path + text.ok_or(io::ErrorKind::Unsupported)?.len() as u64;
+        let empty_path = path + memory::path(call.pid, path).ok_or(nix::Error::ESRCH)?.len() as u64;
         let caller = nix::unistd::Pid::from_raw(call.pid.cast_signed());
         ptrace::seize(caller, ptrace::Options::empty())?;
         ptrace::interrupt(caller)?;

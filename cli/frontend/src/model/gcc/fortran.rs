@@ -48,7 +48,14 @@ pub(super) fn add_sources(
         search.push(resolved.includer);
         match call.fortran_cpp.unwrap_or(source.language == Language::FortranWithCpp) {
             true => files.add(preprocess(context, call, words, source)?.as_bytes(), columns),
-            false => files.add(&context.view.read(&resolved.real)?, columns),
+            false => {
+                let text = context.view.read(&resolved.real)?;
+                if let Some(directory) = original_directory(&text) {
+                    context.view.note_content_path(directory);
+                    search.extend(context.directory(directory));
+                }
+                files.add(&text, columns);
+            }
         }
     }
     let mut followed = BTreeSet::new();
@@ -64,6 +71,13 @@ pub(super) fn add_sources(
         Mode::Preprocess => Ok(()),
         _ => add_modules(context, call, &search, &files),
     }
+}
+
+/// Returns the directory of the file from which a source was preprocessed. With `-fpreprocessed`, the compiler searches it.
+fn original_directory(source: &[u8]) -> Option<&str> {
+    let marker = source.strip_prefix(b"# ")?.split(|byte| *byte == b'\n').next()?;
+    let name = std::str::from_utf8(marker).ok()?.split('"').nth(1)?;
+    Some(name.rsplit_once('/')?.0)
 }
 
 fn add_modules(

@@ -1,0 +1,90 @@
+//! Plugins with which binutils read objects for link-time optimisation (`bfd/plugin.c`).
+
+use std::path::{Path, PathBuf};
+
+use mesh_protocol::thunk::Source;
+
+use crate::context::Context;
+use crate::link::libraries::read_head;
+use crate::reason::{FrontendError, LocalReason, PlanResult};
+
+/// Directories in which binutils search for plugins, relative to that of their own file.
+const DIRECTORIES: &[&str] =
+    &["../lib/bfd-plugins", "../lib/x86_64-linux-gnu/bfd-plugins", "../lib64/bfd-plugins"];
+
+/// Plugins that every thunk of these tools gets. That of LLVM needs a hundred megabytes of libraries.
+const SMALL: &[&str] = &["liblto_plugin.so", "libdep.so"];
+
+/// Beginning of LLVM's bitcode, and the same after the header of a member of an archive.
+const BITCODE: &[u8] = b"BC\xc0\xde";
+const BITCODE_MEMBER: &[u8] = b"`\nBC\xc0\xde";
+
+/// Adds the small plugins to the toolchain. Returns true if there are others.
+pub(super) fn require_plugins(context: &mut Context<'_>) -> bool {
+    let real = context.program.canonicalize().unwrap_or_default();
+    let directories = DIRECTORIES.iter().map(|directory| real.with_file_name(directory));
+    let entries = directories.flat_map(std::fs::read_dir).flatten().flatten();
+    let (small, others): (Vec<PathBuf>, Vec<PathBuf>) = entries
+        .map(|entry| entry.path())
+        .filter(|path| path.exists())
+        .partition(|path| SMALL.iter().any(|name| path.ends_with(name)));
+    context.roots.extend(small);
+    !others.is_empty()
+}
+
+/// The same for a tool that reads the symbols of the files in the view. Rejects files that need another plugin.
+pub(super) fn require_plugins_for_symbols(context: &mut Context<'_>) -> PlanResult<()> {
+    let names_plugin = |word: &String| word.starts_with("--plugin");
+    if !require_plugins(context) || context.call.arguments.iter().any(names_plugin) {
+        return Ok(());
+    }
+    let is_for_bitcode =
+        |word: &String| word.starts_with("-flto") || word == "-emit-llvm" || names_plugin(word);
+    let mut unknown = Vec::new();
+    for (real, input) in &context.view.regular_files {
+        match &input.file.source {
+            Source::Value(_) if has_bitcode(context, real)? => {
+                return Err(LocalReason::Unclear("LLVM's bitcode needs its plugin").into());
+            }
+            Source::Value(_) => {}
+            Source::Output(output) => {
+                let maker = context.view.files.thunk(output.thunk);
+                if maker.is_none_or(|it| it.spec().function.arguments.iter().any(is_for_bitcode)) {
+                    unknown.push(Path::new(&**real).to_owned());
+                }
+            }
+        }
+    }
+    if unknown.is_empty() { Ok(()) } else { Err(FrontendError::NeedsContent(unknown)) }
+}
+
+fn has_bitcode(context: &Context<'_>, real: &str) -> PlanResult<bool> {
+    let mut head = [0; 8];
+    read_head(real, &mut head);
+    Ok(match &head {
+        b"!<arch>\n" => memchr::memmem::find(&context.view.read(real)?, BITCODE_MEMBER).is_some(),
+        _ => head.starts_with(BITCODE),
+    })
+}
+
+/// Returns the arguments without `--plugin FILE`, with which `gcc-ar` and `gcc-ranlib` call binutils. Adds the plugin to the
+/// toolchain.
+pub(super) fn take_plugin(context: &mut Context<'_>, words: &[String]) -> PlanResult<Vec<String>> {
+    let mut rest = Vec::new();
+    let mut words = words.iter();
+    while let Some(word) = words.next() {
+        let plugin = match word.strip_prefix("--plugin") {
+            Some("") => words.next().map(String::as_str),
+            Some(joined) => joined.strip_prefix('='),
+            None => None,
+        };
+        match plugin {
+            Some(plugin) if plugin.starts_with('/') => {
+                context.roots.insert(plugin.into());
+            }
+            Some(_) => return Err(LocalReason::Option("--plugin".to_owned()).into()),
+            None => rest.push(word.clone()),
+        }
+    }
+    Ok(rest)
+}
