@@ -110,8 +110,8 @@ impl Frontends {
         let Preprocessing { program, arguments, path } = preprocessing;
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         let (cache, environment) = (&self.caches.queries, &call.environment);
-        let prober = Prober { cache, environment, path };
-        let preprocessed = prober.run_as_called(program, &arguments, &call.working_directory);
+        let prober = Prober { cache, environment, path, directory: &call.working_directory };
+        let preprocessed = prober.run_as_called(program, &arguments, prober.directory);
         preprocessed.is_ok_and(|it| !it.success || location::is_in_source(&it.stdout, relocation))
     }
 

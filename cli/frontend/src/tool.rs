@@ -68,6 +68,8 @@ impl Tool {
     /// Returns the tool with this name, for example `gcc`, `g++-12`, `x86_64-linux-gnu-ar` or
     /// `aarch64-linux-gnu-gcc-12.2`.
     pub fn of(name: &str) -> Option<Self> {
+        // Debian's compilers for MinGW end with their model of threads.
+        let name = name.strip_suffix("-win32").or(name.strip_suffix("-posix")).unwrap_or(name);
         let unversioned = strip_version(name);
         let exact = |wanted: &str| NAMES.iter().find(|(known, _)| *known == wanted);
         if let Some((_, tool)) = exact(unversioned) {
@@ -209,6 +211,7 @@ mod tests {
             ("x86_64-linux-gnu-g++-12", Tool::CompilerCxx),
             ("aarch64-linux-gnu-gcc-12.2.0", Tool::CompilerC),
             ("arm-none-eabi-ar", Tool::Archiver),
+            ("x86_64-w64-mingw32-gcc-12-win32", Tool::CompilerC),
             ("x86_64-linux-gnu-ld.bfd", Tool::Linker),
         ] {
             assert_eq!(Tool::of(name), Some(tool), "{name}");

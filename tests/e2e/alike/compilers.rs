@@ -142,6 +142,19 @@ trials! {
         .needs("gfortran");
     log_by_variable: files("CC_PRINT_HEADERS=1 CC_PRINT_HEADERS_FILE=out clang -include stddef.h -c f.c")
         .needs("clang");
+    relative_sysroot: files(
+        "gcc --sysroot=real -MD -c has.c\nclang --sysroot real -c has.c -o u.o").needs("clang")
+        .file("has.c", "#if __has_include(<z.h>)\n#include <z.h>\n#endif\n")
+        .file("real/usr/include/z.h", "int z;\n");
+    relative_library_path: files(
+        "mkdir -p real/$$(gcc -dumpmachine); gcc -c f.c; ar rcs real/$$(gcc -dumpmachine)/libm.a f.o\n\
+         LIBRARY_PATH=real gcc m.c -Wl,-u,f -lm -o u");
+    name_beside_linker_script: files(
+        "gcc -c f.c; gcc -O2 -c f.c -o real/f.o; echo 'INPUT(f.o)' > real/libs.so\ngcc m.c -Lreal -ls -o u");
+    file_as_directory_of_headers: files("gcc -Im.c -c f.c");
+    variable_of_another_target: files("MACOSX_DEPLOYMENT_TARGET=10.9 clang --target=x86_64-apple-darwin -c f.c")
+        .needs("clang");
+    directory_of_bazel: files("cd real; PWD=/proc/self/cwd gcc -g -c ../f.c");
     once_of_other_times: Trial::makefile("
 m.o: m.c
     touch -d 2020-01-01 a/all.h; touch -d 2021-01-01 b/all.h

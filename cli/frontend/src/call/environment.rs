@@ -1,7 +1,6 @@
 //! Environment variables: those that reach a thunk, and those that make a call local.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use crate::context::Context;
 use crate::reason::{LocalReason, PlanResult};
@@ -39,6 +38,7 @@ const KEEP_HERE_ALL: &[&str] = &[
     "LDEMULATION",
     "LD_STATS",
     "GNUTARGET",
+    "POSIXLY_CORRECT",
     "COLLECT_NO_DEMANGLE",
 ];
 
@@ -97,12 +97,14 @@ pub(crate) fn environment(
 
 /// Returns `PWD` if it leads to the working directory by another path, because the shell followed a
 /// symbolic link. Compilers then record it as the directory.
-pub(crate) fn logical_directory(context: &mut Context<'_>) -> Option<String> {
-    let logical = context.variable("PWD")?;
+pub(crate) fn logical_directory(context: &mut Context<'_>) -> PlanResult<Option<String>> {
     let real = context.view.path_of(context.cwd);
-    if logical == &*real || !logical.starts_with('/') {
-        return None;
+    let logical = context.variable("PWD").filter(|it| *it != &*real && it.starts_with('/'));
+    let Some(logical) = logical else { return Ok(None) };
+    // Bazel sets `/proc/self/cwd`, which has another meaning in this process.
+    if logical.starts_with("/proc/") {
+        return Err(LocalReason::Environment("PWD".to_owned()).into());
     }
-    let same = FileStamp::at(Path::new(logical))? == FileStamp::at(&*real)?;
-    (same && context.directory(logical) == Some(context.cwd)).then(|| logical.to_owned())
+    let is_same = FileStamp::at(logical) == FileStamp::at(&*real);
+    Ok((is_same && context.directory(logical) == Some(context.cwd)).then(|| logical.to_owned()))
 }

@@ -29,8 +29,7 @@ const RECORDING: &[&str] = &[
 
 /// Options with which a compiler may write a part or a hash of a source's path, or pack it into bits. No search of the
 /// output would find that.
-const DERIVING: &[&str] =
-    &["-fsanitize", "-emit-llvm", "-fembed-bitcode", "-fopenmp-targets", "-fpseudo-probe"];
+const DERIVING: &[&str] = &["-fsanitize", "-emit-llvm", "-fembed-bitcode", "-fpseudo-probe"];
 
 /// Linker options whose value is written into the output.
 const RECORDING_LINK: &[&str] = &["-soname", "-h", "-Map", "--Map"];
@@ -47,8 +46,6 @@ pub(crate) struct FileNameUses {
     pub(crate) has_assert: bool,
     /// A file of the project contains `__PRETTY_FUNCTION__`, in which clang names lambdas by their place.
     pub(crate) is_in_types: bool,
-    /// Names of symbols may contain a hash of it, as those in anonymous namespaces do for MSVC.
-    pub(crate) is_in_symbols: bool,
 }
 
 /// Result of looking for the path of the project in the output of a call.
@@ -113,9 +110,6 @@ pub(crate) fn path_dependence(
     let is_deriving = |word: &&String| DERIVING.iter().any(|name| word.starts_with(name));
     if is_absolute && let Some(option) = words.iter().find(is_deriving) {
         return Found::Dependence(option.clone());
-    }
-    if is_absolute && uses.is_in_symbols {
-        return Found::Dependence("the names of symbols for this target".to_owned());
     }
     if is_absolute && !is_mapped(MACRO_MAPS) {
         if uses.is_in_types {

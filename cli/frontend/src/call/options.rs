@@ -149,7 +149,20 @@ pub(crate) struct Invocation {
     pub(crate) fortran_cpp: Option<bool>,
 }
 
+/// Options for the directory that stands for `/` in the default search paths.
+pub(crate) const SYSROOT: &[&str] = &["--sysroot", "-isysroot"];
+
 impl Invocation {
+    /// Returns the last value of these options among the [search flags](Invocation::search_flags).
+    pub(crate) fn search_value(&self, names: &[&str]) -> Option<&str> {
+        self.search_flags.iter().enumerate().rev().find_map(|(at, flag)| {
+            match names.iter().find_map(|name| flag.strip_prefix(name))? {
+                "" => self.search_flags.get(at + 1).map(String::as_str),
+                joined => Some(joined.strip_prefix('=').unwrap_or(joined)),
+            }
+        })
+    }
+
     /// Returns true if the call uses files whose names follow from that of its output.
     fn has_named_outputs(&self) -> bool {
         self.coverage_notes

@@ -343,6 +343,7 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-fxray-", Prefix, M::Local),
     ("-fthinlto-index=", Prefix, M::Local),
     ("-foffload", Prefix, M::Local),
+    ("-fopenmp-targets", Prefix, M::Local),
     ("-fintegrated-as", Exact, M::IntegratedAssembler),
     ("-integrated-as", Exact, M::IntegratedAssembler),
     ("-fno-integrated-as", Exact, M::ExternalAssembler),

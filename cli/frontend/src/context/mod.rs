@@ -94,6 +94,8 @@ pub(crate) struct Context<'a> {
     pub(crate) cwd: DirId,
     /// `PATH` without the directories of the interposer.
     pub(crate) path: String,
+    /// True if queries run in the working directory. Otherwise, all directories share their answers.
+    pub(crate) asks_in_directory: bool,
     /// Programs and files that the closure must contain with their dependencies.
     pub(crate) roots: BTreeSet<PathBuf>,
     /// Programs and libraries that are in the view already. The closure must contain their
@@ -162,6 +164,7 @@ impl<'a> Context<'a> {
             view,
             cwd,
             path: visible_path(settings, call),
+            asks_in_directory: false,
             roots: BTreeSet::new(),
             loads: BTreeSet::new(),
             library_directories: Vec::new(),
@@ -219,6 +222,10 @@ impl<'a> Context<'a> {
             cache: &self.caches.queries,
             environment: &self.call.environment,
             path: &self.path,
+            directory: match self.asks_in_directory {
+                true => &self.call.working_directory,
+                false => Path::new("/"),
+            },
         }
     }
 
@@ -388,7 +395,7 @@ impl<'a> Context<'a> {
     /// Finds a program on `PATH`, without the interposer.
     pub(crate) fn find_program(&self, name: &str) -> Option<PathBuf> {
         if name.contains('/') {
-            return Some(PathBuf::from(name)).filter(|path| is_program(path));
+            return Some(self.call.working_directory.join(name)).filter(|path| is_program(path));
         }
         let candidates = self.path.split(':').filter(|d| d.starts_with('/'));
         candidates.map(|directory| Path::new(directory).join(name)).find(|path| is_program(path))

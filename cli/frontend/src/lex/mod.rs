@@ -426,14 +426,15 @@ impl<'a> Lexer<'a> {
 
     fn assembler_file(&mut self, begin: usize, end: usize) {
         let text = &self.bytes[begin..end];
-        let make: fn(Box<str>) -> AsmFile = if text.starts_with(b".incbin") {
-            AsmFile::Binary
-        } else if text.starts_with(b".include") {
-            AsmFile::Text
+        let is =
+            |name: &[u8]| text.get(..name.len()).is_some_and(|it| it.eq_ignore_ascii_case(name));
+        let (make, word): (fn(Box<str>) -> AsmFile, _) = if is(b".incbin") {
+            (AsmFile::Binary, 7)
+        } else if is(b".include") {
+            (AsmFile::Text, 8)
         } else {
             return;
         };
-        let word = if text.starts_with(b".incbin") { 7 } else { 8 };
         if text.get(word).copied().is_some_and(is_word_byte) {
             return;
         }

@@ -236,8 +236,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
         for directory in &script.directories {
             self.add_directory(directory);
         }
-        let beside =
-            resolved.real.rsplit_once('/').map_or("", |(directory, _)| directory).to_owned();
+        let beside = self.context.view.path_of(resolved.includer);
         for include in &script.includes {
             self.script_file(include, &beside)?;
         }
@@ -253,24 +252,24 @@ impl<'c, 'a> Libraries<'c, 'a> {
         Ok(())
     }
 
-    /// Adds a script given by `-T` or `INCLUDE`, or a file that a script names. Searches the
-    /// working directory, that of the script, then the library directories.
+    /// Adds a script given by `-T` or `INCLUDE`, or a file that a script names. Linkers search the
+    /// working directory, that of the script and the library directories in different orders.
     pub(crate) fn script_file(&mut self, name: &str, beside: &str) -> PlanResult<()> {
-        let rooted = match (&self.sysroot, name.starts_with('/')) {
-            (Some(root), true) => vec![format!("{root}{name}"), name.to_owned()],
-            (None, true) => vec![name.to_owned()],
-            (_, false) => {
-                let mut all = vec![self.below_sysroot(name), format!("{beside}/{name}")];
-                all.extend(self.directories.iter().map(|directory| format!("{directory}/{name}")));
-                all
-            }
+        let searches = match (&self.sysroot, name.starts_with('/')) {
+            (Some(root), true) => vec![vec![format!("{root}{name}"), name.to_owned()]],
+            (None, true) => vec![vec![name.to_owned()]],
+            (_, false) => vec![
+                vec![self.below_sysroot(name)],
+                vec![format!("{beside}/{name}")],
+                self.directories.iter().map(|directory| format!("{directory}/{name}")).collect(),
+            ],
         };
-        for path in rooted {
-            if self.regular(&path).is_some() {
-                return self.file(&path);
-            }
+        let first = |paths: Vec<String>| paths.into_iter().find(|it| self.regular(it).is_some());
+        let found = Vec::from_iter(searches.into_iter().filter_map(first));
+        if found.is_empty() {
+            return Err(LocalReason::Missing(name.to_owned()).into());
         }
-        Err(LocalReason::Missing(name.to_owned()).into())
+        found.iter().try_for_each(|path| self.file(path))
     }
 }
 

@@ -21,7 +21,7 @@ use super::{check_probe, check_temporary};
 use crate::call::environment::{ToolClass, environment, logical_directory};
 use crate::call::locale;
 use crate::call::location::{self, Found};
-use crate::call::options::{self, Invocation, Language, Mode, STANDARD_INPUT};
+use crate::call::options::{self, Invocation, Language, Mode, STANDARD_INPUT, SYSROOT};
 use crate::call::outputs::{self, Expected};
 use crate::call::table::{self, Form, Meaning};
 use crate::context::{Context, Draft, HeaderDiscovery};
@@ -38,7 +38,7 @@ use crate::toolchain::native::{self, SpelledOut};
 use crate::toolchain::probe::ToolBinary;
 use linking::link;
 pub(super) use linking::link_for;
-use named_files::{add_read_files, use_header_beside};
+use named_files::{add_read_files, check_directories, use_header_beside};
 
 /// Header of glibc that compilers include into every translation unit.
 const PREINCLUDED: &str = "stdc-predef.h";
@@ -62,6 +62,7 @@ pub(super) fn plan(
 ) -> PlanResult<PlannedThunk> {
     let mut call = options::parse(&words, is_cxx)?;
     check_sources(&context, &call)?;
+    configuration::place_queries(&mut context, &call);
     skip_launchers(&mut context)?;
     let compiler = ToolBinary::at(&context.program)?;
     let kind = CompilerKind::of(&context, &compiler)?;
@@ -71,13 +72,10 @@ pub(super) fn plan(
         call = options::parse(&with_configured(&words), is_cxx)?;
     }
     if kind == CompilerKind::Clang {
+        configuration::check_target(&mut context, &compiler, &call)?;
         use_header_beside(&context, &mut call)?;
     }
     kind.check(&call)?;
-    let is_foreign =
-        kind == CompilerKind::Clang && has_foreign_target(&context, &compiler, &words)?;
-    // CodeView, the debug information for MSVC, contains the command line.
-    call.records |= is_foreign;
     if call.output.is_none() && words.iter().any(|word| word == "-emit-llvm") {
         return Err(LocalReason::Unclear("-emit-llvm without -o").into());
     }
@@ -92,7 +90,7 @@ pub(super) fn plan(
     if !name.starts_with('/')
         || location::uses_directory(&call, &with_configured(&words), context.maps_paths())
     {
-        environment.extend(logical_directory(&mut context).map(|path| ("PWD".to_owned(), path)));
+        environment.extend(logical_directory(&mut context)?.map(|path| ("PWD".to_owned(), path)));
     }
     let given = words.len();
     let SpelledOut { mut words, specs } =
@@ -136,7 +134,6 @@ pub(super) fn plan(
     if let Some(relocation) = context.view.relocation() {
         let mut uses = context.file_name_uses;
         uses.is_in_types &= kind == CompilerKind::Clang;
-        uses.is_in_symbols = is_foreign;
         match location::path_dependence(&call, &with_configured(&words), uses, relocation) {
             Found::Nothing => {}
             Found::Dependence(reason) => context.depend_on_path(PathDependence::Yes(reason)),
@@ -198,24 +195,6 @@ pub(super) fn plan(
         _ => 0,
     });
     Ok(planned)
-}
-
-/// Returns true unless clang compiles for a system whose objects are known to get their names as on Linux.
-fn has_foreign_target(
-    context: &Context<'_>,
-    clang: &ToolBinary,
-    words: &[String],
-) -> PlanResult<bool> {
-    const SYSTEMS: &[&str] =
-        &["linux", "gnu", "mingw", "bsd", "apple", "elf", "none", "eabi", "wasm", "bpf"];
-    let given = words.iter().enumerate().rev().find_map(|(at, word)| match word.as_str() {
-        "-target" => words.get(at + 1).map(String::as_str),
-        word => word.strip_prefix("--target="),
-    });
-    let version = context.prober().ask(clang, &["--version"])?;
-    let default = || version.stdout.lines().find_map(|line| line.strip_prefix("Target: "));
-    let target = given.or_else(default).unwrap_or_default();
-    Ok(!SYSTEMS.iter().any(|system| target.contains(system)))
 }
 
 fn describe(call: &Invocation) -> String {
@@ -422,6 +401,7 @@ fn headers(
             Entry::Vacant(place) if preprocessed => {
                 let Defaults { directories, macros } =
                     search::defaults(&context.prober(), compiler, language, &call.search_flags)?;
+                check_directories(context, kind, call, &directories)?;
                 place.insert((search_path(context, call, language, &directories), macros))
             }
             Entry::Vacant(place) => {
@@ -516,7 +496,7 @@ fn search_path(
         SearchLanguage::Cxx => "CPLUS_INCLUDE_PATH",
         SearchLanguage::C | SearchLanguage::Assembler => "C_INCLUDE_PATH",
     };
-    let sysroot = sysroot(&call.search_flags);
+    let sysroot = call.search_value(SYSROOT).unwrap_or_default();
     let rooted = |list: &[String]| -> Vec<String> {
         let below = |path: &String| {
             let rest = path.strip_prefix('=').or_else(|| path.strip_prefix("$SYSROOT"));
@@ -542,21 +522,6 @@ fn search_path(
     let embed = directories(context, &call.embed);
     let bracket = scan::without_repeats(&context.view, user, system);
     SearchPath { quote, bracket, assembler, embed }
-}
-
-fn sysroot(flags: &[String]) -> String {
-    let mut root = String::new();
-    let mut flags = flags.iter();
-    while let Some(flag) = flags.next() {
-        match flag.as_str() {
-            "--sysroot" | "-isysroot" => root = flags.next().cloned().unwrap_or_default(),
-            other => {
-                let joined = other.strip_prefix("--sysroot=").or(other.strip_prefix("-isysroot"));
-                root = joined.map_or(root, str::to_owned);
-            }
-        }
-    }
-    root
 }
 
 /// Runs the compiler to preprocess one source or to list its dependencies.
@@ -732,9 +697,11 @@ fn clang_installation(
         output.stderr.lines().find_map(|l| l.strip_prefix("Selected GCC installation: "));
     if let Some(directory) = selected {
         for name in ["crtbegin.o", "32/crtbegin.o", "x32/crtbegin.o"] {
-            let path = Path::new(directory).join(name);
-            if path.exists() {
-                context.roots.insert(path);
+            let path = format!("{directory}/{name}");
+            let Some(found) = context.view.resolve(context.cwd, &path) else { continue };
+            match path.starts_with('/') {
+                true => drop(context.roots.insert(path.into())),
+                false => drop(context.view.add(&found, false)?),
             }
         }
     }

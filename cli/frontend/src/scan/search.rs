@@ -1,6 +1,5 @@
 //! Default search paths and predefined macros of compilers.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use crate::lex::{self, Directives, SourceSyntax};
@@ -49,11 +48,11 @@ pub(crate) fn defaults(
     let output = prober.ask(compiler, &arguments)?;
     let found = directories_in(&output.stderr).ok_or_else(unclear)?;
     let macros = macros_in(&output);
-    if !found.passed_over.iter().any(|directory| Path::new(directory).is_dir()) {
+    if !found.passed_over.iter().any(|directory| prober.directory.join(directory).is_dir()) {
         return Ok(Defaults { directories: found.listed, macros });
     }
     // One of them exists now, and only the compiler knows its position in the list.
-    let output = prober.run(&compiler.program, &arguments, Path::new("/"))?;
+    let output = prober.run(&compiler.program, &arguments, prober.directory)?;
     Ok(Defaults { directories: directories_in(&output.stderr).ok_or_else(unclear)?.listed, macros })
 }
 

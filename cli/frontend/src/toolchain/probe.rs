@@ -1,7 +1,7 @@
 //! Queries to a tool about itself. Each one runs once.
 //!
-//! An output is valid while the program file and the few relevant environment variables are the
-//! same. These are therefore the key of the cache.
+//! An output is valid while the program file, the directory and the few relevant environment
+//! variables are the same. These are therefore the key of the cache.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -56,7 +56,7 @@ const WITHHELD: &[&str] = &[
     "SUNPRO_DEPENDENCIES",
 ];
 
-type QueryKey = (ToolBinary, Vec<String>, Vec<Option<String>>, String);
+type QueryKey = (ToolBinary, Vec<String>, Vec<Option<String>>, String, PathBuf);
 
 /// Output of one query. It is locked while the query runs, so that parallel calls do not repeat it.
 type QuerySlot = Arc<Mutex<Option<Arc<QueryOutput>>>>;
@@ -74,6 +74,8 @@ pub(crate) struct Prober<'a> {
     pub(crate) environment: &'a BTreeMap<String, String>,
     /// `PATH` without the directories of the interposer.
     pub(crate) path: &'a str,
+    /// Directory in which cached queries run.
+    pub(crate) directory: &'a Path,
 }
 
 impl Prober<'_> {
@@ -86,14 +88,15 @@ impl Prober<'_> {
     ) -> PlanResult<Arc<QueryOutput>> {
         let variables = VARIABLES.iter().map(|name| self.environment.get(*name).cloned());
         let words = arguments.iter().map(|word| (*word).to_owned()).collect();
-        let key = (tool.clone(), words, variables.collect(), self.path.to_owned());
+        let (path, directory) = (self.path.to_owned(), self.directory.to_owned());
+        let key = (tool.clone(), words, variables.collect(), path, directory);
         let slot = Arc::clone(self.cache.known.lock().entry(key).or_default());
         let mut known = slot.lock();
         if let Some(output) = &*known {
             return Ok(Arc::clone(output));
         }
         self.cache.asked.fetch_add(1, Ordering::Relaxed);
-        let output = self.run(&tool.program, arguments, Path::new("/"))?;
+        let output = self.run(&tool.program, arguments, self.directory)?;
         Ok(Arc::clone(known.insert(Arc::new(output))))
     }
 

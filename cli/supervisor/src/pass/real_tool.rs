@@ -52,10 +52,9 @@ impl ToolCaller {
         RealTool { file: hidden.unwrap_or_else(|| path.to_owned()), name, scrub, is_watched }
     }
 
-    /// Returns `PATH` without our directories of links, if the call came through one.
+    /// Returns `PATH` without our directories of links, if there are any. clang finds some installations by `PATH`.
     fn path_without_links(&self, context: &BuildContext) -> Option<String> {
-        let path =
-            self.path.as_ref().filter(|_| !self.is_direct && context.tools.links.is_some())?;
+        let path = self.path.as_ref().filter(|_| context.tools.links.is_some())?;
         Some(path_without(path, &context.tools.hidden))
     }
 }

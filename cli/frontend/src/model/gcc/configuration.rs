@@ -1,11 +1,12 @@
 //! Files from which a driver takes further options: the specs of GCC (GCC manual, "Spec Files") and the configuration files of
 //! clang (Clang User's Manual, "Configuration files"). A driver reads some without being asked, and names them all with `-v`.
+//! Its target and its sysroot select further files.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::CompilerKind;
-use crate::call::options::{self, Invocation};
+use crate::call::options::{self, Invocation, Mode, SYSROOT};
 use crate::call::response;
 use crate::context::Context;
 use crate::reason::{LocalReason, PlanResult};
@@ -14,6 +15,9 @@ use crate::toolchain::probe::ToolBinary;
 
 /// Parts of the names of specs that concern only the linker. The driver shows their effect with `-###`.
 const LINK_SPECS: &[&str] = &["link", "lib", "startfile", "endfile"];
+
+/// Default sysroot of clang for machines without a system, relative to the directory of its file.
+const RUNTIMES: &str = "../lib/clang-runtimes";
 
 /// Maximum number of configuration files of one call. They may include each other.
 const FILES_MAX: usize = 64;
@@ -38,6 +42,45 @@ pub(super) fn add(
         }
     }
     Ok(words)
+}
+
+/// Lets queries run in the directory of the call, if their answers depend on it.
+pub(super) fn place_queries(context: &mut Context<'_>, call: &Invocation) {
+    let libraries = context.variable("LIBRARY_PATH").filter(|_| call.mode == Mode::Link);
+    let given = [call.search_value(SYSROOT), call.search_value(&["--gcc-toolchain"])];
+    let mut all =
+        given.into_iter().flatten().chain(libraries.into_iter().flat_map(|it| it.split(':')));
+    context.asks_in_directory = all.any(|path| !path.starts_with('/'));
+}
+
+/// Rejects most targets of clang. For each system, its driver has other variables, files and helpers. Those for Linux are
+/// modelled, and those of compiles for machines without a system.
+pub(super) fn check_target(
+    context: &mut Context<'_>,
+    clang: &ToolBinary,
+    call: &Invocation,
+) -> PlanResult<()> {
+    let version = context.prober().ask(clang, &["--version"])?;
+    let default = || named_after("Target: ", &version.stdout).next();
+    let target = call.search_value(&["-target", "--target"]).or_else(default).unwrap_or_default();
+    let is_one_of = |systems: &[&str]| systems.iter().any(|system| target.contains(system));
+    if is_one_of(&["linux"]) {
+        return Ok(());
+    }
+    let is_bare =
+        is_one_of(&["none", "elf", "eabi", "wasm", "bpf"]) && !is_one_of(&["apple", "win"]);
+    if !is_bare || call.mode == Mode::Link {
+        return Err(LocalReason::Option(format!("--target={target}")).into());
+    }
+    // This file selects the directories of headers.
+    let runtimes = clang.program.canonicalize().unwrap_or_default().with_file_name(RUNTIMES);
+    for directory in call.search_value(SYSROOT).into_iter().chain(runtimes.to_str()) {
+        let found = context.view.resolve(context.cwd, &format!("{directory}/multilib.yaml"));
+        if let Some(found) = found {
+            context.view.add(&found, false)?;
+        }
+    }
+    Ok(())
 }
 
 fn named_after<'t>(beginning: &'t str, text: &'t str) -> impl Iterator<Item = &'t str> {

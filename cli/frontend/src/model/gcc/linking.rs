@@ -44,8 +44,10 @@ pub(in crate::model) fn link_for(
     let real = driver.canonicalize().unwrap_or_default();
     let is_clang = real.file_name().is_some_and(|name| name.to_string_lossy().contains("clang"));
     let kind = if is_clang { CompilerKind::Clang } else { CompilerKind::Gcc };
+    configuration::place_queries(context, &call);
     configuration::add(context, &compiler, kind, &call)?;
     if kind == CompilerKind::Clang {
+        configuration::check_target(context, &compiler, &call)?;
         clang_installation(context, &compiler, &call)?;
     }
     link(context, &compiler, kind, &call)

@@ -1,8 +1,13 @@
-//! Files that a compiler reads because of options or by their names: precompiled headers and profiles.
+//! Files that a compiler reads because of options or by their names: precompiled headers, profiles and
+//! directories of headers.
 
-use crate::call::options::Invocation;
+use mesh_protocol::relocation::COMMON_ROOT;
+
+use super::CompilerKind;
+use crate::call::options::{Invocation, SYSROOT};
 use crate::call::outputs;
 use crate::context::Context;
+use crate::plan::PathDependence;
 use crate::reason::{LocalReason, PlanResult};
 
 /// Selects the precompiled header that clang uses instead of an `-include` beside it.
@@ -18,6 +23,36 @@ pub(super) fn use_header_beside(context: &Context<'_>, call: &mut Invocation) ->
             }
             call.precompiled = Some(path);
         }
+    }
+    Ok(())
+}
+
+/// Checks the directories of the search for headers, of which the compiler has `defaults`.
+pub(super) fn check_directories(
+    context: &mut Context<'_>,
+    kind: CompilerKind,
+    call: &Invocation,
+    defaults: &[String],
+) -> PlanResult<()> {
+    if let Some(sysroot) = call.search_value(SYSROOT) {
+        context.directory(sysroot);
+    }
+    for path in [&call.quote, &call.bracket, &call.system, &call.after].into_iter().flatten() {
+        // clang takes a file for a map of headers, and GCC warns about it.
+        if context.view.resolve(context.cwd, path).is_some_and(|found| !found.is_directory) {
+            return Err(LocalReason::Option(format!("-I{path}")).into());
+        }
+    }
+    // GCC names a system header by its real path if that is shorter (`-fcanonical-system-headers`).
+    let root = context.view.root().filter(|_| kind == CompilerKind::Gcc).unwrap_or("/");
+    let is_shortened = |path: &String| {
+        let found = context.view.resolve(context.cwd, path).filter(|_| !path.starts_with('/'));
+        let rest = found.and_then(|found| found.real.strip_prefix(root).map(str::len));
+        rest.is_some_and(|rest| root.len().min(COMMON_ROOT.len()) + rest < path.len())
+    };
+    if root != "/" && call.system.iter().chain(&call.after).chain(defaults).any(is_shortened) {
+        context
+            .depend_on_path(PathDependence::Yes("a long relative path of system headers".into()));
     }
     Ok(())
 }
