@@ -64,7 +64,9 @@ fn a_makefile_can_call_compilers_through_mesh() {
 fn a_relative_path_names_the_tool_itself() {
     let (project, user) = (project(), User(MeshHome::new()));
     let line = "mkdir sdk; cp /usr/bin/nm sdk/size; gcc -c a.c; nm a.o > wanted
-        $MESH sdk/size a.o | cmp - wanted; MESH_DISABLE=1 $MESH sdk/size a.o | cmp - wanted";
+        $MESH sdk/size a.o | cmp - wanted; MESH_DISABLE=1 $MESH sdk/size a.o | cmp - wanted
+        sdk/size --help > wanted; $MESH sdk/size --help | cmp - wanted
+        ! sdk/size --info absent 2> wanted; $MESH sdk/size --info absent 2>&1 | cmp - wanted";
     finished(user.shell(&project, line).output().unwrap()).ok();
 }
 

@@ -155,6 +155,10 @@ trials! {
     variable_of_another_target: files("MACOSX_DEPLOYMENT_TARGET=10.9 clang --target=x86_64-apple-darwin -c f.c")
         .needs("clang");
     directory_of_bazel: files("cd real; PWD=/proc/self/cwd gcc -g -c ../f.c");
+    tools_of_target_in_path: files(
+        "cp /usr/bin/ld.gold real/x86_64-sdk-linux-gnu-ld\n\
+         PATH=$$PWD/real:$$PATH clang --target=x86_64-sdk-linux-gnu -nostdlib -shared -fPIC f.c -o u")
+        .needs("clang").needs("ld.gold");
     once_of_other_times: Trial::makefile("
 m.o: m.c
     touch -d 2020-01-01 a/all.h; touch -d 2021-01-01 b/all.h

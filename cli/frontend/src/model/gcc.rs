@@ -466,10 +466,12 @@ fn drop_build_time(environment: &mut BTreeMap<String, String>) {
 
 fn check_clock(context: &Context<'_>, definition: &str) -> PlanResult<()> {
     let file = || format!("-D{definition}");
-    if definition.contains("__TIMESTAMP__") {
+    // Chromium defines these macros itself.
+    let value = definition.split_once('=').map_or("", |(_, value)| value);
+    if value.contains("__TIMESTAMP__") {
         return Err(LocalReason::Timestamp(file()).into());
     }
-    let clock = ["__DATE__", "__TIME__"].into_iter().find(|name| definition.contains(name));
+    let clock = ["__DATE__", "__TIME__"].into_iter().find(|name| value.contains(name));
     match clock {
         Some(macro_name) if context.variable(BUILD_TIME).is_none() => {
             Err(LocalReason::Clock { macro_name, file: file() }.into())
@@ -656,7 +658,17 @@ fn program(
     name: &str,
 ) -> PlanResult<PathBuf> {
     let found = ask_place(context, compiler, call, &format!("-print-prog-name={name}"))?;
-    context.require_program(found.as_deref().unwrap_or(name))
+    require_found(context, found.as_deref().unwrap_or(name))
+}
+
+/// Adds a program that the driver has named. It may have found it in `PATH`, under a name with its target.
+fn require_found(context: &mut Context<'_>, name: &str) -> PlanResult<PathBuf> {
+    let found = context.require_program(name)?;
+    let is_in_path = |place: &&Path| context.path.split(':').any(|it| Path::new(it) == *place);
+    if let Some(directory) = found.parent().filter(is_in_path) {
+        context.add_to_path(directory);
+    }
+    Ok(found)
 }
 
 /// Adds a file of the compiler's own directory, if it exists.
@@ -680,7 +692,8 @@ fn ask_place(
     call: &Invocation,
     option: &str,
 ) -> PlanResult<Option<String>> {
-    let flags = call.tool_flags.iter().map(String::as_str);
+    // Options for the machine do not matter, and may be invalid.
+    let flags = call.search_flags.iter().map(String::as_str).filter(|it| !it.starts_with("-m"));
     context.prober().line(compiler, &flags.chain([option]).collect::<Vec<_>>())
 }
 

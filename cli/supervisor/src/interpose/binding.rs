@@ -15,8 +15,8 @@
 //!
 //! Non-goals: tools that find headers (clang) or libraries (`$ORIGIN`) relative to their file, and
 //! tools that the user could replace during the build, because a file with a mount over it can be
-//! neither removed nor renamed. Their start is [redirected](super::by_path). Scripts and launchers
-//! with a compiler's name (ccache) have links in `PATH`.
+//! neither removed nor renamed. Their start is [redirected](super::by_path). Launchers with a
+//! compiler's name (ccache) have links in `PATH`.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;

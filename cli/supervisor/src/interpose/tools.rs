@@ -12,6 +12,7 @@ use super::by_path;
 use super::interposer::Interposer;
 use crate::error::BuildError;
 use crate::pass::ExecutionMode;
+use crate::pass::real_tool::is_script;
 use crate::pass::watched::known;
 use crate::supervisor::BuildOptions;
 use crate::watch::can_redirect;
@@ -64,9 +65,9 @@ impl InterposedTools {
         });
         let mut unbound = first_by_name(&tools);
         unbound.retain(|_, tool| !binding.as_ref().is_some_and(|binding| binding.is_bound(tool)));
-        // A configure script would record the link.
+        // A configure script would record the link. The tool that a script starts is seen anyway.
         if !unbound.is_empty() && can_redirect() {
-            unbound.retain(|_, tool| by_path::real_program(tool).is_none());
+            unbound.retain(|_, tool| by_path::real_program(tool).is_none() && !is_script(tool));
         }
         let unbound = unbound.into_keys().map(str::to_owned).collect();
         let links = Links::of(home, [unbound, watched].concat());

@@ -3,6 +3,8 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+use mesh_frontend::plain_path;
+
 use super::build_context::BuildContext;
 use crate::interpose::binding::below;
 use crate::interpose::protocol::{RealTool, Request, Scrub};
@@ -10,18 +12,21 @@ use crate::interpose::protocol::{RealTool, Request, Scrub};
 /// Properties of a call that the real tool needs.
 #[derive(Debug)]
 pub(crate) struct ToolCaller {
-    /// `argv[0]`.
-    called: String,
     /// The caller executed the tool's own file. Otherwise, it executed one of our links.
     is_direct: bool,
+    /// The file that `argv[0]` names, if it is a path.
+    named: Option<PathBuf>,
     /// Its `PATH`.
     path: Option<String>,
 }
 
 impl ToolCaller {
     pub(crate) fn of(request: &Request) -> Self {
+        let called = request.arguments.first().cloned().unwrap_or_default();
+        let named =
+            called.contains('/').then(|| Path::new(&request.working_directory).join(&called));
         Self {
-            called: request.arguments.first().cloned().unwrap_or_default(),
+            named,
             is_direct: request.file.is_some(),
             path: request.environment.get("PATH").cloned(),
         }
@@ -46,7 +51,8 @@ impl ToolCaller {
             hidden.and_then(|binding| Some(below(binding.real(), &path.canonicalize().ok()?)));
         // A compiler finds its parts by its name. Our links are not in the compiler's directory.
         // Any other path, and a name without a path, lead there.
-        let keeps_name = self.is_direct || !self.called.contains('/');
+        let keeps_name = self.is_direct
+            || self.named.as_ref().is_none_or(|it| plain_path(it).as_deref() == Some(path));
         let name = (!keeps_name).then(|| program.to_owned());
         let scrub = (!is_script(path)).then(|| Scrub { path: self.path_without_links(context) });
         RealTool { file: hidden.unwrap_or_else(|| path.to_owned()), name, scrub, is_watched }
@@ -65,7 +71,8 @@ pub(super) fn path_without(path: &str, directories: &[PathBuf]) -> String {
     path.split(':').filter(is_kept).collect::<Vec<_>>().join(":")
 }
 
-fn is_script(program: &Path) -> bool {
+/// Returns true for a file that begins with `#!`.
+pub(crate) fn is_script(program: &Path) -> bool {
     let mut head = [0; 2];
     let read = std::fs::File::open(program).and_then(|mut file| file.read_exact(&mut head));
     read.is_ok() && head == *b"#!"

@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{CompilerKind, clang_installation, configuration, gcc_file, is_launcher, program};
+use super::{
+    CompilerKind, clang_installation, configuration, gcc_file, is_launcher, program, require_found,
+};
 use crate::call::options::{self, Invocation};
 use crate::context::Context;
 use crate::link::ldargs;
@@ -126,14 +128,17 @@ fn linkers(
     call: &Invocation,
     shown: &str,
 ) -> PlanResult<PathBuf> {
-    context.require_program(shown)?;
+    let shown = require_found(context, shown)?;
     let chosen = call.link_flags.iter().rev().find_map(|flag| flag.strip_prefix("-fuse-ld="));
     let name = match chosen {
         None => "ld".to_owned(),
         Some(name @ ("bfd" | "gold" | "lld" | "mold")) => format!("ld.{name}"),
         Some(other) => return Err(LocalReason::Option(format!("-fuse-ld={other}")).into()),
     };
-    let linker = program(context, compiler, call, &name)?;
+    let linker = match kind {
+        CompilerKind::Clang => shown,
+        CompilerKind::Gcc => program(context, compiler, call, &name)?,
+    };
     // In the directories of `-B`, the driver prefers names with the target, but collect2 does not.
     for prefix in call.tool_flags.iter().filter_map(|flag| flag.strip_prefix("-B")) {
         for candidate in [format!("{}/{name}", prefix.trim_end_matches('/')), name.clone()] {
@@ -141,11 +146,6 @@ fn linkers(
                 context.require_program(&candidate)?;
             }
         }
-    }
-    if let Some(directory) = linker.parent()
-        && context.path.split(':').any(|entry| Path::new(entry) == directory)
-    {
-        context.add_to_path(directory);
     }
     let specs = |flag: &String| {
         [
