@@ -156,7 +156,7 @@ trials! {
         .needs("clang");
     directory_of_bazel: files("cd real; PWD=/proc/self/cwd gcc -g -c ../f.c");
     tools_of_target_in_path: files(
-        "cp /usr/bin/ld.gold real/x86_64-sdk-linux-gnu-ld\n\
+        "ln -sf /usr/bin/ld.gold real/x86_64-sdk-linux-gnu-ld\n\
          PATH=$$PWD/real:$$PATH clang --target=x86_64-sdk-linux-gnu -nostdlib -shared -fPIC f.c -o u")
         .needs("clang").needs("ld.gold");
     once_of_other_times: Trial::makefile("
