@@ -159,6 +159,9 @@ trials! {
         "ln -sf /usr/bin/ld.gold real/x86_64-sdk-linux-gnu-ld\n\
          PATH=$$PWD/real:$$PATH clang --target=x86_64-sdk-linux-gnu -nostdlib -shared -fPIC f.c -o u")
         .needs("clang").needs("ld.gold");
+    relative_and_included_specs: files(
+        "printf '%%include <%s/inner>\\n' $$PWD > outer\ngcc -specs=inner -c f.c\ngcc -specs=$$PWD/outer -c m.c")
+        .file("inner", "*cc1:\n+ -fstack-usage\n");
     once_of_other_times: Trial::makefile("
 m.o: m.c
     touch -d 2020-01-01 a/all.h; touch -d 2021-01-01 b/all.h

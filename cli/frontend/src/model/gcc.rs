@@ -9,6 +9,7 @@ mod fortran;
 mod linking;
 mod named_files;
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
@@ -67,9 +68,8 @@ pub(super) fn plan(
     let compiler = ToolBinary::at(&context.program)?;
     let kind = CompilerKind::of(&context, &compiler)?;
     let configured = configuration::add(&mut context, &compiler, kind, &call)?;
-    let with_configured = |words: &[String]| [&configured, words].concat();
     if !configured.is_empty() {
-        call = options::parse(&with_configured(&words), is_cxx)?;
+        call = options::parse(&with_configured(&configured, &words), is_cxx)?;
     }
     if kind == CompilerKind::Clang {
         configuration::check_target(&mut context, &compiler, &call)?;
@@ -88,7 +88,11 @@ pub(super) fn plan(
         false => context.program.to_string_lossy().into_owned(),
     };
     if !name.starts_with('/')
-        || location::uses_directory(&call, &with_configured(&words), context.maps_paths())
+        || location::uses_directory(
+            &call,
+            &with_configured(&configured, &words),
+            context.maps_paths(),
+        )
     {
         environment.extend(logical_directory(&mut context)?.map(|path| ("PWD".to_owned(), path)));
     }
@@ -134,7 +138,12 @@ pub(super) fn plan(
     if let Some(relocation) = context.view.relocation() {
         let mut uses = context.file_name_uses;
         uses.is_in_types &= kind == CompilerKind::Clang;
-        match location::path_dependence(&call, &with_configured(&words), uses, relocation) {
+        match location::path_dependence(
+            &call,
+            &with_configured(&configured, &words),
+            uses,
+            relocation,
+        ) {
             Found::Nothing => {}
             Found::Dependence(reason) => context.depend_on_path(PathDependence::Yes(reason)),
             Found::IntermediateCode => context.depend_on_path(match call.mode {
@@ -195,6 +204,11 @@ pub(super) fn plan(
         _ => 0,
     });
     Ok(planned)
+}
+
+/// Returns the words of a call after those from the configuration of its compiler, which mostly has none.
+fn with_configured<'w>(configured: &[String], words: &'w [String]) -> Cow<'w, [String]> {
+    if configured.is_empty() { words.into() } else { [configured, words].concat().into() }
 }
 
 fn describe(call: &Invocation) -> String {

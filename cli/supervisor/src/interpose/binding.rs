@@ -18,7 +18,6 @@
 //! neither removed nor renamed. Their start is [redirected](super::by_path). Launchers with a
 //! compiler's name (ccache) have links in `PATH`.
 
-use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::Metadata;
@@ -83,9 +82,8 @@ impl Binding {
         let mut tools = BTreeSet::from_iter(tools.iter().filter_map(|it| real_path(it)));
         tools.retain(|file| is_tool_itself(file) && !is_in_reach(file));
         // Less is known about other installations, so they stay in their place if possible.
-        let is_redirected = LazyCell::new(can_redirect);
         tools.retain(|file| {
-            file.parent() == Some(SYSTEM.as_ref()) || !*is_redirected && !uses_origin(file)
+            file.parent() == Some(SYSTEM.as_ref()) || !can_redirect() && !uses_origin(file)
         });
         tools.extend(generators.filter(|file| is_program(file) && !is_in_reach(file)));
         if tools.is_empty() {

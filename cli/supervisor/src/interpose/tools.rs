@@ -12,8 +12,8 @@ use super::by_path;
 use super::interposer::Interposer;
 use crate::error::BuildError;
 use crate::pass::ExecutionMode;
-use crate::pass::real_tool::is_script;
 use crate::pass::watched::known;
+use crate::process::interpreter;
 use crate::supervisor::BuildOptions;
 use crate::watch::can_redirect;
 
@@ -67,7 +67,9 @@ impl InterposedTools {
         unbound.retain(|_, tool| !binding.as_ref().is_some_and(|binding| binding.is_bound(tool)));
         // A configure script would record the link. The tool that a script starts is seen anyway.
         if !unbound.is_empty() && can_redirect() {
-            unbound.retain(|_, tool| by_path::real_program(tool).is_none() && !is_script(tool));
+            unbound.retain(|_, tool| {
+                by_path::real_program(tool).is_none() && interpreter::named_by(tool).is_none()
+            });
         }
         let unbound = unbound.into_keys().map(str::to_owned).collect();
         let links = Links::of(home, [unbound, watched].concat());

@@ -1,6 +1,5 @@
 //! Turns the caller of an interposed tool into the tool itself.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::plain_path;
@@ -8,6 +7,7 @@ use mesh_frontend::plain_path;
 use super::build_context::BuildContext;
 use crate::interpose::binding::below;
 use crate::interpose::protocol::{RealTool, Request, Scrub};
+use crate::process::interpreter;
 
 /// Properties of a call that the real tool needs.
 #[derive(Debug)]
@@ -54,7 +54,9 @@ impl ToolCaller {
         let keeps_name = self.is_direct
             || self.named.as_ref().is_none_or(|it| plain_path(it).as_deref() == Some(path));
         let name = (!keeps_name).then(|| program.to_owned());
-        let scrub = (!is_script(path)).then(|| Scrub { path: self.path_without_links(context) });
+        let scrub = interpreter::named_by(path)
+            .is_none()
+            .then(|| Scrub { path: self.path_without_links(context) });
         RealTool { file: hidden.unwrap_or_else(|| path.to_owned()), name, scrub, is_watched }
     }
 
@@ -69,11 +71,4 @@ impl ToolCaller {
 pub(super) fn path_without(path: &str, directories: &[PathBuf]) -> String {
     let is_kept = |place: &&str| directories.iter().all(|it| it != Path::new(place));
     path.split(':').filter(is_kept).collect::<Vec<_>>().join(":")
-}
-
-/// Returns true for a file that begins with `#!`.
-pub(crate) fn is_script(program: &Path) -> bool {
-    let mut head = [0; 2];
-    let read = std::fs::File::open(program).and_then(|mut file| file.read_exact(&mut head));
-    read.is_ok() && head == *b"#!"
 }

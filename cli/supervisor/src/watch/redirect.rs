@@ -6,6 +6,7 @@
 
 use std::fs::File;
 use std::io;
+use std::sync::LazyLock;
 
 use mesh_sandbox::notify::Call;
 
@@ -14,13 +15,17 @@ use crate::process::ancestors::status_of;
 
 /// Returns true if the system is known to allow redirections.
 pub fn can_redirect() -> bool {
-    // No process has this id, so that only a filter of system calls gives another error.
-    let nobody = nix::unistd::Pid::from_raw(-1);
-    cfg!(target_arch = "x86_64")
-        && nix::sys::ptrace::interrupt(nobody) == Err(nix::Error::ESRCH)
-        && filter::ptrace_scope() <= filter::SCOPE_OF_DESCENDANTS
-        && status_of("self", "TracerPid").is_some_and(|tracer| tracer == "0")
-        && filter::is_available()
+    // The test may start a process.
+    static IS_ALLOWED: LazyLock<bool> = LazyLock::new(|| {
+        // No process has this id, so that only a filter of system calls gives another error.
+        let nobody = nix::unistd::Pid::from_raw(-1);
+        cfg!(target_arch = "x86_64")
+            && nix::sys::ptrace::interrupt(nobody) == Err(nix::Error::ESRCH)
+            && filter::ptrace_scope() <= filter::SCOPE_OF_DESCENDANTS
+            && status_of("self", "TracerPid").is_some_and(|tracer| tracer == "0")
+            && filter::is_available()
+    });
+    *IS_ALLOWED
 }
 
 impl Listener {

@@ -107,7 +107,7 @@ fn add_specs(
     let query = Vec::from_iter(call.search_flags.iter().map(String::as_str).chain(["-v"]));
     let printed = context.prober().ask(compiler, &query)?;
     for path in named_after("Reading specs from ", &printed.stderr) {
-        // The query does not run in the directory of the call.
+        // The query need not run in the directory of the call.
         if !path.starts_with('/') {
             return Err(unmodelled(path));
         }

@@ -46,11 +46,12 @@ pub(super) fn check_directories(
     // GCC names a system header by its real path if that is shorter (`-fcanonical-system-headers`).
     let root = context.view.root().filter(|_| kind == CompilerKind::Gcc).unwrap_or("/");
     let is_shortened = |path: &String| {
-        let found = context.view.resolve(context.cwd, path).filter(|_| !path.starts_with('/'));
+        let found = context.view.resolve(context.cwd, path);
         let rest = found.and_then(|found| found.real.strip_prefix(root).map(str::len));
         rest.is_some_and(|rest| root.len().min(COMMON_ROOT.len()) + rest < path.len())
     };
-    if root != "/" && call.system.iter().chain(&call.after).chain(defaults).any(is_shortened) {
+    let system = call.system.iter().chain(&call.after).chain(defaults);
+    if root != "/" && system.filter(|path| !path.starts_with('/')).any(is_shortened) {
         context
             .depend_on_path(PathDependence::Yes("a long relative path of system headers".into()));
     }
