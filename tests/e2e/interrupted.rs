@@ -224,7 +224,12 @@ fn assert_no_trace(mesh: &MeshHome, temporary: &TempDir, context: &str) {
     };
     let deadline = Instant::now() + PATIENCE;
     while !traces().is_empty() {
-        assert!(Instant::now() < deadline, "{context}: left behind: {:?}", traces());
+        if Instant::now() > deadline {
+            let left = traces();
+            // An endless compile would slow down all later tests.
+            end_env_processes(&variable(temporary));
+            panic!("{context}: left behind: {left:?}");
+        }
         std::thread::yield_now();
     }
 }
@@ -235,6 +240,10 @@ fn end(build: Timed, mode: Option<BuildMode>, signal: Signal) -> Result<Output, 
     // A compiler that make starts at the moment of the signal does not receive it, and make waits for that
     // compiler. A user then interrupts again. In a lazy build this is never necessary.
     while mode != Some(BuildMode::Lazy) && !build.ends_within(ONCE_MORE) {
+        build.signal_group(signal);
+    }
+    // make passes TERM on to that compiler, but not to a `cc1plus` that it has started meanwhile.
+    if mode.is_none() {
         build.signal_group(signal);
     }
     build.wait_for(ENDS_WITHIN)
