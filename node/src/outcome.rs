@@ -79,7 +79,7 @@ fn error_line(store: &Store, outcome: &Outcome) -> Option<String> {
     let mut lines = text.lines().filter(|line| !line.trim().is_empty());
     let error = lines.clone().find(|line| line.contains("error") || line.contains("Error"));
     let line = error.or_else(|| lines.next_back())?;
-    let plain = strip_ansi(line.as_bytes());
+    let plain = strip_ansi(line.trim_start_matches("mesh: ").as_bytes());
     let plain = String::from_utf8_lossy(&plain);
     let kept = plain.chars().filter(|character| !character.is_control());
     Some(kept.take(limits::REASON_LINE_CHARS).collect())

@@ -327,6 +327,44 @@ fn options_in_the_files_of_an_installation_apply_to_thunks() {
     }
 }
 
+#[test]
+fn options_in_files_that_appear_during_a_build_apply_to_later_thunks() {
+    if !can_redirect() || !is_installed("clang") {
+        return;
+    }
+    let user = User::new(None);
+    user.run(CONFIGURED_SDK);
+    let script = r#"
+        specs=../sdk/lib/gcc/$(gcc -dumpmachine)/$(gcc -dumpversion)/specs cfg=../sdk/bin/x86_64-linux-gnu-clang.cfg
+        rm $specs $cfg
+        printf '#ifdef CHOSEN\n#if __has_include("h.h")\nint found;\n#endif\n#endif\nint x;' > x.c; : > h.h
+        for option in '' -O2 -DCHOSEN; do
+            [ -z $option ] || { gcc -dumpspecs | sed "/^\*cpp:/{n;s|.*|$option|}" > $specs; echo $option > $cfg; }
+            ../sdk/bin/gcc -c x.c -o gcc$option.o; ../sdk/bin/x86_64-linux-gnu-clang -c x.c -o clang$option.o
+        done"#;
+    user.run(script);
+    let wanted = user.snapshot();
+    user.start_over();
+    let (_, report) = user.build(&[], script);
+    wanted.differences(&user.snapshot(), &[]).assert_none(report.reasons());
+    assert_eq!(report.executed, 7, "six compiles and -dumpspecs: {}", report.json);
+}
+
+#[test]
+fn a_file_that_the_model_does_not_expect_is_not_lost() {
+    if !can_redirect() || !is_installed("clang") {
+        return;
+    }
+    let user = User::new(None);
+    let script = "clang -flto=thin -fthin-link-bitcode=one.bc -c one.c";
+    for options in [&[][..], &["--eager"]] {
+        user.start_over();
+        let (_, report) = user.build(options, script);
+        assert!(user.snapshot().contains("one.bc"), "{options:?}: {}", report.json);
+        assert!(report.reasons().contains("one.bc is no output"), "{}", report.json);
+    }
+}
+
 /// On Alpine, clang links with `-z now`.
 #[test]
 fn a_link_with_clang_has_the_options_of_the_distribution() {

@@ -121,7 +121,7 @@ pub enum Exit {
     TimedOut,
     /// The kernel or the engine killed it at its memory limit.
     OutOfMemory,
-    /// It exited, but its outputs are too large to be stored.
+    /// It exited, but has left more than may be stored.
     TooLarge(Excess),
 }
 
@@ -140,6 +140,8 @@ pub enum Excess {
         /// Maximum number.
         files_max: u64,
     },
+    /// There is a file that is no output, although the thunk allows none. Standard error has its path.
+    Undeclared,
 }
 
 impl fmt::Display for Excess {
@@ -151,6 +153,7 @@ impl fmt::Display for Excess {
             Self::Files { files_max } => {
                 write!(f, "its outputs have more than {files_max} files, which is the limit")
             }
+            Self::Undeclared => f.write_str("it left a file that is not among its outputs"),
         }
     }
 }

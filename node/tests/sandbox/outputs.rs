@@ -9,12 +9,13 @@ use mesh_protocol::tree::TreeEntry;
 
 use super::Case;
 use super::world::{World, path, tag};
-use mesh_sandbox::Exit;
+use mesh_sandbox::{Excess, Exit};
 
 pub(crate) const CASES: &[Case] = &[
     ("outputs::files_with_their_execute_bit", files),
     ("outputs::required_and_optional", required_and_optional),
     ("outputs::directories", directories),
+    ("outputs::other_files_may_be_forbidden", only_outputs),
     ("outputs::links_do_not_lead_out_of_the_sandbox", links_do_not_lead_out_of_the_sandbox),
     ("outputs::unreadable_files_are_stored", unreadable),
     ("outputs::pipes_count_as_missing", special_files),
@@ -44,6 +45,29 @@ fn required_and_optional() {
     assert_eq!(outcome.exit, Exit::Code(3));
     assert_eq!(outcome.missing, [tag("must")]);
     assert!(outcome.outputs.is_empty());
+}
+
+fn only_outputs() {
+    let world = World::new();
+    let run = |script: &str, only_outputs| {
+        let mut spec = world.script(&format!("echo a > out; {script}"), &["mkdir", "ln", "rm"]);
+        spec.inputs.insert(path("/out/input"), Input::file(world.put("small")));
+        spec.inputs.insert(path("/out/a/b/input"), Input::file(world.put(vec![7; 1 << 20])));
+        spec.outputs.insert(tag("d"), Output::optional(path("/out/a/d")));
+        spec.limits.only_outputs = only_outputs;
+        world.run(spec)
+    };
+    for script in [":", ": > /tmp/x", ": > a/b/x; rm a/b/x", "mkdir a/d; : > a/d/x"] {
+        assert!(run(script, true).is_success(), "{script}");
+    }
+    for (script, left) in [(": > x", "x"), (": > a/b/x", "a/b/x"), ("mkdir n; ln -s / n/x", "n/x")]
+    {
+        let outcome = run(script, true);
+        assert_eq!(outcome.exit, Exit::TooLarge(Excess::Undeclared), "{script}");
+        assert_eq!(world.text(outcome.stderr), format!("mesh: /out/{left} is no output\n"));
+        assert!(run(script, false).is_success(), "{script}");
+    }
+    assert_eq!(run(": > x; exit 1", true).exit, Exit::Code(1));
 }
 
 fn directories() {

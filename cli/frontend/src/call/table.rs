@@ -319,6 +319,7 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-fcallgraph-info", Prefix, M::Local),
     ("-fcompare-debug", Prefix, M::Local),
     ("-ftime-report", Prefix, M::Local),
+    ("-fproc-stat-report", Prefix, M::Local),
     ("-ftime-trace", Exact, M::TimeTrace),
     ("-ftime-trace=", Prefix, M::Local),
     ("-ftime-trace-granularity=", Prefix, M::Plain),

@@ -281,7 +281,7 @@ fn plan_plain(
     let launch = program::launch(&mut context, path, &line.words)?;
     context.program = launch.executable;
     let closure = context.closure()?;
-    Ok(context.assemble(draft(launch.arguments, line), &closure)?)
+    Ok(context.assemble(draft(launch.arguments, line), &closure, false)?)
 }
 
 /// Plans a command that has an image and the given inputs, and nothing else of this machine.
@@ -296,7 +296,7 @@ fn plan_in_image(
     undeclared_inputs.retain(|word| !word.starts_with('/'));
     context.program = line.working_directory.join(&image.program).components().collect();
     let planned =
-        context.assemble(draft(line.words.clone(), line), &Closure::of_image(image.tree))?;
+        context.assemble(draft(line.words.clone(), line), &Closure::of_image(image.tree), false)?;
     finish(planned, line, Hints { undeclared_inputs, ..Hints::default() })
 }
 

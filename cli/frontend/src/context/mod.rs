@@ -493,7 +493,8 @@ impl<'a> Context<'a> {
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;
-        self.assemble(draft, &closure)
+        // A newer tool may have options that write further files. Its real run must then make them.
+        self.assemble(draft, &closure, true)
     }
 
     /// Returns the closure of all required programs and files.
@@ -504,8 +505,13 @@ impl<'a> Context<'a> {
         caches.closures.of(roots, self.view.files, &caches.directories, &caches.trees)
     }
 
-    /// Builds the thunk from everything that has been collected.
-    pub(crate) fn assemble(self, draft: Draft, closure: &Closure) -> PlanResult<PlannedThunk> {
+    /// Builds the thunk from everything that has been collected. See [`Limits::only_outputs`].
+    pub(crate) fn assemble(
+        self,
+        draft: Draft,
+        closure: &Closure,
+        only_outputs: bool,
+    ) -> PlanResult<PlannedThunk> {
         let failed = |error: &dyn std::fmt::Display| LocalReason::Failed(error.to_string());
         let mut environment = draft.environment;
         let path = self.extra_path.iter().map(String::as_str).chain(SANDBOX_PATH.iter().copied());
@@ -546,7 +552,7 @@ impl<'a> Context<'a> {
             directories,
             outputs,
             stdin: stdin.map(Source::Value),
-            limits: Limits::for_platform(platform),
+            limits: Limits { only_outputs, ..Limits::for_platform(platform) },
         };
         Ok(PlannedThunk {
             thunk: Thunk::try_from(spec).map_err(|error| LocalReason::Thunk(error.to_string()))?,

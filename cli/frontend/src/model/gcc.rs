@@ -65,9 +65,9 @@ pub(super) fn plan(
     check_sources(&context, &call)?;
     configuration::place_queries(&mut context, &call);
     skip_launchers(&mut context)?;
-    let compiler = ToolBinary::at(&context.program)?;
+    let mut compiler = ToolBinary::at(&context.program)?;
     let kind = CompilerKind::of(&context, &compiler)?;
-    let configured = configuration::add(&mut context, &compiler, kind, &call)?;
+    let configured = configuration::add(&mut context, &mut compiler, kind, &call)?;
     if !configured.is_empty() {
         call = options::parse(&with_configured(&configured, &words), is_cxx)?;
     }

@@ -1,6 +1,6 @@
 //! Queries to a tool about itself. Each one runs once.
 //!
-//! An output is valid while the program file, the directory and the few relevant environment
+//! An output is valid while the program file, its configuration, the directory and the few relevant environment
 //! variables are the same. These are therefore the key of the cache.
 
 use std::collections::{BTreeMap, HashMap};
@@ -21,6 +21,7 @@ pub(crate) struct ToolBinary {
     /// Path of the program. Symbolic links are kept.
     pub(crate) program: PathBuf,
     stamp: FileStamp,
+    configuration: Vec<FileStamp>,
 }
 
 impl ToolBinary {
@@ -28,7 +29,12 @@ impl ToolBinary {
     pub(crate) fn at(path: &Path) -> PlanResult<Self> {
         let stamp =
             FileStamp::at(path).ok_or_else(|| LocalReason::Missing(path.display().to_string()))?;
-        Ok(Self { program: path.to_owned(), stamp })
+        Ok(Self { program: path.to_owned(), stamp, configuration: Vec::new() })
+    }
+
+    /// Makes later queries depend on these files, and on which of them exist.
+    pub(crate) fn depend_on(&mut self, paths: impl IntoIterator<Item = PathBuf>) {
+        self.configuration.extend(paths.into_iter().filter_map(|path| FileStamp::at(&path)));
     }
 }
 

@@ -114,6 +114,8 @@ pub(super) enum SandboxEvent {
     Overwhelmed(OomCause),
     /// The outputs are too large, and none will be sent.
     Excess(Excess),
+    /// The job has left this file although it may leave only outputs, and none will be sent.
+    Undeclared(String),
     /// Outputs, by index. The message includes their descriptors in the same order.
     Outputs {
         found: Vec<u32>,
@@ -154,6 +156,7 @@ pub(super) struct SandboxSpec {
     pub(super) environment: Vec<String>,
     pub(super) working_directory: String,
     pub(super) outputs: Vec<String>,
+    pub(super) only_outputs: bool,
     /// Standard input of the program: a path in the store.
     pub(super) stdin: Option<String>,
     /// Memory limit of the thunk.

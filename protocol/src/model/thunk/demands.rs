@@ -105,12 +105,15 @@ enum Machine {
     X86_64Linux,
     Aarch64Linux,
     WithDemands(Platform, Isolation, Devices),
+    OnlyOutputs(Platform, Isolation, Devices),
 }
 
 impl From<Limits> for EncodedLimits {
     fn from(limits: Limits) -> Self {
-        let Limits { timeout_ms, memory_bytes, cpus, platform, isolation, devices } = limits;
+        let Limits { timeout_ms, memory_bytes, cpus, platform, isolation, devices, only_outputs } =
+            limits;
         let machine = match (platform, isolation, devices.len()) {
+            _ if only_outputs => Machine::OnlyOutputs(platform, isolation, devices),
             (Platform::X86_64Linux, Isolation::Bare, 0) => Machine::X86_64Linux,
             (Platform::Aarch64Linux, Isolation::Bare, 0) => Machine::Aarch64Linux,
             _ => Machine::WithDemands(platform, isolation, devices),
@@ -126,6 +129,9 @@ impl From<EncodedLimits> for Limits {
             Machine::Aarch64Linux => Self::for_platform(Platform::Aarch64Linux),
             Machine::WithDemands(platform, isolation, devices) => {
                 Self { isolation, devices, ..Self::for_platform(platform) }
+            }
+            Machine::OnlyOutputs(platform, isolation, devices) => {
+                Self { isolation, devices, only_outputs: true, ..Self::for_platform(platform) }
             }
         };
         Self { timeout_ms, memory_bytes, cpus, ..demands }

@@ -180,6 +180,8 @@ struct JsonLimits {
     isolation: Option<Isolation>,
     #[serde(default, deserialize_with = "distinct", skip_serializing_if = "BTreeMap::is_empty")]
     devices: Devices,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    only_outputs: bool,
 }
 
 /// Adds a driver to each kind of device that has none, or returns the reason why there is none.
@@ -345,6 +347,7 @@ impl Thunk {
                 platform,
                 isolation: json.limits.isolation.unwrap_or(Isolation::Bare),
                 devices: (reader.add_drivers)(json.limits.devices).map_err(JsonError::Driver)?,
+                only_outputs: json.limits.only_outputs,
             },
         };
         Ok(Self::try_from(spec)?)
@@ -388,6 +391,7 @@ impl Thunk {
                 platform: Some(spec.limits.platform),
                 isolation: Some(spec.limits.isolation).filter(|it| *it > Isolation::Bare),
                 devices: spec.limits.devices.clone(),
+                only_outputs: spec.limits.only_outputs,
             },
         };
         Ok(if pretty { serde_json::to_string_pretty(&json) } else { serde_json::to_string(&json) }?)

@@ -104,6 +104,8 @@ pub struct Limits {
     pub isolation: Isolation,
     /// Devices that the job has for itself.
     pub devices: Devices,
+    /// True if the job fails when it leaves other files than its outputs in their directories.
+    pub only_outputs: bool,
 }
 
 /// The platform for which a thunk's executable was built.
@@ -147,6 +149,7 @@ impl Limits {
             platform,
             isolation: Isolation::Bare,
             devices: Devices::new(),
+            only_outputs: false,
         }
     }
 }

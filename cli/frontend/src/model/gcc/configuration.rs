@@ -3,7 +3,7 @@
 //! Its target and its sysroot select further files.
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::CompilerKind;
 use crate::call::options::{self, Invocation, Mode, SYSROOT};
@@ -22,26 +22,47 @@ const RUNTIMES: &str = "../lib/clang-runtimes";
 /// Maximum number of configuration files of one call. They may include each other.
 const FILES_MAX: usize = 64;
 
-/// Adds these files. Returns the options that clang takes from them, which come before those of the call.
+/// Adds these files, and makes the queries of the compiler depend on them. Returns the options that clang takes from them, which
+/// come before those of the call.
 pub(super) fn add(
     context: &mut Context<'_>,
-    compiler: &ToolBinary,
+    compiler: &mut ToolBinary,
     kind: CompilerKind,
     call: &Invocation,
 ) -> PlanResult<Vec<String>> {
     let mut words = Vec::new();
     match kind {
         CompilerKind::Gcc => add_specs(context, compiler, call)?,
-        CompilerKind::Clang => {
-            let query = search::query(SearchLanguage::Cxx, &call.search_flags);
-            let printed = context.prober().ask(compiler, &query)?;
-            let mut files_left = FILES_MAX;
-            for path in named_after("Configuration file: ", &printed.stderr) {
-                read_options(context, path, &mut words, &mut files_left)?;
-            }
-        }
+        CompilerKind::Clang => add_options(context, compiler, call, &mut words)?,
     }
     Ok(words)
+}
+
+/// Appends the options of all configuration files of clang to `words`.
+fn add_options(
+    context: &mut Context<'_>,
+    clang: &mut ToolBinary,
+    call: &Invocation,
+    words: &mut Vec<String>,
+) -> PlanResult<()> {
+    let query = search::query(SearchLanguage::Cxx, &call.search_flags);
+    let first = context.prober().ask(clang, &query)?;
+    let kinds = [
+        "InstalledDir: ",
+        "System configuration file directory: ",
+        "User configuration file directory: ",
+    ];
+    let named = kinds.into_iter().flat_map(|kind| named_after(kind, &first.stderr));
+    let own = clang.program.canonicalize().unwrap_or_default().with_file_name("");
+    // The time of a directory shows a new file in it.
+    clang.depend_on(named.map(PathBuf::from).chain([own]));
+    let printed = context.prober().ask(clang, &query)?;
+    let mut files = Vec::new();
+    for path in named_after("Configuration file: ", &printed.stderr) {
+        read_options(context, path, words, &mut files)?;
+    }
+    clang.depend_on(files);
+    Ok(())
 }
 
 /// Lets queries run in the directory of the call, if their answers depend on it.
@@ -96,7 +117,7 @@ fn read(context: &mut Context<'_>, path: &str) -> PlanResult<String> {
 /// Rejects specs with which a compile may use other files.
 fn add_specs(
     context: &mut Context<'_>,
-    compiler: &ToolBinary,
+    compiler: &mut ToolBinary,
     call: &Invocation,
 ) -> PlanResult<()> {
     let unmodelled = |path: &str| LocalReason::Option(format!("-specs={path}")).into();
@@ -104,14 +125,19 @@ fn add_specs(
     for path in call.specs.iter().filter(|path| path.starts_with('/')) {
         read(context, path)?;
     }
-    let query = Vec::from_iter(call.search_flags.iter().map(String::as_str).chain(["-v"]));
-    let printed = context.prober().ask(compiler, &query)?;
+    let query = |last| Vec::from_iter(call.search_flags.iter().map(String::as_str).chain([last]));
+    let searched = context.prober().ask(compiler, &query("-print-search-dirs"))?;
+    compiler.depend_on(
+        places_of_specs(&searched.stdout).map(|path| context.call.working_directory.join(path)),
+    );
+    let printed = context.prober().ask(compiler, &query("-v"))?;
     for path in named_after("Reading specs from ", &printed.stderr) {
         // The query need not run in the directory of the call.
         if !path.starts_with('/') {
             return Err(unmodelled(path));
         }
         let text = read(context, path)?;
+        compiler.depend_on([path.into()]);
         if !call.sources.is_empty() || call.link_time {
             let built_in = context.prober().ask(compiler, &["-dumpspecs"])?;
             if !lines_for_compiles(&text, &built_in.stdout).all(options::are_plain_specs) {
@@ -120,6 +146,14 @@ fn add_specs(
         }
     }
     Ok(())
+}
+
+/// Returns the files that GCC reads if they exist, from the output of `-print-search-dirs`.
+fn places_of_specs(printed: &str) -> impl Iterator<Item = String> {
+    let libraries = named_after("libraries: =", printed).flat_map(|all| all.split(':'));
+    let of_target =
+        named_after("install: ", printed).map(|directory| format!("{directory}../specs"));
+    libraries.map(|directory| format!("{directory}specs")).chain(of_target)
 }
 
 /// Returns the lines of specs that may change a compile. Those of an installation are mostly a copy of the built-in ones.
@@ -135,20 +169,21 @@ fn lines_for_compiles<'t>(text: &'t str, built_in: &'t str) -> impl Iterator<Ite
     })
 }
 
-/// Appends the options of a configuration file to `words`.
+/// Appends the options of a configuration file to `words`, and the files that it has read to `files`.
 fn read_options(
     context: &mut Context<'_>,
     path: &str,
     words: &mut Vec<String>,
-    files_left: &mut usize,
+    files: &mut Vec<PathBuf>,
 ) -> PlanResult<()> {
     let unmodelled = || LocalReason::Option(format!("--config={path}"));
-    *files_left = files_left.checked_sub(1).ok_or_else(unmodelled)?;
-    let directory = Path::new(path).parent().ok_or_else(unmodelled)?;
+    files.push(context.call.working_directory.join(path));
+    let directory =
+        Path::new(path).parent().filter(|_| files.len() <= FILES_MAX).ok_or_else(unmodelled)?;
     for word in options_in(&read(context, path)?, directory) {
         match word.strip_prefix('@') {
             Some(name) => {
-                read_options(context, &directory.join(name).to_string_lossy(), words, files_left)?;
+                read_options(context, &directory.join(name).to_string_lossy(), words, files)?;
             }
             // Only the words of a call can be spelled out for other machines.
             None if word.ends_with("=native") => return Err(unmodelled().into()),

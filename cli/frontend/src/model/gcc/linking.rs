@@ -39,7 +39,7 @@ pub(in crate::model) fn link_for(
     let words: Vec<String> = words.iter().cloned().chain([OBJECT.to_owned()]).collect();
     let mut call = options::parse(&words, false)?;
     call.link_words.retain(|word| word != OBJECT);
-    let compiler = ToolBinary::at(&driver)?;
+    let mut compiler = ToolBinary::at(&driver)?;
     // GCC names this program in an option for the linker. LLD does not accept an empty name.
     let wrapper = context.prober().line(&compiler, &["-print-prog-name=lto-wrapper"])?;
     context.roots.extend(wrapper.filter(|path| path.starts_with('/')).map(PathBuf::from));
@@ -47,7 +47,7 @@ pub(in crate::model) fn link_for(
     let is_clang = real.file_name().is_some_and(|name| name.to_string_lossy().contains("clang"));
     let kind = if is_clang { CompilerKind::Clang } else { CompilerKind::Gcc };
     configuration::place_queries(context, &call);
-    configuration::add(context, &compiler, kind, &call)?;
+    configuration::add(context, &mut compiler, kind, &call)?;
     if kind == CompilerKind::Clang {
         configuration::check_target(context, &compiler, &call)?;
         clang_installation(context, &compiler, &call)?;

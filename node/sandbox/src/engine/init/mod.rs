@@ -10,6 +10,7 @@ mod outputs;
 pub(super) mod processes;
 pub(super) mod program;
 pub(super) mod rootfs;
+mod undeclared;
 
 use std::fs::File;
 use std::mem::offset_of;
@@ -225,7 +226,11 @@ impl<'a> Init<'a> {
         if let Some(Err(what)) = self.broker.as_ref().map(Broker::on_end) {
             return ipc::send(socket, &SandboxEvent::Declined(what), &[]);
         }
+        let is_checked = spec.only_outputs && exit.status == 0;
         ipc::send(socket, &SandboxEvent::Ended(exit), &[])?;
+        if is_checked && let Some(path) = undeclared::find(&spec.outputs) {
+            return ipc::send(socket, &SandboxEvent::Undeclared(path), &[]);
+        }
         match outputs::measure(spec) {
             Ok(()) => outputs::send_outputs(socket, spec),
             Err(excess) => ipc::send(socket, &SandboxEvent::Excess(excess), &[]),

@@ -16,7 +16,7 @@ use crate::engine::ipc::{self, FDS_PER_MESSAGE, SandboxEvent, SandboxSpec};
 
 /// Opens an output. Links are resolved within the sandbox. Those of processes in /proc, which could lead out
 /// of it, are not followed.
-fn open(path: &str, flags: OFlags) -> Option<OwnedFd> {
+pub(super) fn open(path: &str, flags: OFlags) -> Option<OwnedFd> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     rustix::fs::openat2(CWD, path, flags | OFlags::CLOEXEC, Mode::empty(), resolve).ok()
 }

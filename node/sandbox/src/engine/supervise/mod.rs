@@ -238,6 +238,11 @@ impl Running {
                 self.excess = Some(excess);
                 self.complete = true;
             }
+            SandboxEvent::Undeclared(path) => {
+                self.stderr.add_notice(&format!("{path} is no output"));
+                self.excess = Some(Excess::Undeclared);
+                self.complete = true;
+            }
             SandboxEvent::Outputs { found, last } => {
                 for (index, fd) in found.into_iter().zip(fds) {
                     let Some((tag, output)) = outputs.get(index as usize) else { continue };

@@ -53,6 +53,7 @@ pub(crate) fn prepare(
         environment: plan.environment,
         working_directory: plan.working_directory.into(),
         outputs: plan.outputs.iter().map(AbsPath::to_string).collect(),
+        only_outputs: limits.only_outputs,
         stdin,
         memory_bytes,
         watched_bytes,

@@ -1,0 +1,76 @@
+//! Finds files that a job has left beside its outputs.
+//!
+//! All inputs have the same modification time, so that a file with another one was written by the job.
+
+use std::collections::BTreeSet;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+
+use mesh_protocol::limits;
+use mesh_store::OBJECT_MTIME_S;
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
+
+use super::{FILES, outputs};
+use crate::collect::ignored_in;
+
+const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+
+/// Maximum number of characters of a reported path, which has to fit into a message.
+const PATH_CHARS: usize = 500;
+
+/// Devices and inode numbers of the outputs, and of the directories that were searched. Paths may lead through links.
+struct Known(BTreeSet<(u64, u64)>);
+
+/// Returns the path of one such file, in or below the directory of an output.
+pub(super) fn find(outputs: &[String]) -> Option<String> {
+    let mut known = Known(BTreeSet::new());
+    for output in outputs.iter().filter_map(|path| outputs::open(path, OFlags::PATH)) {
+        known.insert(&rustix::fs::fstat(output).ok()?);
+    }
+    let directories = outputs.iter().filter_map(|path| Path::new(path).parent()?.to_str());
+    let found = directories
+        .filter(|path| *path != FILES)
+        .find_map(|path| known.search(outputs::open(path, DIRECTORY)?, path, limits::TREE_DEPTH))?;
+    Some(found.chars().take(PATH_CHARS).collect())
+}
+
+fn is_written(found: &Stat) -> bool {
+    found.st_mtime != OBJECT_MTIME_S
+}
+
+impl Known {
+    /// Returns true if the file is new.
+    fn insert(&mut self, found: &Stat) -> bool {
+        self.0.insert((found.st_dev, found.st_ino))
+    }
+
+    fn search(&mut self, directory: OwnedFd, path: &str, depth: usize) -> Option<String> {
+        let found = rustix::fs::fstat(&directory).ok().filter(|found| self.insert(found))?;
+        let mut entries = Dir::new(directory).ok()?;
+        while let Some(Ok(entry)) = entries.read() {
+            let (directory, name) = (entries.fd().ok()?, entry.file_name().to_string_lossy());
+            if matches!(&*name, "." | "..") || ignored_in(path).contains(&&*name) {
+                continue;
+            }
+            let inner = || format!("{}/{name}", path.trim_end_matches('/'));
+            if entry.file_type() == FileType::Directory {
+                let flags = DIRECTORY | OFlags::NOFOLLOW;
+                if depth > 0
+                    && let Ok(opened) =
+                        rustix::fs::openat(directory, entry.file_name(), flags, Mode::empty())
+                    && let Some(file) = self.search(opened, &inner(), depth - 1)
+                {
+                    return Some(file);
+                }
+            } else if is_written(&found)
+                && let Ok(file) =
+                    rustix::fs::statat(directory, entry.file_name(), AtFlags::SYMLINK_NOFOLLOW)
+                && is_written(&file)
+                && self.insert(&file)
+            {
+                return Some(inner());
+            }
+        }
+        None
+    }
+}
