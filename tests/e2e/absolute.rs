@@ -356,7 +356,7 @@ fn a_file_that_the_model_does_not_expect_is_not_lost() {
         return;
     }
     let user = User::new(None);
-    let script = "clang -flto=thin -fthin-link-bitcode=one.bc -c one.c";
+    let script = "mkdir o; clang -flto=thin -fthin-link-bitcode=one.bc -c one.c -o o/one.o";
     for options in [&[][..], &["--eager"]] {
         user.start_over();
         let (_, report) = user.build(options, script);

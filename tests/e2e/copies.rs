@@ -366,6 +366,7 @@ const PITFALLS: &[&str] = &[
     "echo 'OUTPUT_FORMAT(srec)' > s.ld; gcc -c y.c && ld -e y -T s.ld y.o -o $PWD/z.srec",
     "gcc -Wall -c from-grammar.c",
     "gcc -M -MT $PWD/x includes.c",
+    "gcc -isystem ././././././././././././././././. -MD -c system.c",
     "gcc -fmessage-length=60 -Wall -c $PWD/warns.c",
     "gcc -finstrument-functions -finstrument-functions-exclude-file-list=rather -c $PWD/y.c",
     "gcc -g -ffile-prefix-map=$PWD=/usr/src/app -c $PWD/y.c",
@@ -412,6 +413,7 @@ fn calls_give_the_results_of_the_real_path() {
         ("grammar.y", "a\nint f(void) { int unused; return 1; }\n"),
         ("from-grammar.c", "#line 2 \"grammar.y\"\nint f(void) { int unused; return 1; }\n"),
         ("includes.c", "#include \"first-header.h\"\n#include \"second-header.h\"\n"),
+        ("system.c", "#include <first-header.h>\n"),
         ("first-header.h", "\n"),
         ("second-header.h", "\n"),
     ])

@@ -68,6 +68,10 @@ fn only_outputs() {
         assert!(run(script, false).is_success(), "{script}");
     }
     assert_eq!(run(": > x; exit 1", true).exit, Exit::Code(1));
+    let mut spec = world.script("true > x; true", &[]);
+    spec.function.working_directory = path("/else/where");
+    spec.limits.only_outputs = true;
+    assert_eq!(world.text(world.run(spec).stderr), "mesh: /else/where/x is no output\n");
 }
 
 fn directories() {

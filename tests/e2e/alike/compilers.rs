@@ -137,6 +137,10 @@ trials! {
     indirect_library_in_library_path: files(
         "gcc -shared f.c -o real/libf.so\ngcc -shared -xc /dev/null -Wl,--no-as-needed -Lreal -lf -o u.so\n\
          LD_LIBRARY_PATH=real gcc m.c -Wl,--no-as-needed ./u.so -o u");
+    indirect_library_beside_a_link: files(
+        "gcc -shared f.c -o libf.so\n\
+         gcc -shared -xc /dev/null -Wl,--no-as-needed,-rpath,'$$ORIGIN' -L. -lf -o real/libu.so\n\
+         ln -sf real/libu.so u.so; gcc m.c -Wl,--no-as-needed ./u.so -o u");
     preprocessed_fortran: files(
         "echo end > real/p.f90; gfortran -cpp -E $$PWD/real/p.f90 -o u.f90\ngfortran -fpreprocessed -c u.f90")
         .needs("gfortran");
@@ -162,6 +166,12 @@ trials! {
     relative_and_included_specs: files(
         "printf '%%include <%s/inner>\\n' $$PWD > outer\ngcc -specs=inner -c f.c\ngcc -specs=$$PWD/outer -c m.c")
         .file("inner", "*cc1:\n+ -fstack-usage\n");
+    specs_that_appear: files(
+        "rm -rf y opt flag; echo \"%include_noerr <$$PWD/opt>\" > sp; echo \"*cc1:\\n+ %:if-exists-then-else($$PWD/flag -O2 -O0)\" > test\n\
+         for i in 1 2; do gcc -B$$PWD/y -c f.c -o b$$i.o; gcc -specs=$$PWD/sp -c f.c -o i$$i.o; gcc -specs=$$PWD/test -c f.c -o t$$i.o; \
+         mkdir -p y; cp fast y/specs; cp fast opt; touch flag; done\n\
+         LIBRARY_PATH=$$PWD/y gcc -c f.c; LIBRARY_PATH=y gcc -c m.c")
+        .file("fast", "*cc1:\n+ -O2\n\n");
     once_of_other_times: Trial::makefile("
 m.o: m.c
     touch -d 2020-01-01 a/all.h; touch -d 2021-01-01 b/all.h

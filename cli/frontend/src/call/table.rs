@@ -316,6 +316,7 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-fdump-", Prefix, M::Local),
     ("-fopt-info", Prefix, M::Local),
     ("-fsave-optimization-record", Prefix, M::Local),
+    ("-foptimization-record-", Prefix, M::Local),
     ("-fcallgraph-info", Prefix, M::Local),
     ("-fcompare-debug", Prefix, M::Local),
     ("-ftime-report", Prefix, M::Local),

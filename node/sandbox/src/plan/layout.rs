@@ -92,6 +92,12 @@ impl LayerPlanner<'_> {
                 self.writable.insert(place);
             }
         }
+        // A tool may ignore a failed write. The file that it would have made there has to be noticed.
+        if spec.limits.only_outputs {
+            let place = self.resolver.directory(&spec.function.working_directory)?;
+            self.directory(place.clone(), Entry::Directory)?;
+            self.writable.insert(place);
+        }
         Ok(())
     }
 

@@ -104,7 +104,7 @@ pub struct Limits {
     pub isolation: Isolation,
     /// Devices that the job has for itself.
     pub devices: Devices,
-    /// True if the job fails when it leaves other files than its outputs in their directories.
+    /// True if the job fails when it leaves other files than its outputs in their directories, or in its working directory.
     pub only_outputs: bool,
 }
 

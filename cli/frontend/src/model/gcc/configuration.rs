@@ -126,21 +126,39 @@ fn add_specs(
         read(context, path)?;
     }
     let query = |last| Vec::from_iter(call.search_flags.iter().map(String::as_str).chain([last]));
-    let searched = context.prober().ask(compiler, &query("-print-search-dirs"))?;
-    compiler.depend_on(
-        places_of_specs(&searched.stdout).map(|path| context.call.working_directory.join(path)),
-    );
+    let in_directory = |path: &String| context.call.working_directory.join(path);
+    // The driver completes the value of `-B` with a slash only if that directory exists.
+    let prefixes = call.tool_flags.iter().filter_map(|flag| flag.strip_prefix("-B"));
+    let mut places = Vec::from_iter(prefixes.map(|prefix| format!("{prefix}/specs")));
+    places.extend(places_of_specs(
+        &context.prober().ask(compiler, &query("-print-search-dirs"))?.stdout,
+    ));
+    places.retain(|path| in_directory(path).exists());
+    compiler.depend_on(places.iter().map(in_directory));
+    // The query need not run in the directory of the call, and only links get this variable.
+    let libraries = context.variable("LIBRARY_PATH").filter(|_| call.mode != Mode::Link);
+    let is_hidden = |path: &&String| {
+        !path.starts_with('/')
+            || libraries.is_some_and(|all| all.split(':').any(|it| Path::new(path).starts_with(it)))
+    };
+    if let Some(path) = places.iter().find(is_hidden) {
+        return Err(unmodelled(path));
+    }
     let printed = context.prober().ask(compiler, &query("-v"))?;
     for path in named_after("Reading specs from ", &printed.stderr) {
-        // The query need not run in the directory of the call.
         if !path.starts_with('/') {
             return Err(unmodelled(path));
         }
         let text = read(context, path)?;
         compiler.depend_on([path.into()]);
+        if text.contains("%include_noerr") {
+            return Err(unmodelled(path));
+        }
         if !call.sources.is_empty() || call.link_time {
             let built_in = context.prober().ask(compiler, &["-dumpspecs"])?;
-            if !lines_for_compiles(&text, &built_in.stdout).all(options::are_plain_specs) {
+            let is_plain =
+                |line: &str| !line.contains("%:if-exists") && options::are_plain_specs(line);
+            if !lines_for_compiles(&text, &built_in.stdout).all(is_plain) {
                 return Err(unmodelled(path));
             }
         }

@@ -228,7 +228,7 @@ impl<'a> Init<'a> {
         }
         let is_checked = spec.only_outputs && exit.status == 0;
         ipc::send(socket, &SandboxEvent::Ended(exit), &[])?;
-        if is_checked && let Some(path) = undeclared::find(&spec.outputs) {
+        if is_checked && let Some(path) = undeclared::find(spec) {
             return ipc::send(socket, &SandboxEvent::Undeclared(path), &[]);
         }
         match outputs::measure(spec) {

@@ -10,8 +10,9 @@ use mesh_protocol::limits;
 use mesh_store::OBJECT_MTIME_S;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 
-use super::{FILES, outputs};
+use super::outputs;
 use crate::collect::ignored_in;
+use crate::engine::ipc::SandboxSpec;
 
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
@@ -21,15 +22,15 @@ const PATH_CHARS: usize = 500;
 /// Devices and inode numbers of the outputs, and of the directories that were searched. Paths may lead through links.
 struct Known(BTreeSet<(u64, u64)>);
 
-/// Returns the path of one such file, in or below the directory of an output.
-pub(super) fn find(outputs: &[String]) -> Option<String> {
+/// Returns the path of one such file, in or below the working directory or the directory of an output.
+pub(super) fn find(spec: &SandboxSpec) -> Option<String> {
     let mut known = Known(BTreeSet::new());
-    for output in outputs.iter().filter_map(|path| outputs::open(path, OFlags::PATH)) {
+    for output in spec.outputs.iter().filter_map(|path| outputs::open(path, OFlags::PATH)) {
         known.insert(&rustix::fs::fstat(output).ok()?);
     }
-    let directories = outputs.iter().filter_map(|path| Path::new(path).parent()?.to_str());
+    let directories = spec.outputs.iter().filter_map(|path| Path::new(path).parent()?.to_str());
     let found = directories
-        .filter(|path| *path != FILES)
+        .chain([&*spec.working_directory])
         .find_map(|path| known.search(outputs::open(path, DIRECTORY)?, path, limits::TREE_DEPTH))?;
     Some(found.chars().take(PATH_CHARS).collect())
 }
