@@ -359,14 +359,18 @@ fn killed_with_its_group_eager() {
     kill(BuildMode::Eager, true);
 }
 
-/// Starts a build of `x.c` and of `slow.cc`, which never ends.
-fn start_endless(mode: BuildMode, makefile: &str) -> (Project, Timed, MeshHome, TempDir) {
-    let project = Project::made([
+fn endless_project(makefile: &str) -> Project {
+    Project::made([
         ("Makefile", makefile),
         ("x.c", "#include \"common.h\"\nint x = VALUE;\n"),
         ("slow.cc", SLOW),
         ("common.h", "#define VALUE 1\n"),
-    ]);
+    ])
+}
+
+/// Starts a build of `x.c` and of `slow.cc`, which never ends.
+fn start_endless(mode: BuildMode, makefile: &str) -> (Project, Timed, MeshHome, TempDir) {
+    let project = endless_project(makefile);
     let (mesh, temporary) = (MeshHome::new(), tempfile::tempdir().unwrap());
     let mut command = project.ready(mode.with(&mesh), "make -j2 ENDLESS=1");
     command.env("TMPDIR", temporary.path());
@@ -459,11 +463,7 @@ fn a_compile_that_outlives_the_build_is_no_failure() {
     let makefile = format!(
         "all:\n\t{ENDLESS_COMPILE} >/dev/null 2>&1 & until test -e go; do sleep 0.01; done\n"
     );
-    let project = Project::made([
-        ("Makefile", &*makefile),
-        ("slow.cc", SLOW),
-        ("common.h", "#define VALUE 1\n"),
-    ]);
+    let project = endless_project(&makefile);
     let (mesh, temporary) = (MeshHome::new(), tempfile::tempdir().unwrap());
     let mut command = project.command(binary());
     command

@@ -127,6 +127,7 @@ pub(super) struct Watched {
 type At = (Option<usize>, usize);
 
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "older calls are missing"))]
 enum CallKind {
     Open(At, Flags),
     Execute(At, usize),
@@ -159,6 +160,7 @@ enum CallKind {
 }
 
 #[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "older calls are missing"))]
 enum Flags {
     /// In this argument.
     Argument(usize),

@@ -4,6 +4,7 @@ use crate::notify::{JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, jump, restart, statemen
 
 /// Way in which the first arguments of a call name a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "older calls are missing"))]
 pub(super) enum Naming {
     Path,
     /// A path whose last link is not followed.
@@ -17,6 +18,7 @@ pub(super) enum Naming {
 
 /// Use of a file. Further arguments follow those that name it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "older calls are missing"))]
 pub(super) enum FileCall {
     Open,
     /// creat(2).
