@@ -298,6 +298,7 @@ const CONFIGURED_SDK: &str = r#"
     cp /usr/bin/gcc /usr/bin/clang bin; ln -s clang bin/x86_64-linux-gnu-clang
     specs=lib/gcc/$(gcc -dumpmachine)/$(gcc -dumpversion)/specs
     gcc -dumpspecs | sed '/^\*link:/{n;s|$| -rpath /from/specs|}; /^\*cc1:/{n;s|.*|-O2|}' > $specs
+    echo '%include_noerr <missing.specs>' > $specs.extra
     printf '# Comment\n-O2\n@more.cfg\n' > bin/x86_64-linux-gnu-clang.cfg
     echo -fstack-usage > bin/more.cfg
 "#;
@@ -309,7 +310,8 @@ fn options_in_the_files_of_an_installation_apply_to_thunks() {
     }
     let user = User::new(None);
     user.run(CONFIGURED_SDK);
-    let script = "../sdk/bin/gcc -c one.c; ../sdk/bin/gcc main.c one.o two.c -o main
+    let script =
+        "../sdk/bin/gcc -specs=specs.extra -c one.c; ../sdk/bin/gcc main.c one.o two.c -o main
         ../sdk/bin/x86_64-linux-gnu-clang -c two.c
         echo '#include <vector>' > names.cc; ../sdk/bin/clang -MD -c names.cc
         ../sdk/bin/clang -no-canonical-prefixes -MD -c main.c";

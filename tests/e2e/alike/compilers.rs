@@ -172,6 +172,9 @@ trials! {
          mkdir -p y; cp fast y/specs; cp fast opt; touch flag; done\n\
          LIBRARY_PATH=$$PWD/y gcc -c f.c; LIBRARY_PATH=y gcc -c m.c")
         .file("fast", "*cc1:\n+ -O2\n\n");
+    names_of_extra_outputs: files(
+        "gcc -fsyntax-only -MMD f.c; gcc -fsyntax-only -fstack-usage f.c; gcc -fsyntax-only -save-temps m.c\n\
+         clang -MMD m.c; clang -S -g -gsplit-dwarf f.c; clang -save-temps -flto -c f.c").needs("clang");
     once_of_other_times: Trial::makefile("
 m.o: m.c
     touch -d 2020-01-01 a/all.h; touch -d 2021-01-01 b/all.h

@@ -403,7 +403,11 @@ impl Parser<'_> {
             call.mode = Mode::Preprocess;
         }
         if call.syntax_only {
-            if call.output.is_some() || call.mode == Mode::Preprocess {
+            // The names of these files depend on the compiler and its version.
+            let is_unnamed =
+                call.dependencies && call.dependency_file.is_none() && call.mode == Mode::Link;
+            let has_others = call.coverage_notes || call.stack_usage || call.saved_files.is_some();
+            if call.output.is_some() || call.mode == Mode::Preprocess || is_unnamed || has_others {
                 return Err(LocalReason::Unclear("-fsyntax-only with an output").into());
             }
             call.mode = Mode::Preprocess;

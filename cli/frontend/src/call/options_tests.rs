@@ -97,12 +97,14 @@ fn the_options_of_chromium_name_no_inputs() {
 
 #[test]
 fn a_syntax_check_writes_only_dependencies() {
-    for line in ["-fsyntax-only a.c", "-fsyntax-only -c a.c", "-fsyntax-only -MD a.c"] {
+    for line in ["-fsyntax-only a.c", "-fsyntax-only -c a.c", "-fsyntax-only -MD -c a.c"] {
         let call = parsed(line);
         assert!(call.prints(), "{line}");
         let written = crate::call::outputs::expected(&call);
         assert_eq!(written.len(), usize::from(line.contains("-MD")), "{line}");
     }
+    // GCC 12 writes `a-a.d`, and clang `a.d`.
+    assert!(parse(&["-fsyntax-only", "-MD", "a.c"].map(str::to_owned), false).is_err());
 }
 
 #[test]
@@ -207,6 +209,7 @@ fn unmodelled_options_are_local() {
         "-fmodules-ts -c a.cc",
         "-Xclang -load -c a.c",
         "-ftime-report -c a.c",
+        "-fproc-stat-report -c a.c",
         "-fno-temp-file -c a.c",
     ] {
         assert!(matches!(local(line), LocalReason::Option(_)), "{line}");

@@ -324,8 +324,16 @@ impl CompilerKind {
         if self == Self::Clang && call.mode == Mode::Link && is_thin {
             return Err(LocalReason::Unclear("ThinLTO reads /proc/cpuinfo").into());
         }
-        if self == Self::Clang && call.mode == Mode::Link && beside && !call.sources.is_empty() {
-            return Err(LocalReason::Unclear("clang link with extra outputs").into());
+        let is_named_otherwise = match call.mode {
+            Mode::Link => {
+                beside
+                    || call.dependencies && call.dependency_file.is_none() && call.output.is_none()
+            }
+            Mode::Assembly => call.split_debug,
+            _ => call.saved_files.is_some() && call.link_time,
+        };
+        if self == Self::Clang && is_named_otherwise && !call.sources.is_empty() {
+            return Err(LocalReason::Unclear("clang names extra outputs in its own way").into());
         }
         Ok(())
     }

@@ -33,7 +33,8 @@ pub(crate) fn for_cargo(interposer: &Path, directory: &Path) -> io::Result<Optio
     let mut launcher = interposer.as_os_str().to_owned();
     launcher.push(format!("-{LAUNCHER}"));
     let launcher = PathBuf::from(launcher);
-    match symlink(interposer, &launcher) {
+    // A relative link stays valid if the home moves.
+    match symlink(interposer.file_name().unwrap_or_default(), &launcher) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(Some(launcher)),
     }
@@ -67,6 +68,17 @@ fn selects_program(configuration: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_launcher_moves_with_its_home() {
+        let place = tempfile::tempdir().unwrap();
+        let [old, new] = ["old", "new"].map(|name| place.path().join(name));
+        std::fs::create_dir(&old).unwrap();
+        std::fs::write(old.join("interposer"), "").unwrap();
+        for_cargo(&old.join("interposer"), &old).unwrap();
+        std::fs::rename(&old, &new).unwrap();
+        assert!(for_cargo(&new.join("interposer"), &new).unwrap().unwrap().exists());
+    }
 
     #[test]
     fn only_compiler_caches_are_replaced() {

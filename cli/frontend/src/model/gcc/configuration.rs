@@ -9,7 +9,7 @@ use super::CompilerKind;
 use crate::call::options::{self, Invocation, Mode, SYSROOT};
 use crate::call::response;
 use crate::context::Context;
-use crate::reason::{LocalReason, PlanResult};
+use crate::reason::{FrontendError, LocalReason, PlanResult};
 use crate::scan::search::{self, SearchLanguage};
 use crate::toolchain::probe::ToolBinary;
 
@@ -114,64 +114,102 @@ fn read(context: &mut Context<'_>, path: &str) -> PlanResult<String> {
     Ok(String::from_utf8_lossy(&context.view.read(&resolved.real)?).into_owned())
 }
 
+fn unmodelled_specs(path: &str) -> FrontendError {
+    LocalReason::Option(format!("-specs={path}")).into()
+}
+
 /// Rejects specs with which a compile may use other files.
 fn add_specs(
     context: &mut Context<'_>,
     compiler: &mut ToolBinary,
     call: &Invocation,
 ) -> PlanResult<()> {
-    let unmodelled = |path: &str| LocalReason::Option(format!("-specs={path}")).into();
     // The driver must not get a placeholder.
     for path in call.specs.iter().filter(|path| path.starts_with('/')) {
         read(context, path)?;
     }
     let query = |last| Vec::from_iter(call.search_flags.iter().map(String::as_str).chain([last]));
-    let in_directory = |path: &String| context.call.working_directory.join(path);
-    // The driver completes the value of `-B` with a slash only if that directory exists.
-    let prefixes = call.tool_flags.iter().filter_map(|flag| flag.strip_prefix("-B"));
-    let mut places = Vec::from_iter(prefixes.map(|prefix| format!("{prefix}/specs")));
-    places.extend(places_of_specs(
-        &context.prober().ask(compiler, &query("-print-search-dirs"))?.stdout,
-    ));
-    places.retain(|path| in_directory(path).exists());
-    compiler.depend_on(places.iter().map(in_directory));
-    // The query need not run in the directory of the call, and only links get this variable.
-    let libraries = context.variable("LIBRARY_PATH").filter(|_| call.mode != Mode::Link);
-    let is_hidden = |path: &&String| {
-        !path.starts_with('/')
-            || libraries.is_some_and(|all| all.split(':').any(|it| Path::new(path).starts_with(it)))
-    };
-    if let Some(path) = places.iter().find(is_hidden) {
-        return Err(unmodelled(path));
-    }
-    let printed = context.prober().ask(compiler, &query("-v"))?;
-    for path in named_after("Reading specs from ", &printed.stderr) {
-        if !path.starts_with('/') {
-            return Err(unmodelled(path));
-        }
-        let text = read(context, path)?;
-        compiler.depend_on([path.into()]);
-        if text.contains("%include_noerr") {
-            return Err(unmodelled(path));
-        }
-        if !call.sources.is_empty() || call.link_time {
-            let built_in = context.prober().ask(compiler, &["-dumpspecs"])?;
-            let is_plain =
-                |line: &str| !line.contains("%:if-exists") && options::are_plain_specs(line);
-            if !lines_for_compiles(&text, &built_in.stdout).all(is_plain) {
-                return Err(unmodelled(path));
+    let searched = context.prober().ask(compiler, &query("-print-search-dirs"))?;
+    let mut names = BTreeSet::from_iter(call.specs.iter().cloned().chain(["specs".to_owned()]));
+    let mut new_names = Vec::from_iter(names.iter().cloned());
+    // Each file that is read may include further ones.
+    while !new_names.is_empty() {
+        for name in std::mem::take(&mut new_names) {
+            if !call.specs.contains(&name) {
+                context.view.note_fixed_path(&name, "specs that include an absolute path");
             }
+            compiler.depend_on(specs_named(context, call, &searched.stdout, &name)?);
+        }
+        let printed = context.prober().ask(compiler, &query("-v"))?;
+        for path in named_after("Reading specs from ", &printed.stderr) {
+            let text = read_specs(context, compiler, call, path)?;
+            new_names.extend(included_in(&text).filter(|name| names.insert(name.clone())));
         }
     }
     Ok(())
 }
 
-/// Returns the files that GCC reads if they exist, from the output of `-print-search-dirs`.
-fn places_of_specs(printed: &str) -> impl Iterator<Item = String> {
-    let libraries = named_after("libraries: =", printed).flat_map(|all| all.split(':'));
-    let of_target =
-        named_after("install: ", printed).map(|directory| format!("{directory}../specs"));
-    libraries.map(|directory| format!("{directory}specs")).chain(of_target)
+/// Returns the existing files that GCC may read for a name of specs. `searched` is the output of `-print-search-dirs`.
+fn specs_named(
+    context: &Context<'_>,
+    call: &Invocation,
+    searched: &str,
+    name: &str,
+) -> PlanResult<Vec<PathBuf>> {
+    if name.starts_with('/') {
+        return Ok(vec![name.into()]);
+    }
+    let directories = named_after("libraries: =", searched).flat_map(|all| all.split(':'));
+    let of_target = named_after("install: ", searched).map(|it| format!("{it}../{name}"));
+    // The driver completes the value of `-B` with a slash only if that directory exists.
+    let given = call.tool_flags.iter().filter_map(|flag| flag.strip_prefix("-B"));
+    let places = directories.map(|it| format!("{it}{name}")).chain(of_target);
+    let places = places.chain(given.map(|it| format!("{it}/{name}")));
+    // The query need not run in the directory of the call, and only links get this variable.
+    let libraries = context.variable("LIBRARY_PATH").filter(|_| call.mode != Mode::Link);
+    let is_hidden = |path: &Path| {
+        path.is_relative()
+            || libraries.is_some_and(|all| all.split(':').any(|it| path.starts_with(it)))
+    };
+    places
+        .filter(|path| context.call.working_directory.join(path).exists())
+        .map(
+            |path| {
+                if is_hidden(path.as_ref()) {
+                    Err(unmodelled_specs(&path))
+                } else {
+                    Ok(path.into())
+                }
+            },
+        )
+        .collect()
+}
+
+/// Adds a file of specs, and returns its text.
+fn read_specs(
+    context: &mut Context<'_>,
+    compiler: &ToolBinary,
+    call: &Invocation,
+    path: &str,
+) -> PlanResult<String> {
+    if !path.starts_with('/') {
+        return Err(unmodelled_specs(path));
+    }
+    let text = read(context, path)?;
+    if !call.sources.is_empty() || call.link_time {
+        let built_in = context.prober().ask(compiler, &["-dumpspecs"])?;
+        let is_plain = |line: &str| !line.contains("%:if-exists") && options::are_plain_specs(line);
+        if !lines_for_compiles(&text, &built_in.stdout).all(is_plain) {
+            return Err(unmodelled_specs(path));
+        }
+    }
+    Ok(text)
+}
+
+/// Returns the names after `%include` and `%include_noerr`.
+fn included_in(text: &str) -> impl Iterator<Item = String> {
+    named_after("%include", text)
+        .filter_map(|rest| Some(rest.split_once('<')?.1.split_once('>')?.0.to_owned()))
 }
 
 /// Returns the lines of specs that may change a compile. Those of an installation are mostly a copy of the built-in ones.
