@@ -104,7 +104,7 @@ fn a_syntax_check_writes_only_dependencies() {
         assert_eq!(written.len(), usize::from(line.contains("-MD")), "{line}");
     }
     // GCC 12 writes `a-a.d`, and clang `a.d`.
-    assert!(parse(&words("-fsyntax-only -MD a.c"), false).is_err());
+    assert!(matches!(local("-fsyntax-only -MD a.c"), LocalReason::Unclear(_)));
 }
 
 #[test]

@@ -132,6 +132,7 @@ fn add_specs(
     let searched = context.prober().ask(compiler, &query("-print-search-dirs"))?;
     let mut names = BTreeSet::from_iter(call.specs.iter().cloned().chain(["specs".to_owned()]));
     let mut new_names = Vec::from_iter(names.iter().cloned());
+    let mut files = BTreeSet::new();
     // Each file that is read may include further ones.
     while !new_names.is_empty() {
         for name in std::mem::take(&mut new_names) {
@@ -141,7 +142,8 @@ fn add_specs(
             compiler.depend_on(specs_named(context, call, &searched.stdout, &name)?);
         }
         let printed = context.prober().ask(compiler, &query("-v"))?;
-        for path in named_after("Reading specs from ", &printed.stderr) {
+        let paths = named_after("Reading specs from ", &printed.stderr);
+        for path in paths.filter(|path| files.insert(path.to_string())) {
             let text = read_specs(context, compiler, call, path)?;
             new_names.extend(included_in(&text).filter(|name| names.insert(name.clone())));
         }
@@ -171,18 +173,12 @@ fn specs_named(
         path.is_relative()
             || libraries.is_some_and(|all| all.split(':').any(|it| path.starts_with(it)))
     };
-    places
-        .filter(|path| context.call.working_directory.join(path).exists())
-        .map(
-            |path| {
-                if is_hidden(path.as_ref()) {
-                    Err(unmodelled_specs(&path))
-                } else {
-                    Ok(path.into())
-                }
-            },
-        )
-        .collect()
+    let found =
+        Vec::from_iter(places.filter(|path| context.call.working_directory.join(path).exists()));
+    match found.iter().find(|path| is_hidden(path.as_ref())) {
+        Some(path) => Err(unmodelled_specs(path)),
+        None => Ok(found.into_iter().map(PathBuf::from).collect()),
+    }
 }
 
 /// Adds a file of specs, and returns its text.
