@@ -367,6 +367,18 @@ fn a_file_that_the_model_does_not_expect_is_not_lost() {
     }
 }
 
+#[test]
+fn calls_in_shared_memory_are_local_and_say_so() {
+    let (user, memory) = (User::new(None), tempfile::tempdir_in("/dev/shm").unwrap());
+    let script = format!(
+        "here=$PWD there={}; cp one.c $there; gcc -c one.c -o $there/output.o; gcc -c $there/one.c -o input.o
+         cd $there && gcc -c one.c -o $here/directory.o",
+        memory.path().display()
+    );
+    let (_, report) = user.build(&[], &script);
+    assert_eq!(report.reasons().matches("works in /dev/shm").count(), 3, "{}", report.json);
+}
+
 /// On Alpine, clang links with `-z now`.
 #[test]
 fn a_link_with_clang_has_the_options_of_the_distribution() {

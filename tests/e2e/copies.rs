@@ -178,6 +178,34 @@ fn copies_share_crates_with_map_paths() {
     assert_eq!(executed, [3, 0]);
 }
 
+/// Cargo gives the files of such a library no suffix.
+#[test]
+fn crates_may_use_a_library_that_is_also_a_cdylib() {
+    let package = |name: &str, more: &str| format!("package.name = \"{name}\"\n{more}");
+    let mut project = Project::made([
+        ("Cargo.toml", package("top", "dependencies.middle.path = \"middle\"\n[workspace]")),
+        ("src/main.rs", "extern crate middle; fn main() { print!(\"{}\", middle::N); }".to_owned()),
+        ("middle/Cargo.toml", package("middle", "dependencies.both.path = \"../both\"")),
+        ("middle/src/lib.rs", "extern crate both; pub const N: u8 = both::N + 1;".to_owned()),
+        ("both/Cargo.toml", package("both", "lib.crate-type = [\"cdylib\", \"rlib\"]")),
+        ("both/src/lib.rs", "pub const N: u8 = 1;".to_owned()),
+    ]);
+    crates::variables().into_iter().for_each(|(name, value)| project.set(name, value));
+    let mesh = MeshHome::new();
+    for (edit, printed) in [(":", "2"), ("sed -i s/1/7/ both/src/lib.rs", "8")] {
+        project.edit(edit);
+        let built = project.build(With::Lazy(&mesh), "cargo run -q --offline").ok();
+        let report = built.report();
+        assert_eq!(
+            (&*built.finished.stdout, report.executed),
+            (printed, 3),
+            "{}",
+            report.reasons()
+        );
+        assert!(!report.reasons().contains("--out-dir"), "{}", report.reasons());
+    }
+}
+
 /// Linux tests its linker with such an object.
 #[test]
 fn a_compile_of_standard_input_to_a_temporary_file_is_shared() {

@@ -281,6 +281,7 @@ cases! {
     assembler_only;
     strip;
     lto;
+    lto_implied.all_thunks();
     lto_partition.all_thunks();
     linker_script;
     relocatable;

@@ -1,7 +1,7 @@
 //! Reasons to run a call locally, as if `mesh` were absent.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mesh_store::is_disk_full;
 use thiserror::Error;
@@ -22,6 +22,9 @@ pub enum LocalReason {
     /// The call reads a file that differs from process to process.
     #[error("reads {0}, which is another file in each process")]
     ProcessFile(String),
+    /// The call has a file or its working directory where a sandbox has its own.
+    #[error("works in /dev/shm, /dev, /proc or /sys, which sandboxes replace")]
+    DirectoryOfSandbox,
     /// The call is a probe of a configure script.
     #[error("configure probe")]
     Conftest,
@@ -174,6 +177,11 @@ impl From<LocalReason> for FrontendError {
 
 /// Result of one step of planning.
 pub(crate) type PlanResult<T> = Result<T, FrontendError>;
+
+/// Returns true if a path is in a directory that every sandbox makes for itself.
+pub(crate) fn is_of_sandbox(path: &Path) -> bool {
+    ["/dev", "/proc", "/sys"].iter().any(|directory| path.starts_with(directory))
+}
 
 /// Rejects paths that lead to another file in each process, such as standard input.
 pub(crate) fn check_process_file(path: &str) -> PlanResult<()> {

@@ -12,6 +12,7 @@ pub(crate) const CASES: &[Case] = &[
     ("inputs::all_have_the_same_time_and_owner", one_time_and_owner),
     ("inputs::a_large_file_at_two_paths_is_two_files", large_twice),
     ("inputs::a_tree_is_the_same_for_every_job_that_has_it", reused_tree),
+    ("inputs::a_directory_is_the_same_in_every_tree_that_has_it", reused_part),
     ("inputs::cannot_be_changed", cannot_be_changed),
     ("inputs::trees_are_copied_mounted_and_overlaid", trees),
     ("inputs::links_in_trees_stay_inside", links_in_trees_stay_inside),
@@ -140,6 +141,27 @@ fn reused_tree() {
         spec.inputs.insert(path("/in"), Input::tree(tree));
         assert_eq!(world.stdout_of(spec), "same same read-only\n", "job {job}");
     }
+}
+
+/// Each job has a tree of its own, but all have one of its directories.
+fn reused_part() {
+    let world = World::new();
+    let file = |text: &str| TreeEntry::File { name: world.put(text), executable: false };
+    let letters = Vec::from_iter(('a'..='z').map(String::from));
+    let part = world.tree(&Vec::from_iter(letters.iter().map(|it| (it.as_str(), file(it)))));
+    let script = "[ /in/one/a -ef /in/two/a ] && echo linked; cat /in/one/* /in/two/z /in/one/../job; \
+                  (echo x > /in/one/new) 2> /dev/null && echo written; true";
+    for job in 0..5 {
+        let part = TreeEntry::Directory(part);
+        let tree =
+            world.tree(&[("job", file(&job.to_string())), ("one", part.clone()), ("two", part)]);
+        let mut spec = world.script(script, &["cat"]);
+        spec.inputs.insert(path("/in"), Input::tree(tree));
+        spec.limits.only_outputs = true;
+        assert_eq!(world.stdout_of(spec), format!("{}z{job}", letters.concat()));
+    }
+    let trees = std::fs::read_dir(world.store.root().join("trees")).unwrap();
+    assert_eq!(trees.count(), 1, "the directory was mounted");
 }
 
 fn cannot_be_changed() {

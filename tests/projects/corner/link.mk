@@ -1,7 +1,7 @@
 # Archives, linking, and the other binary utilities.
 
 LINK = archive archive-update thin-archive thin-archives archive-script shared static-link linker linkers assembler-only \
-  strip lto lto-partition linker-script relocatable response-link names-only
+  strip lto lto-implied lto-partition linker-script relocatable response-link names-only
 SPECIAL += libtool
 
 archive: out/archive/greet
@@ -114,6 +114,16 @@ out/lto/greet: main.c greet.c greet.h
 	$(CC) -O2 -flto -ffat-lto-objects -frandom-seed=greet -c -o $(@D)/greet.o greet.c
 	gcc-ar rcs $(@D)/libgreet.a $(@D)/greet.o
 	$(CC) -O2 -flto -frandom-seed=link -o $@ $(@D)/main.o $(@D)/libgreet.a
+
+# The objects make the link optimise.
+lto-implied: out/lto-implied/greet
+out/lto-implied/greet: main.c greet.c greet.h
+	$(DIR)
+	$(CC) -O2 -c -o $(@D)/main.o main.c
+	$(CC) -O2 -flto -frandom-seed=greet -c -o $(@D)/greet.o greet.c
+	$(CC) -frandom-seed=link -o $(@D)/direct $(@D)/main.o $(@D)/greet.o
+	ar rcs $(@D)/libgreet.a $(@D)/greet.o
+	$(CC) -frandom-seed=link -o $@ $(@D)/main.o -L$(@D) -lgreet
 
 lto-partition: out/lto-partition/none
 out/lto-partition/none: main.c greet.c greet.h

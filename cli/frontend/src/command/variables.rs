@@ -14,7 +14,7 @@ use std::path::Path;
 use super::directory::{self, DirectoryKind};
 use super::program;
 use crate::context::Context;
-use crate::reason::{FrontendError, LocalReason, PlanResult};
+use crate::reason::{FrontendError, LocalReason, PlanResult, is_of_sandbox};
 use crate::toolchain::closure::loader_directories;
 
 /// Variables of a command by name.
@@ -49,9 +49,6 @@ const SEARCH_PATHS: &[(&str, char)] = &[
 
 /// Variables with libraries that the loader loads before those that a program needs.
 const PRELOADED: &[&str] = &["LD_PRELOAD", "LD_AUDIT"];
-
-/// Directories that exist in every sandbox.
-const OWN_DIRECTORIES: &[&str] = &["/dev", "/proc", "/sys"];
 
 /// Adds the files that these variables name to the view.
 pub(crate) fn add_inputs(context: &mut Context<'_>, passed: &PassedVariables) -> PlanResult<()> {
@@ -200,8 +197,7 @@ pub(crate) fn undeclared_paths(
             part.starts_with('/') || part.starts_with("./") || part.starts_with("../")
         }) {
             let Some(resolved) = context.view.resolve(context.cwd, path) else { continue };
-            let is_own = OWN_DIRECTORIES.iter().any(|own| Path::new(path).starts_with(own));
-            let is_there = is_own
+            let is_there = is_of_sandbox(Path::new(path))
                 || &*resolved.real == "/tmp"
                 || context.view.contains(&resolved.real)
                 || context.is_output(&resolved.real)

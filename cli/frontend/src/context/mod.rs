@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use foldhash::HashMap;
 use mesh_protocol::name::{Tag, ValueName};
@@ -25,7 +25,7 @@ use crate::overwrite::{self, OutputKind, OverwriteMode};
 use crate::plan::{
     Call, FileSource, Files, PathDependence, PlannedOutput, PlannedThunk, Settings, Statistics,
 };
-use crate::reason::{LocalReason, PlanResult, check_process_file};
+use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
 use crate::tool::is_program;
 use crate::toolchain::closure::{Closure, Closures, Roots};
 use crate::toolchain::probe::{Prober, QueryCache};
@@ -58,6 +58,8 @@ pub(crate) struct Caches {
     nasm: ByContent<NasmDirectives>,
     uses: ByContent<Uses>,
     file_names: ByContent<BTreeSet<Box<str>>>,
+    /// True once a call of GCC had `-flto`.
+    pub(crate) has_intermediate_code: AtomicBool,
     pub(crate) dependency_runs: AtomicU64,
     files_scanned: AtomicU64,
 }
@@ -494,7 +496,9 @@ impl<'a> Context<'a> {
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;
         // A newer tool may have options that write further files. Its real run must then make them.
-        self.assemble(draft, &closure, true)
+        let planned = self.assemble(draft, &closure, true)?;
+        check_places(&planned)?;
+        Ok(planned)
     }
 
     /// Returns the closure of all required programs and files.
@@ -587,6 +591,19 @@ impl<'a> Context<'a> {
             Some(reason) => yes(reason),
             None => self.path_dependence.clone(),
         }
+    }
+}
+
+/// Rejects a step whose files cannot be at their paths in a sandbox, or whose outputs cannot be placeholders.
+fn check_places(planned: &PlannedThunk) -> PlanResult<()> {
+    let spec = planned.thunk.spec();
+    let inputs = spec.inputs.keys().chain(spec.symlinks.keys()).chain(&spec.directories);
+    let inputs = [&spec.function.working_directory].into_iter().chain(inputs);
+    let outputs = planned.outputs.iter().map(|output| output.path.as_path());
+    let mut paths = inputs.map(|path| Path::new(path.as_str())).chain(outputs);
+    match paths.any(is_of_sandbox) {
+        true => Err(LocalReason::DirectoryOfSandbox.into()),
+        false => Ok(()),
     }
 }
 

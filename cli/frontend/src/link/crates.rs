@@ -3,9 +3,9 @@
 //! The metadata of a crate name the crates that it uses together with the suffix of their files
 //! (`-0123456789abcdef`), which Cargo makes different for each crate. This module does not parse the
 //! metadata, whose format changes with each compiler. It adds every file in the given directories
-//! whose suffix occurs in them.
+//! whose suffix occurs in them. A library that is also a `cdylib` has no suffix, and is recognised by its name.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -40,6 +40,24 @@ const UNPREDICTABLE: &[&str] = &[
 type Suffix = [u8; DIGITS];
 type ByContent<K, T> = Mutex<HashMap<(ValueName, K), Arc<T>>>;
 
+/// Part of a file's name by which other crates refer to its crate.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum CrateId {
+    Suffix(Suffix),
+    Name(String),
+}
+
+impl CrateId {
+    fn of(path: &Path) -> Option<Self> {
+        let name = path.file_stem()?.to_str()?.strip_prefix("lib")?;
+        match (suffix_of(name), path.extension()?.to_str()?) {
+            (Some(suffix), "rmeta" | "rlib" | "so") => Some(Self::Suffix(suffix)),
+            (None, "rlib") => Some(Self::Name(name.to_owned())),
+            _ => None,
+        }
+    }
+}
+
 /// Facts about the contents of files.
 #[derive(Debug, Default)]
 pub(crate) struct ContentCache {
@@ -60,19 +78,20 @@ pub(crate) fn add(
     let mut waiting = Vec::new();
     for path in externs {
         context.input(path)?;
-        let suffix = Path::new(path).file_stem().and_then(|stem| suffix_of(stem.to_str()?));
-        match suffix.filter(|suffix| available.contains_key(suffix)) {
-            Some(suffix) => waiting.push(suffix),
+        match CrateId::of(Path::new(path)).filter(|id| available.contains_key(id)) {
+            Some(id) => waiting.push(id),
             None => return Err(LocalReason::Unclear("a crate outside of -L dependency=").into()),
         }
     }
+    let names = available.keys().filter_map(|id| match id {
+        CrateId::Name(name) => Some(name.clone()),
+        CrateId::Suffix(_) => None,
+    });
+    let names = Words::new(names.collect())?;
     let mut reached = BTreeSet::new();
     let mut readable = Vec::new();
-    while let Some(suffix) = waiting.pop() {
-        if !reached.insert(suffix) {
-            continue;
-        }
-        let files = available.get(&suffix).map_or(&[][..], Vec::as_slice);
+    while let Some(id) = waiting.pop() {
+        let Some(files) = available.get(&id).filter(|_| reached.insert(id)) else { continue };
         let with = |extension: &str| files.iter().find(|path| path.ends_with(extension));
         let (metadata, archive, macros) = (with(".rmeta"), with(".rlib"), with(".so"));
         // Only a link needs the code of a crate. The archive of another one may not exist yet.
@@ -90,7 +109,9 @@ pub(crate) fn add(
         }
         if let Some(path) = metadata.or(archive) {
             let file = context.view.source(path)?;
-            waiting.extend(suffixes(context, path, &file)?.iter().copied());
+            waiting.extend(suffixes(context, path, &file)?.iter().copied().map(CrateId::Suffix));
+            let named = names.occurring(context, path, &file)?;
+            waiting.extend(named.iter().map(|&index| CrateId::Name(names.all[index].clone())));
         }
         readable.extend(metadata.or(archive).into_iter().chain(macros).cloned());
     }
@@ -107,21 +128,20 @@ fn has_predictable_macros(library: &[u8]) -> bool {
     file.is_ok_and(|file| file.dynamic_symbols().all(is_predictable))
 }
 
-/// Returns the files of all crates in these directories, by their suffixes.
+/// Returns the files of all crates in these directories.
 fn available(
     context: &Context<'_>,
     directories: &[String],
-) -> PlanResult<HashMap<Suffix, Vec<String>>> {
-    let mut available: HashMap<Suffix, Vec<String>> = HashMap::new();
+) -> PlanResult<BTreeMap<CrateId, Vec<String>>> {
+    let mut available: BTreeMap<CrateId, Vec<String>> = BTreeMap::new();
     for directory in directories {
         let Some((id, _)) = context.view.directory(context.cwd, directory) else { continue };
         let directory = context.view.path_of(id);
         let failed = |error| LocalReason::of_io(&directory, &error);
         for entry in std::fs::read_dir(&*directory).map_err(failed)? {
             let Ok(name) = entry.map_err(failed)?.file_name().into_string() else { continue };
-            let Some((stem, "rmeta" | "rlib" | "so")) = name.rsplit_once('.') else { continue };
-            if let Some(suffix) = suffix_of(stem).filter(|_| stem.starts_with("lib")) {
-                available.entry(suffix).or_default().push(format!("{directory}/{name}"));
+            if let Some(id) = CrateId::of(Path::new(&name)) {
+                available.entry(id).or_default().push(format!("{directory}/{name}"));
             }
         }
     }
@@ -189,18 +209,34 @@ pub(crate) fn add_outer_files(
     Ok(added)
 }
 
-/// Returns the indices of the words that occur in a file.
-pub(crate) fn occurring(
-    context: &Context<'_>,
-    path: &str,
-    file: &FileSource,
-    words: &Arc<[String]>,
-    finder: &AhoCorasick,
-) -> PlanResult<Arc<BTreeSet<usize>>> {
-    let cache = &context.caches.contents.found;
-    by_content(context, cache, path, file, Arc::clone(words), |bytes| {
-        finder.find_overlapping_iter(bytes).map(|found| found.pattern().as_usize()).collect()
-    })
+/// Words to look for in files.
+pub(crate) struct Words {
+    pub(crate) all: Arc<[String]>,
+    finder: AhoCorasick,
+}
+
+impl Words {
+    pub(crate) fn new(words: Vec<String>) -> PlanResult<Self> {
+        let finder = AhoCorasick::new(&words);
+        let finder = finder.map_err(|error| LocalReason::Failed(error.to_string()))?;
+        Ok(Self { all: words.into(), finder })
+    }
+
+    /// Returns the indices of the words that occur in a file.
+    pub(crate) fn occurring(
+        &self,
+        context: &Context<'_>,
+        path: &str,
+        file: &FileSource,
+    ) -> PlanResult<Arc<BTreeSet<usize>>> {
+        if self.all.is_empty() {
+            return Ok(Arc::default());
+        }
+        let cache = &context.caches.contents.found;
+        by_content(context, cache, path, file, Arc::clone(&self.all), |bytes| {
+            self.finder.find_overlapping_iter(bytes).map(|it| it.pattern().as_usize()).collect()
+        })
+    }
 }
 
 fn by_content<K: Eq + std::hash::Hash, T>(

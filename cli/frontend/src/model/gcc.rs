@@ -13,6 +13,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 
 use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES};
 use rustix::fs::Access;
@@ -29,6 +30,7 @@ use crate::context::{Context, Draft, HeaderDiscovery};
 use crate::diagnostics::DiagnosticFormat;
 use crate::lex::SourceSyntax;
 use crate::lex::macros;
+use crate::link::intermediate_code;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::{PathDependence, PlannedThunk, Preprocessing};
 use crate::reason::{LocalReason, PlanResult};
@@ -57,11 +59,21 @@ const NOT_CANONICAL: &str = "-no-canonical-prefixes";
 const LAUNCHERS: &[&str] = &["ccache", "sccache", "distcc", "icecc", "colorgcc"];
 
 pub(super) fn plan(
-    mut context: Context<'_>,
-    words: Vec<String>,
+    context: Context<'_>,
+    words: &[String],
     is_cxx: bool,
 ) -> PlanResult<PlannedThunk> {
-    let mut call = options::parse(&words, is_cxx)?;
+    plan_with(context, words, is_cxx, false)
+}
+
+/// `link_time` is true if the inputs are known to have intermediate code.
+fn plan_with(
+    mut context: Context<'_>,
+    given: &[String],
+    is_cxx: bool,
+    link_time: bool,
+) -> PlanResult<PlannedThunk> {
+    let mut call = options::parse(given, is_cxx)?;
     check_sources(&context, &call)?;
     configuration::place_queries(&mut context, &call);
     skip_launchers(&mut context)?;
@@ -69,41 +81,45 @@ pub(super) fn plan(
     let kind = CompilerKind::of(&context, &compiler)?;
     let configured = configuration::add(&mut context, &mut compiler, kind, &call)?;
     if !configured.is_empty() {
-        call = options::parse(&with_configured(&configured, &words), is_cxx)?;
+        call = options::parse(&with_configured(&configured, given), is_cxx)?;
     }
     if kind == CompilerKind::Clang {
         configuration::check_target(&mut context, &compiler, &call)?;
         use_header_beside(&context, &mut call)?;
     }
+    call.link_time |= link_time;
+    if call.link_time && kind == CompilerKind::Gcc {
+        context.caches.has_intermediate_code.store(true, Ordering::Relaxed);
+    }
     kind.check(&call)?;
-    if call.output.is_none() && words.iter().any(|word| word == "-emit-llvm") {
+    if call.output.is_none() && given.iter().any(|word| word == "-emit-llvm") {
         return Err(LocalReason::Unclear("-emit-llvm without -o").into());
     }
     kind.check_temporary_directory(&context)?;
     let class = if call.mode == Mode::Link { ToolClass::Link } else { ToolClass::Compile };
     let mut environment = environment(&mut context, class, kind == CompilerKind::Gcc)?;
     // GCC otherwise begins with its real path.
-    let name = match kind == CompilerKind::Clang || words.iter().any(|it| it == NOT_CANONICAL) {
+    let name = match kind == CompilerKind::Clang || given.iter().any(|it| it == NOT_CANONICAL) {
         true => context.spelled_program(),
         false => context.program.to_string_lossy().into_owned(),
     };
     if !name.starts_with('/')
         || location::uses_directory(
             &call,
-            &with_configured(&configured, &words),
+            &with_configured(&configured, given),
             context.maps_paths(),
         )
     {
         environment.extend(logical_directory(&mut context)?.map(|path| ("PWD".to_owned(), path)));
     }
-    let given = words.len();
     let SpelledOut { mut words, specs } =
-        native::spell_out(&context.prober(), &compiler, &words, &call)?;
+        native::spell_out(&context.prober(), &compiler, given, &call)?;
     if !call.sources.is_empty() || call.link_time {
         // Options of the call come later, and take precedence.
         words.splice(..0, context.path_maps());
     }
-    let is_changed = !call.native.is_empty() || call.precompiled.is_some() || words.len() != given;
+    let is_changed =
+        !call.native.is_empty() || call.precompiled.is_some() || words.len() != given.len();
     if call.database.is_some() && is_changed {
         // It would contain the words that replace those of the call.
         return Err(LocalReason::Option("-MJ".to_owned()).into());
@@ -120,6 +136,10 @@ pub(super) fn plan(
     toolchain(&mut context, &compiler, kind, &call)?;
     if call.mode == Mode::Link {
         link(&mut context, &compiler, kind, &call)?;
+        if kind == CompilerKind::Gcc && !call.link_time && intermediate_code::is_in_view(&context)?
+        {
+            return plan_with(context, given, is_cxx, true);
+        }
     }
     let mut all = outputs::expected(&call);
     all.retain(|output| kind.writes_output(&call, output));

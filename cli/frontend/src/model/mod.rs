@@ -38,8 +38,8 @@ pub(crate) fn plan(tool: Tool, context: Context<'_>) -> PlanResult<PlannedThunk>
     let words = response::expand(&context, words)?;
     match tool {
         _ if version::is_asked(tool, &words) => version::plan(context, words),
-        Tool::CompilerC => gcc::plan(context, words, false),
-        Tool::CompilerCxx => gcc::plan(context, words, true),
+        Tool::CompilerC => gcc::plan(context, &words, false),
+        Tool::CompilerCxx => gcc::plan(context, &words, true),
         Tool::Archiver => ar::plan(context, words),
         Tool::Assembler => r#as::plan(context, words),
         Tool::Linker => ld::plan(context, words),

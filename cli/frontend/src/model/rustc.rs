@@ -8,9 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use aho_corasick::AhoCorasick;
 use mesh_protocol::relocation::RUST_DEPENDENCIES;
 
 use super::gcc;
@@ -239,16 +237,14 @@ fn environment(
         passed.map(|(name, value)| (name.clone(), value.clone())).collect();
     let (words, meanings): (Vec<String>, Vec<Occurrence>) =
         occurrences(variables).into_iter().unzip();
-    let words: Arc<[String]> = words.into();
-    let failed = |error: aho_corasick::BuildError| LocalReason::Failed(error.to_string());
-    let finder = AhoCorasick::new(words.iter()).map_err(failed)?;
+    let words = crates::Words::new(words)?;
     let mut used = BTreeSet::new();
     for path in files {
         let file = context.view.source(path)?;
-        for index in crates::occurring(context, path, &file, &words, &finder)?.iter().copied() {
+        for index in words.occurring(context, path, &file)?.iter().copied() {
             match &meanings[index] {
                 Occurrence::Variable(value) => {
-                    passed.insert(words[index].clone(), value.clone());
+                    passed.insert(words.all[index].clone(), value.clone());
                 }
                 Occurrence::Use(name) => drop(used.insert(name.clone())),
                 Occurrence::Withheld(name) => {

@@ -222,10 +222,6 @@ impl Pass {
         for _ in 0..PLANS_MAX {
             let started = Instant::now();
             match way(&self.context.frontends, call, &self.files) {
-                Plan::Thunk(planned) if has_outputs_of_sandbox(&planned) => {
-                    let reason = "it has an output in /dev, /proc or /sys";
-                    return Err(Refusal::Local(LocalReason::Unclear(reason)));
-                }
                 Plan::Thunk(planned) => {
                     self.context.planned(&planned.thunk, started.elapsed());
                     // The tool writes into these files, so that they must not be filled at the same
@@ -633,14 +629,6 @@ fn finished(planned: &PlannedThunk, thunk: ThunkName) -> FinishedStep {
 /// Returns true if the tool may leave an existing file as it is. No placeholder can stand for that.
 fn may_stay(output: &PlannedOutput) -> bool {
     output.overwrite == OverwriteMode::ReplaceIfChanged
-}
-
-/// Returns true if an output is in a directory that the sandbox does not share with the host.
-fn has_outputs_of_sandbox(planned: &PlannedThunk) -> bool {
-    let is_own = |output: &PlannedOutput| {
-        ["/dev", "/proc", "/sys"].iter().any(|place| output.path.starts_with(place))
-    };
-    planned.outputs.iter().any(is_own)
 }
 
 /// Files and output of a step, all checked.

@@ -1,6 +1,6 @@
 //! Decides how each entry of the file system is created: as a copy, in a layer or by a mount.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::ops::Bound;
 
 use mesh_protocol::limits;
@@ -12,7 +12,8 @@ use mesh_protocol::tree::TreeEntry;
 use super::resolve::{PathResolver, relative, value};
 use super::{
     COPY_FILE_BYTES, COPY_ROOT_ENTRIES, COPY_TREE_BYTES, COPY_TREE_ENTRIES, COPY_TREE_FILE_BYTES,
-    COPY_TWICE_BYTES, Entry, Layer, Lower, Mount, MountKind, PlanError,
+    COPY_TWICE_BYTES, Entry, Layer, Lower, Mount, MountKind, PART_ENTRIES_MIN, PARTS_MAX,
+    PlanError,
 };
 
 /// Directories that exist in every sandbox.
@@ -26,7 +27,7 @@ struct LayerPlanner<'a> {
     resolver: &'a PathResolver<'a>,
     /// Entries that are created one by one, at their resolved paths.
     entries: BTreeMap<AbsPath, Entry>,
-    /// Files that are mounted on stubs.
+    /// Files that are mounted on stubs, and directories of copied trees that are mounted.
     mounts: BTreeMap<AbsPath, MountKind>,
     /// First path of each large file that is not part of a tree.
     first: BTreeMap<(ValueName, bool), AbsPath>,
@@ -35,6 +36,10 @@ struct LayerPlanner<'a> {
     writable: BTreeSet<AbsPath>,
     /// Trees that are copied entry by entry.
     copied: BTreeSet<AbsPath>,
+    /// Number of directories of copied trees that may still be mounted.
+    parts_left: usize,
+    /// Names of the mounted ones and of their files.
+    in_parts: HashSet<ValueName>,
 }
 
 #[derive(Default)]
@@ -42,6 +47,7 @@ struct TreeSize {
     entries: usize,
     bytes: u64,
     largest_bytes: u64,
+    files: Vec<ValueName>,
 }
 
 pub(super) fn layout(
@@ -57,6 +63,9 @@ pub(super) fn layout(
         twice_bytes: 0,
         writable: BTreeSet::new(),
         copied: BTreeSet::new(),
+        // Only for the steps of builds. Programs such as `find -xdev` would notice the mount points.
+        parts_left: if spec.limits.only_outputs { PARTS_MAX } else { 0 },
+        in_parts: HashSet::new(),
     };
     planner.outputs(spec)?;
     planner.inputs(spec)?;
@@ -265,6 +274,7 @@ impl LayerPlanner<'_> {
             for (_, entry) in tree.entries() {
                 match entry {
                     TreeEntry::File { name, .. } => {
+                        size.files.push(*name);
                         size.bytes = size.bytes.saturating_add(name.digest().length);
                         size.largest_bytes = size.largest_bytes.max(name.digest().length);
                     }
@@ -293,7 +303,9 @@ impl LayerPlanner<'_> {
             *left = left.checked_sub(1).ok_or_else(|| PlanError::TooLarge(root.clone()))?;
             let at = place.join(component).map_err(|_| PlanError::Links(place.clone()))?;
             if let TreeEntry::Directory(name) = entry {
-                self.copy_tree(at, *name, writable, root, left)?;
+                if writable || root.is_root() || !self.mount_part(&at, *name, root)? {
+                    self.copy_tree(at, *name, writable, root, left)?;
+                }
                 continue;
             }
             // Trees inside this one take precedence.
@@ -321,6 +333,36 @@ impl LayerPlanner<'_> {
             self.entries.insert(at, made);
         }
         Ok(())
+    }
+
+    /// Mounts a directory of the copied tree at `root` if many jobs have it, and nothing else is inside. Compiles
+    /// seldom have the same headers, but often the same ones of a library. Returns false if it has to be copied.
+    fn mount_part(
+        &mut self,
+        at: &AbsPath,
+        name: ValueName,
+        root: &AbsPath,
+    ) -> Result<bool, PlanError> {
+        if self.parts_left == 0
+            || !self.resolver.is_reused(name)
+            || self.entries.get(at).is_some_and(|entry| *entry != Entry::Directory)
+            || self.has_entries_below(at)
+            || self.resolver.lookup(at, |tree| tree != root)?.is_some()
+        {
+            return Ok(false);
+        }
+        let Some(mut size) = self.size_of(name, COPY_TREE_ENTRIES)? else { return Ok(false) };
+        // Equal files or directories in two mounts would have the same inode.
+        size.files.push(name);
+        if size.entries < PART_ENTRIES_MIN || size.files.iter().any(|it| self.in_parts.contains(it))
+        {
+            return Ok(false);
+        }
+        self.parts_left -= 1;
+        self.in_parts.extend(size.files);
+        self.entries.insert(at.clone(), Entry::Directory);
+        self.mounts.insert(at.clone(), MountKind::Tree(name));
+        Ok(true)
     }
 
     fn finish(mut self) -> Result<(Vec<Layer>, Vec<Mount>), PlanError> {

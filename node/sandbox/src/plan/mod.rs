@@ -48,6 +48,12 @@ pub const COPY_ROOT_ENTRIES: usize = 128;
 const COPY_TREE_FILE_BYTES: u64 = 1024 * 1024;
 const COPY_TREE_BYTES: u64 = 16 * 1024 * 1024;
 
+/// Minimum number of entries of a reused directory that is mounted inside a copied tree. Fewer are cheaper to copy.
+const PART_ENTRIES_MIN: usize = 12;
+
+/// Maximum number of such directories in one sandbox.
+const PARTS_MAX: usize = 64;
+
 /// Maximum total size of larger files that one sandbox copies because they are inputs at several paths.
 pub const COPY_TWICE_BYTES: u64 = 64 * 1024 * 1024;
 

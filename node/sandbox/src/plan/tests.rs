@@ -198,6 +198,51 @@ fn a_small_tree_of_an_earlier_job_is_mounted() {
     insta::assert_snapshot!(world.show(spec(&inputs, "/home/src/a.o")));
 }
 
+/// Returns the directories that are mounted for a tree at `/usr/include`, whose directories `a` and `b` are reused.
+fn mounted_parts(b_from: usize, change: impl FnOnce(&mut World, &mut ThunkSpec)) -> Vec<String> {
+    let mut world = World::default();
+    let [a, b, few] = [0..20, b_from..b_from + 20, 90..92].map(|numbers| {
+        let files = Vec::from_iter(numbers.map(|n| (format!("{n}.h"), file(world.file("h", n)))));
+        let files = Vec::from_iter(files.iter().map(|(name, it)| (name.as_str(), it.clone())));
+        world.add_tree("part", &files)
+    });
+    world.reused.extend([a, b, few]);
+    let parts = [("a", a), ("b", b), ("few", few)].map(|(at, it)| (at, TreeEntry::Directory(it)));
+    let headers = world.add_tree("headers", &parts);
+    let mut spec = spec(&[("/usr/include", Input::tree(headers))], "/home/src/a.o");
+    spec.limits.only_outputs = true;
+    change(&mut world, &mut spec);
+    let shown = world.show(spec);
+    let mounted = shown.lines().filter_map(|line| line.strip_suffix(": tree part"));
+    mounted.map(|line| line.replace("mount /usr/include/", "")).collect()
+}
+
+#[test]
+fn reused_directories_of_a_copied_tree_are_mounted_unless_that_hides_something() {
+    assert_eq!(mounted_parts(20, |_, _| ()), ["a", "b"]);
+    assert_eq!(mounted_parts(19, |_, _| ()), ["a"], "they have a file in common");
+    assert!(mounted_parts(20, |world, _| world.reused.clear()).is_empty());
+    assert!(mounted_parts(20, |_, spec| spec.limits.only_outputs = false).is_empty());
+    let working =
+        mounted_parts(20, |_, spec| spec.function.working_directory = path("/usr/include/a"));
+    assert_eq!(working, ["b"]);
+    let single = mounted_parts(20, |world, spec| {
+        spec.inputs.insert(path("/usr/include/a/more.h"), Input::file(world.file("more", 1)));
+    });
+    assert_eq!(single, ["b"]);
+    for (at, below) in [("/usr/include/a", &[][..]), ("/usr", &["a", "include"])] {
+        let other_tree = mounted_parts(20, |world, spec| {
+            let more = file(world.file("more", 1));
+            let mut tree = world.add_tree("other", &[("more.h", more)]);
+            for name in below {
+                tree = world.add_tree("other", &[(name, TreeEntry::Directory(tree))]);
+            }
+            spec.inputs.insert(path(at), Input::tree(tree));
+        });
+        assert_eq!(other_tree, ["b"], "{at}");
+    }
+}
+
 #[test]
 fn trees_in_trees() {
     let mut world = World::default();
