@@ -56,6 +56,21 @@ fn equal_headers_stay_different_files_for_clang() {
     assert_eq!(built.report().executed, 6, "{}", built.report().json);
 }
 
+#[test]
+fn equal_headers_are_one_file_for_gcc_only_while_their_times_are_equal() {
+    let source = "int n = 0\n#include \"a.h\"\n#include \"b.h\"\n;\n";
+    let header = "#pragma once\n+ 1\n";
+    let project = Project::made([("n.c", source), ("a.h", header), ("b.h", header)]);
+    let mesh = MeshHome::new();
+    for (year, executed) in [(2021, 0), (2020, 1), (2021, 0)] {
+        project.edit(&format!("touch -d 2020-01-01 a.h; touch -d {year}-01-01 b.h"));
+        let plain = project.build(With::Plain, "gcc -c n.c").ok();
+        let built = project.build(With::Lazy(&mesh), "gcc -c n.c").ok();
+        plain.snapshot.differences(&built.snapshot, &[]).assert_none(year);
+        assert_eq!(built.report().executed, executed, "{}", built.report().json);
+    }
+}
+
 /// Names that are predefined, depend on options, are given as options, or are defined by headers.
 const MACROS: &[&str] = &[
     "__cplusplus",

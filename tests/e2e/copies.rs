@@ -178,21 +178,21 @@ fn copies_share_crates_with_map_paths() {
     assert_eq!(executed, [3, 0]);
 }
 
-/// Cargo gives the files of such a library no suffix.
+/// Cargo gives the files of such a library no suffix, and rustc writes a number instead of the name `plugin`.
 #[test]
 fn crates_may_use_a_library_that_is_also_a_cdylib() {
     let package = |name: &str, more: &str| format!("package.name = \"{name}\"\n{more}");
     let mut project = Project::made([
         ("Cargo.toml", package("top", "dependencies.middle.path = \"middle\"\n[workspace]")),
         ("src/main.rs", "extern crate middle; fn main() { print!(\"{}\", middle::N); }".to_owned()),
-        ("middle/Cargo.toml", package("middle", "dependencies.both.path = \"../both\"")),
-        ("middle/src/lib.rs", "extern crate both; pub const N: u8 = both::N + 1;".to_owned()),
-        ("both/Cargo.toml", package("both", "lib.crate-type = [\"cdylib\", \"rlib\"]")),
-        ("both/src/lib.rs", "pub const N: u8 = 1;".to_owned()),
+        ("middle/Cargo.toml", package("middle", "dependencies.plugin.path = \"../plugin\"")),
+        ("middle/src/lib.rs", "extern crate plugin; pub const N: u8 = plugin::N + 1;".to_owned()),
+        ("plugin/Cargo.toml", package("plugin", "lib.crate-type = [\"cdylib\", \"rlib\"]")),
+        ("plugin/src/lib.rs", "pub const N: u8 = 1;".to_owned()),
     ]);
     crates::variables().into_iter().for_each(|(name, value)| project.set(name, value));
     let mesh = MeshHome::new();
-    for (edit, printed) in [(":", "2"), ("sed -i s/1/7/ both/src/lib.rs", "8")] {
+    for (edit, printed) in [(":", "2"), ("sed -i s/1/7/ plugin/src/lib.rs", "8")] {
         project.edit(edit);
         let built = project.build(With::Lazy(&mesh), "cargo run -q --offline").ok();
         let report = built.report();
@@ -204,6 +204,14 @@ fn crates_may_use_a_library_that_is_also_a_cdylib() {
         );
         assert!(!report.reasons().contains("--out-dir"), "{}", report.reasons());
     }
+    project.edit("sed -i s/cdylib/dylib/ plugin/Cargo.toml");
+    let built = project.build(With::Lazy(&mesh), "cargo build -q --offline").ok();
+    assert_eq!(
+        built.report().reasons().matches("the type dylib").count(),
+        2,
+        "{}",
+        built.report().json
+    );
 }
 
 /// Linux tests its linker with such an object.

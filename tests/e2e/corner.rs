@@ -283,9 +283,10 @@ cases! {
     lto;
     lto_implied.all_thunks();
     lto_partition.all_thunks();
+    lto_thin.needs("ld.lld").all_thunks();
     linker_script;
     relocatable;
-    response_link;
+    response_link.all_thunks();
     names_only;
     libtool.needs("libtool");
 

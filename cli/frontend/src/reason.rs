@@ -54,8 +54,8 @@ pub enum LocalReason {
     /// An option has no argument.
     #[error("option {0} lacks its argument")]
     MissingArgument(String),
-    /// A response file cannot be read or understood.
-    #[error("response file {0} cannot be read")]
+    /// The model cannot expand a response file: it is no text, is nested too deeply, or belongs to rustc.
+    #[error("response file {0} is not modelled")]
     ResponseFile(String),
     /// An environment variable has effects that are not modelled.
     #[error("environment variable {0} is set")]
@@ -144,7 +144,6 @@ impl LocalReason {
                 | Self::Unclear(_)
                 | Self::Language(_)
                 | Self::ComputedInclude(_)
-                | Self::DuplicateContent(..)
                 | Self::ThinArchive(_)
                 | Self::Native(_)
         )

@@ -2,7 +2,7 @@
 
 LINK = archive archive-update thin-archive thin-archives archive-script shared static-link linker linkers assembler-only \
   strip lto lto-implied lto-partition linker-script relocatable response-link names-only
-SPECIAL += libtool
+SPECIAL += libtool lto-thin
 
 archive: out/archive/greet
 out/archive/greet: main.c greet.c greet.h
@@ -135,6 +135,14 @@ out/lto-partition/none: main.c greet.c greet.h
 	$(CC) -frandom-seed=1 -O2 -flto -fno-lto -o $(@D)/no main.c greet.c
 	$(CC) -frandom-seed=1 -O2 -flto -fuse-linker-plugin -fwhole-program -o $(@D)/plugin main.c greet.c
 
+lto-thin: out/lto-thin/implied
+out/lto-thin/implied: main.c greet.c greet.h
+	$(DIR)
+	for name in main greet; do clang -O2 -flto=thin -c -o $(@D)/$$name.o $$name.c || exit 1; done
+	for name in bfd lld; do clang -flto=thin -fuse-ld=$$name -o $(@D)/$$name $(@D)/*.o || exit 1; done
+	clang -flto=thin -flto-jobs=1 -fuse-ld=lld -o $(@D)/serial $(@D)/*.o
+	clang -fuse-ld=lld -o $@ $(@D)/*.o
+
 linker-script: out/linker-script/start
 out/linker-script/start: start.s start.ld
 	$(DIR)
@@ -157,6 +165,8 @@ out/response-link/greet: main.c greet.c greet.h
 	echo "$(@D)/main.o '$(@D)/greet.o'" > $(@D)/objects
 	$(CC) -o $@ @$(@D)/objects
 	$(CC) -o $(@D)/again -Wl,@$(@D)/objects -Xlinker -s
+	for option in -s "-rpath $$PWD" -Map=$(@D)/map; do echo "@$(@D)/objects $$option" > $(@D)/nested; \
+	  $(CC) -o $(@D)/nested$$(printf %.2s "$$option") -Wl,@$(@D)/nested || exit 1; done
 
 names-only: out/names-only/listed
 out/names-only/listed: greet.c greet.h

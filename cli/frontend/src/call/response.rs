@@ -11,31 +11,62 @@ const WORDS_MAX: usize = 100_000;
 /// Replaces every `@file` by the arguments in the file. If the file does not exist, the argument
 /// stands for itself.
 pub(crate) fn expand(context: &Context<'_>, words: &[String]) -> PlanResult<Vec<String>> {
-    let mut expanded = Vec::new();
-    expand_into(context, words, &mut expanded, 0)?;
-    Ok(expanded)
+    let mut expansion = Expansion::default();
+    expand_into(context, words, &mut expansion, 0)?;
+    Ok(expansion.words)
+}
+
+/// Expands the response files that a linker reads in its sandbox, and adds them to the view.
+pub(crate) fn expand_inputs(
+    context: &mut Context<'_>,
+    words: &[String],
+) -> PlanResult<Vec<String>> {
+    let mut all = Vec::with_capacity(words.len());
+    for word in words {
+        let mut expansion = Expansion::default();
+        expand_into(context, std::slice::from_ref(word), &mut expansion, 0)?;
+        for file in &expansion.files {
+            context.input(file)?;
+        }
+        if !expansion.files.is_empty() {
+            let paths = expansion.words.iter().chain(&expansion.files[1..]);
+            paths.for_each(|text| context.view.note_content_path(text));
+            // The search for options that depend on the path of the project only knows the command line.
+            context.use_of_names.get_or_insert("a response file of the linker");
+        }
+        all.extend(expansion.words);
+    }
+    Ok(all)
+}
+
+#[derive(Default)]
+struct Expansion {
+    words: Vec<String>,
+    /// Response files that were read.
+    files: Vec<String>,
 }
 
 fn expand_into(
     context: &Context<'_>,
     words: &[String],
-    expanded: &mut Vec<String>,
+    expansion: &mut Expansion,
     depth: usize,
 ) -> PlanResult<()> {
     for word in words {
         let file = word.strip_prefix('@').filter(|name| !name.is_empty());
         let resolved = file.and_then(|name| context.view.resolve(context.cwd, name));
         let Some(resolved) = resolved else {
-            expanded.push(word.clone());
+            expansion.words.push(word.clone());
             continue;
         };
-        if depth >= DEPTH_MAX || expanded.len() > WORDS_MAX || resolved.is_directory {
+        if depth >= DEPTH_MAX || expansion.words.len() > WORDS_MAX || resolved.is_directory {
             return Err(LocalReason::ResponseFile(word.clone()).into());
         }
         let bytes = context.view.read(&resolved.real)?;
         let text =
             std::str::from_utf8(&bytes).map_err(|_| LocalReason::ResponseFile(word.clone()))?;
-        expand_into(context, &split(text), expanded, depth + 1)?;
+        expansion.files.push(word[1..].to_owned());
+        expand_into(context, &split(text), expansion, depth + 1)?;
     }
     Ok(())
 }

@@ -58,7 +58,7 @@ pub(crate) struct Caches {
     nasm: ByContent<NasmDirectives>,
     uses: ByContent<Uses>,
     file_names: ByContent<BTreeSet<Box<str>>>,
-    /// True once a call of GCC had `-flto`.
+    /// True once a call had `-flto`.
     pub(crate) has_intermediate_code: AtomicBool,
     pub(crate) dependency_runs: AtomicU64,
     files_scanned: AtomicU64,

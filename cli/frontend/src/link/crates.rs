@@ -3,7 +3,8 @@
 //! The metadata of a crate name the crates that it uses together with the suffix of their files
 //! (`-0123456789abcdef`), which Cargo makes different for each crate. This module does not parse the
 //! metadata, whose format changes with each compiler. It adds every file in the given directories
-//! whose suffix occurs in them. A library that is also a `cdylib` has no suffix, and is recognised by its name.
+//! whose suffix occurs in them. A library that is also a `cdylib` or `dylib` has no suffix, and is recognised by the hash
+//! in its header. A crate that is overlooked makes the sandbox fail, and the real tool runs.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
@@ -38,21 +39,29 @@ const UNPREDICTABLE: &[&str] = &[
 ];
 
 type Suffix = [u8; DIGITS];
+/// "Strict version hash" (Rust Compiler Development Guide, "Libraries and metadata").
+type CrateHash = [u8; 16];
 type ByContent<K, T> = Mutex<HashMap<(ValueName, K), Arc<T>>>;
 
-/// Part of a file's name by which other crates refer to its crate.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+/// Bytes by which other crates refer to a crate.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum CrateId {
     Suffix(Suffix),
-    Name(String),
+    Hash(CrateHash),
 }
 
 impl CrateId {
-    fn of(path: &Path) -> Option<Self> {
-        let name = path.file_stem()?.to_str()?.strip_prefix("lib")?;
-        match (suffix_of(name), path.extension()?.to_str()?) {
+    /// Returns `None` for other files than crates, and for those that another call is just replacing.
+    fn of(context: &Context<'_>, path: &str) -> Option<Self> {
+        let name = Path::new(path).file_stem()?.to_str()?.strip_prefix("lib")?;
+        match (suffix_of(name), path.rsplit_once('.')?.1) {
             (Some(suffix), "rmeta" | "rlib" | "so") => Some(Self::Suffix(suffix)),
-            (None, "rlib") => Some(Self::Name(name.to_owned())),
+            (None, "rlib" | "so") => {
+                let real = context.view.resolve(context.cwd, path)?.real;
+                let (file, cache) =
+                    (context.view.source(&real).ok()?, &context.caches.contents.hashes);
+                by_content(context, cache, &real, &file, (), hash_of).ok()?.map(Self::Hash)
+            }
             _ => None,
         }
     }
@@ -62,7 +71,8 @@ impl CrateId {
 #[derive(Debug, Default)]
 pub(crate) struct ContentCache {
     suffixes: ByContent<(), BTreeSet<Suffix>>,
-    found: ByContent<Arc<[String]>, BTreeSet<usize>>,
+    hashes: ByContent<(), Option<CrateHash>>,
+    found: ByContent<Arc<[Vec<u8>]>, BTreeSet<usize>>,
     outer_paths: ByContent<(), BTreeSet<Box<str>>>,
     predictable: ByContent<(), bool>,
 }
@@ -78,22 +88,25 @@ pub(crate) fn add(
     let mut waiting = Vec::new();
     for path in externs {
         context.input(path)?;
-        match CrateId::of(Path::new(path)).filter(|id| available.contains_key(id)) {
+        match CrateId::of(context, path).filter(|id| available.contains_key(id)) {
             Some(id) => waiting.push(id),
             None => return Err(LocalReason::Unclear("a crate outside of -L dependency=").into()),
         }
     }
-    let names = available.keys().filter_map(|id| match id {
-        CrateId::Name(name) => Some(name.clone()),
+    let hashes = Vec::from_iter(available.keys().filter_map(|id| match id {
+        CrateId::Hash(hash) => Some(*hash),
         CrateId::Suffix(_) => None,
-    });
-    let names = Words::new(names.collect())?;
+    }));
+    let words = Words::new(&hashes)?;
     let mut reached = BTreeSet::new();
     let mut readable = Vec::new();
     while let Some(id) = waiting.pop() {
         let Some(files) = available.get(&id).filter(|_| reached.insert(id)) else { continue };
         let with = |extension: &str| files.iter().find(|path| path.ends_with(extension));
         let (metadata, archive, macros) = (with(".rmeta"), with(".rlib"), with(".so"));
+        if matches!(id, CrateId::Hash(_)) && macros.is_some() {
+            return Err(LocalReason::Unclear("a crate of the type dylib").into());
+        }
         // Only a link needs the code of a crate. The archive of another one may not exist yet.
         let needed = [metadata, archive.filter(|_| links || metadata.is_none()), macros];
         for path in needed.into_iter().flatten() {
@@ -110,8 +123,8 @@ pub(crate) fn add(
         if let Some(path) = metadata.or(archive) {
             let file = context.view.source(path)?;
             waiting.extend(suffixes(context, path, &file)?.iter().copied().map(CrateId::Suffix));
-            let named = names.occurring(context, path, &file)?;
-            waiting.extend(named.iter().map(|&index| CrateId::Name(names.all[index].clone())));
+            let found = words.occurring(context, path, &file)?;
+            waiting.extend(found.iter().map(|&index| CrateId::Hash(hashes[index])));
         }
         readable.extend(metadata.or(archive).into_iter().chain(macros).cloned());
     }
@@ -140,13 +153,31 @@ fn available(
         let failed = |error| LocalReason::of_io(&directory, &error);
         for entry in std::fs::read_dir(&*directory).map_err(failed)? {
             let Ok(name) = entry.map_err(failed)?.file_name().into_string() else { continue };
-            if let Some(id) = CrateId::of(Path::new(&name)) {
-                available.entry(id).or_default().push(format!("{directory}/{name}"));
+            let path = format!("{directory}/{name}");
+            if let Some(id) = CrateId::of(context, &path) {
+                available.entry(id).or_default().push(path);
             }
         }
     }
     available.values_mut().for_each(|files| files.sort());
     Ok(available)
+}
+
+/// Returns the hash of the crate in a library. Its metadata begin with the position of a header, which has the name of
+/// the target and then the hash.
+fn hash_of(library: &[u8]) -> Option<CrateHash> {
+    /// Beginning of the metadata, before the byte with their version.
+    const MAGIC: &[u8] = b"rust\0\0\0";
+    /// Byte after each string.
+    const END: u8 = 0xc1;
+    memchr::memmem::find_iter(library, MAGIC).find_map(|start| {
+        let metadata = &library[start..];
+        let position = u64::from_le_bytes(*metadata.get(MAGIC.len() + 1..)?.first_chunk()?);
+        let [0, length, rest @ ..] = metadata.get(usize::try_from(position).ok()?..)? else {
+            return None;
+        };
+        rest.get(usize::from(*length)..)?.strip_prefix(&[END])?.first_chunk().copied()
+    })
 }
 
 fn suffix_of(stem: &str) -> Option<Suffix> {
@@ -211,15 +242,15 @@ pub(crate) fn add_outer_files(
 
 /// Words to look for in files.
 pub(crate) struct Words {
-    pub(crate) all: Arc<[String]>,
+    all: Arc<[Vec<u8>]>,
     finder: AhoCorasick,
 }
 
 impl Words {
-    pub(crate) fn new(words: Vec<String>) -> PlanResult<Self> {
-        let finder = AhoCorasick::new(&words);
+    pub(crate) fn new(words: &[impl AsRef<[u8]>]) -> PlanResult<Self> {
+        let finder = AhoCorasick::new(words);
         let finder = finder.map_err(|error| LocalReason::Failed(error.to_string()))?;
-        Ok(Self { all: words.into(), finder })
+        Ok(Self { all: words.iter().map(|word| word.as_ref().to_vec()).collect(), finder })
     }
 
     /// Returns the indices of the words that occur in a file.
@@ -290,6 +321,13 @@ mod tests {
     #[test]
     fn damaged_libraries() {
         Fuzz::new("elf").run(has_predictable_macros);
+    }
+
+    #[test]
+    fn truncated_metadata_have_no_hash() {
+        let library = b"other rust\0\0\0\x0a\x11\0\0\0\0\0\0\0?\0\x03x86\xc10123456789abcdef";
+        assert_eq!(hash_of(library), Some(*b"0123456789abcdef"));
+        assert!((0..library.len()).all(|length| hash_of(&library[..length]).is_none()));
     }
 
     #[test]

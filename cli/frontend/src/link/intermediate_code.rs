@@ -1,7 +1,7 @@
-//! Objects with GCC's intermediate code. A link of them optimises even without `-flto` (GCC manual, "Optimize
-//! Options").
+//! Objects with GCC's intermediate code or LLVM's bitcode. A link of them optimises even without `-flto` (GCC manual,
+//! "Optimize Options").
 //!
-//! A link whose code is overlooked here fails in its sandbox, which lacks the optimiser, and the real tool runs.
+//! If GCC's code is overlooked here, the link fails in its sandbox, which lacks the optimiser, and the real tool runs.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -16,8 +16,11 @@ use object::{Endianness, elf};
 use crate::context::Context;
 use crate::reason::{FrontendError, PlanResult};
 
-/// Beginning of the names of the sections with that code.
+/// Beginning of the names of the sections with GCC's code.
 const SECTION: &[u8] = b".gnu.lto_";
+
+/// Beginning of a file with bitcode ("LLVM Bitcode File Format").
+const BITCODE: &[u8; 4] = b"BC\xc0\xde";
 
 /// Number of members that are examined in an archive. Most libraries use the same options for all.
 const MEMBERS_MAX: usize = 8;
@@ -55,6 +58,7 @@ fn is_in_file<'d>(data: impl ReadRef<'d>) -> bool {
         let names = section_names::<elf::FileHeader64<Endianness>>(data, start)
             .or_else(|| section_names::<elf::FileHeader32<Endianness>>(data, start));
         names.is_some_and(|names| memchr::memmem::find(names, SECTION).is_some())
+            || data.read_at(start) == Ok(BITCODE)
     })
 }
 

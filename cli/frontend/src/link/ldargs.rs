@@ -314,9 +314,8 @@ pub(crate) fn parse(words: &[String]) -> PlanResult<LinkLine> {
         Parser { words: words.iter(), line: LinkLine::default(), is_static: false, states: vec![] };
     while let Some(word) = parser.words.next() {
         match word.strip_prefix('-') {
-            None if word.starts_with('@') => {
-                return Err(LocalReason::ResponseFile(word.clone()).into());
-            }
+            // Existing response files have been expanded.
+            None if word.starts_with('@') => return Err(LocalReason::Missing(word.clone()).into()),
             None => parser.line.items.push(Item::File(word.clone())),
             Some("") => return Err(LocalReason::StandardInput.into()),
             Some(_) => parser.option(word)?,

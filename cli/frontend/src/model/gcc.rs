@@ -88,7 +88,7 @@ fn plan_with(
         use_header_beside(&context, &mut call)?;
     }
     call.link_time |= link_time;
-    if call.link_time && kind == CompilerKind::Gcc {
+    if call.link_time {
         context.caches.has_intermediate_code.store(true, Ordering::Relaxed);
     }
     kind.check(&call)?;
@@ -135,9 +135,8 @@ fn plan_with(
         && locale::use_utf_8(&mut context, &mut environment);
     toolchain(&mut context, &compiler, kind, &call)?;
     if call.mode == Mode::Link {
-        link(&mut context, &compiler, kind, &call)?;
-        if kind == CompilerKind::Gcc && !call.link_time && intermediate_code::is_in_view(&context)?
-        {
+        words.splice(..0, link(&mut context, &compiler, kind, &call)?.map(str::to_owned));
+        if !call.link_time && intermediate_code::is_in_view(&context)? {
             return plan_with(context, given, is_cxx, true);
         }
     }
@@ -340,9 +339,12 @@ impl CompilerKind {
         if call.time_trace && !(is_single && call.mode == Mode::Object) {
             return Err(LocalReason::Option("-ftime-trace".to_owned()).into());
         }
-        let is_thin = call.link_flags.iter().any(|flag| flag == "-flto=thin");
-        if self == Self::Clang && call.mode == Mode::Link && is_thin {
-            return Err(LocalReason::Unclear("ThinLTO reads /proc/cpuinfo").into());
+        let records = !call.sources.is_empty() && (call.records || call.database.is_some());
+        if self == Self::Clang && call.mode == Mode::Link && call.link_time && records {
+            // It would record the option that sandboxes need.
+            return Err(
+                LocalReason::Unclear("link-time optimisation with a recorded command").into()
+            );
         }
         let is_named_otherwise = match call.mode {
             Mode::Link => {

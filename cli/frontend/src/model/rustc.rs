@@ -237,14 +237,14 @@ fn environment(
         passed.map(|(name, value)| (name.clone(), value.clone())).collect();
     let (words, meanings): (Vec<String>, Vec<Occurrence>) =
         occurrences(variables).into_iter().unzip();
-    let words = crates::Words::new(words)?;
+    let finder = crates::Words::new(&words)?;
     let mut used = BTreeSet::new();
     for path in files {
         let file = context.view.source(path)?;
-        for index in words.occurring(context, path, &file)?.iter().copied() {
+        for index in finder.occurring(context, path, &file)?.iter().copied() {
             match &meanings[index] {
                 Occurrence::Variable(value) => {
-                    passed.insert(words.all[index].clone(), value.clone());
+                    passed.insert(words[index].clone(), value.clone());
                 }
                 Occurrence::Use(name) => drop(used.insert(name.clone())),
                 Occurrence::Withheld(name) => {

@@ -15,6 +15,7 @@
 mod definitions;
 pub(crate) mod search;
 
+use std::os::unix::fs::MetadataExt as _;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -119,7 +120,7 @@ pub(crate) struct Scan<'s, 'a> {
 /// Contents for which the compiler may take two files for one.
 ///
 /// GCC identifies a file that is to be included only once with any other file of the same size,
-/// time and content. clang always identifies files by their inodes. In a sandbox, files with the
+/// time (in seconds) and content. clang always identifies files by their inodes. In a sandbox, files with the
 /// same content have the same time. They have different inodes if they are separate inputs.
 #[derive(Debug, Default)]
 enum Merged {
@@ -287,8 +288,12 @@ impl<'s, 'a> Scan<'s, 'a> {
             }
             let others = known.entry(content).or_default();
             for other in others.iter().filter(|other| **other != real) {
-                let is_linked = Inode::at(&***other) == Inode::at(&**real);
-                if is_linked == self.is_by_inode {
+                let second = |path: &str| std::fs::metadata(path).ok().map(|it| it.mtime());
+                let is_as_in_sandbox = match self.is_by_inode {
+                    true => Inode::at(&***other) != Inode::at(&**real),
+                    false => second(other) == second(real),
+                };
+                if !is_as_in_sandbox {
                     let reason = LocalReason::DuplicateContent(other.to_string(), real.to_string());
                     return Err(reason.into());
                 }

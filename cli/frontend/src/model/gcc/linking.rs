@@ -6,6 +6,7 @@ use super::{
     CompilerKind, clang_installation, configuration, gcc_file, is_launcher, program, require_found,
 };
 use crate::call::options::{self, Invocation};
+use crate::call::response;
 use crate::context::Context;
 use crate::link::ldargs;
 use crate::model::ld;
@@ -23,6 +24,10 @@ const DISTRIBUTION_FILES: &[&str] = &[
     "/etc/redhat-release",
     "/usr/lib/os-release",
 ];
+
+/// Option with which ThinLTO does not count the cores in `/proc/cpuinfo`. Sandboxes lack that file, of which LLVM would
+/// complain. The number of threads does not change the output.
+const ALL_JOBS: &str = "-Wl,-plugin-opt=jobs=all";
 
 /// Adds everything that a link by another compiler reads, which starts this driver with these
 /// options and its own objects.
@@ -52,10 +57,10 @@ pub(in crate::model) fn link_for(
         configuration::check_target(context, &compiler, &call)?;
         clang_installation(context, &compiler, &call)?;
     }
-    link(context, &compiler, kind, &call)
+    link(context, &compiler, kind, &call).map(drop)
 }
 
-/// Adds everything that a link reads.
+/// Adds everything that a link reads. Returns an option that the driver needs in a sandbox.
 ///
 /// `-###` prints the driver's own arguments for the linker (start files, directories, libraries,
 /// plugin), with a stand-in for the inputs. The stand-in is then replaced by the inputs of the
@@ -65,7 +70,7 @@ pub(super) fn link(
     compiler: &ToolBinary,
     kind: CompilerKind,
     call: &Invocation,
-) -> PlanResult<()> {
+) -> PlanResult<Option<&'static str>> {
     const STAND_IN: &str = "/dev/null";
     let mut arguments: Vec<&str> = vec!["-###", "-o", "a.out"];
     arguments.extend(call.link_flags.iter().map(String::as_str));
@@ -83,7 +88,7 @@ pub(super) fn link(
     }
     for word in own {
         match word.as_str() {
-            STAND_IN => all.extend(call.link_words.iter().cloned()),
+            STAND_IN => all.extend(response::expand_inputs(context, &call.link_words)?),
             word => match word.strip_prefix("-plugin-opt=") {
                 Some(value) if value.starts_with('/') => plugin_programs.push(value.into()),
                 Some(_) => {}
@@ -111,8 +116,12 @@ pub(super) fn link(
     let search = ld::library_search(context, &ToolBinary::at(&linker)?)?;
     ld::collect(context, &parsed, &search)?;
     let output = call.output.as_deref().unwrap_or("a.out");
-    let kind = OutputKind { required: true, executable: !parsed.relocatable, overwrite };
-    context.output("out", output, kind)
+    let output_kind = OutputKind { required: true, executable: !parsed.relocatable, overwrite };
+    context.output("out", output, output_kind)?;
+    let optimises = overwrite == OverwriteMode::Replace || all.iter().any(|it| is_plugin(it));
+    let has_jobs = all.iter().chain(&call.link_flags).any(|word| word.contains("jobs="));
+    Ok((kind == CompilerKind::Clang && call.link_time && optimises && !has_jobs)
+        .then_some(ALL_JOBS))
 }
 
 /// Returns true for the plugins with which GCC and clang optimise during a link.
