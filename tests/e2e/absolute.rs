@@ -368,6 +368,16 @@ fn a_file_that_the_model_does_not_expect_is_not_lost() {
 }
 
 #[test]
+fn a_large_archive_is_not_held_in_memory() {
+    const BYTES: u64 = 128 << 20;
+    let user = User::new(None);
+    user.run(&format!("truncate -s {BYTES} zeros; gcc -c one.c; ar rc l.a zeros one.o"));
+    let (_, report) = user.build(&[], "ar rc l.a one.o; ar d l.a zeros");
+    assert_eq!(report.executed, 2, "{}", report.json);
+    assert!(report.json["memory_peak_bytes"].as_u64().unwrap() < BYTES, "{}", report.json);
+}
+
+#[test]
 fn calls_in_shared_memory_are_local_and_say_so() {
     let (user, memory) = (User::new(None), tempfile::tempdir_in("/dev/shm").unwrap());
     let script = format!(

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use object::read::ReadRef;
 use object::read::archive::{ArchiveFile, ArchiveKind};
 
 use crate::reason::{LocalReason, PlanResult};
@@ -73,7 +74,7 @@ impl Arguments {
     }
 
     /// Returns true if this archive has one of the members that the call names.
-    pub(crate) fn names_member_of(&self, archive: &[u8]) -> bool {
+    pub(crate) fn names_member_of<'d>(&self, archive: impl ReadRef<'d>) -> bool {
         let is_named = |name: &[u8]| self.members.iter().any(|member| member.as_bytes() == name);
         let parsed = ArchiveFile::parse(archive);
         parsed.is_ok_and(|it| {
@@ -94,7 +95,7 @@ impl Arguments {
     /// Returns true if the result does not depend on this existing archive, because the call
     /// replaces each member at its position. The thunk is then the same as that of the build that
     /// created the archive.
-    pub(crate) fn makes_anew(&self, archive: &[u8]) -> bool {
+    pub(crate) fn makes_anew<'d>(&self, archive: impl ReadRef<'d>) -> bool {
         // Without `c`, it reports that it creates the archive; `v` reports whether members are
         // replaced or added; `P` and `f` match other names.
         let is_silent = self.letters.contains('c') && !self.letters.contains('v');
@@ -190,7 +191,7 @@ mod tests {
     #[test]
     fn an_archive_with_all_members_replaced_is_no_input() {
         let made_anew =
-            |line: &str, held: &[&str]| parsed(line).unwrap().makes_anew(&archive(held));
+            |line: &str, held: &[&str]| parsed(line).unwrap().makes_anew(&archive(held)[..]);
         let long = "a_name_that_stands_in_the_table_of_names.o";
         assert!(made_anew("rcs l.a a.o sub/b.o", &["a.o", "b.o"]));
         assert!(made_anew("rcu l.a a.o", &["a.o"]));
@@ -208,7 +209,7 @@ mod tests {
         ] {
             assert!(!made_anew(line, held), "{line} on {held:?}");
         }
-        assert!(!parsed("rcs l.a a.o").unwrap().makes_anew(b"no archive"));
+        assert!(!parsed("rcs l.a a.o").unwrap().makes_anew(&b"no archive"[..]));
     }
 
     #[test]

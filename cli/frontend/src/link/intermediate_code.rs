@@ -44,17 +44,28 @@ pub(crate) fn is_in_view(context: &Context<'_>) -> PlanResult<bool> {
     Err(FrontendError::NeedsContent(placeholders))
 }
 
-fn is_in_file<'d>(data: impl ReadRef<'d>) -> bool {
-    let starts = match ArchiveFile::parse(data) {
+/// Returns true if a file is bitcode, or an archive with some.
+pub(crate) fn has_bitcode(path: &str) -> bool {
+    let Ok(file) = File::open(path) else { return false };
+    let data = &ReadCache::new(file);
+    starts(data, usize::MAX).into_iter().any(|start| data.read_at(start) == Ok(BITCODE))
+}
+
+/// Returns the offsets of the first objects in a file.
+fn starts<'d>(data: impl ReadRef<'d>, count: usize) -> Vec<u64> {
+    match ArchiveFile::parse(data) {
         // The members of a thin archive are files of the view.
         Ok(archive) if archive.is_thin() => Vec::new(),
         Ok(archive) => {
-            let members = archive.members().map_while(Result::ok).take(MEMBERS_MAX);
+            let members = archive.members().map_while(Result::ok).take(count);
             members.map(|member| member.file_range().0).collect()
         }
         Err(_) => vec![0],
-    };
-    starts.into_iter().any(|start| {
+    }
+}
+
+fn is_in_file<'d>(data: impl ReadRef<'d>) -> bool {
+    starts(data, MEMBERS_MAX).into_iter().any(|start| {
         let names = section_names::<elf::FileHeader64<Endianness>>(data, start)
             .or_else(|| section_names::<elf::FileHeader32<Endianness>>(data, start));
         names.is_some_and(|names| memchr::memmem::find(names, SECTION).is_some())

@@ -1,6 +1,8 @@
 //! Model of the archiver.
 
-use std::path::Path;
+use std::fs::File;
+
+use object::read::ReadCache;
 
 use super::plugins::{require_plugins_for_symbols, take_plugin};
 use super::{check_deterministic, check_probe, finish_utility};
@@ -24,7 +26,7 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     }
     if arguments.rearranges()
         && !arguments
-            .names_member_of(&context.view.read(&context.resolve(&arguments.archive)?.real)?)
+            .names_member_of(&context.view.read_parts(&context.resolve(&arguments.archive)?.real)?)
     {
         return Err(LocalReason::Unclear("ar has nothing to delete or move").into());
     }
@@ -36,7 +38,7 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     if arguments.is_thin() && context.resolve(&arguments.archive).is_ok() {
         return Err(LocalReason::ThinArchive(arguments.archive).into());
     }
-    if !is_made_anew(&context, &arguments)? {
+    if !is_made_anew(&context, &arguments) {
         existing_archive(&mut context, &arguments.archive)?;
     }
     require_plugins_for_symbols(&mut context)?;
@@ -44,13 +46,10 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     finish_utility(context, words, "ar", &arguments.archive)
 }
 
-fn is_made_anew(context: &Context<'_>, arguments: &Arguments) -> PlanResult<bool> {
-    let Ok(resolved) = context.resolve(&arguments.archive) else { return Ok(false) };
-    match context.view.files.read(Path::new(&*resolved.real)) {
-        Ok(archive) => Ok(arguments.makes_anew(&archive)),
-        // The caller reads the archive again and reports the error.
-        Err(_) => Ok(false),
-    }
+/// Does not store the old archive. A placeholder is no archive, and the caller reports errors.
+fn is_made_anew(context: &Context<'_>, arguments: &Arguments) -> bool {
+    let Ok(resolved) = context.resolve(&arguments.archive) else { return false };
+    File::open(&*resolved.real).is_ok_and(|file| arguments.makes_anew(&ReadCache::new(file)))
 }
 
 /// Adds an existing archive as an input. Returns false if there is none. Rejects a thin archive,

@@ -15,6 +15,8 @@ mod rustc;
 mod strip;
 mod version;
 
+use object::read::ReadRef as _;
+
 use crate::call::environment::{ToolClass, environment};
 use crate::call::response;
 use crate::context::{Context, Draft};
@@ -102,7 +104,8 @@ fn check_copy_deterministic(
     input: &str,
 ) -> PlanResult<()> {
     let Err(reason) = check_deterministic(context, given, "-D") else { return Ok(()) };
-    match context.view.read(&context.resolve(input)?.real)?.starts_with(b"!<") {
+    let file = context.view.read_parts(&context.resolve(input)?.real)?;
+    match (&file).read_at(0) == Ok(b"!<") {
         true => Err(reason),
         false => Ok(()),
     }

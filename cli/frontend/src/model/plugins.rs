@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use mesh_protocol::thunk::Source;
 
 use crate::context::Context;
-use crate::link::libraries::read_head;
+use crate::link::intermediate_code::has_bitcode;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 
 /// Directories in which binutils search for plugins, relative to that of their own file.
@@ -14,10 +14,6 @@ const DIRECTORIES: &[&str] =
 
 /// Plugins that every thunk of these tools gets. That of LLVM needs a hundred megabytes of libraries.
 const SMALL: &[&str] = &["liblto_plugin.so", "libdep.so"];
-
-/// Beginning of LLVM's bitcode, and the same after the header of a member of an archive.
-const BITCODE: &[u8] = b"BC\xc0\xde";
-const BITCODE_MEMBER: &[u8] = b"`\nBC\xc0\xde";
 
 /// Adds the small plugins to the toolchain. Returns true if there are others.
 pub(super) fn require_plugins(context: &mut Context<'_>) -> bool {
@@ -43,7 +39,7 @@ pub(super) fn require_plugins_for_symbols(context: &mut Context<'_>) -> PlanResu
     let mut unknown = Vec::new();
     for (real, input) in &context.view.regular_files {
         match &input.file.source {
-            Source::Value(_) if has_bitcode(context, real)? => {
+            Source::Value(_) if has_bitcode(real) => {
                 return Err(LocalReason::Unclear("LLVM's bitcode needs its plugin").into());
             }
             Source::Value(_) => {}
@@ -56,15 +52,6 @@ pub(super) fn require_plugins_for_symbols(context: &mut Context<'_>) -> PlanResu
         }
     }
     if unknown.is_empty() { Ok(()) } else { Err(FrontendError::NeedsContent(unknown)) }
-}
-
-fn has_bitcode(context: &Context<'_>, real: &str) -> PlanResult<bool> {
-    let mut head = [0; 8];
-    read_head(real, &mut head);
-    Ok(match &head {
-        b"!<arch>\n" => memchr::memmem::find(&context.view.read(real)?, BITCODE_MEMBER).is_some(),
-        _ => head.starts_with(BITCODE),
-    })
 }
 
 /// Returns the arguments without `--plugin FILE`, with which `gcc-ar` and `gcc-ranlib` call binutils. Adds the plugin to the

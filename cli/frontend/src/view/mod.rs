@@ -14,6 +14,7 @@ use std::borrow::Cow;
 use std::cell::{OnceCell, RefCell};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use foldhash::HashMap;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::relocation::{COMMON_ROOT, Relocation};
 use mesh_protocol::thunk::Source;
+use object::read::ReadCache;
 
 use crate::plan::{FileSource, Files, ReadError};
 use crate::reason::{FrontendError, LocalReason, PlanResult};
@@ -322,6 +324,14 @@ impl<'a> View<'a> {
             ReadError::Missing => LocalReason::Missing(real.to_owned()).into(),
             ReadError::Io(error) => LocalReason::of_io(real, &error).into(),
         })
+    }
+
+    /// The same for a file that may be large, of which only parts are needed.
+    pub(crate) fn read_parts(&self, real: &str) -> PlanResult<ReadCache<File>> {
+        if Self::is_placeholder(&self.source(real)?) {
+            return Err(FrontendError::NeedsContent(vec![real.into()]));
+        }
+        Ok(ReadCache::new(File::open(real).map_err(|error| LocalReason::of_io(real, &error))?))
     }
 
     /// Returns true if this path is in a directory that was added as a whole.
