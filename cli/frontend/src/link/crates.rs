@@ -1,10 +1,11 @@
 //! Crates that a call of rustc may load: those of its arguments, and those that these use in turn.
 //!
 //! The metadata of a crate name the crates that it uses together with the suffix of their files
-//! (`-0123456789abcdef`), which Cargo makes different for each crate. This module does not parse the
-//! metadata, whose format changes with each compiler. It adds every file in the given directories
-//! whose suffix occurs in them. A library that is also a `cdylib` or `dylib` has no suffix, and is recognised by the hash
-//! in its header. A crate that is overlooked makes the sandbox fail, and the real tool runs.
+//! (`-0123456789abcdef`), which Cargo makes different for each crate. Their format changes with each compiler,
+//! so this module only searches them: it adds every file in the given directories if its suffix occurs there.
+//!
+//! A library that is also a `cdylib` or `dylib` has no suffix. It is recognised by the hash in the header of its metadata,
+//! the only part that is parsed. A crate that is overlooked makes the sandbox fail, and the real tool runs.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
