@@ -8,6 +8,7 @@
 
 mod container;
 mod hostile;
+mod huge_pages;
 mod inputs;
 mod isolation;
 mod mesh;
@@ -38,6 +39,7 @@ fn main() {
         termination::CASES,
         mesh::CASES,
         hostile::CASES,
+        huge_pages::CASES,
     ]
     .concat();
     let arguments: Vec<String> = std::env::args().skip(1).collect();

@@ -218,7 +218,7 @@ fn streams_are_cut() {
     assert_eq!(notice, "\nmesh: 1000 more bytes were cut off here\n");
 }
 
-fn said(program: &str, arguments: &[&str]) -> String {
+pub(crate) fn said(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output().unwrap();
     String::from_utf8(output.stdout).unwrap().trim().to_owned()
 }

@@ -69,6 +69,8 @@ pub struct SandboxOptions {
     pub engine: EngineChoice,
     /// Directories with descriptions of devices.
     pub device_directories: Vec<PathBuf>,
+    /// True to give the compilers of build steps [huge pages](crate::huge_pages).
+    pub huge_pages: bool,
 }
 
 impl Default for SandboxOptions {
@@ -84,6 +86,7 @@ impl Default for SandboxOptions {
             ready: 0,
             engine: EngineChoice::Only(Isolation::Sandbox),
             device_directories: devices::directories(),
+            huge_pages: crate::huge_pages::are_available(),
         }
     }
 }

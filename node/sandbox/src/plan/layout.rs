@@ -15,6 +15,7 @@ use super::{
     COPY_TWICE_BYTES, Entry, Layer, Lower, Mount, MountKind, PART_ENTRIES_MIN, PARTS_MAX,
     PlanError,
 };
+use crate::huge_pages;
 
 /// Directories that exist in every sandbox.
 const DIRECTORIES: [(&str, Entry); 3] =
@@ -54,6 +55,7 @@ pub(super) fn layout(
     spec: &ThunkSpec,
     resolver: &PathResolver<'_>,
     host_files: &BTreeMap<AbsPath, u32>,
+    huge_pages: bool,
 ) -> Result<(Vec<Layer>, Vec<Mount>), PlanError> {
     let mut planner = LayerPlanner {
         resolver,
@@ -83,6 +85,10 @@ pub(super) fn layout(
         planner.directory(resolver.directory(path)?, Entry::Directory)?;
     }
     planner.own_directories()?;
+    // Only for the steps of builds. Other programs may list `/etc`.
+    if huge_pages && spec.limits.only_outputs {
+        planner.huge_pages()?;
+    }
     planner.copy_trees()?;
     planner.finish()
 }
@@ -207,6 +213,32 @@ impl LayerPlanner<'_> {
                 self.writable.insert(place);
             }
         }
+        Ok(())
+    }
+
+    /// Adds the files for huge pages, unless they would hide an input, or be in an output or in the tree of one input.
+    fn huge_pages(&mut self) -> Result<(), PlanError> {
+        let invalid = |_| PlanError::Links(AbsPath::root());
+        let directory: AbsPath = huge_pages::DIRECTORY.parse().map_err(invalid)?;
+        let in_tree = self.resolver.lookup(&directory, |_| true)?;
+        if in_tree.is_some_and(|(at, it)| !at.is_root() || !matches!(it, TreeEntry::Directory(_)))
+            || self.entries.get(&directory).is_some_and(|entry| !is_directory(entry))
+            || directory.ancestors().any(|it| self.writable.contains(it))
+        {
+            return Ok(());
+        }
+        let mut files = Vec::new();
+        for (name, value) in huge_pages::files() {
+            let place = directory.join(name).map_err(invalid)?;
+            if self.entries.contains_key(&place)
+                || self.has_entries_below(&place)
+                || self.resolver.lookup(&place, |_| true)?.is_some()
+            {
+                return Ok(());
+            }
+            files.push((place, Entry::File { value, executable: false, writable: false }));
+        }
+        self.entries.extend(files);
         Ok(())
     }
 

@@ -215,18 +215,20 @@ pub enum PlanError {
 impl ExecPlan {
     /// Plans the sandbox of a thunk whose sources are all values.
     pub fn new(thunk: &Thunk, trees: &dyn Trees) -> Result<Self, PlanError> {
-        Self::with_devices(thunk, trees, &DeviceEdits::default())
+        Self::with_additions(thunk, trees, &DeviceEdits::default(), false)
     }
 
-    /// Plans the same with the files and variables of devices, which replace those of the thunk.
-    pub(crate) fn with_devices(
+    /// Plans the same with the files and variables of devices, which replace those of the thunk, and
+    /// with the files for [huge pages](crate::huge_pages).
+    pub(crate) fn with_additions(
         thunk: &Thunk,
         trees: &dyn Trees,
         devices: &DeviceEdits,
+        huge_pages: bool,
     ) -> Result<Self, PlanError> {
         let spec = thunk.spec();
         let resolver = resolve::PathResolver::new(spec, trees)?;
-        let (layers, mounts) = layout::layout(spec, &resolver, &devices.files)?;
+        let (layers, mounts) = layout::layout(spec, &resolver, &devices.files, huge_pages)?;
         let function = &spec.function;
         let environment =
             BTreeMap::from_iter(function.environment.iter().chain(&devices.environment));

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use rustix::fs::MemfdFlags;
 
 use crate::plan::{COPY_FILE_BYTES, Trees};
-use crate::{BoxError, EngineError};
+use crate::{BoxError, EngineError, huge_pages};
 
 /// Number of jobs that get a copy of a tree before it is mounted. A directory of links on the disk costs about as much as
 /// that many copies, so that neither choice is ever much worse than the other (Karlin et al., Algorithmica 1988).
@@ -88,7 +88,8 @@ impl CachedStore {
         if let Some(offset) = files.index.lock().offsets.get(&digest) {
             return Ok(*offset);
         }
-        let read = self.store.read(digest, COPY_FILE_BYTES);
+        let own = huge_pages::content(digest).map(<[u8]>::to_vec);
+        let read = own.map_or_else(|| self.store.read(digest, COPY_FILE_BYTES), Ok);
         let content = read.map_err(|error| EngineError::Store(error.into()))?;
         let mut index = files.index.lock();
         let offset = index.bytes;
