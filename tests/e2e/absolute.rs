@@ -368,6 +368,14 @@ fn a_file_that_the_model_does_not_expect_is_not_lost() {
 }
 
 #[test]
+fn a_link_whose_output_the_linker_names_does_not_try_a_sandbox() {
+    let user = User::new(None);
+    let (_, report) = user.build(&[], "mkdir o; gcc -shared one.c -o first -Wl,-o,o/second");
+    assert!(user.snapshot().contains("o/second") && !user.snapshot().contains("first"));
+    assert_eq!((report.executed, report.failed), (0, 0), "{}", report.json);
+}
+
+#[test]
 fn a_large_archive_is_not_held_in_memory() {
     const BYTES: u64 = 128 << 20;
     let user = User::new(None);

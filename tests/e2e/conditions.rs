@@ -60,14 +60,29 @@ fn equal_headers_stay_different_files_for_clang() {
 fn equal_headers_are_one_file_for_gcc_only_while_their_times_are_equal() {
     let source = "int n = 0\n#include \"a.h\"\n#include \"b.h\"\n;\n";
     let header = "#pragma once\n+ 1\n";
-    let project = Project::made([("n.c", source), ("a.h", header), ("b.h", header)]);
     let mesh = MeshHome::new();
-    for (year, executed) in [(2021, 0), (2020, 1), (2021, 0)] {
-        project.edit(&format!("touch -d 2020-01-01 a.h; touch -d {year}-01-01 b.h"));
-        let plain = project.build(With::Plain, "gcc -c n.c").ok();
-        let built = project.build(With::Lazy(&mesh), "gcc -c n.c").ok();
-        plain.snapshot.differences(&built.snapshot, &[]).assert_none(year);
-        assert_eq!(built.report().executed, executed, "{}", built.report().json);
+    for other in [header, &format!("\u{feff}{header}")] {
+        let project = Project::made([("n.c", source), ("a.h", header), ("b.h", other)]);
+        for (year, executed) in [(2021, 0), (2020, 1), (2021, 0)] {
+            project.edit(&format!("touch -d 2020-01-01 a.h; touch -d {year}-01-01 b.h"));
+            let plain = project.build(With::Plain, "gcc -c n.c").ok();
+            let built = project.build(With::Lazy(&mesh), "gcc -c n.c").ok();
+            plain.snapshot.differences(&built.snapshot, &[]).assert_none(year);
+            assert_eq!(built.report().executed, executed, "{}", built.report().json);
+        }
+    }
+}
+
+#[test]
+fn a_source_does_not_find_the_files_that_sandboxes_add() {
+    let mesh = MeshHome::new();
+    for name in ["\"/etc/ld.so.preload\"", "<mesh-huge-pages.so>", "<../etc/ld.so.preload>"] {
+        let source = format!("#if __has_include({name})\nint found;\n#endif\n");
+        let project = Project::made([("a.c", &*source)]);
+        let plain = project.build(With::Plain, "gcc -I/etc -c a.c").ok();
+        let built = project.build(With::Lazy(&mesh), "gcc -I/etc -c a.c").ok();
+        plain.snapshot.differences(&built.snapshot, &[]).assert_none(name);
+        assert!(built.report().reasons().contains("sandboxes may add"), "{}", built.report().json);
     }
 }
 

@@ -25,6 +25,9 @@ pub enum LocalReason {
     /// The call has a file or its working directory where a sandbox has its own.
     #[error("works in /dev/shm, /dev, /proc or /sys, which sandboxes replace")]
     DirectoryOfSandbox,
+    /// The call looks for a file that only some sandboxes have.
+    #[error("looks for {0}, which sandboxes may add")]
+    FileOfSandbox(&'static str),
     /// The call is a probe of a configure script.
     #[error("configure probe")]
     Conftest,

@@ -1,4 +1,4 @@
-//! A library that gives GCC transparent huge pages. The loader adds it to the programs of a build step.
+//! A library that gives GCC transparent huge pages. The loader adds it to the programs of a compile or link.
 //!
 //! GCC's garbage collector maps its memory in chunks of 2 MiB, and touches all of it. With pages of 4 KiB, the
 //! faults take a tenth of a compile. Many systems give huge pages only to a program that asks for them
@@ -31,8 +31,9 @@ const HEAP_STEP: c_int = 32 << 20;
 /// Address up to which the heap has the advice; 0 before the first chunk.
 static ADVISED_HEAP: AtomicUsize = AtomicUsize::new(0);
 
-// Addresses are numbers here, because this library reads and writes none of the memory.
+// Addresses of mappings are numbers here, because this library reads and writes none of their memory.
 unsafe extern "C" {
+    fn __errno_location() -> *mut c_int;
     fn syscall(number: c_long, ...) -> usize;
     fn munmap(address: usize, length: usize) -> c_int;
     fn madvise(address: usize, length: usize, advice: c_int) -> c_int;
@@ -80,13 +81,16 @@ fn map_chunk(map: impl Fn(usize) -> usize) -> usize {
     }
     // The last one that fits, which adjoins the previous chunk, so that the kernel merges their mappings.
     let (chunk, end) = (round_down(start + HUGE_PAGE), start + 2 * HUGE_PAGE);
-    // SAFETY: all ranges are parts of the new mapping, which nothing uses yet. An empty one is only an error.
+    // SAFETY: all ranges are parts of the new mapping, which nothing uses yet. An empty one is only an error,
+    // which the caller does not see. libc returns a valid pointer to the error number of this thread.
     unsafe {
+        let error = *__errno_location();
         munmap(start, chunk - start);
         munmap(chunk + HUGE_PAGE, end - chunk - HUGE_PAGE);
         madvise(chunk, HUGE_PAGE, MADV_HUGEPAGE);
+        advise_heap();
+        *__errno_location() = error;
     }
-    advise_heap();
     chunk
 }
 

@@ -6,27 +6,31 @@
 use std::sync::LazyLock;
 
 use mesh_protocol::name::{Digest, ValueName};
+use mesh_protocol::thunk::{PRELOAD_FILES, ThunkSpec};
 
-/// Directory of the files.
-pub(crate) const DIRECTORY: &str = "/etc";
-
-/// Their names and contents. The loader reads the first one (ld.so(8)).
-const CONTENTS: [(&str, &[u8]); 2] = [
-    ("ld.so.preload", b"/etc/mesh-huge-pages.so\n"),
-    ("mesh-huge-pages.so", include_bytes!(concat!(env!("OUT_DIR"), "/huge_pages.so"))),
-];
+/// Contents of [`PRELOAD_FILES`].
+const CONTENTS: [&[u8]; 2] =
+    [PRELOAD_FILES[1].as_bytes(), include_bytes!(concat!(env!("OUT_DIR"), "/huge_pages.so"))];
 
 static DIGESTS: LazyLock<[Digest; 2]> =
-    LazyLock::new(|| CONTENTS.map(|(_, content)| ValueName::of(content).digest()));
+    LazyLock::new(|| CONTENTS.map(|content| ValueName::of(content).digest()));
 
-/// Returns the names of the files, and the digests of their contents.
+/// Returns true for a step of a build whose program has the name of a driver of GCC. Other tools gain nothing, and
+/// other jobs may list `/etc`.
+pub(crate) fn are_useful(spec: &ThunkSpec) -> bool {
+    let name = spec.function.executable.file_name().unwrap_or_default();
+    let is_driver = ["cc", "++", "fortran"].iter().any(|part| name.contains(part));
+    spec.limits.only_outputs && is_driver && !name.contains("clang")
+}
+
+/// Returns the paths of the files, and the digests of their contents.
 pub(crate) fn files() -> impl Iterator<Item = (&'static str, Digest)> {
-    CONTENTS.iter().map(|(name, _)| *name).zip(*DIGESTS)
+    PRELOAD_FILES.into_iter().zip(*DIGESTS)
 }
 
 /// Returns the content with this digest, if it is that of such a file. No store has them.
 pub(crate) fn content(digest: Digest) -> Option<&'static [u8]> {
-    DIGESTS.iter().zip(CONTENTS).find_map(|(it, (_, content))| (*it == digest).then_some(content))
+    DIGESTS.iter().zip(CONTENTS).find_map(|(it, content)| (*it == digest).then_some(content))
 }
 
 /// Returns true if this machine gives transparent huge pages of 2 MiB to a program that asks for them.

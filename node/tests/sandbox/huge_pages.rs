@@ -19,6 +19,15 @@ fn world(huge_pages: bool) -> World {
     World::with(SandboxOptions { huge_pages, ..SandboxOptions::default() })
 }
 
+/// Returns a step of a build, whose program is a shell with the name of a compiler.
+fn compile(world: &World, script: &str, programs: &[&str]) -> ThunkSpec {
+    let mut spec = world.script(script, programs);
+    spec.symlinks.insert(path("/bin/cc"), "sh".to_owned());
+    spec.function.executable = path("/bin/cc");
+    spec.limits.only_outputs = true;
+    spec
+}
+
 fn gcc_asks_for_them() {
     let cc1 = said("gcc", &["-print-prog-name=cc1"]);
     // The compiler waits at the end of its source, while the shell reads the flags of its mappings.
@@ -31,7 +40,7 @@ fn gcc_asks_for_them() {
     let [without, of_another_job, with] =
         [(false, true), (true, false), (true, true)].map(|(huge_pages, is_build_step)| {
             let world = world(huge_pages);
-            let mut spec = world.script(&script, &["mkfifo", "grep"]);
+            let mut spec = compile(&world, &script, &["mkfifo", "grep"]);
             world.add_program(&mut spec, &cc1);
             spec.inputs.insert(path("/a.c"), Input::file(world.put(&source)));
             spec.limits.only_outputs = is_build_step;
@@ -47,8 +56,7 @@ fn gcc_asks_for_them() {
 fn their_files() {
     let world = world(true);
     let seen = |change: &dyn Fn(&mut ThunkSpec)| {
-        let mut spec = world.script("echo /etc/* $LD_PRELOAD", &[]);
-        spec.limits.only_outputs = true;
+        let mut spec = compile(&world, "echo /etc/* $LD_PRELOAD", &[]);
         change(&mut spec);
         world.stdout_of(spec).replace("/etc/", "")
     };
@@ -75,4 +83,5 @@ fn their_files() {
         assert_eq!(seen(&|spec| drop(spec.outputs.insert(tag("etc"), output.clone()))), "*\n");
     }
     assert_eq!(seen(&|spec| spec.limits.only_outputs = false), "*\n");
+    assert_eq!(seen(&|spec| spec.function.executable = path("/bin/sh")), "*\n");
 }

@@ -492,6 +492,9 @@ impl<'a> Context<'a> {
 
     /// Returns the finished thunk of a modelled tool.
     pub(crate) fn finish(mut self, draft: Draft) -> PlanResult<PlannedThunk> {
+        if let Some(file) = self.view.preload_file.get() {
+            return Err(LocalReason::FileOfSandbox(file).into());
+        }
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;

@@ -25,7 +25,7 @@ pub(crate) struct FortranFiles {
 impl FortranFiles {
     /// Adds the files that a text names. `columns` is the length of a line in the fixed form.
     pub(crate) fn add(&mut self, text: &[u8], columns: usize) {
-        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+        let text = text.strip_prefix(super::BYTE_ORDER_MARK).unwrap_or(text);
         for has_openmp in [false, true] {
             let lines = || {
                 let lines = text.split(|byte| *byte == b'\n');

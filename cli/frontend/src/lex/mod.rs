@@ -17,7 +17,11 @@ use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashSet};
 
 use conditions::{Branches, Clause, Fact, Facts};
+use mesh_protocol::name::ValueName;
 use readings::readings;
+
+/// Byte order mark of UTF-8, which compilers skip at the start of a file.
+const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Operand of an include.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -98,6 +102,8 @@ pub(crate) struct Directives {
     pub(crate) computed_pragma: bool,
     /// True if such an operand may be `once`, because the file contains that word.
     pub(crate) names_once: bool,
+    /// Name of the text after its byte order mark, if it has one.
+    pub(crate) after_mark: Option<ValueName>,
 }
 
 /// Language of a text.
@@ -137,6 +143,7 @@ pub(crate) fn directives(bytes: &[u8], syntax: SourceSyntax) -> Directives {
     }
     found.has_typographic_quotes =
         ["‘", "’"].iter().any(|it| memchr::memmem::find(bytes, it.as_bytes()).is_some());
+    found.after_mark = bytes.strip_prefix(BYTE_ORDER_MARK).map(ValueName::of);
     found.facts = Facts::new(facts);
     found
 }
@@ -208,8 +215,8 @@ struct Lexer<'a> {
 
 impl<'a> Lexer<'a> {
     fn run(&mut self) {
-        if self.bytes.starts_with(b"\xef\xbb\xbf") {
-            self.at = 3;
+        if self.bytes.starts_with(BYTE_ORDER_MARK) {
+            self.at = BYTE_ORDER_MARK.len();
         }
         let mut line_start = true;
         while let Some(&byte) = self.bytes.get(self.at) {

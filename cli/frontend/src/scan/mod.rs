@@ -100,6 +100,8 @@ pub(crate) struct Scan<'s, 'a> {
     clock_allowed: bool,
     /// Contents for which the compiler may take two files for one.
     merged: Merged,
+    /// For contents with a byte order mark, the rest. That is all that GCC compares.
+    after_mark: HashMap<ValueName, ValueName>,
     /// True if the compiler takes hard links for one file, and copies for two.
     is_by_inode: bool,
     /// True if the compiler lists the headers, in addition to the scan.
@@ -172,6 +174,7 @@ impl<'s, 'a> Scan<'s, 'a> {
             files: Vec::with_capacity(USUAL_FILES),
             clock_allowed,
             merged: Merged::None,
+            after_mark: HashMap::default(),
             is_by_inode: false,
             is_compiler_asked: context_asks,
             is_precompiled_used: false,
@@ -283,6 +286,7 @@ impl<'s, 'a> Scan<'s, 'a> {
         let mut known: HashMap<ValueName, Vec<&Rc<str>>> = HashMap::default();
         for (real, file) in &self.files {
             let Source::Value(content) = file.source else { continue };
+            let content = *self.after_mark.get(&content).unwrap_or(&content);
             if !self.is_by_inode && !self.merged.contains(&content) {
                 continue;
             }
@@ -321,10 +325,11 @@ impl<'s, 'a> Scan<'s, 'a> {
         syntax: SourceSyntax,
     ) -> PlanResult<()> {
         let directives = self.context.directives(real, file, syntax)?;
-        if let Source::Value(content) = file.source
-            && directives.once
-        {
-            self.merged.add(content);
+        if let Source::Value(content) = file.source {
+            self.after_mark.extend(directives.after_mark.map(|rest| (content, rest)));
+            if directives.once {
+                self.merged.add(directives.after_mark.unwrap_or(content));
+            }
         }
         self.context.has_typographic_quotes |= directives.has_typographic_quotes;
         let uses = &mut self.context.file_name_uses;

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use foldhash::HashMap;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::relocation::{COMMON_ROOT, Relocation};
-use mesh_protocol::thunk::Source;
+use mesh_protocol::thunk::{PRELOAD_FILES, Source};
 use object::read::ReadCache;
 
 use crate::plan::{FileSource, Files, ReadError};
@@ -97,6 +97,8 @@ pub(crate) struct View<'a> {
     /// Trees of whole directories by their real paths.
     pub(crate) trees: BTreeMap<Rc<str>, ValueName>,
     root: Option<ProjectRoot<'a>>,
+    /// The first of [`PRELOAD_FILES`] that was looked up.
+    pub(crate) preload_file: OnceCell<&'static str>,
 }
 
 /// Root directory of the call's project, if the project can be relocated.
@@ -118,6 +120,7 @@ impl<'a> View<'a> {
             directories: BTreeSet::new(),
             trees: BTreeMap::new(),
             root: None,
+            preload_file: OnceCell::new(),
         };
         view.intern("/".into());
         view
@@ -232,6 +235,12 @@ impl<'a> View<'a> {
     pub(crate) fn kind(&self, id: DirId, name: &str) -> Option<EntryKind> {
         let mut interned = self.interned.borrow_mut();
         let directory = &mut interned.directories[id.0 as usize];
+        let is_this = |file: &&str| file.rsplit_once('/') == Some((&directory.path, name));
+        if let Some(file) =
+            PRELOAD_FILES.into_iter().filter(|file| file.ends_with(name)).find(is_this)
+        {
+            self.preload_file.get_or_init(|| file);
+        }
         if let Some(listing) = &directory.listing {
             return listing.get(name);
         }

@@ -85,8 +85,7 @@ pub(super) fn layout(
         planner.directory(resolver.directory(path)?, Entry::Directory)?;
     }
     planner.own_directories()?;
-    // Only for the steps of builds. Other programs may list `/etc`.
-    if huge_pages && spec.limits.only_outputs {
+    if huge_pages && huge_pages::are_useful(spec) {
         planner.huge_pages()?;
     }
     planner.copy_trees()?;
@@ -216,30 +215,35 @@ impl LayerPlanner<'_> {
         Ok(())
     }
 
-    /// Adds the files for huge pages, unless they would hide an input, or be in an output or in the tree of one input.
+    /// Adds the files for huge pages, if there is room for all of them.
     fn huge_pages(&mut self) -> Result<(), PlanError> {
-        let invalid = |_| PlanError::Links(AbsPath::root());
-        let directory: AbsPath = huge_pages::DIRECTORY.parse().map_err(invalid)?;
-        let in_tree = self.resolver.lookup(&directory, |_| true)?;
-        if in_tree.is_some_and(|(at, it)| !at.is_root() || !matches!(it, TreeEntry::Directory(_)))
-            || self.entries.get(&directory).is_some_and(|entry| !is_directory(entry))
-            || directory.ancestors().any(|it| self.writable.contains(it))
-        {
-            return Ok(());
-        }
         let mut files = Vec::new();
-        for (name, value) in huge_pages::files() {
-            let place = directory.join(name).map_err(invalid)?;
-            if self.entries.contains_key(&place)
-                || self.has_entries_below(&place)
-                || self.resolver.lookup(&place, |_| true)?.is_some()
-            {
+        for (path, value) in huge_pages::files() {
+            let place = path.parse().map_err(|_| PlanError::Links(AbsPath::root()))?;
+            if !self.is_unused(&place)? {
                 return Ok(());
             }
             files.push((place, Entry::File { value, executable: false, writable: false }));
         }
         self.entries.extend(files);
         Ok(())
+    }
+
+    /// Returns true if a file at this path would hide no input, and be neither in an output nor in a tree below `/`.
+    fn is_unused(&self, place: &AbsPath) -> Result<bool, PlanError> {
+        for outer in std::iter::successors(place.parent(), AbsPath::parent) {
+            let in_tree = self.resolver.lookup(&outer, |_| true)?;
+            if in_tree
+                .is_some_and(|(at, it)| !at.is_root() || !matches!(it, TreeEntry::Directory(_)))
+                || self.entries.get(&outer).is_some_and(|entry| !is_directory(entry))
+                || self.writable.contains(&outer)
+            {
+                return Ok(false);
+            }
+        }
+        Ok(!self.entries.contains_key(place)
+            && !self.has_entries_below(place)
+            && self.resolver.lookup(place, |_| true)?.is_none())
     }
 
     /// Copies the trees that are small and seldom used, and those that the job changes, inner ones first.

@@ -19,7 +19,9 @@ pub use super::reduction::{OutputObject, Reduction, Usage};
 pub use builder::{BuilderError, ThunkBuilder};
 pub use demands::{DeviceCounts, Devices, Isolation, are_valid_devices};
 pub use json::JsonError;
-pub use spec::{Function, Input, InputMode, Limits, Output, Platform, Source, ThunkSpec};
+pub use spec::{
+    Function, Input, InputMode, Limits, Output, PRELOAD_FILES, Platform, Source, ThunkSpec,
+};
 pub use stream::{KeptStream, is_cut};
 pub use validate::ThunkError;
 

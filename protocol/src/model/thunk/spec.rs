@@ -108,6 +108,10 @@ pub struct Limits {
     pub only_outputs: bool,
 }
 
+/// Files that a machine may add to a job with [`Limits::only_outputs`], to make it faster: the loader's list of
+/// libraries to preload (ld.so(8)), and such a library. The result of a job must not depend on them.
+pub const PRELOAD_FILES: [&str; 2] = ["/etc/ld.so.preload", "/etc/mesh-huge-pages.so"];
+
 /// The platform for which a thunk's executable was built.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Hash, Serialize, Deserialize)]
 pub enum Platform {

@@ -72,7 +72,8 @@ pub(super) fn link(
     call: &Invocation,
 ) -> PlanResult<Option<&'static str>> {
     const STAND_IN: &str = "/dev/null";
-    let mut arguments: Vec<&str> = vec!["-###", "-o", "a.out"];
+    const OUTPUT: &str = "stand-in.out";
+    let mut arguments: Vec<&str> = vec!["-###", "-o", OUTPUT];
     arguments.extend(call.link_flags.iter().map(String::as_str));
     arguments.push(STAND_IN);
     let printed = context.prober().ask(compiler, &arguments)?;
@@ -104,6 +105,9 @@ pub(super) fn link(
         gcc_file(context, compiler, call, "libgfortran.spec")?;
     }
     let mut parsed = ldargs::parse(&all)?;
+    if parsed.output.as_ref().is_some_and(|output| output != OUTPUT) {
+        return Err(LocalReason::Option("-Wl,-o".to_owned()).into());
+    }
     // The driver's plugin belongs to the toolchain.
     let plugins = parsed.inputs.extract_if(.., |path| is_plugin(path));
     context.roots.extend(plugins.map(PathBuf::from));
