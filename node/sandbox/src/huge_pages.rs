@@ -33,10 +33,10 @@ pub(crate) fn content(digest: Digest) -> Option<&'static [u8]> {
     DIGESTS.iter().zip(CONTENTS).find_map(|(it, content)| (*it == digest).then_some(content))
 }
 
-/// Returns true if this machine gives transparent huge pages of 2 MiB to a program that asks for them.
-pub fn are_available() -> bool {
+/// True if this machine gives transparent huge pages of 2 MiB to a program that asks for them.
+pub(crate) static ARE_AVAILABLE: LazyLock<bool> = LazyLock::new(|| {
     let read =
         |name| std::fs::read_to_string(format!("/sys/kernel/mm/transparent_hugepage/{name}"));
     read("enabled").is_ok_and(|modes| !modes.contains("[never]"))
         && read("hpage_pmd_size").is_ok_and(|bytes| bytes.trim() == "2097152")
-}
+});

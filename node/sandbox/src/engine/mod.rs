@@ -86,7 +86,7 @@ impl Default for SandboxOptions {
             ready: 0,
             engine: EngineChoice::Only(Isolation::Sandbox),
             device_directories: devices::directories(),
-            huge_pages: crate::huge_pages::are_available(),
+            huge_pages: *crate::huge_pages::ARE_AVAILABLE,
         }
     }
 }
