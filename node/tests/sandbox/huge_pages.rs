@@ -1,6 +1,7 @@
 //! GCC gets huge pages in the steps of builds, and nothing else changes.
 
 use std::path::Path;
+use std::process::Command;
 
 use mesh_protocol::thunk::{Input, Output, ThunkSpec};
 use mesh_protocol::tree::TreeEntry;
@@ -12,6 +13,7 @@ use super::world::{World, path, tag};
 
 pub(crate) const CASES: &[Case] = &[
     ("huge_pages::gcc_asks_for_them", gcc_asks_for_them),
+    ("huge_pages::a_chunk_is_an_ordinary_mapping", ordinary_mapping),
     ("huge_pages::their_files_take_the_place_of_nothing", their_files),
 ];
 
@@ -51,6 +53,37 @@ fn gcc_asks_for_them() {
     let has_kernel_them = Path::new("/sys/kernel/mm/transparent_hugepage").exists();
     assert_eq!([without.0, of_another_job.0, with.0], [false, false, has_kernel_them]);
     assert!(with.1 == without.1);
+}
+
+fn ordinary_mapping() {
+    const SOURCE: &str = r#"
+        #include <errno.h>
+        #include <stdio.h>
+        #include <sys/mman.h>
+        #define CHUNK (2 << 20)
+        static char *map(size_t length) {
+            return mmap(0, length, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
+        }
+        int main(void) {
+            for (int i = 0; i < 8; i++) {
+                errno = EDOM;
+                char *chunk = map(CHUNK);
+                if (errno != EDOM) puts("errno has changed");
+                if ((size_t)chunk % CHUNK) puts("a chunk is not aligned");
+                if (chunk[0]++ || chunk[CHUNK - 1]++) puts("a chunk is not new");
+            }
+            if (map(0) != MAP_FAILED || errno != EINVAL) puts("an error is lost");
+        }
+    "#;
+    let world = world(true);
+    let [source, program] = ["chunks.c", "chunks"].map(|name| world.directory.path().join(name));
+    std::fs::write(&source, SOURCE).unwrap();
+    assert!(Command::new("gcc").arg(&source).arg("-o").arg(&program).status().unwrap().success());
+
+    let mut spec = compile(&world, "/chunks", &[]);
+    spec.inputs.insert(path("/chunks"), Input::executable(world.put_file(&program)));
+    world.add_libraries(&mut spec, &program);
+    assert_eq!(world.stdout_of(spec), "");
 }
 
 fn their_files() {
