@@ -80,9 +80,9 @@ fn ordinary_mapping() {
     std::fs::write(&source, SOURCE).unwrap();
     assert!(Command::new("gcc").arg(&source).arg("-o").arg(&program).status().unwrap().success());
 
-    let mut spec = compile(&world, "/chunks", &[]);
-    spec.inputs.insert(path("/chunks"), Input::executable(world.put_file(&program)));
-    world.add_libraries(&mut spec, &program);
+    let program = program.to_str().unwrap();
+    let mut spec = compile(&world, program, &[]);
+    world.add_program(&mut spec, program);
     assert_eq!(world.stdout_of(spec), "");
 }
 
