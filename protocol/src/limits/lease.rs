@@ -105,7 +105,7 @@ pub const RUN_TIME_MAX: Span = Span::from_s(7 * 24 * 60 * 60);
 /// Maximum number of updated levels in one effect.
 pub const LEVELS_SENT: usize = 4_096;
 
-/// Maximum number of kinds of thunks (by executable) whose run times a requester remembers.
+/// Maximum number of kinds of thunks whose run times a requester remembers.
 pub const KINDS_KEPT: usize = 256;
 
 /// Minimum run time before a run can be late, because a second copy costs part of that.

@@ -1,10 +1,43 @@
-//! Run times by kind of thunk. Thunks with the same executable are of one kind.
+//! Run times by [kind](Kind) of thunk.
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use crate::limits;
-use crate::path::AbsPath;
+use crate::thunk::Thunk;
 use crate::time::Span;
+
+/// Thunks that probably take about the same time: those with the same executable, and the same type of primary output.
+/// The type separates the compiles of a compiler from its links, which may take a hundred times as long.
+///
+/// It is a hash. Two kinds with the same hash would only share their estimates.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Kind(u64);
+
+impl Kind {
+    /// Returns the kind of a thunk.
+    pub fn of(thunk: &Thunk) -> Self {
+        let spec = thunk.spec();
+        let output = thunk.primary_output().and_then(|tag| spec.outputs.get(tag));
+        Self::new(spec.function.executable.as_str(), output.and_then(|it| it.path.file_name()))
+    }
+
+    /// Returns the kind of thunks that run `executable`, and whose primary output has a file name like `output`.
+    pub fn new(executable: &str, output: Option<&str>) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (executable, output.and_then(file_type)).hash(&mut hasher);
+        Self(hasher.finish())
+    }
+}
+
+/// Returns the extension of a file name, unless it may be a number or a name, as in `part.001` or `test.parser`.
+fn file_type(name: &str) -> Option<&str> {
+    const LETTERS_MAX: usize = 3;
+    let (_, extension) = name.rsplit_once('.')?;
+    let is_type =
+        extension.len() <= LETTERS_MAX && extension.bytes().all(|it| it.is_ascii_alphabetic());
+    is_type.then_some(extension)
+}
 
 /// Moving averages of the run times of one kind.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -33,20 +66,20 @@ impl RunTimeStats {
 
 /// Run times of all kinds, up to [`limits::KINDS_KEPT`]. Further kinds have none.
 #[derive(Debug, Default)]
-pub struct RunTimeTable(BTreeMap<AbsPath, RunTimeStats>);
+pub struct RunTimeTable(BTreeMap<Kind, RunTimeStats>);
 
 impl RunTimeTable {
     /// Returns the run times of a kind.
-    pub fn get(&self, executable: &AbsPath) -> RunTimeStats {
-        self.0.get(executable).copied().unwrap_or_default()
+    pub fn get(&self, kind: Kind) -> RunTimeStats {
+        self.0.get(&kind).copied().unwrap_or_default()
     }
 
     /// Records one run of a kind.
-    pub fn record(&mut self, executable: &AbsPath, took: Span) {
-        if let Some(times) = self.0.get_mut(executable) {
+    pub fn record(&mut self, kind: Kind, took: Span) {
+        if let Some(times) = self.0.get_mut(&kind) {
             times.record(took);
         } else if self.0.len() < limits::KINDS_KEPT {
-            self.0.entry(executable.clone()).or_default().record(took);
+            self.0.entry(kind).or_default().record(took);
         }
     }
 }
@@ -60,7 +93,7 @@ impl RunTimeTable {
 pub struct Estimates {
     seen: RunTimeTable,
     runs: u64,
-    used: BTreeMap<AbsPath, Span>,
+    used: BTreeMap<Kind, Span>,
     used_runs: u64,
 }
 
@@ -68,8 +101,8 @@ impl Estimates {
     /// Records the reported time of a run. Returns true if the estimates are outdated and should be
     /// renewed. That happens whenever the number of runs has doubled, so the number of renewals is
     /// logarithmic.
-    pub fn record(&mut self, executable: &AbsPath, took: Span) -> bool {
-        self.seen.record(executable, took.min(limits::RUN_TIME_MAX));
+    pub fn record(&mut self, kind: Kind, took: Span) -> bool {
+        self.seen.record(kind, took.min(limits::RUN_TIME_MAX));
         self.runs += 1;
         self.runs >= 2 * self.used_runs
     }
@@ -77,14 +110,13 @@ impl Estimates {
     /// Makes all recorded runs count from now on.
     pub fn renew(&mut self) {
         let seen = self.seen.0.iter();
-        self.used =
-            seen.map(|(kind, times)| (kind.clone(), times.mean.max(Span::from_us(1)))).collect();
+        self.used = seen.map(|(kind, times)| (*kind, times.mean.max(Span::from_us(1)))).collect();
         self.used_runs = self.runs;
     }
 
     /// Returns the estimated time of a thunk. `None` stands for an unknown kind.
-    pub fn estimate(&self, executable: Option<&AbsPath>) -> Span {
-        let known = executable.and_then(|executable| self.used.get(executable).copied());
+    pub fn estimate(&self, kind: Option<Kind>) -> Span {
+        let known = kind.and_then(|kind| self.used.get(&kind).copied());
         known.unwrap_or_else(|| self.used.values().fold(limits::UNSEEN_RUN_TIME, |a, b| a.max(*b)))
     }
 }
@@ -95,21 +127,21 @@ mod tests {
 
     #[test]
     fn unknown_kinds_count_as_long_and_estimates_change_only_when_renewed() {
-        let [cc, ld]: [AbsPath; 2] = ["/cc", "/ld"].map(|path| path.parse().unwrap());
+        let [cc, ld] = ["/cc", "/ld"].map(|path| Kind::new(path, None));
         let mut estimates = Estimates::default();
-        assert_eq!(estimates.estimate(Some(&cc)), limits::UNSEEN_RUN_TIME);
-        assert!(estimates.record(&cc, Span::from_us(5)));
+        assert_eq!(estimates.estimate(Some(cc)), limits::UNSEEN_RUN_TIME);
+        assert!(estimates.record(cc, Span::from_us(5)));
         assert_eq!(
-            estimates.estimate(Some(&cc)),
+            estimates.estimate(Some(cc)),
             limits::UNSEEN_RUN_TIME,
             "unchanged until renewed"
         );
         estimates.renew();
         assert_eq!(
-            (estimates.estimate(Some(&cc)), estimates.estimate(Some(&ld))),
+            (estimates.estimate(Some(cc)), estimates.estimate(Some(ld))),
             (Span::from_us(5), limits::UNSEEN_RUN_TIME)
         );
-        assert!(estimates.record(&ld, limits::UNSEEN_RUN_TIME.saturating_mul(2)));
+        assert!(estimates.record(ld, limits::UNSEEN_RUN_TIME.saturating_mul(2)));
         estimates.renew();
         assert_eq!(
             estimates.estimate(None),
@@ -117,7 +149,7 @@ mod tests {
             "as long as the longest kind"
         );
         let renewals = (2..1000).filter(|_| {
-            let is_due = estimates.record(&cc, Span::from_us(5));
+            let is_due = estimates.record(cc, Span::from_us(5));
             if is_due {
                 estimates.renew();
             }
@@ -127,38 +159,51 @@ mod tests {
     }
 
     #[test]
+    fn outputs_of_one_type_are_of_one_kind() {
+        let kind = |output| Kind::new("/cc", Some(output));
+        assert_eq!(kind("a.o"), kind("b.cpp.o"));
+        assert_ne!(kind("a.o"), Kind::new("/as", Some("a.o")));
+        for linked in ["program", "libx.so", "libx.so.1"] {
+            assert_ne!(kind(linked), kind("a.o"), "{linked}");
+        }
+        for untyped in ["part.001", "part.002", "test.parser"] {
+            assert_eq!(kind(untyped), Kind::new("/cc", None), "{untyped}");
+        }
+    }
+
+    #[test]
     fn an_impossible_run_time_is_capped() {
         let mut estimates = Estimates::default();
-        let cc: AbsPath = "/cc".parse().unwrap();
-        estimates.record(&cc, Span::MAX);
+        let cc = Kind::new("/cc", None);
+        estimates.record(cc, Span::MAX);
         estimates.renew();
-        assert_eq!(estimates.estimate(Some(&cc)), limits::RUN_TIME_MAX);
+        assert_eq!(estimates.estimate(Some(cc)), limits::RUN_TIME_MAX);
     }
 
     #[test]
     fn estimates_follow_recorded_times() {
         let mut kinds = RunTimeTable::default();
-        let cc: AbsPath = "/usr/bin/cc".parse().unwrap();
-        assert_eq!(kinds.get(&cc), RunTimeStats::default());
+        let cc = Kind::new("/cc", None);
+        assert_eq!(kinds.get(cc), RunTimeStats::default());
         for _ in 0..100 {
-            kinds.record(&cc, Span::from_s(1));
+            kinds.record(cc, Span::from_s(1));
         }
-        let steady = kinds.get(&cc);
+        let steady = kinds.get(cc);
         assert!(
             steady.mean.abs_diff(Span::from_s(1)).us() < 100 && steady.deviation.us() < 100,
             "{steady:?}"
         );
         for _ in 0..100 {
-            kinds.record(&cc, Span::from_s(3));
+            kinds.record(cc, Span::from_s(3));
         }
-        assert!(kinds.get(&cc).mean.abs_diff(Span::from_s(3)) < Span::from_ms(1));
+        assert!(kinds.get(cc).mean.abs_diff(Span::from_s(3)) < Span::from_ms(1));
     }
 
     #[test]
     fn the_number_of_kinds_is_bounded() {
         let mut kinds = RunTimeTable::default();
         for i in 0..2 * limits::KINDS_KEPT {
-            kinds.record(&format!("/bin/{i}").parse().unwrap(), Span::from_us(1));
+            kinds.record(Kind::new(&format!("/bin/{i}"), None), Span::from_us(1));
         }
         assert_eq!(kinds.0.len(), limits::KINDS_KEPT);
     }

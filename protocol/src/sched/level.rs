@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::graph::{Graph, GraphNode, GraphNodeId, Progress, Waiter};
-use crate::sched::estimate::Estimates;
+use crate::sched::estimate::{Estimates, Kind};
 use crate::time::Span;
 
 /// The b-level of a thunk (Kwok and Ahmad, ACM Computing Surveys 1999): the length of the longest
@@ -59,10 +59,7 @@ impl Levels {
         match progress {
             // A thunk that was substituted does not run itself.
             Progress::Substituted(_) => behind,
-            _ => {
-                let executable = thunk.as_ref().map(|thunk| &thunk.spec().function.executable);
-                behind.after(estimates.estimate(executable))
-            }
+            _ => behind.after(estimates.estimate(thunk.as_deref().map(Kind::of))),
         }
     }
 

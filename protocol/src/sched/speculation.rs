@@ -25,7 +25,7 @@ use crate::time::Span;
 pub struct RunProgress {
     /// Time since the run started; `None` if the claimant has not reported its start.
     pub ran: Option<Span>,
-    /// Run times of thunks with the same executable.
+    /// Run times of thunks of the same [kind](super::estimate::Kind).
     pub run_times: RunTimeStats,
     /// Relative speed of the machine, in thousandths.
     pub speed_permille: u64,

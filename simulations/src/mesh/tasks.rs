@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use mesh_protocol::name::{Digest, Tag, ThunkName, ValueName};
 use mesh_protocol::path::AbsPath;
-use mesh_protocol::sched::estimate::Estimates;
+use mesh_protocol::sched::estimate::{Estimates, Kind};
 use mesh_protocol::sched::force::RunId;
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::{
@@ -25,7 +25,7 @@ const MIB: u64 = 1 << 20;
 pub(super) struct TaskTable<'a> {
     setup: Setup<'a>,
     /// Executable that stands for each class of tasks.
-    kinds: Vec<AbsPath>,
+    executables: Vec<AbsPath>,
     /// Longest chain that starts with each task.
     levels: Vec<Level>,
     /// Run times observed by the user of each job. Every job starts without any.
@@ -70,9 +70,9 @@ impl<'a> TaskTable<'a> {
             |object: &&ObjectId| matches!(graph.object(**object).origin, ObjectOrigin::Product(_));
         let tasks = (0..graph.tasks().len() as u32).map(TaskId);
         let missing = tasks.map(|task| graph.inputs(task).iter().filter(is_product).count() as u32);
-        let kinds = (0..graph.classes().len()).map(|class| format!("/class/{class}"));
+        let executables = (0..graph.classes().len()).map(|class| format!("/class/{class}"));
         let mut table = Self {
-            kinds: kinds.filter_map(|kind| kind.parse().ok()).collect(),
+            executables: executables.filter_map(|path| path.parse().ok()).collect(),
             levels: vec![Level::default(); graph.tasks().len()],
             estimates: graph.jobs().iter().map(|_| Estimates::default()).collect(),
             missing: missing.collect(),
@@ -93,13 +93,18 @@ impl<'a> TaskTable<'a> {
         self.levels[task.index()]
     }
 
+    fn kind(&self, task: TaskId) -> Option<Kind> {
+        let executable = self.executables.get(usize::from(self.setup.graph.task(task).class))?;
+        Some(Kind::new(executable.as_str(), None))
+    }
+
     fn update_levels(&mut self, job: JobId) {
         let graph = self.setup.graph;
         let estimates = &self.estimates[job.index()];
         for task in graph.jobs()[job.index()].tasks.clone().rev().map(TaskId) {
             let consumers = graph.outputs(task).flat_map(|object| graph.consumers(object));
             let after = consumers.chain(graph.reveals(task)).map(|next| self.levels[next.index()]);
-            let run_time = estimates.estimate(self.kinds.get(usize::from(graph.task(task).class)));
+            let run_time = estimates.estimate(self.kind(task));
             self.levels[task.index()] = after.fold(Level::default(), Level::max).after(run_time);
         }
     }
@@ -109,9 +114,7 @@ impl<'a> TaskTable<'a> {
     pub(super) fn record_duration(&mut self, task: TaskId, took: Span) -> Vec<(RunId, Level)> {
         let graph = self.setup.graph;
         let job = graph.task(task).job;
-        let Some(kind) = self.kinds.get(usize::from(graph.task(task).class)) else {
-            return Vec::new();
-        };
+        let Some(kind) = self.kind(task) else { return Vec::new() };
         if !self.estimates[job.index()].record(kind, took) {
             return Vec::new();
         }
@@ -176,7 +179,7 @@ impl<'a> TaskTable<'a> {
     fn try_thunk(&self, task: TaskId) -> Result<Arc<Thunk>, Box<dyn std::error::Error>> {
         let graph = self.setup.graph;
         let what = graph.task(task);
-        let kind = self.kinds.get(usize::from(what.class)).ok_or("it has no class")?;
+        let executable = self.executables.get(usize::from(what.class)).ok_or("it has no class")?;
         let mut inputs = BTreeMap::new();
         for object in graph.inputs(task) {
             let bytes = graph.object(*object).bytes;
@@ -186,7 +189,7 @@ impl<'a> TaskTable<'a> {
         let memory = (what.memory > 0).then_some(what.memory.div_ceil(MIB) * MIB);
         let spec = ThunkSpec {
             function: Function {
-                executable: kind.clone(),
+                executable: executable.clone(),
                 arguments: vec!["task".to_owned()],
                 environment: BTreeMap::new(),
                 working_directory: AbsPath::root(),

@@ -30,7 +30,7 @@ use crate::graph::{
 use crate::limits;
 use crate::name::{OutputRef, ThunkName};
 use crate::relocation::Relocation;
-use crate::sched::estimate::Estimates;
+use crate::sched::estimate::{Estimates, Kind};
 use crate::sched::level::{Level, Levels};
 use crate::thunk::{OutputObject, Thunk};
 use crate::time::Span;
@@ -384,7 +384,7 @@ impl Force {
     fn on_run_time(&mut self, name: ThunkName, took: Span, effects: &mut Vec<Effect>) {
         let node = self.graph.find(&name).map(|id| self.graph.get(id));
         let Some(thunk) = node.and_then(|node| node.thunk.as_ref()) else { return };
-        if !self.estimates.record(&thunk.spec().function.executable, took) {
+        if !self.estimates.record(Kind::of(thunk), took) {
             return;
         }
         self.estimates.renew();

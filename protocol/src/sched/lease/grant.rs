@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{ActiveLease, Claimant, ClaimantId, Effect, LeaseEvent, Leases, Task};
 use crate::limits;
+use crate::sched::estimate::Kind;
 use crate::sched::force::RunId;
 use crate::sched::placement::Candidate;
 use crate::sched::reputation::Trust;
@@ -351,7 +352,7 @@ impl Leases {
         let running = holder.leases.iter().filter_map(|lease| {
             let granted = self.granted.get(lease)?;
             let task = self.tasks.get(&granted.run)?;
-            let usual = self.run_times.get(&task.thunk.spec().function.executable).mean;
+            let usual = self.run_times.get(Kind::of(&task.thunk)).mean;
             Some(usual - (now - granted.started?))
         });
         running.min().unwrap_or_default()

@@ -50,7 +50,7 @@ use crate::graph::Outputs;
 use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
-use crate::sched::estimate::RunTimeTable;
+use crate::sched::estimate::{Kind, RunTimeTable};
 use crate::sched::force::{Failure, FailureClass, RunId};
 use crate::sched::level::Level;
 use crate::sched::placement::{CriticalPath, Placement};
@@ -500,8 +500,9 @@ impl Leases {
         let Some(task) = self.tasks.get(&granted.run) else { return };
         match end {
             Ok(outputs) => {
-                self.run_times.record(&task.thunk.spec().function.executable, now - granted.at);
-                let usual = self.run_times.get(&task.thunk.spec().function.executable);
+                let kind = Kind::of(&task.thunk);
+                self.run_times.record(kind, now - granted.at);
+                let usual = self.run_times.get(kind);
                 self.reputations.record_success(now, None, now - granted.at, usual.mean);
                 self.blame(now, task.name, None);
                 self.count_overtaken(now, &granted);

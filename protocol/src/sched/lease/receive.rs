@@ -231,19 +231,14 @@ impl Leases {
         effects: &mut Vec<Effect>,
     ) {
         let Some(task) = self.tasks.get(&granted.run) else { return };
-        let executable = &task.thunk.spec().function.executable;
+        let kind = Kind::of(&task.thunk);
         if signed.remembered {
             // A remembered result says nothing about run times.
             self.reputations.record_success(now, Some(peer), Span::ZERO, Span::ZERO);
         } else {
             let took = now - granted.started.unwrap_or(granted.at);
-            self.reputations.record_success(
-                now,
-                Some(peer),
-                took,
-                self.run_times.get(executable).mean,
-            );
-            self.run_times.record(executable, took);
+            self.reputations.record_success(now, Some(peer), took, self.run_times.get(kind).mean);
+            self.run_times.record(kind, took);
         }
         self.blame(now, task.name, Some(peer));
         if let Some(claimant) = self.claimants.get_mut(&granted.claimant) {

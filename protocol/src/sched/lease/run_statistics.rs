@@ -4,6 +4,7 @@ use super::{ActiveLease, Leases};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::sched::burst::Backlog;
+use crate::sched::estimate::Kind;
 use crate::sched::speculation::{Overview, RunProgress};
 use crate::time::{Span, Time};
 
@@ -25,7 +26,7 @@ impl Leases {
         let started = self.granted.values().filter_map(|granted| granted.started).min();
         let unknown = (now - started.unwrap_or(now)).max(limits::LATE_RUN_TIME_MIN);
         let sample = self.tasks.values().take(SAMPLE).map(|task| {
-            let times = self.run_times.get(&task.thunk.spec().function.executable);
+            let times = self.run_times.get(Kind::of(&task.thunk));
             if times.runs == 0 { unknown } else { times.mean }
         });
         let members = self.claimants.values();
@@ -66,7 +67,7 @@ impl Leases {
         };
         Some(RunProgress {
             ran: granted.started.map(|started| now - started),
-            run_times: self.run_times.get(&task.thunk.spec().function.executable),
+            run_times: self.run_times.get(Kind::of(&task.thunk)),
             speed_permille: self.speed_permille(peer),
         })
     }

@@ -23,6 +23,7 @@ fn out() -> Tag {
     "out".parse().unwrap()
 }
 
+/// Returns a thunk whose output has the name `label`.
 fn thunk(label: &str, tree: &str) -> Thunk {
     Thunk::try_from(ThunkSpec {
         function: Function {
@@ -34,7 +35,7 @@ fn thunk(label: &str, tree: &str) -> Thunk {
         inputs: BTreeMap::from([(path("/t"), ThunkInput::tree(ValueName::of(tree.as_bytes())))]),
         symlinks: BTreeMap::new(),
         directories: BTreeSet::new(),
-        outputs: BTreeMap::from([(out(), Output::required(path("/out")))]),
+        outputs: BTreeMap::from([(out(), Output::required(path(&format!("/out/{label}"))))]),
         stdin: None,
         limits: Limits::for_platform(Platform::X86_64Linux),
     })
@@ -587,12 +588,12 @@ fn a_failed_thunk_runs_on_another_machine_if_there_is_one() {
     assert!(!taken.contains(&(stream(1), true)), "{taken:?}");
 }
 
-#[test]
-fn a_late_run_gets_a_second_copy_and_the_first_receipt_wins() {
+/// Returns a machine whose only worker has made enough objects to know that each takes a millisecond.
+fn after_compiles() -> Bench {
     let mut bench = Bench::new();
     bench.open(1, 4, 0);
     for i in 0..limits::KIND_RUNS_MIN {
-        bench.ready(&format!("usual {i}"));
+        bench.ready(&format!("{i}.o"));
         let (lease, name) = bench.one();
         bench.receive(1, FromWorker::Started(lease)).pass(Span::from_ms(1)).receipt(
             1,
@@ -601,7 +602,23 @@ fn a_late_run_gets_a_second_copy_and_the_first_receipt_wins() {
         );
         bench.effects.clear();
     }
-    let run = bench.ready("late");
+    bench
+}
+
+#[test]
+fn a_link_is_not_late_because_compiles_are_faster() {
+    let mut bench = after_compiles();
+    bench.ready("program");
+    let (link, _) = bench.one();
+    bench.receive(1, FromWorker::Started(link)).open(2, 1, 0);
+    bench.pass(limits::LATE_RUN_TIME_MIN + limits::LEASE_STALE);
+    assert_eq!(bench.granted_leases(), []);
+}
+
+#[test]
+fn a_late_run_gets_a_second_copy_and_the_first_receipt_wins() {
+    let mut bench = after_compiles();
+    let run = bench.ready("late.o");
     let (first, name) = bench.one();
     bench
         .receive(1, FromWorker::Started(first))
