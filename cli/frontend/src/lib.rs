@@ -104,15 +104,14 @@ impl Frontends {
     }
 
     /// Returns true if the preprocessed source of a call contains the path of the project, or may
-    /// refer to it in another way. Runs the preprocessor.
+    /// refer to it in another way. Runs the preprocessor up to the first such place.
     pub fn expands_path(&self, call: &Call, preprocessing: &Preprocessing) -> bool {
         let Some(relocation) = &self.settings.relocation else { return true };
         let Preprocessing { program, arguments, path } = preprocessing;
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         let (cache, environment) = (&self.caches.queries, &call.environment);
         let prober = Prober { cache, environment, path, directory: &call.working_directory };
-        let preprocessed = prober.run_as_called(program, &arguments, prober.directory);
-        preprocessed.is_ok_and(|it| !it.success || location::is_in_source(&it.stdout, relocation))
+        !prober.succeeds_without(program, &arguments, |it| location::is_in_source(it, relocation))
     }
 
     /// Plans any command, with or without a model.

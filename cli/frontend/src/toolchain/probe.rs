@@ -4,6 +4,7 @@
 //! variables are the same. These are therefore the key of the cache.
 
 use std::collections::{BTreeMap, HashMap};
+use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -128,6 +129,38 @@ impl Prober<'_> {
         self.run_with(program, arguments, directory, self.environment.iter())
     }
 
+    /// Runs a query with the complete environment of the call, and returns true if it succeeds without printing a line
+    /// that `matches`. The query ends at the first such line, by `SIGPIPE`.
+    pub(crate) fn succeeds_without(
+        &self,
+        program: &Path,
+        arguments: &[&str],
+        matches: impl Fn(&str) -> bool,
+    ) -> bool {
+        let mut command = self.command(program, arguments, self.directory, self.environment.iter());
+        let Ok(mut query) = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() else {
+            return false;
+        };
+        let is_absent = query.stdout.take().is_some_and(|output| {
+            let mut lines = BufReader::new(output).split(b'\n');
+            lines.all(|line| line.is_ok_and(|line| !matches(&String::from_utf8_lossy(&line))))
+        });
+        query.wait().is_ok_and(|status| status.success()) && is_absent
+    }
+
+    fn command<'e>(
+        &self,
+        program: &Path,
+        arguments: &[&str],
+        directory: &Path,
+        environment: impl Iterator<Item = (&'e String, &'e String)>,
+    ) -> Command {
+        let mut command = Command::new(program);
+        command.args(arguments).current_dir(directory).stdin(Stdio::null());
+        command.env_clear().envs(environment).env("PATH", self.path).env("LC_ALL", "C");
+        command
+    }
+
     fn run_with<'e>(
         &self,
         program: &Path,
@@ -135,14 +168,8 @@ impl Prober<'_> {
         directory: &Path,
         environment: impl Iterator<Item = (&'e String, &'e String)>,
     ) -> PlanResult<QueryOutput> {
-        let output = Command::new(program)
-            .args(arguments)
-            .current_dir(directory)
-            .stdin(Stdio::null())
-            .env_clear()
-            .envs(environment)
-            .env("PATH", self.path)
-            .env("LC_ALL", "C")
+        let output = self
+            .command(program, arguments, directory, environment)
             .output()
             .map_err(|error| LocalReason::Toolchain(format!("{}: {error}", program.display())))?;
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
