@@ -40,6 +40,20 @@ fn make_j1_exposes_the_whole_graph() {
     assert!(most_at_once(&project, &["make", "-j1"], &["cc1"]) >= 2);
 }
 
+/// `flock` stands for any program that mesh does not know, and that waits for its child.
+#[test]
+fn a_program_that_starts_the_tools_takes_no_slot_from_them() {
+    let project = Project::own("slow");
+    for line in [
+        &["flock", "Makefile", "make", "-j2"][..],
+        &["flock", "main.c", "make", "-j2", "CC=flock -s many.c gcc"],
+    ] {
+        project.reset();
+        let arguments = [&["build", "--eager", "--slots", "2", "--"], line].concat();
+        assert_eq!(most_at_once(&project, &arguments, &["cc1"]), 2, "{line:?}");
+    }
+}
+
 const WORKERS: &[&str] = &["cc1", "busy-job"];
 
 #[test]

@@ -6,15 +6,18 @@ use crate::slots::Pid;
 /// look at, they need only the modification times, which placeholders have right.
 pub(crate) const RUN_RECIPES: &[&str] = &["make", "gmake", "ninja", "samu"];
 
-/// Returns the ancestors of a process with the names of their programs, its parent first.
-fn ancestors(pid: Pid) -> impl Iterator<Item = (Pid, String)> {
-    const DEPTH_MAX: usize = 16;
-    let mut pid = pid;
+/// Returns the ancestors of a process, its parent first. Reads each of them only when it is asked for.
+pub(crate) fn ancestors(mut pid: Pid) -> impl Iterator<Item = Pid> {
+    const DEPTH_MAX: usize = 32;
     std::iter::from_fn(move || {
         pid = parent_of(pid).filter(|parent| *parent > 1)?;
-        Some((pid, program_of(pid)?))
+        Some(pid)
     })
     .take(DEPTH_MAX)
+}
+
+fn program_of_parent(pid: Pid) -> Option<String> {
+    program_of(ancestors(pid).next()?)
 }
 
 /// Returns the file name of the program that a process runs.
@@ -26,8 +29,8 @@ pub(crate) fn program_of(pid: Pid) -> Option<String> {
 /// Returns the shell that runs this caller's recipe, if there is one between it and `make`.
 pub(crate) fn shell_of_recipe(caller: Pid) -> Option<Pid> {
     let mut shell = None;
-    for (pid, program) in ancestors(caller) {
-        if RUN_RECIPES.contains(&program.as_str()) {
+    for pid in ancestors(caller) {
+        if RUN_RECIPES.contains(&program_of(pid)?.as_str()) {
             return shell;
         }
         shell = Some(pid);
@@ -66,11 +69,11 @@ pub(crate) fn statuses_of<const N: usize>(pid: &str, fields: [&str; N]) -> [Opti
 
 /// Returns the name of the compiler cache or distributor that made this call, if one did.
 pub(crate) fn launcher_above(pid: Pid) -> Option<String> {
-    let (_, parent) = ancestors(pid).next()?;
+    let parent = program_of_parent(pid)?;
     matches!(parent.as_str(), "ccache" | "sccache" | "distcc" | "icecc").then_some(parent)
 }
 
 /// Returns true if the caller's parent limits its time.
 pub(crate) fn is_timed(pid: Pid) -> bool {
-    ancestors(pid).next().is_some_and(|(_, parent)| parent == "timeout")
+    program_of_parent(pid).is_some_and(|parent| parent == "timeout")
 }

@@ -4,6 +4,9 @@
 //! core is idle because the build waits. A command that waits for a thunk lends its slot. One thunk
 //! may always run, so that no command waits forever.
 //!
+//! A command also lends its slot to its descendants, while one of them is a command or waits for a thunk. So any
+//! program may start the tools: `cargo`, a script in Python, or `cmake -E cmake_link_script`.
+//!
 //! In a mesh, the thunk of a waiting call may run elsewhere. The build then gets a further token for
 //! each such call, a *loan*, so that it keeps more cores busy than this machine has.
 //!
@@ -23,7 +26,7 @@ pub(crate) mod build_command;
 pub(crate) mod jobserver;
 pub(crate) mod slot_manager;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Id of a process of the build.
 pub(crate) type Pid = u32;
@@ -34,11 +37,10 @@ pub(crate) struct Slots {
     total: u32,
     /// The build takes a token for each command beside the first.
     has_clients: bool,
-    /// Unmodelled commands that have not ended, with the number of their threads that wait for a
-    /// thunk.
-    commands: BTreeMap<Pid, u32>,
-    /// Number of calls and opens that wait for thunks.
-    waiting: u32,
+    /// Unmodelled commands that have not ended, each with the nearest command among its ancestors.
+    commands: BTreeMap<Pid, Option<Pid>>,
+    /// Processes whose calls and opens wait for thunks, each with the nearest command among itself and its ancestors.
+    waits: Vec<(Pid, Option<Pid>)>,
     /// Number of tokens that this process has taken.
     tokens: u32,
     /// Number of tokens in the pipe.
@@ -59,7 +61,7 @@ impl Slots {
             total: total.max(1),
             has_clients,
             commands: BTreeMap::new(),
-            waiting: 0,
+            waits: Vec::new(),
             tokens: 0,
             free_tokens: total.max(1) - 1,
             loans_max: 0,
@@ -77,7 +79,7 @@ impl Slots {
 
     /// Returns the number of tokens that should exist in addition to those of the slots.
     pub(crate) fn loans_wanted(&self) -> u32 {
-        self.waiting.min(self.loans_max)
+        self.waiting().min(self.loans_max)
     }
 
     /// Returns true if thunks get their slots by tokens.
@@ -91,9 +93,9 @@ impl Slots {
     }
 
     /// Adds an unmodelled command that is about to start. It may start when [`Slots::release`]
-    /// returns it.
-    pub(crate) fn command(&mut self, pid: Pid) {
-        self.commands.entry(pid).or_insert(0);
+    /// returns it. Its `ancestors` begin with its parent.
+    pub(crate) fn command(&mut self, pid: Pid, ancestors: impl IntoIterator<Item = Pid>) {
+        self.commands.insert(pid, self.first_command(ancestors));
         self.held.push_back(pid);
     }
 
@@ -104,15 +106,15 @@ impl Slots {
     }
 
     /// Records that this process waits for a thunk.
-    pub(crate) fn begin_wait(&mut self, pid: Pid) {
-        self.waiting += 1;
-        self.commands.entry(pid).and_modify(|waiting| *waiting += 1);
+    pub(crate) fn begin_wait(&mut self, pid: Pid, ancestors: impl IntoIterator<Item = Pid>) {
+        self.waits.push((pid, self.first_command([pid].into_iter().chain(ancestors))));
     }
 
     /// Records that this process no longer waits.
     pub(crate) fn end_wait(&mut self, pid: Pid) {
-        self.waiting = self.waiting.saturating_sub(1);
-        self.commands.entry(pid).and_modify(|waiting| *waiting = waiting.saturating_sub(1));
+        if let Some(position) = self.waits.iter().position(|(process, _)| *process == pid) {
+            self.waits.swap_remove(position);
+        }
     }
 
     /// Records that the build command has ended.
@@ -159,21 +161,39 @@ impl Slots {
 
     /// Returns true if an unmodelled command runs and does not wait for a thunk.
     pub(crate) fn is_busy(&self) -> bool {
-        let is_at_work = |(pid, waiting): (&Pid, &u32)| *waiting == 0 && !self.held.contains(pid);
-        self.commands.iter().any(is_at_work)
+        self.active_commands().any(|pid| !self.held.contains(&pid))
     }
 
-    /// Returns the number of commands that do not wait for a thunk.
+    /// Returns the first of these processes that is a command. Ancestors are costly to find, and most builds have no
+    /// command most of the time.
+    fn first_command(&self, processes: impl IntoIterator<Item = Pid>) -> Option<Pid> {
+        if self.commands.is_empty() {
+            return None;
+        }
+        processes.into_iter().find(|pid| self.commands.contains_key(pid))
+    }
+
+    /// Returns the commands that wait neither for a thunk nor for another command.
+    fn active_commands(&self) -> impl Iterator<Item = Pid> {
+        let for_thunks = self.waits.iter().map(|(_, command)| command);
+        let idle: BTreeSet<&Pid> = for_thunks.chain(self.commands.values()).flatten().collect();
+        self.commands.keys().copied().filter(move |pid| !idle.contains(pid))
+    }
+
+    /// Returns the number of calls and opens that wait for thunks.
+    fn waiting(&self) -> u32 {
+        u32::try_from(self.waits.len()).unwrap_or(u32::MAX)
+    }
+
     fn active(&self) -> u32 {
-        let active = self.commands.values().filter(|waiting| **waiting == 0).count();
-        u32::try_from(active).unwrap_or(u32::MAX)
+        u32::try_from(self.active_commands().count()).unwrap_or(u32::MAX)
     }
 
     /// Returns the number of slots that the build has and does not use: that of each job that waits,
     /// and the implicit one while no command is active. In `nm a.o | awk …`, awk only looks active.
     fn lent(&self) -> u32 {
         let theirs = (self.total - 1).saturating_sub(self.tokens + self.free_tokens) + 1;
-        (self.waiting + u32::from(self.active() == 0)).min(theirs)
+        (self.waiting() + u32::from(self.active() == 0)).min(theirs)
     }
 }
 
@@ -186,24 +206,43 @@ mod tests {
         let mut slots = Slots::new(2, false);
         slots.load(2, 5);
         assert_eq!(slots.thunk_slots(), 2);
-        slots.command(10);
+        slots.command(10, []);
         assert_eq!(slots.thunk_slots(), 1);
         assert_eq!(slots.release(), None, "two thunks still run");
         assert!(!slots.is_busy());
         slots.load(1, 5);
         assert_eq!(slots.release(), Some(10));
         assert!(slots.is_busy());
-        slots.command(11);
+        slots.command(11, []);
         assert_eq!(slots.release(), Some(11), "it may be the other end of a pipe");
         assert_eq!(slots.thunk_slots(), 1, "a command may wait for a thunk unseen");
-        slots.begin_wait(10);
-        slots.begin_wait(11);
+        slots.begin_wait(10, []);
+        slots.begin_wait(11, []);
         assert_eq!(slots.thunk_slots(), 2);
         slots.end_wait(10);
         assert_eq!(slots.thunk_slots(), 1);
         slots.remove_command(10);
         slots.remove_command(11);
         assert_eq!(slots.thunk_slots(), 2);
+    }
+
+    #[test]
+    fn a_command_lends_its_slot_to_its_descendants() {
+        let mut slots = Slots::new(4, false);
+        slots.command(10, [1]);
+        assert_eq!((slots.release(), slots.thunk_slots()), (Some(10), 3));
+        slots.command(12, [11, 10, 1]);
+        assert_eq!((slots.release(), slots.thunk_slots()), (Some(12), 3), "only the second works");
+        slots.begin_wait(13, [12, 11, 10, 1]);
+        slots.begin_wait(14, [12, 11, 10, 1]);
+        assert_eq!((slots.thunk_slots(), slots.is_busy()), (4, false));
+        slots.end_wait(13);
+        assert_eq!(slots.thunk_slots(), 4);
+        slots.end_wait(14);
+        slots.begin_wait(20, [1]);
+        assert_eq!((slots.thunk_slots(), slots.is_busy()), (3, true), "the call is of another job");
+        slots.remove_command(12);
+        assert_eq!(slots.thunk_slots(), 3);
     }
 
     #[test]
@@ -214,7 +253,7 @@ mod tests {
         assert_eq!(slots.tokens_wanted(), 3);
         slots.tokens(2, 0);
         assert_eq!(slots.thunk_slots(), 3, "make has one");
-        slots.begin_wait(7);
+        slots.begin_wait(7, []);
         assert_eq!(slots.thunk_slots(), 4, "and waits for a thunk with it");
         slots.end_wait(7);
         slots.tokens(2, 1);
@@ -226,10 +265,10 @@ mod tests {
     fn a_command_that_reads_from_a_waiting_call_does_not_keep_its_slot() {
         let mut slots = Slots::new(2, true);
         slots.tokens(0, 0);
-        slots.begin_wait(1);
-        slots.command(2);
+        slots.begin_wait(1, []);
+        slots.command(2, []);
         assert_eq!(slots.thunk_slots(), 1, "one job compiles, and the other runs a command");
-        slots.begin_wait(3);
+        slots.begin_wait(3, []);
         assert_eq!(slots.thunk_slots(), 2);
     }
 
@@ -238,13 +277,13 @@ mod tests {
         let mut slots = Slots::new(2, true).with_jobs(5);
         slots.load(2, 3);
         for (pid, loans) in (1..).zip([1, 2, 3, 3, 3]) {
-            slots.begin_wait(pid);
+            slots.begin_wait(pid, []);
             assert_eq!(
                 (slots.loans_wanted(), slots.tokens_wanted(), slots.thunk_slots()),
                 (loans, 0, 2)
             );
         }
-        slots.command(9);
+        slots.command(9, []);
         assert_eq!((slots.release(), slots.thunk_slots()), (Some(9), 1));
         (1..=5).for_each(|pid| slots.end_wait(pid));
         assert_eq!(slots.loans_wanted(), 0);
@@ -253,10 +292,10 @@ mod tests {
     #[test]
     fn one_slot_serves_a_waiting_command() {
         let mut slots = Slots::new(1, true);
-        slots.command(3);
+        slots.command(3, []);
         assert_eq!(slots.release(), Some(3));
         assert_eq!(slots.thunk_slots(), 1);
-        slots.begin_wait(3);
+        slots.begin_wait(3, []);
         assert_eq!(slots.thunk_slots(), 1);
         slots.end_wait(3);
         slots.end();

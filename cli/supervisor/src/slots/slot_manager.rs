@@ -10,6 +10,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::jobserver::{Jobserver, Slot};
 use super::{Pid, Slots};
+use crate::process::ancestors::ancestors;
 
 /// Maximum number of queued events. Senders of more have to wait.
 const EVENTS_MAX: usize = 1024;
@@ -155,13 +156,13 @@ impl SlotTask {
         match event {
             SlotEvent::Command(pid, go) => {
                 self.held.insert(pid, go);
-                self.slots.command(pid);
+                self.slots.command(pid, ancestors(pid));
             }
             SlotEvent::Gone(pid) => {
                 self.held.remove(&pid);
                 self.slots.remove_command(pid);
             }
-            SlotEvent::Waits(pid) => self.slots.begin_wait(pid),
+            SlotEvent::Waits(pid) => self.slots.begin_wait(pid, ancestors(pid)),
             SlotEvent::Waited(pid) => self.slots.end_wait(pid),
             SlotEvent::Ended => self.slots.end(),
         }
