@@ -43,15 +43,21 @@ fn chain(project: &Project, mesh: &MeshHome, length: usize) -> Vec<String> {
 #[test]
 fn a_job_survives_its_owner_and_its_leader_and_repeats_nothing() {
     let (project, mut members) = (Project::made([("in", "")]), TestMesh::on_loopback(5));
-    let names = chain(&project, members.home(0), 16);
-    members.home(0).ok(["submit", &names[15]]);
+    let names = chain(&project, members.home(0), 28);
+    members.home(0).ok(["submit", &names[27]]);
     assert_eq!(members.home(0).run(["result"]).code, Some(75));
     let keepers: Vec<usize> =
         jobs(members.home(0))[0]["keepers"].as_array().unwrap().iter().map(number).collect();
     members.take(0).kill();
-    let follower = keepers[1];
-    wait_until("progress", || jobs(members.home(follower))[0]["finished"].as_u64() > Some(5));
-    let early = members.home(keepers[0]).ok(["force", "--local", &names[2]]);
+    let (successor, follower) = (keepers[1], keepers[2]);
+    let finished = |members: &TestMesh, at| jobs(members.home(at))[0]["finished"].as_u64();
+    wait_until("the start", || finished(&members, follower) > Some(0));
+    // The next leader misses some results, which only the follower copies.
+    members.take(successor).kill();
+    wait_until("progress", || finished(&members, follower) > Some(5));
+    members.start(successor);
+    wait_until("its return", || finished(&members, successor) > Some(6));
+    let early = members.home(keepers[0]).ok(["force", "--local", &names[4]]);
     let early = members.home(keepers[0]).ok(["cat", early.trim()]);
     // It keeps its connections, and later wakes up as the leader of an old term.
     members.node(keepers[0]).freeze();
@@ -63,8 +69,10 @@ fn a_job_survives_its_owner_and_its_leader_and_repeats_nothing() {
     members.start(0);
     let value = members.home(0).ok(["attach", &job[..4]]);
     let lines = members.home(0).ok(["cat", value.trim()]);
-    assert!(lines.starts_with(&early) && lines.split_whitespace().count() == 16, "{early} {lines}");
-    wait_until("no jobs", || (0..5).all(|at| jobs(members.home(at)) == json!([])));
+    assert!(lines.starts_with(&early) && lines.split_whitespace().count() == 28, "{early} {lines}");
+    // The owner and the successor both have new ports, and may not find each other for a minute.
+    let reached = || (0..5).filter(|at| *at != successor);
+    wait_until("no jobs", || reached().all(|at| jobs(members.home(at)) == json!([])));
 }
 
 #[test]

@@ -206,7 +206,8 @@ fn encode_for_node(request: LeasingRequest) -> Result<Vec<u8>, CodecError> {
         }
         LeasingRequest::Stop(run) => ToNode::Stop(run.0),
         LeasingRequest::Slots(slots) => ToNode::Slots(slots),
-        LeasingRequest::LookUp(name) => ToNode::LookUp(name),
+        // Only keepers of jobs name a member, and their drivers are part of the node.
+        LeasingRequest::LookUp(name, _) => ToNode::LookUp(name),
         LeasingRequest::Prefer(peer) => ToNode::Prefer(peer),
         LeasingRequest::Backlog(backlog) => ToNode::Backlog(backlog),
         // Closing the socket has the same effect.
@@ -243,7 +244,7 @@ async fn receive_from_build(
             ),
             ToNode::Stop(run) => LeasingRequest::Stop(RunId(run)),
             ToNode::Slots(slots) => LeasingRequest::Slots(slots),
-            ToNode::LookUp(name) => LeasingRequest::LookUp(name),
+            ToNode::LookUp(name) => LeasingRequest::LookUp(name, None),
             ToNode::Prefer(peer) => LeasingRequest::Prefer(peer),
             ToNode::Backlog(backlog) => LeasingRequest::Backlog(backlog),
         };

@@ -89,6 +89,7 @@ enum DriverRequest {
     Relocate(ThunkName, Arc<Relocation>),
     Reopen(ThunkName),
     Demand(OutputRef, oneshot::Sender<Answer>),
+    AskFirst(PeerId),
     Prefetch(ThunkName),
     Slots(u32),
     Withdraw(ThunkName),
@@ -192,6 +193,12 @@ impl Driver {
         answer.await.map_err(ended)?
     }
 
+    /// Asks this member for results from now on, before searching the mesh. A search may find a member that has left, or
+    /// the different result of another run.
+    pub(crate) async fn ask_first(&self, member: PeerId) {
+        self.send(DriverRequest::AskFirst(member)).await;
+    }
+
     /// Copies the result of a thunk from other members into the memo, in the background.
     pub(crate) async fn prefetch(&self, thunk: ThunkName) {
         self.send(DriverRequest::Prefetch(thunk)).await;
@@ -225,6 +232,8 @@ struct DriverLoop {
     next_demand: u64,
     runner: Runner,
     watcher: Watcher,
+    /// Last value of [`Driver::ask_first`].
+    first: Option<PeerId>,
     /// Last value of [`Driver::set_slots`].
     slots: u32,
     load: watch::Sender<Load>,
@@ -234,7 +243,7 @@ impl DriverLoop {
     fn new(store: Store, policy: ForcePolicy, runner: Runner, watcher: Watcher) -> Self {
         let (force, load) = (Force::new(policy), watch::Sender::new(Load::default()));
         let demands = BTreeMap::new();
-        Self { store, force, demands, next_demand: 0, runner, watcher, slots: 0, load }
+        Self { store, force, demands, next_demand: 0, runner, watcher, first: None, slots: 0, load }
     }
 
     fn spawn(self) -> Driver {
@@ -317,6 +326,7 @@ impl DriverLoop {
             DriverRequest::Add(name, thunk) => self.apply(Input::Thunk(name, thunk)),
             DriverRequest::Relocate(name, it) => self.apply(Input::Relocatable(name, it)),
             DriverRequest::Reopen(name) => self.apply(Input::Reopen(name)),
+            DriverRequest::AskFirst(member) => self.first = Some(member),
             DriverRequest::Prefetch(thunk) => drop(self.query_memo(thunk)),
             DriverRequest::Slots(slots) => self.set_slots(slots),
             DriverRequest::Withdraw(thunk) => {
@@ -421,7 +431,7 @@ impl DriverLoop {
         let known = self.find_outputs(name);
         if known.is_none() && !self.is_forgotten(name) {
             // The answer may arrive at any time. The node waits for it only briefly.
-            self.runner.look_up(name);
+            self.runner.look_up(name, self.first);
         }
         known
     }

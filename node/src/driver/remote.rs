@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
+use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::{FailureClass, RunId};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::{Isolation, Thunk};
@@ -98,8 +99,8 @@ impl LeasingRunner {
         self.outbox.push_back(LeasingRequest::Levels(levels));
     }
 
-    pub(super) fn look_up(&mut self, name: ThunkName) {
-        self.outbox.push_back(LeasingRequest::LookUp(name));
+    pub(super) fn look_up(&mut self, name: ThunkName, first: Option<PeerId>) {
+        self.outbox.push_back(LeasingRequest::LookUp(name, first));
     }
 
     pub(super) fn stop(&mut self, run: RunId) {

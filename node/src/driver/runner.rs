@@ -74,10 +74,10 @@ impl Runner {
         }
     }
 
-    /// Asks other members for the result of a thunk, if there are any.
-    pub(super) fn look_up(&mut self, name: ThunkName) {
+    /// Asks other members for the result of a thunk, if there are any, beginning with `first`.
+    pub(super) fn look_up(&mut self, name: ThunkName, first: Option<PeerId>) {
         if let Self::Leasing(leasing) = self {
-            leasing.look_up(name);
+            leasing.look_up(name, first);
         }
     }
 

@@ -38,8 +38,8 @@ pub(crate) enum LeasingRequest {
     Slots(u32),
     /// Leases the thunks of all builds to this member first, while the driver exists.
     Prefer(PeerId),
-    /// Asks other members for the result of a thunk. There is a reply only if one knows it.
-    LookUp(ThunkName),
+    /// Asks other members for the result of a thunk, beginning with this one. There is a reply only if one knows it.
+    LookUp(ThunkName, Option<PeerId>),
     /// Sets the work that will become thunks when there are workers, and the slots that run it meanwhile.
     Backlog(Backlog),
     /// The driver ended.

@@ -259,7 +259,7 @@ impl LeasingLoop {
                 self.update_preferred();
             }
             LeasingRequest::Backlog(backlog) => drop(self.backlogs.insert(client, backlog)),
-            LeasingRequest::LookUp(name) => self.look_up(client, name),
+            LeasingRequest::LookUp(name, first) => self.look_up(client, name, first),
             LeasingRequest::Leave => self.on_leave(client),
         }
     }

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
+use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::lease::Input;
 use mesh_protocol::thunk::Reduction;
 
@@ -61,6 +62,8 @@ pub struct RecallCounts {
 /// A look-up that has not ended.
 #[derive(Default)]
 struct Lookup {
+    /// Member to ask before the others.
+    first: Option<PeerId>,
     /// The [`Input::Ready`] that waits for it.
     ready: Option<Input>,
     /// Set by its task when only the outputs are missing.
@@ -78,11 +81,11 @@ pub(super) struct ResultLookups {
 }
 
 impl ResultLookups {
-    fn push(&mut self, client: ClientId, name: ThunkName) {
+    fn push(&mut self, client: ClientId, name: ThunkName, first: Option<PeerId>) {
         match self.waiting.len() < limits::RECALLS_WAITING {
             true => {
                 self.waiting.push_back((client, name));
-                self.held.entry((client, name)).or_default();
+                self.held.entry((client, name)).or_default().first = first;
                 self.patience.entry(client).or_default();
             }
             false => self.dropped += 1,
@@ -117,9 +120,9 @@ impl ResultLookups {
 }
 
 impl LeasingLoop {
-    pub(super) fn look_up(&mut self, client: ClientId, name: ThunkName) {
+    pub(super) fn look_up(&mut self, client: ClientId, name: ThunkName, first: Option<PeerId>) {
         if self.has_others() {
-            self.lookups.push(client, name);
+            self.lookups.push(client, name, first);
             self.start_next();
         }
     }
@@ -165,10 +168,11 @@ impl LeasingLoop {
             // If results are audited, only those of proven peers are accepted without a run.
             let from = self.audits.is_on().then(|| self.audits.proven());
             let held = self.lookups.held.get(&(client, name));
+            let first = held.and_then(|lookup| lookup.first);
             let is_found = held.map(|lookup| Arc::clone(&lookup.is_found)).unwrap_or_default();
             self.tasks.spawn(TaskResult::LookedUp(client, name, None), async move {
                 let Some((reduction, publisher)) =
-                    records.find_reduction(name, from.as_ref()).await
+                    records.find_reduction(name, first, from.as_ref()).await
                 else {
                     return TaskResult::LookedUp(client, name, None);
                 };
@@ -230,7 +234,7 @@ mod tests {
         let all = limits::RECALLS + limits::RECALLS_WAITING;
         let mut started: Vec<_> = (0..all + 3)
             .filter_map(|number| {
-                lookups.push(ClientId(1), name(number));
+                lookups.push(ClientId(1), name(number), None);
                 lookups.next()
             })
             .collect();
@@ -251,7 +255,7 @@ mod tests {
     fn the_waiting_look_ups_of_a_driver_are_dropped_when_it_ends() {
         let mut lookups = ResultLookups { running: limits::RECALLS, ..ResultLookups::default() };
         for number in 0..6 {
-            lookups.push(ClientId(number % 2), name(number as usize));
+            lookups.push(ClientId(number % 2), name(number as usize), None);
         }
         lookups.leave(ClientId(0));
         assert_eq!(lookups.counts().waiting, 3);

@@ -215,7 +215,7 @@ async fn send(shared: Arc<RecordsState>, peer: PeerId, keys: Vec<RecordKey>) -> 
 }
 
 /// Queries a peer, and returns the valid records.
-async fn ask(
+pub(super) async fn ask(
     shared: &Arc<RecordsState>,
     peer: PeerId,
     keys: BTreeSet<RecordKey>,

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Reduction;
-use mesh_protocol::wire::records::Fact;
+use mesh_protocol::wire::records::{Fact, RecordKey};
 
 use super::Records;
+use super::event_loop::ask;
 use crate::leasing::{peer_of, results};
 use crate::transfer::{FetchError, Sources};
 
@@ -25,18 +26,26 @@ impl Records {
     /// Looks a thunk up, fetches its outputs, and records the reduction in the memo. Returns `None`
     /// if no member knows the thunk, or if its outputs cannot be fetched.
     pub async fn fetch_reduction(&self, thunk: ThunkName) -> Option<FetchedReduction> {
-        let (reduction, publisher) = self.find_reduction(thunk, None).await?;
+        let (reduction, publisher) = self.find_reduction(thunk, None, None).await?;
         self.adopt_reduction(reduction, publisher).await
     }
 
-    /// Looks a thunk up, and returns its reduction with the publisher. With `from`, accepts only
-    /// reductions that these peers ran and published.
+    /// Looks a thunk up, and returns its reduction with the publisher. With `first`, searches only if that member does
+    /// not answer with one. With `from`, accepts only reductions that these peers ran and published.
     pub(crate) async fn find_reduction(
         &self,
         thunk: ThunkName,
+        first: Option<PeerId>,
         from: Option<&BTreeSet<PeerId>>,
     ) -> Option<(Reduction, PeerId)> {
-        let record = self.reduction(thunk).await?;
+        let mut answer = Vec::new();
+        if let Some(peer) = first {
+            answer = ask(&self.shared, peer, [RecordKey::Reduction(thunk)].into()).await;
+        }
+        let record = match answer.pop() {
+            Some((_, record)) => record,
+            None => self.reduction(thunk).await?,
+        };
         let publisher = record.statement.publisher;
         let Fact::Reduced(reduction) = record.statement.fact else { return None };
         let is_of = |peer: &PeerId| from.is_none_or(|peers| peers.contains(peer));

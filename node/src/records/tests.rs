@@ -186,6 +186,27 @@ async fn a_result_can_be_fetched_after_its_executor_left() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_member_that_is_asked_first_prevails_over_a_publisher_that_has_left() {
+    let net = MemoryMesh::new();
+    let worker = Node::start(&net, 1).await;
+    let (leader, follower) = (Node::start(&net, 2).await, Node::start(&net, 3).await);
+    let other = Node::start(&net, 4).await;
+    let reduction = worker.result("hello");
+    worker.records.publish_reduction(&reduction);
+    other.knows(3).await;
+    let gone = worker.peer;
+    worker.leave(&net).await;
+    leader.result("hello");
+    // The search of the follower does not reach the leader.
+    follower.sees(2).await;
+    follower.connected.0.lock().remove(&leader.peer);
+    let find = async |first| follower.records.find_reduction(reduction.thunk, first, None).await;
+    assert_eq!(find(None).await.unwrap().1, gone);
+    assert_eq!(find(Some(leader.peer)).await.unwrap().1, leader.peer);
+    assert_eq!(find(Some(gone)).await.unwrap().1, gone, "the search follows");
+}
+
+#[tokio::test(start_paused = true)]
 async fn results_of_a_recent_build_are_found_before_they_are_published() {
     let net = MemoryMesh::new();
     let mut nodes = Vec::new();

@@ -172,14 +172,22 @@ impl<'a> JobLoop<'a> {
                 }
                 return Some(Input::Status(peer, status));
             }
-            KeeperNote::Finished(thunk) if is_leader && self.saved.vote.result().is_none() => {
+            KeeperNote::Finished(thunk) if self.copies_from(peer) => {
                 let driver =
                     self.driver.take().unwrap_or_else(|| self.start_driver(Box::new(drop)));
+                driver.ask_first(peer).await;
                 self.driver.insert(driver).prefetch(thunk).await;
             }
             _ => {}
         }
         None
+    }
+
+    /// Returns true if this node copies the results that a member announces. The first ones may arrive before its status.
+    fn copies_from(&self, peer: PeerId) -> bool {
+        self.replica.leader().is_none_or(|leader| leader == peer)
+            && self.saved.group.keepers.contains(&peer)
+            && self.saved.vote.result().is_none()
     }
 
     fn perform(&mut self, effect: Effect) -> Result<ControlFlow<()>, SubmissionError> {
@@ -239,7 +247,16 @@ impl<'a> JobLoop<'a> {
         }));
         let store = self.submissions.parts.store.clone();
         let (tally, name) = (self.tally.clone(), self.submissions.parts.swarm.own_name());
-        self.forcing.spawn(force(store, driver.clone(), tally, id, name, self.may_resign));
+        let forced = force(store, driver.clone(), tally, id, name, self.may_resign);
+        // This node may have missed results of an earlier leader, which another keeper has copied.
+        let follower = self.replica.follower().filter(|_| self.saved.vote.term > 0);
+        let asking = driver.clone();
+        self.forcing.spawn(async move {
+            if let Some(follower) = follower {
+                asking.ask_first(follower).await;
+            }
+            forced.await
+        });
         self.driver = Some(driver);
     }
 

@@ -167,6 +167,11 @@ impl Replica {
         self.in_term().find(|(_, status)| status.role == Role::Leader).map(|(peer, _)| peer)
     }
 
+    /// Returns another keeper that has recently confirmed this member's term.
+    pub fn follower(&self) -> Option<PeerId> {
+        self.in_term().map(|(peer, _)| peer).find(|peer| *peer != self.own)
+    }
+
     /// Returns true if the job cannot end, because a majority of its keepers has dropped it.
     pub fn is_lost(&self) -> bool {
         // At first, keepers may not have received the job yet.
