@@ -220,4 +220,19 @@ mod tests {
         let wanted = ["/usr/cc1", "-quiet", "-mtune=generic", "a b", "--param", "x=1", "c\"d", ""];
         assert_eq!(words(line), wanted);
     }
+
+    #[test]
+    fn a_search_ends_its_query_at_the_first_hit() {
+        let (cache, environment) = (&QueryCache::default(), &BTreeMap::new());
+        let prober =
+            Prober { cache, environment, path: "/usr/bin:/bin", directory: Path::new("/") };
+        let is_free_of_hits = |script| {
+            prober.succeeds_without(Path::new("/bin/sh"), &["-c", script], |line| line == "hit")
+        };
+        assert!(is_free_of_hits("echo miss; printf '\\377'"));
+        assert!(!is_free_of_hits("echo miss; printf hit"));
+        assert!(!is_free_of_hits("echo miss; exit 1"));
+        // This query has no end of its own.
+        assert!(!is_free_of_hits("echo hit; exec yes"));
+    }
 }
