@@ -50,7 +50,7 @@ pub use view::CROSSES_ROOT;
 pub use view::identity::Inode;
 pub use view::store_files::{StoreFiles, regular_file};
 
-use call::location;
+use call::location::preprocessed::PathSearch;
 use context::{Caches, Context, HeaderDiscovery};
 use reason::FrontendError;
 use toolchain::probe::Prober;
@@ -111,7 +111,8 @@ impl Frontends {
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
         let (cache, environment) = (&self.caches.queries, &call.environment);
         let prober = Prober { cache, environment, path, directory: &call.working_directory };
-        !prober.succeeds_without(program, &arguments, |it| location::is_in_source(it, relocation))
+        let mut search = PathSearch::new(relocation);
+        !prober.succeeds_without(program, &arguments, |line| search.matches(line))
     }
 
     /// Plans any command, with or without a model.

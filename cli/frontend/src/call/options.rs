@@ -163,6 +163,12 @@ impl Invocation {
         })
     }
 
+    /// Returns true if a source is C or C++ that needs no preprocessing.
+    pub(crate) fn has_preprocessed_source(&self) -> bool {
+        let languages = [Language::CPreprocessed, Language::CxxPreprocessed];
+        self.sources.iter().any(|source| languages.contains(&source.language))
+    }
+
     /// Returns true if the call uses files whose names follow from that of its output.
     fn has_named_outputs(&self) -> bool {
         self.coverage_notes

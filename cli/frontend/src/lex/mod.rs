@@ -179,19 +179,21 @@ pub(crate) fn join_strings(text: &str) -> String {
 }
 
 /// Names that stand for the path of the source file.
-const NAMING_FILE: [&[u8]; 4] =
-    [b"__FILE__", b"__BASE_FILE__", b"__builtin_FILE", b"source_location"];
+const NAMING_FILE: &[&[u8]] =
+    &[b"__FILE__", b"__BASE_FILE__", b"__builtin_FILE", b"__builtin_source_location"];
 
-/// Returns true for a part of `__FILE__` or `__BASE_FILE__` that `##` may complete.
-fn is_part_of_file_macro(word: &[u8]) -> bool {
-    let names: [&[u8]; 2] = [b"__FILE__", b"__BASE_FILE__"];
+/// Names that stand for the time of the compile.
+const NAMING_CLOCK: &[&[u8]] = &[b"__DATE__", b"__TIME__"];
+
+/// Returns true for one of these names, and for a part of one that `##` may complete.
+fn is_part_of(names: &[&[u8]], word: &[u8]) -> bool {
     word.len() > 2 && names.iter().any(|name| name.starts_with(word) || name.ends_with(word))
 }
 
-/// Returns true for `__DATE__` and `__TIME__`, and for a part of them that `##` may complete.
-fn is_part_of_clock(word: &[u8]) -> bool {
-    let names: [&[u8]; 2] = [b"__DATE__", b"__TIME__"];
-    word.len() > 2 && names.iter().any(|name| name.starts_with(word) || name.ends_with(word))
+/// Returns true for a name that stands for the path of the source file, and for a part of one.
+fn names_file(word: &[u8]) -> bool {
+    // Many system headers call a parameter `__b`.
+    is_part_of(NAMING_FILE, word) && word != b"__b"
 }
 
 /// Returns true for `once`, and for a part of it that `##` may complete.
@@ -322,9 +324,9 @@ impl<'a> Lexer<'a> {
             b"R" | b"u8R" | b"uR" | b"UR" | b"LR" => (true, None),
             _ => (false, None),
         };
-        let (names_once, names_clock) = (is_part_of_once(word), is_part_of_clock(word));
+        let (names_once, names_clock) = (is_part_of_once(word), is_part_of(NAMING_CLOCK, word));
         let names_function = word == b"__PRETTY_FUNCTION__";
-        self.found.names_file |= NAMING_FILE.contains(&word) || is_part_of_file_macro(word);
+        self.found.names_file |= names_file(word);
         self.found.names_function |= names_function;
         self.found.names_once |= names_once;
         self.found.names_clock |= names_clock;
@@ -366,8 +368,7 @@ impl<'a> Lexer<'a> {
             self.is_raw_unclosed = true;
             return;
         };
-        self.found.names_once |= self.bytes[body..body + length].trim_ascii() == b"once";
-        self.assembler_in(body, body + length);
+        self.string_content(body, body + length);
         self.at = body + length + close.len();
     }
 
@@ -377,8 +378,7 @@ impl<'a> Lexer<'a> {
         while let Some(&byte) = self.bytes.get(self.at) {
             match byte {
                 b'"' => {
-                    self.assembler_in(start, self.at);
-                    self.found.names_once |= self.bytes[start..self.at].trim_ascii() == b"once";
+                    self.string_content(start, self.at);
                     self.at += 1;
                     return;
                 }
@@ -410,6 +410,15 @@ impl<'a> Lexer<'a> {
             }
         }
         self.at = self.at.min(self.bytes.len());
+    }
+
+    /// Reads the content of a string, which may be the operand of `_Pragma` or `asm`.
+    fn string_content(&mut self, start: usize, end: usize) {
+        let text = &self.bytes[start..end];
+        self.found.names_once |= text.trim_ascii() == b"once";
+        let is_reserved_name = |word: &[u8]| word.starts_with(b"__") && names_file(word);
+        self.found.names_file |= text.split(|byte| !is_word_byte(*byte)).any(is_reserved_name);
+        self.assembler_in(start, end);
     }
 
     /// Searches a string for `.incbin` and `.include`, because it may be inline assembler.

@@ -170,12 +170,13 @@ fn plan_with(
                 Mode::Object => PathDependence::DebugInformation,
                 _ => PathDependence::No,
             }),
-            Found::FileName if context.call.input.is_some() => {
+            // `-E` would print nothing for these.
+            Found::FileName if context.call.input.is_some() || call.has_preprocessed_source() => {
                 context.depend_on_path(PathDependence::Yes("__FILE__".to_owned()));
             }
             Found::FileName => {
                 let arguments = preprocessing(&words, &call, None);
-                let arguments = arguments.into_iter().chain(["-E", "-P"]);
+                let arguments = arguments.into_iter().chain(["-E"]);
                 let preprocessing = Preprocessing {
                     program: context.program.clone(),
                     arguments: arguments.map(str::to_owned).collect(),

@@ -24,6 +24,7 @@ use foldhash::{HashMap, HashSet, HashSetExt as _};
 use mesh_protocol::name::ValueName;
 use mesh_protocol::thunk::Source;
 
+use crate::call::location::belongs_to_compiler;
 use crate::context::{Context, HeaderDiscovery};
 use crate::lex::has_include_macros::{self, Uses};
 use crate::lex::macros::{self, MacroValue, Macros};
@@ -33,9 +34,6 @@ use crate::reason::{FrontendError, LocalReason, PlanResult, check_process_file};
 use crate::view::identity::Inode;
 use crate::view::{DirId, ResolvedPath, View};
 use definitions::Definitions;
-
-/// Parts of the paths of headers that belong to a compiler.
-const COMPILERS_OWN: &[&str] = &["/include/c++/", "/lib/gcc/", "/lib/clang/"];
 
 /// Name of the text that is in no file.
 const GIVEN: &str = "the command line or standard input";
@@ -337,7 +335,7 @@ impl<'s, 'a> Scan<'s, 'a> {
             "/usr/include/assert.h" => uses.has_assert = true,
             // Its own headers use `__FILE__` only in their own functions.
             real if directives.names_file || directives.names_function => {
-                let is_foreign = !COMPILERS_OWN.iter().any(|directory| real.contains(directory));
+                let is_foreign = !belongs_to_compiler(real);
                 uses.is_named |= is_foreign && directives.names_file;
                 uses.is_in_types |= is_foreign && directives.names_function;
             }

@@ -135,7 +135,7 @@ impl Prober<'_> {
         &self,
         program: &Path,
         arguments: &[&str],
-        matches: impl Fn(&str) -> bool,
+        mut matches: impl FnMut(&str) -> bool,
     ) -> bool {
         let mut command = self.command(program, arguments, self.directory, self.environment.iter());
         let Ok(mut query) = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() else {

@@ -1,5 +1,7 @@
 //! Options because of which the output of a compiler depends on the path of its project.
 
+pub(crate) mod preprocessed;
+
 use mesh_protocol::relocation::Relocation;
 
 use super::options::{Invocation, Mode};
@@ -124,6 +126,11 @@ pub(crate) fn path_dependence(
     Found::Nothing
 }
 
+/// Returns true for the path of a header that comes with a compiler.
+pub(crate) fn belongs_to_compiler(header: &str) -> bool {
+    ["/include/c++/", "/lib/gcc/", "/lib/clang/"].iter().any(|part| header.contains(part))
+}
+
 /// Returns true if a run path of a link is in the project. libtool passes the option and its value separately.
 fn has_run_path(call: &Invocation, relocation: &Relocation) -> bool {
     let parts = Vec::from_iter(call.link_words.iter().flat_map(|word| word.splitn(2, '=')));
@@ -154,14 +161,6 @@ pub(crate) fn uses_directory(call: &Invocation, words: &[String], maps_paths: bo
         || call.uses_profile
         || words.iter().any(|word| is_recording(word) || OPTIONS.contains(&word.as_str()))
         || !maps_paths && (call.link_time || has_assembly || debugs(call, words))
-}
-
-/// Returns true if preprocessed text contains the path of the project, or something that the
-/// compiler replaces by the path of the source.
-pub(crate) fn is_in_source(preprocessed: &str, relocation: &Relocation) -> bool {
-    const BUILT_IN: &[&str] = &["__builtin_FILE", "__builtin_source_location"];
-    BUILT_IN.iter().any(|name| preprocessed.contains(name))
-        || preprocessed.contains(relocation.root().as_str())
 }
 
 /// Returns true if the call writes new debug information.
