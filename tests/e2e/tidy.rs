@@ -123,13 +123,9 @@ fn crates_depend_on_each_other_as_drawn_in_the_architecture() {
 
 #[test]
 fn source_files_are_short() {
-    let is_test = |path: &Path| {
-        let stem = path.file_stem().unwrap().to_string_lossy();
-        path.iter().any(|part| part == "tests") || stem == "tests" || stem.ends_with("_tests")
-    };
     for path in files() {
         let is_source = path.extension().is_some_and(|it| it == "rs" || it == "py" || it == "sh");
-        if is_source && !is_test(&path) {
+        if is_source {
             let lines = read(&path).unwrap().lines().count();
             assert!(lines <= LINES_MAX, "{} has {lines} lines: split it", path.display());
         }
