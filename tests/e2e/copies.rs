@@ -387,6 +387,21 @@ fn a_search_outside_of_the_root_matters_only_if_it_can_find_something() {
     }
 }
 
+#[test]
+fn the_headers_of_a_compiler_do_not_bind_a_compile() {
+    const SOURCE: &str = "#include <vector>\n#include <algorithm>\nstd::vector<int> numbers;\n";
+    for compiler in ["g++", "clang++"].into_iter().filter(|compiler| is_installed(compiler)) {
+        let mesh = MeshHome::new();
+        for (place, executed) in [("first", 1), ("a/second-with-a-longer-path", 0)] {
+            let mut project = Project::made([("a.cc", SOURCE)]).in_place(place);
+            project.mesh_option("--root=.");
+            let line = format!("{compiler} -c {}/a.cc", project.directory().display());
+            let built = project.build(With::Lazy(&mesh), &line).ok();
+            assert_eq!(built.report().executed, executed, "{line}");
+        }
+    }
+}
+
 /// Calls whose result depends on paths or on the identity of files in a way that is easily missed.
 const PITFALLS: &[&str] = &[
     "gcc -MMD -c $PWD/bad.c -o bad.o",
@@ -412,6 +427,14 @@ const PITFALLS: &[&str] = &[
     "gcc -fmessage-length=60 -Wall -c $PWD/warns.c",
     "gcc -finstrument-functions -finstrument-functions-exclude-file-list=rather -c $PWD/y.c",
     "gcc -g -ffile-prefix-map=$PWD=/usr/src/app -c $PWD/y.c",
+    "gcc -ffile-prefix-map=${PWD%/*}=. -DW=__FILE__ -c $PWD/size.c",
+    "gcc -g -ffile-prefix-map=$PWD=. -ffile-prefix-map=${PWD%/*}=/x -c $PWD/y.c",
+    "gcc -g -ffile-prefix-map=/= -ffile-prefix-map=$PWD/y=. -c $PWD/y.c",
+    "gcc -ffile-prefix-map=$PWD=$PWD/x -DW=__FILE__ -c $PWD/size.c",
+    "mkdir -p $PWD-b; cp y.c $PWD-b; gcc -g -ffile-prefix-map=$PWD=. -c $PWD-b/y.c",
+    "echo '#include <size.c>' > a.c; CPATH=$PWD gcc -DW=__FILE__ -c a.c",
+    "mkdir include; cp size.c include; echo '#include <size.c>' > a.c; gcc -B$PWD/ -DW=__FILE__ -c a.c",
+    r#"printf '.file 1 "%0200d.c"\n.loc 1 1\nnop\n' 0 > a.s; gcc -gz -c a.s; as --compress-debug-sections a.s"#,
     "gcc -save-temps=obj -c -x c /dev/null -o nothing.o",
     "LC_ALL=C gcc -fanalyzer -c anonymous.cc",
     "gcc -c y.c && ar rcPf y.a $PWD/y.o",
@@ -424,6 +447,8 @@ const CLANG_PITFALLS: &[&str] = &[
     "clang -MMD -c $PWD/bad.c -o bad.o",
     "clang -DW=__FILE__ -c $PWD/size.c -o size.o",
     "clang++ -O2 -c $PWD/lambda.cc",
+    "clang++ -ffile-prefix-map=$PWD=. -c $PWD/lambda.cc",
+    "sed s/PRETTY_FUNCTION/FUNCSIG/ lambda.cc > a.cc; clang++ -fms-extensions -c $PWD/a.cc",
     "clang -O2 -c $PWD/unrolled.c",
     "clang -fsanitize=undefined -fsanitize-undefined-strip-path-components=2 -c $PWD/sum.c",
     "clang -fsanitize=hwaddress --target=aarch64-linux-gnu -c $PWD/sum.c",

@@ -90,7 +90,7 @@ pub(crate) struct Directives {
     pub(crate) timestamp: bool,
     /// True if the file uses `__FILE__`, or something with the same effect.
     pub(crate) names_file: bool,
-    /// True if the file uses `__PRETTY_FUNCTION__`.
+    /// True if the file uses `__PRETTY_FUNCTION__`, or something with the same effect.
     pub(crate) names_function: bool,
     /// True if the text contains ‘ or ’.
     pub(crate) has_typographic_quotes: bool,
@@ -155,7 +155,6 @@ pub(crate) fn join_strings(text: &str) -> String {
     let mut rest = text;
     while let Some(character) = rest.chars().next() {
         let after = &rest[character.len_utf8()..];
-        let next = after.trim_ascii_start();
         match (character, quote) {
             ('\\', Some(_)) => {
                 let length = after.chars().next().map_or(0, char::len_utf8);
@@ -164,8 +163,8 @@ pub(crate) fn join_strings(text: &str) -> String {
                 rest = &after[length..];
                 continue;
             }
-            ('"', Some('"')) if next.starts_with('"') => {
-                rest = &next[1..];
+            ('"', Some('"')) if after.trim_ascii_start().starts_with('"') => {
+                rest = &after.trim_ascii_start()[1..];
                 continue;
             }
             (character, Some(open)) if character == open => quote = None,
@@ -194,6 +193,11 @@ fn is_part_of(names: &[&[u8]], word: &[u8]) -> bool {
 fn names_file(word: &[u8]) -> bool {
     // Many system headers call a parameter `__b`.
     is_part_of(NAMING_FILE, word) && word != b"__b"
+}
+
+/// Returns true for a name that stands for the signature of a function, and for the first half of one.
+fn names_function(word: &[u8]) -> bool {
+    word.starts_with(b"__PRETTY") || word.ends_with(b"__FUNCSIG__")
 }
 
 /// Returns true for `once`, and for a part of it that `##` may complete.
@@ -325,9 +329,8 @@ impl<'a> Lexer<'a> {
             _ => (false, None),
         };
         let (names_once, names_clock) = (is_part_of_once(word), is_part_of(NAMING_CLOCK, word));
-        let names_function = word == b"__PRETTY_FUNCTION__";
         self.found.names_file |= names_file(word);
-        self.found.names_function |= names_function;
+        self.found.names_function |= names_function(word);
         self.found.names_once |= names_once;
         self.found.names_clock |= names_clock;
         match clock {

@@ -222,19 +222,21 @@ fn adjacent_strings_are_joined() {
 #[test]
 fn damaged_sources() {
     let unclosed = format!("#if {}\n", "a(<".repeat(30_000));
-    Fuzz::new("source").with([unclosed.into_bytes()]).memory(256).run(|bytes| {
-        for syntax in
-            [SourceSyntax::C, SourceSyntax::PreprocessedAssembler, SourceSyntax::Assembler]
-        {
-            directives(bytes, syntax);
-            join_strings(&String::from_utf8_lossy(bytes));
-        }
-        let (macros, uses) = (macros::macros(bytes), has_include_macros::uses(bytes));
-        let names = directives(bytes, SourceSyntax::C).has_include_macros.into_iter().collect();
-        has_include_macros::arguments(&[&uses], &names);
-        for name in macros.keys().take(16) {
-            macros::macro_value(&[&macros], name);
-        }
-        !macros.is_empty()
-    });
+    Fuzz::new("source").with([unclosed.into_bytes(), vec![b' '; 100_000]]).memory(256).run(
+        |bytes| {
+            for syntax in
+                [SourceSyntax::C, SourceSyntax::PreprocessedAssembler, SourceSyntax::Assembler]
+            {
+                directives(bytes, syntax);
+                join_strings(&String::from_utf8_lossy(bytes));
+            }
+            let (macros, uses) = (macros::macros(bytes), has_include_macros::uses(bytes));
+            let names = directives(bytes, SourceSyntax::C).has_include_macros.into_iter().collect();
+            has_include_macros::arguments(&[&uses], &names);
+            for name in macros.keys().take(16) {
+                macros::macro_value(&[&macros], name);
+            }
+            !macros.is_empty()
+        },
+    );
 }

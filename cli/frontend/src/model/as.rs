@@ -2,6 +2,7 @@
 
 use super::{check_probe, check_temporary, finish_utility};
 use crate::call::assembler::is_harmless;
+use crate::call::location::assembler_debugs;
 use crate::context::Context;
 use crate::lex::SourceSyntax;
 use crate::overwrite::{OutputKind, OverwriteMode};
@@ -57,7 +58,7 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
         check_probe(source)?;
         check_temporary(&context, source)?;
     }
-    if words.iter().any(|word| word.starts_with("-g") || word.starts_with("--g")) {
+    if words.iter().any(|word| assembler_debugs(word) || word.starts_with("--debug-prefix-map")) {
         // Debug information contains the working directory.
         context.depend_on_path(PathDependence::Yes("-g".to_owned()));
     }

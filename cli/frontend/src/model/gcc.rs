@@ -8,6 +8,7 @@ mod configuration;
 mod fortran;
 mod linking;
 mod named_files;
+mod path_dependence;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,14 +16,14 @@ use std::collections::btree_map::Entry;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
-use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES};
+use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES, Relocation};
 use rustix::fs::Access;
 
 use super::option_test::{self, OutputPlace};
 use super::{check_probe, check_temporary};
 use crate::call::environment::{ToolClass, environment, logical_directory};
 use crate::call::locale;
-use crate::call::location::{self, Found};
+use crate::call::location;
 use crate::call::options::{self, Invocation, Language, Mode, STANDARD_INPUT, SYSROOT};
 use crate::call::outputs::{self, Expected};
 use crate::call::table::{self, Form, Meaning};
@@ -32,7 +33,7 @@ use crate::lex::SourceSyntax;
 use crate::lex::macros;
 use crate::link::intermediate_code;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::plan::{PathDependence, PlannedThunk, Preprocessing};
+use crate::plan::{PathDependence, PlannedThunk};
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::search::{self, Defaults, SearchLanguage};
 use crate::scan::{self, Query, Scan, SearchPath};
@@ -154,37 +155,9 @@ fn plan_with(
             OutputPlace::Nowhere => {}
         }
     }
-    if let Some(relocation) = context.view.relocation() {
-        let mut uses = context.file_name_uses;
-        uses.is_in_types &= kind == CompilerKind::Clang;
-        match location::path_dependence(
-            &call,
-            &with_configured(&configured, &words),
-            uses,
-            relocation,
-        ) {
-            Found::Nothing => {}
-            Found::Dependence(reason) => context.depend_on_path(PathDependence::Yes(reason)),
-            Found::IntermediateCode => context.depend_on_path(match call.mode {
-                _ if !context.maps_paths() => PathDependence::Yes("-flto".to_owned()),
-                Mode::Object => PathDependence::DebugInformation,
-                _ => PathDependence::No,
-            }),
-            // `-E` would print nothing for these.
-            Found::FileName if context.call.input.is_some() || call.has_preprocessed_source() => {
-                context.depend_on_path(PathDependence::Yes("__FILE__".to_owned()));
-            }
-            Found::FileName => {
-                let arguments = preprocessing(&words, &call, None);
-                let arguments = arguments.into_iter().chain(["-E"]);
-                let preprocessing = Preprocessing {
-                    program: context.program.clone(),
-                    arguments: arguments.map(str::to_owned).collect(),
-                    path: context.path.clone(),
-                };
-                context.depend_on_path(PathDependence::IfExpanded(preprocessing));
-            }
-        }
+    let all_words = with_configured(&configured, &words);
+    if let Some(dependence) = path_dependence::find(&context, kind, &call, &all_words, &words) {
+        context.depend_on_path(dependence);
     }
     // A driver that only assembles or links would warn that the option is unused.
     let diagnoses = call.sources.iter().any(|source| source.language != Language::Assembler);
@@ -526,6 +499,9 @@ fn check_clock(context: &Context<'_>, definition: &str) -> PlanResult<()> {
 }
 
 fn directories(context: &mut Context<'_>, list: &[String]) -> Vec<crate::view::DirId> {
+    let is_absolute = |it: &Relocation| list.iter().any(|directory| it.is_in(directory));
+    context.file_name_uses.has_absolute_headers |=
+        context.view.relocation().is_some_and(is_absolute);
     list.iter().filter_map(|directory| context.directory(directory)).collect()
 }
 

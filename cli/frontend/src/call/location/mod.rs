@@ -1,16 +1,13 @@
 //! Options because of which the output of a compiler depends on the path of its project.
 
+pub(crate) mod prefix_maps;
 pub(crate) mod preprocessed;
 
 use mesh_protocol::relocation::Relocation;
 
 use super::options::{Invocation, Mode};
 use super::table::{self, Form, Meaning};
-
-/// Options that replace paths in the output.
-const FILE_MAPS: &[&str] = &["-ffile-prefix-map="];
-const DEBUG_MAPS: &[&str] = &["-ffile-prefix-map=", "-fdebug-prefix-map="];
-const MACRO_MAPS: &[&str] = &["-ffile-prefix-map=", "-fmacro-prefix-map="];
+use prefix_maps::{DEBUG_MAPS, MACRO_MAPS, is_mapped};
 
 /// Options that write the path of the project into the output, or data that depends on it.
 const RECORDING: &[&str] = &[
@@ -48,6 +45,8 @@ pub(crate) struct FileNameUses {
     pub(crate) has_assert: bool,
     /// A file of the project contains `__PRETTY_FUNCTION__`, in which clang names lambdas by their place.
     pub(crate) is_in_types: bool,
+    /// The search path for headers names a directory of the project by its absolute path.
+    pub(crate) has_absolute_headers: bool,
 }
 
 /// Result of looking for the path of the project in the output of a call.
@@ -102,21 +101,17 @@ pub(crate) fn path_dependence(
     if writes_paths && !is_mapped(MACRO_MAPS) {
         return Found::Dependence("-E".to_owned());
     }
-    let mut named = call
-        .sources
-        .iter()
-        .map(|source| &source.path)
-        .chain(&call.forced)
-        .chain([&call.quote, &call.bracket, &call.system, &call.after].into_iter().flatten());
-    let is_absolute = named.any(|path| relocation.is_in(path));
+    let mut named = call.sources.iter().map(|source| &source.path).chain(&call.forced);
+    let is_absolute = uses.has_absolute_headers || named.any(|path| relocation.is_in(path));
     let is_deriving = |word: &&String| DERIVING.iter().any(|name| word.starts_with(name));
     if is_absolute && let Some(option) = words.iter().find(is_deriving) {
         return Found::Dependence(option.clone());
     }
+    // Maps do not apply to the names of types.
+    if is_absolute && uses.is_in_types {
+        return Found::Dependence("__PRETTY_FUNCTION__".to_owned());
+    }
     if is_absolute && !is_mapped(MACRO_MAPS) {
-        if uses.is_in_types {
-            return Found::Dependence("__PRETTY_FUNCTION__".to_owned());
-        }
         let asserts = uses.has_assert && !call.defines.iter().any(|it| it.starts_with("NDEBUG"));
         let is_defined = call.defines.iter().any(|it| it.contains("__") && it.contains("FILE"));
         if uses.is_named || is_defined || asserts {
@@ -129,6 +124,8 @@ pub(crate) fn path_dependence(
 /// Returns true for the path of a header that comes with a compiler.
 pub(crate) fn belongs_to_compiler(header: &str) -> bool {
     ["/include/c++/", "/lib/gcc/", "/lib/clang/"].iter().any(|part| header.contains(part))
+        // Debian has the configuration of libstdc++ in a directory for each architecture.
+        || header.starts_with("/usr/include/") && header.contains("/c++/")
 }
 
 /// Returns true if a run path of a link is in the project. libtool passes the option and its value separately.
@@ -163,21 +160,18 @@ pub(crate) fn uses_directory(call: &Invocation, words: &[String], maps_paths: bo
         || !maps_paths && (call.link_time || has_assembly || debugs(call, words))
 }
 
-/// Returns true if the call writes new debug information.
+/// Returns true for an option with which an assembler may write its working directory into debug information.
+/// Directives of the source can ask for that too, which a search of the output shows unless it is compressed.
+pub(crate) fn assembler_debugs(word: &str) -> bool {
+    ["-g", "--g", "--compress-debug-sections"].iter().any(|option| word.starts_with(option))
+}
+
+/// Returns true if the call may write new debug information.
 fn debugs(call: &Invocation, words: &[String]) -> bool {
     let for_assembler = words.iter().filter_map(|word| word.strip_prefix("-Wa,"));
     let mut for_assembler = for_assembler.flat_map(|words| words.split(','));
-    let is_debug = |word: &str| word.starts_with("-g") || word.starts_with("--g");
-    !call.sources.is_empty() && (call.debug || for_assembler.any(is_debug))
-}
-
-/// Returns true if an option replaces the root of the project.
-fn is_mapped(words: &[String], options: &[&str], relocation: &Relocation) -> bool {
-    let old = |word: &String| {
-        let value = options.iter().find_map(|option| word.strip_prefix(option))?;
-        Some(value.split_once('=')?.0 == relocation.root().as_str())
-    };
-    words.iter().filter_map(old).any(|is_root| is_root)
+    let compresses = words.iter().any(|word| word.starts_with("-gz"));
+    !call.sources.is_empty() && (call.debug || compresses || for_assembler.any(assembler_debugs))
 }
 
 /// Returns the first argument that contains the path of the project, unless it only tells the
@@ -192,7 +186,7 @@ fn recorded_word(words: &[String], relocation: &Relocation) -> Option<String> {
         let is_harmless = match meaning {
             Meaning::Plain => {
                 matches!(name, "-MT" | "-MQ")
-                    || [FILE_MAPS, DEBUG_MAPS, MACRO_MAPS]
+                    || [DEBUG_MAPS, MACRO_MAPS]
                         .into_iter()
                         .flatten()
                         .any(|option| word.starts_with(option))
@@ -231,7 +225,7 @@ mod tests {
                 Found::Nothing,
             ),
             ("-c /home/p/a.c", named, Found::FileName),
-            ("-I /home/p/include -c a.c", named, Found::FileName),
+            ("-c a.c", FileNameUses { has_absolute_headers: true, ..named }, Found::FileName),
             ("-c /home/p/a.c", asserts, Found::FileName),
             ("-DNDEBUG -c /home/p/a.c", asserts, Found::Nothing),
             ("-DPLACE=__FILE__ -c /home/p/a.c", none, Found::FileName),
@@ -239,6 +233,7 @@ mod tests {
             ("-fmacro-prefix-map=/home/p=. -c /home/p/a.c", named, Found::Nothing),
             ("-g -c a.c", none, yes("-g")),
             ("-g -g0 -c a.c", none, Found::Nothing),
+            ("-gz -c a.s", none, yes("-g")),
             ("-g a.o -o a", none, Found::Nothing),
             ("-Wa,--noexecstack,--gdwarf-5 -c a.c", none, yes("-g")),
             ("-g -ffile-prefix-map=/home/p=. -c a.c", none, Found::Nothing),
