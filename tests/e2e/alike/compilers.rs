@@ -144,6 +144,9 @@ trials! {
     preprocessed_fortran: files(
         "echo end > real/p.f90; gfortran -cpp -E $$PWD/real/p.f90 -o u.f90\ngfortran -fpreprocessed -c u.f90")
         .needs("gfortran");
+    options_in_fortran: files(
+        "echo 'use iso_fortran_env; print *, compiler_options(); end' > u.f90; gfortran -c u.f90")
+        .needs("gfortran");
     log_by_variable: files("CC_PRINT_HEADERS=1 CC_PRINT_HEADERS_FILE=out clang -include stddef.h -c f.c")
         .needs("clang");
     relative_sysroot: files(

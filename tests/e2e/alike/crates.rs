@@ -65,6 +65,13 @@ pub(crate) fn variables() -> Vec<(&'static str, String)> {
     ]
 }
 
+#[test]
+fn a_link_by_rustc_without_a_wrapper() {
+    let trial = Trial::script("rustc -O main.rs && ./main").file("main.rs", "fn main() {}\n");
+    let trial = variables().iter().fold(trial, |trial, (name, value)| trial.set(name, value));
+    trial.needs("rustc").check(BuildMode::Lazy);
+}
+
 /// Calls of Cargo wait for their tools in both modes, so that one is enough.
 #[test]
 fn packages_of_cargo() {

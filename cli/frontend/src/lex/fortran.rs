@@ -20,6 +20,8 @@ pub(crate) struct FortranFiles {
     pub(crate) read: BTreeSet<String>,
     /// Module files that the compiler writes.
     pub(crate) written: BTreeSet<String>,
+    /// True if it may call `compiler_options`, which returns the arguments of the compiler.
+    pub(crate) records_options: bool,
 }
 
 impl FortranFiles {
@@ -40,6 +42,7 @@ impl FortranFiles {
 
     /// Reads a statement without blanks, and in lower case outside of strings.
     fn add_statement(&mut self, statement: &str) {
+        self.records_options |= statement.contains("compiler_options");
         let statement = statement.trim_start_matches(|it: char| it.is_ascii_digit());
         if let Some(quoted) = statement.strip_prefix("include") {
             let name = quoted.strip_prefix(['"', '\'']).and_then(|it| it.strip_suffix(['"', '\'']));

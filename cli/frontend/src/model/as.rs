@@ -2,7 +2,7 @@
 
 use super::{check_probe, check_temporary, finish_utility};
 use crate::call::assembler::is_harmless;
-use crate::call::location::assembler_debugs;
+use crate::call::location::compresses;
 use crate::context::Context;
 use crate::lex::SourceSyntax;
 use crate::overwrite::{OutputKind, OverwriteMode};
@@ -58,7 +58,8 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
         check_probe(source)?;
         check_temporary(&context, source)?;
     }
-    if words.iter().any(|word| assembler_debugs(word) || word.starts_with("--debug-prefix-map")) {
+    let debugs = |word: &str| ["-g", "--g", "--debug"].iter().any(|it| word.starts_with(it));
+    if words.iter().any(|word| debugs(word) || compresses(word)) {
         // Debug information contains the working directory.
         context.depend_on_path(PathDependence::Yes("-g".to_owned()));
     }

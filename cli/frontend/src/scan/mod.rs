@@ -330,12 +330,12 @@ impl<'s, 'a> Scan<'s, 'a> {
             }
         }
         self.context.has_typographic_quotes |= directives.has_typographic_quotes;
-        let uses = &mut self.context.file_name_uses;
+        let (uses, relocation) = (&mut self.context.file_name_uses, self.context.view.relocation());
         match &**real {
             "/usr/include/assert.h" => uses.has_assert = true,
             // Its own headers use `__FILE__` only in their own functions.
             real if directives.names_file || directives.names_function => {
-                let is_foreign = !belongs_to_compiler(real);
+                let is_foreign = relocation.is_some_and(|it| !belongs_to_compiler(real, it));
                 uses.is_named |= is_foreign && directives.names_file;
                 uses.is_in_types |= is_foreign && directives.names_function;
             }

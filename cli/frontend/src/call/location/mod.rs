@@ -81,6 +81,7 @@ pub(crate) fn path_dependence(
         _ if debugs(call, words) && !is_mapped(DEBUG_MAPS) => Some("-g".to_owned()),
         // Intermediate code is compressed, so that no search would find the path in it.
         _ if call.link_time && !is_mapped_everywhere() => Some("-flto".to_owned()),
+        _ if may_offload(call, words) => Some("OpenMP or OpenACC with -frandom-seed".to_owned()),
         _ if call.coverage_notes => Some("--coverage".to_owned()),
         _ if call.precompiles && words.iter().any(|it| relocation.is_in(it)) => {
             Some("a precompiled header".to_owned())
@@ -121,11 +122,25 @@ pub(crate) fn path_dependence(
     Found::Nothing
 }
 
-/// Returns true for the path of a header that comes with a compiler.
-pub(crate) fn belongs_to_compiler(header: &str) -> bool {
-    ["/include/c++/", "/lib/gcc/", "/lib/clang/"].iter().any(|part| header.contains(part))
-        // Debian has the configuration of libstdc++ in a directory for each architecture.
-        || header.starts_with("/usr/include/") && header.contains("/c++/")
+/// Returns true for the path of a header that comes with a compiler outside of the project.
+pub(crate) fn belongs_to_compiler(header: &str, relocation: &Relocation) -> bool {
+    // Debian has the configuration of libstdc++ in a directory for each architecture.
+    let is_configuration = header.starts_with("/usr/include/") && header.contains("/c++/");
+    let has_usual_place =
+        ["/include/c++/", "/lib/gcc/", "/lib/clang/"].iter().any(|part| header.contains(part));
+    (is_configuration || has_usual_place) && header.starts_with('/') && !relocation.is_in(header)
+}
+
+/// Returns true for an option that compresses debug information, so that no search would find a path in it. Directives
+/// of the assembler can ask for such information without `-g`.
+pub(crate) fn compresses(word: &str) -> bool {
+    word.starts_with("-gz") || word.starts_with("--gz") || word.contains("-compress-debug-sections")
+}
+
+/// Returns true if the object may have intermediate code for accelerators. Without a seed, it differs in each run anyway.
+fn may_offload(call: &Invocation, words: &[String]) -> bool {
+    let has = |option: &str| words.iter().any(|word| word.starts_with(option));
+    !call.sources.is_empty() && has("-frandom-seed") && (has("-fopenmp") || has("-fopenacc"))
 }
 
 /// Returns true if a run path of a link is in the project. libtool passes the option and its value separately.
@@ -160,18 +175,12 @@ pub(crate) fn uses_directory(call: &Invocation, words: &[String], maps_paths: bo
         || !maps_paths && (call.link_time || has_assembly || debugs(call, words))
 }
 
-/// Returns true for an option with which an assembler may write its working directory into debug information.
-/// Directives of the source can ask for that too, which a search of the output shows unless it is compressed.
-pub(crate) fn assembler_debugs(word: &str) -> bool {
-    ["-g", "--g", "--compress-debug-sections"].iter().any(|option| word.starts_with(option))
-}
-
-/// Returns true if the call may write new debug information.
+/// Returns true if the call writes new debug information.
 fn debugs(call: &Invocation, words: &[String]) -> bool {
     let for_assembler = words.iter().filter_map(|word| word.strip_prefix("-Wa,"));
     let mut for_assembler = for_assembler.flat_map(|words| words.split(','));
-    let compresses = words.iter().any(|word| word.starts_with("-gz"));
-    !call.sources.is_empty() && (call.debug || compresses || for_assembler.any(assembler_debugs))
+    let is_debug = |word: &str| word.starts_with("-g") || word.starts_with("--g");
+    !call.sources.is_empty() && (call.debug || for_assembler.any(is_debug))
 }
 
 /// Returns the first argument that contains the path of the project, unless it only tells the
@@ -233,7 +242,6 @@ mod tests {
             ("-fmacro-prefix-map=/home/p=. -c /home/p/a.c", named, Found::Nothing),
             ("-g -c a.c", none, yes("-g")),
             ("-g -g0 -c a.c", none, Found::Nothing),
-            ("-gz -c a.s", none, yes("-g")),
             ("-g a.o -o a", none, Found::Nothing),
             ("-Wa,--noexecstack,--gdwarf-5 -c a.c", none, yes("-g")),
             ("-g -ffile-prefix-map=/home/p=. -c a.c", none, Found::Nothing),

@@ -31,7 +31,7 @@ impl<'r> PathSearch<'r> {
     /// because of it.
     pub(crate) fn matches(&mut self, line: &str) -> bool {
         if let Some(file) = marked_file(line) {
-            self.is_in_compiler = belongs_to_compiler(file);
+            self.is_in_compiler = belongs_to_compiler(file, self.relocation);
             return false;
         }
         line.contains(self.relocation.root().as_str())

@@ -69,6 +69,10 @@ pub(super) fn add_sources(
     }
     match call.mode {
         Mode::Preprocess => Ok(()),
+        // Thunks have further options, such as that for colours.
+        _ if files.records_options => {
+            Err(LocalReason::Unclear("its Fortran source uses compiler_options").into())
+        }
         _ => add_modules(context, call, &search, &files),
     }
 }

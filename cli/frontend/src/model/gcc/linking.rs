@@ -152,6 +152,10 @@ fn linkers(
         CompilerKind::Clang => shown,
         CompilerKind::Gcc => program(context, compiler, call, &name)?,
     };
+    // Its inputs have other names in each run, and it starts programs that are not known here.
+    if linker.ends_with("gcc-ld/ld.lld") {
+        return Err(LocalReason::Unclear("a link by rustc without RUSTC_WRAPPER").into());
+    }
     // In the directories of `-B`, the driver prefers names with the target, but collect2 does not.
     for prefix in call.tool_flags.iter().filter_map(|flag| flag.strip_prefix("-B")) {
         for candidate in [format!("{}/{name}", prefix.trim_end_matches('/')), name.clone()] {

@@ -20,7 +20,10 @@ pub(super) fn find(
     if needs_plain_bytes && (call.link_time || !call.sources.is_empty()) {
         let directory = context.view.path_of(context.cwd);
         let paths = || context.view.regular_files.keys().chain([&directory]).map(|path| &**path);
-        if let Some(option) = prefix_maps::unstable_map(all_words, paths, relocation) {
+        let compressing = all_words.iter().find(|word| location::compresses(word));
+        if let Some(option) =
+            compressing.or(prefix_maps::unstable_map(all_words, paths, relocation))
+        {
             return Some(PathDependence::Yes(option.clone()));
         }
     }
