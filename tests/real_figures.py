@@ -62,6 +62,7 @@ TIMES = {
         for state, build in [("empty", "cold"), ("full", "warm")]
         for tool, prefix in [("mesh", ""), ("ccache", "ccache."), ("sccache", "sccache.")]
     },
+    "ideal cache": lambda it: it.against_plain("ideal.warm"),
 }
 REQUESTER = {
     "CPU time with five members": lambda it: it.with_node(it.times("members")[1]),
