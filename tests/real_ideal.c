@@ -1,7 +1,7 @@
 // Stands in for compilers, ar and ranlib in `tests/real --parts ideal`: a cache that costs nothing but its start.
 //
 // It reads no input. It links the outputs of a call from the finished build in $FINISHED, which was at $PROJECT.
-// Other calls go to the tool of the same name in $TOOLS.
+// Other calls go to the tool of the same name in $TOOLS, with a message if there is a finished build.
 
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -26,9 +26,15 @@ static bool restore(const char *output) {
 
 int main(int count, char **words) {
     const char *tool = basename(words[0]), *output = NULL, *dependencies = NULL;
+    bool compiles = false;
     for (int i = 1; i + 1 < count; i++) {
+        compiles |= strcmp(words[i], "-c") == 0;
         if (strcmp(words[i], "-o") == 0) output = words[i + 1];
         if (strcmp(words[i], "-MF") == 0) dependencies = words[i + 1];
+    }
+    if (compiles && !output) {
+        char *object = strdup(basename(words[count - 1])), *suffix = strrchr(object, '.');
+        if (suffix && suffix[1]) output = object, strcpy(suffix, ".o");
     }
     if (strcmp(tool, "ranlib") == 0 && count > 1) output = words[count - 1];
     if (strcmp(tool, "ar") == 0 && count > 3 && strpbrk(words[1], "rq")) output = words[2];
@@ -37,6 +43,7 @@ int main(int count, char **words) {
         if (dependencies && !restore(dependencies)) creat(dependencies, 0666);
         return 0;
     }
+    if (getenv("FINISHED")) fprintf(stderr, "ideal: running %s for %s\n", tool, words[count - 1]);
     char real[PATH_MAX];
     snprintf(real, sizeof real, "%s/%s", getenv("TOOLS"), tool);
     words[0] = real;
