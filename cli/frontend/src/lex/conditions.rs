@@ -1,8 +1,8 @@
 //! Conditions without which the preprocessor cannot reach an include.
 //!
 //! Portable sources include many headers only for other systems or configurations. The scan skips such an include if no
-//! text that it has reached can make the condition true. It ignores `#undef`, the order of definitions, and the branches
-//! that contain them, and takes every condition that it does not understand for true.
+//! text that it has reached can make the condition true. It ignores `#undef`, the order of definitions, and mostly the
+//! branches that contain them. It takes every condition that it does not understand for true.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ const INDEPENDENT_OF_OPTIONS: &[&str] = &[
 /// Maximum number of clauses of a condition, and of terms in an expression.
 const PARTS_MAX: usize = 8;
 
-/// Statement that a macro is defined, or that it is defined as something else than `0`. It consists of a hash of the name
+/// Statement that a macro is defined, or that it has a value other than `0`. It consists of a hash of the name
 /// and one bit. Names with the same hash only make the scan follow more includes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Fact(u64);
@@ -93,6 +93,8 @@ pub(super) struct Branches {
     /// For each open branch, the number of clauses before it.
     starts: Vec<usize>,
     has_stray_directive: bool,
+    /// Facts of definitions that are reached only if these facts are true already.
+    pub(super) repeated: Vec<Fact>,
 }
 
 impl Branches {
@@ -111,6 +113,10 @@ impl Branches {
     /// Returns clauses that must all be true here.
     pub(super) fn condition(&self) -> Vec<Clause> {
         self.clauses.iter().take(PARTS_MAX).cloned().collect()
+    }
+
+    fn require(&self, fact: Fact) -> bool {
+        self.clauses.iter().any(|clause| **clause == [fact])
     }
 
     /// Returns false if the lexer may have missed a directive, so that the conditions are unreliable.
@@ -144,12 +150,25 @@ impl Lexer<'_> {
         }
     }
 
-    /// Returns what a definition makes true, if conditions can depend on it. Does not advance.
-    pub(super) fn fact_of_definition(&mut self, name: &[u8]) -> Option<Fact> {
+    /// Records what a definition makes true. Does not advance.
+    ///
+    /// A header that undefines a macro and defines it again, all within an `#ifdef` for it, makes nothing true. Linux
+    /// guards the computed includes of its trace points in this way.
+    pub(super) fn note_definition(&mut self, name: &[u8]) {
+        match self.fact_of_definition(name) {
+            Some(fact) if self.branches.require(fact) => self.branches.repeated.push(fact),
+            fact => self.facts.extend(fact),
+        }
+    }
+
+    /// Returns `None` if no condition can depend on the definition.
+    fn fact_of_definition(&mut self, name: &[u8]) -> Option<Fact> {
         // Depending on the language and the options, the name ends at a `$`.
         let (whole, name) = (name, name.split(|byte| !is_basic(*byte)).next()?);
-        let is_zero = |it: &mut Self| name == whole && it.accept(b"0") && it.is_at_line_end();
-        is_ordinary(name).then(|| Fact::new(name, !self.peek(is_zero)))
+        // An empty macro is an error in the expressions that have clauses.
+        let is_false =
+            |it: &mut Self| it.is_at_line_end() || it.accept(b"0") && it.is_at_line_end();
+        is_ordinary(name).then(|| Fact::new(name, name != whole || !self.peek(is_false)))
     }
 
     fn peek<T>(&mut self, read: impl FnOnce(&mut Self) -> T) -> T {
@@ -235,7 +254,7 @@ fn is_basic(byte: u8) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::Clause;
+    use super::{Clause, Fact};
     use crate::lex::{SourceSyntax, directives};
 
     /// Returns true if the scan follows an include of the text.
@@ -301,6 +320,22 @@ mod tests {
         assert!(!is_followed("#if 0\n#if 1\n#else\n#include <a.h>\n#endif\n#endif\n"));
         assert!(!is_followed("#if 0\n#ifndef A\n#endif\n#include <a.h>\n#endif\n"));
         assert!(is_followed("#if 0\n#if 0\n#endif\n#endif\n#include <a.h>\n"));
+    }
+
+    #[test]
+    fn a_definition_does_not_make_its_own_condition_true() {
+        let guarded = "#ifdef A\n#undef A\n#include <a.h>\n#define A\n#endif\n";
+        assert!(!is_followed(guarded));
+        for text in [
+            &format!("{guarded}#define A\n"),
+            "#define A 0\n#ifdef A\n#define A 1\n#endif\n#if A\n#include <a.h>\n#endif\n",
+            "#if defined A || defined B\n#define A\n#endif\n#ifdef A\n#include <a.h>\n#endif\n",
+            "#ifdef A\n#else\n#define A\n#endif\n#ifdef A\n#include <a.h>\n#endif\n",
+        ] {
+            assert!(is_followed(text), "{text}");
+        }
+        let unbalanced = directives(b"#ifdef A\n#define A\n", SourceSyntax::C);
+        assert!(unbalanced.facts.imply(Fact::new(b"A", false)));
     }
 
     #[test]

@@ -133,6 +133,7 @@ pub(crate) fn directives(bytes: &[u8], syntax: SourceSyntax) -> Directives {
         };
         lexer.run();
         if !lexer.branches.are_balanced() {
+            lexer.facts.append(&mut lexer.branches.repeated);
             found.includes.iter_mut().for_each(|include| include.condition.clear());
         }
         // This pragma of clang gives the names of includes other meanings.
@@ -635,8 +636,7 @@ impl<'a> Lexer<'a> {
     fn definition(&mut self) {
         self.blanks();
         let name = self.word();
-        let fact = self.fact_of_definition(name);
-        self.facts.extend(fact);
+        self.note_definition(name);
         let start = self.at;
         if self.bytes.get(self.at) == Some(&b'(') {
             while !matches!(self.bytes.get(self.at), None | Some(b')' | b'\n')) {

@@ -23,7 +23,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 pub(crate) use mesh_sandbox::notify::metadata::MetadataChange;
 use mesh_sandbox::notify::{self, Answer, Call, memory, metadata, relay, restart};
@@ -99,6 +99,8 @@ pub(crate) struct Listener {
     /// Some process may have another root directory than this one.
     has_roots: AtomicBool,
     interruptions: Mutex<Interruptions>,
+    /// The thread that got the last answer.
+    last_caller: AtomicU32,
     /// The watched calls, if the descriptor is a relay of the container engine.
     relayed: Option<Vec<&'static system_calls::Watched>>,
 }
@@ -106,21 +108,20 @@ pub(crate) struct Listener {
 impl Listener {
     fn new(descriptor: OwnedFd) -> Self {
         notify::hand_over_processor(&descriptor);
-        Self {
-            descriptor: Arc::new(descriptor),
-            has_roots: AtomicBool::new(false),
-            interruptions: Mutex::default(),
-            relayed: None,
-        }
+        Self::of(Arc::new(descriptor), None)
     }
 
     /// Returns a listener for the calls of [`relayed_calls`].
     pub(crate) fn of_relay(descriptor: Arc<OwnedFd>) -> Self {
-        let relayed = Some(system_calls::watched_by(WatchedCalls::AllInSandbox));
+        Self::of(descriptor, Some(system_calls::watched_by(WatchedCalls::AllInSandbox)))
+    }
+
+    fn of(descriptor: Arc<OwnedFd>, relayed: Option<Vec<&'static system_calls::Watched>>) -> Self {
         Self {
             descriptor,
             has_roots: AtomicBool::new(false),
             interruptions: Mutex::default(),
+            last_caller: AtomicU32::new(0),
             relayed,
         }
     }
@@ -268,9 +269,12 @@ impl Listener {
     }
 
     fn answer(&self, call: &Call, answer: Answer) -> io::Result<()> {
+        let has_called_last = self.last_caller.swap(call.pid, Ordering::Relaxed) == call.pid;
         match self.relayed {
             Some(_) => relay::answer(&self.descriptor, call.id, answer),
-            None => notify::answer(&self.descriptor, call.id, answer),
+            None if has_called_last => notify::answer(&self.descriptor, call.id, answer),
+            // Parallel jobs would otherwise gather on the processor of this thread, and leave others idle.
+            None => notify::answer_on_any_processor(&self.descriptor, call.id, answer),
         }
     }
 }

@@ -127,8 +127,19 @@ pub fn install(filter: &[libc::sock_filter]) -> io::Result<OwnedFd> {
 /// Makes the kernel switch directly to the thread that answers, and back, instead of waking another processor (Linux
 /// 6.6). Without this, each call takes some microseconds longer.
 pub fn hand_over_processor(listener: &OwnedFd) {
-    let flags = SYNC_WAKE_UP as *mut libc::c_void;
-    let _ = ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_SET_FLAGS as _, flags);
+    set_flags(listener, SYNC_WAKE_UP);
+}
+
+/// Answers a call although [`hand_over_processor`] is in effect, and lets the kernel choose a processor for the caller.
+pub fn answer_on_any_processor(listener: &OwnedFd, id: u64, reply: Answer) -> io::Result<()> {
+    set_flags(listener, 0);
+    let answered = answer(listener, id, reply);
+    hand_over_processor(listener);
+    answered
+}
+
+fn set_flags(listener: &OwnedFd, flags: usize) {
+    let _ = ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_SET_FLAGS as _, flags as *mut libc::c_void);
 }
 
 /// Waits for a call. Returns `None` if its caller has died, or if a signal arrived.

@@ -81,7 +81,6 @@ pub(crate) fn path_dependence(
         _ if debugs(call, words) && !is_mapped(DEBUG_MAPS) => Some("-g".to_owned()),
         // Intermediate code is compressed, so that no search would find the path in it.
         _ if call.link_time && !is_mapped_everywhere() => Some("-flto".to_owned()),
-        _ if may_offload(call, words) => Some("OpenMP or OpenACC with -frandom-seed".to_owned()),
         _ if call.coverage_notes => Some("--coverage".to_owned()),
         _ if call.precompiles && words.iter().any(|it| relocation.is_in(it)) => {
             Some("a precompiled header".to_owned())
@@ -138,7 +137,7 @@ pub(crate) fn compresses(word: &str) -> bool {
 }
 
 /// Returns true if the object may have intermediate code for accelerators. Without a seed, it differs in each run anyway.
-fn may_offload(call: &Invocation, words: &[String]) -> bool {
+pub(crate) fn may_offload(call: &Invocation, words: &[String]) -> bool {
     let has = |option: &str| words.iter().any(|word| word.starts_with(option));
     !call.sources.is_empty() && has("-frandom-seed") && (has("-fopenmp") || has("-fopenacc"))
 }

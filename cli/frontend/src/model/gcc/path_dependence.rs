@@ -26,6 +26,9 @@ pub(super) fn find(
         {
             return Some(PathDependence::Yes(option.clone()));
         }
+        if location::may_offload(call, all_words) {
+            return Some(PathDependence::Yes("OpenMP or OpenACC with -frandom-seed".to_owned()));
+        }
     }
     let mut uses = context.file_name_uses;
     uses.is_in_types &= kind == CompilerKind::Clang && needs_plain_bytes;
