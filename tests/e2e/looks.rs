@@ -13,13 +13,14 @@ const WAITED: &str = "sed -n 's/^voluntary_ctxt_switches:.//p' /proc/$$PPID/stat
 fn checks_of_files_by_make_and_ninja_do_not_wait() {
     let names: Vec<String> = (0..FILES).map(|number| format!("f{number}")).collect();
     let names = names.join(" ");
-    let makefile = format!("all: {names}\n\t@{WAITED}\n");
+    let makefile =
+        format!("all: {names}\n\t@{WAITED}\nonce:\n\t$(MAKE) all\ntwice:\n\t$(MAKE) once\n");
     let ninja = format!("rule look\n  command = {WAITED}\nbuild all: look {names}\n");
     let project = Project::made([("Makefile", makefile), ("build.ninja", ninja)]);
     project.reset();
     project.edit(&format!("touch {names}"));
     let mesh = MeshHome::new();
-    for command in ["make", "ninja"] {
+    for command in ["make", "make -s twice", "ninja"] {
         let said = project.build(With::Lazy(&mesh), command).finished.ok();
         let waited = said.lines().last().and_then(|line| line.parse::<u64>().ok());
         assert!(waited.is_some_and(|waited| waited < FILES / 4), "{command}: {said}");
@@ -34,8 +35,14 @@ $(info $(origin LD_PRELOAD) [$(LD_PRELOAD)] $(shell env | grep ^LD_PRELOAD))
 all:
 \t@env | grep ^LD_PRELOAD; grep -c interposers /proc/self/maps; :
 \t@$(MAKE) -s below
+\t@$(MAKE) -s own
+\t@other/make
+\t@./bare
 below:
-\t@env | grep ^LD_PRELOAD; grep -c interposers /proc/$$PPID/maps; :
+\t@env | grep ^LD_PRELOAD; grep -c interposers /proc/self/maps; :
+own: export LD_PRELOAD = libm.so.6
+own:
+\t@$(MAKE) -s below
 looped: loop
 ";
     let mesh = MeshHome::new();
@@ -48,6 +55,11 @@ looped: loop
         project.reset();
         // A check that fails although the file exists: make prints the error of libc.
         project.edit("ln -s loop loop");
+        // Another program with the name of make, and a script that make itself has to give to a shell.
+        project.edit(
+            "mkdir other; echo 'grep -c interposers /proc/$$/maps; :' > bare; \
+             (echo '#!/bin/sh'; cat bare) > other/make; chmod +x bare other/make",
+        );
         for command in ["make", "make looped"] {
             let [plain, lazy] =
                 [With::Plain, With::Lazy(&mesh)].map(|with| project.build(with, command).finished);

@@ -40,7 +40,7 @@ pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
 pub use overwrite::{OverwriteMode, has_default_acl};
 pub use plan::{
     Call, FileSource, Files, PathDependence, Plan, PlannedOutput, PlannedThunk, Preprocessing,
-    ReadError, Settings, Statistics,
+    ReadError, Settings,
 };
 pub use reason::LocalReason;
 pub use tool::{Tool, first_by_name, is_executable, plain_path, tool_names_in, tools_in};
@@ -71,11 +71,6 @@ impl Frontends {
     /// Returns true if a tool with this name has a model.
     pub fn is_modelled(name: &str) -> bool {
         Tool::of(name).is_some()
-    }
-
-    /// Returns how often the frontends have run tools, and how many files they have scanned.
-    pub fn statistics(&self) -> Statistics {
-        self.caches.statistics()
     }
 
     /// Plans a call: returns its thunk, or the reason why there is none.

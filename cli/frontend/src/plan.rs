@@ -26,17 +26,6 @@ pub struct Settings {
     pub map_paths: bool,
 }
 
-/// Counts of expensive operations, which the caches avoid.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Statistics {
-    /// Runs of the compiler with `-M`, for computed includes.
-    pub dependency_runs: u64,
-    /// Runs of a tool to query its configuration. The outputs are cached.
-    pub probes: u64,
-    /// Files scanned for directives.
-    pub files_scanned: u64,
-}
-
 /// One call of a tool, as reported by the interposer.
 #[derive(Debug, Clone)]
 pub struct Call {

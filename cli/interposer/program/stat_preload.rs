@@ -7,12 +7,14 @@
 //! call with [`mark::MARK`] in an unused register, and the filter lets that pass.
 //!
 //! The child processes of `make` must not do this, nor see the library. It therefore removes itself
-//! from the environment before `main`, and marks nothing if that fails.
+//! from the environment before `main`, and marks nothing if that fails. Only another `make` gets it too
+//! ([`recursion`]).
 #![no_std]
 #![no_builtins]
 #![allow(unsafe_code)] // Functions of libc, the initial environment, and a system call.
 
 mod mark;
+mod recursion;
 mod syscall;
 
 use core::ffi::{c_char, c_int, c_void};
@@ -76,7 +78,7 @@ unsafe fn leave(mut variable: *mut *mut u8) -> bool {
     unsafe {
         while !(*variable).is_null() {
             let text = *variable;
-            if !PRELOAD.iter().enumerate().all(|(i, byte)| *text.add(i) == *byte) {
+            if !is_preload(text) {
                 variable = variable.add(1);
                 continue;
             }
@@ -90,12 +92,23 @@ unsafe fn leave(mut variable: *mut *mut u8) -> bool {
             match last {
                 // Keep the libraries that the user preloads.
                 Some(end) => *end = 0,
-                None => remove(variable),
+                None => {
+                    recursion::VARIABLE.store(text.cast(), Ordering::Relaxed);
+                    remove(variable);
+                }
             }
             return true;
         }
     }
     false
+}
+
+/// # Safety
+///
+/// `text` ends with a zero.
+unsafe fn is_preload(text: *const u8) -> bool {
+    // SAFETY: the comparison ends at that zero.
+    PRELOAD.iter().enumerate().all(|(i, byte)| unsafe { *text.add(i) } == *byte)
 }
 
 /// # Safety

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::AtomicBool;
 
 use foldhash::HashMap;
 use mesh_protocol::name::{Tag, ValueName};
@@ -22,9 +22,7 @@ use crate::lex::nasm::{self, NasmDirectives};
 use crate::lex::{self, Directives, SourceSyntax};
 use crate::link::crates::ContentCache;
 use crate::overwrite::{self, OutputKind, OverwriteMode};
-use crate::plan::{
-    Call, FileSource, Files, PathDependence, PlannedOutput, PlannedThunk, Settings, Statistics,
-};
+use crate::plan::{Call, FileSource, Files, PathDependence, PlannedOutput, PlannedThunk, Settings};
 use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
 use crate::tool::is_program;
 use crate::toolchain::closure::{Closure, Closures, Roots};
@@ -60,18 +58,6 @@ pub(crate) struct Caches {
     file_names: ByContent<BTreeSet<Box<str>>>,
     /// True once a call had `-flto`.
     pub(crate) has_intermediate_code: AtomicBool,
-    pub(crate) dependency_runs: AtomicU64,
-    files_scanned: AtomicU64,
-}
-
-impl Caches {
-    pub(crate) fn statistics(&self) -> Statistics {
-        Statistics {
-            dependency_runs: self.dependency_runs.load(Ordering::Relaxed),
-            probes: self.queries.asked.load(Ordering::Relaxed),
-            files_scanned: self.files_scanned.load(Ordering::Relaxed),
-        }
-    }
 }
 
 /// Method to find the headers of a source.
@@ -432,10 +418,7 @@ impl<'a> Context<'a> {
         file: &FileSource,
         syntax: SourceSyntax,
     ) -> PlanResult<Arc<Directives>> {
-        let make = |bytes: &[u8]| {
-            self.caches.files_scanned.fetch_add(1, Ordering::Relaxed);
-            lex::directives(bytes, syntax)
-        };
+        let make = |bytes: &[u8]| lex::directives(bytes, syntax);
         self.by_content(&self.caches.directives, real, file, syntax, make)
     }
 

@@ -18,7 +18,6 @@ pub(crate) mod search;
 use std::os::unix::fs::MetadataExt as _;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use foldhash::{HashMap, HashSet, HashSetExt as _};
 use mesh_protocol::name::ValueName;
@@ -267,7 +266,6 @@ impl<'s, 'a> Scan<'s, 'a> {
             };
             if !is_settled {
                 is_asked = false;
-                self.context.caches.dependency_runs.fetch_add(1, Ordering::Relaxed);
                 let rule = ask_compiler(self.context, Query::Dependencies)?;
                 for path in dependencies_in(&rule).into_iter().filter(|path| path != "/dev/null") {
                     let resolved = self.context.resolve(&path)?;

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
@@ -72,7 +71,6 @@ type QuerySlot = Arc<Mutex<Option<Arc<QueryOutput>>>>;
 #[derive(Debug, Default)]
 pub(crate) struct QueryCache {
     known: Mutex<HashMap<QueryKey, QuerySlot>>,
-    pub(crate) asked: AtomicU64,
 }
 
 /// Runner of queries for one call.
@@ -102,7 +100,6 @@ impl Prober<'_> {
         if let Some(output) = &*known {
             return Ok(Arc::clone(output));
         }
-        self.cache.asked.fetch_add(1, Ordering::Relaxed);
         let output = self.run(&tool.program, arguments, self.directory)?;
         Ok(Arc::clone(known.insert(Arc::new(output))))
     }

@@ -47,7 +47,7 @@ impl<'r> PathSearch<'r> {
 }
 
 /// Returns the file of a line marker, such as `# 1 "a.h" 1 3` (manual of GNU cpp, "Preprocessor Output").
-fn marked_file(line: &str) -> Option<&str> {
+pub(crate) fn marked_file(line: &str) -> Option<&str> {
     let (number, rest) = line.strip_prefix("# ")?.split_once(" \"")?;
     let (file, flags) = rest.split_once('"')?;
     let is_numeric = |text: &str| text.bytes().all(|byte| byte == b' ' || byte.is_ascii_digit());

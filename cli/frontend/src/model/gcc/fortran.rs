@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{ask_compiler, directories};
+use crate::call::location::preprocessed::marked_file;
 use crate::call::options::{Invocation, Language, Mode, SourceFile};
 use crate::context::Context;
 use crate::lex::fortran::FortranFiles;
@@ -144,7 +145,7 @@ fn preprocess(
     source: &SourceFile,
 ) -> PlanResult<String> {
     let text = ask_compiler(context, words, call, &source.path, Query::MarkedText)?;
-    let markers = text.lines().filter_map(|line| line.strip_prefix("# ")?.split('"').nth(1));
+    let markers = text.lines().filter_map(marked_file);
     for name in markers.chain([source.path.as_str()]).collect::<BTreeSet<_>>() {
         for found in find_all(context, &[context.cwd], name) {
             context.view.note_content_path(name);
