@@ -283,6 +283,23 @@ fn sources_beside_the_root_bring_a_hint_and_are_shared_by_its_build_directories(
     assert!(second.contains("0 run, 1 reused"), "{second}");
 }
 
+#[test]
+fn copies_share_debug_information_of_fortran_with_map_paths() {
+    if !is_installed("gfortran") {
+        return;
+    }
+    let (mesh, mut executed) = (MeshHome::new(), vec![]);
+    for place in ["first", "a/second-with-a-longer-path"] {
+        let mut project = Project::made([("a.F90", "print *, __FILE__\nend\n")]).in_place(place);
+        project.mesh_option("--root=.");
+        project.mesh_option("--map-paths");
+        let built = project.build(With::Lazy(&mesh), "gfortran -g -Werror -c a.F90").ok();
+        assert_eq!(built.report().json["local_count"], 0);
+        executed.push(built.report().executed);
+    }
+    assert_eq!(executed, [1, 0]);
+}
+
 /// These assemblers cannot replace paths in debug information.
 #[test]
 fn copies_share_debug_information_of_assemblers_with_map_paths() {

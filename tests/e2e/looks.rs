@@ -43,6 +43,8 @@ below:
 own: export LD_PRELOAD = libm.so.6
 own:
 \t@$(MAKE) -s below
+above:
+\t@$(MAKE) -s below
 looped: loop
 ";
     let mesh = MeshHome::new();
@@ -66,7 +68,7 @@ looped: loop
             let said = |finished: Finished| (finished.stdout, finished.stderr, finished.code);
             assert_eq!(said(lazy), said(plain), "{preloaded:?}, {command}");
         }
-        let variables = project.build(With::Lazy(&mesh), "make -p").finished.ok();
+        let variables = project.build(With::Lazy(&mesh), "make -p above").finished.ok();
         let is_told = variables.lines().any(|line| line.starts_with("LD_PRELOAD = "));
         assert_eq!(is_told, preloaded.is_some(), "{variables}");
         assert!(!variables.contains("/interposers/"), "{variables}");

@@ -503,7 +503,7 @@ impl Build<'_> {
             Client::Descriptors => Some(Jobserver::flags_by_descriptor(&run.shared)),
             Client::Path => Some(Jobserver::flags_by_path(&run.pipe())),
         };
-        let flags = flags.map(|flags| format!("{}{flags}", run.command.makeflags));
+        let flags = flags.map(|flags| format!("{flags} {}", run.command.makeflags));
         process.envs(flags.map(|flags| ("MAKEFLAGS", flags)));
         Ok(process)
     }

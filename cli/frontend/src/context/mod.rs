@@ -175,16 +175,14 @@ impl<'a> Context<'a> {
 
     /// Returns the options that replace the path of the project in the output, if that is wanted. A
     /// debugger that is started in the root of the project finds the sources through
-    /// `/proc/self/cwd`.
-    pub(crate) fn path_maps(&self) -> Vec<String> {
+    /// `/proc/self/cwd`. gfortran warns about the option for macros.
+    pub(crate) fn path_maps(&self, has_fortran: bool) -> Vec<String> {
         let Some(relocation) = self.view.relocation().filter(|_| self.map_paths) else {
             return Vec::new();
         };
         let root = relocation.root().as_str();
-        vec![
-            format!("-fmacro-prefix-map={root}=."),
-            format!("-fdebug-prefix-map={root}=/proc/self/cwd"),
-        ]
+        let of_macros = (!has_fortran).then(|| format!("-fmacro-prefix-map={root}=."));
+        of_macros.into_iter().chain([format!("-fdebug-prefix-map={root}=/proc/self/cwd")]).collect()
     }
 
     /// Returns true if the user accepts other paths in debug information.

@@ -115,9 +115,10 @@ fn plan_with(
     }
     let SpelledOut { mut words, specs } =
         native::spell_out(&context.prober(), &compiler, given, &call)?;
+    let has_fortran = call.sources.iter().any(|source| source.language.is_fortran());
     if !call.sources.is_empty() || call.link_time {
         // Options of the call come later, and take precedence.
-        words.splice(..0, context.path_maps());
+        words.splice(..0, context.path_maps(has_fortran));
     }
     let is_changed =
         !call.native.is_empty() || call.precompiled.is_some() || words.len() != given.len();
@@ -130,7 +131,7 @@ fn plan_with(
     headers(&mut context, &compiler, kind, &call, &words)?;
     fortran::add_sources(&mut context, &compiler, &call, &words)?;
     let has_plain_quotes = kind == CompilerKind::Gcc
-        && !call.sources.iter().any(|source| source.language.is_fortran())
+        && !has_fortran
         && !context.has_typographic_quotes
         && words.iter().all(|word| word.is_ascii())
         && locale::use_utf_8(&mut context, &mut environment);

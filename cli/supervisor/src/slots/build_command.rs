@@ -10,9 +10,9 @@ use std::path::Path;
 /// A build command that is ready to start.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct BuildCommand {
-    /// Program and arguments, without `-jN` if it is a `make`.
+    /// Program and arguments, without `-jN` if it is a `make` with several jobs.
     pub(crate) words: Vec<OsString>,
-    /// The previous content of `MAKEFLAGS`, without `-jN`.
+    /// `MAKEFLAGS` for a client, after the address of the jobserver. Makefiles and `gcc -flto` read its `-jN`.
     pub(crate) makeflags: String,
     /// The command's access to the jobserver.
     pub(crate) client: Client,
@@ -48,29 +48,25 @@ impl BuildCommand {
             let knows = || version(&words[0]).is_some_and(|line| is_at_least(&line, (1, 13)));
             let (client, jobs) =
                 if is_ninja && knows() { (Client::Path, JOBS_MAX) } else { (Client::No, 0) };
-            return Self { words, makeflags: String::new(), client, jobs };
+            return Self { words, makeflags: "-j".to_owned(), client, jobs };
         }
         let inherited = makeflags.and_then(OsStr::to_str).unwrap_or_default();
         let mut found = Arguments::default();
         let makeflags = found.flags(inherited);
         // An outer make has a jobserver, which this build uses.
         let has_server = inherited.contains("--jobserver-auth");
-        let mut words = words.into_iter();
-        let mut kept: Vec<OsString> = words.by_ref().take(1).collect();
-        let rest: Vec<OsString> = words.collect();
-        kept.extend(if has_server { rest } else { found.take_jobs(rest) });
-        let jobs = if has_server { 0 } else { found.jobs };
+        let kept = [vec![words[0].clone()], found.take_jobs(words[1..].to_vec())].concat();
+        if has_server || found.jobs <= 1 {
+            return Self { words, makeflags: String::new(), client: Client::No, jobs: 0 };
+        }
         // Its recipes may start a ninja, which takes no descriptors.
-        let uses_path = || {
-            !kept.iter().any(|word| word == "--jobserver-style=pipe")
-                && version(&kept[0]).is_some_and(|line| is_at_least(&line, (4, 4)))
-        };
-        let client = match jobs {
-            0 | 1 => Client::No,
-            _ if uses_path() => Client::Path,
-            _ => Client::Descriptors,
-        };
-        Self { words: kept, makeflags, client, jobs }
+        let uses_path = !kept.iter().any(|word| word == "--jobserver-style=pipe")
+            && version(&kept[0]).is_some_and(|line| is_at_least(&line, (4, 4)));
+        let client = if uses_path { Client::Path } else { Client::Descriptors };
+        // The inherited text may end with variables, after which make reads no options. A blank at the end would be
+        // an empty value of `-j`.
+        let makeflags = format!("-j{} {makeflags}", found.number).trim_end().to_owned();
+        Self { words: kept, makeflags, client, jobs: found.jobs }
     }
 }
 
@@ -84,6 +80,8 @@ fn is_at_least(version: &str, wanted: (u32, u32)) -> bool {
 #[derive(Default)]
 struct Arguments {
     jobs: u32,
+    /// Value of the last `-j`, which may be empty.
+    number: String,
 }
 
 impl Arguments {
@@ -167,6 +165,7 @@ impl Arguments {
 
     fn asked(&mut self, number: Option<&str>) {
         self.jobs = number.and_then(|number| number.parse().ok()).unwrap_or(JOBS_MAX);
+        number.unwrap_or_default().clone_into(&mut self.number);
     }
 }
 
@@ -195,7 +194,7 @@ mod tests {
         for (line, left, client) in [
             ("make", "make", Client::No),
             ("make all V=1", "make all V=1", Client::No),
-            ("make -j1 all", "make all", Client::No),
+            ("make -j1 all", "make -j1 all", Client::No),
             ("make -j8 all", "make all", Client::Descriptors),
             ("make -j 8 all", "make all", Client::Descriptors),
             ("make -j all", "make all", Client::Descriptors),
@@ -233,6 +232,10 @@ mod tests {
     fn the_number_of_jobs_may_be_in_makeflags() {
         assert_eq!(read("make", Some("-j8")).1, Client::Descriptors);
         assert_eq!(read("make", Some("kj8")).1, Client::Descriptors);
+        assert_eq!(read("make -j1", Some("-j8")), ("make -j1".to_owned(), Client::No));
+        let words = vec!["make".into(), "-j4".into()];
+        let command = BuildCommand::new(words, Some(OsStr::new("kj8 -- A=b")), |_| None);
+        assert_eq!(command.makeflags, "-j4 -k -- A=b");
         let inside = read("make -j4", Some(" -j4 --jobserver-auth=3,4"));
         assert_eq!(inside, ("make -j4".to_owned(), Client::No));
     }

@@ -94,13 +94,13 @@ impl Jobserver {
 
     /// Returns the part of `MAKEFLAGS` that has the path of the pipe.
     pub(crate) fn flags_by_path(path: &Path) -> String {
-        format!(" -j --jobserver-auth=fifo:{}", path.display())
+        format!("--jobserver-auth=fifo:{}", path.display())
     }
 
     /// Returns the part of `MAKEFLAGS` for any GNU make that inherits this descriptor.
     pub(crate) fn flags_by_descriptor(shared: &File) -> String {
         let number = shared.as_raw_fd();
-        format!(" -j --jobserver-auth={number},{number}")
+        format!("--jobserver-auth={number},{number}")
     }
 }
 
@@ -148,7 +148,7 @@ mod tests {
         rustix::io::fcntl_setfd(pool.shared(), rustix::io::FdFlags::empty()).unwrap();
         let made = Command::new("make")
             .current_dir(place.path())
-            .env("MAKEFLAGS", Jobserver::flags_by_descriptor(pool.shared()))
+            .env("MAKEFLAGS", format!("{} -j8", Jobserver::flags_by_descriptor(pool.shared())))
             .status()
             .unwrap();
         assert!(made.success());
