@@ -169,6 +169,11 @@ impl Invocation {
         self.sources.iter().any(|source| languages.contains(&source.language))
     }
 
+    /// Returns true if a source is in Fortran.
+    pub(crate) fn has_fortran_source(&self) -> bool {
+        self.sources.iter().any(|source| source.language.is_fortran())
+    }
+
     /// Returns true if the call uses files whose names follow from that of its output.
     fn has_named_outputs(&self) -> bool {
         self.coverage_notes

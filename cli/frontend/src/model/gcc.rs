@@ -115,10 +115,9 @@ fn plan_with(
     }
     let SpelledOut { mut words, specs } =
         native::spell_out(&context.prober(), &compiler, given, &call)?;
-    let has_fortran = call.sources.iter().any(|source| source.language.is_fortran());
     if !call.sources.is_empty() || call.link_time {
         // Options of the call come later, and take precedence.
-        words.splice(..0, context.path_maps(has_fortran));
+        words.splice(..0, context.path_maps(call.has_fortran_source()));
     }
     let is_changed =
         !call.native.is_empty() || call.precompiled.is_some() || words.len() != given.len();
@@ -131,7 +130,7 @@ fn plan_with(
     headers(&mut context, &compiler, kind, &call, &words)?;
     fortran::add_sources(&mut context, &compiler, &call, &words)?;
     let has_plain_quotes = kind == CompilerKind::Gcc
-        && !has_fortran
+        && !call.has_fortran_source()
         && !context.has_typographic_quotes
         && words.iter().all(|word| word.is_ascii())
         && locale::use_utf_8(&mut context, &mut environment);
@@ -304,7 +303,7 @@ impl CompilerKind {
         if self == Self::Clang && call.precompiles {
             return Err(LocalReason::TimesInHeader.into());
         }
-        if self == Self::Clang && call.sources.iter().any(|source| source.language.is_fortran()) {
+        if self == Self::Clang && call.has_fortran_source() {
             return Err(LocalReason::Unclear("clang passes Fortran to another compiler").into());
         }
         let is_single = call.mode != Mode::Link && call.sources.len() == 1;

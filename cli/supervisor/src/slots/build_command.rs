@@ -56,7 +56,9 @@ impl BuildCommand {
         // An outer make has a jobserver, which this build uses.
         let has_server = inherited.contains("--jobserver-auth");
         let kept = [vec![words[0].clone()], found.take_jobs(words[1..].to_vec())].concat();
-        if has_server || found.jobs <= 1 {
+        let number = found.number.as_deref().unwrap_or("1");
+        let jobs = number.parse().unwrap_or(JOBS_MAX);
+        if has_server || jobs <= 1 {
             return Self { words, makeflags: String::new(), client: Client::No, jobs: 0 };
         }
         // Its recipes may start a ninja, which takes no descriptors.
@@ -65,8 +67,8 @@ impl BuildCommand {
         let client = if uses_path { Client::Path } else { Client::Descriptors };
         // The inherited text may end with variables, after which make reads no options. A blank at the end would be
         // an empty value of `-j`.
-        let makeflags = format!("-j{} {makeflags}", found.number).trim_end().to_owned();
-        Self { words: kept, makeflags, client, jobs: found.jobs }
+        let makeflags = format!("-j{number} {makeflags}").trim_end().to_owned();
+        Self { words: kept, makeflags, client, jobs }
     }
 }
 
@@ -79,9 +81,8 @@ fn is_at_least(version: &str, wanted: (u32, u32)) -> bool {
 
 #[derive(Default)]
 struct Arguments {
-    jobs: u32,
     /// Value of the last `-j`, which may be empty.
-    number: String,
+    number: Option<String>,
 }
 
 impl Arguments {
@@ -164,8 +165,7 @@ impl Arguments {
     }
 
     fn asked(&mut self, number: Option<&str>) {
-        self.jobs = number.and_then(|number| number.parse().ok()).unwrap_or(JOBS_MAX);
-        number.unwrap_or_default().clone_into(&mut self.number);
+        self.number = Some(number.unwrap_or_default().to_owned());
     }
 }
 
