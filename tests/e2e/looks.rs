@@ -36,13 +36,16 @@ all:
 \t@env | grep ^LD_PRELOAD; grep -c interposers /proc/self/maps; :
 \t@$(MAKE) -s below
 \t@$(MAKE) -s own
+\t@$(MAKE) -s without; :
 \t@other/make
 \t@./bare
 below:
 \t@env | grep ^LD_PRELOAD; grep -c interposers /proc/self/maps; :
 own: export LD_PRELOAD = libm.so.6
 own:
-\t@$(MAKE) -s below
+\t@$(MAKE) -s without
+without:
+\t@env | grep ^LD_PRELOAD; grep -c interposers /proc/$$PPID/maps; :
 above:
 \t@$(MAKE) -s below
 looped: loop
