@@ -117,11 +117,11 @@ impl Arguments {
                 let separate =
                     words.next_if(|next| text == "--jobs" && is_number(&mut next.clone()));
                 let number = separate.as_deref().and_then(OsStr::to_str);
-                self.asked(number.or(text.strip_prefix("--jobs=")));
+                self.asked(number.or(text.strip_prefix("--jobs=")).unwrap_or_default());
             } else if let Some(letters) = text.strip_prefix('-').filter(|l| !l.starts_with('-')) {
                 let (left, ends_in_jobs) = self.letters(letters);
                 if ends_in_jobs && let Some(number) = words.next_if(|n| is_number(&mut n.clone())) {
-                    self.asked(number.to_str());
+                    self.asked(&number.to_string_lossy());
                 }
                 if !left.is_empty() {
                     kept.push(format!("-{left}").into());
@@ -146,7 +146,7 @@ impl Arguments {
                 'j' => {
                     let digits =
                         rest.len() - rest.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-                    self.asked(Some(&rest[..digits]).filter(|digits| !digits.is_empty()));
+                    self.asked(&rest[..digits]);
                     if rest.is_empty() {
                         return (left, true);
                     }
@@ -164,8 +164,8 @@ impl Arguments {
         (left, false)
     }
 
-    fn asked(&mut self, number: Option<&str>) {
-        self.number = Some(number.unwrap_or_default().to_owned());
+    fn asked(&mut self, number: &str) {
+        self.number = Some(number.to_owned());
     }
 }
 
