@@ -339,7 +339,7 @@ impl LayerPlanner<'_> {
             *left = left.checked_sub(1).ok_or_else(|| PlanError::TooLarge(root.clone()))?;
             let at = place.join(component).map_err(|_| PlanError::Links(place.clone()))?;
             if let TreeEntry::Directory(name) = entry {
-                if writable || root.is_root() || !self.mount_part(&at, *name, root)? {
+                if writable || !self.mount_part(&at, *name, root)? {
                     self.copy_tree(at, *name, writable, root, left)?;
                 }
                 continue;
@@ -355,6 +355,7 @@ impl LayerPlanner<'_> {
                     if root.is_root()
                         && !writable
                         && name.digest().length > COPY_FILE_BYTES
+                        && !self.in_parts.contains(&name)
                         && !self.is_duplicate(&at, name, executable) =>
                 {
                     let value = name.digest();
@@ -372,7 +373,8 @@ impl LayerPlanner<'_> {
     }
 
     /// Mounts a directory of the copied tree at `root` if many jobs have it, and nothing else is inside. Compiles
-    /// seldom have the same headers, but often the same ones of a library. Returns false if it has to be copied.
+    /// seldom have the same headers, but often the same ones of a library, and the shared libraries of their compiler.
+    /// Returns false if it has to be copied.
     fn mount_part(
         &mut self,
         at: &AbsPath,
@@ -390,8 +392,11 @@ impl LayerPlanner<'_> {
         let Some(mut size) = self.size_of(name, COPY_TREE_ENTRIES)? else { return Ok(false) };
         // Equal files or directories in two mounts would have the same inode.
         size.files.push(name);
-        if size.entries < PART_ENTRIES_MIN || size.files.iter().any(|it| self.in_parts.contains(it))
-        {
+        let is_mounted = |it: &ValueName| {
+            self.in_parts.contains(it)
+                || self.first.range((*it, false)..=(*it, true)).next().is_some()
+        };
+        if size.entries < PART_ENTRIES_MIN || size.files.iter().any(is_mounted) {
             return Ok(false);
         }
         self.parts_left -= 1;

@@ -243,6 +243,29 @@ fn reused_directories_of_a_copied_tree_are_mounted_unless_that_hides_something()
     }
 }
 
+/// A file that is mounted by itself and in a directory would have one inode at both paths.
+#[test]
+fn the_libraries_of_a_reused_compiler_need_one_mount() {
+    let mut world = World::default();
+    let library = |n: usize| (format!("{n}.so"), file(world.file("library", 100_000 + n)));
+    let files = Vec::from_iter((0..20).map(library));
+    let files = Vec::from_iter(files.iter().map(|(name, it)| (name.as_str(), it.clone())));
+    let libraries = world.add_tree("libraries", &files);
+    world.reused.insert(libraries);
+    let other = file(world.file("other", 100_000));
+    // Entries are planned in the order of their names.
+    for (name, entry, is_whole, mounted_files) in
+        [("bin", &other, true, 1), ("bin", &files[0].1, false, 20), ("opt", &files[0].1, true, 0)]
+    {
+        let entries = [(name, entry.clone()), ("lib", TreeEntry::Directory(libraries))];
+        let mut spec = spec(&[("/", Input::tree(world.add_tree("root", &entries)))], "/home/out");
+        spec.limits.only_outputs = true;
+        let shown = world.show(spec);
+        assert_eq!(shown.contains("mount /lib: tree libraries"), is_whole, "{shown}");
+        assert_eq!(shown.matches(": file ").count(), mounted_files, "{shown}");
+    }
+}
+
 #[test]
 fn trees_in_trees() {
     let mut world = World::default();
