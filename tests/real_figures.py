@@ -62,6 +62,9 @@ TIMES = {
         for state, build in [("empty", "cold"), ("full", "warm")]
         for tool, prefix in [("mesh", ""), ("ccache", "ccache."), ("sccache", "sccache.")]
     },
+    "nothing to do: plain, mesh": lambda it: "{:.2f} s, {:.2f} s".format(
+        it.times("plain.unchanged")[0], it.times("cold.unchanged")[0]
+    ),
     "ideal cache": lambda it: it.against_plain("ideal.warm"),
 }
 REQUESTER = {
