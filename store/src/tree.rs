@@ -23,6 +23,12 @@ use crate::sys::{self, Temporary};
 /// Maximum size of a file that is copied because a tree has it twice, in bytes.
 const COPY_BYTES_MAX: u64 = 1024 * 1024;
 
+/// Size above which a file of a materialised tree is checked before each use, in bytes.
+const WATCHED_FILE_BYTES: u64 = 64 * 1024;
+
+/// Maximum number of paths of one tree that are checked before each use. Each takes a few microseconds.
+const WATCHED_PATHS_MAX: usize = 128;
+
 /// First file of a materialised tree with each content and mode.
 type Linked = BTreeMap<(Digest, u32), PathBuf>;
 
@@ -121,22 +127,21 @@ impl Store {
         let path = self.inner().layout.path(&relative);
         let blobs = &self.inner().blobs;
         let is_there = || blobs.touch(FileForm::Tree, digest) && path.is_dir();
-        if is_there() && has_object_mtime(&path) && blobs.is_verified_tree(digest) {
+        if is_there() && blobs.is_verified_tree(digest) {
             return Ok(relative);
         }
         let _flight = blobs.single_flight.begin((FileForm::Tree, digest));
-        if is_there() {
-            // A directory from an earlier version may be in use, so only its times are changed.
-            if !has_object_mtime(&path) {
+        if is_there() && blobs.is_verified_tree(digest) {
+            return Ok(relative);
+        }
+        let watched = self.watched_paths(name, &path)?;
+        if is_there() && self.is_tree_intact(name, &path, 0)? {
+            // The directory may be in use, so only its times are changed.
+            if !watched.iter().all(|path| sys::has_object_mtime(path)) {
                 set_times(&path, 0)?;
             }
-            if blobs.is_verified_tree(digest) {
-                return Ok(relative);
-            }
-            if self.is_tree_intact(name, &path, 0)? {
-                blobs.mark_verified_tree(digest);
-                return Ok(relative);
-            }
+            blobs.mark_verified_tree(digest, watched);
+            return Ok(relative);
         }
         // Create the directory again from the objects. A damaged object causes an error there.
         sys::move_aside(&path, &self.inner().layout.tmp(), "tree-")?;
@@ -144,8 +149,30 @@ impl Store {
         self.link_tree(name, temporary.path(), 0, &mut Linked::new())?;
         temporary.persist_unless_there(&path)?;
         blobs.touch(FileForm::Tree, digest);
-        blobs.mark_verified_tree(digest);
+        blobs.mark_verified_tree(digest, watched);
         Ok(relative)
+    }
+
+    /// Returns the paths whose times show most changes of a materialised tree: its directories and large files, or only
+    /// its top if these are too many.
+    fn watched_paths(&self, name: ValueName, top: &Path) -> Result<Vec<PathBuf>, StoreError> {
+        let (mut todo, mut watched) = (vec![(name, top.to_owned())], Vec::new());
+        while let Some((name, dir)) = todo.pop() {
+            for (entry_name, entry) in self.read_tree(name)?.entries() {
+                match entry {
+                    TreeEntry::Directory(name) => todo.push((*name, dir.join(entry_name))),
+                    TreeEntry::File { name, .. } if name.digest().length > WATCHED_FILE_BYTES => {
+                        watched.push(dir.join(entry_name));
+                    }
+                    _ => {}
+                }
+            }
+            watched.push(dir);
+            if watched.len() + todo.len() > WATCHED_PATHS_MAX {
+                return Ok(vec![top.to_owned()]);
+            }
+        }
+        Ok(watched)
     }
 
     /// Returns true if the files of a materialised tree match their names. Damaged objects go to
@@ -157,7 +184,11 @@ impl Store {
         depth: usize,
     ) -> Result<bool, StoreError> {
         check_depth(dir, depth)?;
-        for (entry_name, entry) in self.read_tree(name)?.entries() {
+        let tree = self.read_tree(name)?;
+        if fs::read_dir(dir).is_ok_and(|found| found.count() != tree.entries().len()) {
+            return Ok(false);
+        }
+        for (entry_name, entry) in tree.entries() {
             let path = dir.join(entry_name);
             let is_right = match entry {
                 TreeEntry::File { name, executable } => {
@@ -287,13 +318,6 @@ impl Store {
 
 fn object_mode(executable: bool) -> u32 {
     if executable { 0o555 } else { 0o444 }
-}
-
-/// Returns true if the path has the modification time of objects. In a tree, the top directory gets
-/// it last.
-fn has_object_mtime(path: &Path) -> bool {
-    fs::symlink_metadata(path)
-        .is_ok_and(|found| (found.mtime(), found.mtime_nsec()) == (sys::OBJECT_MTIME_S, 0))
 }
 
 /// Sets the times of all directories and links in a materialised tree.

@@ -295,13 +295,15 @@ impl Blobs {
         self.check(form, digest)
     }
 
-    /// Returns true if this process has checked each file of a materialised tree in this epoch.
+    /// Returns true if this process has checked each file of a materialised tree in this epoch, and its watched paths
+    /// are unchanged.
     pub(crate) fn is_verified_tree(&self, digest: Digest) -> bool {
-        self.verified.has_tree(&digest)
+        let watched = self.verified.tree(&digest);
+        watched.is_some_and(|paths| paths.iter().all(|path| sys::has_object_mtime(path)))
     }
 
-    pub(crate) fn mark_verified_tree(&self, digest: Digest) {
-        self.verified.insert_tree(digest);
+    pub(crate) fn mark_verified_tree(&self, digest: Digest, watched: Vec<PathBuf>) {
+        self.verified.insert_tree(digest, watched);
     }
 
     /// Updates the stamp of a verified object after a new hard link, which changes the inode's

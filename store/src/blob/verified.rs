@@ -9,9 +9,11 @@
 //!
 //! `docs/performance.md` has measurements with a build of Lua and a full memo.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::fs::Metadata;
 use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use mesh_protocol::name::Digest;
 use parking_lot::{Mutex, MutexGuard};
@@ -37,8 +39,9 @@ impl Stamp {
 #[derive(Default, Debug)]
 pub(crate) struct Verified {
     shards: [Mutex<HashMap<FileKey, Stamp>>; 16],
-    /// Materialised trees. Checking each of their files again would take as long as a small job.
-    trees: Mutex<HashSet<Digest>>,
+    /// Materialised trees, with the paths that are checked before each use. Checking each of their files again would
+    /// take as long as a small job.
+    trees: Mutex<HashMap<Digest, Arc<[PathBuf]>>>,
 }
 
 impl Verified {
@@ -55,12 +58,12 @@ impl Verified {
         self.shard(&key).insert(key, stamp);
     }
 
-    pub(crate) fn has_tree(&self, tree: &Digest) -> bool {
-        self.trees.lock().contains(tree)
+    pub(crate) fn tree(&self, tree: &Digest) -> Option<Arc<[PathBuf]>> {
+        self.trees.lock().get(tree).cloned()
     }
 
-    pub(crate) fn insert_tree(&self, tree: Digest) {
-        self.trees.lock().insert(tree);
+    pub(crate) fn insert_tree(&self, tree: Digest, watched: Vec<PathBuf>) {
+        self.trees.lock().insert(tree, watched.into());
     }
 
     pub(crate) fn clear_trees(&self) {

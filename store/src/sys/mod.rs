@@ -263,6 +263,12 @@ pub(crate) fn set_modification_time(file: &File, time: SystemTime) -> io::Result
     Ok(rustix::fs::futimens(file, &times)?)
 }
 
+/// Returns true if the path has the modification time of objects.
+pub(crate) fn has_object_mtime(path: &Path) -> bool {
+    fs::symlink_metadata(path)
+        .is_ok_and(|found| (found.mtime(), found.mtime_nsec()) == (OBJECT_MTIME_S, 0))
+}
+
 /// Sets the modification time of a link or directory to that of objects. Creating files in a
 /// directory changes it again.
 pub(crate) fn set_object_mtime(path: &Path) -> Result<(), StoreError> {

@@ -545,6 +545,33 @@ fn everything_in_a_materialised_tree_has_the_time_of_objects() {
 }
 
 #[test]
+fn a_process_notices_changes_of_a_materialised_tree_that_it_has_verified() {
+    let home = tempfile::tempdir().unwrap();
+    let store = open(&home.path().join("store"));
+    let from = home.path().join("from");
+    fs::create_dir_all(from.join("sub")).unwrap();
+    fs::write(from.join("sub/small"), "data").unwrap();
+    // The second one is a copy, so that writing to it leaves the object intact.
+    for name in ["large", "sub/large"] {
+        fs::write(from.join(name), [7; 100_000]).unwrap();
+    }
+    let name = store.put_tree(&from).unwrap();
+    let directory = store.root().join(store.tree_directory(name).unwrap());
+    for damage in [
+        "rm -f large",
+        "rm -f sub/small",
+        "rm -f sub/small; echo other > sub/small",
+        "echo more > sub/more",
+        "chmod u+w sub/large; echo more >> sub/large",
+    ] {
+        let status = Command::new("sh").args(["-ec", damage]).current_dir(&directory).status();
+        assert!(status.unwrap().success(), "{damage}");
+        store.tree_directory(name).unwrap();
+        assert_eq!(store.put_tree(&directory).unwrap(), name, "{damage}");
+    }
+}
+
+#[test]
 fn two_handles_of_one_store_share_their_records() {
     let home = tempfile::tempdir().unwrap();
     let (one, two) = (open(home.path()), open(home.path()));
