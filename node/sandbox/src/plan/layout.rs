@@ -167,7 +167,8 @@ impl LayerPlanner<'_> {
             return false;
         }
         let first = self.first.entry((name, executable)).or_insert_with(|| place.clone());
-        if first == place || self.twice_bytes + length > COPY_TWICE_BYTES {
+        let is_first = first == place && !self.in_parts.contains(&name);
+        if is_first || self.twice_bytes + length > COPY_TWICE_BYTES {
             return false;
         }
         self.twice_bytes += length;
@@ -355,7 +356,6 @@ impl LayerPlanner<'_> {
                     if root.is_root()
                         && !writable
                         && name.digest().length > COPY_FILE_BYTES
-                        && !self.in_parts.contains(&name)
                         && !self.is_duplicate(&at, name, executable) =>
                 {
                     let value = name.digest();
