@@ -356,6 +356,61 @@ fn copies_share_link_time_optimisation_with_map_paths() {
     }
 }
 
+/// A program that needs a library, which needs another one.
+const LIBRARIES: [(&str, &str); 3] = [
+    ("deep/a/a.c", "int a(void) { return 40; }\n"),
+    ("b/b.c", "int a(void);\nint b(void) { return a() + 2; }\n"),
+    ("main.c", "int b(void);\nint main(void) { return b() != 42; }\n"),
+];
+
+/// Runs a script in two copies, and returns the numbers of steps that ran.
+fn link_twice(script: &str, option: &'static str) -> [u64; 2] {
+    let mesh = MeshHome::new();
+    ["first", "a/second-with-a-longer-path"].map(|place| {
+        let files = LIBRARIES.into_iter().chain([("link.sh", script)]);
+        let mut project = Project::made(files).in_place(place);
+        project.mesh_option("--root=.");
+        project.mesh_option(option);
+        let built = project.build(With::Lazy(&mesh), "sh -e link.sh").ok();
+        assert_eq!(built.report().json["local_count"], 0, "{}", built.report().json);
+        built.report().executed
+    })
+}
+
+#[test]
+fn copies_share_links_of_libtool_with_map_paths() {
+    const SCRIPT: &str = "
+        compile='libtool --tag=CC --mode=compile gcc -shared -c' link='libtool --tag=CC --mode=link gcc -shared'
+        (cd deep/a; $compile a.c; $link -rpath /opt/lib a.lo -o liba.la)
+        (cd b; $compile b.c; $link -rpath /opt/lib b.lo ../deep/a/liba.la -o libb.la)
+        $link main.c b/libb.la -o main
+        ./main
+        gcc main.c b/.libs/libb.so -Wl,-rpath -Wl,$PWD/b/.libs -o .libs/direct
+        (cd /; $OLDPWD/.libs/direct)
+        # Only the run path of this link leads to the second library.
+        gcc -shared b/.libs/b.o deep/a/.libs/liba.so -o bare.so
+        gcc main.c ./bare.so -Wl,-rpath -Wl,$PWD/deep/a/.libs -o .libs/indirect
+        mkdir -p stage/opt/lib
+        libtool --mode=install cp deep/a/liba.la b/libb.la $PWD/stage/opt/lib
+        readelf -d stage/opt/lib/libb.so | grep -F '[/opt/lib]'
+    ";
+    if is_installed("libtool") {
+        assert_eq!(link_twice(SCRIPT, "--map-paths")[1], 0);
+        assert!(link_twice(SCRIPT, "--map-paths=false")[1] >= 3);
+    }
+}
+
+#[test]
+fn copies_share_links_with_a_library_whose_run_path_is_relative() {
+    const SCRIPT: &str = "
+        gcc -shared -fPIC deep/a/a.c -o deep/a/liba.so
+        gcc -shared -fPIC b/b.c -Ldeep/a -la -Wl,-rpath,'$ORIGIN/../deep/a' -o b/libb.so
+        gcc main.c -L$PWD/b -lb -Wl,-rpath,'$ORIGIN/b' -o main
+        ./main
+    ";
+    assert_eq!(link_twice(SCRIPT, "--map-paths=false"), [3, 0]);
+}
+
 #[test]
 fn patterns_of_a_linker_script_matter_only_for_absolute_paths() {
     let files = [

@@ -54,9 +54,9 @@ pub(crate) struct BuildArgs {
     /// Root directory of the project; results do not depend on its path (default: that of version control)
     #[arg(long, value_name = "DIR")]
     pub(crate) root: Option<PathBuf>,
-    /// Replace the path of the project in debug information and __FILE__
+    /// Replace the path of the project in debug information, __FILE__ and run paths of libtool
     ///
-    /// Results with debug information can then be reused in other directories, and by other members. Start
+    /// Such results can then be reused in other directories, and by other members. Start
     /// debuggers in the root directory of the project.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) map_paths: Option<bool>,
@@ -80,7 +80,7 @@ pub(crate) struct InferArgs {
     /// Root directory of the project, as for `mesh build` (default: that of version control)
     #[arg(long, value_name = "DIR")]
     pub(crate) root: Option<PathBuf>,
-    /// Replace the path of the project in debug information and __FILE__, as for `mesh build`
+    /// Replace the path of the project in results, as for `mesh build`
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) map_paths: Option<bool>,
     /// Print only errors, and the output of the build

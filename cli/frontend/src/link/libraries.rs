@@ -183,7 +183,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
         let origin = self.context.view.path_of(resolved.includer);
         let own = needs.search.iter().map(|it| it.replace("${ORIGIN}", "$ORIGIN"));
         let own = Vec::from_iter(own.map(|it| it.replace("$ORIGIN", &origin)));
-        own.iter().for_each(|directory| self.context.view.note_fixed_path(directory, RUN_PATH));
+        needs.search.iter().for_each(|path| self.context.view.note_fixed_path(path, RUN_PATH));
         for library in &needs.libraries {
             self.needed_library(library, &own)?;
         }

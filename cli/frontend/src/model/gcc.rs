@@ -9,6 +9,7 @@ mod fortran;
 mod linking;
 mod named_files;
 mod path_dependence;
+mod run_paths;
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -76,6 +77,11 @@ fn plan_with(
 ) -> PlanResult<PlannedThunk> {
     let mut call = options::parse(given, is_cxx)?;
     check_sources(&context, &call)?;
+    if context.maps_paths()
+        && let Some(words) = run_paths::relative(&context, &call, given)
+    {
+        return plan_with(context, &words, is_cxx, link_time);
+    }
     configuration::place_queries(&mut context, &call);
     skip_launchers(&mut context)?;
     let mut compiler = ToolBinary::at(&context.program)?;
