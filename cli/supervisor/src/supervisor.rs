@@ -2,9 +2,8 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::io::Read;
 use std::os::fd::AsRawFd;
-use std::os::unix::net::UnixStream;
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
@@ -18,21 +17,17 @@ use mesh_store::{Store, files};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use rustix::rand::GetRandomFlags;
 use tempfile::TempDir;
-use tokio::net::UnixListener;
 use tokio::runtime::Runtime;
-use tokio::task::JoinHandle;
 
 use crate::error::{BuildError, ErrorKind};
 use crate::interpose::binding::REAL_VARIABLE;
 use crate::interpose::launcher;
 use crate::interpose::preload;
-use crate::interpose::protocol::{self, Answer};
 use crate::interpose::tools::InterposedTools;
 use crate::output::console::Console;
 use crate::output::{Cover, OutputCapture, PrintedLines};
-use crate::pass::answer::CallReply;
 use crate::pass::build_context::BuildContext;
-use crate::pass::real_tool::ToolCaller;
+use crate::pass::call_server::CallServer;
 use crate::pass::stdin::{self, Input};
 use crate::pass::transaction::Transaction;
 use crate::pass::{ExecutionMode, Parts, Pass, syscall_handler};
@@ -458,7 +453,7 @@ impl Build<'_> {
             is_watched,
             input: stdin::read_once(),
         })?;
-        let accepting = tokio::spawn(serve_calls(listener, Arc::clone(&pass)));
+        let server = CallServer::start(listener, Arc::clone(&pass));
         Ok(PassRun {
             command,
             mode,
@@ -466,7 +461,7 @@ impl Build<'_> {
             pass,
             shared,
             socket,
-            accepting,
+            server: server.map_err(BuildError::io("starting a thread"))?,
             journal,
             _cleanup: cleanup,
             place,
@@ -562,7 +557,7 @@ struct PassRun {
     /// The jobserver's pipe.
     shared: File,
     socket: PathBuf,
-    accepting: JoinHandle<()>,
+    server: CallServer,
     journal: Arc<Journal>,
     _cleanup: CleanupProcess,
     /// Contains the socket and the pipe.
@@ -662,7 +657,7 @@ impl PassRun {
     }
 
     fn close(&self) -> Result<(), BuildError> {
-        self.accepting.abort();
+        self.server.stop();
         // Remaining processes of the build find no socket, and run the real tools.
         self.journal.finish().map_err(BuildError::io(self.journal.path()))
     }
@@ -720,49 +715,4 @@ enum PassEnd {
     Interrupted(Signal),
     /// The pass was rolled back. Only its printed output remains, and the command has to run again.
     RolledBack(Box<PrintedLines>),
-}
-
-/// Accepts calls, and serves each on its own thread, because planning and waiting block.
-async fn serve_calls(listener: UnixListener, pass: Arc<Pass>) {
-    loop {
-        let Ok((socket, _)) = listener.accept().await else { return };
-        let pid = socket.peer_cred().ok().and_then(|peer| peer.pid()).unwrap_or(0);
-        let Ok(socket) = socket.into_std() else { continue };
-        let pass = Arc::clone(&pass);
-        let serve = move || {
-            pass.calls.send_modify(|calls| *calls += 1);
-            serve_call(&socket, &pass, u32::try_from(pid).unwrap_or(0));
-            pass.calls.send_modify(|calls| *calls -= 1);
-        };
-        // Without a thread, the connection closes, and the interposer becomes the real tool.
-        drop(std::thread::Builder::new().name("mesh-call".to_owned()).spawn(serve));
-    }
-}
-
-/// Serves one call. Errors are ignored: they mean that the calling process has died.
-fn serve_call(socket: &UnixStream, pass: &Arc<Pass>, pid: u32) {
-    if socket.set_nonblocking(false).is_err() {
-        return;
-    }
-    let Ok(Some((request, streams))) = protocol::receive_request(socket) else { return };
-    let caller = ToolCaller::of(&request);
-    let call = request.arguments.join(" ");
-    match pass.answer(request, streams, pid) {
-        CallReply::Done(done) => drop(protocol::send_answer(socket, &Answer::Done(done))),
-        CallReply::Local(program) => {
-            let tool = caller.become_tool(&pass.context, &program, false);
-            drop(protocol::send_answer(socket, &Answer::Tool(tool)));
-        }
-        // Waits for the end of the caller.
-        CallReply::Never => drop((&*socket).read(&mut [0])),
-        CallReply::Report { program, reason } => {
-            let tool = caller.become_tool(&pass.context, &program, true);
-            let mut status = [0];
-            let sent = protocol::send_answer(socket, &Answer::Tool(tool));
-            let ended = sent.and_then(|()| (&*socket).read_exact(&mut status));
-            if ended.is_ok() && status == [0] {
-                pass.context.console.note(&format_args!("{call}: succeeded locally, but {reason}"));
-            }
-        }
-    }
 }

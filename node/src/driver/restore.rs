@@ -111,9 +111,9 @@ fn restore_stream(
 
 fn contains_common_root(store: &Store, name: ValueName) -> Result<bool, StoreError> {
     /// Number of bytes that are searched at once.
-    const PIECE: usize = 256 * 1024;
+    const PIECE: u64 = 256 * 1024;
     let mut reader = store.open_checked(name.digest())?;
-    let mut buffer = vec![0; PIECE];
+    let mut buffer = vec![0; reader.length().min(PIECE) as usize + COMMON_ROOT.len()];
     let mut filled = 0;
     loop {
         // The end of a piece may be the beginning of the text.

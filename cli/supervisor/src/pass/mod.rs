@@ -12,11 +12,12 @@
 //! waits is at its place already. After the failure of a call that was answered early, the pass is
 //! rolled back ([`transaction`]), and the build command runs again.
 
-pub(crate) mod answer;
+mod answer;
 pub(crate) mod build_context;
+pub(crate) mod call_server;
 mod failures;
 mod proof;
-pub(crate) mod real_tool;
+mod real_tool;
 pub(crate) mod recipes;
 pub(crate) mod stdin;
 pub(crate) mod syscall_handler;

@@ -150,7 +150,7 @@ impl SyscallHandler {
     fn meet(&self, mut requirements: Requirements, notification: Notification) {
         let shared = &self.shared;
         shared.rules().meet_at_once(&mut requirements);
-        if requirements.is_met() {
+        if requirements.is_met() && shared.start_at_once(requirements.starts, notification.pid) {
             // The caller may have been killed.
             let _ = shared.listener.allow(&notification);
             return;
@@ -498,6 +498,16 @@ impl HandlerContext {
         Rules { pass: &self.pass }
     }
 
+    /// Records the start of a program, unless that needs to wait. Saves two switches between threads.
+    fn start_at_once(&self, program: Option<Program>, pid: Pid) -> bool {
+        let Pass { slot_manager, exits, .. } = &*self.pass;
+        match program {
+            None => true,
+            Some(Program::Coordinator) => !exits.contains(pid),
+            Some(Program::Command) => slot_manager.try_start(pid) && exits.add(pid),
+        }
+    }
+
     /// Makes the caller execute the interposer instead of a tool. Returns false if the system forbids that, and counts a
     /// local call.
     async fn interpose(self: &Arc<Self>, tool: PathBuf, notification: &Notification) -> bool {
@@ -553,11 +563,11 @@ impl Requirements {
         Self { quiesce: Some(reason.into()), ..Self::default() }
     }
 
+    /// Returns true if the call needs nothing, except perhaps a slot for the program that it starts.
     fn is_met(&self) -> bool {
         self.materialise.is_empty()
             && self.save.is_none()
             && self.quiesce.is_none()
-            && self.starts.is_none()
             && self.sibling.is_none()
             && self.tool.is_none()
     }

@@ -48,6 +48,11 @@ impl Exits {
         Ok(Self { shared, _open: open })
     }
 
+    /// Returns true if the end of this process will be reported.
+    pub(crate) fn contains(&self, pid: Pid) -> bool {
+        self.shared.watched.lock().contains_key(&pid)
+    }
+
     /// Watches a process. Returns false if it has already ended.
     pub(crate) fn add(&self, pid: Pid) -> bool {
         let Some(number) = i32::try_from(pid).ok().and_then(rustix::process::Pid::from_raw) else {

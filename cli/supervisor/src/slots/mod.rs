@@ -31,6 +31,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// Id of a process of the build.
 pub(crate) type Pid = u32;
 
+/// Number of thunks that may always run, because a command may wait for one in ways that mesh does not see, for example
+/// by reading a pipe. No command waits for a slot unless more are running.
+const THUNK_SLOTS_MIN: u32 = 1;
+
 /// The state machine of one build's slots.
 #[derive(Debug)]
 pub(crate) struct Slots {
@@ -146,9 +150,7 @@ impl Slots {
         } else {
             self.total.saturating_sub(self.active())
         };
-        // One thunk has to be able to run, because a command may wait for it in ways that mesh does
-        // not see, for example by reading a pipe.
-        slots.max(1)
+        slots.max(THUNK_SLOTS_MIN)
     }
 
     /// Returns the next command that may start.

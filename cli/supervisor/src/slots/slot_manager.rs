@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::jobserver::{Jobserver, Slot};
-use super::{Pid, Slots};
+use super::{Pid, Slots, THUNK_SLOTS_MIN};
 use crate::process::ancestors::ancestors;
 
 /// Maximum number of queued events. Senders of more have to wait.
@@ -28,6 +28,7 @@ enum SlotEvent {
 #[derive(Clone, Debug)]
 pub(crate) struct SlotManager {
     events: mpsc::Sender<SlotEvent>,
+    load: watch::Receiver<Load>,
     busy: Arc<Mutex<Busy>>,
 }
 
@@ -65,9 +66,9 @@ impl SlotManager {
             given: None,
             busy: Arc::default(),
         };
-        let busy = Arc::clone(&task.busy);
+        let (load, busy) = (task.load.clone(), Arc::clone(&task.busy));
         tokio::spawn(task.serve(inbox));
-        Self { events, busy }
+        Self { events, load, busy }
     }
 
     /// Returns the time during which unmodelled commands ran and did not wait for a thunk.
@@ -81,6 +82,12 @@ impl SlotManager {
         let (go, may_go) = oneshot::channel();
         let _ = self.events.send(SlotEvent::Command(pid, go)).await;
         may_go
+    }
+
+    /// Does the same if the command may certainly start now. Returns false otherwise, and has no effect then.
+    pub(crate) fn try_start(&self, pid: Pid) -> bool {
+        let has_room = self.load.borrow().running <= THUNK_SLOTS_MIN;
+        has_room && self.events.try_send(SlotEvent::Command(pid, oneshot::channel().0)).is_ok()
     }
 
     /// Reports that a process has ended, or became a program that is not counted.

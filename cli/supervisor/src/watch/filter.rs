@@ -226,7 +226,11 @@ fn filter(watch: WatchedCalls, descriptors: &[u32]) -> Vec<libc::sock_filter> {
         jump(JUMP_ABOVE, X32 as u32, 0, 1),
         statement(RETURN, foreign),
     ];
-    program.extend(restart::filter());
+    match watch {
+        // A recorder has to know the handlers of all programs.
+        WatchedCalls::All | WatchedCalls::AllInSandbox => program.extend(restart::filter()),
+        _ => program.extend(restart::filter_for_shells()),
+    }
     for (call, at) in uses_of_descriptors() {
         if descriptors.is_empty() {
             break;
