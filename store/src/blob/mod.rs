@@ -51,6 +51,9 @@ use self::stat_cache::StatCache;
 use self::table::Table;
 use self::verified::{Stamp, Verified};
 
+/// Size of a huge page. On ext4, a copy of GCC that was written in such pieces starts a millisecond faster.
+const COPY_PIECE_BYTES: usize = 2 << 20;
+
 /// The objects of one store, as one process sees them.
 #[derive(Debug)]
 pub(crate) struct Blobs {
@@ -506,7 +509,7 @@ impl Blobs {
         let key = (FileForm::Blob, digest);
         let is_sound = source.metadata().is_ok_and(|found| self.verified.has(&key, &found));
         let mut write_failed = false;
-        let result = sys::read_through(&source, |bytes| {
+        let result = sys::read_in_pieces(&source, COPY_PIECE_BYTES, |bytes| {
             if !is_sound {
                 hasher.update(bytes);
             }

@@ -337,6 +337,16 @@ pub(crate) fn read_up_to(file: &File, bytes: usize) -> io::Result<Vec<u8>> {
 /// Passes every byte of `file` to `take`, from the beginning. Does not change the file's position.
 pub(crate) fn read_through(
     file: &File,
+    take: impl FnMut(&[u8]) -> io::Result<()>,
+) -> io::Result<()> {
+    read_in_pieces(file, BUFFER_BYTES, take)
+}
+
+/// Like [`read_through`], with pieces that double up to `bytes_max`. Each begins at a multiple of its length. A copy that is
+/// written in such pieces can have folios of that size in the page cache, which are faster to map than single pages.
+pub(crate) fn read_in_pieces(
+    file: &File,
+    bytes_max: usize,
     mut take: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     // Most files are small, and clearing a large buffer takes longer than reading them.
@@ -350,7 +360,7 @@ pub(crate) fn read_through(
         take(&buffer[..read])?;
         offset += read as u64;
         if read == buffer.len() {
-            buffer.resize(BUFFER_BYTES, 0);
+            buffer.resize(bytes_max.min(offset as usize), 0);
         }
     }
 }
