@@ -177,7 +177,7 @@ impl Store {
 
     /// Returns true if the files of a materialised tree match their names. Damaged objects go to
     /// quarantine.
-    fn is_tree_intact(
+    pub(crate) fn is_tree_intact(
         &self,
         name: ValueName,
         dir: &Path,

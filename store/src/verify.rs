@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use mesh_protocol::name::Digest;
+use mesh_protocol::name::{Digest, ValueName};
 
 use crate::Store;
 use crate::blob::{CheckResult, FileForm};
@@ -37,6 +37,8 @@ pub struct VerifyReport {
     pub corrupt: Vec<Digest>,
     /// Number of damaged executable twins that were removed. They are created again on demand.
     pub twins_removed: u64,
+    /// Number of materialised trees that were removed, because they are damaged or cannot be checked.
+    pub trees_removed: u64,
     /// Number of files that are not objects. They are in `quarantine/`, too.
     pub strays: u64,
 }
@@ -77,7 +79,7 @@ struct Candidate {
 
 impl Store {
     /// Hashes every object, and moves damaged ones to quarantine. They count as missing then, and
-    /// are created again when needed.
+    /// are created again when needed. Removes damaged materialised trees, too.
     pub fn verify(
         &self,
         progress: &mut dyn FnMut(VerifyProgress),
@@ -96,6 +98,7 @@ impl Store {
             state.checked_bytes += candidate.length;
             progress(state);
         }
+        report.trees_removed = self.verify_trees()?;
         report.checked = state.checked;
         report.checked_bytes = state.checked_bytes;
         Ok(report)
@@ -114,6 +117,21 @@ impl Store {
             (CheckResult::Bad, _) => report.corrupt.push(digest),
         }
         Ok(())
+    }
+
+    /// Returns the number of trees that were removed.
+    fn verify_trees(&self) -> Result<u64, StoreError> {
+        let (layout, mut removed) = (&self.inner().layout, 0);
+        let top = layout.path("trees");
+        for entry in fs::read_dir(&top).with_path("list", &top)? {
+            let path = entry.with_path("list", &top)?.path();
+            let name = path.file_name().and_then(|name| name.to_str()?.parse().ok()).map(ValueName);
+            if !name.is_some_and(|name| self.is_tree_intact(name, &path, 0).unwrap_or(false)) {
+                sys::move_aside(&path, &layout.tmp(), "tree-")?;
+                removed += 1;
+            }
+        }
+        Ok(removed)
     }
 
     fn candidates(&self) -> Result<Vec<Candidate>, StoreError> {

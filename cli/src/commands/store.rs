@@ -27,12 +27,17 @@ pub(crate) fn verify(store: &Store, args: &JsonArgs) -> Result<(), CliError> {
         let corrupt: Vec<String> = report.corrupt.iter().map(ToString::to_string).collect();
         print_line(serde_json::json!({
             "checked": report.checked, "checked_bytes": report.checked_bytes, "corrupt": corrupt,
+            "trees_removed": report.trees_removed,
         }))?;
     } else {
         let checked = size(report.checked_bytes);
         print_line(format_args!("checked {} ({checked})", counted(report.checked, "object")))?;
         for name in &report.corrupt {
             print_line(format_args!("corrupt {name}"))?;
+        }
+        if report.trees_removed > 0 {
+            let trees = counted(report.trees_removed, "extracted tree");
+            print_line(format_args!("removed {trees} that did not match the objects"))?;
         }
     }
     match report.corrupt.len() {

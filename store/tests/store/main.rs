@@ -572,6 +572,25 @@ fn a_process_notices_changes_of_a_materialised_tree_that_it_has_verified() {
 }
 
 #[test]
+fn a_verification_removes_a_damaged_tree_that_another_process_trusts() {
+    let home = tempfile::tempdir().unwrap();
+    let [node, other] = [(); 2].map(|()| open(&home.path().join("store")));
+    let from = home.path().join("from");
+    fs::create_dir(&from).unwrap();
+    for name in ["link", "small-copy"] {
+        fs::write(from.join(name), "data").unwrap();
+    }
+    let name = node.put_tree(&from).unwrap();
+    let file = || node.root().join(node.tree_directory(name).unwrap()).join("small-copy");
+    let removed = || other.verify(&mut |_| ()).unwrap().trees_removed;
+    fs::set_permissions(file(), fs::Permissions::from_mode(0o644)).unwrap();
+    assert_eq!(removed(), 0);
+    fs::write(file(), "date").unwrap();
+    assert_eq!(removed(), 1);
+    assert_eq!(fs::read(file()).unwrap(), b"data");
+}
+
+#[test]
 fn two_handles_of_one_store_share_their_records() {
     let home = tempfile::tempdir().unwrap();
     let (one, two) = (open(home.path()), open(home.path()));
