@@ -12,6 +12,7 @@ pub(crate) const CASES: &[Case] = &[
     ("inputs::all_have_the_same_time_and_owner", one_time_and_owner),
     ("inputs::a_large_file_at_two_paths_is_two_files", large_twice),
     ("inputs::a_tree_is_the_same_for_every_job_that_has_it", reused_tree),
+    ("inputs::a_tree_in_a_writable_directory_is_the_same_for_later_jobs", reused_writable_tree),
     ("inputs::a_directory_is_the_same_in_every_tree_that_has_it", reused_part),
     ("inputs::cannot_be_changed", cannot_be_changed),
     ("inputs::trees_are_copied_mounted_and_overlaid", trees),
@@ -140,6 +141,17 @@ fn reused_tree() {
         let mut spec = world.script(script, &["cat"]);
         spec.inputs.insert(path("/in"), Input::tree(tree));
         assert_eq!(world.stdout_of(spec), "same same read-only\n", "job {job}");
+    }
+}
+
+fn reused_writable_tree() {
+    let world = World::new();
+    let tree = world.tree(&[("a", TreeEntry::File { name: world.put("old"), executable: false })]);
+    for job in 0..5 {
+        let mut spec =
+            world.script("echo /tmp/in/*; mv /tmp/in/a /tmp/in/b; echo /tmp/in/*", &["mv"]);
+        spec.inputs.insert(path("/tmp/in"), Input::tree(tree));
+        assert_eq!(world.stdout_of(spec), "/tmp/in/a\n/tmp/in/b\n", "job {job}");
     }
 }
 

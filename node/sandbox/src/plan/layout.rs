@@ -16,6 +16,7 @@ use super::{
     PlanError,
 };
 use crate::huge_pages;
+use crate::notify::relay;
 
 /// Directories that exist in every sandbox.
 const DIRECTORIES: [(&str, Entry); 3] =
@@ -88,7 +89,7 @@ pub(super) fn layout(
     if huge_pages && huge_pages::are_useful(spec) {
         planner.huge_pages()?;
     }
-    planner.copy_trees()?;
+    planner.copy_trees(spec)?;
     planner.finish()
 }
 
@@ -247,12 +248,15 @@ impl LayerPlanner<'_> {
             && self.resolver.lookup(place, |_| true)?.is_none())
     }
 
-    /// Copies the trees that are small and seldom used, and those that the job changes, inner ones first.
-    fn copy_trees(&mut self) -> Result<(), PlanError> {
+    /// Copies the trees that are small and seldom used, and those that the job may change, inner ones first.
+    fn copy_trees(&mut self, spec: &ThunkSpec) -> Result<(), PlanError> {
         let trees: Vec<_> = self.resolver.at.iter().map(|(at, name)| (at.clone(), *name)).collect();
         // One tree may have many paths, so all copies together are bounded. Other trees are mounted.
         let mut left = limits::THUNK_ENTRIES;
         let mut mounted = BTreeSet::new();
+        // The tools of builds only read their trees, and so does the recorder of a watched run.
+        let spares_trees = spec.limits.only_outputs
+            || spec.function.environment.contains_key(relay::CALLS_VARIABLE);
         for (at, name) in &trees {
             if at.is_root() && self.is_small_root(*name)? {
                 self.copied.insert(at.clone());
@@ -260,8 +264,12 @@ impl LayerPlanner<'_> {
             if at.is_root() || self.copied.contains(at) {
                 continue;
             }
+            // A job can write to a copy there, but not to a mount. Its result must not depend on earlier jobs.
+            let may_be_written =
+                !spares_trees && at.ancestors().any(|it| self.writable.contains(it));
             // A tree at a second path is copied, so that its files do not look like hard links.
-            if self.resolver.is_reused(*name)
+            if !may_be_written
+                && self.resolver.is_reused(*name)
                 && !self.has_entries_below(at)
                 && mounted.insert(*name)
             {
