@@ -66,6 +66,7 @@ TIMES = {
         it.times("plain.unchanged")[0], it.times("cold.unchanged")[0]
     ),
     "ideal cache": lambda it: it.against_plain("ideal.warm"),
+    "`mesh run`: empty, full": lambda it: "{:.1f} s, {:.2f} s".format(it.times("whole.cold")[0], it.times("whole.warm")[0]),
 }
 REQUESTER = {
     "CPU time with five members": lambda it: it.with_node(it.times("members")[1]),
