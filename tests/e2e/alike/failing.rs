@@ -1,6 +1,6 @@
 //! Compiles that fail in different phases. Each must print and leave the same as without mesh, and run once.
 
-use mesh_tests::{BuildMode, MeshHome, Project, Trial};
+use mesh_tests::{BuildMode, MeshHome, Project, Trial, With};
 
 use super::trials;
 
@@ -74,4 +74,18 @@ fn a_compile_that_fails_runs_once() {
             assert_eq!((report.failed, report.local.len()), (1, 0), "{}", report.json);
         }
     }
+}
+
+#[test]
+fn a_failure_does_not_count_for_an_earlier_call_with_the_same_words() {
+    // Calls wait for their tools at the start of a build, which the loop outlasts.
+    const SCRIPT: &str = "
+        gcc -c good.c bad.c
+        for n in $(seq 30); do gcc -c good.c -o $n.o; done
+        for object in good.o bad.o; do cp $object p.o; gcc p.o -o p; done";
+    let files = [("good.c", "int main() {}"), ("bad.c", "int other;"), ("links.sh", SCRIPT)];
+    let (project, mesh) = (Project::made(files), MeshHome::new());
+    let built = project.build(With::Lazy(&mesh), "sh links.sh");
+    assert_eq!(built.finished.code, Some(1));
+    assert_eq!(built.report().json["local_count"], 1, "{}", built.report().json);
 }

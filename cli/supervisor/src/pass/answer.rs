@@ -12,7 +12,7 @@ use mesh_node::ansi::strip_ansi;
 use mesh_node::driver::find_result;
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::limits;
-use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::thunk::{Reduction, is_cut};
 use mesh_store::{ObjectReader, Store};
 
@@ -94,7 +94,7 @@ impl Pass {
             let stderr = text.into_bytes();
             return CallReply::Done(Done { stdout: vec![], stderr, status: 127 });
         };
-        let key = CallKey { arguments: arguments.clone(), working_directory };
+        let key = self.next_key(&working_directory, &arguments);
         let call =
             Call { program, arguments, working_directory: directory, environment, input: None };
         if let Some(reason) = self.needs_real_tool(&call, umask, pid) {
@@ -125,6 +125,14 @@ impl Pass {
             };
         }
         self.answer_planned(&call, key, planned, origin)
+    }
+
+    fn next_key(&self, directory: &str, arguments: &[String]) -> CallKey {
+        let command = Digest::of([directory, &arguments.join("\0")].join("\0").as_bytes());
+        let mut state = self.state.lock();
+        let occurrence = state.occurrences.entry(command).or_default();
+        *occurrence += 1;
+        CallKey { command, occurrence: *occurrence }
     }
 
     /// Counts a local call, and lets the real tool take over.

@@ -34,7 +34,7 @@ use std::time::{Duration, Instant};
 use mesh_frontend::{Inode, PlannedOutput};
 use mesh_node::driver::{Driver, Progress};
 use mesh_protocol::graph::FailureCause;
-use mesh_protocol::name::{OutputRef, ThunkName};
+use mesh_protocol::name::{Digest, OutputRef, ThunkName};
 use mesh_protocol::sched::force::{ForceError, ForcePolicy};
 use mesh_protocol::thunk::OutputObject;
 use mesh_sandbox::notify;
@@ -131,6 +131,8 @@ pub(crate) struct Pass {
 #[derive(Default)]
 pub(super) struct PassState {
     pub(super) names: BTreeSet<ThunkName>,
+    /// Number of calls so far, by the digest of their command.
+    occurrences: BTreeMap<Digest, u32>,
     pub(super) by_placeholder: BTreeMap<Inode, Arc<Step>>,
 }
 
@@ -273,7 +275,7 @@ impl Pass {
             Err(error) => {
                 if self.is_own_failure(step, &error) {
                     let reason = self.failed_reason(&error);
-                    self.context.record_failure(step.call.clone(), reason);
+                    self.context.record_failure(step.call, reason);
                 }
                 Err(BuildError::new(ErrorKind::FoundWrong, error))
             }

@@ -6,7 +6,7 @@ pub(crate) mod streams;
 use std::sync::OnceLock;
 
 use mesh_frontend::{Inode, PlannedOutput};
-use mesh_protocol::name::{OutputRef, Tag, ThunkName};
+use mesh_protocol::name::{Digest, OutputRef, Tag, ThunkName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -22,11 +22,13 @@ pub(crate) enum StepEnd {
     Failed,
 }
 
-/// Identifies a call in all passes of the build, by its arguments and its directory.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+/// Identifies a call in all passes of the build.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct CallKey {
-    pub(crate) arguments: Vec<String>,
-    pub(crate) working_directory: String,
+    /// Digest of its directory and its arguments.
+    pub(crate) command: Digest,
+    /// Number among the calls of a pass with that command, which may have different inputs.
+    pub(crate) occurrence: u32,
 }
 
 /// A step that was planned in this pass.
