@@ -385,6 +385,8 @@ fn copies_share_links_of_libtool_with_map_paths() {
         (cd b; $compile b.c; $link -rpath /opt/lib b.lo ../deep/a/liba.la -o libb.la)
         $link main.c b/libb.la -o main
         ./main
+        $link -no-install main.c b/libb.la -o check
+        ./check
         gcc main.c b/.libs/libb.so -Wl,-rpath -Wl,$PWD/b/.libs -o .libs/direct
         (cd /; $OLDPWD/.libs/direct)
         # Only the run path of this link leads to the second library.
@@ -405,10 +407,38 @@ fn copies_share_links_with_a_library_whose_run_path_is_relative() {
     const SCRIPT: &str = "
         gcc -shared -fPIC deep/a/a.c -o deep/a/liba.so
         gcc -shared -fPIC b/b.c -Ldeep/a -la -Wl,-rpath,'$ORIGIN/../deep/a' -o b/libb.so
-        gcc main.c -L$PWD/b -lb -Wl,-rpath,'$ORIGIN/b' -o main
-        ./main
+        mkdir deep/a/bin
+        gcc main.c -L$PWD/b -lb -Wl,-rpath,'$ORIGIN/../../../b' -o deep/a/bin/main
+        deep/a/bin/main
     ";
     assert_eq!(link_twice(SCRIPT, "--map-paths=false"), [3, 0]);
+}
+
+/// `lib64` and the working directory have a library that lacks the function.
+#[test]
+fn links_find_the_same_indirect_libraries_as_without_mesh() {
+    const SCRIPT: &str = r"
+        gcc -shared -fPIC deep/a/a.c -o deep/a/liba.so
+        mkdir lib64; gcc -shared -fPIC -Da=other deep/a/a.c -o liba.so; cp liba.so lib64
+        link() {
+            gcc -shared -fPIC b/b.c -Ldeep/a -la -Wl,-rpath,$1 -o b/libb.so
+            gcc main.c -Lb -lb $2 -o main 2> /dev/null; echo $?
+        }
+        link /nowhere '-Wl,-rpath,$ORIGIN/../deep/a'
+        link deep/a '-Wl,-rpath-link,${ORIGIN}/../lib64'
+        link '$ORIGIN/../$LIB:deep/a'
+        link /nowhere -Wl,-rpath,deep/a,-rpath-link,lib64
+        link /nowhere -Wl,-rpath-link,:deep/a
+        link :deep/a
+    ";
+    let project = Project::made(LIBRARIES.into_iter().chain([("link.sh", SCRIPT)]));
+    let mesh = MeshHome::new();
+    for with in [With::Plain, With::Lazy(&mesh)] {
+        project.reset();
+        let printed = project.build(with, "sh link.sh").ok().finished;
+        assert_eq!(printed.stdout, "0\n1\n1\n1\n1\n1\n");
+        assert!(!printed.stderr.contains("succeeded locally"), "{}", printed.stderr);
+    }
 }
 
 #[test]

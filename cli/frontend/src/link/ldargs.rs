@@ -25,8 +25,10 @@ pub(crate) struct LinkLine {
     pub(crate) items: Vec<Item>,
     /// Directories of `-L`, with a leading `=` or `$SYSROOT`.
     pub(crate) directories: Vec<String>,
-    /// Directories of `-rpath-link` and `-rpath`, for libraries that other libraries need.
+    /// Directories of `-rpath-link`, for libraries that other libraries need.
     pub(crate) needed_directories: Vec<String>,
+    /// Directories of `-rpath`, which the linker searches after those.
+    pub(crate) run_path: Vec<String>,
     /// Version scripts and other files that options name.
     pub(crate) inputs: Vec<String>,
     /// Scripts of `-T`. They may be in the library directories.
@@ -52,6 +54,7 @@ enum Kind {
     Program,
     Directory,
     Needed,
+    RunPath,
     Sysroot,
     Library,
     Relocatable,
@@ -75,7 +78,7 @@ const WORDS: &[(&str, Kind)] = &[
     ("library-path", Kind::Directory),
     ("l", Kind::Library),
     ("library", Kind::Library),
-    ("rpath", Kind::Needed),
+    ("rpath", Kind::RunPath),
     ("rpath-link", Kind::Needed),
     ("sysroot", Kind::Sysroot),
     ("T", Kind::Script),
@@ -366,6 +369,7 @@ impl Parser<'_> {
                 | Kind::Program
                 | Kind::Directory
                 | Kind::Needed
+                | Kind::RunPath
                 | Kind::Sysroot
                 | Kind::Library
                 | Kind::PluginOption
@@ -389,6 +393,7 @@ impl Parser<'_> {
             Kind::Output(tag) => line.outputs.push((tag, value)),
             Kind::Program => line.output = Some(value),
             Kind::Directory => line.directories.push(value),
+            Kind::RunPath => line.run_path.extend(value.split(':').map(str::to_owned)),
             Kind::Needed => line.needed_directories.extend(value.split(':').map(str::to_owned)),
             Kind::Sysroot => line.sysroot = Some(value),
             Kind::Library => {
@@ -472,7 +477,7 @@ mod tests {
         assert_eq!(line.inputs, ["v.map", "d"]);
         assert_eq!(line.scripts, ["l.ld", "other.ld"]);
         assert_eq!(line.outputs, [("map", "m.map".to_owned()), ("map", "n.map".to_owned())]);
-        assert_eq!(line.needed_directories, ["/a", "/b"]);
+        assert_eq!(line.run_path, ["/a", "/b"]);
         assert!(line.relocatable);
     }
 

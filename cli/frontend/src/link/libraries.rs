@@ -77,8 +77,10 @@ impl<'c, 'a> Libraries<'c, 'a> {
     }
 
     fn add_needed_directories(&mut self, line: &LinkLine, defaults: &[String]) {
-        let mut given: Vec<String> = line.needed_directories.clone();
-        for name in ["LD_RUN_PATH", "LD_LIBRARY_PATH"] {
+        // The order is that of ld(1), `-rpath-link`.
+        let mut given = [&line.needed_directories[..], &line.run_path].concat();
+        for name in given.is_empty().then_some("LD_RUN_PATH").into_iter().chain(["LD_LIBRARY_PATH"])
+        {
             let value = self.context.variable(name).unwrap_or_default();
             given.extend(value.split(':').filter(|d| !d.is_empty()).map(str::to_owned));
         }
@@ -181,21 +183,21 @@ impl<'c, 'a> Libraries<'c, 'a> {
         }
         // The linker does not follow a link to the library.
         let origin = self.context.view.path_of(resolved.includer);
-        let own = needs.search.iter().map(|it| it.replace("${ORIGIN}", "$ORIGIN"));
-        let own = Vec::from_iter(own.map(|it| it.replace("$ORIGIN", &origin)));
+        let [given, defaults] = &self.needed_directories;
+        let directories = given.iter().chain(&needs.search).chain(defaults);
+        let directories =
+            Vec::from_iter(directories.map(|it| expand(it, &origin, needs.machine.1)));
         needs.search.iter().for_each(|path| self.context.view.note_fixed_path(path, RUN_PATH));
         for library in &needs.libraries {
-            self.needed_library(library, &own)?;
+            self.needed_library(library, &directories)?;
         }
         Ok(())
     }
 
     /// Adds a library that another one needs. It is no error if it is missing, because the linker
     /// may not need it.
-    fn needed_library(&mut self, name: &str, own: &[String]) -> PlanResult<()> {
-        let [given, defaults] = &self.needed_directories;
-        let directories = given.iter().chain(own).chain(defaults);
-        let paths = directories.map(|directory| format!("{directory}/{name}"));
+    fn needed_library(&mut self, name: &str, directories: &[String]) -> PlanResult<()> {
+        let paths = directories.iter().map(|directory| format!("{directory}/{name}"));
         let fits = |path: &String| self.regular(path).is_some_and(|found| self.fits(&found));
         let found: Vec<String> = match &self.sysroot {
             None => paths.filter(fits).take(1).collect(),
@@ -203,7 +205,9 @@ impl<'c, 'a> Libraries<'c, 'a> {
             Some(root) => paths.flat_map(|it| [format!("{root}{it}"), it]).filter(fits).collect(),
         };
         let variable = self.context.variable("LD_LIBRARY_PATH").unwrap_or_default();
-        let is_used = |directory: &str| found.contains(&format!("{directory}/{name}"));
+        let is_used = |directory: &str| {
+            directory.contains('$') || found.contains(&format!("{directory}/{name}"))
+        };
         self.context.needs_library_path |= variable.split(':').any(is_used);
         if !found.is_empty() {
             return found.iter().try_for_each(|path| self.file(path));
@@ -271,6 +275,19 @@ impl<'c, 'a> Libraries<'c, 'a> {
         }
         found.iter().try_for_each(|path| self.file(path))
     }
+}
+
+/// Expands a directory as GNU ld does when it searches for what a library in `origin` needs. A variable extends to the next
+/// slash, and an empty text is the working directory.
+fn expand(directory: &str, origin: &str, is_64_bit: bool) -> String {
+    let parts = directory.split('/').map(|part| match part.split_once('$') {
+        Some((before, "ORIGIN" | "{ORIGIN}")) => [before, origin].concat(),
+        Some((before, "LIB" | "{LIB}")) => {
+            [before, if is_64_bit { "lib64" } else { "lib" }].concat()
+        }
+        _ => part.to_owned(),
+    });
+    if directory.is_empty() { ".".to_owned() } else { Vec::from_iter(parts).join("/") }
 }
 
 /// Reads the first bytes of a file, and returns their number.

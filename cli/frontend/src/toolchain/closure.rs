@@ -36,7 +36,7 @@ const LOADER_DIRECTORIES_ALL: &[&str] = &["/lib64", "/usr/lib64", "/lib", "/usr/
 fn directories<'a>(needs: &Needs, search: &'a [String]) -> impl Iterator<Item = &'a str> {
     let mine = LOADER_DIRECTORIES.iter().find(|(machine, _)| *machine == needs.machine.0);
     let defaults = mine.map_or(&[][..], |(_, list)| list).iter().chain(LOADER_DIRECTORIES_ALL);
-    search.iter().map(String::as_str).chain(defaults.copied())
+    search.iter().map(String::as_str).filter(|it| !it.is_empty()).chain(defaults.copied())
 }
 
 /// Guesses the paths of the loader and the libraries that an ELF file names. Ignores variables and the loader's cache.

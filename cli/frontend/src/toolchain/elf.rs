@@ -141,8 +141,9 @@ fn text(bytes: &[u8]) -> Option<String> {
     String::from_utf8(bytes.to_vec()).ok()
 }
 
+/// Keeps empty parts, which stand for the working directory.
 fn split(paths: &str) -> Vec<String> {
-    paths.split(':').filter(|path| !path.is_empty()).map(str::to_owned).collect()
+    paths.split(':').filter(|_| !paths.is_empty()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]

@@ -436,18 +436,27 @@ impl<'v, 'a> Walk<'v, 'a> {
         Some(self.end(real, true))
     }
 
-    /// Returns true if `..` leaves the project for a name that exists neither beside it nor in `/`, the parent of the
+    /// Returns true if `..` leaves the project for a name that exists neither there nor in `/`, the parent of the
     /// relocated project. The search for `#include "../a.h"` with `-I.` does that.
     fn leaves_root_in_vain(&self) -> bool {
         let view = self.view;
-        let is_missing = |name: &str| {
-            ![".", "..", &COMMON_ROOT[1..]].contains(&name)
-                && [view.parent(self.at), View::ROOT]
-                    .iter()
-                    .all(|at| view.kind(*at, name).is_none())
-        };
-        view.root.as_ref().is_some_and(|root| root.id == self.at)
-            && self.rest.last().is_some_and(|(name, _)| is_missing(name))
+        if view.root.as_ref().is_none_or(|root| root.id != self.at) {
+            return false;
+        }
+        let mut outside = view.parent(self.at);
+        for (name, _) in self.rest.iter().rev() {
+            match &**name {
+                "." => {}
+                ".." => outside = view.parent(outside),
+                name => {
+                    let is_missing = |at| view.kind(at, name).is_none();
+                    return *name != COMMON_ROOT[1..]
+                        && is_missing(outside)
+                        && is_missing(View::ROOT);
+                }
+            }
+        }
+        false
     }
 
     fn follow(&mut self, name: &str) -> Option<()> {

@@ -1,14 +1,14 @@
 //! Makes the run paths of libtool relative, for `--map-paths`.
 //!
-//! Until they are installed, libtool keeps libraries and programs in directories named `.libs`, and links them with the
+//! Until they are installed, libtool keeps libraries in directories named `.libs`, and links their users with the
 //! absolute paths of these directories. It never moves such a file, but links it again to install it. A path from `$ORIGIN`
 //! (ld.so(8)) therefore finds the same libraries. Other builds may copy their programs, or check the run path as CMake does.
 
+use std::path::Path;
 use std::rc::Rc;
 
-use crate::call::options::Invocation;
+use crate::call::options::{Invocation, Mode};
 use crate::context::Context;
-use crate::view::is_below;
 
 const DIRECTORY: &str = "/.libs";
 
@@ -18,14 +18,18 @@ pub(super) fn relative(
     call: &Invocation,
     words: &[String],
 ) -> Option<Vec<String>> {
-    let origin = of_libtool(context, call.output.as_ref()?.rsplit_once('/')?.0)?;
+    let output = call.output.as_ref().filter(|_| call.mode == Mode::Link)?;
+    let origin = in_project(context, output.rfind('/').map_or(".", |at| &output[..=at]))?;
     let mut mapped = words.to_vec();
     let mut for_linker = Vec::new();
     for (at, pair) in words.windows(2).enumerate().filter(|(_, pair)| pair[0] == "-Wl,-rpath") {
         let path = pair[1].strip_prefix("-Wl,").filter(|path| !path.contains([',', ':']))?;
         // The linker searches run paths too, in their order, but has another `$ORIGIN`.
         for_linker.push(format!("-Wl,-rpath-link,{path}"));
-        if let Some(directory) = of_libtool(context, path).filter(|_| path.starts_with('/')) {
+        if path.starts_with('/')
+            && path.ends_with(DIRECTORY)
+            && let Some(directory) = in_project(context, path)
+        {
             mapped[at + 1] = format!("-Wl,{}", from_origin(&origin, &directory));
             mapped.append(&mut for_linker);
         }
@@ -33,11 +37,11 @@ pub(super) fn relative(
     (mapped != words).then_some(mapped)
 }
 
-/// Returns the real path of a directory of libtool in the project.
-fn of_libtool(context: &Context<'_>, path: &str) -> Option<Rc<str>> {
+/// Returns the real path of a directory, if it is in the project and a run path can name it.
+fn in_project(context: &Context<'_>, path: &str) -> Option<Rc<str>> {
     let real = context.view.resolve(context.cwd, path)?.real;
     let is_plain = !real.contains([',', ':', '$']);
-    (is_plain && real.ends_with(DIRECTORY) && is_below(&real, context.view.root()?)).then_some(real)
+    (is_plain && Path::new(&*real).starts_with(context.view.root()?)).then_some(real)
 }
 
 fn from_origin(origin: &str, directory: &str) -> String {
