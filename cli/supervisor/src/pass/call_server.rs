@@ -42,6 +42,12 @@ impl CallServer {
     }
 }
 
+impl Drop for CallServer {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
 impl Threads {
     fn spawn(self: &Arc<Self>) -> io::Result<()> {
         let threads = Arc::clone(self);
