@@ -10,7 +10,7 @@ use mesh_tests::{Finished, ProcessTree, Report, Snapshot, binary, finished, is_i
 
 use crate::generators::ANY_ORDER;
 
-const NOBODY: u32 = 65534;
+pub(crate) const NOBODY: u32 = 65534;
 
 /// Calls that find a tool without `PATH`: some become thunks and some run locally.
 const BUILD: &str = r#"
@@ -59,14 +59,14 @@ const SOURCES: &[(&str, &str)] = &[
 ];
 
 /// A user with a working directory and a copy of `mesh` that they can execute.
-struct User {
+pub(crate) struct User {
     place: tempfile::TempDir,
     /// Number of the user, if not that of this process.
     other: Option<u32>,
 }
 
 impl User {
-    fn new(other: Option<u32>) -> Self {
+    pub(crate) fn new(other: Option<u32>) -> Self {
         let user = Self { place: tempfile::tempdir().unwrap(), other };
         fs::copy(binary(), user.path("mesh")).unwrap();
         user.own(user.place.path());
@@ -76,7 +76,7 @@ impl User {
 
     /// Returns this user, and an ordinary one if this is root. Leaves out users who may not create mount
     /// namespaces.
-    fn all() -> Vec<Self> {
+    pub(crate) fn all() -> Vec<Self> {
         let is_root = fs::metadata("/proc/self").unwrap().uid() == 0;
         let users = [Some(None), is_root.then_some(Some(NOBODY))];
         let users = users.into_iter().flatten().map(Self::new);
@@ -95,7 +95,7 @@ impl User {
         may
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.place.path().join(name)
     }
 
@@ -117,7 +117,7 @@ impl User {
         }
     }
 
-    fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
+    pub(crate) fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(program);
         command.current_dir(self.path("work")).env_clear().stdin(Stdio::null());
         command.env("PATH", "/usr/bin:/bin").env("HOME", self.place.path());
@@ -128,7 +128,7 @@ impl User {
         command
     }
 
-    fn build(&self, options: &[&str], script: &str) -> (Finished, Report) {
+    pub(crate) fn build(&self, options: &[&str], script: &str) -> (Finished, Report) {
         let report = self.path("report");
         let mut command = self.command(self.path("mesh"));
         command.arg("build").args(options).arg("--report").arg(&report);
@@ -139,7 +139,7 @@ impl User {
     }
 
     /// Runs a script without mesh.
-    fn run(&self, script: &str) -> Finished {
+    pub(crate) fn run(&self, script: &str) -> Finished {
         let mut plain = self.command("sh");
         plain.args(["-ec", script]);
         let plain = ended(plain);
@@ -455,12 +455,18 @@ fn a_call_that_cannot_be_redirected_is_reported_as_local() {
 const SLOW: &str = "echo '#include <regex>' > slow.cc; g++ -c slow.cc";
 
 #[test]
-fn without_access_to_the_memory_of_programs_none_gets_a_placeholder_or_a_stale_result() {
-    let user = user_without("process_vm_readv");
-    user.run(&format!("../refuser ../mesh build -- sh -ec \"{SLOW}; grep -q ELF slow.o\""));
-    for text in ["one", "two"] {
-        let read = user.run(&format!("echo {text} > text; ../refuser ../mesh run -- cat text"));
-        assert_eq!(read.stdout.trim(), text);
+fn without_the_calls_for_the_memory_of_programs_builds_are_lazy_and_results_are_remembered() {
+    for call in ["process_vm_readv", "process_vm_writev"] {
+        let user = user_without(call);
+        // Without its variable, the interposer asks for the socket, which mesh writes to its memory.
+        let script = format!("{SLOW}; grep -q ELF slow.o; env -i PATH=/usr/bin gcc -c one.c");
+        let built = user.run(&format!("../refuser ../mesh build -- sh -ec \"{script}\""));
+        assert!(built.stderr.contains("2 run") && !built.stderr.contains("eager"), "{built:#?}");
+        for (text, is_reused) in [("one", false), ("two", false), ("two", true)] {
+            let read = user.run(&format!("echo {text} > text; ../refuser ../mesh run -- cat text"));
+            assert_eq!(read.stdout.trim(), text);
+            assert_eq!(read.stderr.contains("1 reused"), is_reused, "{read:#?}");
+        }
     }
 }
 

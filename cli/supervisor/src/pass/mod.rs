@@ -25,9 +25,7 @@ pub(crate) mod transaction;
 pub(crate) mod watched;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -37,7 +35,6 @@ use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{Digest, OutputRef, ThunkName};
 use mesh_protocol::sched::force::{ForceError, ForcePolicy};
 use mesh_protocol::thunk::OutputObject;
-use mesh_sandbox::notify;
 use mesh_store::Store;
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
@@ -55,7 +52,7 @@ use crate::slots::Pid;
 use crate::slots::slot_manager::SlotManager;
 use crate::step::driver::{DriverOptions, ExecutionResources};
 use crate::step::{Step, StepEnd};
-use crate::watch::orphan_handler;
+use crate::watch::{Channel, orphan_handler};
 use build_context::BuildContext;
 use failures::FailedRuns;
 use recipes::Recipes;
@@ -121,9 +118,8 @@ pub(crate) struct Pass {
     pub(crate) calls: watch::Sender<usize>,
     /// Number of system calls of the build that wait for their answers.
     pub(super) waiting_calls: watch::Sender<usize>,
-    /// Receives these calls, until `is_handed_over` is set. Then another process answers them.
-    listener: OnceLock<Arc<OwnedFd>>,
-    is_handed_over: AtomicBool,
+    /// Receives these calls.
+    channel: OnceLock<Arc<Channel>>,
     /// Locked for reading while a file of the build is written. True once no more may be written.
     is_over: RwLock<bool>,
 }
@@ -187,8 +183,7 @@ impl Pass {
             failed,
             calls: watch::Sender::new(0),
             waiting_calls: watch::Sender::new(0),
-            listener: OnceLock::new(),
-            is_handed_over: AtomicBool::new(false),
+            channel: OnceLock::new(),
             is_over: RwLock::default(),
         }))
     }
@@ -437,29 +432,25 @@ impl Pass {
         }
     }
 
-    /// Sets the listener at which the system calls of the build arrive.
-    pub(super) fn watched_through(&self, listener: Arc<OwnedFd>) {
-        let _ = self.listener.set(listener);
-    }
-
-    /// Returns true if another process answers the calls of the remaining programs.
-    pub(super) fn is_handed_over(&self) -> bool {
-        self.is_handed_over.load(Ordering::Acquire)
+    /// Sets the channel at which the system calls of the build arrive.
+    pub(super) fn watched_through(&self, channel: Arc<Channel>) {
+        let _ = self.channel.set(channel);
     }
 
     /// Lets another process answer the calls of programs that outlive the build, if there are any.
     pub(super) async fn hand_over(&self) {
         /// Maximum time for calls to get the slot for which they wait.
         const PATIENCE: Duration = Duration::from_millis(500);
-        let Some(listener) = self.listener.get() else { return };
-        if notify::is_unused(listener) || self.processes.is_empty() {
+        let Some(channel) = self.channel.get() else { return };
+        let is_over = channel.is_unused() || self.processes.is_empty();
+        channel.stop();
+        if is_over {
             return;
         }
-        self.is_handed_over.store(true, Ordering::Release);
         let mut waiting = self.waiting_calls.subscribe();
         let _ = tokio::time::timeout(PATIENCE, waiting.wait_for(|count| *count == 0)).await;
         // If this fails, the kernel refuses their calls.
-        let _ = orphan_handler::start(listener);
+        let _ = orphan_handler::start(channel);
     }
 
     /// Returns true if this process belongs to the build.

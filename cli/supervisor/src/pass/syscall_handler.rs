@@ -57,17 +57,10 @@ pub(crate) fn serve(listener: Listener, pass: &Arc<Pass>) {
         recipe_runners: BTreeSet::new(),
         tool_files: ToolFiles::default(),
     };
-    pass.watched_through(handler.shared.listener.descriptor());
-    loop {
-        match handler.next() {
-            Ok(Some(notification)) if pass.is_handed_over() => {
-                drop(handler.shared.listener.allow(&notification));
-                return;
-            }
-            Ok(Some(notification)) => handler.on_call(notification),
-            // Without a listener, the remaining processes' calls fail, and so does the build.
-            Ok(None) | Err(_) => return,
-        }
+    pass.watched_through(handler.shared.listener.channel());
+    // Without a listener, the remaining processes' calls fail, and so does the build.
+    while let Ok(Some(notification)) = handler.next() {
+        handler.on_call(notification);
     }
 }
 

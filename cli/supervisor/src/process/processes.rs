@@ -140,7 +140,7 @@ fn is_of_store(pid: Pid) -> bool {
 }
 
 /// Returns the number of system call filters of a process (proc_pid_status(5), Linux 5.9).
-fn filters(pid: &str) -> u32 {
+pub(super) fn filters(pid: &str) -> u32 {
     status_of(pid, "Seccomp_filters").and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
@@ -168,13 +168,13 @@ fn read_parents() -> BTreeMap<Pid, Pid> {
     all_processes().filter_map(|pid| Some((pid, parent_of(pid)?))).collect()
 }
 
-fn all_processes() -> impl Iterator<Item = Pid> {
+pub(super) fn all_processes() -> impl Iterator<Item = Pid> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 /// Returns true for a child of this process. That is far cheaper than reading its parent.
-fn is_child(pid: Pid) -> bool {
+pub(super) fn is_child(pid: Pid) -> bool {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     process(pid).is_some_and(|pid| waitid(WaitId::Pid(pid), options).is_ok())
 }

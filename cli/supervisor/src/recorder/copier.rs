@@ -5,14 +5,19 @@ use std::io::{self, Read, Seek, Write};
 use std::os::fd::OwnedFd;
 use std::sync::{Arc, Weak, mpsc};
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use mesh_protocol::limits;
 use parking_lot::Mutex;
 
 use super::host::{Host, HostStream};
-use super::{END, Kept, print};
+use super::{Kept, print};
 use crate::error::BuildError;
 use crate::output::{Stream, relay};
+use crate::watch::PATIENCE;
+
+/// Time without output after which that of a command counts as complete, although other programs may still write.
+const SILENCE: Duration = Duration::from_millis(50);
 
 /// Copies one output stream, and keeps what it copies.
 pub(super) struct Copier {
@@ -62,8 +67,14 @@ impl Copier {
             return Ok(self.unprinted.map_or(printed, |kept| take(&kept)));
         }
         if let Some(kept) = self.unprinted {
-            // What the command itself has written arrives at once.
-            let _ = self.end.recv_timeout(END);
+            // On a busy machine, the thread may not have read what the command itself has written.
+            let is_unread =
+                |pipe: Arc<File>| rustix::io::ioctl_fionread(&*pipe).is_ok_and(|count| count > 0);
+            let begin = Instant::now();
+            while self.end.recv_timeout(SILENCE) == Err(mpsc::RecvTimeoutError::Timeout)
+                && self.pipe.upgrade().is_some_and(is_unread)
+                && begin.elapsed() < PATIENCE
+            {}
             return Ok(take(&kept));
         }
         if let Some(pipe) = self.pipe.upgrade() {

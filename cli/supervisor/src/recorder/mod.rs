@@ -71,8 +71,8 @@ use crate::watch as watcher;
 
 const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x05", bytes_max: 64 << 20 };
 
-/// Time that the processes of a command have to end after it. If one remains, the result is not remembered.
-const END: Duration = Duration::from_millis(50);
+/// Reason why a result is not remembered.
+const LEFT_RUNNING: &str = "it left programs running";
 
 /// Maximum number of open files from the caller whose use can be watched.
 const FOREIGN_MAX: usize = 100;

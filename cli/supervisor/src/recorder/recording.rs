@@ -7,7 +7,6 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, mpsc};
 
 use mesh_protocol::limits;
@@ -17,20 +16,14 @@ use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process};
 use super::copier::Copier;
 use super::host::Host;
 use super::trace::Trace;
-use super::{END, Input, Kept, RecordedCommand, Recorder, Sink};
+use super::{Input, Kept, LEFT_RUNNING, RecordedCommand, Recorder, Sink};
 use crate::error::{BuildError, ErrorKind};
 use crate::output::{Stream, metadata_of, open_terminal};
 use crate::step::streams::is_null;
 use crate::watch as watcher;
-use crate::watch::{INPUT_AND_SAVED, Listener, SpawnOptions, WatchedCalls, orphan_handler};
-
-/// State that the thread of the listener shares with the others.
-#[derive(Default)]
-struct Shared {
-    descriptor: OnceLock<Arc<OwnedFd>>,
-    /// The command has ended, and another process answers for those that it left.
-    is_left: AtomicBool,
-}
+use crate::watch::{
+    Channel, INPUT_AND_SAVED, Listener, SpawnOptions, WatchedCalls, orphan_handler,
+};
 
 /// Connections of a command to its surroundings.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +43,8 @@ pub(super) struct RecordingPlan {
 
 /// A command that runs and is watched.
 pub(super) struct Recording {
-    shared: Arc<Shared>,
+    /// Set before the command executes, if it is watched.
+    channel: Arc<OnceLock<Arc<Channel>>>,
     trace: mpsc::Receiver<Trace>,
     streams: [Option<Copier>; 2],
     /// Positions in output files at the start.
@@ -99,7 +93,7 @@ impl Recording {
         let starts = [position(&io::stdout()), position(&io::stderr())];
         let open_files = getrlimit(Resource::Nofile);
         let (sender, trace) = mpsc::channel();
-        let shared = Arc::new(Shared::default());
+        let channel = Arc::new(OnceLock::new());
         let zone = recorded.environment.get(OsStr::new("TZ")).cloned();
         let mut own = Trace::new(Box::new(recorder.store.clone()), recorded.compares_times, zone);
         let files = foreign
@@ -118,11 +112,10 @@ impl Recording {
         if plan.is_test {
             own.begin_section();
         }
-        let (listening, host) = (Arc::clone(&shared), recorder.host.clone());
+        let (listening, host) = (Arc::clone(&channel), recorder.host.clone());
         let serve = move |listener: Listener| {
-            if let Some(trace) = listen(&listener, &listening, host.as_deref(), own) {
-                let _ = sender.send(trace);
-            }
+            let _ = listening.set(listener.channel());
+            let _ = sender.send(listen(&listener, host.as_deref(), own));
         };
         let options = SpawnOptions { inherited: Vec::new(), foreign, mounts: None, open_files };
         let child = match plan.is_watched {
@@ -139,22 +132,19 @@ impl Recording {
         let [out, err] = pipes.map(copier);
         let failed = || BuildError::io("a thread");
         let streams = [out.map_err(failed())?, err.map_err(failed())?];
-        Ok((Self { shared, trace, streams, starts, plan }, child))
+        Ok((Self { channel, trace, streams, starts, plan }, child))
     }
 
     /// Collects the trace and both streams, or the reason why there is no trace.
     #[allow(clippy::type_complexity)] // the two parts are taken apart at once
     pub(super) fn finish(self) -> Result<(Result<Trace, String>, [Option<Kept>; 2]), BuildError> {
-        let trace = match self.plan.is_watched {
-            true => self.trace.recv_timeout(END).map_err(|_| {
-                self.shared.is_left.store(true, Ordering::SeqCst);
-                if let Some(listener) = self.shared.descriptor.get() {
-                    // If this fails, the system calls of the remaining processes fail.
-                    let _ = orphan_handler::start(listener);
-                }
-                "it left programs running".to_owned()
+        let trace = match self.channel.get() {
+            Some(channel) => channel.finish(&self.trace).ok_or_else(|| {
+                // If this fails, the system calls of the remaining processes fail.
+                let _ = orphan_handler::start(channel);
+                LEFT_RUNNING.to_owned()
             }),
-            false => Err(String::new()),
+            None => Err("mesh could not follow its system calls".to_owned()),
         };
         let is_over = trace.is_ok() || !self.plan.is_watched;
         let [out, err] = self.streams;
@@ -214,17 +204,10 @@ fn cannot_start(program: &OsString, error: &io::Error) -> BuildError {
     BuildError::new(kind, format_args!("{}: {error}", program.display()))
 }
 
-/// Answers system calls until no process is left. Returns nothing if another process goes on with that.
-fn listen(
-    listener: &Listener,
-    shared: &Shared,
-    host: Option<&dyn Host>,
-    mut trace: Trace,
-) -> Option<Trace> {
-    let _ = shared.descriptor.set(listener.descriptor());
+/// Answers system calls until no process is left, or until another process goes on with that.
+fn listen(listener: &Listener, host: Option<&dyn Host>, mut trace: Trace) -> Trace {
     while let Ok(Some(notification)) = listener.next(|_| true) {
-        let is_left = shared.is_left.load(Ordering::SeqCst);
-        if let Some(host) = host.filter(|_| !is_left) {
+        if let Some(host) = host {
             if let Err(error) = host.admit(notification.pid, &notification.call) {
                 trace.doubt(error);
                 let _ = Pid::from_raw(notification.pid.cast_signed())
@@ -233,17 +216,12 @@ fn listen(
             }
             trace.doubt = trace.doubt.or_else(|| host.doubt(&notification.call));
         }
-        if !is_left {
-            trace.call(notification.pid, &notification.call);
-        }
+        trace.call(notification.pid, &notification.call);
         // The caller may have died.
         let _ = listener.allow(&notification);
-        if is_left {
-            return None;
-        }
     }
     if let Some(doubt) = listener.doubt() {
         trace.doubt(doubt);
     }
-    Some(trace)
+    trace
 }

@@ -63,6 +63,7 @@ const CONSTANTS: &[&str] = &[
     "/proc/stat",
     "/proc/sys",
     "/proc/version",
+    "/proc/version_signature",
     "/sys/devices/system/cpu",
     "/sys/devices/system/node",
     "/sys/fs/cgroup",
@@ -82,8 +83,13 @@ const ROUTINE_LOOKS: &[&str] = &[
 ];
 
 /// Those of [`CONSTANTS`] that some programs print. Others only choose the size of buffers by them.
-const ABOUT_MACHINE: &[&str] =
-    &["/proc/cgroups", "/proc/cpuinfo", "/proc/meminfo", "/proc/version"];
+const ABOUT_MACHINE: &[&str] = &[
+    "/proc/cgroups",
+    "/proc/cpuinfo",
+    "/proc/meminfo",
+    "/proc/version",
+    "/proc/version_signature",
+];
 
 /// Files by which runtimes choose their instructions, the size of their memory and the kind of their sockets. They do
 /// so in every start, and print nothing of it by themselves.
@@ -92,6 +98,7 @@ const RUNTIME_SETTINGS: &[(&str, &[&str])] = &[
     ("/proc/cpuinfo", &["java", "javac"]),
     ("/proc/meminfo", &["java", "javac", "node"]),
     ("/proc/net/if_inet6", &["java", "javac"]),
+    ("/proc/version_signature", &["cmake", "node"]),
 ];
 
 /// Programs that print something about the user or the machine.

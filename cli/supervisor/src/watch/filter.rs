@@ -22,6 +22,7 @@ use super::system_calls::{Unless, Watched, uses_of_descriptors, watched_by};
 use super::{Listener, WatchedCalls};
 use crate::interpose::mounts::Mounts;
 use crate::process::ancestors::status_of;
+use crate::process::remaining;
 
 #[cfg(target_arch = "x86_64")]
 pub(super) const AUDIT_ARCH: u32 = 0xC000_003E;
@@ -98,12 +99,15 @@ pub(crate) fn spawn(
     };
     // SAFETY: `prepare` runs between fork and exec and only makes system calls.
     unsafe { command.pre_exec(prepare) };
+    let since = remaining::now();
     let server = std::thread::Builder::new().name("mesh-watch".to_owned()).spawn(move || {
-        if let Ok(Some(listener)) = receive_descriptor(&ours) {
-            serve(Listener::new(listener));
+        if let Ok(Some(descriptor)) = receive_descriptor(&ours)
+            && let Ok(listener) = Listener::new(descriptor, since)
+        {
+            serve(listener);
         }
     })?;
-    let spawned = command.spawn();
+    let spawned = command.spawn().inspect(|child| remaining::add_command(child.id()));
     drop(theirs);
     // The thread ends when no process of the build is left. Nothing needs to wait for it.
     drop(server);

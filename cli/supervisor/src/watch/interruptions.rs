@@ -21,6 +21,11 @@ impl Interruptions {
         self.has_handler |= handler == Some(Handler::Interrupts);
     }
 
+    /// Notes a call that was interrupted after it was received, which leaves no gap.
+    pub(super) fn note_unanswered(&mut self) {
+        self.has_gap |= self.has_handler;
+    }
+
     /// Returns the reason to distrust the result of the command, if there is one.
     pub(super) fn doubt(&self) -> Option<&'static str> {
         self.has_gap.then_some("a signal may have interrupted one of its system calls")

@@ -11,9 +11,11 @@
 //!
 //! See seccomp_unotify(2).
 
+mod channel;
 mod directory_entry;
 mod filter;
 mod interruptions;
+mod io_uring;
 pub(crate) mod orphan_handler;
 mod redirect;
 mod system_calls;
@@ -31,6 +33,8 @@ use parking_lot::Mutex;
 use rustix::fs::{AtFlags, CWD};
 
 use crate::process::ancestors::program_of;
+use crate::process::remaining::Ticks;
+pub(crate) use channel::{Channel, PATIENCE};
 pub(crate) use directory_entry::DirectoryEntry;
 pub(crate) use filter::{
     SpawnOptions, end_with_this_thread, is_available, is_inherited, spawn, spawn_unwatched,
@@ -95,7 +99,7 @@ pub(crate) fn relayed_calls() -> String {
 /// Receiver of the build's system calls.
 #[derive(Debug)]
 pub(crate) struct Listener {
-    descriptor: Arc<OwnedFd>,
+    channel: Arc<Channel>,
     /// Some process may have another root directory than this one.
     has_roots: AtomicBool,
     interruptions: Mutex<Interruptions>,
@@ -106,19 +110,21 @@ pub(crate) struct Listener {
 }
 
 impl Listener {
-    fn new(descriptor: OwnedFd) -> Self {
+    /// Returns a listener for a command that was started at `since`.
+    fn new(descriptor: OwnedFd, since: Ticks) -> io::Result<Self> {
         notify::hand_over_processor(&descriptor);
-        Self::of(Arc::new(descriptor), None)
+        Ok(Self::of(Channel::new(descriptor, since)?, None))
     }
 
     /// Returns a listener for the calls of [`relayed_calls`].
-    pub(crate) fn of_relay(descriptor: Arc<OwnedFd>) -> Self {
-        Self::of(descriptor, Some(system_calls::watched_by(WatchedCalls::AllInSandbox)))
+    pub(crate) fn of_relay(descriptor: OwnedFd) -> io::Result<Self> {
+        let watched = system_calls::watched_by(WatchedCalls::AllInSandbox);
+        Ok(Self::of(Channel::new(descriptor, 0)?, Some(watched)))
     }
 
-    fn of(descriptor: Arc<OwnedFd>, relayed: Option<Vec<&'static system_calls::Watched>>) -> Self {
+    fn of(channel: Channel, relayed: Option<Vec<&'static system_calls::Watched>>) -> Self {
         Self {
-            descriptor,
+            channel: Arc::new(channel),
             has_roots: AtomicBool::new(false),
             interruptions: Mutex::default(),
             last_caller: AtomicU32::new(0),
@@ -126,13 +132,14 @@ impl Listener {
         }
     }
 
-    /// Returns the descriptor, for the process that answers after this one.
-    pub(crate) fn descriptor(&self) -> Arc<OwnedFd> {
-        Arc::clone(&self.descriptor)
+    /// Returns the channel, for the thread that waits for the command.
+    pub(crate) fn channel(&self) -> Arc<Channel> {
+        Arc::clone(&self.channel)
     }
 
     /// Waits for the next call. Reads of file metadata continue at once, unless `stat_matters`
-    /// returns true for the calling thread. Returns `None` when no process of the build is left.
+    /// returns true for the calling thread. Returns `None` when no process of the build is left,
+    /// or when the channel is stopped.
     pub(crate) fn next(
         &self,
         stat_matters: impl Fn(u32) -> bool,
@@ -146,7 +153,8 @@ impl Listener {
             self.interruptions.lock().note(raw.id, handler);
             // A build that has nothing to do makes some thousands of `stat` calls, so not even the
             // path is read.
-            if handler.is_some() || system_calls::is_stat(&raw) && !stat_matters(raw.pid) {
+            let is_irrelevant = system_calls::is_stat(&raw) && !stat_matters(raw.pid);
+            if handler.is_some() || is_irrelevant || self.channel.is_stopped() {
                 self.answer(&raw, Answer::Proceed)?;
                 continue;
             }
@@ -196,7 +204,7 @@ impl Listener {
             self.answer(&notification.raw, Answer::File(file.into(), has(libc::O_CLOEXEC)))
         };
         match file.try_clone().and_then(send) {
-            // The caller has too many open files, or the kernel is older than Linux 5.14.
+            // The caller has too many open files.
             Err(_) => self.allow(notification),
             Ok(()) => Ok(()),
         }
@@ -252,14 +260,9 @@ impl Listener {
     }
 
     fn receive(&self) -> io::Result<Option<Call>> {
+        let Some(watched) = &self.relayed else { return self.channel.receive() };
         loop {
-            let Some(watched) = &self.relayed else {
-                match notify::receive(&self.descriptor)? {
-                    None if !notify::is_abandoned(&self.descriptor)? => continue,
-                    call => return Ok(call),
-                }
-            };
-            match relay::receive(&self.descriptor)? {
+            match relay::receive(&self.channel.descriptor)? {
                 Some(call) if !watched.iter().any(|it| it.matches(&call)) => {
                     self.answer(&call, Answer::Proceed)?;
                 }
@@ -270,11 +273,18 @@ impl Listener {
 
     fn answer(&self, call: &Call, answer: Answer) -> io::Result<()> {
         let has_called_last = self.last_caller.swap(call.pid, Ordering::Relaxed) == call.pid;
+        let descriptor = &self.channel.descriptor;
         match self.relayed {
-            Some(_) => relay::answer(&self.descriptor, call.id, answer),
-            None if has_called_last => notify::answer(&self.descriptor, call.id, answer),
+            Some(_) => relay::answer(descriptor, call.id, answer),
+            None if notify::interrupts_received_calls() => {
+                if !notify::deliver(descriptor, call.id, answer)? {
+                    self.interruptions.lock().note_unanswered();
+                }
+                Ok(())
+            }
+            None if has_called_last => notify::answer(descriptor, call.id, answer),
             // Parallel jobs would otherwise gather on the processor of this thread, and leave others idle.
-            None => notify::answer_on_any_processor(&self.descriptor, call.id, answer),
+            None => notify::answer_on_any_processor(descriptor, call.id, answer),
         }
     }
 }

@@ -5,26 +5,38 @@
 //! therefore starts this process, which lets their calls continue and ends with the last of them.
 
 use std::io;
-use std::os::fd::{AsFd, OwnedFd};
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Child, Command, ExitCode, Stdio};
 
-use super::{Listener, inherit_only_streams};
+use parking_lot::Mutex;
+
+use super::{Channel, Listener, inherit_only_streams};
 
 /// Name of the process, in `argv[0]`.
 const NAME: &str = "mesh-orphans";
 
-/// Starts an orphan handler for the calls that arrive at this listener.
-pub(crate) fn start(listener: &OwnedFd) -> io::Result<()> {
-    inherit_only_streams(&mut Command::new("/proc/self/exe"))
+/// Variable with the time at which the command was started.
+const SINCE_VARIABLE: &str = "MESH_ORPHANS_SINCE";
+
+/// Stops a channel, and starts an orphan handler for its further calls.
+pub(crate) fn start(channel: &Channel) -> io::Result<()> {
+    /// Handlers that are not reaped yet. `mesh xargs` may start thousands.
+    static STARTED: Mutex<Vec<Child>> = Mutex::new(Vec::new());
+    channel.stop();
+    let handler = inherit_only_streams(&mut Command::new("/proc/self/exe"))
         .arg0(NAME)
+        .env(SINCE_VARIABLE, channel.since.to_string())
         .current_dir("/")
         .process_group(0)
-        .stdin(Stdio::from(listener.try_clone()?))
+        .stdin(Stdio::from(channel.descriptor.try_clone()?))
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        .spawn()
-        .map(drop)
+        .spawn()?;
+    let mut started = STARTED.lock();
+    started.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
+    started.push(handler);
+    Ok(())
 }
 
 /// Runs as the orphan handler if this process was started as one.
@@ -32,16 +44,18 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
     if std::env::args_os().next().is_none_or(|name| name != NAME) {
         return None;
     }
-    let Ok(listener) = io::stdin().as_fd().try_clone_to_owned() else {
-        return Some(ExitCode::FAILURE);
-    };
-    Some(match serve(&Listener::new(listener)) {
+    Some(match serve() {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) => ExitCode::FAILURE,
     })
 }
 
-fn serve(listener: &Listener) -> io::Result<()> {
+fn serve() -> io::Result<()> {
+    let since = std::env::var(SINCE_VARIABLE).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
+    let listener = Listener::new(io::stdin().as_fd().try_clone_to_owned()?, since)?;
+    let channel = listener.channel();
+    // Without this thread, the process ends when the last zombie is reaped.
+    let _ = std::thread::Builder::new().spawn(move || channel.stop_at_zombies());
     while let Some(notification) = listener.next(|_| false)? {
         listener.allow(&notification)?;
     }

@@ -61,7 +61,7 @@ impl Listener {
             return Err(io::ErrorKind::Unsupported.into());
         }
         let [path, arguments, environment, ..] = call.arguments;
-        let descriptor = notify::add_file(&self.descriptor, call.id, program)?;
+        let descriptor = notify::add_file(&self.channel.descriptor, call.id, program)?;
         let empty_path = path + memory::path(call.pid, path).ok_or(nix::Error::ESRCH)?.len() as u64;
         let caller = nix::unistd::Pid::from_raw(call.pid.cast_signed());
         ptrace::seize(caller, ptrace::Options::empty())?;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_sandbox::notify::{Call, memory};
 
-use super::WatchedCalls;
+use super::{WatchedCalls, io_uring};
 
 /// A system call that a process is about to make.
 #[derive(Debug)]
@@ -52,7 +52,7 @@ pub(crate) enum SystemCall {
     Use(Vec<PathBuf>),
     /// Changes the meaning of paths, as chroot(2) does.
     ChangeRoot,
-    /// Does something that cannot be undone. The text names it in reports.
+    /// Does something that cannot be undone. The text names it in reports, also after "it made".
     Final(&'static str),
 }
 
@@ -156,6 +156,8 @@ enum CallKind {
     Affect(usize),
     Use,
     Root,
+    /// Creates an io_uring, or submits requests to one.
+    Ring,
     Final(&'static str),
 }
 
@@ -298,8 +300,8 @@ const CHANGES: &[Watched] = &[
     watched(libc::SYS_move_mount, CallKind::Final(MOUNTS)),
     watched(libc::SYS_fsconfig, CallKind::Final(MOUNTS)),
     watched(libc::SYS_mount_setattr, CallKind::Final(MOUNTS)),
-    // No filter sees the operations of io_uring.
-    watched(libc::SYS_io_uring_setup, CallKind::Final("a program that uses io_uring")),
+    watched(libc::SYS_io_uring_setup, CallKind::Ring),
+    unless(libc::SYS_io_uring_enter, Unless::Is(1, 0), CallKind::Ring),
     watched(libc::SYS_open_by_handle_at, CallKind::Final("an open by handle")),
     watched(libc::SYS_msgget, CallKind::Final(IPC)),
     watched(libc::SYS_semget, CallKind::Final(IPC)),
@@ -377,7 +379,7 @@ const SET_FLAGS: &[u32] = &[0x4008_6602, 0x401C_5820];
 
 const NETWORK: &str = "a connection to the network";
 const MOUNTS: &str = "a mount";
-const IPC: &str = "System V or POSIX message queues, semaphores or shared memory";
+const IPC: &str = "a call for System V or POSIX message queues, semaphores or shared memory";
 const SYSTEM: &str = "a change of the system's settings";
 
 /// Returns calls that use an open file, each with the position of the descriptor.
@@ -479,7 +481,7 @@ pub(super) struct CallingProcess {
 /// then the call itself fails.
 pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> {
     if is_foreign(raw) {
-        return Some(SystemCall::Final("a program of another architecture"));
+        return Some(SystemCall::Final("a system call of another architecture"));
     }
     let Some(call) = watched_call(raw) else { return decode_use(raw, caller) };
     let arguments = &raw.arguments;
@@ -544,6 +546,8 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
         CallKind::Affect(at) => return Some(SystemCall::Affect(arguments[at] as i32)),
         CallKind::Use => return decode_use(raw, caller),
         CallKind::Root => return Some(SystemCall::ChangeRoot),
+        CallKind::Ring if io_uring::is_harmless(raw) => return None,
+        CallKind::Ring => return Some(SystemCall::Final("a request through io_uring")),
         CallKind::Final(what) => return Some(SystemCall::Final(what)),
     };
     Some(SystemCall::Change(change))

@@ -1,5 +1,21 @@
 //! Reads the arguments of another process's call from its memory, and writes results there.
+//!
+//! Some container runtimes refuse process_vm_readv(2) and process_vm_writev(2), as Docker 20.10 does. `/proc/PID/mem`
+//! serves then. It needs the same permission, but takes three system calls, and ignores the protection of pages.
 #![allow(unsafe_code)] // process_vm_readv(2) and process_vm_writev(2): no crate of ours has them.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::fs::FileExt;
+use std::sync::OnceLock;
+
+use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
+use rustix::process::{Pid, test_kill_process};
+
+/// `/proc`, if this process does not find it by its path.
+static PROC: OnceLock<OwnedFd> = OnceLock::new();
 
 /// Maximum number of words to read, which is more than a recipe's command line needs.
 const WORDS_MAX: usize = 64;
@@ -7,10 +23,19 @@ const WORDS_MAX: usize = 64;
 /// Maximum length of a word, in bytes.
 const WORD_BYTES_MAX: usize = 64 * 1024;
 
+/// Keeps a descriptor of `/proc` for the rest of this process, which is about to change its root.
+pub fn keep_proc(directory: OwnedFd) {
+    // An earlier one is as good.
+    let _ = PROC.set(directory);
+}
+
 /// Returns true if the system does not let this process read the memory of that one.
 pub fn is_hidden(pid: u32) -> bool {
-    let error = || std::io::Error::last_os_error().raw_os_error();
-    read_some(pid, 0, &mut [0]).is_none() && !matches!(error(), Some(libc::EFAULT | libc::ESRCH))
+    let has_ended =
+        || Pid::from_raw(pid.cast_signed()).map(test_kill_process) == Some(Err(Errno::SRCH));
+    is_refused(&read_directly(pid, 0, &mut [0]))
+        && open(pid, OFlags::RDONLY).is_none()
+        && !has_ended()
 }
 
 /// Reads exactly `N` bytes.
@@ -68,12 +93,18 @@ fn text(pid: u32, address: u64, limit: usize) -> Option<Vec<u8>> {
 }
 
 fn read_some(pid: u32, address: u64, into: &mut [u8]) -> Option<usize> {
+    match read_directly(pid, address, into) {
+        read if is_refused(&read) => open(pid, OFlags::RDONLY)?.read_at(into, address).ok(),
+        read => read.ok(),
+    }
+}
+
+fn read_directly(pid: u32, address: u64, into: &mut [u8]) -> io::Result<usize> {
     let local = libc::iovec { iov_base: into.as_mut_ptr().cast(), iov_len: into.len() };
     let remote = libc::iovec { iov_base: address as *mut _, iov_len: into.len() };
     // SAFETY: `local` is our buffer with its length. Only the kernel reads the remote address, and
     // it reports what it cannot reach.
-    let read = unsafe { libc::process_vm_readv(pid as i32, &local, 1, &remote, 1, 0) };
-    usize::try_from(read).ok()
+    count_of(unsafe { libc::process_vm_readv(pid as i32, &local, 1, &remote, 1, 0) })
 }
 
 /// Writes all bytes. Returns false if the process has no such memory.
@@ -81,6 +112,31 @@ pub fn write(pid: u32, address: u64, bytes: &[u8]) -> bool {
     let local = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
     let remote = libc::iovec { iov_base: address as *mut _, iov_len: bytes.len() };
     // SAFETY: the kernel only reads our buffer, and reports a remote address that it cannot reach.
-    let written = unsafe { libc::process_vm_writev(pid as i32, &local, 1, &remote, 1, 0) };
-    usize::try_from(written) == Ok(bytes.len())
+    match count_of(unsafe { libc::process_vm_writev(pid as i32, &local, 1, &remote, 1, 0) }) {
+        written if is_refused(&written) => {
+            open(pid, OFlags::WRONLY).is_some_and(|file| file.write_all_at(bytes, address).is_ok())
+        }
+        written => written.is_ok_and(|count| count == bytes.len()),
+    }
+}
+
+fn count_of(returned: isize) -> io::Result<usize> {
+    usize::try_from(returned).map_err(|_| io::Error::last_os_error())
+}
+
+/// Returns true for an error that is due neither to the address nor to the end of the process.
+fn is_refused(result: &io::Result<usize>) -> bool {
+    result
+        .as_ref()
+        .is_err_and(|error| !matches!(error.raw_os_error(), Some(libc::EFAULT | libc::ESRCH)))
+}
+
+/// Opens the memory of a process. The file is not kept, because it belongs to one execution of one program.
+fn open(pid: u32, access: OFlags) -> Option<File> {
+    let flags = access | OFlags::CLOEXEC;
+    let file = match PROC.get() {
+        Some(proc) => rustix::fs::openat(proc, format!("{pid}/mem"), flags, Mode::empty()),
+        None => rustix::fs::open(format!("/proc/{pid}/mem"), flags, Mode::empty()),
+    };
+    file.ok().map(File::from)
 }

@@ -11,6 +11,7 @@ pub mod restart;
 
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::sync::LazyLock;
 
 use rustix::event::{PollFd, PollFlags, Timespec};
 use serde::{Deserialize, Serialize};
@@ -53,7 +54,7 @@ pub enum Answer {
     Proceed,
     /// The call returns this value, or this negative error number.
     Value(i64),
-    /// The call returns a new descriptor of this file; close-on-exec if the flag is set. Needs Linux 5.14.
+    /// The call returns a new descriptor of this file; close-on-exec if the flag is set.
     File(OwnedFd, bool),
 }
 
@@ -142,7 +143,30 @@ fn set_flags(listener: &OwnedFd, flags: usize) {
     let _ = ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_SET_FLAGS as _, flags as *mut libc::c_void);
 }
 
-/// Waits for a call. Returns `None` if its caller has died, or if a signal arrived.
+/// Returns true if the kernel ends [`receive`] when the last process with the filter exits (Linux 6.11). No harmless
+/// test shows that, so the version decides. What older kernels need works on all.
+pub fn reports_exits() -> bool {
+    is_at_least(6, 11)
+}
+
+/// Returns true if a signal can interrupt a call even after the listener has received it (before Linux 5.19).
+pub fn interrupts_received_calls() -> bool {
+    !is_at_least(5, 19)
+}
+
+fn is_at_least(major: u32, minor: u32) -> bool {
+    static VERSION: LazyLock<Option<(u32, u32)>> =
+        LazyLock::new(|| version_in(rustix::system::uname().release().to_str().ok()?));
+    *VERSION >= Some((major, minor))
+}
+
+fn version_in(release: &str) -> Option<(u32, u32)> {
+    let mut numbers = release.split(|letter: char| !letter.is_ascii_digit()).map(str::parse);
+    Some((numbers.next()?.ok()?, numbers.next()?.ok()?))
+}
+
+/// Waits for a call. Returns `None` if its caller has died, or if a signal arrived. Unless the kernel
+/// [`reports_exits`], this may block forever if poll(2) has not announced a call.
 pub fn receive(listener: &OwnedFd) -> io::Result<Option<Call>> {
     // SAFETY: the kernel requires this structure to be all-zero.
     let mut raw: libc::seccomp_notif = unsafe { std::mem::zeroed() };
@@ -159,6 +183,11 @@ pub fn receive(listener: &OwnedFd) -> io::Result<Option<Call>> {
 
 /// Answers a call. It is no error if the caller has died.
 pub fn answer(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<()> {
+    deliver(listener, id, answer).map(drop)
+}
+
+/// Answers a call. Returns false if the caller no longer waits, because it has died or has received a signal.
+pub fn deliver(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<bool> {
     let send = |value: i64, flags| {
         let error = i32::try_from(value.min(0)).unwrap_or(0);
         let mut response = libc::seccomp_notif_resp { id, val: value.max(0), error, flags };
@@ -169,12 +198,19 @@ pub fn answer(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<()> {
         Answer::Value(value) => send(value, 0),
         Answer::File(file, close_on_exec) => {
             let flags = libc::SECCOMP_ADDFD_FLAG_SEND as u32;
-            give(listener, id, file.as_raw_fd(), flags, close_on_exec)
+            let give = |flags| give(listener, id, file.as_raw_fd(), flags, close_on_exec);
+            match give(flags) {
+                // Before Linux 5.14, the descriptor and the answer are two steps.
+                Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
+                    give(0).and_then(|number| send(number.into(), 0))
+                }
+                given => given,
+            }
         }
     };
     match sent {
-        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => Ok(()),
-        sent => sent.map(drop),
+        Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)) => Ok(false),
+        sent => sent.map(|_| true),
     }
 }
 
@@ -235,5 +271,18 @@ pub(crate) fn inherited(number: &str) -> Option<OwnedFd> {
         let is_free = libc::fcntl(number, libc::F_GETFD) == 0
             && libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC) == 0;
         is_free.then(|| OwnedFd::from_raw_fd(number))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_of_the_kernel_compare_as_numbers() {
+        assert_eq!(version_in("6.1.0-37-cloud-amd64"), Some((6, 1)));
+        assert_eq!(version_in("6.11-rc1"), Some((6, 11)));
+        assert!(version_in("6.8.0-45-generic") < version_in("6.11.0"));
+        assert!(version_in("unknown") < Some((5, 11)));
     }
 }

@@ -8,7 +8,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::sync::{Arc, mpsc};
+use std::sync::mpsc;
 use std::time::SystemTime;
 
 use mesh_protocol::codec::{self, Format, Message};
@@ -28,7 +28,7 @@ use super::{OBJECTS, OWN, REPORT, REPORT_FORMAT, RESULT, Report, SETTINGS, Use, 
 use crate::recorder::changes;
 use crate::recorder::observation::{Contents, DIRECTORY, FILE, Observation, Status};
 use crate::recorder::trace::Trace;
-use crate::recorder::{END, system};
+use crate::recorder::{LEFT_RUNNING, system};
 use crate::slots::Pid;
 use crate::watch as watcher;
 use crate::watch::{
@@ -92,7 +92,7 @@ fn run() -> io::Result<ExitCode> {
         return Err(io::Error::other("the command is missing"));
     };
     rustix::process::umask(Mode::from_raw_mode(umask));
-    let relay = relay::take().map(Arc::new);
+    let relay = relay::take();
     let mut view = View::default();
     for directory in OBJECTS {
         view.complete(read(Path::new(directory).join(VIEW))?);
@@ -129,14 +129,23 @@ fn run() -> io::Result<ExitCode> {
     if has_input {
         command.stdin(input.try_clone()?);
     }
-    let status = match relay {
-        None => watcher::spawn(&mut command, WatchedCalls::AllInSandbox, options, serve)?.wait()?,
+    let (status, channel) = match relay {
+        None => {
+            let (sender, channel) = mpsc::channel();
+            let serve = move |listener: Listener| {
+                let _ = sender.send(listener.channel());
+                serve(listener);
+            };
+            let mut child =
+                watcher::spawn(&mut command, WatchedCalls::AllInSandbox, options, serve)?;
+            (child.wait()?, channel.try_recv().ok())
+        }
         Some(socket) => {
-            let listener = Listener::of_relay(Arc::clone(&socket));
+            let listener = Listener::of_relay(socket.try_clone()?)?;
             std::thread::Builder::new().spawn(move || serve(listener))?;
             let status = watcher::spawn_unwatched(&mut command, options)?.wait()?;
             relay::finish(&socket)?;
-            status
+            (status, None)
         }
     };
     if rustix::io::ioctl_fionread(input)? == 0 {
@@ -147,8 +156,12 @@ fn run() -> io::Result<ExitCode> {
         let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
         return Ok(u8::try_from(code).unwrap_or(u8::MAX).into());
     }
-    let mut trace =
-        traces.recv_timeout(END).map_err(|_| io::Error::other("it left programs running"))?;
+    let trace = match channel {
+        Some(channel) => channel.finish(&traces),
+        // The engine closes a relay after the last process. A job in a container cannot list processes.
+        None => traces.recv_timeout(watcher::PATIENCE).ok(),
+    };
+    let mut trace = trace.ok_or_else(|| io::Error::other(LEFT_RUNNING))?;
     let mut sections = Vec::new();
     if is_test {
         sections = trace.end_test(&std::env::current_dir()?, environment.get(OsStr::new("TMPDIR")));
