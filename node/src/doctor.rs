@@ -29,10 +29,28 @@ pub struct Check {
     pub hint: &'static str,
 }
 
-const NAMESPACES_HINT: &str = "allow user namespaces: sysctl user.max_user_namespaces=15000, \
-    kernel.unprivileged_userns_clone=1 (older Debian), \
-    kernel.apparmor_restrict_unprivileged_userns=0 (Ubuntu); in a container, run it with a \
-    seccomp profile that allows unshare and mount";
+/// Settings of the kernel that refuse user namespaces: file, value, and remedy.
+const SWITCHES: [(&str, &str, &str); 3] = [
+    (
+        "/proc/sys/kernel/apparmor_restrict_unprivileged_userns",
+        "1",
+        "AppArmor refuses user namespaces to programs without a profile: install the .deb of mesh, \
+         or load its profile for this program (docs/install.md)",
+    ),
+    (
+        "/proc/sys/kernel/unprivileged_userns_clone",
+        "0",
+        "as root, allow user namespaces: sysctl kernel.unprivileged_userns_clone=1",
+    ),
+    (
+        "/proc/sys/user/max_user_namespaces",
+        "0",
+        "as root, allow user namespaces: sysctl user.max_user_namespaces=15000",
+    ),
+];
+
+const NAMESPACES_HINT: &str = "a container, a chroot or a systemd unit refuses namespaces: run mesh \
+    outside of it, or as root in a container";
 
 /// Name of the check that all other checks of namespaces depend on.
 const USER_NAMESPACES: &str = "user namespaces";
@@ -41,7 +59,7 @@ const PROC_HINT: &str = "parts of /proc are covered, as in most containers: run 
     --security-opt systempaths=unconfined, or run mesh outside of it";
 
 const GROUPS_HINT: &str = "mesh checks memory and process limits itself, because the kernel cannot \
-    enforce them; start mesh in a delegated control group: \
+    enforce them; for limits by the kernel, use `mesh service install`, or \
     systemd-run --user --scope -p Delegate=yes mesh …";
 
 /// Runs all checks. The program must call [`mesh_sandbox::run_launcher_if_asked`] at the beginning
@@ -94,9 +112,7 @@ fn check(probed: &ProbeResult) -> Check {
         }
     };
     let hint = match (status, probed.name.as_str()) {
-        (Status::Works, "the container engine") => {
-            "in a container, MESH_ENGINE=container runs jobs without sandboxes"
-        }
+        (Status::Works, "the container engine") => "mesh uses it instead of sandboxes",
         (_, "the container engine") => "it needs root with the default capabilities of a container",
         (Status::Works, _) => "",
         (_, "a private /proc") => PROC_HINT,
@@ -110,9 +126,16 @@ fn check(probed: &ProbeResult) -> Check {
         (_, "a host name" | "host name namespaces") => "jobs see the name of this machine",
         (_, "control group namespaces") => "jobs see the name of their control group",
         (_, "stop being root") => "run mesh as an ordinary user",
-        _ => NAMESPACES_HINT,
+        _ => namespaces_hint(),
     };
     Check { name: probed.name.clone(), status, detail, hint }
+}
+
+/// Returns the remedy for namespaces that are refused.
+fn namespaces_hint() -> &'static str {
+    let is_set = |path, value| std::fs::read_to_string(path).is_ok_and(|text| text.trim() == value);
+    let switch = SWITCHES.into_iter().find(|(path, value, _)| is_set(*path, *value));
+    switch.map_or(NAMESPACES_HINT, |(_, _, remedy)| remedy)
 }
 
 fn severity(name: &str) -> Status {
@@ -143,7 +166,7 @@ fn control_groups() -> Vec<Check> {
         }];
     }
     let check = |(name, place, works): (String, std::path::PathBuf, bool)| {
-        let writable = if works { "writable" } else { "not writable" };
+        let writable = if works { "writable" } else { "not delegated" };
         Check {
             name,
             status: if works || bounded { Status::Works } else { Status::Limited },

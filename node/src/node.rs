@@ -42,7 +42,8 @@ use crate::owner::SharingController;
 use crate::records::{MembersAndKademlia, Records, RecordsParts, SwarmRegistry};
 use crate::submissions::{SubmissionError, Submissions, SubmissionsParts};
 use crate::transfer::Transfers;
-use mesh_sandbox::{EngineChoice, EngineError, SandboxEngine, SandboxOptions};
+use mesh_sandbox::engine::memory_bytes;
+use mesh_sandbox::{BestEngine, EngineChoice, EngineError, SandboxEngine, SandboxOptions};
 
 /// Niceness of thunks on a machine that shares only when idle (nice(2)).
 const IDLE_NICENESS: u8 = 10;
@@ -69,6 +70,8 @@ pub struct NodeOptions {
     pub policies: PolicyNames,
     /// Isolation of the jobs on this machine.
     pub engine: EngineChoice,
+    /// True if the node exists only to run thunks of others, so that it must not start without an engine.
+    pub only_works: bool,
     /// Weakest isolation of the members that get thunks of this machine's builds.
     pub min_isolation: Isolation,
 }
@@ -76,16 +79,16 @@ pub struct NodeOptions {
 impl Default for NodeOptions {
     /// Shares all cores and memory of this machine.
     fn default() -> Self {
-        let memory_bytes = memory();
         Self {
             network: SwarmConfig::default(),
             slots: cores(),
-            memory_bytes,
+            memory_bytes: memory_bytes(),
             files_bytes: SandboxOptions::default().files_bytes,
             only_when_idle: false,
             check_permille: 0,
             policies: PolicyNames::default(),
-            engine: EngineChoice::Only(Isolation::Sandbox),
+            engine: EngineChoice::Auto,
+            only_works: false,
             min_isolation: Isolation::Container,
         }
     }
@@ -95,7 +98,7 @@ impl NodeOptions {
     fn sandbox(&self) -> SandboxOptions {
         SandboxOptions {
             files_bytes: self.files_bytes,
-            memory_bytes: Some(self.memory_bytes.min(memory() / 16 * 15)),
+            memory_bytes: Some(self.memory_bytes.min(memory_bytes() / 16 * 15)),
             // At normal priority, thunks would count as the owner's use of the machine.
             nice: if self.only_when_idle { IDLE_NICENESS } else { 0 },
             ready: self.slots,
@@ -103,15 +106,14 @@ impl NodeOptions {
             ..SandboxOptions::default()
         }
     }
-}
 
-/// Returns the memory of this machine, or of the container around this process, in bytes.
-fn memory() -> u64 {
-    let information = rustix::system::sysinfo();
-    let limits = ["/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"];
-    let limits =
-        limits.iter().filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok());
-    limits.fold(information.totalram.saturating_mul(u64::from(information.mem_unit)), u64::min)
+    fn start_engine(&self, store: Store) -> Result<BestEngine, EngineError> {
+        // Without an engine, results that the owner wants verified would pass unchecked.
+        match self.only_works || self.check_permille > 0 {
+            true => SandboxEngine::start(store, self.sandbox()).map(BestEngine::from),
+            false => BestEngine::start(store, self.sandbox()),
+        }
+    }
 }
 
 /// Returns the number of cores that this process may use.
@@ -173,7 +175,7 @@ pub struct StartedNode {
     pub events: mpsc::Receiver<NodeEvent>,
     /// Task of the network, which ends with it.
     pub network: JoinHandle<()>,
-    /// Messages about devices that are ignored.
+    /// Messages about a weaker engine, and about devices that are ignored.
     pub notes: Vec<String>,
 }
 
@@ -187,15 +189,16 @@ impl Node {
         jobs_directory: PathBuf,
         options: NodeOptions,
     ) -> Result<StartedNode, NodeError> {
-        let engine = SandboxEngine::start(store.clone(), options.sandbox())?;
+        let engine = options.start_engine(store.clone())?;
         let platform = Platform::host().ok_or(NodeError::Platform)?;
         let key = membership.key().clone();
         let profile = Profile {
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            isolation: engine.isolation(),
-            devices: engine.devices().counts(&store),
+            // The protocol has no weaker level. A node without an engine claims nothing.
+            isolation: engine.isolation().unwrap_or(Isolation::Bare),
+            devices: engine.working().map(|it| it.devices().counts(&store)).unwrap_or_default(),
         };
-        let notes = engine.devices().notes.iter().cloned().collect();
+        let (notes, can_isolate) = (notes_on(&engine), engine.working().is_some());
         let started = swarm::start(
             membership,
             SwarmConfig { profile: Some(profile.clone()), ..options.network },
@@ -228,7 +231,7 @@ impl Node {
                 devices: DeviceCounts::of(&profile.devices),
                 ..Capabilities::new(platform, slots, options.memory_bytes / (1024 * 1024))
             },
-            slots,
+            slots: if can_isolate { slots } else { 0 },
             policy: lease::LeasePolicy {
                 isolation: options.min_isolation,
                 ..options.policies.make(chance())
@@ -237,8 +240,11 @@ impl Node {
             check_permille: options.check_permille,
             watcher: Box::new(log),
         });
-        let settings =
-            SharingSettings { slots: options.slots, only_when_idle: options.only_when_idle };
+        let settings = SharingSettings {
+            slots: options.slots,
+            only_when_idle: options.only_when_idle,
+            can_isolate,
+        };
         let owner = SharingController::start(settings, leasing.clone(), store.clone());
         let submissions = Submissions::start(SubmissionsParts {
             directory: jobs_directory,
@@ -408,6 +414,15 @@ impl Node {
             }
         }
     }
+}
+
+/// Returns what the owner should know about an engine.
+fn notes_on(engine: &BestEngine) -> Vec<String> {
+    let chosen = engine.isolation().filter(|it| *it != Isolation::Sandbox);
+    let chosen =
+        chosen.map(|it| format!("thunks run with the isolation `{it}` instead of `sandbox`"));
+    let devices = engine.working().into_iter().flat_map(|it| it.devices().notes.iter().cloned());
+    engine.fallback_note().or(chosen).into_iter().chain(devices).collect()
 }
 
 /// Publishes the objects and reductions that other processes add to the store, or added before this

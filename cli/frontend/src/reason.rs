@@ -120,6 +120,9 @@ pub enum LocalReason {
     /// A Rust macro may do more than to read files and variables.
     #[error("macros in {0} may start programs, or use the clock or the network")]
     UnpredictableMacro(String),
+    /// The call has a thunk, but neither this machine nor another member would run it.
+    #[error("this machine cannot isolate, and no member takes its steps")]
+    NoIsolation,
     /// rustc reads and writes its own cache.
     #[error("incremental compilation (CARGO_INCREMENTAL=0 turns it off)")]
     Incremental,
@@ -135,7 +138,7 @@ pub enum LocalReason {
 }
 
 impl LocalReason {
-    /// Returns true if the call is an ordinary one, whose files only the model cannot find.
+    /// Returns true if the call is an ordinary one, whose files the model cannot find or no sandbox can have.
     pub fn is_gap_in_model(&self) -> bool {
         matches!(
             self,
@@ -149,6 +152,7 @@ impl LocalReason {
                 | Self::ComputedInclude(_)
                 | Self::ThinArchive(_)
                 | Self::Native(_)
+                | Self::NoIsolation
         )
     }
 

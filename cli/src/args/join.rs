@@ -55,7 +55,7 @@ pub(crate) struct JoinArgs {
     pub(crate) detach: bool,
     /// Keep key, membership and objects in a temporary directory, which is removed at the end
     ///
-    /// The node then listens on any free port, uses no mDNS, and has the engine auto, unless other options say so.
+    /// The node then listens on any free port and uses no mDNS, unless other options say so.
     #[arg(long)]
     pub(crate) ephemeral: bool,
     /// End after this time without work: a number with s, m, h or d; or never
@@ -67,7 +67,7 @@ pub(crate) struct JoinArgs {
     /// Time that running thunks have to finish when the node ends (default: 30s, and 5s with --ephemeral)
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
     pub(crate) grace: Option<Span>,
-    /// Isolation of the thunks that run on this machine (default: sandbox)
+    /// Isolation of the thunks that run on this machine (default: auto)
     #[arg(long, value_name = "NAME", value_parser = named(&ENGINES, describe_engine))]
     pub(crate) engine: Option<EngineChoice>,
     /// Weakest isolation of the members that get thunks of this machine's builds (default: container)
@@ -107,7 +107,9 @@ fn describe_engine(engine: EngineChoice) -> &'static str {
             "A root, a user and Landlock for each thunk; for root in a container"
         }
         EngineChoice::Only(Isolation::Bare) => "A root and a user for each thunk, without Landlock",
-        EngineChoice::Auto => "sandbox where that works, and container elsewhere",
+        EngineChoice::Auto => {
+            "sandbox, or else container; without both, this machine runs no thunks"
+        }
     }
 }
 

@@ -130,6 +130,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         rerun: config::must_rerun(),
         service: None,
         sandbox: settings.sandbox(),
+        has_workers: members::has_isolating_worker,
     })
 }
 

@@ -3,13 +3,12 @@
 mod json_lines;
 mod names;
 
-use std::sync::Arc;
 
 use mesh_node::driver::{Driver, Progress, RunFailures, Watcher};
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::{ForceError, ForcePolicy, ThunkEvent};
-use mesh_sandbox::{Exit, Outcome, SandboxEngine};
+use mesh_sandbox::{Exit, Outcome};
 use mesh_store::Store;
 use mesh_supervisor::DriverOptions;
 use serde_json::{Map, Value, json};
@@ -66,15 +65,12 @@ async fn start(
     settings: &BuildSettings,
     console: &BuildConsole,
 ) -> Result<ForceContext, CliError> {
-    let engine = SandboxEngine::start(store.clone(), settings.sandbox()).map_err(|error| {
-        CliError::new(exit::UNAVAILABLE, error).hint("`mesh doctor` shows the cause")
-    })?;
+    let engine = super::engine::start(store, settings, console)?;
     let (resources, home) = (settings.resources(), home::directory()?);
     let policy = ForcePolicy { keep_going: settings.keep_going.value, ..ForcePolicy::default() };
     let failures = RunFailures::default();
     let watcher = watcher(store.clone(), console.clone(), failures.clone());
-    let options =
-        DriverOptions { store, engine: Arc::new(engine), home: &home, console, resources };
+    let options = DriverOptions { store, engine, home: &home, console, resources };
     let driver = options.driver(policy, resources.slots, watcher).await;
     let (store, console) = (store.clone(), console.clone());
     Ok(ForceContext { store, driver, console, failures, contents: None })

@@ -8,9 +8,9 @@ use mesh_node::control::{EndReason, Lifetime, NodeNotice, RevokedBy, ServeOption
 use mesh_node::leasing::JobEvent;
 use mesh_node::net::membership::{Membership, MembershipError};
 use mesh_node::net::swarm::JoinState;
-use mesh_node::node::NodeEvent;
+use mesh_node::node::{NodeEvent, NodeOptions};
 use mesh_protocol::limits;
-use mesh_protocol::thunk::Isolation;
+use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Ticket;
 use tracing_subscriber::filter::Targets;
@@ -130,7 +130,8 @@ fn options(
     let grace =
         args.grace.unwrap_or(if args.ephemeral { EPHEMERAL_GRACE } else { limits::DRAIN_TIMEOUT });
     let lifetime = Lifetime { idle, max: args.max_lifetime, grace };
-    ServeOptions { home, quota_bytes, node: settings.node(), lifetime, metrics }
+    let node = NodeOptions { only_works: args.ephemeral, ..settings.node() };
+    ServeOptions { home, quota_bytes, node, lifetime, metrics }
 }
 
 /// Returns the existing membership, or a new one from the ticket. Ignores a ticket of the mesh that this
@@ -179,6 +180,8 @@ fn text(notice: &NodeNotice, is_detached: bool) -> Option<String> {
         NodeNotice::Revoked(RevokedBy::Word(peer)) => {
             format!("this node was revoked, according to {peer}; `mesh status` shows how to rejoin")
         }
+        // The notes of the start have the cause.
+        NodeNotice::Held(Some(SharingLimit::NoIsolation)) => return None,
         NodeNotice::Held(Some(reason)) => format!("accepts no thunks from others: {reason}"),
         NodeNotice::Held(None) => "accepts thunks from others again".to_owned(),
         NodeNotice::Job(peer, JobEvent::Started { name, thunk, .. }) => {
@@ -189,15 +192,11 @@ fn text(notice: &NodeNotice, is_detached: bool) -> Option<String> {
         }
         NodeNotice::Job(_, JobEvent::Ended { failure: None, .. }) => return None,
         NodeNotice::Started(profile, notes) => {
-            let isolation = Some(profile.isolation).filter(|it| *it != Isolation::Sandbox);
-            let isolation = isolation
-                .map(|it| format!("thunks run with the isolation `{it}` instead of `sandbox`"));
             let devices = profile
                 .devices
                 .iter()
                 .map(|(name, count)| format!("offering {count} of the device {name}"));
-            Vec::from_iter(isolation.into_iter().chain(devices).chain(notes.iter().cloned()))
-                .join("\n")
+            Vec::from_iter(notes.iter().cloned().chain(devices)).join("\n")
         }
         NodeNotice::Ending(EndReason::Stopped) => return None,
         NodeNotice::Ending(EndReason::Lifetime) => "--max-lifetime is nearly over".to_owned(),

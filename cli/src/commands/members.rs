@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use mesh_node::control::{MemberInfo, Peers, Reply, Request};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::thunk::Isolation;
 use mesh_protocol::wire::admission::Roles;
 
 use super::{request_node, unexpected_reply};
@@ -30,6 +31,13 @@ pub(super) fn names() -> Result<BTreeMap<PeerId, String>, CliError> {
 pub(super) fn connected_workers() -> Result<Vec<MemberInfo>, CliError> {
     let is_worker = |it: &MemberInfo| it.is_connected && it.roles.include(Roles::WORKER);
     Ok(peers()?.members.into_iter().filter(is_worker).collect())
+}
+
+/// Returns true if a connected member runs thunks. One that cannot isolate advertises the level `bare`.
+pub(super) fn has_isolating_worker() -> bool {
+    let isolates =
+        |it: &MemberInfo| it.profile.as_ref().is_none_or(|it| it.isolation > Isolation::Bare);
+    connected_workers().is_ok_and(|workers| workers.iter().any(isolates))
 }
 
 /// Returns the member that `--prefer` names, or `None` for this machine, which is first anyway.

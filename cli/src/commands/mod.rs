@@ -8,6 +8,7 @@ pub(crate) mod config;
 mod detach;
 mod devices;
 pub(crate) mod doctor;
+mod engine;
 mod ephemeral;
 pub(crate) mod explain;
 pub(crate) mod find;

@@ -16,7 +16,7 @@ use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{OutputRef, Tag, ThunkName, ValueName};
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_protocol::thunk::{OutputObject, Thunk};
-use mesh_sandbox::{Exit, Outcome, SandboxEngine};
+use mesh_sandbox::{Exit, Outcome};
 use mesh_store::Store;
 use mesh_supervisor::{DriverOptions, is_interposer, placeholder};
 use parking_lot::Mutex;
@@ -274,15 +274,12 @@ async fn execute(
     name: ThunkName,
     planned: &PlannedCommand,
 ) -> Result<CommandResult, CliError> {
-    let engine = SandboxEngine::start(store.clone(), settings.sandbox()).map_err(|error| {
-        CliError::new(exit::UNAVAILABLE, error).hint("`mesh doctor` shows the cause")
-    })?;
+    let engine = super::engine::start(store, settings, console)?;
     let outcome = Arc::new(Mutex::new(None));
     let watcher = watcher(console.clone(), Arc::clone(&outcome));
     let policy = ForcePolicy::default();
     let (resources, home) = (settings.resources(), home::directory()?);
-    let options =
-        DriverOptions { store, engine: Arc::new(engine), home: &home, console, resources };
+    let options = DriverOptions { store, engine, home: &home, console, resources };
     let driver = options.driver(policy, 1, watcher).await;
     let Some(tag) = planned.thunk.spec().outputs.keys().next() else {
         return Err(CliError::new(exit::INTERNAL, "the thunk has no outputs"));

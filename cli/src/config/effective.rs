@@ -87,13 +87,9 @@ impl JoinSettings {
         let (keys, default) = (&config.join, NodeOptions::default());
         let listen = Some(args.listen.clone()).filter(|listen| !listen.is_empty());
         let mdns = args.no_mdns.map(|no_mdns| !no_mdns);
-        let (address, engine) = if args.ephemeral {
-            (LISTEN_ANYWHERE, EngineChoice::Auto)
-        } else {
-            (LISTEN, default.engine)
-        };
+        let address = if args.ephemeral { LISTEN_ANYWHERE } else { LISTEN };
         Self {
-            engine: Setting::pick(args.engine, &config.engine, || engine),
+            engine: Setting::pick(args.engine, &config.engine, || default.engine),
             min_isolation: Setting::pick(args.min_isolation, &keys.min_isolation, || {
                 default.min_isolation
             }),
@@ -130,6 +126,7 @@ impl JoinSettings {
             only_when_idle: self.only_when_idle.value,
             check_permille: 10 * self.check_percent.value,
             engine: self.engine.value,
+            only_works: false,
             min_isolation: self.min_isolation.value,
             policies: PolicyNames {
                 placement: self.placement.value,

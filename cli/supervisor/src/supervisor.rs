@@ -12,7 +12,7 @@ use std::time::Duration;
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::relocation::Relocation;
-use mesh_sandbox::{SandboxEngine, SandboxOptions};
+use mesh_sandbox::{BestEngine, SandboxOptions};
 use mesh_store::{Store, files};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
 use rustix::rand::GetRandomFlags;
@@ -100,6 +100,8 @@ pub struct BuildOptions {
     pub service: Option<CallService>,
     /// Options for the sandboxes of thunks that run here.
     pub sandbox: SandboxOptions,
+    /// Returns true if a member that runs thunks is connected. Called only on a machine that cannot isolate.
+    pub has_workers: fn() -> bool,
 }
 
 /// Service for single calls of tools, without a build command.
@@ -161,13 +163,14 @@ pub fn run(
     journal::clean_all(&builds).map_err(BuildError::io(&builds))?;
     let ended = runtime.block_on(async {
         let (engine, tools) = side_by_side(
-            || SandboxEngine::start(store.clone(), options.sandbox.clone()),
+            || BestEngine::start(store.clone(), options.sandbox.clone()),
             || InterposedTools::find(home, options),
         );
         let engine = match engine {
             Ok(engine) => Arc::new(engine),
             Err(error) => return plain(options, &**console, &error).await,
         };
+        engine.fallback_note().iter().for_each(|note| console.note(note));
         let context = tools.and_then(|tools| {
             BuildContext::new(
                 store.clone(),

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::oneshot;
 
-pub use engine::{EngineChoice, SandboxEngine, SandboxOptions, run_launcher_if_asked};
+pub use engine::{BestEngine, EngineChoice, SandboxEngine, SandboxOptions, run_launcher_if_asked};
 
 /// Runs thunks.
 pub trait Engine: Send + Sync {
@@ -167,6 +167,9 @@ pub enum EngineError {
         "sandboxes do not work on this machine: cannot {0}; `mesh doctor` shows what is missing"
     )]
     Start(#[source] BoxError),
+    /// No engine works on this machine.
+    #[error("no other member ran it, and this machine cannot isolate thunks; see `mesh doctor`")]
+    NoIsolation,
     /// One sandbox could not be built.
     #[error("a sandbox could not be built: cannot {0}")]
     Build(#[source] BoxError),

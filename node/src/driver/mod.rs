@@ -82,6 +82,8 @@ pub enum Offload {
     Rest,
     /// All thunks that they can run.
     All,
+    /// All thunks, because this machine cannot run any. A program that fails there has failed.
+    Only,
 }
 
 enum DriverRequest {
@@ -144,7 +146,7 @@ impl Driver {
         slots: u32,
         watcher: Watcher,
     ) -> Self {
-        let fallback = LocalFallback { engine, offloads_all: offload == Offload::All };
+        let fallback = LocalFallback { engine, offload };
         let runner = Runner::of_client(session.client, Some(fallback));
         Self::with_leasing(DriverLoop::new(store, policy, runner, watcher), slots)
     }

@@ -15,8 +15,8 @@ use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::{Isolation, Thunk};
 use tokio::time::Instant;
 
-use super::Load;
 use super::runner::{EngineRunner, RunnerEvent};
+use super::{Load, Offload};
 use crate::deadline::sleep_until;
 use crate::leasing::client::{Client, LeaseUpdate, LeasingEvent, LeasingRequest};
 use mesh_sandbox::Engine;
@@ -24,8 +24,7 @@ use mesh_sandbox::Engine;
 /// Local engine of a driver that uses a leasing task.
 pub(super) struct LocalFallback {
     pub(super) engine: Arc<dyn Engine>,
-    /// True if a thunk runs on this machine only when no other member can run it.
-    pub(super) offloads_all: bool,
+    pub(super) offload: Offload,
 }
 
 pub(super) struct LeasingRunner {
@@ -50,7 +49,7 @@ pub(super) struct LeasingRunner {
 /// Runs in this process: as many as it has slots, and at least one.
 struct LocalRuns {
     engine: EngineRunner,
-    offloads_all: bool,
+    offload: Offload,
     waiting: VecDeque<RunId>,
     running: BTreeSet<RunId>,
 }
@@ -66,9 +65,9 @@ enum RemoteEvent {
 
 impl LeasingRunner {
     pub(super) fn new(client: Client, fallback: Option<LocalFallback>) -> Self {
-        let local = fallback.map(|LocalFallback { engine, offloads_all }| LocalRuns {
+        let local = fallback.map(|LocalFallback { engine, offload }| LocalRuns {
             engine: EngineRunner::new(engine),
-            offloads_all,
+            offload,
             waiting: VecDeque::new(),
             running: BTreeSet::new(),
         });
@@ -121,7 +120,7 @@ impl LeasingRunner {
 
     pub(super) fn set_slots(&mut self, slots: u32) {
         self.slots = slots;
-        let offloads_all = self.local.as_ref().is_some_and(|local| local.offloads_all);
+        let offloads_all = self.local.as_ref().is_some_and(LocalRuns::offloads_all);
         self.outbox.push_back(LeasingRequest::Slots(if offloads_all { 0 } else { slots }));
     }
 
@@ -168,7 +167,7 @@ impl LeasingRunner {
         let bound = self.slots.max(1) as usize;
         let has_room = self.local.as_ref().is_some_and(|local| local.count() < bound);
         let is_stuck = waits && has_room && self.started.is_empty();
-        let offloads_all = self.local.as_ref().is_some_and(|local| local.offloads_all);
+        let offloads_all = self.local.as_ref().is_some_and(LocalRuns::offloads_all);
         let patience = match offloads_all && !self.leased.is_empty() {
             true => limits::LEASED_FALLBACK,
             false => limits::LOCAL_FALLBACK,
@@ -243,11 +242,14 @@ impl LeasingRunner {
 
     /// Returns true if this process should retry a failed run. A program that failed on this
     /// machine's node is not retried, because its complete output is known. Nor is one with devices, which this
-    /// machine may not have.
+    /// machine may not have, or any on a machine without an engine.
     fn should_retry(&self, run: RunId, class: FailureClass) -> bool {
         let Some((name, thunk)) = self.runs.get(&run) else { return false };
-        let is_final = self.ended_here.contains(name) || !thunk.spec().limits.devices.is_empty();
-        self.local.is_some() && !(class == FailureClass::Program && is_final)
+        let Some(local) = &self.local else { return false };
+        let is_final = self.ended_here.contains(name)
+            || !thunk.spec().limits.devices.is_empty()
+            || local.offload == Offload::Only;
+        !(class == FailureClass::Program && is_final)
     }
 
     /// Withdraws the run that has waited longest from the leasing task, and runs it here.
@@ -298,7 +300,7 @@ impl LeasingRunner {
         let local = self.local.as_ref();
         let running =
             local.map_or(0, |local| u32::try_from(local.running.len()).unwrap_or(u32::MAX));
-        match local.is_some_and(|local| local.offloads_all) {
+        match local.is_some_and(LocalRuns::offloads_all) {
             // Thunks for other members neither use nor want slots of this machine.
             true => Load { running, wanted: 0 },
             false => Load { running: load.running.saturating_add(running), ..load },
@@ -307,6 +309,11 @@ impl LeasingRunner {
 }
 
 impl LocalRuns {
+    /// Returns true if a thunk runs on this machine only when no other member can run it.
+    fn offloads_all(&self) -> bool {
+        self.offload != Offload::Rest
+    }
+
     fn count(&self) -> usize {
         self.waiting.len() + self.running.len()
     }

@@ -46,6 +46,7 @@ fn cores(page: &mut Page, sample: &Sample) {
         ("reason=\"in_use\"", SharingLimit::InUse),
         ("reason=\"on_battery\"", SharingLimit::OnBattery),
         ("reason=\"disk_full\"", SharingLimit::DiskFull),
+        ("reason=\"no_isolation\"", SharingLimit::NoIsolation),
     ];
     let held = reasons.map(|(label, reason)| (label, flag(sample.held == Some(reason))));
     page.lines("mesh_held_back", "gauge", "1 if others may use no core for this reason.", &held);

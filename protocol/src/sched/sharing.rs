@@ -23,6 +23,8 @@ pub struct SharingSettings {
     pub slots: u32,
     /// True to share only while nobody else uses the machine and it is not on battery.
     pub only_when_idle: bool,
+    /// False if no engine works on the machine.
+    pub can_isolate: bool,
 }
 
 /// One measurement of the machine.
@@ -45,6 +47,8 @@ pub enum SharingLimit {
     OnBattery,
     /// The disk that has to hold inputs and outputs is nearly full.
     DiskFull,
+    /// The machine cannot separate thunks from its owner's files.
+    NoIsolation,
 }
 
 /// Formats the reason for people.
@@ -55,6 +59,7 @@ impl fmt::Display for SharingLimit {
             Self::InUse => "in use by its owner",
             Self::OnBattery => "on battery",
             Self::DiskFull => "disk nearly full",
+            Self::NoIsolation => "cannot isolate thunks",
         })
     }
 }
@@ -120,7 +125,9 @@ impl Owner {
     /// Returns the number of slots shared now, and the reason if that is not all of them.
     pub fn shared_slots(&self) -> (u32, Option<SharingLimit>) {
         let full = || self.is_disk_full.then_some(SharingLimit::DiskFull);
-        let limit = self.paused.then_some(SharingLimit::Paused).or_else(full).or(self.limit);
+        let unable = (!self.settings.can_isolate).then_some(SharingLimit::NoIsolation);
+        let paused = self.paused.then_some(SharingLimit::Paused);
+        let limit = unable.or(paused).or_else(full).or(self.limit);
         (if limit.is_some() { 0 } else { self.settings.slots }, limit)
     }
 }
@@ -138,7 +145,7 @@ mod tests {
     }
 
     fn when_idle_owner() -> Owner {
-        Owner::new(SharingSettings { slots: 4, only_when_idle: true })
+        Owner::new(SharingSettings { slots: 4, only_when_idle: true, can_isolate: true })
     }
 
     /// Returns an owner whose machine has been quiet for long enough to be shared.
@@ -152,7 +159,8 @@ mod tests {
 
     #[test]
     fn without_only_when_idle_the_machine_is_always_shared() {
-        let mut owner = Owner::new(SharingSettings { slots: 4, only_when_idle: false });
+        let mut owner =
+            Owner::new(SharingSettings { slots: 4, only_when_idle: false, can_isolate: true });
         owner.update_load(at(0), MachineLoad { on_battery: true, ..BUSY });
         assert_eq!(owner.shared_slots(), (4, None));
         owner.pause(true);
@@ -199,5 +207,15 @@ mod tests {
         let mut owner = when_idle_owner();
         (0..100).for_each(|second| owner.update_load(at(second), little));
         assert_eq!(owner.shared_slots().0, 0, "it stays unshared");
+    }
+
+    #[test]
+    fn a_machine_that_cannot_isolate_never_shares() {
+        let settings = SharingSettings { slots: 4, only_when_idle: false, can_isolate: false };
+        let mut owner = Owner::new(settings);
+        for paused in [true, false] {
+            owner.pause(paused);
+            assert_eq!(owner.shared_slots(), (0, Some(SharingLimit::NoIsolation)));
+        }
     }
 }

@@ -104,12 +104,13 @@ impl Pass {
         if let Some(reason) = self.context.failure_reason(&key) {
             return self.answer_failed(&call, &origin, reason);
         }
-        let planned = self.plan(&call, pid, Frontends::plan);
+        let plan = |call: &Call| self.require_executor(self.plan(call, pid, Frontends::plan)?);
+        let planned = plan(&call);
         if matches!(planned, Err(Refusal::Local(LocalReason::StandardInput)))
             && let Some(text) = stdin::peek(&streams[0], self.input)
         {
             let call = Call { input: Some(text), ..call };
-            let planned = self.plan(&call, pid, Frontends::plan);
+            let planned = plan(&call);
             let reply = self.answer_planned(&call, key, planned, origin);
             if matches!(reply, CallReply::Done(_)) {
                 stdin::consume(&streams[0]);

@@ -11,11 +11,12 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
-use mesh_sandbox::Engine;
+use mesh_sandbox::BestEngine;
 use mesh_store::Store;
 use parking_lot::Mutex;
 
 use super::watched::RemoteTools;
+use super::workers::Workers;
 use crate::error::{BuildError, ErrorKind};
 use crate::interpose::tools::InterposedTools;
 use crate::output::console::Console;
@@ -27,7 +28,8 @@ use crate::supervisor::{BuildOptions, FinishedStep};
 /// State that all passes of one build share.
 pub(crate) struct BuildContext {
     pub(crate) store: Store,
-    pub(crate) engine: Arc<dyn Engine>,
+    pub(crate) engine: Arc<BestEngine>,
+    pub(super) workers: Workers,
     pub(crate) frontends: Frontends,
     /// Directory of this user's state.
     pub(super) home: PathBuf,
@@ -62,7 +64,7 @@ impl BuildContext {
     /// Creates the context of one build. `home` is this user's state.
     pub(crate) fn new(
         store: Store,
-        engine: Arc<dyn Engine>,
+        engine: Arc<BestEngine>,
         console: Arc<dyn Console>,
         home: &Path,
         options: &BuildOptions,
@@ -81,6 +83,7 @@ impl BuildContext {
         Ok(Self {
             store,
             engine,
+            workers: Workers::new(options.has_workers),
             frontends: Frontends::new(settings),
             home: home.to_owned(),
             watched: options.watched.clone(),

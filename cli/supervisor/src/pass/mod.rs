@@ -23,6 +23,7 @@ pub(crate) mod stdin;
 pub(crate) mod syscall_handler;
 pub(crate) mod transaction;
 pub(crate) mod watched;
+mod workers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -147,6 +148,7 @@ impl Pass {
                 runs.take(event);
             }
             shared.failures.take(&progress);
+            shared.workers.on_progress(&progress);
             console.on_progress(&progress);
         });
         // The pass decides whether to continue, because the caller of an eager call handles its

@@ -7,7 +7,7 @@ use mesh_node::control::BuildSession;
 use mesh_node::driver::{Driver, Offload, Watcher};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::ForcePolicy;
-use mesh_sandbox::Engine;
+use mesh_sandbox::BestEngine;
 use mesh_store::Store;
 
 use crate::output::console::Console;
@@ -30,7 +30,7 @@ pub struct DriverOptions<'a> {
     /// Store of the thunks and their results.
     pub store: &'a Store,
     /// Engine of this process.
-    pub engine: Arc<dyn Engine>,
+    pub engine: Arc<BestEngine>,
     /// Directory of this user's state.
     pub home: &'a Path,
     /// Receives the reason if the node cannot be used.
@@ -43,6 +43,11 @@ impl DriverOptions<'_> {
     /// Starts a driver that keeps `slots` cores of this machine busy.
     pub async fn driver(self, policy: ForcePolicy, slots: u32, watcher: Watcher) -> Driver {
         let Self { store, engine, home, console, resources } = self;
+        let (policy, elsewhere) = match engine.working() {
+            Some(_) => (policy, resources.elsewhere),
+            // The node has tried other members already.
+            None => (ForcePolicy { machine_attempts: 1, ..policy }, Offload::Only),
+        };
         let session = if resources.mesh { BuildSession::open(home).await } else { Ok(None) };
         match session {
             Ok(Some(mut session)) => {
@@ -50,7 +55,7 @@ impl DriverOptions<'_> {
                     session = session.preferring(peer);
                 }
                 // The driver itself runs thunks here again that failed elsewhere.
-                let (store, elsewhere) = (store.clone(), resources.elsewhere);
+                let store = store.clone();
                 Driver::start_in_session(store, session, engine, elsewhere, policy, slots, watcher)
             }
             Ok(None) => Driver::start(store.clone(), engine, policy, slots, watcher),

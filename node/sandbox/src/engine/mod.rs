@@ -9,6 +9,7 @@
 //! which builds the file system and becomes the parent of the program. Where namespaces are refused, the
 //! launcher of `container` takes its place.
 
+mod best;
 mod cgroup;
 mod container;
 mod filter;
@@ -18,7 +19,9 @@ mod launcher;
 pub(crate) mod process;
 mod supervise;
 
+pub use best::BestEngine;
 pub use cgroup::cgroup_hierarchies;
+pub use cgroup::own::memory_bytes;
 pub use launcher::probe::{ProbeResult, probe};
 pub use launcher::run_launcher_if_asked;
 
@@ -45,7 +48,7 @@ use crate::{BoxError, Engine, EngineError, RunFuture, SandboxJob, StartGate};
 pub enum EngineChoice {
     /// This one, or an error.
     Only(Isolation),
-    /// Sandboxes where they work, and the container engine elsewhere.
+    /// Sandboxes where they work, and the container engine elsewhere. A [`BestEngine`] can also do without both.
     Auto,
 }
 
@@ -75,16 +78,14 @@ pub struct SandboxOptions {
 
 impl Default for SandboxOptions {
     fn default() -> Self {
-        let information = rustix::system::sysinfo();
-        let memory = information.totalram.saturating_mul(u64::from(information.mem_unit));
         Self {
             control_groups: true,
-            files_bytes: memory / 2,
+            files_bytes: memory_bytes() / 2,
             memory_bytes: None,
             processes_max: 4096,
             nice: 0,
             ready: 0,
-            engine: EngineChoice::Only(Isolation::Sandbox),
+            engine: EngineChoice::Auto,
             device_directories: devices::directories(),
             huge_pages: *crate::huge_pages::ARE_AVAILABLE,
         }
@@ -102,16 +103,39 @@ struct EngineState {
     launcher: LauncherHandle,
     isolation: Isolation,
     devices: DevicePool,
+    /// Reason why sandboxes were tried first and not chosen.
+    sandbox_failure: Option<String>,
+}
+
+/// Failure to start any engine.
+struct StartFailure {
+    error: EngineError,
+    /// Reason of the first engine that was tried.
+    of_sandbox: String,
+}
+
+impl From<EngineError> for StartFailure {
+    fn from(error: EngineError) -> Self {
+        let of_sandbox = match &error {
+            EngineError::Start(step) => format!("cannot {step}"),
+            other => other.to_string(),
+        };
+        Self { error, of_sandbox }
+    }
 }
 
 impl SandboxEngine {
     /// Starts the launcher, which sets up what all sandboxes share. This takes some 10 ms. The program must
     /// call [`run_launcher_if_asked`] at the start of `main`.
     pub fn start(store: Store, options: SandboxOptions) -> Result<Self, EngineError> {
+        Self::start_or_explain(store, options).map_err(|failure| failure.error)
+    }
+
+    fn start_or_explain(store: Store, options: SandboxOptions) -> Result<Self, StartFailure> {
         let root = store.root();
         let Some(root) = root.to_str() else {
             let text = format!("use a store at {}: its path is not UTF-8", root.display());
-            return Err(EngineError::Start(BoxError::from(text)));
+            return Err(EngineError::Start(BoxError::from(text)).into());
         };
         let SandboxOptions { control_groups, files_bytes, memory_bytes, nice, ready, .. } = options;
         let mut devices = DevicePool::read(&options.device_directories);
@@ -130,16 +154,25 @@ impl SandboxEngine {
             };
             LauncherHandle::start(&config).map(|started| (isolation, started))
         };
-        let (isolation, (launcher, control_groups)) = match options.engine {
-            EngineChoice::Only(isolation) => start(isolation)?,
-            EngineChoice::Auto => start(Isolation::Sandbox).or_else(|first| {
-                start(Isolation::Container).map_err(|second| match (first, second) {
-                    (EngineError::Start(first), EngineError::Start(second)) => EngineError::Start(
-                        format!("{first}, and the container engine cannot {second}").into(),
-                    ),
-                    (first, _) => first,
-                })
-            })?,
+        let ((isolation, (launcher, control_groups)), sandbox_failure) = match options.engine {
+            EngineChoice::Only(isolation) => (start(isolation)?, None),
+            EngineChoice::Auto => match start(Isolation::Sandbox).map_err(StartFailure::from) {
+                Ok(started) => (started, None),
+                Err(first) => match start(Isolation::Container) {
+                    Ok(started) => (started, Some(first.of_sandbox)),
+                    Err(second) => {
+                        let error = match (first.error, second) {
+                            (EngineError::Start(first), EngineError::Start(second)) => {
+                                let both =
+                                    format!("{first}, and the container engine cannot {second}");
+                                EngineError::Start(both.into())
+                            }
+                            (first, _) => first,
+                        };
+                        return Err(StartFailure { error, of_sandbox: first.of_sandbox });
+                    }
+                },
+            },
         };
         if isolation != Isolation::Sandbox && !std::mem::take(&mut devices).host_files.is_empty() {
             devices
@@ -154,6 +187,7 @@ impl SandboxEngine {
             launcher,
             isolation,
             devices,
+            sandbox_failure,
         })))
     }
 
@@ -284,9 +318,7 @@ impl LauncherHandle {
         match reply {
             Some((LauncherReply::Yes { control_groups }, _)) => Ok((launcher, control_groups)),
             Some((LauncherReply::No(error), _)) => Err(EngineError::Start(error.into())),
-            None => Err(EngineError::Start(
-                "run the launcher: the program does not begin with run_launcher_if_asked()".into(),
-            )),
+            None => Err(EngineError::Start("run the launcher: it ended without a reply".into())),
         }
     }
 }

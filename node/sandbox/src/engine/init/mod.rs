@@ -139,9 +139,6 @@ fn begin(context: &InitContext<'_>) -> Result<OomScore, StepError> {
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
         .step("protect the memory of the init process")?;
     context.group.join().step("join the job's control groups")?;
-    // Only now, because the group of this process becomes the root of the namespace. Without a namespace, a
-    // job sees the name of its group.
-    let _ = process::unshare(libc::CLONE_NEWCGROUP, context.single);
     rootfs::begin(context.files_bytes)?;
     Ok(score)
 }
@@ -156,6 +153,9 @@ fn prepare(
         .group
         .bound(spec.memory_bytes, spec.processes)
         .step("set the limits of the job's control groups")?;
+    // Only now: the group becomes the root of the namespace, whose limits cannot be written from inside where
+    // systemd has mounted the hierarchy (cgroups(7), `nsdelegate`). Without a namespace, a job sees the name of its group.
+    let _ = process::unshare(libc::CLONE_NEWCGROUP, context.single);
     if spec.files_bytes < context.files_bytes {
         rootfs::shrink(spec.files_bytes)?;
     }

@@ -218,9 +218,7 @@ impl Launcher {
             .map_err(|_| Errno::INVAL)
             .step("compile the system call filter")?;
         filter::install_for_launcher().map_err(|_| Errno::INVAL).step("filter system calls")?;
-        if config.is_tried {
-            probe::build_sandbox(&filter, &single)?;
-        }
+        let tried = config.is_tried.then(|| probe::build_sandbox(&filter, &single)).transpose()?;
         Ok(Self {
             single,
             groups,
@@ -230,7 +228,7 @@ impl Launcher {
             warm: Vec::new(),
             running: BTreeMap::new(),
             idle_groups: Vec::new(),
-            idle_networks: Vec::new(),
+            idle_networks: Vec::from_iter(tried),
             leftover: Vec::new(),
             jobs: 0,
         })

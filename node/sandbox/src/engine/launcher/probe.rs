@@ -151,17 +151,21 @@ fn test_sandbox(single: &SingleThreaded) -> Result<(), StepError> {
     let filter =
         JobFilter::compile().map_err(|_| Errno::INVAL).step("compile the system call filter")?;
     filter::install_for_launcher().map_err(|_| Errno::NOSYS).step("filter system calls")?;
-    build_sandbox(&filter, single)
+    build_sandbox(&filter, single).map(drop)
 }
 
-/// Builds an empty sandbox in a launcher.
-pub(super) fn build_sandbox(filter: &JobFilter, single: &SingleThreaded) -> Result<(), StepError> {
-    JobNetwork::make(single).step("create a network namespace")?;
+/// Builds an empty sandbox in a launcher. Returns its network, which is still unused.
+pub(super) fn build_sandbox(
+    filter: &JobFilter,
+    single: &SingleThreaded,
+) -> Result<JobNetwork, StepError> {
+    let network = JobNetwork::make(single).step("create a network namespace")?;
     process::try_in_child(NAMESPACES_OF_JOBS, single, || {
         rootfs::begin(1 << 20)?;
         rootfs::build_empty()?;
         filter.install().map_err(|_| Errno::NOSYS).step("filter system calls")
-    })
+    })?;
+    Ok(network)
 }
 
 fn mount_memory() -> Result<(), StepError> {

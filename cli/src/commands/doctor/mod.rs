@@ -1,18 +1,19 @@
 //! `mesh doctor`
 
+mod trials;
+
 use std::path::PathBuf;
 
 use mesh_frontend::{Tool, tool_names_in};
 use mesh_node::doctor::{Check, Status, probe};
 
-use super::print_line;
+use super::{counted, print_line};
 use crate::args::JsonArgs;
 use crate::error::CliError;
 use crate::exit;
 
 pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
-    let mut checks = probe();
-    checks.extend([compilers(), opens(), paths()]);
+    let checks = checks();
     for check in &checks {
         if args.json {
             print_line(serde_json::json!({
@@ -25,18 +26,34 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
             print_line(line(check))?;
         }
     }
-    match checks.iter().filter(|check| check.status == Status::Broken).count() {
-        0 => Ok(()),
-        1 => Err(CliError::new(exit::UNAVAILABLE, "1 check failed")),
-        count => Err(CliError::new(exit::UNAVAILABLE, format_args!("{count} checks failed"))),
+    let broken = checks.iter().filter(|check| check.status == Status::Broken);
+    let names: Vec<&str> = broken.map(|check| check.name.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
     }
+    let count = counted(names.len() as u64, "check");
+    Err(CliError::new(exit::UNAVAILABLE, format_args!("{count} failed: {}", names.join(", "))))
+}
+
+/// Returns the features of this machine, which explain failures, and then the trials, which decide.
+fn checks() -> Vec<Check> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let directories: Vec<PathBuf> = std::env::split_paths(&path).collect();
+    let tools = tool_names_in(&directories);
+    let mut checks = probe();
+    checks.extend([compilers(&tools), opens(), paths()]);
+    let trials = trials::run(tools.iter().any(|name| name == "cc"));
+    if trials.iter().any(|trial| trial.name == trials::THUNK && trial.status == Status::Works) {
+        // Another engine does without the features that sandboxes lack.
+        let broken = checks.iter_mut().filter(|check| check.status == Status::Broken);
+        broken.for_each(|check| check.status = Status::Limited);
+    }
+    checks.extend(trials);
+    checks
 }
 
 /// Lists the tools in `PATH` that mesh has models of.
-fn compilers() -> Check {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let directories: Vec<PathBuf> = std::env::split_paths(&path).collect();
-    let found = tool_names_in(&directories);
+fn compilers(found: &[String]) -> Check {
     let has_compiler = found.iter().any(|name| Tool::of(name).is_some_and(Tool::is_compiler));
     Check {
         name: "modelled tools".to_owned(),
@@ -56,8 +73,9 @@ fn opens() -> Check {
         hint: match works {
             true => "",
             false => {
-                "lazy builds need permission for process_vm_readv, and seccomp user notification, \
-                 which is not available inside another mesh build"
+                "watching needs permission to read the memory of child processes, and seccomp user \
+                 notification, which only one program can use: run mesh outside of another mesh \
+                 build, and in WSL 2 without networkingMode=mirrored"
             }
         },
     }

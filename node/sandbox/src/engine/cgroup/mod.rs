@@ -3,18 +3,20 @@
 //! Non-goal: making control groups available. Where none are writable, the init process of each sandbox
 //! measures its memory, and the number of processes is limited per user.
 //!
-//! Each launcher has a directory `mesh-<pid>`. It creates the directory while it still has the rights of the
+//! Each launcher has a directory `mesh-<pid>` inside the group of mesh ([`own`]). It creates the directory while it still has the rights of the
 //! user who started it, and transfers it to the user that it becomes. Inside is one group for each job that
 //! runs at the same time. Creating and removing a group takes a lock of the whole kernel, for which sandboxes
 //! that start together would wait. Groups are therefore reused by later jobs where all their counts can be
 //! reset.
+
+pub(super) mod own;
 
 use std::fs;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Access, AtFlags, FlockOperation, Mode, OFlags};
+use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::ipc::OomCause;
@@ -100,60 +102,17 @@ pub(super) struct JobCgroup {
     residue_bytes: u64,
 }
 
-/// Returns the directories of the groups of this process.
-fn own_cgroups() -> Vec<(Kind, PathBuf)> {
-    let own = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
-    own.lines().filter_map(|line| place(line, &mounts)).collect()
-}
-
-fn place(line: &str, mounts: &str) -> Option<(Kind, PathBuf)> {
-    let mut fields = line.splitn(3, ':');
-    let (_, controllers, path) = (fields.next()?, fields.next()?, fields.next()?);
-    let kind = match controllers {
-        "" => Kind::UnifiedV2,
-        "memory" => Kind::MemoryV1,
-        "pids" => Kind::PidsV1,
-        _ => return None,
-    };
-    let mount = mounts.lines().find_map(|mount| mount_point(mount, controllers, path))?;
-    Some((kind, mount))
-}
-
-/// Returns the directory of the group `path` if this line of mountinfo describes its hierarchy.
-fn mount_point(line: &str, controller: &str, path: &str) -> Option<PathBuf> {
-    let (front, back) = line.split_once(" - ")?;
-    let mut back = back.split(' ');
-    let (kind, options) = (back.next()?, back.nth(1)?);
-    let fits = match controller {
-        "" => kind == "cgroup2",
-        name => kind == "cgroup" && options.split(',').any(|option| option == name),
-    };
-    let mut front = front.split(' ').skip(3);
-    let (root, at) = (front.next()?, front.next()?);
-    // In a container, the path of the group does not always start with the root of the mount.
-    let inside = path.strip_prefix(root).unwrap_or_default().trim_start_matches('/');
-    fits.then(|| Path::new(at).join(inside))
-}
-
 /// Returns the name and directory of every hierarchy that limits memory or processes, and whether groups can
 /// be created in it. For `mesh doctor`.
 pub fn cgroup_hierarchies() -> Vec<(String, PathBuf, bool)> {
-    let found = own_cgroups().into_iter().map(|(kind, own)| {
-        let writable = |path: &Path| rustix::fs::access(path, Access::WRITE_OK).is_ok();
-        let (name, works) = match kind {
-            Kind::MemoryV1 => ("control groups 1: memory", writable(&own)),
-            Kind::PidsV1 => ("control groups 1: pids", writable(&own)),
-            Kind::UnifiedV2 => {
-                let fits = |group: &Path| {
-                    let controllers = has_controllers(&group.join("cgroup.controllers"));
-                    controllers && writable(&group.join("cgroup.subtree_control"))
-                };
-                let parent = own.parent().is_some_and(|parent| is_group2(parent) && fits(parent));
-                ("control groups 2: memory and pids", fits(&own) || parent)
-            }
+    let found = own::groups().into_iter().map(|(kind, group)| {
+        let name = match kind {
+            Kind::MemoryV1 => "control groups 1: memory",
+            Kind::PidsV1 => "control groups 1: pids",
+            Kind::UnifiedV2 => "control groups 2: memory and pids",
         };
-        (name.to_owned(), own, works)
+        let parent = own::parent_of_launchers(kind, &group);
+        (name.to_owned(), parent.to_owned(), own::is_usable(kind, parent, std::process::id()))
     });
     found.collect()
 }
@@ -167,7 +126,7 @@ impl LauncherCgroups {
     /// Creates the launcher's groups in all hierarchies that allow it, with a limit on the memory of all jobs
     /// together. Must run before the launcher gives up the rights of root.
     pub(super) fn prepare(memory_bytes: Option<u64>) -> Self {
-        let made = own_cgroups().into_iter().filter_map(|(kind, own)| prepare(kind, &own));
+        let made = own::groups().into_iter().filter_map(|(kind, group)| prepare(kind, &group));
         let mut made: Vec<Hierarchy> = made.collect();
         if let Some(bytes) = memory_bytes {
             made.retain(|Hierarchy { kind, directory }| {
@@ -215,28 +174,15 @@ impl LauncherCgroups {
     }
 }
 
-fn prepare(kind: Kind, own: &Path) -> Option<Hierarchy> {
-    // In version 2, a group that contains processes cannot have controllers for its children. Its parent may
-    // allow new groups beside it.
-    let parents =
-        [Some(own), own.parent().filter(|parent| kind == Kind::UnifiedV2 && is_group2(parent))];
-    parents.into_iter().flatten().find_map(|parent| prepare_below(kind, parent))
-}
-
-/// Returns whether a directory is a group of version 2. The parent of the hierarchy's root is in another file
-/// system, where new files would have no effect.
-fn is_group2(path: &Path) -> bool {
-    /// `CGROUP2_SUPER_MAGIC` (linux/magic.h).
-    const MAGIC: i64 = 0x6367_7270;
-    rustix::fs::statfs(path).is_ok_and(|found| found.f_type == MAGIC)
-}
-
-fn prepare_below(kind: Kind, parent: &Path) -> Option<Hierarchy> {
+fn prepare(kind: Kind, group: &Path) -> Option<Hierarchy> {
+    let parent = own::parent_of_launchers(kind, group);
+    let engine = std::os::unix::process::parent_id();
+    own::is_usable(kind, parent, engine).then_some(())?;
+    if kind == Kind::UnifiedV2 {
+        own::enable_controllers(parent)?;
+    }
     sweep(parent);
     let directory = parent.join(format!("mesh-{}", std::process::id()));
-    if kind == Kind::UnifiedV2 && !has_controllers(&parent.join("cgroup.subtree_control")) {
-        fs::write(parent.join("cgroup.subtree_control"), "+memory +pids").ok()?;
-    }
     fs::create_dir(&directory).ok()?;
     let fd = prepare_in(kind, &directory);
     if fd.is_none() {
@@ -270,12 +216,6 @@ fn lock_directory(directory: &Path) -> Option<OwnedFd> {
     Some(lock)
 }
 
-fn has_controllers(path: &Path) -> bool {
-    let text = fs::read_to_string(path).unwrap_or_default();
-    let has = |name| text.split_whitespace().any(|word| word == name);
-    has("memory") && has("pids")
-}
-
 /// Removes the groups of launchers that were killed. The ids of launchers in other pid namespaces mean
 /// nothing here; their locks show that they are alive.
 fn sweep(parent: &Path) {
@@ -292,13 +232,8 @@ fn sweep(parent: &Path) {
 
 /// Removes the groups of every launcher that has ended.
 pub(super) fn sweep_all() {
-    for (kind, own) in own_cgroups() {
-        sweep(&own);
-        if let (Kind::UnifiedV2, Some(parent)) =
-            (kind, own.parent().filter(|parent| is_group2(parent)))
-        {
-            sweep(parent);
-        }
+    for (kind, group) in own::groups() {
+        sweep(own::parent_of_launchers(kind, &group));
     }
 }
 
@@ -465,17 +400,5 @@ mod tests {
         drop(lock);
         sweep(parent.path());
         assert!(!directory.exists());
-    }
-
-    #[test]
-    fn the_directory_of_a_group_follows_from_its_mount() {
-        let mounts = "30 25 0:26 / /sys/fs/cgroup/memory rw - cgroup cgroup rw,memory\n\
-                      31 25 0:27 /docker/x /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n";
-        let memory = place("4:memory:/a/b", mounts).unwrap();
-        assert_eq!(memory, (Kind::MemoryV1, "/sys/fs/cgroup/memory/a/b".into()));
-        let unified = place("0::/docker/x/y", mounts).unwrap();
-        assert_eq!(unified, (Kind::UnifiedV2, "/sys/fs/cgroup/y".into()));
-        assert_eq!(place("8:pids:/", mounts), None);
-        assert_eq!(place("3:cpuset:/", mounts), None);
     }
 }

@@ -1,0 +1,75 @@
+//! Other members, as the only place for the thunks of a machine that cannot isolate.
+//!
+//! While none of them takes work, a call without a known result is [watched](super::watched) instead. Its tool then
+//! runs as an ordinary program, and the recorder keeps its result.
+
+use std::time::{Duration, Instant};
+
+use mesh_frontend::{LocalReason, PlannedThunk};
+use mesh_node::driver::{Progress, find_result};
+use parking_lot::Mutex;
+
+use super::answer::Refusal;
+use super::{ExecutionMode, Pass};
+
+/// Time for which an answer of the node holds.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Time without thunks after one has come back. Each that no worker claims delays its caller by ten seconds.
+const BACKOFF: Duration = Duration::from_secs(60);
+
+/// Tracks whether other members take the thunks of this build.
+pub(crate) struct Workers {
+    are_connected: fn() -> bool,
+    /// Last verdict, and the time until which it holds.
+    verdict: Mutex<Option<(bool, Instant)>>,
+}
+
+impl Workers {
+    pub(super) fn new(are_connected: fn() -> bool) -> Self {
+        Self { are_connected, verdict: Mutex::default() }
+    }
+
+    /// Records an event of the driver.
+    pub(super) fn on_progress(&self, progress: &Progress) {
+        if matches!(progress, Progress::FellBack(..) | Progress::Alone) {
+            *self.verdict.lock() = Some((false, Instant::now() + BACKOFF));
+        }
+    }
+
+    fn are_available(&self) -> bool {
+        let holding = || self.verdict.lock().filter(|(_, until)| Instant::now() < *until);
+        if let Some((verdict, _)) = holding() {
+            return verdict;
+        }
+        // Without the lock, for which the loop of the driver must not wait.
+        let asked = ((self.are_connected)(), Instant::now() + CHECK_INTERVAL);
+        let verdict = holding().unwrap_or(asked);
+        *self.verdict.lock() = Some(verdict);
+        verdict.0
+    }
+}
+
+impl Pass {
+    /// Refuses a thunk that no machine would run, unless its result is known.
+    pub(super) fn require_executor(&self, planned: PlannedThunk) -> Result<PlannedThunk, Refusal> {
+        let has_executor = self.context.engine.working().is_some()
+            || self.driver.has_leasing() && self.context.workers.are_available();
+        match has_executor || self.has_result(&planned) {
+            true => Ok(planned),
+            false => Err(Refusal::Local(LocalReason::NoIsolation)),
+        }
+    }
+
+    fn has_result(&self, planned: &PlannedThunk) -> bool {
+        let relocation = self.context.relocation_of(planned);
+        let find = |(name, _)| {
+            let found =
+                find_result(&self.context.store, relocation.as_deref(), name, &planned.thunk);
+            found.is_ok_and(|found| found.is_some())
+        };
+        self.mode != ExecutionMode::OnUse
+            && !self.context.reruns()
+            && planned.thunk.encode().is_ok_and(find)
+    }
+}
