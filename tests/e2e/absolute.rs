@@ -435,7 +435,7 @@ int main(int count, char **words) {
 ";
 
 /// Returns a user with a program `../refuser` for this system call.
-fn user_without(call: &str) -> User {
+pub(crate) fn user_without(call: &str) -> User {
     let user = User::new(None);
     fs::write(user.path("refuser.c"), REFUSER).unwrap();
     user.run(&format!("gcc -DREFUSED=SYS_{call} ../refuser.c -o ../refuser"));

@@ -12,6 +12,7 @@ mod config;
 mod copies;
 mod corner;
 mod crash;
+mod degraded;
 mod disk;
 mod documents;
 mod elastic;

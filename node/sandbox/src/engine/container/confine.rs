@@ -1,5 +1,7 @@
 //! The walls around a job without namespaces: a root directory, a user, and Landlock (landlock(7)).
 
+use std::fs::File;
+
 use landlock::{
     ABI, Access, AccessFs, AccessNet, BitFlags, CompatLevel, Compatible, PathBeneath, PathFd,
     Ruleset, RulesetAttr, RulesetCreatedAttr, Scope,
@@ -14,6 +16,7 @@ use super::user::JobUser;
 use crate::BoxError;
 use crate::engine::ipc::{Step, StepError};
 use crate::engine::launcher::namespaces::{self, DEVICE_NODES};
+use crate::notify::memory;
 
 /// Oldest version of Landlock that lets a job move files between directories (Linux 5.19).
 const REQUIRED: ABI = ABI::V2;
@@ -49,10 +52,12 @@ pub(super) fn init(
     let devices = devices.iter().map(|path| (path.as_str(), AccessFs::from_file(WANTED)));
     let others = [
         (root, AccessFs::from_all(WANTED)),
-        ("/proc", AccessFs::ReadFile | AccessFs::ReadDir),
+        // Writing is for the memory of the job, where process_vm_writev(2) is refused. The job gets no such file.
+        ("/proc", AccessFs::ReadFile | AccessFs::ReadDir | AccessFs::WriteFile),
         (input, AccessFs::ReadFile.into()),
     ];
     restrict(isolation, devices.chain(others))?;
+    memory::keep_proc(File::open("/proc").step("open /proc")?.into());
     rustix::process::chroot(root).step("change the root")?;
     rustix::process::chdir("/").step("enter the new root")?;
     rustix::process::umask(Mode::from_raw_mode(0o022));

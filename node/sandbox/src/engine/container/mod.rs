@@ -26,7 +26,7 @@ use mesh_protocol::thunk::Isolation;
 use rustix::event::{PollFd, PollFlags};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
-use rustix::process::{Resource, Signal};
+use rustix::process::{DumpableBehavior, Resource, Signal};
 
 use self::broker::Broker;
 use self::places::Places;
@@ -188,8 +188,12 @@ pub(super) fn check(isolation: Isolation, single: &SingleThreaded) -> Result<(),
         confine::init(isolation, "/", "/dev/null", &JobUser::claim()?)?;
         let allow = [notify::statement(notify::RETURN, libc::SECCOMP_RET_ALLOW)];
         notify::install(&allow).step("listen to system calls")?;
+        // Like the process of a job, whose files in /proc would otherwise belong to root.
+        rustix::process::set_dumpable_behavior(DumpableBehavior::Dumpable)
+            .step("open the memory")?;
         let is_readable = notify::memory::read::<1>(std::process::id(), allow.as_ptr() as u64);
-        is_readable.map(drop).ok_or(Errno::PERM).step("read the memory of jobs")
+        let step = "read the memory of jobs (a container may need --cap-add SYS_PTRACE)";
+        is_readable.map(drop).ok_or(Errno::PERM).step(step)
     })
 }
 
