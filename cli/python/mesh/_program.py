@@ -6,6 +6,7 @@ import hashlib
 import os
 import shutil
 import subprocess
+import sysconfig
 import tempfile
 from typing import Dict, List, Sequence
 
@@ -19,11 +20,16 @@ NOT_FOUND = 66
 
 
 def program() -> str:
-    """Returns the path of the `mesh` program: `$MESH`, or the first in `PATH`."""
-    found = os.environ.get("MESH") or shutil.which("mesh")
+    """Returns the path of the `mesh` program: `$MESH`, the first in `PATH`, or that of the wheel."""
+    found = os.environ.get("MESH") or shutil.which("mesh") or shutil.which("mesh", path=_scripts())
     if not found:
         raise Error("the program `mesh` is not in PATH; install it, or set MESH to its path")
     return found
+
+
+def _scripts() -> str:
+    """Returns the directories in which pip installs programs. They are in `PATH` only in an activated environment."""
+    return os.pathsep.join([sysconfig.get_path("scripts"), sysconfig.get_path("scripts", "posix_user")])
 
 
 def home() -> str:

@@ -3,7 +3,6 @@
 mod json_lines;
 mod names;
 
-
 use mesh_node::driver::{Driver, Progress, RunFailures, Watcher};
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::ThunkName;

@@ -208,7 +208,7 @@ impl Host {
 
 impl Delay {
     fn start(switch: &Namespace, ends: [&str; 2], milliseconds: u32) -> Result<Self, String> {
-        let mut command = switch.command(program_beside_tests("mesh-tests-delay"));
+        let mut command = switch.command(program_beside_tests("examples/mesh-tests-delay"));
         command.args(ends).arg(milliseconds.to_string());
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().map_err(|error| error.to_string())?;
