@@ -106,7 +106,7 @@ impl User {
     }
 
     /// Restores the working directory to the sources alone.
-    fn start_over(&self) {
+    pub(crate) fn start_over(&self) {
         let work = self.path("work");
         let _ = fs::remove_dir_all(&work);
         fs::create_dir(&work).unwrap();
@@ -234,7 +234,7 @@ fn without_bind_mounts_a_build_has_no_mounts_and_the_same_thunks() {
     user.run("MESH_NO_BIND=1 ../mesh make");
 }
 
-fn can_redirect() -> bool {
+pub(crate) fn can_redirect() -> bool {
     let can = cfg!(target_arch = "x86_64");
     if !can {
         skip::unable("mesh redirects calls only on x86-64");
@@ -434,11 +434,17 @@ int main(int count, char **words) {
 }
 ";
 
-/// Returns a user with a program `../refuser` for this system call.
+impl User {
+    /// Installs a program `../refuser` for this system call.
+    pub(crate) fn install_refuser(&self, call: &str) {
+        fs::write(self.path("refuser.c"), REFUSER).unwrap();
+        self.run(&format!("gcc -DREFUSED=SYS_{call} ../refuser.c -o ../refuser"));
+    }
+}
+
 pub(crate) fn user_without(call: &str) -> User {
     let user = User::new(None);
-    fs::write(user.path("refuser.c"), REFUSER).unwrap();
-    user.run(&format!("gcc -DREFUSED=SYS_{call} ../refuser.c -o ../refuser"));
+    user.install_refuser(call);
     user
 }
 
@@ -504,7 +510,10 @@ fn a_killed_build_leaves_no_mount() {
     let mounts = || fs::read_to_string("/proc/self/mountinfo").unwrap();
     for user in User::all() {
         let before = mounts();
-        let mut command = user.command(user.path("mesh"));
+        // An ordinary user gets mounts only where mesh cannot redirect the start of a tool.
+        user.install_refuser("ptrace");
+        let mut command = user.command(user.path("refuser"));
+        command.arg(user.path("mesh"));
         let script = "grep -c mesh-real /proc/self/mountinfo > ready.new; mv ready.new ready;
                       exec tail -f /dev/null";
         command.args(["build", "-q", "--", "sh", "-ec", script]).process_group(0);

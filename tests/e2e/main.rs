@@ -59,6 +59,7 @@ mod single_calls;
 mod store;
 mod submitted;
 mod suites;
+mod surroundings;
 mod terminal;
 mod tidy;
 mod tools;

@@ -25,6 +25,7 @@ mod context;
 mod diagnostics;
 mod lex;
 mod link;
+pub mod manual_links;
 mod model;
 mod overwrite;
 mod plan;

@@ -113,6 +113,8 @@ pub struct PlannedThunk {
     /// True if the caller's locale has only ASCII characters, but the thunk prints the quotation marks
     /// of UTF-8. The caller replaces these by `'`.
     pub has_plain_quotes: bool,
+    /// True if the tool is GCC, whose messages may have [links](crate::manual_links).
+    pub has_manual_links: bool,
     /// Rules that distinguish a failed compile from a problem of the sandbox, if they are known.
     pub diagnostics: Option<DiagnosticFormat>,
     /// Short description for progress lines, such as `cc src/a.c`.

@@ -94,6 +94,9 @@ pub enum LocalReason {
     /// A file that the call names does not exist. The tool will report the error.
     #[error("{0} does not exist")]
     Missing(String),
+    /// The user may not search a directory, or links form a cycle. The tool decides whether that is an error.
+    #[error("{0} is not accessible")]
+    Inaccessible(String),
     /// The name of an included or embedded file comes from a macro that cannot be resolved.
     #[error("an include or embedded file with a computed name ({0})")]
     ComputedInclude(String),

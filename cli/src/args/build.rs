@@ -46,7 +46,7 @@ pub(crate) struct BuildArgs {
     pub(crate) prefer: Option<String>,
     /// Run the build without a mount namespace
     ///
-    /// By default, the build runs in a mount namespace, in which /usr/bin/cc and the paths of other tools lead
+    /// By default, a build of root runs in a mount namespace, in which /usr/bin/cc and the paths of other tools lead
     /// to mesh. With this option, mesh redirects the start of each tool instead. Where the system does not
     /// allow that, it intercepts only tools that are found through PATH.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]

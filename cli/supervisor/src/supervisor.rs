@@ -480,6 +480,10 @@ impl Build<'_> {
         }
         let binding = self.context.tools.binding.as_ref();
         process.envs(binding.map(|binding| (REAL_VARIABLE, binding.real())));
+        if binding.is_some() && !rustix::process::geteuid().is_root() {
+            // In a user namespace, chown(2) fails with an error that fakeroot does not expect.
+            process.env("FAKEROOTDONTTRYCHOWN", "1");
+        }
         let check = std::env::var_os(CCACHE_CHECK).is_none_or(|check| check == "mtime");
         process.envs(check.then_some((CCACHE_CHECK, "%compiler% -v")));
         let is_chosen = CCACHE_SWITCHES.iter().any(|name| std::env::var_os(name).is_some());
@@ -516,7 +520,9 @@ impl Build<'_> {
         let name = format!("mesh-build-{:016x}", u64::from_le_bytes(random));
         let parents = [std::env::temp_dir(), PathBuf::from("/tmp"), self.builds.to_owned()];
         // Compilers work without a usable TMPDIR, so their build has to work too.
-        let usable = parents.iter().find(|parent| takes_sockets(parent, &name));
+        let usable = || parents.iter().filter(|parent| takes_sockets(parent, &name));
+        let usable =
+            usable().find(|parent| Jobserver::is_plain(parent)).or_else(|| usable().next());
         let parent = usable.unwrap_or(&parents[0]);
         let cleanup = CleanupProcess::start(&journal, &parent.join(&name));
         let cleanup = cleanup.map_err(BuildError::io("starting the cleanup process"))?;

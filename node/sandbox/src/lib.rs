@@ -10,6 +10,7 @@
 pub mod collect;
 pub mod devices;
 pub mod engine;
+pub mod helper;
 pub mod huge_pages;
 pub mod notify;
 pub mod plan;

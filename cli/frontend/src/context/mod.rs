@@ -476,6 +476,9 @@ impl<'a> Context<'a> {
         if let Some(file) = self.view.preload_file.get() {
             return Err(LocalReason::FileOfSandbox(file).into());
         }
+        if let Some(path) = self.view.inaccessible.get() {
+            return Err(LocalReason::Inaccessible(path.to_string()).into());
+        }
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;
@@ -547,6 +550,7 @@ impl<'a> Context<'a> {
             outputs: planned,
             strip_colour_unless_tty: draft.strip_colour_unless_tty,
             has_plain_quotes: false,
+            has_manual_links: false,
             diagnostics: draft.diagnostics,
             description: draft.description,
             path_dependence,

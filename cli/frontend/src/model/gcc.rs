@@ -191,6 +191,7 @@ fn plan_with(
         description,
     })?;
     planned.has_plain_quotes = has_plain_quotes;
+    planned.has_manual_links = kind == CompilerKind::Gcc;
     // The files appear in this order: the assembler or linker writes the main output last, and a
     // map after it.
     planned.outputs.sort_by_key(|output| match output.tag.as_str() {

@@ -58,7 +58,7 @@ impl Listing {
     }
 
     fn read(path: &Path) -> Option<Self> {
-        let stamp = FileStamp::at(path)?;
+        let stamp = FileStamp::at(path).filter(|_| !is_closed(path))?;
         let settled = stamp.is_settled();
         let mut listing = Self { stamp, settled, entries: HashMap::default(), has_gch: false };
         for entry in fs::read_dir(path).ok()? {
@@ -71,6 +71,12 @@ impl Listing {
         }
         Some(listing)
     }
+}
+
+/// Returns true if this user may not look up names in a directory, even if they can be listed.
+pub(crate) fn is_closed(directory: &Path) -> bool {
+    // Unlike access(2), this follows the same rules as an open.
+    rustix::fs::stat(directory.join(".")).is_err_and(|error| error == rustix::io::Errno::ACCESS)
 }
 
 /// Listings of directories by real path.

@@ -99,6 +99,9 @@ pub(crate) struct View<'a> {
     root: Option<ProjectRoot<'a>>,
     /// The first of [`PRELOAD_FILES`] that was looked up.
     pub(crate) preload_file: OnceCell<&'static str>,
+    /// The first path whose look-up fails for another reason than a missing file. Tools report that, whereas a sandbox would
+    /// only lack the file.
+    pub(crate) inaccessible: OnceCell<Rc<str>>,
 }
 
 /// Root directory of the call's project, if the project can be relocated.
@@ -121,6 +124,7 @@ impl<'a> View<'a> {
             trees: BTreeMap::new(),
             root: None,
             preload_file: OnceCell::new(),
+            inaccessible: OnceCell::new(),
         };
         view.intern("/".into());
         view
@@ -198,6 +202,9 @@ impl<'a> View<'a> {
             return *id;
         }
         let listing = self.cache.listing(Path::new(&*path));
+        if listing.is_none() && listing::is_closed(Path::new(&*path)) {
+            self.inaccessible.get_or_init(|| Rc::clone(&path));
+        }
         let mut interned = self.interned.borrow_mut();
         let id = DirId(interned.directories.len() as u32);
         interned.directories.push(Directory {
@@ -461,10 +468,11 @@ impl<'v, 'a> Walk<'v, 'a> {
 
     fn follow(&mut self, name: &str) -> Option<()> {
         self.links += 1;
+        let path = join(&self.view.path_of(self.at), name);
         if self.links > LINKS_MAX {
+            self.view.inaccessible.get_or_init(|| path);
             return None;
         }
-        let path = join(&self.view.path_of(self.at), name);
         let target = self.view.link_target(&path)?;
         let mut text = &*target;
         if target.starts_with('/') {

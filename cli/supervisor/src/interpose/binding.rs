@@ -2,9 +2,9 @@
 //! files.
 //!
 //! CMake calls tools by absolute path, so that a link in `PATH` has no effect, and configure
-//! scripts record links in place of tools. Where the system allows it, the build therefore gets a
+//! scripts record links in place of tools. Where the system allows it, a build of root therefore gets a
 //! mount namespace of its own ([`super::mounts`]), in which a tool's file *is* the interposer.
-//! `PATH` stays as it is.
+//! `PATH` stays as it is. Other users get one only where mesh cannot redirect the start of a tool.
 //!
 //! ```text
 //!  /usr/bin/cc ─▶ gcc ─▶ x86_64-linux-gnu-gcc-12     the interposer
@@ -42,7 +42,7 @@ pub(crate) const REAL_VARIABLE: &str = "MESH_BUILD_REAL";
 const REAL_NAME: &str = "mesh-real";
 
 /// Directory of the system's own tools.
-const SYSTEM: &str = "/usr/bin";
+pub(super) const SYSTEM: &str = "/usr/bin";
 
 /// Directories whose tools are called by absolute path, whatever `PATH` contains.
 const USUAL: &[&str] = &[SYSTEM, "/usr/local/bin", "/bin"];

@@ -1,7 +1,7 @@
 //! Recognises the start of a tool that has no mount over its file.
 //!
 //! CMake calls clang, and the compilers of an SDK in the user's directories, by their paths. These cannot be
-//! [bound](super::binding), and are not known before the build runs. Such a start is
+//! [bound](super::binding), and are not known before the build runs. An ordinary user has no mounts at all. Such a start is
 //! [redirected](crate::watch::Listener::redirect) to an interposer [for that tool](super::interposer::for_tool).
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use memchr::memmem;
 use mesh_frontend::{Inode, Tool};
 
-use super::binding::{below, is_program, real_path};
+use super::binding::{SYSTEM, below, is_program, real_path};
 use super::interposer;
 use crate::slots::Pid;
 
@@ -37,11 +37,18 @@ impl ToolFiles {
         (self.is_tool(&file) && !self.is_part_of_call(caller)).then_some(file)
     }
 
+    /// Returns true if a process starts this generator as a step of the build.
+    pub(crate) fn starts_generator(&mut self, file: &Path, caller: Pid) -> bool {
+        is_seen_by(caller, file) && !self.is_part_of_call(caller)
+    }
+
     fn is_tool(&mut self, file: &Path) -> bool {
-        file.metadata().is_ok_and(|found| {
-            let version = (Inode::of(&found), found.ctime(), found.ctime_nsec());
-            *self.0.entry(version).or_insert_with(|| has_signature(file))
-        })
+        // The system has no other programs with these names.
+        file.parent() == Some(SYSTEM.as_ref())
+            || file.metadata().is_ok_and(|found| {
+                let version = (Inode::of(&found), found.ctime(), found.ctime_nsec());
+                *self.0.entry(version).or_insert_with(|| has_signature(file))
+            })
     }
 
     /// Returns true if the caller is an interposer that becomes its tool, or a compiler that starts one of its parts.
@@ -50,7 +57,8 @@ impl ToolFiles {
         let file = link.read_link().unwrap_or_default();
         link.metadata().is_ok_and(|found| interposer::is_any(&link, &found))
             || file.ends_with("collect2")
-            || has_name_of_tool(&file) && self.is_tool(&link)
+            || has_name_of_tool(&file)
+                && self.is_tool(if file.parent() == Some(SYSTEM.as_ref()) { &file } else { &link })
     }
 }
 

@@ -1,5 +1,6 @@
 //! Finds the tools of a build, and puts the interposer in their place: by mounts, redirection or links.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -7,7 +8,7 @@ use std::path::{Path, PathBuf};
 use mesh_frontend::{Frontends, Inode, first_by_name, tools_in};
 use mesh_protocol::name::Digest;
 
-use super::binding::{Binding, other_directories, real_directory};
+use super::binding::{Binding, is_program, other_directories, real_directory};
 use super::by_path;
 use super::interposer::Interposer;
 use crate::error::BuildError;
@@ -30,6 +31,8 @@ pub(crate) struct InterposedTools {
     pub(crate) hidden: Vec<PathBuf>,
     /// Mounts of the interposer over tools.
     pub(crate) binding: Option<Binding>,
+    /// Real paths of the generators whose start is redirected.
+    pub(crate) generators: BTreeMap<Inode, PathBuf>,
     /// The program that takes the place of tools.
     pub(crate) interposer: Interposer,
     /// The file of this program.
@@ -42,7 +45,9 @@ impl InterposedTools {
     /// Finds the tools, and creates their links. `home` is this user's state.
     pub(crate) fn find(home: &Path, options: &BuildOptions) -> Result<Self, BuildError> {
         let directories = path_directories(home);
-        let real = options.bind.then(|| real_directory(home).ok()).flatten();
+        // An ordinary user would need a user namespace, which changes owners, groups and the errors of chown(2).
+        let binds = options.bind && (rustix::process::geteuid().is_root() || !can_redirect());
+        let real = binds.then(|| real_directory(home).ok()).flatten();
         let interposer =
             Interposer::install(home, real.as_deref()).map_err(BuildError::io(home))?;
         let variables: Vec<OsString> = std::env::vars_os().map(|(_, value)| value).collect();
@@ -53,6 +58,13 @@ impl InterposedTools {
         let generators = watches_known.then(known::generators).into_iter().flatten();
         let binding =
             real.and_then(|real| Binding::new(&tools, generators, interposer.path(), real));
+        let generators =
+            (watches_known && can_redirect()).then(known::generators).into_iter().flatten();
+        let generators = generators.filter(|file| {
+            is_program(file) && !binding.as_ref().is_some_and(|binding| binding.is_bound(file))
+        });
+        let generators =
+            BTreeMap::from_iter(generators.filter_map(|file| Some((Inode::at(&file)?, file))));
         tools.retain(|tool| directories.iter().any(|it| tool.parent() == Some(it)));
         // A link would make a missing tool look installed.
         let mut watched = options.watched.clone();
@@ -60,8 +72,11 @@ impl InterposedTools {
             let file = directories
                 .iter()
                 .find_map(|it| it.join(name).metadata().ok().filter(|it| it.is_file()));
-            let is_bound = |file| binding.as_ref().is_some_and(|binding| binding.covers(&file));
-            !Frontends::is_modelled(name) && file.is_some_and(|file| !is_bound(file))
+            let is_caught = |file| {
+                generators.contains_key(&Inode::of(&file))
+                    || binding.as_ref().is_some_and(|binding| binding.covers(&file))
+            };
+            !Frontends::is_modelled(name) && file.is_some_and(|file| !is_caught(file))
         });
         let mut unbound = first_by_name(&tools);
         unbound.retain(|_, tool| !binding.as_ref().is_some_and(|binding| binding.is_bound(tool)));
@@ -80,7 +95,7 @@ impl InterposedTools {
         hidden.dedup();
         hidden.push(links.directory.clone());
         let links = (!links.names.is_empty()).then_some(links.directory);
-        Ok(Self { links, hidden, binding, interposer, own, watches_known })
+        Ok(Self { links, hidden, binding, generators, interposer, own, watches_known })
     }
 }
 

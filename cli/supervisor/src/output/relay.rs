@@ -1,8 +1,9 @@
 //! The relay: a process that copies the output of programs that outlive their build.
 
 use std::os::fd::AsFd;
-use std::os::unix::process::CommandExt;
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{ExitCode, Stdio};
+
+use mesh_sandbox::helper::{self, Environment};
 
 use super::Stream;
 
@@ -18,13 +19,13 @@ pub(crate) fn start(source: &impl AsFd, to: Stream) {
             Stream::Out => std::io::stdout().as_fd().try_clone_to_owned()?,
             Stream::Err => std::io::stderr().as_fd().try_clone_to_owned()?,
         };
-        crate::watch::inherit_only_streams(&mut Command::new("/proc/self/exe"))
-            .arg0(NAME)
+        let mut command = helper::command();
+        crate::watch::inherit_only_streams(&mut command)
             .current_dir("/")
             .stdin(Stdio::from(input))
             .stdout(Stdio::from(output))
-            .stderr(Stdio::null())
-            .spawn()
+            .stderr(Stdio::null());
+        helper::spawn(&mut command, NAME, Environment::Inherited)
     };
     let _ = start();
 }

@@ -4,10 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use mesh_frontend::manual_links::{self, Links};
 use mesh_frontend::{
     Call, Files, Frontends, Inode, LocalReason, OverwriteMode, Plan, PlannedOutput, PlannedThunk,
     is_executable, plain_path,
 };
+use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_node::ansi::strip_ansi;
 use mesh_node::driver::find_result;
 use mesh_protocol::graph::FailureCause;
@@ -77,7 +79,10 @@ impl Pass {
         streams: Streams,
         pid: Pid,
     ) -> CallReply {
-        let Request { arguments, file, working_directory, environment, umask } = request;
+        let Request { arguments, file, working_directory, mut environment, umask } = request;
+        // Queries to the tool get these variables. Inside another build, that one may start an interposer for a query,
+        // which must not call this build.
+        environment.entry(SOCKET_VARIABLE.to_owned()).and_modify(String::clear);
         let directory = PathBuf::from(&working_directory);
         let path = environment.get("PATH").map_or("", String::as_str);
         let called = arguments.first().map_or("", String::as_str);
@@ -149,6 +154,7 @@ impl Pass {
         planned: Result<PlannedThunk, Refusal>,
         origin: CallerInfo,
     ) -> CallReply {
+        let planned = planned.and_then(|planned| check_faked_outputs(call, planned));
         match planned {
             Ok(planned) => self.step(call, Asked { key, planned, origin }),
             Err(Refusal::Local(reason)) => {
@@ -306,13 +312,13 @@ impl Pass {
             && let Some(reduction) =
                 find_result(&self.context.store, relocation.as_deref(), name, &planned.thunk)?
         {
+            if !self.context.store.contains(name.digest()) {
+                // `mesh explain` compares it with later steps, and links in its messages may need it.
+                self.context.store.put_bytes(&bytes)?;
+            }
             match self.result(&planned.outputs, &reduction, umask, rules) {
                 Ok(result) => {
                     self.context.console.reused(name);
-                    if !self.context.store.contains(name.digest()) {
-                        // `mesh explain` compares it with later steps.
-                        self.context.store.put_bytes(&bytes)?;
-                    }
                     self.context
                         .record_step(FinishedStep { reused: true, ..finished(&planned, name) });
                     return self.write_outputs(result, pid);
@@ -617,7 +623,16 @@ impl Pass {
             let text = "it prints to both streams, whose order is not recorded";
             return Err(BuildError::new(ErrorKind::Data, text));
         }
-        let stderr = if rules.strip_colour { strip_ansi(&stderr) } else { stderr };
+        let text = |text: &[u8]| if rules.strip_colour { strip_ansi(text) } else { text.to_vec() };
+        let stderr = match rules.links {
+            Some(links) => {
+                let linked = links
+                    .are_missing_in(&stderr)
+                    .then(|| self.with_links(reduction.thunk, &stderr));
+                manual_links::convert(&linked.flatten().unwrap_or(stderr), links.end, text)
+            }
+            None => text(&stderr),
+        };
         if !rules.has_plain_quotes || stderr.is_ascii() {
             return Ok((stdout, stderr));
         }
@@ -633,6 +648,19 @@ impl Pass {
 fn finished(planned: &PlannedThunk, thunk: ThunkName) -> FinishedStep {
     let outputs = planned.outputs.iter().map(|output| output.path.clone()).collect();
     FinishedStep { outputs, thunk, reused: false, path_bound: None, relocation: None }
+}
+
+/// Refuses a call under fakeroot that changes an existing file. Only the tool can keep the owner and the permissions that
+/// fakeroot has noted for it.
+fn check_faked_outputs(call: &Call, planned: PlannedThunk) -> Result<PlannedThunk, Refusal> {
+    let is_faked = call.environment.contains_key("FAKEROOTKEY");
+    match planned.outputs.iter().find(|output| is_faked && output.path.exists()) {
+        Some(output) => {
+            let reason = LocalReason::PresentOutput(text(&output.path), "fakeroot may know it");
+            Err(Refusal::Local(reason))
+        }
+        None => Ok(planned),
+    }
 }
 
 /// Returns true if the tool may leave an existing file as it is. No placeholder can stand for that.
@@ -674,7 +702,11 @@ impl CallerInfo {
         let wants_colour = wants_colour(call, &self.streams);
         let strip_colour = planned.strip_colour_unless_tty && !wants_colour;
         let has_plain_quotes = planned.has_plain_quotes;
-        OutputRules { strip_colour, has_plain_quotes, is_merged: self.streams.is_merged }
+        let arguments = &planned.thunk.spec().function.arguments;
+        let links = planned
+            .has_manual_links
+            .then(|| Links::of(arguments, &call.environment, self.streams.is_terminal));
+        OutputRules { strip_colour, links, has_plain_quotes, is_merged: self.streams.is_merged }
     }
 }
 

@@ -16,6 +16,7 @@ mod answer;
 pub(crate) mod build_context;
 pub(crate) mod call_server;
 mod failures;
+mod links;
 mod proof;
 mod real_tool;
 pub(crate) mod recipes;

@@ -26,7 +26,7 @@ use mesh_sandbox::Outcome;
 
 use super::Pass;
 use super::answer::{CallReply, CallerInfo};
-use crate::step::streams::CallerStreams;
+use crate::step::streams::{CallerStreams, OutputRules};
 
 /// Exit status of a compiler that found errors.
 pub(super) const FOUND_ERRORS: u8 = 1;
@@ -48,7 +48,9 @@ impl Pass {
         let messages =
             self.context.store.read(outcome.stderr.digest(), limits::STREAM_BYTES).ok()?;
         let messages = String::from_utf8(strip_ansi(&messages)).ok()?;
-        let terminal = origin.streams.is_terminal.then(|| terminal_info(call, &origin.streams));
+        let rules = origin.output_rules(call, &planned);
+        let terminal =
+            origin.streams.is_terminal.then(|| terminal_info(call, &origin.streams, rules));
         if terminal.is_some_and(|terminal| !format.matches_pipe_output(terminal, &messages)) {
             return None;
         }
@@ -57,7 +59,6 @@ impl Pass {
         if again.thunk != planned.thunk {
             return None;
         }
-        let rules = origin.output_rules(call, &planned);
         let reduction = reduction_of(name, outcome);
         let mut result = self.result(&planned.outputs, &reduction, origin.umask, rules).ok()?;
         result.done.status = FOUND_ERRORS;
@@ -107,12 +108,12 @@ fn removed_by(
 }
 
 /// Returns the terminal to which a call's errors go, as GCC sees it.
-fn terminal_info(call: &Call, streams: &CallerStreams) -> TerminalInfo {
+fn terminal_info(call: &Call, streams: &CallerStreams, rules: OutputRules) -> TerminalInfo {
     let variable = |name: &str| call.environment.get(name).map(String::as_str);
     let given = variable("COLUMNS").and_then(|text| text.parse().ok()).filter(|width| *width > 0);
-    let has_none = ["COLORTERM", "GCC_URLS", "TERM_URLS"].iter().all(|it| variable(it).is_none())
-        && matches!(variable("TERM"), None | Some("dumb" | "linux" | "xterm"));
-    TerminalInfo { columns: given.or(streams.columns.map(usize::from)), may_have_links: !has_none }
+    let may_have_links =
+        rules.links.is_some_and(|links| links.end.is_some() && !links.are_in_thunk);
+    TerminalInfo { columns: given.or(streams.columns.map(usize::from)), may_have_links }
 }
 
 /// Converts a failure to the form of a result. It is never recorded.

@@ -195,7 +195,10 @@ impl SyscallHandler {
         }
         requirements.sibling = self.shared.siblings.waiting_parent_of(pid);
         if !is_interposer && !is_original {
-            requirements.tool = self.tool_files.started_at(&path, pid);
+            requirements.tool = match pass.context.tools.generators.get(&Inode::of(&metadata)) {
+                Some(file) => self.tool_files.starts_generator(file, pid).then(|| file.clone()),
+                None => self.tool_files.started_at(&path, pid),
+            };
         }
         requirements
     }

@@ -92,9 +92,18 @@ impl Jobserver {
         &self.shared
     }
 
-    /// Returns the part of `MAKEFLAGS` that has the path of the pipe.
+    /// Returns true if a path needs no escapes in `MAKEFLAGS`. make, ninja, compilers and shells read that variable, and
+    /// differ in the escapes that they know.
+    pub(crate) fn is_plain(path: &Path) -> bool {
+        let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "/._-+@".contains(letter);
+        path.to_str().is_some_and(|path| path.chars().all(is_plain))
+    }
+
+    /// Returns the part of `MAKEFLAGS` that has the path of the pipe, with the escapes of make.
     pub(crate) fn flags_by_path(path: &Path) -> String {
-        format!("--jobserver-auth=fifo:{}", path.display())
+        let path =
+            path.to_string_lossy().replace('\\', "\\\\").replace(' ', "\\ ").replace('$', "$$");
+        format!("--jobserver-auth=fifo:{path}")
     }
 
     /// Returns the part of `MAKEFLAGS` for any GNU make that inherits this descriptor.

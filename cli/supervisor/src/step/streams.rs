@@ -3,6 +3,7 @@
 use std::io::IsTerminal;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
+use mesh_frontend::manual_links::Links;
 use rustix::termios::tcgetwinsize;
 
 use crate::interpose::protocol::Streams;
@@ -20,6 +21,8 @@ pub(crate) struct Destination {
 pub(crate) struct OutputRules {
     /// Removes colours that nobody asked for.
     pub(crate) strip_colour: bool,
+    /// Links to its manual that the tool would write, if it is GCC.
+    pub(crate) links: Option<Links>,
     /// Replaces the quotation marks of GCC by those that it uses in the C locale.
     pub(crate) has_plain_quotes: bool,
     /// Standard output and error lead to the same place. The order of writes to the two is not

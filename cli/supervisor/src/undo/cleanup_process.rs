@@ -10,7 +10,9 @@ use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{ChildStdin, Command, ExitCode, Stdio};
+use std::process::{ChildStdin, ExitCode, Stdio};
+
+use mesh_sandbox::helper::{self, Environment};
 
 use super::journal;
 use crate::process::processes::kill_processes_of;
@@ -29,15 +31,15 @@ impl CleanupProcess {
     /// Starts the cleanup process of a build that will create this journal and the directory
     /// `place`.
     pub(crate) fn start(journal: &Path, place: &Path) -> io::Result<Self> {
-        let mut child = Command::new("/proc/self/exe")
-            .arg0(NAME)
+        let mut command = helper::command();
+        command
             .args([journal, place])
             .current_dir("/")
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()?;
+            .stderr(Stdio::null());
+        let mut child = helper::spawn(&mut command, NAME, Environment::Inherited)?;
         Ok(Self { _end: child.stdin.take() })
     }
 }

@@ -7,8 +7,9 @@
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Child, ExitCode, Stdio};
 
+use mesh_sandbox::helper::{self, Environment};
 use parking_lot::Mutex;
 
 use super::{Channel, Listener, inherit_only_streams};
@@ -24,15 +25,15 @@ pub(crate) fn start(channel: &Channel) -> io::Result<()> {
     /// Handlers that are not reaped yet. `mesh xargs` may start thousands.
     static STARTED: Mutex<Vec<Child>> = Mutex::new(Vec::new());
     channel.stop();
-    let handler = inherit_only_streams(&mut Command::new("/proc/self/exe"))
-        .arg0(NAME)
+    let mut command = helper::command();
+    inherit_only_streams(&mut command)
         .env(SINCE_VARIABLE, channel.since.to_string())
         .current_dir("/")
         .process_group(0)
         .stdin(Stdio::from(channel.descriptor.try_clone()?))
         .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()?;
+        .stderr(Stdio::null());
+    let handler = helper::spawn(&mut command, NAME, Environment::Inherited)?;
     let mut started = STARTED.lock();
     started.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
     started.push(handler);

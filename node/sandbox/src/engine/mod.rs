@@ -26,9 +26,8 @@ pub use launcher::probe::{ProbeResult, probe};
 pub use launcher::run_launcher_if_asked;
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -41,7 +40,7 @@ use self::ipc::{LauncherConfig, LauncherReply};
 use self::supervise::cache::CachedStore;
 use self::supervise::{Running, spec};
 use crate::devices::{self, DeviceEdits, DevicePool};
-use crate::{BoxError, Engine, EngineError, RunFuture, SandboxJob, StartGate};
+use crate::{BoxError, Engine, EngineError, RunFuture, SandboxJob, StartGate, helper};
 
 /// Isolation that the owner of a machine chooses for its jobs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -328,13 +327,11 @@ impl LauncherHandle {
 fn spawn_launcher(socket: OwnedFd) -> Result<JoinHandle<()>, EngineError> {
     let (sender, receiver) = mpsc::sync_channel(1);
     let thread = std::thread::Builder::new().name("mesh-launcher".to_owned()).spawn(move || {
-        let spawned = Command::new("/proc/self/exe")
-            .arg0(launcher::LAUNCHER_NAME)
-            .env_clear()
-            .stdin(socket)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn();
+        let spawned = helper::spawn(
+            helper::command().stdin(socket).stdout(Stdio::null()).stderr(Stdio::null()),
+            launcher::LAUNCHER_NAME,
+            helper::Environment::Empty,
+        );
         let (spawned, child) = match spawned {
             Ok(child) => (Ok(()), Some(child)),
             Err(error) => (Err(error), None),

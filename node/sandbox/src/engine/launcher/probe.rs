@@ -1,8 +1,7 @@
 //! Tests the kernel features that sandboxes need, one by one, for `mesh doctor`. This takes a process of its
 //! own, because the tests cannot be undone, and the calling process has several threads.
 
-use std::os::unix::process::CommandExt;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use mesh_protocol::thunk::Isolation;
 use rustix::io::Errno;
@@ -45,13 +44,11 @@ const NAMESPACES: [(&str, libc::c_int); 7] = [
 /// Starts the probing process and returns its results.
 pub fn probe() -> std::io::Result<Vec<ProbeResult>> {
     let (near, far) = ipc::socket_pair()?;
-    let mut child = Command::new("/proc/self/exe")
-        .arg0(PROBE_NAME)
-        .env_clear()
-        .stdin(far)
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .spawn()?;
+    let mut child = crate::helper::spawn(
+        crate::helper::command().stdin(far).stdout(Stdio::null()).stderr(Stdio::null()),
+        PROBE_NAME,
+        crate::helper::Environment::Empty,
+    )?;
     let received = ipc::receive::<Vec<ProbeResult>>(&near)?;
     drop(near);
     child.wait()?;
