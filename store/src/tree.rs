@@ -18,6 +18,7 @@ use crate::store::error::{Context, StoreError};
 use crate::store::layout;
 use crate::store::options::ExportOptions;
 use crate::sys::files;
+use crate::sys::files::lacks_hard_links;
 use crate::sys::{self, Temporary};
 
 /// Maximum size of a file that is copied because a tree has it twice, in bytes.
@@ -268,7 +269,12 @@ impl Store {
                     if is_copied {
                         self.copy_object(digest, mode, &path)?;
                     } else if is_own {
-                        fs::hard_link(first, &path).with_path("link", &path)?;
+                        match fs::hard_link(first, &path) {
+                            Err(error) if lacks_hard_links(&error) => {
+                                self.copy_object(digest, mode, &path)?;
+                            }
+                            linked => linked.with_path("link", &path)?,
+                        }
                     } else {
                         self.link_object(digest, executable, &path)?;
                     }
@@ -295,9 +301,8 @@ impl Store {
         blobs.present(digest)?;
         let source = self.verified_source(digest, executable)?;
         match fs::hard_link(&source, path) {
-            // The file system's maximum number of links (65,000 on ext4), which an empty file
-            // reaches.
-            Err(error) if error.kind() == ErrorKind::TooManyLinks => {
+            // An empty file reaches the maximum number of links (65,000 on ext4).
+            Err(error) if lacks_hard_links(&error) => {
                 self.copy_object(digest, object_mode(executable), path)
             }
             result => {
@@ -310,7 +315,7 @@ impl Store {
     }
 
     fn copy_object(&self, digest: Digest, mode: u32, path: &Path) -> Result<(), StoreError> {
-        self.inner().blobs.growth.add(digest.length);
+        self.inner().blobs.growth.add_file(digest.length);
         let options = ExportOptions { mode, mtime: Some(sys::object_mtime()) };
         self.inner().blobs.export(digest, path, &options)
     }

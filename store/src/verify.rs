@@ -164,7 +164,7 @@ impl Store {
         })?;
         stats.trees = count(&layout.path("trees"))?;
         stats.quarantined = count(&layout.path("quarantine"))?;
-        stats.sessions = session::find_live_sessions(layout)?.count;
+        stats.sessions = session::find_live_sessions(layout, None)?.count;
         stats.pins = self.pins()?.len() as u64;
         self.inner().memo.for_each_thunk(&mut |_| stats.reductions += 1)?;
         (stats.log_bytes, stats.index) = self.inner().memo.describe()?;

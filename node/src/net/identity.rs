@@ -191,8 +191,7 @@ pub(crate) fn write_private(path: &Path, bytes: &[u8], replace: Replace) -> io::
     let placed =
         written.and_then(|()| fault::at(FaultPoint::Rename)).and_then(|()| match replace {
             Replace::Always => std::fs::rename(&temporary, path),
-            // A link fails if the name exists.
-            Replace::Never => std::fs::hard_link(&temporary, path),
+            Replace::Never => link_or_rename(&temporary, path),
         });
     if replace == Replace::Never || placed.is_err() {
         let _ = std::fs::remove_file(&temporary);
@@ -200,6 +199,18 @@ pub(crate) fn write_private(path: &Path, bytes: &[u8], replace: Replace) -> io::
     placed?;
     fault::at(FaultPoint::Renamed)?;
     std::fs::File::open(directory)?.sync_all()
+}
+
+/// Gives a file another name, and fails if that exists. Without hard links, another process may
+/// create the name between the check and the rename; the lock of the home prevents that.
+fn link_or_rename(from: &Path, to: &Path) -> io::Result<()> {
+    match std::fs::hard_link(from, to) {
+        Err(error) if files::lacks_hard_links(&error) => match std::fs::symlink_metadata(to) {
+            Ok(_) => Err(io::ErrorKind::AlreadyExists.into()),
+            Err(_) => std::fs::rename(from, to),
+        },
+        linked => linked,
+    }
 }
 
 /// Removes files of a node's identity that a dead process did not finish, because they contain

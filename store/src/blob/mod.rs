@@ -422,7 +422,7 @@ impl Blobs {
             // The rename has changed the file's change time.
             let metadata = sealed.metadata().with_path("look at", &path)?;
             self.verified.insert((FileForm::Blob, digest), Stamp::of(&metadata));
-            self.growth.add(digest.length);
+            self.growth.add_file(digest.length);
         }
         self.touched.insert(epoch, (FileForm::Blob, digest));
         self.dirty.store(true, Ordering::Release);
@@ -480,7 +480,7 @@ impl Blobs {
         open_files::wait_for_writers(temporary.path())?;
         if temporary.persist_unless_there(&path)? {
             self.relinked(form, digest);
-            self.growth.add(digest.length);
+            self.growth.add_file(digest.length);
         }
         self.touched.insert(epoch, (form, digest));
         Ok(relative)

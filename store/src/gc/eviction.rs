@@ -11,7 +11,8 @@ use mesh_protocol::name::Digest;
 use crate::Store;
 use crate::durability::recovery::for_each_object;
 use crate::gc::free_space::FreeSpace;
-use crate::gc::session::{self, Live};
+use crate::gc::quota::BLOCK_BYTES;
+use crate::gc::session::{self, Live, StoreSession};
 use crate::store::error::{Context, StoreError};
 use crate::store::layout;
 use crate::sys;
@@ -30,7 +31,8 @@ pub struct GcOptions {
     pub dry_run: bool,
 }
 
-/// Result of a collection. Executable twins and materialised trees count as objects.
+/// Result of a collection. Executable twins and materialised trees count as objects. Sizes are
+/// those on the disk, in whole blocks.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct GcReport {
     /// Number of objects removed.
@@ -63,16 +65,13 @@ struct GcCandidate {
 /// Maximum time between the first file of a process and its session.
 const SESSION_BEGIN_MAX: Duration = Duration::from_secs(10);
 
-/// Estimated size of a directory.
-const DIRECTORY_BYTES: u64 = 4096;
-
 impl Store {
     /// Reduces the store to the quota in `options`, as far as pins and running builds allow. Only
     /// one process collects at a time; this call waits up to a minute for another one.
     pub fn gc(&self, options: &GcOptions) -> Result<GcReport, StoreError> {
         let (file, path) = self.collection_lock()?;
         let _lock = FileLock::acquire(&file, &path)?;
-        self.collect(options)
+        self.collect_since(options, Some(&self.inner().session))
     }
 
     /// Opens the lock file of collections.
@@ -81,11 +80,21 @@ impl Store {
         Ok((sys::open_lock_file(&path)?, path))
     }
 
-    /// Collects like [`Store::gc`], for a caller that has the lock.
+    /// Collects like [`Store::gc`], for a caller that has the lock. Keeps what was used just before
+    /// this process began, because a script may pass it from one command to the next.
     pub(crate) fn collect(&self, options: &GcOptions) -> Result<GcReport, StoreError> {
+        self.collect_since(options, None)
+    }
+
+    /// Collects; see [`session::find_live_sessions`] for `exact`.
+    fn collect_since(
+        &self,
+        options: &GcOptions,
+        exact: Option<&StoreSession>,
+    ) -> Result<GcReport, StoreError> {
         let inner = self.inner();
         let added_before = inner.blobs.growth.added();
-        let live = session::find_live_sessions(&inner.layout)?;
+        let live = session::find_live_sessions(&inner.layout, exact)?;
         let pins = self.pins()?.into_keys().collect();
         let kept = self.reachable(pins)?;
         let mut candidates = self.gc_candidates()?;
@@ -114,6 +123,7 @@ impl Store {
             self.note_usage(report.kept_bytes, added_before)?;
             if report.removed > 0 {
                 self.compact_log()?;
+                self.remove_large_caches(options.quota_bytes)?;
             }
         }
         Ok(report)
@@ -142,6 +152,18 @@ impl Store {
     pub(crate) fn missing_bytes(&self) -> u64 {
         let next_bytes = self.inner().blobs.growth.failed_bytes();
         self.free_space().map_or(0, |space| space.missing_bytes(next_bytes))
+    }
+
+    /// Removes the caches of hashes that are out of proportion to the quota. Each grows to 16 MiB.
+    /// A process that has one open continues with its own copy.
+    fn remove_large_caches(&self, quota_bytes: u64) -> Result<(), StoreError> {
+        for path in ["stat-cache", "checksums"].map(|name| self.inner().layout.path(name)) {
+            // They are sparse, so their length says nothing.
+            if fs::symlink_metadata(&path).is_ok_and(|it| it.blocks() * 512 > quota_bytes / 4) {
+                sys::remove(&path)?;
+            }
+        }
+        Ok(())
     }
 
     /// Removes reductions from the log that lack some of their values.
@@ -174,7 +196,7 @@ impl Store {
                 candidates.push(GcCandidate {
                     path: path.to_owned(),
                     digest: layout::digest_of_entry(prefix, rest),
-                    bytes: metadata.len(),
+                    bytes: sys::disk_bytes(metadata),
                     inode: metadata.ino(),
                     used,
                 });
@@ -198,12 +220,12 @@ impl Store {
             let Ok(metadata) = fs::symlink_metadata(&path) else { continue };
             // Without a digest, because a pinned tree can be created again from its objects.
             let used = sys::access_time(&metadata);
-            let mut bytes = DIRECTORY_BYTES;
+            let mut bytes = BLOCK_BYTES;
             walk(&path, &mut |metadata| {
                 if metadata.is_dir() {
-                    bytes += DIRECTORY_BYTES;
+                    bytes += BLOCK_BYTES;
                 } else if metadata.nlink() == 1 {
-                    bytes += metadata.len();
+                    bytes += sys::disk_bytes(metadata);
                 } else {
                     let entry = linked.entry(metadata.ino()).or_insert(used);
                     *entry = used.max(*entry);

@@ -33,6 +33,9 @@ use crate::store::layout::Layout;
 use crate::sys::lock::FileLock;
 use crate::sys::{self, files};
 
+/// Size of a block on most file systems. A collection counts the real blocks.
+pub(super) const BLOCK_BYTES: u64 = 4096;
+
 /// Share of the quota that is left after a collection, in percent.
 const LEFT_PERCENT: u64 = 90;
 
@@ -70,9 +73,9 @@ impl Growth {
         Self { quota_bytes, added, failed, requests, ended }
     }
 
-    /// Counts bytes that were added to the store.
-    pub(crate) fn add(&self, bytes: u64) {
-        self.added.fetch_add(bytes, Ordering::Relaxed);
+    /// Counts a file of this length that was added to the store.
+    pub(crate) fn add_file(&self, length: u64) {
+        self.added.fetch_add(length.next_multiple_of(BLOCK_BYTES), Ordering::Relaxed);
     }
 
     pub(crate) fn added(&self) -> u64 {

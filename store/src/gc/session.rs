@@ -109,17 +109,25 @@ pub(crate) struct Live {
 }
 
 /// Finds the live sessions, and removes the files of dead ones.
-pub(crate) fn find_live_sessions(layout: &Layout) -> Result<Live, StoreError> {
+///
+/// Until it is renewed, the session `exact` needs no slack: its start is a time stamp of the file
+/// system, like the uses that follow it. It does not protect what the previous command has used.
+pub(crate) fn find_live_sessions(
+    layout: &Layout,
+    exact: Option<&StoreSession>,
+) -> Result<Live, StoreError> {
     let (mut count, mut oldest, mut processes) = (0, None::<SystemTime>, BTreeSet::new());
     for_each_live(layout, &mut |path, metadata| {
         count += 1;
         let process = path.file_name().and_then(|name| sys::process_of(name.to_str()?));
         processes.extend(process.map(str::to_owned));
         if let Ok(start) = metadata.modified() {
+            let is_exact = exact.is_some_and(|it| it.path == path && it.start == start);
+            let start = if is_exact { start } else { start - CLOCK_SLACK };
             oldest = Some(oldest.map_or(start, |oldest| oldest.min(start)));
         }
     })?;
-    let oldest = oldest.unwrap_or_else(SystemTime::now) - CLOCK_SLACK;
+    let oldest = oldest.unwrap_or_else(|| SystemTime::now() - CLOCK_SLACK);
     Ok(Live { count, oldest, processes })
 }
 
@@ -143,11 +151,14 @@ fn for_each_live(
     let directory = layout.path("sessions");
     for entry in fs::read_dir(&directory).with_path("list", &directory)? {
         let path = entry.with_path("list", &directory)?.path();
-        let Ok(file) = files::open(&path, OpenOptions::new().read(true)) else {
+        // NFS grants an exclusive lock only on a file that is open for writing.
+        let Ok(file) = files::open(&path, OpenOptions::new().read(true).write(true)) else {
             // The session ended meanwhile, or the file is not a session.
             continue;
         };
         if lock::try_keep_lock(&file) {
+            // Closed first, because NFS and FUSE only rename a file that is open.
+            drop(file);
             sys::remove(&path)?;
             continue;
         }

@@ -69,6 +69,12 @@ pub fn create_private_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)
 }
 
+/// Returns true if a hard link failed because the file system has none, or no more for this file.
+pub fn lacks_hard_links(error: &io::Error) -> bool {
+    let reasons = [Errno::PERM, Errno::OPNOTSUPP, Errno::NOSYS, Errno::XDEV, Errno::MLINK];
+    Errno::from_io_error(error).is_some_and(|errno| reasons.contains(&errno))
+}
+
 fn open_with(path: &Path, options: &mut OpenOptions, flags: OFlags) -> io::Result<File> {
     options.custom_flags((OFlags::NONBLOCK | flags).bits().cast_signed());
     let file = match options.open(path) {

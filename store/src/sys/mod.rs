@@ -194,9 +194,31 @@ pub(crate) fn make_listable(directory: &Path) -> Result<(), StoreError> {
     fs::set_permissions(directory, fs::Permissions::from_mode(0o755)).with_path("create", directory)
 }
 
-/// Renames a file, or fails with `EEXIST` if the target exists.
+/// Renames a file or directory, or fails with `EEXIST` if the target exists.
+///
+/// NFS and many FUSE file systems lack `RENAME_NOREPLACE`. There, a target that appears between the
+/// check and the rename is replaced. That loses nothing, because each name in the store is either
+/// that of its content or has the number of its process. A hard link would be atomic, but FUSE may
+/// give the new name another inode, without the locks of the open file.
 pub(crate) fn rename_to_free(from: &Path, to: &Path) -> rustix::io::Result<()> {
-    renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)
+    match renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE) {
+        Err(Errno::INVAL | Errno::NOSYS | Errno::OPNOTSUPP) => {}
+        renamed => return renamed,
+    }
+    match rustix::fs::lstat(to) {
+        Ok(_) => Err(Errno::EXIST),
+        Err(Errno::NOENT) => match rustix::fs::rename(from, to) {
+            Err(Errno::NOTEMPTY) => Err(Errno::EXIST),
+            renamed => renamed,
+        },
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the space that a file takes on the disk: whole blocks, and at least its length, because
+/// some file systems count blocks only after they have written them.
+pub(crate) fn disk_bytes(metadata: &fs::Metadata) -> u64 {
+    metadata.blocks().saturating_mul(512).max(metadata.len())
 }
 
 /// Moves `path` into `directory`, under a new name that begins with `prefix`. Returns `None` if
@@ -218,17 +240,17 @@ pub(crate) fn move_aside(
     }
 }
 
-/// Removes a file or a whole directory. A missing one is not an error.
+/// Removes a file or a whole directory. A missing one is not an error. Nor is a removed file that is
+/// still open: NFS and FUSE keep it under a hidden name, and remove that when it is closed.
 pub(crate) fn remove(path: &Path) -> Result<(), StoreError> {
     let result = match fs::symlink_metadata(path) {
         Ok(metadata) if metadata.is_dir() => fs::remove_dir_all(path),
         Ok(_) => fs::remove_file(path),
         Err(error) => Err(error),
     };
+    let gone = [ErrorKind::NotFound, ErrorKind::ResourceBusy, ErrorKind::DirectoryNotEmpty];
     match result {
-        Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(StoreError::io("remove", path, error))
-        }
+        Err(error) if !gone.contains(&error.kind()) => Err(StoreError::io("remove", path, error)),
         _ => Ok(()),
     }
 }

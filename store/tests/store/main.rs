@@ -629,7 +629,7 @@ fn collection_keeps_pinned_objects_and_those_in_use() {
     };
     let names: Vec<Digest> = {
         let store = open(home.path());
-        (0..10).map(|i| store.put_bytes(&[i; 100]).unwrap()).collect()
+        (0..10).map(|i| store.put_bytes(&[i; 1 << 16]).unwrap()).collect()
     };
     let store = open(home.path());
     for (i, name) in names.iter().enumerate() {
@@ -638,11 +638,11 @@ fn collection_keeps_pinned_objects_and_those_in_use() {
     store.pin(names[0], "the oldest").unwrap();
     let other = open(home.path());
     assert!(other.contains(names[1]), "another process uses the second oldest");
-    let options = GcOptions { quota_bytes: 500, dry_run: false };
+    let options = GcOptions { quota_bytes: 5 << 16, dry_run: false };
     let planned = store.gc(&GcOptions { dry_run: true, ..options.clone() }).unwrap();
     let report = store.gc(&options).unwrap();
     assert_eq!(planned, report);
-    assert_eq!((report.removed, report.kept, report.held_bytes), (5, 5, 200));
+    assert_eq!((report.removed, report.kept, report.held_bytes), (5, 5, 2 << 16));
     let left: Vec<usize> = (0..10).filter(|i| blob_path(&store, names[*i]).exists()).collect();
     assert_eq!(left, [0, 1, 7, 8, 9]);
 }

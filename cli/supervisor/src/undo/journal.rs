@@ -311,7 +311,8 @@ pub(crate) fn clean(
     lock: FlockOperation,
     running: Option<&BTreeSet<StepNumber>>,
 ) -> io::Result<()> {
-    let mut file = match files::open(journal, OpenOptions::new().read(true)) {
+    // NFS grants an exclusive lock only on a file that is open for writing.
+    let mut file = match files::open(journal, OpenOptions::new().read(true).write(true)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file?,
     };
