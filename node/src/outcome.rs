@@ -63,7 +63,8 @@ pub(crate) fn chain(error: &dyn Error) -> String {
     while let Some(cause) = next {
         let cause_text = cause.to_string();
         if !text.contains(&cause_text) {
-            text.push_str(": ");
+            // Some errors of libp2p have no text of their own.
+            text.push_str(if text.is_empty() { "" } else { ": " });
             text.push_str(&cause_text);
         }
         next = cause.source();

@@ -1,6 +1,6 @@
 //! `mesh stop`
 
-use mesh_node::control::{stop, wait_for_end};
+use mesh_node::control::{NodeProcess, stop, wait_for_end};
 
 use super::no_node_error;
 use crate::config::home;
@@ -15,9 +15,14 @@ pub(crate) fn run() -> Result<(), CliError> {
 
 /// Stops the node of a home and waits until it has ended. Returns false if no node runs.
 pub(crate) fn end(home: &std::path::Path) -> Result<bool, CliError> {
+    let process = NodeProcess::of(home);
     let is_asked = stop(home)?;
     if is_asked {
         wait_for_end(home).map_err(CliError::io(home.join("node.lock")))?;
+        process
+            .iter()
+            .try_for_each(NodeProcess::wait)
+            .map_err(CliError::io("the node's process"))?;
     }
     Ok(is_asked)
 }

@@ -19,6 +19,7 @@ mod shutdown;
 mod status;
 
 use std::io::{self, Read, Write};
+use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
@@ -32,8 +33,9 @@ use mesh_protocol::wire::admission::{MeshId, Roles, TicketId};
 use mesh_protocol::wire::records::RecordKey;
 use mesh_protocol::wire::submission::SubmissionId;
 use mesh_store::files;
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FlockOperation, flock};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
@@ -274,6 +276,25 @@ pub fn stop(home: &Path) -> Result<bool, AskError> {
     }
 }
 
+/// The process of a running node.
+#[derive(Debug)]
+pub struct NodeProcess(OwnedFd);
+
+impl NodeProcess {
+    /// Returns the process of a home's node; `None` if none is running, or if this process cannot
+    /// see it, as in another PID namespace.
+    pub fn of(home: &Path) -> Option<Self> {
+        let pid = process_at_other_end(connect(home).ok()??).ok()?;
+        pidfd_open(pid, PidfdFlags::empty()).ok().map(Self)
+    }
+
+    /// Waits until the process has ended, which is some time after it has released its home.
+    pub fn wait(&self) -> io::Result<()> {
+        let mut ended = [PollFd::new(&self.0, PollFlags::IN)];
+        Ok(rustix::io::retry_on_intr(|| poll(&mut ended, None)).map(drop)?)
+    }
+}
+
 /// Returns the process that listens at the other end.
 fn process_at_other_end(stream: UnixStream) -> io::Result<Pid> {
     stream.set_nonblocking(true)?;
@@ -293,7 +314,8 @@ fn is_nobody(error: &io::Error) -> bool {
 /// jobs.
 pub fn wait_for_end(home: &Path) -> io::Result<()> {
     let mut options = std::fs::OpenOptions::new();
-    match files::open(&home.join("node.lock"), options.read(true)) {
+    // NFS grants an exclusive lock only on a file that is open for writing.
+    match files::open(&home.join("node.lock"), options.read(true).write(true)) {
         Ok(lock) => Ok(flock(&lock, FlockOperation::LockExclusive)?),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),

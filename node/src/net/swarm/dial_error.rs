@@ -48,13 +48,22 @@ fn find_cause<T>(error: &DialError, look: impl Fn(&ConnectError) -> Option<T>) -
 fn explain(error: &DialError) -> String {
     match error {
         DialError::Transport(errors) => match errors.first() {
-            // libp2p does not format errors of the transport.
-            Some((address, TransportError::Other(error))) => {
-                format!("{}: {}", strip(address.clone()), chain(error))
+            Some((address, error)) => {
+                format!("{}: {}", strip(address.clone()), transport_reason(error))
             }
-            Some((address, error)) => format!("{}: {error}", strip(address.clone())),
             None => error.to_string(),
         },
-        other => other.to_string(),
+        other => chain(other),
+    }
+}
+
+/// Returns the reason why an address could not be dialled or listened on. libp2p formats such an
+/// error as an empty text.
+pub(super) fn transport_reason(error: &TransportError<std::io::Error>) -> String {
+    match error {
+        TransportError::Other(error) => chain(error),
+        TransportError::MultiaddrNotSupported(_) => {
+            "mesh supports only TCP addresses, such as /ip4/0.0.0.0/tcp/6374".to_owned()
+        }
     }
 }

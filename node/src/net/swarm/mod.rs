@@ -335,9 +335,9 @@ fn listen(swarm: &mut Swarm<Behaviour>, address: &str) -> Result<(), StartError>
         return Err(StartError::Listen { address: address.to_owned(), reason });
     }
     let listened = swarm.listen_on(multiaddr);
-    let failed = |error: libp2p::TransportError<_>| StartError::Listen {
+    let failed = |error| StartError::Listen {
         address: address.to_owned(),
-        reason: error.to_string(),
+        reason: dial_error::transport_reason(&error),
     };
     listened.map(|_| ()).map_err(failed)
 }
