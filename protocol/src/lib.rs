@@ -20,6 +20,7 @@ pub mod random;
 pub mod records;
 pub mod sched;
 pub mod time;
+pub mod typed;
 pub mod wire;
 
 pub use model::{graph, name, path, peer, relocation, thunk, tree};

@@ -90,6 +90,7 @@
 
 pub mod config;
 pub mod experiment;
+mod input;
 pub mod kernel;
 pub mod limits;
 pub mod mesh;

@@ -66,7 +66,7 @@ fn each_command_that_reads_a_bad_config_file_names_the_line() {
         ),
         ("slots = 'all'", "join.slots: text; allowed: a whole number from 0 to 1024"),
         ("slot = 2", "join.slot: unknown key; allowed: listen, mdns, slots, memory, "),
-        ("memory = '8 GB'", "join.memory: \"8 GB\"; allowed: bytes, or text such as \"8G\""),
+        ("memory = '8 XB'", "join.memory: \"8 XB\"; allowed: bytes, or text such as \"8G\""),
         ("metrics = '0.0.0.0:9474'", "join.metrics: \"0.0.0.0:9474\"; allowed: \"off\", or a loop"),
         (
             "listen = ['tcp']",
@@ -155,4 +155,26 @@ fn a_node_uses_the_config_file_and_flags_override_it() {
     let says = |arguments: &[&str]| mesh.run(arguments).stderr;
     assert_eq!(says(&["build", "--", "true"]), "");
     assert!(says(&["build", "--quiet=false", "--", "true"]).starts_with("mesh: 0 thunks"));
+}
+
+#[test]
+fn keep_going_builds_what_does_not_depend_on_a_failure() {
+    for (setting, flags, continues) in [
+        (false, &[][..], false),
+        (false, &["-k"], true),
+        (true, &[], true),
+        (true, &["-k=false"], false),
+    ] {
+        let (mesh, project) = (MeshHome::new(), tempfile::tempdir().unwrap());
+        fs::write(mesh.home().join("config.toml"), format!("build.keep-going = {setting}"))
+            .unwrap();
+        let files =
+            [("Makefile", "all: bad.o good.o\n"), ("bad.c", "int\n"), ("good.c", "int i;\n")];
+        files.iter().for_each(|(name, text)| fs::write(project.path().join(name), text).unwrap());
+        let mut build = mesh.command(["build"].iter().chain(flags).chain(&["--", "make"]));
+        let built = mesh_tests::finished(build.current_dir(&project).output().unwrap());
+        assert_eq!(built.code, Some(2), "{built:?}");
+        let good = fs::read(project.path().join("good.o")).unwrap_or_default();
+        assert_eq!(good.starts_with(b"\x7fELF"), continues, "{setting} {flags:?}: {built:?}");
+    }
 }

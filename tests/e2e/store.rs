@@ -152,3 +152,53 @@ fn gc_keeps_pinned_objects() {
     assert_eq!(mesh.ok(["cat", &kept]), "kept");
     assert_eq!(mesh.run(["cat", &lost]).code, Some(66));
 }
+
+#[test]
+fn the_quota_counts_the_blocks_of_small_objects() {
+    let mesh = MeshHome::new();
+    let files = mesh.home().join("files");
+    fs::create_dir(&files).unwrap();
+    (0..2000).for_each(|at| fs::write(files.join(at.to_string()), at.to_string()).unwrap());
+    mesh.ok(["put".as_ref(), files.as_os_str()]);
+    mesh.ok(["gc", "--quota", "1M"]);
+    let mut find = std::process::Command::new("find");
+    find.arg(mesh.home().join("store")).args(["-type", "f", "-printf", "%k\\n"]);
+    let sizes = mesh_tests::finished(find.output().unwrap()).ok();
+    let kibibytes: u64 = sizes.lines().map(|size| size.parse::<u64>().unwrap()).sum();
+    // The index takes half a mebibyte.
+    assert!(kibibytes <= 2048, "{kibibytes} KiB");
+}
+
+#[test]
+fn standard_input_may_be_a_socket_or_the_rest_of_a_file() {
+    use std::io::{Seek, SeekFrom, Write};
+    use std::os::fd::OwnedFd;
+
+    let mesh = MeshHome::new();
+    let run = |line: &[&str], stdin: OwnedFd| {
+        mesh_tests::finished(mesh.command(line).stdin(stdin).output().unwrap()).ok()
+    };
+    let socket = |text: &str| {
+        let (mut ours, theirs) = std::os::unix::net::UnixStream::pair().unwrap();
+        ours.write_all(text.as_bytes()).unwrap();
+        OwnedFd::from(theirs)
+    };
+    let name = mesh.run_with(["put", "-"], b"rest").ok();
+    assert_eq!(run(&["put", "-"], socket("rest")), name);
+    assert_eq!(run(&["put", "/dev/stdin"], socket("rest")), name);
+    assert_eq!(
+        run(&["run", "--stdin", "-", "-i", "/bin/cat", "--", "cat"], socket("rest")),
+        "rest"
+    );
+    assert_eq!(run(&["xargs", "-a", "/dev/stdin", "echo"], socket("rest")), "rest");
+    let thunk = format!(
+        r#"{{"function": {{"executable": "/e", "arguments": ["e"]}}, "outputs": {{"o": "/o"}},
+            "inputs": {{"/e": {{"source": {{"value": "{name}"}}, "mode": "executable"}}}}}}"#
+    );
+    assert!(run(&["thunk", "create"], socket(&thunk)).starts_with('T'));
+
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(b"the rest").unwrap();
+    file.seek(SeekFrom::Start(4)).unwrap();
+    assert_eq!(run(&["put", "-"], file.into()), name);
+}

@@ -33,6 +33,9 @@ pub(crate) struct BuildArgs {
     /// Record in this file what ran when and where, for Perfetto, chrome://tracing and `mesh sim replay`
     #[arg(long, value_name = "FILE")]
     pub(crate) trace: Option<PathBuf>,
+    /// After a failure, continue with the steps that do not depend on it (for make and ninja)
+    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    pub(crate) keep_going: Option<bool>,
     /// Number of cores of this machine to use (default: all); with 0, thunks run only on other members
     #[arg(long, value_name = "N", value_parser = slots())]
     pub(crate) slots: Option<u32>,

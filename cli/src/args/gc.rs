@@ -6,7 +6,7 @@ use super::values::parse_size;
 
 #[derive(Args, Debug)]
 pub(crate) struct GcArgs {
-    /// Maximum size of all objects: bytes, or a number with K, M, G or T [default: 20G]
+    /// Maximum size of all objects on the disk, such as 5G or 500MB [default: 20G]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) quota: Option<u64>,
     /// Empty the memo, and remove all objects that are neither pinned nor in use

@@ -18,7 +18,7 @@ pub(crate) struct InviteArgs {
     /// Number of machines that may join with the ticket
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::TICKET_USES)))]
     pub(crate) uses: u32,
-    /// Time until the ticket expires: a number with s, m, h or d
+    /// Time until the ticket expires, such as 30m or 7d
     #[arg(long, value_name = "TIME", default_value = "24h", value_parser = parse_span)]
     pub(crate) expires: Span,
     /// Address at which the new member reaches this node, if not where it listens

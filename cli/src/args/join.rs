@@ -12,6 +12,7 @@ use mesh_protocol::sched::policy_name;
 use mesh_protocol::sched::speculation::SpeculationName;
 use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
+use mesh_protocol::typed::units::UnitError;
 use mesh_sandbox::EngineChoice;
 
 use super::values::{PERCENT_MAX, parse_size, parse_span, slots};
@@ -19,8 +20,10 @@ use super::values::{PERCENT_MAX, parse_size, parse_span, slots};
 #[derive(Args, Default, Debug)]
 pub(crate) struct JoinArgs {
     /// Ticket from `mesh invite`; needed only to become a member. - reads it from standard input
+    ///
+    /// It may be wrapped, quoted or split into several words, as a mail or a chat delivers it.
     #[arg(env = "MESH_TICKET", hide_env_values = true)]
-    pub(crate) ticket: Option<String>,
+    pub(crate) ticket: Vec<String>,
     /// Address to listen on, as a multiaddress [default: /ip4/0.0.0.0/tcp/6374]
     #[arg(long, value_name = "MULTIADDR")]
     pub(crate) listen: Vec<String>,
@@ -58,7 +61,7 @@ pub(crate) struct JoinArgs {
     /// The node then listens on any free port and uses no mDNS, unless other options say so.
     #[arg(long)]
     pub(crate) ephemeral: bool,
-    /// End after this time without work: a number with s, m, h or d; or never
+    /// End after this time without work, such as 90s or 1h30m; or never
     #[arg(long, value_name = "TIME", value_parser = parse_idle_exit)]
     pub(crate) idle_exit: Option<IdleExit>,
     /// Hand back all work and end within this time
@@ -121,7 +124,7 @@ pub(crate) enum IdleExit {
 }
 
 /// Parses `never` or a span of time.
-pub(crate) fn parse_idle_exit(text: &str) -> Result<IdleExit, String> {
+pub(crate) fn parse_idle_exit(text: &str) -> Result<IdleExit, UnitError> {
     match text {
         "never" => Ok(IdleExit::Never),
         span => parse_span(span).map(|span| IdleExit::After(span.into())),

@@ -39,10 +39,10 @@ pub(crate) struct SandboxArgs {
     /// File for the standard input in a sandbox (default: empty); - passes on the standard input of mesh
     #[arg(long, value_name = "FILE")]
     pub(crate) stdin: Option<PathBuf>,
-    /// Time limit (default: one day); selects a sandbox, so name the inputs with -i
-    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    /// Time limit, in seconds or such as 10m (default: one day); selects a sandbox, so name the inputs with -i
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     pub(crate) timeout: Option<Span>,
-    /// Memory limit of the command: bytes, or a number with K, M, G or T
+    /// Memory limit of the command: bytes, or a size such as 8G
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) memory: Option<u64>,
     /// Take the programs, libraries and variables from this image (`mesh image import`) instead of this machine

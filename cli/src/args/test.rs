@@ -34,8 +34,8 @@ pub(crate) struct TestArgs {
     /// Run each test N times; if only some runs pass, it is flaky, and the run fails
     #[arg(long, value_name = "N", conflicts_with = "retries", value_parser = value_parser!(u32).range(1..))]
     pub(crate) repeat: Option<u32>,
-    /// Time limit of each test, including the start of its program
-    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    /// Time limit of each test, including the start of its program: seconds, or such as 10m
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     pub(crate) timeout: Option<Span>,
     /// Run every test, even if its verdict is known
     #[arg(long)]

@@ -5,5 +5,6 @@ use clap::Args;
 #[derive(Args, Debug)]
 pub(crate) struct WithdrawArgs {
     /// Ticket, or its id as `mesh tickets` prints it; the first 4 digits are enough
-    pub(crate) ticket: String,
+    #[arg(required = true)]
+    pub(crate) ticket: Vec<String>,
 }

@@ -20,7 +20,7 @@ pub(crate) struct XargsArgs {
     /// Items end with a zero byte, as `find -print0` writes them
     #[arg(short = '0', long, conflicts_with = "delimiter")]
     pub(crate) null: bool,
-    /// Items end with this character (default: a line break)
+    /// Items end with this character (default: LF or CRLF, after a byte order mark if there is one)
     #[arg(short, long, value_name = "CHAR", value_parser = parse_delimiter)]
     pub(crate) delimiter: Option<u8>,
     /// Number of items per command
@@ -55,8 +55,8 @@ pub(crate) struct XargsArgs {
     /// Stop after failures: never, soon,fail=N (start no more commands), or now,fail=N (also end those that run)
     #[arg(long, value_name = "WHEN", default_value = "never", value_parser = parse_halt)]
     pub(crate) halt: Halt,
-    /// Time limit of each command
-    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
+    /// Time limit of each command: seconds, or such as 10m
+    #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     pub(crate) timeout: Option<Span>,
     /// Also write the output of each command to files below this directory
     #[arg(long, value_name = "DIR")]

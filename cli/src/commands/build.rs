@@ -57,6 +57,11 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     settings.prefer.value = args.prefer.clone().or(settings.prefer.value);
     settings.watch.value.extend_from_slice(&args.watch);
     let default = options(args.command.clone(), &settings)?;
+    if args.keep_going == Some(true) && default.command == args.command {
+        crate::ui::stderr::write_line(
+            "mesh: --keep-going applies to make and ninja; give this command its own option",
+        );
+    }
     let mode = if targets.is_some() { ExecutionMode::OnUse } else { default.mode };
     let root = checked_root(args.root.clone().or(default.root))?;
     let options = BuildOptions { targets: targets.cloned(), mode, root, ..default };
@@ -120,7 +125,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
     Ok(BuildOptions {
         watched: settings.watch.value.clone(),
         remote_tools: None,
-        command,
+        command: if settings.keep_going.value { keeping_going(command) } else { command },
         mode: if settings.eager.value { ExecutionMode::Eager } else { ExecutionMode::Lazy },
         targets: None,
         resources: ExecutionResources { prefer, ..settings.resources() },
@@ -132,6 +137,18 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         sandbox: settings.sandbox(),
         has_workers: members::has_isolating_worker,
     })
+}
+
+/// Adds the option with which make or ninja continues after a failure. The build command decides
+/// which steps run, so mesh cannot continue in its place.
+fn keeping_going(mut command: Vec<OsString>) -> Vec<OsString> {
+    let name = command.first().and_then(|program| Path::new(program).file_name()?.to_str());
+    match name {
+        Some("make" | "gmake") => command.insert(1, "-k".into()),
+        Some("ninja") => command.insert(1, "-k0".into()),
+        _ => {}
+    }
+    command
 }
 
 /// Returns a warning for work that should run only on other members, if there are none.

@@ -9,6 +9,7 @@ use super::print_line;
 use crate::args::{Args, Command, ConfigCheckArgs, JoinArgs};
 use crate::config::{
     BuildFlags, BuildSettings, Config, JoinSettings, Origin, Row, home, log_filter, name, quota,
+    warn_of_tiny_sizes,
 };
 use crate::error::CliError;
 use crate::exit;
@@ -20,6 +21,7 @@ pub(crate) fn check(args: &ConfigCheckArgs) -> Result<(), CliError> {
         None => Config::of_home()?,
     };
     let rows = rows(&config, command(&args.command)?)?;
+    warn_of_tiny_sizes(&rows);
     if args.json {
         return print_line(json!({ "file": config.path, "settings": settings(&rows) }));
     }

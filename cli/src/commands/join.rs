@@ -1,6 +1,6 @@
 //! `mesh join`
 
-use std::io::{BufRead, Read};
+use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -12,12 +12,12 @@ use mesh_node::node::{NodeEvent, NodeOptions};
 use mesh_protocol::limits;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::admission::Ticket;
+use mesh_protocol::wire::admission::{Ticket, TicketError};
 use tracing_subscriber::filter::Targets;
 
 use super::detach::{self, Starter};
 use super::ephemeral::{LifeReport, TemporaryHome};
-use super::{one_line, print_line, runtime};
+use super::{input, one_line, print_line, runtime};
 use crate::args::{IdleExit, JoinArgs, Metrics};
 use crate::config::{self, Config, JoinSettings, home};
 use crate::error::CliError;
@@ -39,6 +39,10 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let config = Config::of_home()?;
     let settings = JoinSettings::of(&config, args);
     let filter = logging::parse(&config::log_filter(&config))?;
+    if !args.detached {
+        let quota = config::quota(&config, None).row("store.quota", |bytes| (*bytes).into());
+        config::warn_of_tiny_sizes(settings.rows().iter().chain([&quota]));
+    }
     if args.detach {
         return detach::start(&home::directory()?, args.ephemeral);
     }
@@ -83,19 +87,35 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
 }
 
 fn ticket(args: &JoinArgs) -> Result<Option<Ticket>, CliError> {
-    let Some(mut text) = args.ticket.clone() else { return Ok(None) };
-    if text == "-" && args.detach {
-        return Err(CliError::new(exit::USAGE, "a detached node has no standard input")
-            .hint("set MESH_TICKET"));
-    } else if text == "-" {
-        text.clear();
-        let mut stdin = std::io::stdin().lock().take(4 * limits::TICKET_BYTES);
-        stdin.read_line(&mut text).map_err(CliError::io("standard input"))?;
-    }
-    let wrong = |error| {
-        CliError::new(exit::DATA, error).hint("copy the whole line that `mesh invite` printed")
+    let ticket = match args.ticket.join(" ").as_str() {
+        _ if args.ticket.is_empty() => return Ok(None),
+        "-" if args.detach => {
+            return Err(CliError::new(exit::USAGE, "a detached node has no standard input")
+                .hint("set MESH_TICKET"));
+        }
+        "-" => read_ticket().map_err(CliError::io("standard input"))?,
+        text => Ticket::from_pasted(text),
     };
-    text.trim().parse().map(Some).map_err(wrong)
+    ticket.map(Some).map_err(|error| {
+        CliError::new(exit::DATA, error).hint("copy the whole line that `mesh invite` printed")
+    })
+}
+
+/// Reads lines until they have a whole ticket, because the writer may keep standard input open. At a
+/// terminal, an empty line ends the input too.
+fn read_ticket() -> io::Result<Result<Ticket, TicketError>> {
+    let is_terminal = io::stdin().is_terminal();
+    let mut stdin = input::text(io::stdin().take(limits::TICKET_PASTED_BYTES + 1));
+    let mut text = Vec::new();
+    loop {
+        let before = text.len();
+        let length = stdin.read_until(b'\n', &mut text)?;
+        let is_end = length == 0 || is_terminal && text[before..].trim_ascii().is_empty();
+        match Ticket::from_pasted(&String::from_utf8_lossy(&text)) {
+            Err(TicketError::Prefix | TicketError::Checksum) if !is_end => {}
+            ticket => return Ok(ticket),
+        }
+    }
 }
 
 fn console(detached: bool) -> Result<NodeConsole, CliError> {

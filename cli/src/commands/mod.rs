@@ -20,6 +20,7 @@ pub(crate) mod get;
 pub(crate) mod graph;
 pub(crate) mod image;
 pub(crate) mod init;
+mod input;
 pub(crate) mod install_links;
 pub(crate) mod invite;
 pub(crate) mod join;

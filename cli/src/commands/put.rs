@@ -1,6 +1,5 @@
 //! `mesh put`
 
-use std::fs::File;
 use std::path::Path;
 
 use mesh_node::control::Request;
@@ -8,8 +7,8 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_store::Store;
 
-use super::{print_line, try_node};
-use crate::args::{PutArgs, is_stream};
+use super::{input, print_line, try_node};
+use crate::args::PutArgs;
 use crate::error::CliError;
 use crate::ui::stderr;
 
@@ -43,9 +42,8 @@ pub(super) fn notify_node(names: &[Digest]) {
 }
 
 fn put(store: &Store, path: &Path) -> Result<ValueName, CliError> {
-    if is_stream(path) {
-        let stdin = File::open("/dev/stdin").map_err(CliError::io("standard input"))?;
-        return Ok(ValueName(store.put_file(&stdin)?));
+    if input::is_stdin(path) {
+        return input::store_stdin(store);
     }
     let found = std::fs::metadata(path).map_err(CliError::io(path))?;
     if found.is_dir() {

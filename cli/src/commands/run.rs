@@ -27,7 +27,7 @@ use super::output_streams::{self, OutputStreams};
 use super::output_writer::OutputWriter;
 use super::run_result::{RunResult, status};
 use super::{devices, image, print_bytes, print_line, recorded_run, runtime};
-use crate::args::{RunArgs, SandboxArgs, is_stream};
+use crate::args::{RunArgs, SandboxArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
@@ -250,9 +250,8 @@ pub(super) fn variable_of(word: &OsStr) -> Result<(String, Option<String>), CliE
 }
 
 fn stdin(store: &Store, path: &Path) -> Result<ValueName, CliError> {
-    if is_stream(path) {
-        let file = std::fs::File::open("/dev/stdin").map_err(CliError::io("standard input"))?;
-        return Ok(ValueName(store.put_file(&file)?));
+    if super::input::is_stdin(path) {
+        return super::input::store_stdin(store);
     }
     Ok(store.name_file(path)?.name)
 }

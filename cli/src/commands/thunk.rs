@@ -6,10 +6,11 @@ use std::path::Path;
 
 use mesh_protocol::limits;
 use mesh_protocol::thunk::Thunk;
+use mesh_protocol::typed::text;
 use mesh_store::Store;
 
-use super::{devices, print_line, resolve};
-use crate::args::{ThunkCreateArgs, ThunkShowArgs, is_stream};
+use super::{devices, input, print_line, resolve};
+use crate::args::{ThunkCreateArgs, ThunkShowArgs};
 use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
@@ -43,17 +44,14 @@ pub(crate) fn create(args: &ThunkCreateArgs) -> Result<(), CliError> {
 }
 
 fn read_text(path: &Path) -> Result<String, CliError> {
-    let mut text = String::new();
-    let opened = match is_stream(path) {
-        true => fs::File::open("/dev/stdin"),
-        false => fs::File::open(path),
-    };
-    let read = opened.and_then(|file| file.take(limits::THUNK_BYTES + 1).read_to_string(&mut text));
-    if read.map_err(CliError::io(path))? as u64 > limits::THUNK_BYTES {
+    let mut bytes = Vec::new();
+    let read = input::open(path)?.take(limits::THUNK_BYTES + 1).read_to_end(&mut bytes);
+    if read.map_err(input::failed(path))? as u64 > limits::THUNK_BYTES {
         let text = format!("{} has more than {} bytes", path.display(), limits::THUNK_BYTES);
         return Err(CliError::new(exit::DATA, text));
     }
-    Ok(text)
+    text::decode(&bytes)
+        .map_err(|error| CliError::new(exit::DATA, format_args!("{}: {error}", path.display())))
 }
 
 pub(crate) fn show(store: &Store, args: &ThunkShowArgs) -> Result<(), CliError> {

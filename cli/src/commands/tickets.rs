@@ -1,7 +1,7 @@
 //! `mesh tickets` and `mesh withdraw`
 
 use mesh_node::control::{Reply, Request, TicketInfo};
-use mesh_protocol::wire::admission::Ticket;
+use mesh_protocol::wire::admission::{Ticket, TicketError};
 
 use super::{print_line, request_node, time_until, unexpected_reply};
 use crate::args::{JsonArgs, WithdrawArgs};
@@ -24,17 +24,21 @@ pub(crate) fn list(args: &JsonArgs) -> Result<(), CliError> {
 }
 
 pub(crate) fn withdraw(args: &WithdrawArgs) -> Result<(), CliError> {
-    let given = args.ticket.parse::<Ticket>().ok().map(|ticket| ticket.secret.id().to_string());
-    let meant = given.as_deref().unwrap_or(&args.ticket);
+    let text = args.ticket.join(" ");
+    let meant = match Ticket::from_pasted(&text) {
+        Ok(ticket) => ticket.secret.id().to_string(),
+        Err(error @ TicketError::Several) => return Err(CliError::new(exit::DATA, error)),
+        Err(_) => text.trim().to_ascii_lowercase(),
+    };
     let tickets = tickets()?;
     let is_meant = |ticket: &&TicketInfo| {
-        meant.len() >= DIGITS_MIN && ticket.ticket.to_string().starts_with(meant)
+        meant.len() >= DIGITS_MIN && ticket.ticket.to_string().starts_with(&meant)
     };
     let all: Vec<&TicketInfo> = tickets.iter().filter(is_meant).collect();
     let [ticket] = all[..] else {
         let text = match all.len() {
-            0 => format!("this node has no valid ticket {:?}", args.ticket),
-            count => format!("{count} tickets match {:?}", args.ticket),
+            0 => format!("this node has no valid ticket {text:?}"),
+            count => format!("{count} tickets match {text:?}"),
         };
         return Err(CliError::new(exit::NOT_FOUND, text)
             .hint("`mesh tickets` lists the tickets; the first 4 digits of an id are enough"));

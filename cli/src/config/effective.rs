@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use super::file::Config;
 use super::setting::{Origin, Row, Setting};
 use crate::args::{BuildArgs, ENGINES, ForceArgs, IdleExit, InferArgs, JoinArgs, Metrics, RunArgs};
-use crate::ui::logging;
+use crate::ui::{logging, stderr};
 
 /// Environment variable that has the effect of `--no-bind`, with any value but the empty one.
 const NO_BIND_VARIABLE: &str = "MESH_NO_BIND";
@@ -43,6 +43,9 @@ const LISTEN_ANYWHERE: &str = "/ip4/0.0.0.0/tcp/0";
 /// Default quota of the store.
 const QUOTA_BYTES: u64 = 20 << 30;
 
+/// Size below which a limit is probably a mistake.
+const TINY_BYTES: u64 = 1 << 20;
+
 /// Returns the name of this machine in the mesh.
 pub(crate) fn name(config: &Config, flag: Option<&String>) -> Setting<String> {
     let host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
@@ -62,6 +65,19 @@ pub(crate) fn log_filter(config: &Config) -> Setting<String> {
 /// Returns the maximum size of all objects, in bytes.
 pub(crate) fn quota(config: &Config, flag: Option<u64>) -> Setting<u64> {
     Setting::pick(flag, &config.quota_bytes, || QUOTA_BYTES)
+}
+
+/// Warns of sizes that are too small for any work, because their unit was probably forgotten.
+pub(crate) fn warn_of_tiny_sizes<'a>(rows: impl IntoIterator<Item = &'a Row>) {
+    const SIZES: [&str; 4] = ["join.memory", "join.files", "build.files", "store.quota"];
+    for Row { key, value, origin } in rows.into_iter().filter(|row| SIZES.contains(&row.key)) {
+        if let Some(bytes @ 1..TINY_BYTES) = value.as_u64() {
+            stderr::write_line(format_args!(
+                "mesh: warning: {key} ({origin}) is only {bytes} B; a size without a unit counts \
+                 bytes, so you may mean \"{bytes}M\" or \"{bytes}G\""
+            ));
+        }
+    }
 }
 
 /// Settings of `mesh join`.
@@ -174,8 +190,8 @@ pub(crate) struct BuildFlags {
 
 impl From<&BuildArgs> for BuildFlags {
     fn from(args: &BuildArgs) -> Self {
-        let BuildArgs { slots, local, eager, no_bind, map_paths, quiet, .. } = *args;
-        Self { slots, local, eager, no_bind, map_paths, quiet, ..Self::default() }
+        let BuildArgs { slots, local, keep_going, eager, no_bind, map_paths, quiet, .. } = *args;
+        Self { slots, local, keep_going, eager, no_bind, map_paths, quiet }
     }
 }
 

@@ -24,7 +24,7 @@ use crate::ui::logging;
 /// Environment variable that selects the isolation of thunks on this machine.
 pub(crate) const ENGINE_VARIABLE: &str = "MESH_ENGINE";
 
-const SIZE: &str = "bytes, or text such as \"8G\": a whole number with K, M, G or T";
+const SIZE: &str = "bytes, or text such as \"8G\", \"1.5 GiB\" or \"500MB\"";
 
 /// Maximum number of watched tools.
 const TOOLS_MAX: usize = 256;
@@ -146,16 +146,16 @@ impl JoinKeys {
             listen: listen(&table)?,
             mdns: flag(&table, "mdns")?,
             slots: number(&table, "slots", SLOTS)?,
-            memory_bytes: keep(&table, "memory", table.parsed("memory", SIZE, parse_size)?),
-            files_bytes: keep(&table, "files", table.parsed("files", SIZE, parse_size)?),
+            memory_bytes: keep(&table, "memory", table.quantity("memory", SIZE, parse_size)?),
+            files_bytes: keep(&table, "files", table.quantity("files", SIZE, parse_size)?),
             only_when_idle: flag(&table, "only-when-idle")?,
             check_percent: number(&table, "check", 0..=u64::from(PERCENT_MAX))?,
             idle_exit: keep(
                 &table,
                 "idle-exit",
-                table.parsed(
+                table.quantity(
                     "idle-exit",
-                    "\"never\", or a whole number with s, m, h or d, such as \"10m\"",
+                    "\"never\", or a time such as \"90s\", \"10m\" or \"1h30m\"",
                     parse_idle_exit,
                 )?,
             ),
@@ -192,7 +192,7 @@ impl BuildKeys {
             local: flag(&table, "local")?,
             keep_going: flag(&table, "keep-going")?,
             eager: flag(&table, "eager")?,
-            files_bytes: keep(&table, "files", table.parsed("files", SIZE, parse_size)?),
+            files_bytes: keep(&table, "files", table.quantity("files", SIZE, parse_size)?),
             bind: flag(&table, "bind")?,
             root: root(&table)?,
             map_paths: flag(&table, "map-paths")?,
@@ -206,7 +206,7 @@ impl BuildKeys {
 }
 
 fn quota(table: Section<'_>) -> Result<Key<u64>, ConfigError> {
-    let quota = keep(&table, "quota", table.parsed("quota", SIZE, parse_size)?);
+    let quota = keep(&table, "quota", table.quantity("quota", SIZE, parse_size)?);
     table.finish()?;
     Ok(quota)
 }

@@ -15,7 +15,7 @@ mod setting;
 
 pub(crate) use effective::{
     BuildFlags, BuildSettings, CALL_VARIABLES, JoinSettings, is_remote_only, log_filter,
-    must_rerun, name, quota,
+    must_rerun, name, quota, warn_of_tiny_sizes,
 };
 pub(crate) use file::{Config, ENGINE_VARIABLE};
 pub(crate) use setting::{Origin, Row, Setting};

@@ -35,6 +35,9 @@ pub const REFUSALS_KEPT: usize = 1024;
 /// of a terminal.
 pub const TICKET_BYTES: u64 = 1024;
 
+/// Maximum size of a text in which a ticket is searched, in bytes: enough for a short mail.
+pub const TICKET_PASTED_BYTES: u64 = 16 * 1024;
+
 /// Maximum number of tickets that one node has issued and still redeems.
 pub const TICKETS_KEPT: usize = 1024;
 

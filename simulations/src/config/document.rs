@@ -8,6 +8,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::error::{ConfigError, Origin};
 use super::section::Section;
+use crate::input::read_text;
 use crate::limits::SCENARIO_BYTES_MAX;
 
 #[derive(Clone, Debug)]
@@ -55,11 +56,7 @@ impl Document {
     /// Reads a file. Paths in the file are relative to its directory.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let file = path.display();
-        let size = std::fs::metadata(path).map_err(|e| ConfigError::file(&file, e))?.len();
-        if size > SCENARIO_BYTES_MAX {
-            return Err(ConfigError::file(&file, "larger than 1 MiB"));
-        }
-        let text = std::fs::read_to_string(path).map_err(|e| ConfigError::file(&file, e))?;
+        let text = read_text(path, SCENARIO_BYTES_MAX).map_err(|e| ConfigError::file(&file, e))?;
         Self::parse(&text, &file.to_string(), path.parent().unwrap_or(Path::new("")))
     }
 

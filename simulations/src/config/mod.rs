@@ -9,7 +9,6 @@ mod distribution;
 mod document;
 mod error;
 mod section;
-mod units;
 
 pub use document::Document;
 pub use error::ConfigError;

@@ -6,27 +6,28 @@ use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use mesh_protocol::typed::units::{self, UnitError};
+
 use super::document::{ConfigValue, Document, Value};
 use super::error::{ConfigError, Origin};
-use super::units;
 
 /// Quantity that a number measures, which determines the texts that are accepted in its place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Unit {
     /// Number without a unit.
     Plain,
-    /// Seconds, or a text with ns, us, ms, s, min, h or d.
+    /// Seconds, or a text that [`units::seconds`] reads.
     Seconds,
-    /// Bytes, or a text with B, kB, MB, GB, TB, KiB, MiB, GiB or TiB.
+    /// Bytes, or a text that [`units::bytes`] reads.
     Bytes,
-    /// Bytes per second, or a text with a unit such as bit/s, Mbit/s, Gbit/s or MB/s.
+    /// Bytes per second, or a text that [`units::bytes_per_second`] reads.
     Rate,
 }
 
 impl Unit {
-    fn parse(self, text: &str) -> Option<f64> {
+    fn parse(self, text: &str) -> Result<f64, UnitError> {
         match self {
-            Self::Plain => None,
+            Self::Plain => Err(UnitError::Form(self.describe())),
             Self::Seconds => units::seconds(text),
             Self::Bytes => units::bytes(text),
             Self::Rate => units::bytes_per_second(text),
@@ -96,10 +97,9 @@ impl<'a> Section<'a> {
         let number = match &entry.value {
             Value::Integer(number) => *number as f64,
             Value::Float(number) => *number,
-            Value::Text(text) => match unit.parse(text) {
-                Some(number) => number,
-                None => return Err(self.wrong(key, format!("{text:?}"), unit.describe())),
-            },
+            Value::Text(text) => unit.parse(text).map_err(|error| {
+                self.wrong_quantity(key, &format!("{text:?}"), error, unit.describe())
+            })?,
             other => return Err(self.wrong(key, other.kind(), unit.describe())),
         };
         if range.contains(&number) {
@@ -134,13 +134,53 @@ impl<'a> Section<'a> {
         allowed: &str,
         parse: impl FnOnce(&str) -> Result<T, E>,
     ) -> Result<Option<T>, ConfigError> {
-        let (parsed, shown) = match self.get(key).map(|entry| &entry.value) {
-            None => return Ok(None),
-            Some(Value::Text(text)) => (parse(text), format!("{text:?}")),
-            Some(Value::Integer(number)) => (parse(&number.to_string()), number.to_string()),
-            Some(other) => return Err(self.wrong(key, other.kind(), allowed)),
+        let Some((text, shown)) = self.written(key, allowed)? else { return Ok(None) };
+        parse(&text).map(Some).map_err(|_| self.wrong(key, shown, allowed))
+    }
+
+    /// Like [`Section::parsed`], for a size or a time. An error names the cause if the value has the
+    /// allowed form.
+    pub fn quantity<T>(
+        &self,
+        key: &'static str,
+        allowed: &str,
+        parse: impl FnOnce(&str) -> Result<T, UnitError>,
+    ) -> Result<Option<T>, ConfigError> {
+        let (text, shown) = match self.get(key).map(|entry| &entry.value) {
+            Some(Value::Float(number)) => (number.to_string(), number.to_string()),
+            _ => match self.written(key, allowed)? {
+                Some(written) => written,
+                None => return Ok(None),
+            },
         };
-        parsed.map(Some).map_err(|_| self.wrong(key, shown, allowed))
+        parse(&text).map(Some).map_err(|error| self.wrong_quantity(key, &shown, error, allowed))
+    }
+
+    /// Returns a text or the digits of an integer, and the same as a message shows it.
+    fn written(
+        &self,
+        key: &'static str,
+        allowed: &str,
+    ) -> Result<Option<(String, String)>, ConfigError> {
+        match self.get(key).map(|entry| &entry.value) {
+            None => Ok(None),
+            Some(Value::Text(text)) => Ok(Some((text.clone(), format!("{text:?}")))),
+            Some(Value::Integer(number)) => Ok(Some((number.to_string(), number.to_string()))),
+            Some(other) => Err(self.wrong(key, other.kind(), allowed)),
+        }
+    }
+
+    fn wrong_quantity(
+        &self,
+        key: &'static str,
+        shown: &str,
+        error: UnitError,
+        allowed: &str,
+    ) -> ConfigError {
+        match error {
+            UnitError::Form(_) => self.wrong(key, shown, allowed),
+            UnitError::Meaning(cause) => self.wrong(key, format_args!("{shown}: {cause}"), ""),
+        }
     }
 
     /// Returns the line of a key, from 1, or `None` if the key is missing or comes from an

@@ -9,6 +9,7 @@ use super::{
     SharedMachine, Stragglers,
 };
 use crate::config::{ConfigError, Section, Unit};
+use crate::input::{read_columns, read_first_columns, read_text};
 use crate::kernel::{Distribution, SimDuration, SimTime};
 use crate::limits::{CORES_MAX, HOSTS_MAX, INPUT_BYTES_MAX};
 
@@ -195,14 +196,12 @@ fn read_churn(
 /// Reads recorded outages: rows of (node, gone_s, back_s). Nodes may have any names, and the rows
 /// of a node any order.
 fn read_outages(path: &Path) -> Result<OutageTrace, String> {
-    let size = std::fs::metadata(path).map_err(|e| e.to_string())?.len();
-    if size > INPUT_BYTES_MAX {
-        return Err("larger than 1 GiB".to_owned());
-    }
-    let mut reader = csv::Reader::from_path(path).map_err(|e| e.to_string())?;
+    let text = read_text(path, INPUT_BYTES_MAX)?;
+    let names = ["node", "gone_s", "back_s"];
+    let rows: Vec<(String, f64, f64)> =
+        read_columns(&text, &names).unwrap_or_else(|| read_first_columns(&text, &names))?;
     let mut nodes: BTreeMap<String, Vec<(SimTime, SimTime)>> = BTreeMap::new();
-    for row in reader.deserialize::<(String, f64, f64)>() {
-        let (node, gone, back) = row.map_err(|e| e.to_string())?;
+    for (node, gone, back) in rows {
         if !(0.0 <= gone && gone < back && back <= *SECONDS.end()) {
             return Err(format!("node {node}: outage from {gone} s to {back} s"));
         }

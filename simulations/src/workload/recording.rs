@@ -19,6 +19,7 @@ use serde::Deserialize;
 use super::generate::{bytes, distribution_or};
 use super::{Builder, ObjectId, Spec};
 use crate::config::{ConfigError, Section, Unit};
+use crate::input::{read_columns, read_text};
 use crate::kernel::{Distribution, RandomStream};
 use crate::limits::INPUT_BYTES_MAX;
 
@@ -62,7 +63,7 @@ impl Recording {
                 let text = section.choice("build", &BUILTIN)?;
                 let names = BUILTIN.map(|(name, _)| name).join(", ");
                 let text = section.need("build", text, &format!("{names}; or the key file"))?;
-                parse(text.as_bytes()).map_err(|problem| section.wrong("build", problem, ""))?
+                parse(text).map_err(|problem| section.wrong("build", problem, ""))?
             }
         };
         let toolchain = section.number("toolchain", Unit::Bytes, 0.0..=f64::MAX)?;
@@ -76,11 +77,7 @@ impl Recording {
     }
 
     fn open(path: &Path) -> Result<Vec<Call>, String> {
-        let size = std::fs::metadata(path).map_err(|e| e.to_string())?.len();
-        if size > INPUT_BYTES_MAX {
-            return Err("larger than 1 GiB".to_owned());
-        }
-        parse(std::fs::File::open(path).map_err(|e| e.to_string())?)
+        parse(&read_text(path, INPUT_BYTES_MAX)?)
     }
 
     pub(super) fn generate(&self, builder: &mut Builder, rng: &mut RandomStream) {
@@ -181,10 +178,10 @@ fn sharers(calls: &[Call]) -> usize {
     run.filter(|call| call.kind == "ar").count()
 }
 
-fn parse(text: impl std::io::Read) -> Result<Vec<Call>, String> {
-    let mut reader = csv::Reader::from_reader(text);
-    let calls =
-        reader.deserialize().collect::<Result<Vec<Call>, _>>().map_err(|e| e.to_string())?;
+fn parse(text: &str) -> Result<Vec<Call>, String> {
+    // In the order of the fields.
+    let names = ["kind", "source", "output", "cpu_s", "max_rss_kib"];
+    let calls: Vec<Call> = read_columns(text, &names).ok_or("no header has all columns")??;
     if let Some(call) = calls.iter().find(|call| !(0.0..=1e9).contains(&call.cpu_s)) {
         return Err(format!("{}: {} CPU seconds", call.source, call.cpu_s));
     }

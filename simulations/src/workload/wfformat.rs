@@ -12,6 +12,7 @@ use serde::Deserialize;
 
 use super::{Builder, ObjectId, Spec, TaskId};
 use crate::config::{ConfigError, Section};
+use crate::input::read_text;
 use crate::limits::INPUT_BYTES_MAX;
 
 /// Workload of `kind = "workflow"`: the tasks of a file, in topological order.
@@ -134,11 +135,7 @@ impl Workflow {
 
     /// Reads a file.
     pub fn open(path: &Path) -> Result<Self, String> {
-        let size = std::fs::metadata(path).map_err(|e| e.to_string())?.len();
-        if size > INPUT_BYTES_MAX {
-            return Err("larger than 1 GiB".to_owned());
-        }
-        Self::parse(&std::fs::read_to_string(path).map_err(|e| e.to_string())?)
+        Self::parse(&read_text(path, INPUT_BYTES_MAX)?)
     }
 
     /// Parses a text.

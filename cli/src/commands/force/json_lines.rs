@@ -1,6 +1,6 @@
 //! `mesh force -`: thunks as JSON lines on standard input, results as JSON lines on standard output.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, Read};
 
 use data_encoding::BASE64;
 use mesh_protocol::limits;
@@ -10,6 +10,7 @@ use mesh_store::Store;
 use serde_json::{Map, Value, json};
 
 use super::{ForceContext, ForceFailure};
+use crate::commands::input;
 use crate::commands::resolve::{self, InputCheck};
 use crate::commands::{counted, devices, print_line};
 use crate::error::CliError;
@@ -79,7 +80,7 @@ pub(super) async fn run(context: &ForceContext) -> Result<(), CliError> {
 fn read_lines(store: Store) -> tokio::sync::mpsc::Receiver<io::Result<Line>> {
     let (sender, incoming) = tokio::sync::mpsc::channel(LINES_AT_ONCE);
     std::thread::spawn(move || {
-        let mut stdin = BufReader::new(io::stdin());
+        let mut stdin = input::text(io::stdin());
         let mut inputs = InputCheck::new(store.clone());
         for number in 1_u64.. {
             let line = match read_line(&mut stdin) {

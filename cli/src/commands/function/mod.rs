@@ -18,6 +18,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::{Bytes, Incoming};
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
+use mesh_protocol::typed::text;
 use mesh_protocol::wire::admission::{Ticket, clean_name};
 use mesh_supervisor::own_program;
 use rustix::process::{Pid, Signal, kill_process};
@@ -117,7 +118,8 @@ async fn invoke(
     time_left: Duration,
     termination: &Termination,
 ) -> Result<Value, Failure> {
-    let event: Event = serde_json::from_slice(event).map_err(Failure::invalid)?;
+    let event = text::unmarked(event).map_err(Failure::invalid)?;
+    let event: Event = serde_json::from_slice(&event).map_err(Failure::invalid)?;
     let within = |key, value: u64, max| match (1..=max).contains(&value) {
         true => Ok(value),
         false => Err(Failure::invalid(format_args!("`{key}` must be from 1 to {max}"))),
@@ -134,9 +136,9 @@ async fn invoke(
     let (life, kill) = (Duration::from_secs(life_s), time_left - RESPONSE_TIME);
     match (event.ticket, event.thunks) {
         (Some(ticket), None) => {
-            ticket
-                .parse::<Ticket>()
-                .map_err(|error| Failure::invalid(format_args!("`ticket`: {error}")))?;
+            let ticket = Ticket::from_pasted(&ticket)
+                .map_err(|error| Failure::invalid(format_args!("`ticket`: {error}")))?
+                .to_string();
             if event.name.as_deref().is_some_and(|name| name.is_empty() || clean_name(name) != name)
             {
                 return Err(Failure::invalid("`name` must be a short line of text"));

@@ -393,7 +393,9 @@ fn output_of(end: &mut RecordedEnd) -> Result<String, CliError> {
     if let Some([output, _]) = &mut end.output {
         output.read_to_end(&mut bytes).map_err(CliError::io("a temporary file"))?;
     }
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    // A list of tests is the content of a file, as an editor has saved it.
+    let text = mesh_protocol::typed::text::unmarked(&bytes);
+    Ok(String::from_utf8_lossy(text.as_deref().unwrap_or(&bytes)).into_owned())
 }
 
 fn shortened(mut output: String) -> String {

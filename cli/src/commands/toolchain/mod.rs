@@ -3,7 +3,6 @@
 mod archive;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
-use std::fs::File;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -222,8 +221,8 @@ pub(crate) fn export(store: &Store, args: &ToolchainExportArgs) -> Result<(), Cl
 }
 
 pub(crate) fn import(store: &Store, args: &ToolchainImportArgs) -> Result<(), CliError> {
-    let path = if is_stream(&args.file) { Path::new("/dev/stdin") } else { &args.file };
-    let file = File::open(path).map_err(CliError::io(path))?;
+    let path = if is_stream(&args.file) { Path::new("standard input") } else { &args.file };
+    let file = super::input::open(&args.file)?;
     let names = archive::read(store, file).map_err(|error| match error {
         ReadError::Store(error) => error.into(),
         ReadError::Buffer(error) => CliError::io(store.root())(error),

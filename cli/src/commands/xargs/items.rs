@@ -1,12 +1,12 @@
 //! The items of `mesh xargs`: from standard input, from files, or from the command line after `:::`.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
-use std::io::{self, BufRead, BufReader};
+use std::io::{self, BufRead, BufReader, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
-use crate::args::{XargsArgs, is_stream};
+use crate::args::XargsArgs;
+use crate::commands::input;
 use crate::commands::pool::item::Items;
 use crate::error::CliError;
 use crate::exit;
@@ -35,7 +35,7 @@ pub(super) fn split(args: &XargsArgs) -> Result<(&[OsString], &[OsString]), CliE
 /// Returns the items from all sources.
 pub(super) fn of(args: &XargsArgs) -> Result<AllItems, CliError> {
     let (_, rest) = split(args)?;
-    let delimiter = if args.null { 0 } else { args.delimiter.unwrap_or(b'\n') };
+    let delimiter = if args.null { Some(0) } else { args.delimiter };
     let mut sources = Vec::new();
     for word in rest {
         match (separator(word), sources.last_mut()) {
@@ -63,7 +63,7 @@ pub(super) fn of(args: &XargsArgs) -> Result<AllItems, CliError> {
     }
     let one = |item: Result<OsString, CliError>| Ok(vec![item?]);
     let records: AllItems = match lists.is_empty() {
-        true => Box::new(pieces(io::BufReader::new(io::stdin()), delimiter).map(one)),
+        true => Box::new(pieces(io::stdin(), delimiter).map(one)),
         false => Box::new(combinations(lists).into_iter().map(Ok)),
     };
     let skips_blank = args.no_run_if_empty;
@@ -84,18 +84,24 @@ fn separator(word: &OsStr) -> Option<(bool, bool)> {
     }
 }
 
-fn read(path: &Path, delimiter: u8) -> Result<Vec<OsString>, CliError> {
-    if is_stream(path) {
-        return pieces(io::stdin().lock(), delimiter).collect();
-    }
-    let file = File::open(path).map_err(CliError::io(path))?;
-    pieces(BufReader::new(file), delimiter).collect()
+fn read(path: &Path, delimiter: Option<u8>) -> Result<Vec<OsString>, CliError> {
+    pieces(input::open(path)?, delimiter).collect()
 }
 
-/// Splits a text after each delimiter.
-fn pieces(text: impl BufRead, delimiter: u8) -> impl Iterator<Item = Result<OsString, CliError>> {
-    text.split(delimiter)
-        .map(|piece| piece.map(OsString::from_vec).map_err(CliError::io("the items")))
+/// Splits bytes after each delimiter. Without one, splits a text into lines, which may end with CRLF.
+fn pieces(
+    source: impl Read + Send + 'static,
+    delimiter: Option<u8>,
+) -> impl Iterator<Item = Result<OsString, CliError>> {
+    let source: Box<dyn BufRead + Send> = match delimiter {
+        Some(_) => Box::new(BufReader::new(source)),
+        None => Box::new(input::text(source)),
+    };
+    source.split(delimiter.unwrap_or(b'\n')).map(move |piece| {
+        let mut piece = piece.map_err(CliError::io("the items"))?;
+        piece.pop_if(|last| *last == b'\r' && delimiter.is_none());
+        Ok(OsString::from_vec(piece))
+    })
 }
 
 /// Joins `count` records for each command. A record has one item of each list.
@@ -160,7 +166,9 @@ mod tests {
             let items = pieces(text.as_bytes(), delimiter);
             items.map(|item| item.unwrap().into_string().unwrap()).collect()
         };
-        assert_eq!(all("a b\nc\n\nd", b'\n'), ["a b", "c", "", "d"]);
-        assert_eq!(all("a\n\0b\0", 0), ["a\n", "b"]);
+        assert_eq!(all("a b\nc\n\nd", None), ["a b", "c", "", "d"]);
+        assert_eq!(all("\u{feff}a\r\nb\r\n", None), ["a", "b"]);
+        assert_eq!(all("\u{feff}a\r\n", Some(b'\n')), ["\u{feff}a\r"]);
+        assert_eq!(all("a\n\0b\0", Some(0)), ["a\n", "b"]);
     }
 }

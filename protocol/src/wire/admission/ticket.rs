@@ -99,6 +99,9 @@ pub enum TicketError {
         "the ticket is incomplete or mistyped (its checksum is wrong); copy the whole line again"
     )]
     Checksum,
+    /// The text has several different tickets.
+    #[error("the text has more than one ticket; copy only one of them")]
+    Several,
     /// The text is longer than any ticket.
     #[error("too long for a ticket")]
     TooLong,
@@ -140,6 +143,41 @@ impl FromStr for Ticket {
 }
 
 impl Ticket {
+    /// Finds the ticket in a text from a mail or a chat. The ticket may be wrapped, quoted, and
+    /// stand between other words: its checksum shows where it ends.
+    pub fn from_pasted(text: &str) -> Result<Self, TicketError> {
+        if text.len() as u64 > limits::TICKET_PASTED_BYTES {
+            return Err(TicketError::TooLong);
+        }
+        let (mut letters, mut ends) = (String::new(), Vec::new());
+        for word in text.split(|c: char| !c.is_alphanumeric()).filter(|word| !word.is_empty()) {
+            letters.push_str(&word.to_ascii_lowercase());
+            ends.push(letters.len());
+        }
+        let (mut found, mut problem) = (None, None);
+        for (start, _) in letters.match_indices(PREFIX) {
+            let after = &ends[ends.partition_point(|end| *end <= start + PREFIX.len())..];
+            for end in after {
+                match letters[start..*end].parse::<Self>() {
+                    Ok(ticket) if found.as_ref().is_some_and(|first| *first != ticket) => {
+                        return Err(TicketError::Several);
+                    }
+                    Ok(ticket) => found = Some(ticket),
+                    Err(error @ TicketError::Malformed(_)) => problem = Some(error),
+                    Err(TicketError::Checksum) => {
+                        problem.get_or_insert(TicketError::Checksum);
+                        continue;
+                    }
+                    Err(error) => drop(problem.get_or_insert(error)),
+                }
+                break;
+            }
+        }
+        let is_begun = letters.contains(PREFIX);
+        let otherwise = if is_begun { TicketError::Checksum } else { TicketError::Prefix };
+        found.ok_or(problem.unwrap_or(otherwise))
+    }
+
     /// Returns true if the ticket can be written and parsed again.
     pub fn keeps_rules(&self) -> bool {
         self.addresses.len() <= limits::ADDRESSES && self.addresses.iter().all(|a| is_address(a))
@@ -194,5 +232,58 @@ fn from_base32(text: &str) -> Result<Vec<u8>, TicketError> {
     match bits < 5 && held & ((1 << bits) - 1) == 0 {
         true => Ok(bytes),
         false => Err(TicketError::Checksum),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ticket(uses: u32) -> Ticket {
+        let (mesh, issuer, secret) = (MeshId([1; 32]), PeerId([2; 32]), Secret([3; 32]));
+        let addresses = vec!["/ip4/192.0.2.7/tcp/6374".to_owned()];
+        Ticket { mesh, issuer, addresses, secret, roles: Roles::MEMBER, uses, expires_s: 4 }
+    }
+
+    #[test]
+    fn pasted_tickets_are_found() {
+        let text = ticket(1).to_string();
+        let wrapped = |width: usize, between: &str| {
+            let lines = text.as_bytes().chunks(width).map(|line| str::from_utf8(line).unwrap());
+            lines.collect::<Vec<_>>().join(between)
+        };
+        for pasted in [
+            text.to_uppercase(),
+            format!("{text}."),
+            format!("`{text}`"),
+            format!("<{text}>"),
+            format!("\u{feff}\u{201c}{text}\u{201d}\r\n"),
+            format!("```\n{text}\n```"),
+            format!("Hi, for mesh1 run: mesh join {text} and say hello"),
+            format!("{text}\n\n> {text}"),
+            format!("> > {} \r\n> Thanks", wrapped(72, "\r\n> > ")),
+            wrapped(3, " "),
+            wrapped(76, "=\r\n"),
+            wrapped(20, "\u{200b}"),
+            wrapped(20, "\u{ad}"),
+        ] {
+            assert_eq!(Ticket::from_pasted(&pasted), Ok(ticket(1)), "{pasted}");
+        }
+    }
+
+    #[test]
+    fn texts_without_exactly_one_ticket_are_refused_with_the_cause() {
+        let text = ticket(1).to_string();
+        for (pasted, error) in [
+            (format!("{text} or {}", ticket(2)), TicketError::Several),
+            (format!("{}\u{2026} 12 more", &text[..80]), TicketError::Checksum),
+            (format!("{text}a"), TicketError::Checksum),
+            (format!("{text}0"), TicketError::Character('0')),
+            ("mesh1".to_owned(), TicketError::Checksum),
+            (text[1..].to_owned(), TicketError::Prefix),
+            (text.repeat(1000), TicketError::TooLong),
+        ] {
+            assert_eq!(Ticket::from_pasted(&pasted), Err(error));
+        }
     }
 }

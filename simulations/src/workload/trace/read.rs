@@ -9,6 +9,7 @@ use serde::Deserialize;
 use super::events::{RunEvent, TraceEvents};
 use super::objects::{Contents, Grouping, Walk};
 use super::{RecordedBuild, TimeSource, Trace, TracedTask};
+use crate::input::read_text;
 use crate::limits::TRACE_BYTES_MAX;
 
 const SCHEMA: &str = "mesh-trace/1";
@@ -46,11 +47,7 @@ struct Other {
 }
 
 pub(super) fn open(path: &Path) -> Result<Trace, String> {
-    let size = std::fs::metadata(path).map_err(|e| e.to_string())?.len();
-    if size > TRACE_BYTES_MAX {
-        return Err(format!("larger than {} MiB", TRACE_BYTES_MAX >> 20));
-    }
-    parse(&std::fs::read(path).map_err(|e| e.to_string())?)
+    parse(read_text(path, TRACE_BYTES_MAX)?.as_bytes())
 }
 
 pub(super) fn parse(text: &[u8]) -> Result<Trace, String> {
