@@ -16,4 +16,6 @@ pub mod transfer;
 #[cfg(test)]
 mod fuzz_tests;
 #[cfg(test)]
+mod released_tests;
+#[cfg(test)]
 mod tests;

@@ -164,3 +164,20 @@ fn run(store: &Store, words: &[OsString], stage: &mut Stage) -> Result<u8, CliEr
 fn invalid(error: impl std::fmt::Display) -> CliError {
     CliError::new(exit::DATA, format_args!("the list of the job's commands: {error}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_that_release_0_1_submitted_is_read() {
+        let released = include_bytes!("../../../../tests/released/formats/submission");
+        let submission = Submission::decode(released).unwrap();
+        let Continuation { words, directory, commands, printed, .. } =
+            Continuation::decode(&submission.continuation).unwrap();
+        assert_eq!(words, ["mesh", "xargs", "./greet", ":::", "a", "b"]);
+        assert_eq!((directory, printed), ("/mnt/p".into(), b"hello\n".to_vec()));
+        assert_eq!(commands[0].items, ["b"]);
+        assert_eq!(commands[0].output, submission.targets[0].0);
+    }
+}

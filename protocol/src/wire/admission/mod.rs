@@ -70,7 +70,7 @@ pub fn is_preamble(mesh: MeshId, bytes: &[u8; PREAMBLE_BYTES]) -> bool {
 }
 
 /// Returns the listener's proof that it knows the mesh id.
-fn listener_proof(
+pub(super) fn listener_proof(
     mesh: MeshId,
     nonce: &[u8; 32],
     dialer: PeerId,

@@ -367,4 +367,6 @@ fn printable(text: &str) -> String {
 }
 
 #[cfg(test)]
+mod released_tests;
+#[cfg(test)]
 mod tests;

@@ -1,0 +1,320 @@
+//! The bytes of every message of wire version 3, which released nodes send and expect.
+//!
+//! Each sample has another value in each field, so that exchanged fields change its bytes.
+//! `released.txt` may only grow: a changed message needs a new version.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use data_encoding::HEXLOWER;
+
+use super::admission::*;
+use super::claim::*;
+use super::offer::*;
+use super::outboard;
+use super::records::*;
+use super::roster::*;
+use super::submission::*;
+use super::transfer::*;
+use crate::codec::Message;
+use crate::name::{Digest, OutputRef, ThunkName, ValueName};
+use crate::peer::PeerId;
+use crate::sched::failover::{Role, Status, Vote};
+use crate::sched::force::FailureClass;
+use crate::thunk::{
+    DeviceCounts, Devices, Function, Input, InputMode, Isolation, Limits, Output, OutputObject,
+    Platform, Reduction, Source, Thunk, ThunkSpec, Usage,
+};
+use crate::time::{Span, Time};
+use crate::tree::{Tree, TreeEntry};
+
+const MESH: MeshId = MeshId([0xa0; 32]);
+const SIGNATURE: Signature = [[0xb0; 32], [0xb1; 32]];
+const ADDRESS: &str = "/ip4/192.0.2.7/tcp/6374";
+
+/// The bytes of the samples, by name.
+#[derive(Default)]
+struct Samples(BTreeMap<String, String>);
+
+impl Samples {
+    fn bytes(&mut self, name: &str, bytes: &[u8]) {
+        assert_eq!(self.0.insert(name.to_owned(), HEXLOWER.encode(bytes)), None, "{name}");
+    }
+
+    /// Adds messages under the names `KIND.0`, `KIND.1` and so on.
+    fn add<M: Message + PartialEq>(&mut self, kind: &str, all: impl IntoIterator<Item = M>) {
+        for (number, message) in all.into_iter().enumerate() {
+            let bytes = message.encode().unwrap();
+            assert!(M::decode(&bytes).unwrap() == message, "{kind}.{number}");
+            self.bytes(&format!("{kind}.{number}"), &bytes);
+        }
+    }
+}
+
+fn digest(byte: u8) -> Digest {
+    Digest { sha256: [byte; 32], length: 1000 + u64::from(byte) }
+}
+
+fn value(byte: u8) -> ValueName {
+    ValueName(digest(byte))
+}
+
+fn peer(byte: u8) -> PeerId {
+    PeerId([byte; 32])
+}
+
+fn output() -> OutputRef {
+    OutputRef { thunk: ThunkName(digest(9)), tag: "out".parse().unwrap() }
+}
+
+fn devices() -> Devices {
+    [("example.org/gpu@1".to_owned(), 2)].into()
+}
+
+fn grant(byte: u8, roles: Roles) -> SignedGrant {
+    let (peer, name) = (peer(byte), "desk".to_owned());
+    let grant = Grant { mesh: MESH, peer, roles, name, issued_s: 1000, expires_s: 2000 };
+    SignedGrant { grant, signature: SIGNATURE }
+}
+
+fn certificate(roles: Roles) -> Certificate {
+    Certificate { member: grant(1, roles), admin: Some(grant(2, Roles::ADMIN)) }
+}
+
+fn revocation() -> Revocation {
+    let admin = Some(grant(2, Roles::ADMIN));
+    Revocation { mesh: MESH, peer: peer(3), at_s: 1500, admin, signature: SIGNATURE }
+}
+
+fn reduction() -> Reduction {
+    let outputs = [
+        ("file", OutputObject::File { name: value(1), executable: true }),
+        ("tree", OutputObject::Tree(value(2))),
+        ("thunk", OutputObject::Thunk(ThunkName(digest(3)))),
+    ];
+    let (wall_time, cpu_time) = (Span::from_us(7), Span::from_us(8));
+    Reduction {
+        thunk: ThunkName(digest(4)),
+        outputs: outputs.map(|(tag, object)| (tag.parse().unwrap(), object)).into(),
+        stdout: value(5),
+        stderr: value(6),
+        usage: Usage { wall_time, cpu_time, memory_peak_bytes: 9 },
+        executor: "lab".to_owned(),
+        finished_at_s: 10,
+    }
+}
+
+fn admission(samples: &mut Samples) {
+    use Refusal::*;
+    let boxed = |roles| Box::new(certificate(roles));
+    let challenge = FromListener::Challenge { nonce: [1; 32], proof: [2; 32] };
+    let (certificate, granted) = (boxed(Roles::MEMBER), Some(boxed(Roles::WORKER)));
+    samples.add("listener", [challenge, FromListener::Welcome { certificate, granted }]);
+    let refusals = [NotYet, Expired, Revoked, TicketUsedUp, TicketExpired, NotGranted];
+    samples.add("refusal", refusals.map(FromListener::Refused));
+
+    let secret = Secret([3; 32]);
+    let redeem = FromDialer::Ticket {
+        id: secret.id(),
+        proof: secret.prove(MESH, &[4; 32], peer(5), peer(6)),
+        name: "lab".to_owned(),
+        lifetime: Some(Span::from_s(7)),
+    };
+    samples.add("dialer", [FromDialer::Certificate(boxed(Roles::SUBMITTER)), redeem]);
+    samples.add("certificate", [*boxed(Roles::ADMIN)]);
+    samples.add("revocation", [revocation()]);
+    samples.bytes("preamble", &preamble(MESH, [8; 8]));
+    samples.bytes("listener-proof", listener_proof(MESH, &[1; 32], peer(2), peer(3)).as_bytes());
+    samples.bytes("signed.grant", &grant(1, Roles::MEMBER).grant.signed_bytes().unwrap());
+    samples.bytes("signed.revocation", &revocation().signed_bytes().unwrap());
+
+    let (issuer, addresses, roles) = (peer(1), vec![ADDRESS.to_owned()], Roles::WORKER);
+    let ticket = Ticket { mesh: MESH, issuer, addresses, secret, roles, uses: 4, expires_s: 5 };
+    assert_eq!(ticket.to_string().parse().as_ref(), Ok(&ticket));
+    samples.0.insert("ticket".to_owned(), ticket.to_string());
+}
+
+fn rosters(samples: &mut Samples) {
+    let farewell = Farewell { mesh: MESH, peer: peer(4), at_s: 1600, signature: SIGNATURE };
+    samples.bytes("signed.farewell", &farewell.signed_bytes().unwrap());
+    let (certificate, addresses) = (certificate(Roles::MEMBER), vec![ADDRESS.to_owned()]);
+    let (version, isolation) = ("0.1.0".to_owned(), Isolation::Container);
+    let profile = Profile { version, isolation, devices: devices() };
+    let full = Roster {
+        members: vec![RosterMember { certificate, addresses, seen_s: 1700 }],
+        revocations: vec![revocation()],
+        farewells: vec![farewell],
+        note: Some(RosterNote::Introduction(profile, Some(b"offer".to_vec()))),
+    };
+    let note = Some(RosterNote::Dismissal);
+    let dismissal = Roster { members: vec![], revocations: vec![], farewells: vec![], note };
+    samples.add("roster", [full, dismissal]);
+}
+
+fn leasing(samples: &mut Samples) {
+    let (platform, devices) = (Platform::Aarch64Linux, DeviceCounts::of(&devices()));
+    let (isolation, memory_mib_log2) = (Isolation::Bare, Some(3));
+    let class = ResourceClass { platform, cores: 2, memory_mib_log2, isolation, devices };
+    let ready = [(class, 4), (ResourceClass::for_platform(Platform::X86_64Linux), 5)].into();
+    samples.add("offer", [Offer { number: 6, ready, trees: [value(7)].into() }]);
+
+    let window = Window { slots: 1, prefetch: 2 };
+    let leases = || BTreeSet::from([LeaseId(3), LeaseId(300)]);
+    let objects = || vec![InlineObject { name: ValueName::of(b"x"), bytes: b"x".to_vec() }];
+    let capabilities = Capabilities { devices, ..Capabilities::new(platform, 4, 5) };
+    let worker = [
+        FromWorker::Open(Open { capabilities, window, holds: [value(6)].into() }),
+        FromWorker::Window(window),
+        FromWorker::Started(LeaseId(7)),
+        FromWorker::Heartbeat(leases()),
+        FromWorker::HandBack(leases()),
+    ];
+    samples.add("worker", worker);
+
+    let [fetched, started, ended] = [2, 3, 4].map(Span::from_us);
+    let timeline = Timeline { arrived: Time::from_us(1), fetched, started, ended };
+    let signed = SignedReduction { reduction: reduction(), signature: SIGNATURE, remembered: true };
+    let failures = {
+        use FailureClass::*;
+        [Program, Machine, DiskFull, NeedsSandbox]
+    };
+    let failures = failures.map(|class| Err(LeaseFailure { class, reason: "why".to_owned() }));
+    let receipt = |end| Box::new(Receipt { lease: LeaseId(5), end, objects: objects(), timeline });
+    let receipts = [Ok(signed)].into_iter().chain(failures).map(receipt);
+    samples.add("receipt", receipts.map(FromWorker::Receipt));
+
+    let lease = Lease {
+        lease: LeaseId(1),
+        thunk: ThunkName::of(b"thunk"),
+        bytes: Some(b"thunk".to_vec()),
+        sources: vec![peer(2)],
+        objects: objects(),
+        rerun: true,
+    };
+    let requester = [
+        FromRequester::Lease(lease),
+        FromRequester::Cancel(leases()),
+        FromRequester::Alive,
+        FromRequester::Dry,
+        FromRequester::Refuse(4),
+    ];
+    samples.add("requester", requester);
+}
+
+fn transfer(samples: &mut Samples) {
+    let range = WantedRange { name: value(1), start: 0, length: digest(1).length };
+    samples.add("want", [Want { items: vec![range] }]);
+    let piece = |encoding| Answer::Piece { item: 1, length: 900, encoding, proof: vec![[2; 32]] };
+    let missing = Answer::Missing { item: 3 };
+    samples.add("answer", [piece(Encoding::Plain), piece(Encoding::Zstd(4)), missing]);
+    samples.bytes("piece-hash", &outboard::piece(0, b"piece"));
+}
+
+fn records(samples: &mut Samples) {
+    let record = |fact| {
+        let statement = Statement { publisher: peer(1), made_s: 1000, expires_s: 2000, fact };
+        Record { statement, signature: SIGNATURE }
+    };
+    let (provides, reduced) = (Fact::Provides(digest(2)), Fact::Reduced(Box::new(reduction())));
+    samples.add("statement", [record(provides.clone()).statement]);
+    samples.add("record", [record(provides.clone()), record(reduced)]);
+    let keys = [RecordKey::Provider(digest(3)), RecordKey::Reduction(ThunkName(digest(4)))];
+    let some = vec![record(provides)];
+    let requests = [RecordRequest::Publish(some.clone()), RecordRequest::Ask(keys.into())];
+    samples.add("record-request", requests);
+    samples.add("record-response", [RecordResponse::Kept(5), RecordResponse::Found(some)]);
+}
+
+fn jobs(samples: &mut Samples) {
+    let destinations = [
+        Destination::Name,
+        Destination::Placeholder("/p/a.o".to_owned()),
+        Destination::Path { path: "/p/b".to_owned(), required: true },
+        Destination::Nowhere,
+    ];
+    let submission = Submission {
+        title: "title".to_owned(),
+        submitted_us: 1,
+        life: Span::from_s(2),
+        targets: destinations.map(|destination| (output(), destination)).into(),
+        continuation: b"more".to_vec(),
+    };
+    samples.add("submission", [submission]);
+    let vote = Vote { term: 4, accepted: Some((3, value(1))), committed: Some(value(2)) };
+    let counts = ThunkCounts { finished: 5, left: 6 };
+    let status = |role| KeeperNote::Status(Status { vote, role }, counts);
+    let notes = [
+        KeeperNote::Copy(Isolation::Sandbox),
+        KeeperNote::Keep(vec![peer(1), peer(2)]),
+        KeeperNote::Answer(Ok(())),
+        KeeperNote::Answer(Err("why".to_owned())),
+        status(Role::Leader),
+        status(Role::Follower),
+        status(Role::Candidate),
+        KeeperNote::Finished(ThunkName(digest(7))),
+        KeeperNote::Unknown,
+    ];
+    samples.add("keeper", notes.map(|note| KeeperMessage(SubmissionId(value(8)), note)));
+}
+
+fn thunk(limits: Limits) -> Thunk {
+    let path = |text: &str| text.parse().unwrap();
+    let input = |source, mode| Input { source, mode };
+    let function = Function {
+        executable: path("/bin/t"),
+        arguments: vec!["t".to_owned(), "-x".to_owned()],
+        environment: [("K".to_owned(), "v".to_owned())].into(),
+        working_directory: path("/w"),
+    };
+    let inputs = [
+        (path("/bin/t"), input(Source::Value(value(1)), InputMode::Executable)),
+        (path("/in"), input(Source::Output(output()), InputMode::File)),
+        (path("/usr"), input(Source::Value(value(2)), InputMode::Tree)),
+    ];
+    let out = Output { path: path("/w/out"), required: false, dynamic: true };
+    let spec = ThunkSpec {
+        function,
+        inputs: inputs.into(),
+        symlinks: [(path("/lib"), "usr/lib".to_owned())].into(),
+        directories: [path("/empty")].into(),
+        outputs: [("out".parse().unwrap(), out)].into(),
+        stdin: Some(Source::Value(value(3))),
+        limits,
+    };
+    spec.try_into().unwrap()
+}
+
+fn objects(samples: &mut Samples) {
+    samples.add("reduction", [reduction()]);
+    let entries = [
+        ("directory", TreeEntry::Directory(value(1))),
+        ("file", TreeEntry::File { name: value(2), executable: true }),
+        ("link", TreeEntry::Symlink("file".to_owned())),
+    ];
+    let entries = BTreeMap::from(entries.map(|(name, entry)| (name.to_owned(), entry)));
+    let with_modes = Tree::with_modes(entries.clone(), [("file".to_owned(), 0o755)].into());
+    samples.add("tree", [Tree::new(entries).unwrap(), with_modes.unwrap()]);
+    let (memory_bytes, platform) = (Some(1 << 30), Platform::X86_64Linux);
+    let plain =
+        || Limits { timeout_ms: 4000, memory_bytes, cpus: 5, ..Limits::for_platform(platform) };
+    let limits = [
+        plain(),
+        Limits { platform: Platform::Aarch64Linux, ..plain() },
+        Limits { isolation: Isolation::Container, devices: devices(), ..plain() },
+        Limits { only_outputs: true, ..plain() },
+    ];
+    samples.add("thunk", limits.map(thunk));
+}
+
+#[test]
+fn messages_have_the_bytes_of_the_release() {
+    let mut samples = Samples::default();
+    for add in [admission, rosters, leasing, transfer, records, jobs, objects] {
+        add(&mut samples);
+    }
+    for line in include_str!("released.txt").lines() {
+        let (name, released) = line.split_once(' ').unwrap();
+        assert_eq!(samples.0.remove(name).as_deref(), Some(released), "{name}");
+    }
+    let new = Vec::from_iter(samples.0.iter().map(|(name, bytes)| format!("{name} {bytes}")));
+    assert!(new.is_empty(), "add these lines to released.txt:\n{}\n", new.join("\n"));
+}

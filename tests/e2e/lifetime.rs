@@ -1,0 +1,34 @@
+//! The start and the end of a node's process.
+
+use std::fs;
+
+use mesh_tests::{MeshHome, Network, NodeProcess};
+
+#[test]
+fn stop_and_leave_return_when_the_process_has_ended() {
+    let mesh = MeshHome::new();
+    mesh.ok(["init"]);
+    for line in [&["stop"][..], &["stop"], &["stop"], &["leave", "--force"]] {
+        let mut node = NodeProcess::join(&mesh, &[]);
+        node.wait_for_line("listening");
+        mesh.ok(line);
+        assert!(node.has_ended().is_some_and(|status| status.success()), "{line:?}");
+    }
+}
+
+#[test]
+fn a_node_that_cannot_listen_names_the_reason() {
+    let Some(network) = Network::new(1) else { return };
+    let mesh = MeshHome::at(network.host(0));
+    fs::write(mesh.home().join("config.toml"), "join.mdns = false").unwrap();
+    mesh.ok(["init"]);
+    for (address, reason) in [
+        ("/ip4/192.0.2.7/tcp/6374", "Cannot assign requested address"),
+        ("/ip4/127.0.0.1/udp/6374", "mesh supports only TCP addresses"),
+    ] {
+        let failed = mesh.run(["join", "--listen", address]);
+        assert_ne!(failed.code, Some(0));
+        let wanted = format!("cannot listen on {address}: {reason}");
+        assert!(failed.stderr.contains(&wanted), "{failed:?}");
+    }
+}
