@@ -6,7 +6,7 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use mesh_tests::{Finished, ProcessTree, Report, Snapshot, binary, finished, is_installed, skip};
+use mesh_tests::{Finished, ProcessTree, Report, Snapshot, binary, finished, skip};
 
 use crate::generators::ANY_ORDER;
 
@@ -269,7 +269,7 @@ threading.Thread(target=os.execv, args=("../sdk/bin/gcc", ["../sdk/bin/gcc", "-S
 
 #[test]
 fn tools_without_a_mount_become_thunks_by_any_path() {
-    if !can_redirect() || !is_installed("clang") {
+    if !can_redirect() || !skip::has_program("clang") {
         return;
     }
     for user in User::all() {
@@ -305,7 +305,7 @@ const CONFIGURED_SDK: &str = r#"
 
 #[test]
 fn options_in_the_files_of_an_installation_apply_to_thunks() {
-    if !can_redirect() || !is_installed("clang") {
+    if !can_redirect() || !skip::has_program("clang") {
         return;
     }
     let user = User::new(None);
@@ -331,7 +331,7 @@ fn options_in_the_files_of_an_installation_apply_to_thunks() {
 
 #[test]
 fn options_in_files_that_appear_during_a_build_apply_to_later_thunks() {
-    if !can_redirect() || !is_installed("clang") {
+    if !can_redirect() || !skip::has_program("clang") {
         return;
     }
     let user = User::new(None);
@@ -354,7 +354,7 @@ fn options_in_files_that_appear_during_a_build_apply_to_later_thunks() {
 
 #[test]
 fn a_file_that_the_model_does_not_expect_is_not_lost() {
-    if !can_redirect() || !is_installed("clang") {
+    if !can_redirect() || !skip::has_program("clang") {
         return;
     }
     let user = User::new(None);
@@ -401,7 +401,7 @@ fn calls_in_shared_memory_are_local_and_say_so() {
 #[test]
 fn a_link_with_clang_has_the_options_of_the_distribution() {
     let user = User::new(None);
-    if !is_installed("clang") || !user.may_mount() {
+    if !skip::has_program("clang") || !user.may_mount() {
         return;
     }
     let script = "clang *.c -o here; echo ID=alpine > release; mount --bind release /etc/os-release
@@ -412,7 +412,7 @@ fn a_link_with_clang_has_the_options_of_the_distribution() {
 
 #[test]
 fn a_cmake_build_with_clang_makes_the_same_files() {
-    if can_redirect() && is_installed("clang") {
+    if can_redirect() && skip::has_program("clang") {
         let options = "-G Ninja -DCMAKE_C_COMPILER=clang -DCMAKE_CXX_COMPILER=clang++";
         cmake(options, "ninja -C build");
     }

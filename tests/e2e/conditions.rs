@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use mesh_tests::{MeshHome, Project, Random, With, is_installed};
+use mesh_tests::{MeshHome, Project, Random, With, skip};
 
 const SOURCE: &str = r#"#include "config.h"
 #if defined(_WIN32) || USE_OTHER
@@ -40,7 +40,7 @@ fn a_header_is_an_input_only_if_a_definition_can_select_it() {
 /// Enough headers for a tree, which sandboxes mount from its fourth use on.
 #[test]
 fn equal_headers_stay_different_files_for_clang() {
-    if !is_installed("clang") {
+    if !skip::has_program("clang") {
         return;
     }
     let rule = "%.o:\n\tclang -DN=$* -MD -c a.c -o $@\n";

@@ -1,6 +1,6 @@
 //! Copies of a project at different paths: they share results, and each has the files of its own plain build.
 
-use mesh_tests::{MeshHome, Project, Report, With, binary, finished, is_installed};
+use mesh_tests::{MeshHome, Project, Report, With, binary, finished, skip};
 
 use crate::alike::crates;
 
@@ -105,7 +105,7 @@ fn copies_of_a_project_share_results_of_gcc() {
 
 #[test]
 fn copies_of_a_project_share_results_of_clang() {
-    if is_installed("clang") {
+    if skip::has_program("clang") {
         share("clang");
     }
 }
@@ -285,7 +285,7 @@ fn sources_beside_the_root_bring_a_hint_and_are_shared_by_its_build_directories(
 
 #[test]
 fn copies_share_debug_information_of_fortran_with_map_paths() {
-    if !is_installed("gfortran") {
+    if !skip::has_program("gfortran") {
         return;
     }
     let (mesh, mut executed) = (MeshHome::new(), vec![]);
@@ -307,7 +307,7 @@ fn copies_share_debug_information_of_assemblers_with_map_paths() {
         ("nasm", "nasm -f elf64 -g -F dwarf -MD a.d -o a.o a.asm"),
         ("yasm", "yasm -f elf64 -g dwarf2 -o a.o a.asm"),
     ];
-    for (_, call) in calls.into_iter().filter(|(assembler, _)| is_installed(assembler)) {
+    for (_, call) in calls.into_iter().filter(|(assembler, _)| skip::has_program(assembler)) {
         for (option, executed) in [("--map-paths", 0), ("--map-paths=false", 1)] {
             let (mesh, mut last) = (MeshHome::new(), 0);
             for place in ["first", "a/second-with-a-longer-path"] {
@@ -342,7 +342,7 @@ fn copies_share_link_time_optimisation_with_map_paths() {
             "#include <stdio.h>\nextern const char *text;\nint main() { puts(text); }\n",
         ),
     ];
-    for compiler in ["gcc", "clang"].into_iter().filter(|compiler| is_installed(compiler)) {
+    for compiler in ["gcc", "clang"].into_iter().filter(|compiler| skip::has_program(compiler)) {
         let mesh = MeshHome::new();
         for (place, executed) in [("first", 5), ("a/second-with-a-longer-path", 2)] {
             let mut project = Project::made(files).in_place(place);
@@ -396,7 +396,7 @@ fn copies_share_links_of_libtool_with_map_paths() {
         libtool --mode=install cp deep/a/liba.la b/libb.la $PWD/stage/opt/lib
         readelf -d stage/opt/lib/libb.so | grep -F '[/opt/lib]'
     ";
-    if is_installed("libtool") {
+    if skip::has_program("libtool") {
         assert_eq!(link_twice(SCRIPT, "--map-paths")[1], 0);
         assert!(link_twice(SCRIPT, "--map-paths=false")[1] >= 3);
     }
@@ -492,7 +492,7 @@ fn a_search_outside_of_the_root_matters_only_if_it_can_find_something() {
 #[test]
 fn the_headers_of_a_compiler_do_not_bind_a_compile() {
     const SOURCE: &str = "#include <vector>\n#include <algorithm>\nstd::vector<int> numbers;\n";
-    for compiler in ["g++", "clang++"].into_iter().filter(|compiler| is_installed(compiler)) {
+    for compiler in ["g++", "clang++"].into_iter().filter(|compiler| skip::has_program(compiler)) {
         let mesh = MeshHome::new();
         for (place, executed) in [("first", 1), ("a/second-with-a-longer-path", 0)] {
             let mut project = Project::made([("a.cc", SOURCE)]).in_place(place);
@@ -598,7 +598,7 @@ fn calls_give_the_results_of_the_real_path() {
     project.mesh_option("--root=.");
     project.mesh_option("--quiet");
     let mesh = MeshHome::new();
-    let clang = if is_installed("clang") { CLANG_PITFALLS } else { &[] };
+    let clang = if skip::has_program("clang") { CLANG_PITFALLS } else { &[] };
     for line in PITFALLS.iter().chain(clang) {
         let mut results = Vec::new();
         for with in [With::Plain, With::Lazy(&mesh), With::Lazy(&mesh), With::Eager(&mesh)] {

@@ -1,11 +1,12 @@
 //! The corner cases of `tests/projects/corner`, each lazy and eager: mesh must leave the same files and print
-//! the same output as plain make.
+//! the same output as plain make, and reuse its results when the case is repeated.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
 
-use mesh_tests::{BuildMode, BuildScenario, Built, MeshHome, Project, With, is_installed, skip};
+use mesh_tests::Exception::{self, *};
+use mesh_tests::{BuildMode, BuildScenario, Built, MeshHome, Project, With, check_reuse, skip};
 
 /// One case.
 struct Case {
@@ -15,10 +16,7 @@ struct Case {
     environment: Vec<(&'static str, String)>,
     /// Program without which the case cannot be built.
     needs: Option<&'static str>,
-    /// Whether the clock is an input, so that the steps run again when the scenario is repeated.
-    clocked: bool,
-    /// Whether every call must become a thunk.
-    all_thunks: bool,
+    exceptions: Vec<Exception>,
 }
 
 impl Case {
@@ -26,14 +24,7 @@ impl Case {
     fn of(target: &str) -> Self {
         let goal = format!("make {target}");
         let scenario = BuildScenario::new([goal.clone()]);
-        Self {
-            scenario,
-            goal,
-            environment: Vec::new(),
-            needs: None,
-            clocked: false,
-            all_thunks: false,
-        }
+        Self { scenario, goal, environment: Vec::new(), needs: None, exceptions: Vec::new() }
     }
 
     /// Replaces the scenario with these lines.
@@ -68,14 +59,8 @@ impl Case {
         self
     }
 
-    fn clocked(mut self) -> Self {
-        self.clocked = true;
-        self
-    }
-
-    /// Requires that every call becomes a thunk.
-    fn all_thunks(mut self) -> Self {
-        self.all_thunks = true;
+    fn except(mut self, exceptions: &[Exception]) -> Self {
+        self.exceptions.extend(exceptions);
         self
     }
 
@@ -89,10 +74,8 @@ impl Case {
     }
 
     fn check(&self, mode: BuildMode) {
-        if let Some(program) = self.needs
-            && !is_installed(program)
-        {
-            return skip::missing(format_args!("{program} is not installed"));
+        if !self.needs.is_none_or(skip::has_program) {
+            return;
         }
         let (project, mesh) = (self.project(), MeshHome::new());
         let plain = self.scenario.run(&project, With::Plain);
@@ -105,10 +88,6 @@ impl Case {
 
         let other = self.scenario.run(&project, mode.with(&mesh));
         self.scenario.compare(&plain, &other);
-        for report in other.iter().filter_map(|built| built.report.as_ref()) {
-            let no_local = !self.all_thunks || report.local.is_empty();
-            assert!(no_local, "a call ran locally: {}", report.json);
-        }
         let other_again = project.build(With::Plain, &self.goal);
         if done {
             assert_nothing_done(other.last().unwrap(), &other_again, "plain make after mesh");
@@ -120,10 +99,8 @@ impl Case {
 
         let repeated = self.scenario.run(&project, mode.with(&mesh));
         self.scenario.compare(&plain, &repeated);
-        for report in repeated.iter().filter_map(|built| built.report.as_ref()) {
-            let again = self.clocked || report.executed == 0;
-            assert!(again, "a thunk ran twice: {}", report.json);
-        }
+        check_reuse(&Vec::from_iter(&other), &Vec::from_iter(&repeated), &self.exceptions)
+            .unwrap_or_else(|broken| panic!("{broken}"));
     }
 }
 
@@ -138,8 +115,7 @@ fn assert_nothing_done(before: &Built, after: &Built, who: &str) {
 macro_rules! cases {
     ($($name:ident $(. $method:ident($($argument:expr),*))*;)*) => {
         $(mod $name {
-            #[allow(unused_imports)] // Only some cases name constants.
-            use super::{COVERAGE_STAMPS, Case, BuildMode, STATIC_MAP};
+            use super::*;
 
             fn case() -> Case {
                 Case::of(&stringify!($name).replace('_', "-"))$(.$method($($argument),*))*
@@ -173,7 +149,7 @@ cases! {
         "make search-order",
     ]);
     include_option;
-    option_tests.all_thunks();
+    option_tests;
     spaces;
     response.lines(&[
         "make response",
@@ -186,53 +162,53 @@ cases! {
         "echo '#define MAYBE 3' > maybe.h; rm -r out",
         "make has-include",
     ]);
-    incbin.all_thunks().lines(&[
+    incbin.lines(&[
         "make incbin",
         "echo other > blob.bin; echo later > search/late/late.bin",
         "make incbin",
     ]);
     include_next;
-    environment;
-    native.all_thunks();
+    environment.except(&[Local("it appended to")]);
+    native;
     embedded_paths;
     generated_header;
     rewritten_header;
     removed_source;
-    odd_language;
-    once;
-    symlinks;
+    odd_language.except(&[Local("configure probe")]);
+    once.except(&[Local("have the same content")]);
+    symlinks.except(&[Local("is not a regular file")]);
     unicode;
     cxx;
     launcher_script;
-    compiler_link;
+    compiler_link.except(&[Local("not a modelled tool")]);
     other_names;
-    clang.needs("clang++").all_thunks();
+    clang.needs("clang++");
     clang_twins.needs("clang");
-    clang_assembler.needs("clang").all_thunks();
+    clang_assembler.needs("clang");
     clang_split.needs("clang");
     ccache_in_recipe.needs("ccache");
-    fortran.needs("gfortran").all_thunks().lines(&[
+    fortran.needs("gfortran").lines(&[
         "make fortran",
         "echo '! the same module' >> fortran/shapes.f90",
         "make fortran",
         "sed -i s/4/5/ fortran/sides.inc",
         "make fortran",
     ]);
-    nasm.needs("nasm").all_thunks().lines(&[
+    nasm.needs("nasm").lines(&[
         "make nasm",
         "echo '%define TABLE_BYTES 3' > search/late/table.inc",
         "make nasm",
         "echo 'other bytes' > blob.bin",
         "make nasm",
     ]);
-    yasm.needs("yasm").all_thunks().lines(&[
+    yasm.needs("yasm").lines(&[
         "make yasm",
         "echo '%define TABLE_BYTES 3' > search/late/table.inc",
         "make yasm",
     ]);
 
     // Outputs of compilers.
-    dependencies;
+    dependencies.except(&[Watched]);
     debug;
     split_dwarf;
     coverage;
@@ -241,29 +217,30 @@ cases! {
     no_output_name;
     preprocess;
     assembly;
-    save_temps.all_thunks();
-    standard_input.all_thunks();
-    symbols.all_thunks();
-    watched;
-    versions;
+    save_temps;
+    standard_input;
+    symbols;
+    watched.except(&[NoThunks, Watched]);
+    versions.except(&[Watched]);
     date_fixed;
-    date.stamped(&["out/date/when", "out/date/when.o"]).clocked();
+    date.stamped(&["out/date/when", "out/date/when.o"])
+        .except(&[NewInputs, Local("uses __TIME__")]);
     timestamp.lines(&[
         "make timestamp",
         "touch -d '2020-01-02 03:04:05' stamp.c; rm -r out",
         "make timestamp",
-    ]);
+    ]).except(&[NoThunks, Local("uses __TIMESTAMP__")]);
     pch.stamped(&["out/pch/all.h.gch"]);
-    umask;
+    umask.except(&[Local("umask denies")]);
     same_path_twice;
     moved.lines(&[
         "make moved",
         "echo '/* changed */' >> greet.h",
         "make moved",
     ]);
-    stack_usage;
+    stack_usage.except(&[Watched]);
     install;
-    syntax;
+    syntax.except(&[Local("configure probe")]);
     written_over;
     clang_written_over.needs("clang");
     lto_random.stamped(&["out/lto-random/main.o", "out/lto-random/greet.o"]);
@@ -272,21 +249,21 @@ cases! {
     archive;
     archive_update;
     thin_archive;
-    thin_archives.all_thunks();
-    archive_script;
+    thin_archives;
+    archive_script.except(&[Local("cannot be read again")]);
     shared;
     static_link.stamped(&[STATIC_MAP]);
     linker;
-    linkers.all_thunks();
-    assembler_only;
+    linkers;
+    assembler_only.except(&[Local("reads standard input"), Local("result to standard output")]);
     strip;
     lto;
-    lto_implied.all_thunks();
-    lto_partition.all_thunks();
-    lto_thin.needs("ld.lld").all_thunks();
+    lto_implied;
+    lto_partition;
+    lto_thin.needs("ld.lld");
     linker_script;
     relocatable;
-    response_link.all_thunks();
+    response_link;
     names_only;
     libtool.needs("libtool");
 
@@ -294,7 +271,7 @@ cases! {
     generator;
     grep_object;
     objcopy_object;
-    extract;
+    extract.except(&[Watched]);
     recursive;
     probe;
     sums;
@@ -307,20 +284,20 @@ cases! {
     background.in_any_order();
 
     // Failures and warnings.
-    fails;
+    fails.except(&[OnlyFailures]);
     fails_at_link;
     fails_late.lines(&[
         "make fails-late",
         "sed -i s/undeclared/1/ broken.c",
         "make fails-late",
     ]);
-    fails_deep;
-    fails_in_archive;
+    fails_deep.except(&[OnlyFailures]);
+    fails_in_archive.except(&[Local("does not exist")]);
     warns;
-    werror;
-    missing_header;
-    missing_source;
-    bad_option;
+    werror.except(&[OnlyFailures]);
+    missing_header.except(&[OnlyFailures]);
+    missing_source.except(&[NoThunks, Local("does not exist")]);
+    bad_option.except(&[NoThunks, WatchedWithoutReuse]);
     ignored;
     keep_going.goal("make -k keep-going");
     deleted_header.lines(&[
@@ -410,8 +387,6 @@ fn with_ccache_first(mode: BuildMode) {
             .set("PATH", &path)
             .set("CCACHE_DIR", place.to_str().unwrap())
             .set(switch, "1");
-        // Without a choice of the user, ccache only starts the compiler, and all calls become thunks.
-        let case = if switch == "CCACHE_DIRECT" { case.all_thunks() } else { case };
         case.check(mode);
     }
 }
@@ -444,7 +419,18 @@ fn without_temporary_directory_eager() {
 /// Builds all targets that can succeed in one build, with several commands at once.
 fn everything_at_once(mode: BuildMode) {
     let case = Case::of("-j2").in_any_order().stamped(&[STATIC_MAP]);
-    case.check(mode);
+    let reasons = [
+        "cannot be read again",
+        "configure probe",
+        "have the same content",
+        "is not a regular file",
+        "it appended to",
+        "not a modelled tool",
+        "reads standard input",
+        "result to standard output",
+        "umask denies",
+    ];
+    case.except(&[Watched]).except(&reasons.map(Local)).check(mode);
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Everyday commands under `mesh run`, as a person types them: the same files, output and exit status as without
 //! mesh. Afterwards, nothing runs again unless something changes that matters.
 
-use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -121,9 +120,9 @@ fn commands() -> Vec<(&'static str, String)> {
     let (found, missing): (Vec<_>, Vec<_>) = COMMANDS.iter().partition(|(program, line)| {
         is_installed(program) && (!line.contains("$VENV") || programs.exists())
     });
-    if !missing.is_empty() {
-        let missing = BTreeSet::from_iter(missing.iter().map(|(program, _)| program));
-        skip::unable(format_args!("not installed: {missing:?}"));
+    for (program, line) in missing {
+        let name = if line.contains("$VENV") { "target/python" } else { program };
+        skip::unable(format_args!("{name} is not installed"));
     }
     let complete =
         |(program, line): (_, &str)| (program, line.replace("$VENV", programs.to_str().unwrap()));

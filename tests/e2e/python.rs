@@ -27,7 +27,8 @@ fn pytest(selection: &str) {
         ));
     }
     let output = Command::new(python)
-        .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "-rs", selection])
+        .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "-rs", "--no-fold-skipped"])
+        .arg(selection)
         .current_dir(root.join("cli/python"))
         .env("MESH", binary())
         .env("PYTHONDONTWRITEBYTECODE", "1")
@@ -35,7 +36,8 @@ fn pytest(selection: &str) {
         .unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
-    for line in text.lines().filter(|line| line.starts_with("SKIPPED")) {
-        skip::unable(line);
+    for line in text.lines().filter_map(|line| line.strip_prefix("SKIPPED ")) {
+        let (test, reason) = line.split_once(" - ").unwrap_or((line, "no reason was given"));
+        skip::named(test, reason.trim_start_matches("Skipped: "));
     }
 }

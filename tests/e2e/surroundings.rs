@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mesh_tests::{is_installed, skip};
+use mesh_tests::skip;
 
 use crate::absolute::{NOBODY, User, can_redirect};
 
@@ -42,7 +42,7 @@ fn an_ordinary_user_sees_the_real_owners_and_errors() {
 
 #[test]
 fn an_ordinary_user_reuses_the_results_of_generators() {
-    if !is_installed("m4") {
+    if !skip::has_program("m4") {
         return;
     }
     let closing = compare(&ordinary_user(), "", &[BUILD; 2], "m4 one.c; /usr/bin/m4 two.c");
@@ -55,7 +55,7 @@ const PACKAGE: &str = "gcc one.c two.c main.c -o main; install -D -o 5 -g 6 -m 4
 
 #[test]
 fn fakeroot_works_inside_and_around_a_build() {
-    if !is_installed("fakeroot") {
+    if !skip::has_program("fakeroot") {
         return;
     }
     let user = ordinary_user();
@@ -71,7 +71,7 @@ fn fakeroot_works_inside_and_around_a_build() {
 
 #[test]
 fn bear_lists_the_calls_that_become_thunks() {
-    if !is_installed("bear") {
+    if !skip::has_program("bear") {
         return;
     }
     let user = User::new(None);
@@ -121,7 +121,7 @@ fn the_jobserver_has_a_plain_path_whatever_tmpdir_is() {
 
 #[test]
 fn the_warnings_of_gcc_have_the_same_links_and_share_results_with_pipes() {
-    if !is_installed("script") {
+    if !skip::has_program("script") {
         return;
     }
     let user = User::new(None);

@@ -1,5 +1,6 @@
 //! Builds remember the results of calls that no model covers.
 
+use mesh_tests::Exception::{Local, Watched};
 use mesh_tests::{BuildMode, MeshHome, Project, Trial, With, binary, finished};
 
 use crate::leasing::{Cluster, end, plain, start};
@@ -33,7 +34,8 @@ fn watched_tools_see_edits_failures_and_what_their_callers_give_them() {
         perl -e '$$| = 1; print 1; sleep 99' > ready & until test -s ready; do :; done; kill $$!; rm ready
         gcc -c copy.c -o out",
     );
-    let trial = trial.mesh_option("--watch=perl");
+    let exceptions = [Watched, Local("further files"), Local("its umask differs")];
+    let trial = trial.mesh_option("--watch=perl").except(&exceptions);
     [BuildMode::Lazy, BuildMode::Eager].into_iter().for_each(|mode| trial.check(mode));
 }
 

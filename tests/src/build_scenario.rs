@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use crate::{Built, MeshHome, Project, Report, With, skip};
+use crate::{Built, MeshHome, Project, With};
 
 /// Build commands (`make …`), and edits of the sources (any other line of shell) between them.
 #[derive(Clone, Debug)]
@@ -24,14 +24,8 @@ pub enum BuildMode {
 
 impl BuildMode {
     /// Returns this mode with that home.
-    ///
-    /// If `mesh` has no command `build`, returns [`With::Plain`], which tests only this harness.
     pub fn with(self, mesh: &MeshHome) -> With<'_> {
         match self {
-            _ if mesh.run(["build", "--help"]).code != Some(0) => {
-                skip::unable("this mesh has no `build`; plain make was compared with itself");
-                With::Plain
-            }
             Self::Lazy => With::Lazy(mesh),
             Self::Eager => With::Eager(mesh),
         }
@@ -104,12 +98,7 @@ pub(crate) fn context(built: &Built) -> String {
     let mut text = String::new();
     let _ = write!(text, "\n--- stderr with mesh:\n{}", built.finished.stderr);
     if let Some(report) = &built.report {
-        let Report { thunks, executed, reused, failed, .. } = report;
-        let _ = write!(
-            text,
-            "--- {thunks} thunks, {executed} executed, {reused} reused, {failed} failed; local:\n{}\n---",
-            report.reasons()
-        );
+        let _ = write!(text, "--- {}; local:\n{}\n---", report.counts(), report.reasons());
     }
     text
 }

@@ -14,6 +14,7 @@ mod project;
 mod random;
 pub mod readme;
 mod report;
+mod reuse;
 pub mod skip;
 mod snapshot;
 mod test_mesh;
@@ -32,10 +33,12 @@ pub use processes::{
 pub use project::{Built, Project, With, target};
 pub use random::{Random, rounds};
 pub use report::{Local, Report};
+pub use reuse::{Exception, check_reuse};
+pub use skip::is_installed;
 pub use snapshot::{Differences, Snapshot};
 pub use test_mesh::{PeerView, TestMesh, name, wait_until};
 pub use timed::Timed;
-pub use trial::{Sources, Trial, is_installed};
+pub use trial::{Sources, Trial};
 
 use std::ffi::OsStr;
 use std::io::Write;
@@ -115,8 +118,7 @@ impl MeshHome {
             skip::unable("only root can start a container with the files of this machine");
             return None;
         }
-        if !is_installed("runc") {
-            skip::missing("runc is not installed");
+        if !skip::has_program("runc") {
             return None;
         }
         let Some(container) = Container::new() else {

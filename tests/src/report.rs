@@ -16,6 +16,12 @@ pub struct Report {
     pub reused: u64,
     /// Thunks that failed.
     pub failed: u64,
+    /// Calls of watched tools.
+    pub watched: u64,
+    /// Calls of watched tools whose results were reused.
+    pub watched_reused: u64,
+    /// Whether a call that was answered early failed, so that the build ran twice.
+    pub is_rolled_back: bool,
     /// Calls that ran locally, as if mesh were absent.
     pub local: Vec<Local>,
     /// The whole report.
@@ -46,9 +52,23 @@ impl Report {
             executed: count("executed"),
             reused: count("reused"),
             failed: count("failed"),
+            watched: count("watched"),
+            watched_reused: count("watched_reused"),
+            is_rolled_back: json["ahead"]["taken_back"] == true,
             local: local.iter().map(Local::of).collect(),
             json,
         }
+    }
+
+    /// Returns the counts as one line, for messages.
+    pub fn counts(&self) -> String {
+        let Self { executed, reused, failed, watched, watched_reused, .. } = self;
+        format!(
+            "{executed} executed, {reused} reused, {failed} failed, {} local, {watched} watched \
+             ({watched_reused} reused){}",
+            self.local.len(),
+            if self.is_rolled_back { ", rolled back" } else { "" }
+        )
     }
 
     /// Returns the local calls with their reasons, one a line, for messages.

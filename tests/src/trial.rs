@@ -2,11 +2,15 @@
 //!
 //! A [`BuildScenario`](crate::BuildScenario) allows a lazy build that fails to run further than plain make. A
 //! trial allows no difference in status, streams, files, modes, links, and the order of modification times.
+//! It also checks [what ran and what was reused](check_reuse).
 
 use std::collections::BTreeSet;
 
 use crate::build_scenario::{PLACEHOLDER, comparable, context};
-use crate::{BuildMode, Built, Differences, MeshHome, Project, Timed, With, finished, skip};
+use crate::{
+    BuildMode, Built, Differences, Exception, MeshHome, Project, Timed, With, check_reuse,
+    finished, skip,
+};
 
 /// Files of a project: path and text.
 pub type Sources<'a> = &'a [(&'a str, &'a str)];
@@ -38,6 +42,7 @@ pub struct Trial {
     stamped: Vec<&'static str>,
     mesh_options: Vec<&'static str>,
     needs: Vec<&'static str>,
+    exceptions: Vec<Exception>,
     streams: Streams,
     order_counts: bool,
 }
@@ -85,6 +90,7 @@ impl Trial {
             stamped: Vec::new(),
             mesh_options: Vec::new(),
             needs: Vec::new(),
+            exceptions: Vec::new(),
             streams: Streams::Apart,
             order_counts: true,
         }
@@ -157,6 +163,13 @@ impl Trial {
         self
     }
 
+    /// Names the ways in which its builds differ from the rule that all calls run once as thunks.
+    #[must_use]
+    pub fn except(mut self, exceptions: &[Exception]) -> Self {
+        self.exceptions.extend(exceptions);
+        self
+    }
+
     /// Writes standard output and standard error to one file.
     #[must_use]
     pub fn together(mut self) -> Self {
@@ -186,15 +199,15 @@ impl Trial {
         self
     }
 
-    /// Compares plain builds with builds under mesh: lazily with an empty memo and again with a full one, or
-    /// eagerly. With `MESH_TRIALS_PLAIN=1`, it compares plain builds with each other, which checks the trial.
+    /// Compares plain builds with builds under mesh, first with an empty memo and then with a full
+    /// one. With `MESH_TRIALS_PLAIN=1`, it compares plain builds with each other, which checks the trial.
     ///
     /// # Panics
     /// At the first difference. The message includes any difference between plain builds.
     #[track_caller]
     pub fn check(&self, mode: BuildMode) {
-        if let Some(program) = self.needs.iter().find(|program| !is_installed(program)) {
-            return skip::missing(format_args!("{program} is not installed"));
+        if !self.needs.iter().all(|program| skip::has_program(program)) {
+            return;
         }
         if std::env::var_os(PLAIN_VARIABLE).is_some_and(|value| value == "1") {
             return self.compare_with_itself().unwrap_or_else(|plain| panic!("{plain}"));
@@ -209,14 +222,18 @@ impl Trial {
     /// Compares plain builds with builds under mesh.
     ///
     /// # Errors
-    /// The first difference.
+    /// The first difference, or an error of [`check_reuse`].
     pub fn compare_in(&self, mode: BuildMode) -> Result<(), String> {
         let project = self.project();
         let plain = self.run(&project, With::Plain)?;
-        match mode {
-            BuildMode::Lazy => self.compare_lazy(&project, &plain),
-            BuildMode::Eager => self.compare_eager(&project, &plain),
-        }
+        let mesh = MeshHome::new();
+        let run = |memo: &str| {
+            let results = self.run(&project, mode.with(&mesh))?;
+            self.compare(&plain, &results, &format!("{mode:?} with {memo} memo")).map(|()| results)
+        };
+        let (first, repeated) = (run("an empty")?, run("a full")?);
+        assert_no_journals(&mesh);
+        check_reuse(&under_mesh(&first), &under_mesh(&repeated), &self.exceptions)
     }
 
     /// Compares plain builds with each other, which checks the trial.
@@ -226,27 +243,7 @@ impl Trial {
     pub fn compare_with_itself(&self) -> Result<(), String> {
         let project = self.project();
         let plain = self.run(&project, With::Plain)?;
-        self.compare_plain(&project, &plain)
-    }
-
-    fn compare_plain(&self, project: &Project, plain: &[RoundResult]) -> Result<(), String> {
-        self.compare(plain, &self.run(project, With::Plain)?, "plain once more")
-    }
-
-    fn compare_lazy(&self, project: &Project, plain: &[RoundResult]) -> Result<(), String> {
-        let mesh = MeshHome::new();
-        for who in ["lazy", "lazy once more"] {
-            self.compare(plain, &self.run(project, BuildMode::Lazy.with(&mesh))?, who)?;
-        }
-        assert_no_journals(&mesh);
-        Ok(())
-    }
-
-    fn compare_eager(&self, project: &Project, plain: &[RoundResult]) -> Result<(), String> {
-        let mesh = MeshHome::new();
-        self.compare(plain, &self.run(project, BuildMode::Eager.with(&mesh))?, "eager")?;
-        assert_no_journals(&mesh);
-        Ok(())
+        self.compare(&plain, &self.run(&project, With::Plain)?, "plain once more")
     }
 
     fn project(&self) -> Project {
@@ -364,12 +361,10 @@ struct RoundResult {
     touched: Differences,
 }
 
-fn set_of_lines(text: &str) -> BTreeSet<&str> {
-    text.lines().collect()
+fn under_mesh(results: &[RoundResult]) -> Vec<&Built> {
+    results.iter().map(|result| &result.built).filter(|built| built.report.is_some()).collect()
 }
 
-/// Returns whether there is a program of that name in `PATH`.
-pub fn is_installed(program: &str) -> bool {
-    let paths = std::env::var_os("PATH").unwrap_or_default();
-    std::env::split_paths(&paths).any(|directory| directory.join(program).is_file())
+fn set_of_lines(text: &str) -> BTreeSet<&str> {
+    text.lines().collect()
 }

@@ -52,7 +52,9 @@ fn can_map_owners() -> bool {
     let version = (numbers.next(), numbers.next());
     let can = !rustix::process::geteuid().is_root() || version >= (Some(5), Some(19));
     if !can {
-        eprintln!("owners are not checked: Linux {release} cannot map the owner of root's store");
+        mesh_tests::skip::unable(format_args!(
+            "Linux {release} cannot map the owner of root's store"
+        ));
     }
     can
 }

@@ -77,7 +77,7 @@ struct Mounted {
 impl Mounted {
     fn new(kind: &str, options: &str, device: &Path) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
-            eprintln!("skipped: mounting a test file system needs root");
+            mesh_tests::skip::unable("only root can mount a file system");
             return None;
         }
         let directory = tempfile::tempdir().unwrap();
@@ -130,7 +130,7 @@ fn a_full_disk_is_reported_and_survived() {
 #[test]
 fn a_power_failure_loses_no_flushed_results() {
     if !rustix::process::geteuid().is_root() {
-        eprintln!("skipped: mounting a test file system needs root");
+        mesh_tests::skip::unable("only root can mount a file system");
         return;
     }
     let place = tempfile::tempdir().unwrap();

@@ -304,7 +304,7 @@ fn a_store_is_closed_to_other_users() {
         }
     }
     if !is_root {
-        return;
+        return mesh_tests::skip::unable("only root can change to another user");
     }
     // User 1 is in none of root's groups.
     let reads = |user: u32| {

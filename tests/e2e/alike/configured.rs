@@ -166,8 +166,10 @@ fn configure() -> Trial {
 }
 
 trials! {
-    cmake_for_make: cmake("cmake -S . -B build", "make -C build -k");
-    cmake_for_ninja: cmake("cmake -S . -B build -G Ninja", "ninja -C build -j1 -k0").needs("ninja");
+    cmake_for_make: cmake("cmake -S . -B build", "make -C build -k")
+        .except(&[Watched, Local("configure probe")]);
+    cmake_for_ninja: cmake("cmake -S . -B build -G Ninja", "ninja -C build -j1 -k0").needs("ninja")
+        .except(&[Watched, Local("configure probe")]);
     cmake_that_requires: Trial::of(&[("CMakeLists.txt", "
 cmake_minimum_required(VERSION 3.16)
 project(asks C)
@@ -179,16 +181,19 @@ if(NOT HAVE_NEEDED_H)
 endif()
 ")]).builds(&["cmake -S . -B build"]).fix("rm -r build; echo > needed.h")
         .ignore(&["build/CMakeFiles/CMakeOutput.log", "build/CMakeFiles/CMakeError.log",
-            "build/CMakeFiles/CMakeConfigureLog.yaml", "build/CMakeFiles/Makefile2"]).needs("cmake");
+            "build/CMakeFiles/CMakeConfigureLog.yaml", "build/CMakeFiles/Makefile2"]).needs("cmake")
+        .except(&[Watched, Local("configure probe")]);
     meson: Trial::of(&[("meson.build", MESON), ("bad.c", "int a(\n"), ("main.c", MAIN)])
         .builds(&["meson setup build", "ninja -C build -j1 -k0"])
         // They contain pickled objects, times, and names of temporary directories.
         .ignore(&["build/.ninja_log", "build/.ninja_deps", "build/meson-private",
             "build/meson-logs", "build/meson-info"])
-        .needs("meson").needs("ninja");
-    autoconf: configure().builds(&["./configure", "make"]);
-    autoconf_and_make_at_once: configure().builds(&["sh -c ./configure&&make"]);
+        .needs("meson").needs("ninja")
+        .except(&[Watched, Local("cannot be read again"), Local("configure probe")]);
+    autoconf: configure().builds(&["./configure", "make"]).except(&[Watched]);
+    autoconf_and_make_at_once: configure().builds(&["sh -c ./configure&&make"]).except(&[Watched]);
     autoconf_quietly: configure().file("ask.sh", "./configure > said 2>&1 && make -s 2>&1 | tee made\n")
-        .builds(&["sh ask.sh"]);
-    autoconf_optimised: configure().builds(&["./configure", "make -k"]).set("CFLAGS", "-O1");
+        .builds(&["sh ask.sh"]).except(&[Watched]);
+    autoconf_optimised: configure().builds(&["./configure", "make -k"]).set("CFLAGS", "-O1")
+        .except(&[Watched]);
 }

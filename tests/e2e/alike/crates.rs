@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use mesh_tests::Exception::{Local, NoThunks};
 use mesh_tests::{BuildMode, Trial};
 
 /// Reads a text outside of its package, and a variable when it expands a call.
@@ -69,13 +70,14 @@ pub(crate) fn variables() -> Vec<(&'static str, String)> {
 fn a_link_by_rustc_without_a_wrapper() {
     let trial = Trial::script("rustc -O main.rs && ./main").file("main.rs", "fn main() {}\n");
     let trial = variables().iter().fold(trial, |trial, (name, value)| trial.set(name, value));
-    trial.needs("rustc").check(BuildMode::Lazy);
+    trial.needs("rustc").except(&[NoThunks, Local("rust-lld")]).check(BuildMode::Lazy);
 }
 
 /// Calls of Cargo wait for their tools in both modes, so that one is enough.
 #[test]
 fn packages_of_cargo() {
-    let trial = Trial::script("cargo build -q --offline -j1 && target/debug/program");
+    // mesh sees the calls of rustc only if the build command itself names Cargo.
+    let trial = Trial::of(&[]).builds(&["cargo run -q --offline -j1"]);
     let trial = workspace().iter().fold(trial, |trial, (path, text)| trial.file(path, text));
     let trial = variables().iter().fold(trial, |trial, (name, value)| trial.set(name, value));
     trial
@@ -83,5 +85,7 @@ fn packages_of_cargo() {
         // Cargo writes its own lists in any order.
         .ignore(&["target/.rustc_info.json", "target/debug/.fingerprint"])
         .needs("cargo")
+        // Cargo first asks rustc about itself and about its target.
+        .except(&[Local("asks the tool about itself"), Local("reads standard input")])
         .check(BuildMode::Lazy);
 }

@@ -103,12 +103,13 @@ sub.ok: bad.c ok.c
     by_python: after(
         "python3 -c 'import os; os.rename(\"precious\", \"p\"); open(\"p\", \"a\").write(\"x\")'; \
          cp other precious").needs("python3");
+    // `touch go` would set the time once more, in a race with the process that waits for the file.
     background: Trial::recipe(
         "rm -f go; (while [ ! -e go ]; do :; done; echo late > late) & \
-         gcc -c bad.c; s=$$?; touch go; wait; exit $$s\ntouch out");
+         gcc -c bad.c; s=$$?; : > go; wait; exit $$s\ntouch out");
     background_ignored: Trial::recipe(
         "-rm -f go; (while [ ! -e go ]; do :; done; echo late >> late) & \
-         gcc -c bad.c; s=$$?; touch go; wait; exit $$s\ntouch out");
+         gcc -c bad.c; s=$$?; : > go; wait; exit $$s\ntouch out");
     earlier_target: Trial::makefile("
 all: first second
 first: ok.c

@@ -72,7 +72,7 @@ trials! {
     phony: failing(".PHONY: after");
     not_at_once: failing(".NOTPARALLEL:").builds(&["make -j4 after"]);
     number_of_jobs: Trial::recipe("echo $(filter -j%,$(MAKEFLAGS)) > out").fix("touch ok.c")
-        .builds(&["make -j4", "make -B --jobs 3", "make -Bj", "make -Bj1"]);
+        .builds(&["make -j4", "make -B --jobs 3", "make -Bj", "make -Bj1"]).except(&[NoThunks]);
     deleted_object: Trial::makefile("
 .DELETE_ON_ERROR:
 out.o: bad.c

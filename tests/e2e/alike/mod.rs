@@ -23,6 +23,8 @@ macro_rules! trials {
         $(mod $name {
             #[allow(unused_imports)] // Not every trial names constants of its file.
             use super::*;
+            #[allow(unused_imports)] // Most trials have no exception.
+            use mesh_tests::Exception::*;
             use mesh_tests::BuildMode;
 
             #[test]

@@ -88,18 +88,25 @@ out: bad.c
     find_exec_plus: Trial::recipe("find . -name bad.c -exec gcc -c {} + || echo failed > out");
 
     missing_header: Trial::recipe("if gcc -c missing.c; then touch out; else echo NOT > out; fi");
-    missing_source: Trial::recipe("gcc -c nowhere.c || echo NOT > out");
-    unknown_option: Trial::recipe("gcc --no-such-option -c ok.c || echo NOT > out");
-    warning_as_error: Trial::recipe("gcc -Wall -Werror -c warned.c || echo NOT > out");
+    missing_source: Trial::recipe("gcc -c nowhere.c || echo NOT > out")
+        .except(&[NoThunks, Local("does not exist")]);
+    unknown_option: Trial::recipe("gcc --no-such-option -c ok.c || echo NOT > out")
+        .except(&[NoThunks, WatchedWithoutReuse]);
+    warning_as_error: Trial::recipe("gcc -Wall -Werror -c warned.c || echo NOT > out")
+        .except(&[OnlyFailures]);
     syntax_only: Trial::recipe("gcc -fsyntax-only bad.c && echo HAVE > out || echo NOT > out");
-    link: Trial::recipe("gcc ok.c -o prog || echo no main > out");
+    link: Trial::recipe("gcc ok.c -o prog || echo no main > out").except(&[OnlyFailures]);
     link_of_objects: Trial::recipe("gcc -c ok.c; gcc ok.o -o prog || echo no main > out");
-    library: Trial::recipe("gcc main.c -lnowhere -o prog || echo no library > out");
-    archive: Trial::recipe("ar rc lib.a nowhere.o || echo NOT > out");
+    library: Trial::recipe("gcc main.c -lnowhere -o prog || echo no library > out")
+        .except(&[NoThunks, Local("does not exist")]);
+    archive: Trial::recipe("ar rc lib.a nowhere.o || echo NOT > out")
+        .except(&[NoThunks, Local("does not exist")]);
     archive_of_failed: Trial::recipe(
-        "gcc -c ok.c; gcc -c bad.c; ar rcs lib.a ok.o bad.o || echo NOT > out");
-    strip: Trial::recipe("gcc -c bad.c; strip bad.o || echo NOT > out");
-    assembler: Trial::recipe("echo nonsense > bad.s; as bad.s -o bad.o || echo NOT > out");
+        "gcc -c ok.c; gcc -c bad.c; ar rcs lib.a ok.o bad.o || echo NOT > out")
+        .except(&[Local("does not exist")]);
+    strip: Trial::recipe("gcc -c bad.c; strip bad.o || echo NOT > out").except(&[Local("does not exist")]);
+    assembler: Trial::recipe("echo nonsense > bad.s; as bad.s -o bad.o || echo NOT > out")
+        .except(&[OnlyFailures]);
     plus_plus: Trial::recipe("g++ -c bad.c || echo NOT > out");
     run_it: Trial::recipe("gcc main.c bad.c -o prog; ./prog && echo ran > out || echo NOT > out");
     deep: Trial::recipe(

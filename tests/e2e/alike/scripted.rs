@@ -111,7 +111,7 @@ def works(text):
     finally:
         shutil.rmtree(place)
 print(works('int main(void) { return 0; }'), works('int main(void) { return x; }'))
-");
+").except(&[NewInputs]);
     limited_by_python: Trial::python("
 import subprocess
 print(subprocess.run(['gcc', '-c', 'bad.c'], timeout=50).returncode)

@@ -45,7 +45,7 @@ trials! {
     tar: looks("tar cf out --mtime=@0 --owner=0 --group=0 ok.o");
     tar_listing: looks("tar cf all.tar ok.o; tar tvf all.tar | awk '{print $$3, $$6}' > out")
         .stamped(&["all.tar"]);
-    cpio_by_ar: looks("ar rc lib.a ok.o; ar tv lib.a > out");
+    cpio_by_ar: looks("ar rc lib.a ok.o; ar tv lib.a > out").except(&[Local("time zone")]);
     concatenated: looks("gcc -c main.c; cat ok.o main.o > out");
     copied: looks("cp ok.o copy.o; stat -c %s copy.o > out");
     copied_sparse: looks("cp --sparse=always ok.o copy.o; cmp ok.o copy.o && touch out");

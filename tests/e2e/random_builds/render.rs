@@ -5,14 +5,15 @@
 
 use std::fmt::Write as _;
 
-use mesh_tests::Trial;
+use mesh_tests::{Exception, Trial};
 
 use super::plan::{Change, Edit, Kind, Plan, Source, Step, Wrap};
 
 /// Returns the trial of a plan.
 pub(super) fn trial(plan: &Plan) -> Trial {
     let command = format!("make {}", plan.flags.text);
-    let mut trial = Trial::of(&[]).builds(&[command.as_str()]).fix(&edit(plan));
+    let mut trial =
+        Trial::of(&[]).builds(&[command.as_str()]).fix(&edit(plan)).except(&[Exception::Random]);
     for (path, text) in files(plan) {
         trial = trial.file(&path, &text);
     }

@@ -331,8 +331,7 @@ mod tests {
     #[test]
     fn changes_are_reported_before_they_are_made() {
         if !can_listen() {
-            let text = b"skipped: the kernel does not let mesh watch a build\n";
-            return std::io::Write::write_all(&mut std::io::stderr(), text).unwrap();
+            return mesh_tests::skip::unable("the kernel does not let mesh watch a build");
         }
         let reported = |line: &str, expected: &str| {
             let changes = changes_of(line);
