@@ -19,7 +19,10 @@ fn a_burst_ends_at_its_budget_and_reports_workers_that_fail() {
     assert!(spent.stderr.contains("the budget is spent"), "{spent:?}");
     assert_eq!(json_of(&spent.ok())["started"], 1);
     let burst = desk.burst(&[&target, "--max", "2", "--slots", "16"], &[]);
-    sleeps.assert_complete();
+    // This machine may have run most of these commands while the other two bursts took their time.
+    if sleeps.wait().is_err() {
+        desk.assert_served(60, "1");
+    }
     burst.interrupt();
 }
 
@@ -54,7 +57,7 @@ fn a_burst_starts_a_worker_by_ssh() {
     let (program, file) = (format!("--program={}", binary().display()), format!("{at}/config"));
     let burst =
         desk.burst(&["ssh:spare", "--max", "1", "--slots", "2", &program, "--", "-F", &file], &[]);
-    desk.start_sleeps(4, "0").assert_complete();
+    desk.assert_served(4, "0");
     burst.interrupt();
 }
 
@@ -118,7 +121,10 @@ fn a_burst_submits_an_array_to_slurm_and_scancel_drains() {
             desk.ticket()
         ))
     };
-    let (first, sleeps) = (submit(), desk.start_sleeps(2, "2"));
+    wait_until("the farewells", || desk.members().is_empty());
+    let first = submit();
+    wait_until("the first worker", || !desk.members().is_empty());
+    let sleeps = desk.start_sleeps(2, "2");
     let log = || fs::read_to_string(format!("{at}/slurm-{first}_1.out")).unwrap_or_default();
     wait_until("a thunk", || log().contains("running for desk"));
     shell(&format!("scancel {first}"));

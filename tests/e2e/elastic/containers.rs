@@ -125,7 +125,7 @@ fn eight_containers_that_come_and_go_build_as_plain_and_leave_nothing() {
 
     let burst =
         desk.burst(&["podman", "--max", "1", "--once", "--idle-exit", "3s"], &podman.environment());
-    desk.start_sleeps(4, "0").assert_complete();
+    desk.assert_served(4, "0");
     burst.wait().ok();
     assert_eq!(podman.ok("podman ps --all --quiet"), "");
     wait_until("all workers to be forgotten", || desk.members().is_empty());

@@ -113,12 +113,19 @@ impl Function {
     /// Checks that a thunk which outlasts the invocation runs on another worker.
     fn assert_hands_back(&self, mut event: Value) {
         let desk = Desk::new();
-        let sleep = desk
-            .home()
-            .command_with_parent(["run", "--remote-only", "-i", "/bin/sh", "--", "sleep", "4"])
-            .spawn();
+        let mut thunks = (0..).map(|number| {
+            let time = format!("4.{number:03}");
+            let words = ["run", "--remote-only", "-i", "/bin/sh", "--", "sleep", &time];
+            desk.home().command_with_parent(words).spawn().unwrap()
+        });
+        let mut sleep = thunks.next().unwrap();
         event["ticket"] = desk.ticket().into();
         mesh_tests::wait_until("a thunk to be stopped", || {
+            // The requester runs a thunk itself if no invocation has claimed it within ten seconds.
+            if let Some(status) = sleep.try_wait().unwrap() {
+                assert!(status.success());
+                sleep = thunks.next().unwrap();
+            }
             let report = self.invoke(&event);
             assert_eq!(
                 (&report["end"], &report["succeeded"]),
@@ -128,7 +135,7 @@ impl Function {
             report["unfinished"] == 1
         });
         let other = NodeProcess::join(desk.home(), &["--ephemeral", &desk.ticket()]);
-        assert!(sleep.unwrap().wait().unwrap().success());
+        assert!(sleep.wait().unwrap().success());
         other.interrupt();
     }
 }
@@ -303,7 +310,7 @@ fn the_http_endpoint_needs_its_token_and_runs_batches_and_workers() {
         &[&format!("http://127.0.0.1:1/,{url}"), "--max", "1", "--idle-exit", "60s"],
         &token,
     );
-    desk.start_sleeps(3, "0").assert_complete();
+    desk.assert_served(3, "0");
     assert_eq!(post(&url, "{}", "secret").0, "429");
     burst.interrupt();
     function.interrupt();

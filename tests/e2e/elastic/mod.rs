@@ -7,11 +7,12 @@ mod functions;
 mod images;
 
 use std::hash::{BuildHasher, RandomState};
-use std::net::TcpListener;
+use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 
-use mesh_tests::{Finished, MeshHome, NodeProcess, finished, is_installed, skip};
+use mesh_tests::{Finished, MeshHome, NodeProcess, finished, skip};
 use serde_json::Value;
 
 use crate::leasing::Cluster;
@@ -74,6 +75,20 @@ impl Desk {
         command.current_dir(&directory).stdout(Stdio::piped()).stderr(Stdio::piped());
         Sleeps { child: command.spawn().unwrap(), numbers, directory }
     }
+
+    /// Checks that a burst starts a worker for such commands, and that it runs at least half of them.
+    ///
+    /// A requester runs its commands itself after ten seconds, and a worker may need longer to start. The demand
+    /// therefore continues until a worker has joined. Commands that begin after that have no excuse.
+    #[track_caller]
+    fn assert_served(&self, count: usize, seconds: &str) {
+        mesh_tests::wait_until("a worker of the burst", || {
+            let had_worker = !self.members().is_empty();
+            let placement = self.start_sleeps(count, seconds).wait();
+            assert!(placement.is_ok() || !had_worker, "{}", placement.unwrap_err());
+            placement.is_ok()
+        });
+    }
 }
 
 struct Sleeps {
@@ -90,10 +105,16 @@ impl Sleeps {
     /// Checks the output, and that other members have run at least half of the commands.
     #[track_caller]
     fn assert_complete(self) {
+        self.wait().unwrap_or_else(|log| panic!("{log}"));
+    }
+
+    /// Checks the output. Returns the log as an error if this machine has run more than half of the commands.
+    #[track_caller]
+    fn wait(self) -> Result<(), String> {
         assert_eq!(finished(self.child.wait_with_output().unwrap()).ok(), self.numbers.trim());
         let log = std::fs::read_to_string(self.directory.path().join("log")).unwrap();
         let here = log.lines().filter(|line| line.split('\t').nth(1) == Some(":")).count();
-        assert!(here <= self.numbers.lines().count() / 2, "{log}");
+        if here <= self.numbers.lines().count() / 2 { Ok(()) } else { Err(log) }
     }
 }
 
@@ -108,8 +129,7 @@ fn is_root_with(programs: &[&str]) -> bool {
         skip::unable(format_args!("only root can use {}", programs[0]));
         return false;
     }
-    let missing = programs.iter().find(|program| !is_installed(program));
-    missing.inspect(|program| skip::missing(format_args!("{program} is not installed"))).is_none()
+    programs.iter().all(|program| skip::has_program(program))
 }
 
 /// Returns a command that gets this signal when the test ends for any reason.
@@ -136,11 +156,22 @@ fn run(command: &mut Command) -> Finished {
     finished(command.output().unwrap())
 }
 
-/// Returns a port for a program that cannot choose one. It is below those that the kernel gives to other tests.
+/// Reserves a TCP port for a program that cannot choose one. It is below those that the kernel assigns.
+///
+/// A program may bind its port much later, as the emulator of AWS does at its first invocation. Tests therefore
+/// lock a number until their process ends, by binding the UDP port of that number.
 fn free_port() -> u16 {
-    let mut ports =
-        std::iter::repeat_with(|| 10_000 + (RandomState::new().hash_one(()) % 20_000) as u16);
-    ports.find(|port| TcpListener::bind(("0.0.0.0", *port)).is_ok()).unwrap()
+    static LOCKS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+    loop {
+        let port = 10_000 + (RandomState::new().hash_one(()) % 20_000) as u16;
+        let address = ("127.0.0.1", port);
+        if let Ok(lock) = UdpSocket::bind(address)
+            && TcpListener::bind(address).is_ok()
+        {
+            LOCKS.lock().unwrap().push(lock);
+            return port;
+        }
+    }
 }
 
 fn wait_for_port(port: u16) {
