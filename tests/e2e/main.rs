@@ -23,6 +23,7 @@ mod faults;
 mod force;
 mod generators;
 mod habits;
+mod harness;
 mod hostile;
 mod infer;
 mod interrupted;
