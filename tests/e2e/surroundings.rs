@@ -105,6 +105,37 @@ fn a_directory_that_the_user_may_not_search_has_the_same_effect() {
 }
 
 #[test]
+fn a_missing_file_and_one_in_a_closed_directory_have_different_results() {
+    let user = ordinary_user();
+    user.run("mkdir d");
+    for (mode, error, is_reused) in [
+        (755, "No such file", false),
+        (444, "Permission denied", false),
+        (0, "Permission denied", true),
+        (755, "No such file", true),
+    ] {
+        let ran =
+            user.run(&format!("chmod {mode} d; ../mesh run -- sh -c 'cat d/none 2>&1; true'"));
+        assert!(ran.stdout.contains(error), "{mode}: {ran:#?}");
+        assert_eq!(ran.stderr.contains("1 reused"), is_reused, "{mode}: {ran:#?}");
+    }
+}
+
+#[test]
+fn a_closed_directory_stops_a_sandboxed_compile_but_no_link() {
+    let user = ordinary_user();
+    user.run("mkdir -m 0 closed; gcc -c one.c two.c main.c");
+    let compiled = user.run("../mesh run -i one.c -- gcc -Iclosed -c one.c || echo failed");
+    assert!(
+        compiled.stdout == "failed\n" && compiled.stderr.contains("not accessible"),
+        "{compiled:#?}"
+    );
+    let linked =
+        user.run(&format!("{BUILD} gcc -Lclosed one.o two.o main.o -lm; chmod 755 closed"));
+    assert!(linked.stderr.contains("1 run, 0 reused, 0 local"), "{linked:#?}");
+}
+
+#[test]
 fn the_jobserver_has_a_plain_path_whatever_tmpdir_is() {
     let user = User::new(None);
     // This make claims a version that gets the path of the jobserver.

@@ -182,7 +182,9 @@ pub(crate) fn plan(
         match planned {
             Ok(planned) => return finish(planned, line, hints),
             // The tool would report the same error, if it could start without its other parts.
-            Err(FrontendError::Local(reason @ LocalReason::Missing(_))) => {
+            Err(FrontendError::Local(
+                reason @ (LocalReason::Missing(_) | LocalReason::Inaccessible(_)),
+            )) => {
                 return Err(reason.into());
             }
             Err(FrontendError::Local(reason)) => hints.unmodelled = Some(reason),

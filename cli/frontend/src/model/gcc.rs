@@ -142,7 +142,10 @@ fn plan_with(
         && locale::use_utf_8(&mut context, &mut environment);
     toolchain(&mut context, &compiler, kind, &call)?;
     if call.mode == Mode::Link {
+        // Linkers skip directories that they may not search.
+        let inaccessible = context.view.inaccessible.clone();
         words.splice(..0, link(&mut context, &compiler, kind, &call)?.map(str::to_owned));
+        context.view.inaccessible = inaccessible;
         if !call.link_time && intermediate_code::is_in_view(&context)? {
             return plan_with(context, given, is_cxx, true);
         }

@@ -30,6 +30,8 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     // Its default directories are relative to that path.
     context.spelled_program();
     collect(&mut context, &line, &search)?;
+    // Linkers skip directories that they may not search.
+    context.view.inaccessible.take();
     let overwrite = overwrite_mode(&context.program);
     let kind = OutputKind { required: true, executable: !line.relocatable, overwrite };
     context.output("out", &output, kind)?;

@@ -95,6 +95,9 @@ fn first_change(seen: &Observations, store: &Store) -> Option<String> {
             !is_python_cache(path) && !seen.holds(path, store) && !has_only_new_cache(path, seen)
         })?;
     let change = match seen {
+        _ if [seen, &Observation::of(path)].contains(&&Observation::DENIED) => {
+            "is in a directory with other permissions"
+        }
         Observation::Absent => "is new",
         _ if path.symlink_metadata().is_err() => "was removed",
         Observation::Entry { content: Some(_), .. } if path.is_dir() => "has other entries",

@@ -165,9 +165,20 @@ pub(super) enum Observation {
 }
 
 impl Observation {
+    /// A path in a directory that the user may not search. No kind of file has this number.
+    pub(super) const DENIED: Self = Self::Special(u8::MAX - 1, 0);
+
+    /// Returns what a command sees whose look-up fails in this way.
+    fn of_error(error: &io::Error) -> Self {
+        if error.kind() == io::ErrorKind::PermissionDenied { Self::DENIED } else { Self::Absent }
+    }
+
     /// Returns what anybody sees who only looks whether something is there.
     pub(super) fn of(path: &Path) -> Self {
-        let Ok(found) = fs::symlink_metadata(path) else { return Self::Absent };
+        let found = match fs::symlink_metadata(path) {
+            Ok(found) => found,
+            Err(error) => return Self::of_error(&error),
+        };
         let kind = found.file_type();
         if kind.is_symlink() {
             return fs::read_link(path).map_or(Self::Absent, |text| Self::Link(text.into()));
@@ -204,6 +215,11 @@ impl Observation {
 
     /// Returns what a command would see on this machine, if that equals what it saw in a sandbox.
     pub(super) fn here(&self, path: &Path, contents: &dyn Contents) -> Option<Self> {
+        // A search for a program skips a closed directory as it skips a missing one.
+        if *self == Self::Absent && Self::of(path) == Self::DENIED && is_searched_for_programs(path)
+        {
+            return Some(Self::DENIED);
+        }
         let mut seen = self.clone();
         if let Self::Entry { found, .. } = &mut seen {
             *found = Status::at(path)?;
@@ -229,7 +245,8 @@ impl Observation {
     pub(super) fn holds(&self, path: &Path, contents: &dyn Contents) -> bool {
         let found = fs::symlink_metadata(path);
         match (self, found) {
-            (Self::Absent, found) => found.is_err(),
+            (Self::Absent | Self::Special(..), Err(error)) => *self == Self::of_error(&error),
+            (Self::Absent, Ok(_)) => false,
             (Self::Replaced { may_be_absent, .. }, Err(_)) => *may_be_absent,
             (Self::Replaced { mode, .. }, Ok(now)) => {
                 let now = Status::of(&now);
@@ -253,6 +270,12 @@ impl Observation {
             }
         }
     }
+}
+
+/// Returns true for a path in a directory of `PATH`, or on the way to one.
+fn is_searched_for_programs(path: &Path) -> bool {
+    let all = std::env::var_os("PATH").unwrap_or_default();
+    std::env::split_paths(&all).any(|it| it.starts_with(path) || path.parent() == Some(&it))
 }
 
 /// Returns the digest of a file's bytes, or of a directory's listing.
