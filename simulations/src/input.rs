@@ -49,7 +49,19 @@ pub(crate) fn read_columns<T: DeserializeOwned>(
                     |name: &&str| row.iter().position(|cell| cell.eq_ignore_ascii_case(name));
                 Some((names.iter().map(column).collect::<Option<_>>()?, row.len()))
             })?;
-        Some(rows.map(|row| cells(&row?, (&columns, width), names)).collect())
+        let read = |row: Result<StringRecord, String>| {
+            let row = row?;
+            let mut used = columns.iter().filter_map(|column| row.get(*column));
+            match used.find(|cell| separator == b';' && may_have_thousands(cell)) {
+                Some(cell) => Err(format!(
+                    "line {}: the point in {cell} may begin a fraction or separate thousands; \
+                     separate the cells with commas, and write thousands without a separator",
+                    line_of(&row)
+                )),
+                None => cells(&row, (&columns, width), names),
+            }
+        };
+        Some(rows.map(read).collect())
     })
 }
 
@@ -68,6 +80,17 @@ pub(crate) fn read_first_columns<T: DeserializeOwned>(
     rows.map(|row| read(&row?)).collect()
 }
 
+/// Returns true for a number such as `1.200`, which is 1200 where a comma begins a fraction.
+fn may_have_thousands(cell: &str) -> bool {
+    cell.split_once('.').is_some_and(|(before, after)| {
+        matches!((before.parse(), after.len(), after.parse()), (Ok(1..1000_u16), 3, Ok(0_u16..)))
+    })
+}
+
+fn line_of(row: &StringRecord) -> u64 {
+    row.position().map_or(0, csv::Position::line)
+}
+
 fn rows(text: &str, separator: u8) -> impl Iterator<Item = Result<StringRecord, String>> {
     let mut builder = ReaderBuilder::new();
     builder.delimiter(separator).has_headers(false).flexible(true).trim(Trim::All);
@@ -82,7 +105,7 @@ fn cells<T: DeserializeOwned>(
     (columns, width): (&[usize], usize),
     names: &[&str],
 ) -> Result<T, String> {
-    let line = row.position().map_or(0, csv::Position::line);
+    let line = line_of(row);
     if row.iter().skip(width).any(|cell| !cell.is_empty()) {
         return Err(format!(
             "line {line} has more cells than the header; write numbers without commas"
@@ -146,5 +169,7 @@ mod tests {
         ] {
             assert_eq!(read(text), Err(error.to_owned()));
         }
+        let error = read("node;gone_s\na;1.200").unwrap_err();
+        assert!(error.starts_with("line 2: the point in 1.200 may begin a fraction"), "{error}");
     }
 }

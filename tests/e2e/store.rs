@@ -202,3 +202,20 @@ fn standard_input_may_be_a_socket_or_the_rest_of_a_file() {
     file.seek(SeekFrom::Start(4)).unwrap();
     assert_eq!(run(&["put", "-"], file.into()), name);
 }
+
+#[test]
+fn standard_output_may_be_a_socket_with_its_path_as_an_option() {
+    let mesh = MeshHome::new();
+    let name = mesh.run_with(["put", "-"], b"text").ok();
+    for (line, start) in [
+        (&["get", &name, "/dev/stdout"][..], "text"),
+        (&["build", "--report", "/dev/stdout", "--", "true"], "{"),
+        (&["xargs", "--joblog", "/dev/stdout", "true", ":::", "a"], "Seq\t"),
+    ] {
+        let (ours, theirs) = std::os::unix::net::UnixStream::pair().unwrap();
+        let ran = mesh.command(line).stdout(std::os::fd::OwnedFd::from(theirs)).output();
+        mesh_tests::finished(ran.unwrap()).ok();
+        let printed = std::io::read_to_string(ours).unwrap();
+        assert!(printed.starts_with(start), "{line:?}: {printed}");
+    }
+}

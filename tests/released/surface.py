@@ -133,8 +133,10 @@ def commands(program: str, words: list[str]) -> Iterator[str]:
     for line in text.splitlines():
         if re.fullmatch(r"\w+:", line):
             section = line
-        elif section == "Options:" and (found := re.match(r" {2,6}(-\w\b)?(?:, )?(--[\w-]+)?", line)) and any(
-            found.groups()
+        elif (
+            section == "Options:"
+            and (found := re.match(r" {2,6}(-\w\b)?(?:, )?(--[\w-]+)?", line))
+            and any(found.groups())
         ):
             flags = [flag for flag in found.groups() if flag]
             yield from (f"{name} {flag}" for flag in flags)

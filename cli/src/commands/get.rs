@@ -54,7 +54,8 @@ fn get_file(store: &Store, name: ValueName, executable: bool, path: &Path) -> Re
         }
         // A pipe or a device must be written to, not replaced.
         Ok(there) if !there.is_file() => {
-            let mut to = File::options().write(true).open(path).map_err(CliError::io(path))?;
+            let mut to = super::output_file::open(path, File::options().write(true))
+                .map_err(CliError::io(path))?;
             return cat::copy(store, name.digest(), &mut |bytes| {
                 to.write_all(bytes).map_err(CliError::io(path))
             });

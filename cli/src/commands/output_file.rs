@@ -1,7 +1,8 @@
 //! Files that the user names as the destination of a command's data.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File, OpenOptions, Permissions};
 use std::io::{self, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
@@ -19,10 +20,29 @@ pub(crate) fn write(
     }
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let written = match fs::symlink_metadata(&target) {
-        Ok(found) if !found.is_file() => File::create(path).and_then(|mut file| fill(&mut file)),
+        Ok(found) if !found.is_file() => create(path).and_then(|mut file| fill(&mut file)),
         _ => replace(&target, fill),
     };
     written.map_err(CliError::io(path))
+}
+
+/// Creates or truncates a file, which may be an output stream: see [`open`].
+pub(super) fn create(path: &Path) -> io::Result<File> {
+    open(path, File::options().write(true).create(true).truncate(true))
+}
+
+/// Opens a file. `/dev/stdout` and `/dev/stderr` cannot be opened again if they are sockets or belong
+/// to another user, so their descriptors stand in then.
+pub(super) fn open(path: &Path, options: &OpenOptions) -> io::Result<File> {
+    options.open(path).or_else(|error| match path.to_str() {
+        Some("/dev/stdout" | "/dev/fd/1") => {
+            io::stdout().as_fd().try_clone_to_owned().map(File::from)
+        }
+        Some("/dev/stderr" | "/dev/fd/2") => {
+            io::stderr().as_fd().try_clone_to_owned().map(File::from)
+        }
+        _ => Err(error),
+    })
 }
 
 fn replace(path: &Path, fill: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {

@@ -1,7 +1,6 @@
 //! `mesh thunk create` and `mesh thunk show`
 
-use std::fs;
-use std::io::Read;
+use std::io::{Read, Write};
 use std::path::Path;
 
 use mesh_protocol::limits;
@@ -9,7 +8,7 @@ use mesh_protocol::thunk::Thunk;
 use mesh_protocol::typed::text;
 use mesh_store::Store;
 
-use super::{devices, input, print_line, resolve};
+use super::{devices, input, output_file, print_line, resolve};
 use crate::args::{ThunkCreateArgs, ThunkShowArgs};
 use crate::config::home;
 use crate::error::CliError;
@@ -26,7 +25,9 @@ pub(crate) fn create(args: &ThunkCreateArgs) -> Result<(), CliError> {
         Some(path) => {
             let thunk = Thunk::from_json(&text).map_err(|error| wrong(&error))?;
             let (name, bytes) = thunk.encode().map_err(|error| wrong(&error))?;
-            fs::write(path, &bytes).map_err(CliError::io(path))?;
+            output_file::create(path)
+                .and_then(|mut file| file.write_all(&bytes))
+                .map_err(CliError::io(path))?;
             name
         }
         None => home::with_store(|store| {

@@ -130,7 +130,10 @@ impl<'a> Report<'a> {
 
     fn write_junit(&self) -> Result<(), CliError> {
         let Some(path) = &self.args.junit else { return Ok(()) };
-        std::fs::write(path, Junit(&self.results).to_string()).map_err(CliError::io(path))
+        let text = Junit(&self.results).to_string();
+        let file = crate::commands::output_file::create(path);
+        file.and_then(|mut file| std::io::Write::write_all(&mut file, text.as_bytes()))
+            .map_err(CliError::io(path))
     }
 }
 

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use super::{Job, line_of};
+use crate::commands::output_file;
 use crate::commands::pool::item::Items;
 use crate::error::CliError;
 
@@ -34,9 +35,13 @@ impl JobLog {
             true => options.append(true),
             false => options.write(true).truncate(true),
         };
-        let mut file = options.open(path).map_err(failed())?;
+        let mut file = output_file::open(path, &options).map_err(failed())?;
         let mut text = String::new();
-        file.read_to_string(&mut text).map_err(failed())?;
+        // Reading a pipe or a terminal would wait forever.
+        let is_continued = is_resumed || continued.is_some();
+        if is_continued && file.metadata().map_err(failed())?.is_file() {
+            file.read_to_string(&mut text).map_err(failed())?;
+        }
         let numbers = text.lines().filter_map(|line| line.split('\t').next()?.parse().ok());
         let known = numbers.collect();
         if text.is_empty() {
