@@ -76,7 +76,10 @@ pub(super) fn enter(
 ) -> Result<(), StepError> {
     let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
     let counted = counts();
-    process::unshare(libc::CLONE_NEWUSER, single).step("make a user namespace")?;
+    // At the limit user.max_user_namespaces, the kernel's error would speak of a full disk.
+    let made = process::unshare(libc::CLONE_NEWUSER, single);
+    made.map_err(|errno| if errno == Errno::NOSPC { Errno::PERM } else { errno })
+        .step("make a user namespace")?;
     map(user, group)?;
     bound_counts(&counted);
     process::unshare(libc::CLONE_NEWNS, single).step("make a mount namespace")?;

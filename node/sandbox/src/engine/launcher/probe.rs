@@ -125,6 +125,8 @@ fn run_test(
             Ok(Some(ended)) => ended.status >> 8,
             _ => Errno::CHILD.raw_os_error(),
         },
+        // This is the kernel's error for the limits in /proc/sys/user, but its text speaks of a full disk.
+        Err(Errno::NOSPC) => libc::EPERM,
         Err(errno) => errno.raw_os_error(),
     };
     results.push(ProbeResult {
