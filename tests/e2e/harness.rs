@@ -74,8 +74,8 @@ const NAMES: &str =
 fn the_core_has_all_tests_that_are_not_listed() {
     let list = "# Long tests.\n\nb:: long\na::\n  # A comment.\n  two\n";
     for is_ci in [false, true] {
-        let omitted = script("omitted", list, NAMES, is_ci).ok();
-        assert_eq!(omitted, "a::two::lazy\na::two::eager\nb::long");
+        let core = script("select-core", list, NAMES, is_ci).ok();
+        assert_eq!(core, "a::one::lazy\na::one::eager\nb::longer");
     }
 }
 
@@ -86,7 +86,7 @@ fn the_core_lacks_no_kind_of_test_and_its_list_has_no_dead_entry() {
         ("b:: long longer", "the core needs a test of b"),
         ("a:: one::eager two", "the core needs a test of a in eager mode"),
     ] {
-        let refused = script("omitted", list, NAMES, false);
+        let refused = script("select-core", list, NAMES, false);
         assert!(refused.code == Some(1) && refused.stderr.contains(why), "{list}: {refused:?}");
     }
 }
