@@ -26,7 +26,7 @@ use super::own::Own;
 use super::paths::{LINKS_MAX, absolute, is_mount_point, is_writable, process_at, steps};
 use super::replacing::Replaced;
 use super::system::{self, Effect, Habits, Times};
-use crate::process::ancestors::{parent_of, process_of};
+use crate::process::ancestors::{parent_of, process_of, program_of};
 use crate::process::{interpreter, sockets};
 use crate::slots::Pid;
 use crate::watch::{Change, Peer, SystemCall, read_arguments};
@@ -277,7 +277,10 @@ impl Trace {
         let follows = !has(libc::O_NOFOLLOW) && !is_new_only;
         let Some(place) = self.resolve(&path, follows) else { return };
         match system::effect_of(&place) {
-            _ if system::is_runtime_setting(&place, || name_of(pid)) => return,
+            // Runtimes give their threads other names.
+            _ if system::is_runtime_setting(&place, || program_of(pid).unwrap_or_default()) => {
+                return;
+            }
             Effect::None if self.supplier.is_some() && system::is_about_machine(&place) => {
                 return self.doubt(format_args!("it read {}", place.display()));
             }
