@@ -162,7 +162,7 @@ fn keep_going_builds_what_does_not_depend_on_a_failure() {
     for (setting, flags, continues) in [
         (false, &[][..], false),
         (false, &["-k"], true),
-        (true, &[], true),
+        (true, &[], false),
         (true, &["-k=false"], false),
     ] {
         let (mesh, project) = (MeshHome::new(), tempfile::tempdir().unwrap());

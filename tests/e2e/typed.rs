@@ -149,3 +149,13 @@ fn a_pasted_ticket_admits_a_machine_from_each_source() {
     finished(desk.command(["withdraw"]).args(&words).output().unwrap()).ok();
     assert_eq!(parsed(&desk.ok(["tickets", "--json"])).as_array().unwrap().len(), 1);
 }
+
+#[test]
+fn items_lose_their_carriage_returns_only_in_a_saved_file() {
+    let mesh = MeshHome::new();
+    let list = mesh.home().join("list");
+    std::fs::write(&list, "\u{feff}a\r\nb\r\n").unwrap();
+    let saved = mesh.ok(["xargs", "-k", "-a", list.to_str().unwrap(), "printf", "<%s>"]);
+    assert_eq!(saved, "<a><b>");
+    assert_eq!(mesh.run_with(["xargs", "printf", "<%s>"], b"Icon\r\n").ok(), "<Icon\r>");
+}

@@ -56,12 +56,10 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     let mut settings = BuildSettings::of(&Config::of_home()?, args.into());
     settings.prefer.value = args.prefer.clone().or(settings.prefer.value);
     settings.watch.value.extend_from_slice(&args.watch);
-    let default = options(args.command.clone(), &settings)?;
-    if args.keep_going == Some(true) && default.command == args.command {
-        crate::ui::stderr::write_line(
-            "mesh: --keep-going applies to make and ninja; give this command its own option",
-        );
-    }
+    // The setting `build.keep-going` is that of `mesh force`, and does not change a build command.
+    let command = args.command.clone();
+    let command = if args.keep_going == Some(true) { keeping_going(command) } else { command };
+    let default = options(command, &settings)?;
     let mode = if targets.is_some() { ExecutionMode::OnUse } else { default.mode };
     let root = checked_root(args.root.clone().or(default.root))?;
     let options = BuildOptions { targets: targets.cloned(), mode, root, ..default };
@@ -125,7 +123,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
     Ok(BuildOptions {
         watched: settings.watch.value.clone(),
         remote_tools: None,
-        command: if settings.keep_going.value { keeping_going(command) } else { command },
+        command,
         mode: if settings.eager.value { ExecutionMode::Eager } else { ExecutionMode::Lazy },
         targets: None,
         resources: ExecutionResources { prefer, ..settings.resources() },
@@ -146,7 +144,9 @@ fn keeping_going(mut command: Vec<OsString>) -> Vec<OsString> {
     match name {
         Some("make" | "gmake") => command.insert(1, "-k".into()),
         Some("ninja") => command.insert(1, "-k0".into()),
-        _ => {}
+        _ => crate::ui::stderr::write_line(
+            "mesh: --keep-going applies to make and ninja; give this command its own option",
+        ),
     }
     command
 }

@@ -1,7 +1,7 @@
 //! The items of `mesh xargs`: from standard input, from files, or from the command line after `:::`.
 
 use std::ffi::{OsStr, OsString};
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
@@ -63,7 +63,7 @@ pub(super) fn of(args: &XargsArgs) -> Result<AllItems, CliError> {
     }
     let one = |item: Result<OsString, CliError>| Ok(vec![item?]);
     let records: AllItems = match lists.is_empty() {
-        true => Box::new(pieces(io::stdin(), delimiter).map(one)),
+        true => Box::new(items_in(Path::new("-"), delimiter)?.map(one)),
         false => Box::new(combinations(lists).into_iter().map(Ok)),
     };
     let skips_blank = args.no_run_if_empty;
@@ -85,7 +85,18 @@ fn separator(word: &OsStr) -> Option<(bool, bool)> {
 }
 
 fn read(path: &Path, delimiter: Option<u8>) -> Result<Vec<OsString>, CliError> {
-    pieces(input::open(path)?, delimiter).collect()
+    items_in(path, delimiter)?.collect()
+}
+
+/// Returns the items of a file or a stream. Only a file can be a text that an editor has saved: the items in a pipe
+/// come from a program such as `find`, and a carriage return in them is part of a name.
+fn items_in(
+    path: &Path,
+    delimiter: Option<u8>,
+) -> Result<impl Iterator<Item = Result<OsString, CliError>> + use<>, CliError> {
+    let file = input::open(path)?;
+    let is_saved = file.metadata().map_err(input::failed(path))?.is_file();
+    Ok(pieces(file, delimiter.or((!is_saved).then_some(b'\n'))))
 }
 
 /// Splits bytes after each delimiter. Without one, splits a text into lines, which may end with CRLF.
