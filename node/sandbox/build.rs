@@ -4,5 +4,7 @@
 mod compile;
 
 fn main() {
-    compile::compile("preload/huge_pages.rs", "huge_pages.so", compile::LIBRARY);
+    // Only machines with pages of 4 KiB load the library. By default, the linker pads it to 64 KiB on aarch64.
+    let options = [compile::LIBRARY, &["-Clink-arg=-Wl,-z,max-page-size=4096"]].concat();
+    compile::compile("preload/huge_pages.rs", "huge_pages.so", &options);
 }

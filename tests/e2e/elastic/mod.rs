@@ -10,7 +10,6 @@ use std::hash::{BuildHasher, RandomState};
 use std::net::{TcpListener, UdpSocket};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::Mutex;
 
 use mesh_tests::{Finished, MeshHome, NodeProcess, finished, skip};
 use serde_json::Value;
@@ -161,14 +160,13 @@ fn run(command: &mut Command) -> Finished {
 /// A program may bind its port much later, as the emulator of AWS does at its first invocation. Tests therefore
 /// lock a number until their process ends, by binding the UDP port of that number.
 fn free_port() -> u16 {
-    static LOCKS: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
     loop {
         let port = 10_000 + (RandomState::new().hash_one(()) % 20_000) as u16;
         let address = ("127.0.0.1", port);
         if let Ok(lock) = UdpSocket::bind(address)
             && TcpListener::bind(address).is_ok()
         {
-            LOCKS.lock().unwrap().push(lock);
+            std::mem::forget(lock);
             return port;
         }
     }
