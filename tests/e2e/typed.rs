@@ -76,6 +76,10 @@ fn a_size_whose_unit_was_forgotten_gets_a_warning() {
     assert!(checked.stderr.contains("store.quota (line 2) is only 20 B"), "{checked:?}");
     assert!(checked.stderr.contains("join.memory (flag) is only 8 B"), "{checked:?}");
     checked.ok();
+    let collected = mesh.run(["gc", "--quota", "30"]);
+    assert!(collected.stderr.contains("store.quota (flag) is only 30 B"), "{collected:?}");
+    let zero = mesh.run(["config", "check", "--", "join", "--idle-exit", "0"]);
+    assert!(zero.stderr.contains("a time is more than 0"), "{zero:?}");
 }
 
 #[test]
@@ -96,8 +100,8 @@ fn files_and_streams_from_windows_mean_the_same() {
         assert_eq!(parsed(&found)["settings"]["join.slots"]["value"], 3);
     }
     for saved in as_saved("a\nb\n") {
-        let line = ["xargs", "-k", "printf", "[%s]"];
-        assert_eq!(mesh.run_with(line, &saved).ok(), "[a][b]");
+        let list = write(&mesh, "items", &saved);
+        assert_eq!(mesh.ok(["xargs", "-k", "-a", &list, "printf", "[%s]"]), "[a][b]");
         assert_eq!(mesh.ok(line.into_iter().chain(["::::", &write(&mesh, "l", saved)])), "[a][b]");
     }
     for saved in as_saved("true\n") {
@@ -151,11 +155,7 @@ fn a_pasted_ticket_admits_a_machine_from_each_source() {
 }
 
 #[test]
-fn items_lose_their_carriage_returns_only_in_a_saved_file() {
+fn items_from_a_pipe_keep_their_carriage_returns() {
     let mesh = MeshHome::new();
-    let list = mesh.home().join("list");
-    std::fs::write(&list, "\u{feff}a\r\nb\r\n").unwrap();
-    let saved = mesh.ok(["xargs", "-k", "-a", list.to_str().unwrap(), "printf", "<%s>"]);
-    assert_eq!(saved, "<a><b>");
     assert_eq!(mesh.run_with(["xargs", "printf", "<%s>"], b"Icon\r\n").ok(), "<Icon\r>");
 }
