@@ -38,7 +38,9 @@ pub(super) fn parse_seconds(text: &str) -> Result<Span, UnitError> {
 /// Parses a time with a unit, and rounds up to whole seconds, which tickets and workers count.
 pub(super) fn parse_span(text: &str) -> Result<Span, UnitError> {
     const TEN_YEARS_S: f64 = 10.0 * 365.0 * 86_400.0;
-    let seconds = round_up(units::seconds_with_unit(text)?);
+    // Zero is out of range with every unit, so asking for one would not help.
+    let is_zero = units::seconds(text).is_ok_and(|seconds| seconds == 0.0);
+    let seconds = if is_zero { 0.0 } else { round_up(units::seconds_with_unit(text)?) };
     match (1.0..=TEN_YEARS_S).contains(&seconds) {
         true => Ok(Span::from_s(seconds as u64)),
         false => Err(UnitError::Meaning("a time is more than 0 and at most ten years".to_owned())),

@@ -9,7 +9,9 @@ use crate::error::CliError;
 
 pub(crate) fn run(args: &GcArgs) -> Result<(), CliError> {
     let quota = if args.clear { Some(0) } else { args.quota };
-    let quota_bytes = config::quota(&Config::of_home()?, quota).value;
+    let quota = config::quota(&Config::of_home()?, quota);
+    config::warn_of_tiny_sizes([&quota.row("store.quota", |bytes| (*bytes).into())]);
+    let quota_bytes = quota.value;
     // Not closed by `Store::close`, which would collect garbage down to the home's own quota.
     let store = home::open_store()?;
     let options = GcOptions { quota_bytes, dry_run: args.dry_run };

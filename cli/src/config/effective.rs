@@ -74,7 +74,7 @@ pub(crate) fn warn_of_tiny_sizes<'a>(rows: impl IntoIterator<Item = &'a Row>) {
         if let Some(bytes @ 1..TINY_BYTES) = value.as_u64() {
             stderr::write_line(format_args!(
                 "mesh: warning: {key} ({origin}) is only {bytes} B; a size without a unit counts \
-                 bytes, so you may mean \"{bytes}M\" or \"{bytes}G\""
+                 bytes, and M or G after it counts MiB or GiB"
             ));
         }
     }
