@@ -102,7 +102,7 @@ fn files_and_streams_from_windows_mean_the_same() {
     for saved in as_saved("a\nb\n") {
         let list = write(&mesh, "items", &saved);
         assert_eq!(mesh.ok(["xargs", "-k", "-a", &list, "printf", "[%s]"]), "[a][b]");
-        assert_eq!(mesh.ok(line.into_iter().chain(["::::", &write(&mesh, "l", saved)])), "[a][b]");
+        assert_eq!(mesh.ok(["xargs", "-k", "printf", "[%s]", "::::", &list]), "[a][b]");
     }
     for saved in as_saved("true\n") {
         let found = parsed(&mesh.ok(["test", "--json", "lines", &write(&mesh, "list", saved)]));
