@@ -35,6 +35,7 @@ mod lifetime;
 mod locked;
 mod logging;
 mod looks;
+mod macros;
 mod membership;
 mod memo;
 mod metrics;

@@ -24,6 +24,8 @@ pub struct Settings {
     pub relocation: Option<Arc<Relocation>>,
     /// Replaces the path of the project by `.` in what compilers write.
     pub map_paths: bool,
+    /// Directory of this user's state, in which models keep what is costly to find out again.
+    pub home: Option<PathBuf>,
 }
 
 /// One call of a tool, as reported by the interposer.

@@ -120,9 +120,9 @@ pub enum LocalReason {
     /// `-march=native` could not be replaced by explicit options.
     #[error("{0} cannot be replaced by explicit options for this compiler")]
     Native(String),
-    /// A Rust macro may do more than to read files and variables.
-    #[error("macros in {0} may start programs, or use the clock or the network")]
-    UnpredictableMacro(String),
+    /// A procedural macro of Rust uses this function, whose result may be another one in a sandbox.
+    #[error("a macro uses more than its input and variables ({0})")]
+    MacroAccess(String),
     /// The call has a thunk, but neither this machine nor another member would run it.
     #[error("this machine cannot isolate, and no member takes its steps")]
     NoIsolation,

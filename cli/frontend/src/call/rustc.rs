@@ -141,6 +141,15 @@ pub(crate) fn parse(words: &[String]) -> PlanResult<Arguments> {
     Ok(found)
 }
 
+/// Returns the arguments of a parsed call without `--emit`.
+pub(crate) fn without_emits(words: &[String]) -> impl Iterator<Item = &String> {
+    let mut is_value = false;
+    words.iter().filter(move |word| {
+        let was_value = std::mem::replace(&mut is_value, *word == "--emit");
+        !was_value && !is_value && !word.starts_with("--emit=")
+    })
+}
+
 /// Splits an option from a value in the same argument. Returns `None` for a file.
 fn split_option(word: &str) -> Option<(&str, Option<&str>)> {
     if word.starts_with("--") {
@@ -308,6 +317,12 @@ mod tests {
         assert_eq!(found.externs, ["t/liba.rmeta", "t/libb.rlib"]);
         assert_eq!(found.libraries, ["n", "m"]);
         assert_eq!(found.native, ["z", "y", "ssl"]);
+    }
+
+    #[test]
+    fn both_forms_of_emit_are_removed() {
+        let words = ["a.rs", "--emit", "link", "-g", "--emit=metadata", "-O"].map(str::to_owned);
+        assert_eq!(Vec::from_iter(without_emits(&words)), ["a.rs", "-g", "-O"]);
     }
 
     #[test]

@@ -20,19 +20,7 @@ pub(crate) enum DirectoryKind {
     /// The directory is an interpreter's standard library. Caches and separately installed packages
     /// are left out. Files outside it that its links lead to are added too.
     Runtime,
-    /// The directory contains the sources of a Rust package. Build directories and the history of
-    /// the sources are left out.
-    Package,
 }
-
-/// File that marks directories whose content can be made again (bford.info/cachedir).
-const CACHE_MARK: &str = "CACHEDIR.TAG";
-
-/// Directory with the history of a project.
-const HISTORY: &str = ".git";
-
-/// Maximum size of a package, in bytes. Larger ones contain other data than sources.
-const PACKAGE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Subdirectories of a standard library that do not belong to it.
 const NOT_RUNTIME: &[&str] = &["__pycache__", "site-packages", "dist-packages"];
@@ -44,8 +32,6 @@ struct TreeCollector<'c, 'a> {
     what: DirectoryKind,
     leaves: Vec<(String, Found)>,
     loads: Vec<PathBuf>,
-    /// Size of all files so far, in bytes.
-    size: u64,
 }
 
 enum Found {
@@ -55,19 +41,19 @@ enum Found {
 }
 
 /// Adds a directory of the command line to the view with all its contents, and everything that the
-/// programs and libraries in it load. Returns the paths of its files.
+/// programs and libraries in it load.
 pub(crate) fn add_inputs(
     context: &mut Context<'_>,
     text: &str,
     what: DirectoryKind,
-) -> PlanResult<Vec<String>> {
+) -> PlanResult<()> {
     let found = context.view.directory(context.cwd, text);
     let (_, resolved) = found.ok_or_else(|| LocalReason::Missing(text.to_owned()))?;
     let root = resolved.real.clone();
     context.view.add_traversed(&resolved);
     let is_part = what == DirectoryKind::Runtime && context.view.is_in_tree(&root);
     if is_part || context.view.trees.contains_key(&root) {
-        return Ok(Vec::new());
+        return Ok(());
     }
     let mut collector = TreeCollector {
         context,
@@ -75,7 +61,6 @@ pub(crate) fn add_inputs(
         what,
         leaves: Vec::new(),
         loads: Vec::new(),
-        size: 0,
     };
     collector.directory("", 0)?;
     let TreeCollector { leaves, loads, .. } = collector;
@@ -85,8 +70,7 @@ pub(crate) fn add_inputs(
     if what == DirectoryKind::Runtime {
         add_link_targets(context, &root, &leaves)?;
     }
-    let files = leaves.iter().filter(|(_, found)| matches!(found, Found::File(_)));
-    Ok(files.map(|(path, _)| format!("{root}/{path}")).collect())
+    Ok(())
 }
 
 impl TreeCollector<'_, '_> {
@@ -119,11 +103,6 @@ impl TreeCollector<'_, '_> {
             if self.what == DirectoryKind::Runtime && NOT_RUNTIME.contains(&name) {
                 return Ok(());
             }
-            if self.what == DirectoryKind::Package
-                && (name == HISTORY || Path::new(&path).join(CACHE_MARK).exists())
-            {
-                return Ok(());
-            }
             self.leaves.push((below.clone(), Found::Directory));
             return self.directory(&below, depth + 1);
         }
@@ -136,12 +115,6 @@ impl TreeCollector<'_, '_> {
         }
         if !kind.is_file() {
             return Err(failed(&path, "a tree cannot contain a socket, pipe or device"));
-        }
-        if self.what == DirectoryKind::Package {
-            self.size += fs::metadata(&path).map_err(|error| failed(&path, error))?.len();
-            if self.size > PACKAGE_BYTES_MAX {
-                return Err(LocalReason::Unclear("the package is larger than 256 MiB").into());
-            }
         }
         let file = self.context.view.source(&path)?;
         if (file.executable || name.contains(".so")) && is_loadable(&path) {

@@ -76,7 +76,7 @@ fn value<'p>(passed: &'p PassedVariables, name: &str) -> Option<&'p str> {
 fn add_path(context: &mut Context<'_>, path: &str) -> PlanResult<()> {
     match context.view.resolve(context.cwd, path) {
         Some(resolved) if resolved.is_directory => {
-            directory::add_inputs(context, path, DirectoryKind::Named).map(drop)
+            directory::add_inputs(context, path, DirectoryKind::Named)
         }
         Some(_) => {
             let (_, file) = context.input(path)?;

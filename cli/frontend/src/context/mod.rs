@@ -73,6 +73,8 @@ pub(crate) enum HeaderDiscovery {
 pub(crate) struct Context<'a> {
     pub(crate) caches: &'a Caches,
     pub(crate) call: &'a Call,
+    /// See [`Settings::home`].
+    pub(crate) home: Option<&'a Path>,
     pub(crate) scanning: HeaderDiscovery,
     /// Program that the thunk runs: that of the call, or the compiler behind a launcher such as
     /// ccache.
@@ -147,6 +149,7 @@ impl<'a> Context<'a> {
         Ok(Self {
             caches,
             call,
+            home: settings.home.as_deref(),
             scanning: HeaderDiscovery::Alone,
             program: call.program.clone(),
             view,

@@ -11,7 +11,6 @@ pub(crate) mod macros;
 pub(crate) mod nasm;
 pub(crate) mod precompiled;
 mod readings;
-pub(crate) mod rust;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashSet};

@@ -14,30 +14,14 @@ use std::sync::Arc;
 use aho_corasick::AhoCorasick;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::thunk::Source;
-use object::{Object as _, ObjectSymbol as _};
 use parking_lot::Mutex;
 
 use crate::context::Context;
-use crate::lex::rust;
 use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
-use crate::view::is_below;
 
 /// Length of a suffix in hexadecimal digits.
 const DIGITS: usize = 16;
-
-/// Functions of the C library with which a macro starts programs, or uses the clock or the network.
-const UNPREDICTABLE: &[&str] = &[
-    "clock_gettime",
-    "connect",
-    "execve",
-    "execvp",
-    "fork",
-    "gettimeofday",
-    "posix_spawn",
-    "posix_spawnp",
-    "time",
-];
 
 type Suffix = [u8; DIGITS];
 /// "Strict version hash" (Rust Compiler Development Guide, "Libraries and metadata").
@@ -74,17 +58,15 @@ pub(crate) struct ContentCache {
     suffixes: ByContent<(), BTreeSet<Suffix>>,
     hashes: ByContent<(), Option<CrateHash>>,
     found: ByContent<Arc<[Vec<u8>]>, BTreeSet<usize>>,
-    outer_paths: ByContent<(), BTreeSet<Box<str>>>,
-    predictable: ByContent<(), bool>,
 }
 
-/// Adds all crates that the call may load. Returns the real paths of the files with their macros.
+/// Adds all crates that the call may load.
 pub(crate) fn add(
     context: &mut Context<'_>,
     externs: &[String],
     directories: &[String],
     links: bool,
-) -> PlanResult<Vec<String>> {
+) -> PlanResult<()> {
     let available = available(context, directories)?;
     let mut waiting = Vec::new();
     for path in externs {
@@ -100,7 +82,6 @@ pub(crate) fn add(
     }));
     let words = Words::new(&hashes)?;
     let mut reached = BTreeSet::new();
-    let mut readable = Vec::new();
     while let Some(id) = waiting.pop() {
         let Some(files) = available.get(&id).filter(|_| reached.insert(id)) else { continue };
         let with = |extension: &str| files.iter().find(|path| path.ends_with(extension));
@@ -111,12 +92,8 @@ pub(crate) fn add(
         // Only a link needs the code of a crate. The archive of another one may not exist yet.
         let needed = [metadata, archive.filter(|_| links || metadata.is_none()), macros];
         for path in needed.into_iter().flatten() {
-            let (resolved, file) = context.input(path)?;
+            let (resolved, _) = context.input(path)?;
             if path.ends_with(".so") {
-                let cache = &context.caches.contents.predictable;
-                if !*by_content(context, cache, path, &file, (), has_predictable_macros)? {
-                    return Err(LocalReason::UnpredictableMacro(path.clone()).into());
-                }
                 // A macro library contains the crates that it uses.
                 context.loads.insert(resolved.real.to_string().into());
             }
@@ -127,19 +104,8 @@ pub(crate) fn add(
             let found = words.occurring(context, path, &file)?;
             waiting.extend(found.iter().map(|&index| CrateId::Hash(hashes[index])));
         }
-        readable.extend(metadata.or(archive).into_iter().chain(macros).cloned());
     }
-    Ok(readable)
-}
-
-/// Returns true if the macros in a library depend on files and variables alone, because it imports
-/// none of the [`UNPREDICTABLE`] functions.
-fn has_predictable_macros(library: &[u8]) -> bool {
-    let is_predictable = |symbol: object::read::elf::ElfSymbol64<'_, '_>| {
-        !symbol.is_undefined() || symbol.name().is_ok_and(|name| !UNPREDICTABLE.contains(&name))
-    };
-    let file = object::read::elf::ElfFile64::<object::Endianness>::parse(library);
-    file.is_ok_and(|file| file.dynamic_symbols().all(is_predictable))
+    Ok(())
 }
 
 /// Returns the files of all crates in these directories.
@@ -203,44 +169,6 @@ fn suffixes(
     })
 }
 
-/// Adds the files outside of the package that its sources name by relative paths. Returns their real
-/// paths.
-pub(crate) fn add_outer_files(
-    context: &mut Context<'_>,
-    package: &str,
-    files: &[String],
-) -> PlanResult<Vec<String>> {
-    let is_source = |path: &String| path.ends_with(".rs");
-    let mut waiting: Vec<String> = files.iter().filter(|path| is_source(path)).cloned().collect();
-    let mut added = Vec::new();
-    while let Some(path) = waiting.pop() {
-        let file = context.view.source(&path)?;
-        let cache = &context.caches.contents.outer_paths;
-        let named = by_content(context, cache, &path, &file, (), rust::outer_paths)?;
-        let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
-        for name in named.iter() {
-            // Macros add the directory of the package to a path that begins with a slash.
-            let base = if name.starts_with('/') { package } else { directory };
-            let text = format!("{base}/{name}");
-            // Most of these texts are no paths of files. The view notes every path that it resolves.
-            if !Path::new(&text).is_file() {
-                continue;
-            }
-            let Some(outer) = context.view.resolve(context.cwd, &text) else { continue };
-            if is_below(&outer.real, package)
-                || context.view.regular_files.contains_key(&outer.real)
-            {
-                continue;
-            }
-            context.view.add(&outer, false)?;
-            let outer = outer.real.to_string();
-            waiting.extend(is_source(&outer).then(|| outer.clone()));
-            added.push(outer);
-        }
-    }
-    Ok(added)
-}
-
 /// Words to look for in files.
 pub(crate) struct Words {
     all: Arc<[Vec<u8>]>,
@@ -297,32 +225,7 @@ fn by_content<K: Eq + std::hash::Hash, T>(
 
 #[cfg(test)]
 mod tests {
-    use mesh_tests::Fuzz;
-
     use super::*;
-
-    /// Compiles a shared library.
-    fn library(source: &str) -> Vec<u8> {
-        let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join("l.c"), source).unwrap();
-        let mut gcc = std::process::Command::new("gcc");
-        gcc.current_dir(directory.path()).args(["-g", "-shared", "-fPIC", "l.c", "-o", "l.so"]);
-        assert!(gcc.status().unwrap().success());
-        std::fs::read(directory.path().join("l.so")).unwrap()
-    }
-
-    #[test]
-    fn macros_that_start_programs_are_unpredictable() {
-        let source = "int fork(void), getpid(void); static int execvp; int f(void) { return ";
-        assert!(has_predictable_macros(&library(&format!("{source} getpid() + execvp; }}"))));
-        assert!(!has_predictable_macros(&library(&format!("{source} fork(); }}"))));
-        assert!(!has_predictable_macros(b"no library"));
-    }
-
-    #[test]
-    fn damaged_libraries() {
-        Fuzz::new("elf").run(has_predictable_macros);
-    }
 
     #[test]
     fn truncated_metadata_have_no_hash() {

@@ -1,66 +1,54 @@
 //! Model of rustc, as Cargo calls it.
 //!
-//! A crate may read every file of its package, and the outputs of its build script. It loads the
-//! crates of its arguments, and those that they use. Macros may read any variable whose name occurs
-//! in one of these files. A macro that may start programs, or may use the clock or the network, has
-//! unpredictable results, and its users run locally. If a macro needs a file outside of the package,
-//! it fails in the sandbox, and the call runs locally too.
+//! A crate loads the crates of its arguments, and those that they use. Its other inputs are the files
+//! and variables that rustc reads when it [expands](expansion) the crate on this machine. If a
+//! procedural macro then reaches for anything but a variable, the call runs locally: a sandbox has
+//! other times, listings and programs, and a macro may silently fall back on a default.
+
+mod expansion;
+mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::relocation::RUST_DEPENDENCIES;
 
+use self::expansion::{JOBSERVER, Reads};
 use super::gcc;
 use crate::call::rustc::{Arguments, Product, library_name, parse};
-use crate::command::directory::{self, DirectoryKind};
 use crate::context::{Context, Draft};
 use crate::link::crates;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::{PathDependence, PlannedThunk};
 use crate::reason::{LocalReason, PlanResult};
-use crate::toolchain::closure::loader_directories;
+use crate::toolchain::closure::{is_loadable, loader_directories};
 use crate::toolchain::sysroot;
 
 /// Variable with the directory of the package. Cargo sets it.
 const PACKAGE: &str = "CARGO_MANIFEST_DIR";
 
-/// Variable with the directory of the build script's outputs.
-const GENERATED: &str = "OUT_DIR";
-
-/// Beginnings of the variables that rustc itself reads, or that Cargo sets for each crate.
-const PASSED: &[&str] = &[
-    "CARGO_BIN_",
+/// Variables that rustc itself reads. It words some hints differently if Cargo has named the crate.
+const OF_THE_COMPILER: &[&str] = &[
     "CARGO_CRATE_NAME",
-    "CARGO_MANIFEST_",
-    "CARGO_PKG_",
-    "CARGO_PRIMARY_PACKAGE",
-    "CARGO_TARGET_TMPDIR",
-    GENERATED,
     "RUSTC_BOOTSTRAP",
+    "RUSTC_FORCE_RUSTC_VERSION",
+    "RUSTC_OVERRIDE_VERSION_STRING",
     "RUST_MIN_STACK",
     "SOURCE_DATE_EPOCH",
 ];
 
-/// Those of them that name files and directories. Cargo sets them for some crates only.
-const PATHS: &[&str] =
-    &[PACKAGE, "CARGO_MANIFEST_PATH", "CARGO_TARGET_TMPDIR", "CARGO_BIN_EXE_", GENERATED];
-
-/// Variables that have another value in the sandbox, or none. Macros that run programs use `PATH`,
-/// but those programs are not in the sandbox.
-const WITHHELD: &[&str] = &[
-    "CARGO_MAKEFLAGS",
-    "LD_LIBRARY_PATH",
-    "LD_PRELOAD",
-    "MAKEFLAGS",
-    "MFLAGS",
-    "PATH",
-    "RUSTC_WRAPPER",
-    "TMPDIR",
-];
+/// Variables that have another value in the sandbox, or none, besides those of the [`JOBSERVER`].
+const WITHHELD: &[&str] = &["LD_LIBRARY_PATH", "LD_PRELOAD", "PATH", "RUSTC_WRAPPER", "TMPDIR"];
 
 /// Variables with effects that are not modelled.
-const KEEP_HERE: &[&str] = &["RUST_TARGET_PATH", "RUSTC_LOG", "LIBRARY_PATH", "LD_RUN_PATH"];
+const KEEP_HERE: &[&str] = &[
+    "COMPILER_PATH",
+    "GCC_EXEC_PREFIX",
+    "LD_RUN_PATH",
+    "LIBRARY_PATH",
+    "RUSTC_LOG",
+    "RUST_TARGET_PATH",
+];
 
 /// Tags of the outputs. That of the dependency file is [`RUST_DEPENDENCIES`].
 const METADATA: &str = "metadata";
@@ -79,23 +67,19 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     if real.file_name().is_some_and(|name| name == "rustup") {
         return Err(LocalReason::Toolchain("rustup selects the compiler".to_owned()).into());
     }
-    let package = context.variable(PACKAGE).ok_or(LocalReason::Unclear("not a call by Cargo"))?;
-    context.input(&arguments.source)?;
-    let mut files = directory::add_inputs(&mut context, package, DirectoryKind::Package)?;
-    files.extend(crates::add_outer_files(&mut context, package, &files)?);
-    if let Some(generated) = context.variable(GENERATED) {
-        files.extend(directory::add_inputs(&mut context, generated, DirectoryKind::Named)?);
-    }
+    context.variable(PACKAGE).ok_or(LocalReason::Unclear("not a call by Cargo"))?;
     let links = arguments.links();
-    files.extend(crates::add(&mut context, &arguments.externs, &arguments.dependencies, links)?);
+    crates::add(&mut context, &arguments.externs, &arguments.dependencies, links)?;
     sysroot::add(&mut context, arguments.target.as_deref(), links)?;
+    let reads = sources::add(&mut context, &words)?;
+    let environment = environment(&context, &reads)?;
     native_libraries(&mut context, &arguments)?;
     if links {
         link(&mut context, &arguments)?;
     }
     outputs(&mut context, &arguments)?;
-    let (environment, used) = environment(&context, &files)?;
-    path_dependence(&mut context, &arguments, &used);
+    note_absolute_paths(&context, &arguments, &reads, &environment);
+    path_dependence(&mut context, &arguments, &environment);
     let mut all = vec![context.program.to_string_lossy().into_owned()];
     all.extend(words);
     if let Some(relocation) = context.view.relocation().filter(|_| context.maps_paths()) {
@@ -131,16 +115,39 @@ fn outputs(context: &mut Context<'_>, arguments: &Arguments) -> PlanResult<()> {
     Ok(())
 }
 
-/// Adds the directories with native libraries, except for those of the system. The linker driver
-/// searches the latter for the libraries that the call names.
+/// Adds the native libraries in the directories of `-L`, except for those of the system. The linker
+/// driver searches the latter for the libraries that the call names.
+///
+/// Attributes and the metadata of other crates name libraries too, so that every file with the name of
+/// a library counts. Build scripts also name the directory of their package, with all its other files.
 fn native_libraries(context: &mut Context<'_>, arguments: &Arguments) -> PlanResult<()> {
     for path in &arguments.libraries {
         let is_system = ["/usr/", "/lib"].iter().any(|place| path.starts_with(place));
-        if !is_system && context.view.directory(context.cwd, path).is_some() {
-            directory::add_inputs(context, path, DirectoryKind::Named)?;
+        let Some(id) = (!is_system).then(|| context.directory(path)).flatten() else { continue };
+        let failed = |error| LocalReason::of_io(path, &error);
+        for entry in std::fs::read_dir(&*context.view.path_of(id)).map_err(failed)? {
+            let Ok(name) = entry.map_err(failed)?.file_name().into_string() else { continue };
+            if !is_for_linker(&name) && !arguments.native.contains(&name) {
+                continue;
+            }
+            let Some(file) = context.view.resolve(id, &name).filter(|it| !it.is_directory) else {
+                continue;
+            };
+            context.view.add(&file, false)?;
+            if name.contains(".so") && is_loadable(&file.real) {
+                context.loads.insert(file.real.to_string().into());
+            }
         }
     }
     Ok(())
+}
+
+/// Returns true for the name of a library, or of a linker script.
+fn is_for_linker(name: &str) -> bool {
+    let is_versioned = name.split_once(".so.").is_some_and(|(_, version)| {
+        version.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.')
+    });
+    is_versioned || [".a", ".ld", ".lds", ".lib", ".so", ".x"].iter().any(|end| name.ends_with(end))
 }
 
 /// Adds the linker driver, and everything that it reads in addition to the crates.
@@ -195,71 +202,44 @@ fn requested_libraries(printed: &str) -> Vec<String> {
     values.map(|value| library_name(value).to_owned()).collect()
 }
 
-/// Meaning of a text that occurs in a file of the call.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Occurrence {
-    /// A variable with this value may be read. Short names also occur by chance.
-    Variable(String),
-    /// This variable has another value in the sandbox.
-    Withheld(&'static str),
-    /// The variables whose names begin with this are probably read.
-    Use(String),
-}
-
-/// Returns the texts to look for, with their meanings.
-fn occurrences(variables: &BTreeMap<String, String>) -> Vec<(String, Occurrence)> {
-    // The shell sets `_` to the program that it runs, and the name occurs everywhere.
-    let is_other = |name: &str| name != "_" && !WITHHELD.contains(&name) && !is_passed(name);
-    let read = |name: &str| format!("env!(\"{name}\"");
-    let others = variables.iter().filter(|(name, _)| is_other(name)).flat_map(|(name, value)| {
-        [
-            (name.clone(), Occurrence::Variable(value.clone())),
-            (read(name), Occurrence::Use(name.clone())),
-        ]
+/// Returns the variables that the call reads. Those that are not set are missing in the sandbox too.
+fn environment(context: &Context<'_>, reads: &Reads) -> PlanResult<BTreeMap<String, String>> {
+    let mut withheld = WITHHELD.iter().chain(JOBSERVER);
+    if let Some(name) = withheld.find(|name| reads.variables.contains(**name)) {
+        return Err(LocalReason::Environment((*name).to_owned()).into());
+    }
+    let mut environment = context.call.environment.clone();
+    environment.retain(|name, _| {
+        reads.variables.contains(name) || OF_THE_COMPILER.contains(&name.as_str())
     });
-    let withheld = WITHHELD.iter().map(|name| (read(name), Occurrence::Withheld(name)));
-    let paths = PATHS.iter().map(|&name| (name.to_owned(), Occurrence::Use(name.to_owned())));
-    others.chain(withheld).chain(paths).collect()
+    Ok(environment)
 }
 
-fn is_passed(name: &str) -> bool {
-    PASSED.iter().any(|known| name.starts_with(known))
-}
-
-/// Returns the variables that the call may read, and the names of those that it [uses](Occurrence::Use).
-fn environment(
+/// Notes the absolute paths that neither an argument nor a variable provides. They are in a source or
+/// in the metadata of a crate, where they are not relocated.
+fn note_absolute_paths(
     context: &Context<'_>,
-    files: &[String],
-) -> PlanResult<(BTreeMap<String, String>, BTreeSet<String>)> {
-    let variables = &context.call.environment;
-    let passed = variables.iter().filter(|(name, _)| is_passed(name));
-    let mut passed: BTreeMap<_, _> =
-        passed.map(|(name, value)| (name.clone(), value.clone())).collect();
-    let (words, meanings): (Vec<String>, Vec<Occurrence>) =
-        occurrences(variables).into_iter().unzip();
-    let finder = crates::Words::new(&words)?;
-    let mut used = BTreeSet::new();
-    for path in files {
-        let file = context.view.source(path)?;
-        for index in finder.occurring(context, path, &file)?.iter().copied() {
-            match &meanings[index] {
-                Occurrence::Variable(value) => {
-                    passed.insert(words[index].clone(), value.clone());
-                }
-                Occurrence::Use(name) => drop(used.insert(name.clone())),
-                Occurrence::Withheld(name) => {
-                    return Err(LocalReason::Environment((*name).to_owned()).into());
-                }
-            }
+    arguments: &Arguments,
+    reads: &Reads,
+    environment: &BTreeMap<String, String>,
+) {
+    let given = environment.values().map(Path::new).chain(Path::new(&arguments.source).parent());
+    let given = Vec::from_iter(given.filter(|path| path.is_absolute()));
+    for path in &reads.files {
+        if !given.iter().any(|start| Path::new(path).starts_with(start)) {
+            context.view.note_content_path(path);
         }
     }
-    Ok((passed, used))
 }
 
 /// Records whether the outputs contain the path of the project. The metadata of a crate name its
 /// sources, and debug information names the working directory. Constants and macros can compute anything from a
 /// variable with that path.
-fn path_dependence(context: &mut Context<'_>, arguments: &Arguments, used: &BTreeSet<String>) {
+fn path_dependence(
+    context: &mut Context<'_>,
+    arguments: &Arguments,
+    environment: &BTreeMap<String, String>,
+) {
     if context.maps_paths() {
         return;
     }
@@ -270,14 +250,10 @@ fn path_dependence(context: &mut Context<'_>, arguments: &Arguments, used: &BTre
         Product::Linked => !path.ends_with(".so"),
         Product::Metadata | Product::Archive => false,
     });
-    let has_path = |name: &&String| {
-        let mut variables = context.call.environment.iter();
-        variables.any(|(known, value)| known.starts_with(*name) && relocation.is_in(value))
-    };
-    let reason = match used.iter().find(has_path) {
+    let reason = match environment.iter().find(|(_, value)| relocation.is_in(value)) {
         _ if is_in_project && arguments.has_debug => "-C debuginfo",
         _ if is_in_project && !is_program => "the metadata of a crate",
-        Some(variable) => variable,
+        Some((variable, _)) => variable,
         None => return,
     };
     context.depend_on_path(PathDependence::Yes(reason.to_owned()));
@@ -286,6 +262,16 @@ fn path_dependence(context: &mut Context<'_>, arguments: &Arguments, used: &BTre
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_libraries_and_scripts_are_for_the_linker() {
+        for name in ["libz.a", "libz.so", "libz.so.1.3", "memory.x", "z.lib"] {
+            assert!(is_for_linker(name), "{name}");
+        }
+        for name in [".env", "Cargo.toml", "library.key", "libz.so.notes", "z.c"] {
+            assert!(!is_for_linker(name), "{name}");
+        }
+    }
 
     #[test]
     fn libraries_of_build_scripts_are_recognised() {

@@ -79,6 +79,7 @@ impl BuildContext {
             hidden_directories: tools.hidden.clone(),
             relocation: relocation.clone(),
             map_paths: options.map_paths,
+            home: Some(home.to_owned()),
         };
         Ok(Self {
             store,

@@ -1,0 +1,161 @@
+//! Sources of a crate, from its [expansion](super::expansion) or from an earlier one that still holds.
+//!
+//! An expansion reads the same again while the call, the crates that it loads, and all that it has
+//! read are the same. The digest of all this is its *state*. Each call has a small file with the state
+//! and the names that it has read, but without any value. Nothing depends on these files: without
+//! them, rustc expands the crate again.
+
+use std::fmt::Write as _;
+use std::io::{self, Write as _};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use mesh_protocol::name::Digest;
+use mesh_protocol::thunk::Source;
+use mesh_store::{files, times};
+
+use super::OF_THE_COMPILER;
+use super::expansion::{self, GUARD, LIST_BYTES_MAX, Reads};
+use crate::context::Context;
+use crate::plan::FileSource;
+use crate::reason::{FrontendError, LocalReason, PlanResult};
+use crate::view::identity::FileStamp;
+
+/// Directory of the files in the home.
+const DIRECTORY: &str = "expansions";
+
+/// Length of the name of a file, in hexadecimal digits. It bounds their number: calls whose digests
+/// begin alike replace each other.
+const NAME_DIGITS: usize = 4;
+
+/// Number of expansions of one call. The second one confirms the first if a source is very new.
+const ATTEMPTS: usize = 2;
+
+const CHANGING: LocalReason = LocalReason::Unclear("a source of the crate is being changed");
+
+/// Adds the files that a crate reads, and returns all its reads. The view has the crates and the
+/// sysroot, and nothing else.
+pub(super) fn add(context: &mut Context<'_>, words: &[String]) -> PlanResult<Reads> {
+    let call = format!("{:?}", (&context.program, &context.call.working_directory, words));
+    let place = context
+        .home
+        .map(|home| home.join(DIRECTORY).join(&Digest::of(call.as_bytes()).hex()[..NAME_DIGITS]));
+    let base = base_of(context, call)?;
+    let (state, reads) = find(context, words, &base, place.as_deref())?;
+    for path in &reads.files {
+        let resolved = context.resolve(path)?;
+        context.view.add(&resolved, true)?;
+    }
+    match state_of(context, &base, &reads)? == state {
+        true => Ok(reads),
+        false => Err(CHANGING.into()),
+    }
+}
+
+/// Returns the reads of a crate, with the state in which it has them.
+fn find(
+    context: &Context<'_>,
+    words: &[String],
+    base: &str,
+    place: Option<&Path>,
+) -> PlanResult<(String, Reads)> {
+    let mut before = None;
+    if let Some((state, reads)) = place.and_then(load) {
+        before = state_of(context, base, &reads).ok();
+        if before.as_ref() == Some(&state) {
+            return Ok((state, reads));
+        }
+    }
+    for _ in 0..ATTEMPTS {
+        let started = SystemTime::now();
+        let reads = expansion::run(context, words)?;
+        let state = state_of(context, base, &reads)?;
+        // Otherwise, rustc may have read another version of a file than the state has.
+        if before.as_ref() == Some(&state) || were_at_rest(context, &reads, started) {
+            // If this fails, the next build only takes longer.
+            let _ = place.map(|place| save(place, &state, &reads));
+            return Ok((state, reads));
+        }
+        before = Some(state);
+    }
+    Err(CHANGING.into())
+}
+
+/// Describes everything that an expansion depends on, whatever it reads.
+fn base_of(context: &Context<'_>, call: String) -> PlanResult<String> {
+    let mut text = call;
+    let tools = (Digest::of(GUARD).hex(), FileStamp::at(&context.program));
+    let variables = OF_THE_COMPILER.iter().map(|name| context.call.environment.get(*name));
+    let _ = write!(text, "{tools:?}{:?}", Vec::from_iter(variables));
+    for (path, tree) in &context.view.trees {
+        let _ = write!(text, "{path:?}{}", tree.digest().hex());
+    }
+    for (path, known) in &context.view.regular_files {
+        let _ = write!(text, "{path:?}{}", content_of(Path::new(&**path), &known.file)?);
+    }
+    Ok(Digest::of(text.as_bytes()).hex())
+}
+
+fn state_of(context: &Context<'_>, base: &str, reads: &Reads) -> PlanResult<String> {
+    let mut text = base.to_owned();
+    for name in &reads.files {
+        let path = context.call.working_directory.join(name);
+        let file = context.view.source(&path.to_string_lossy())?;
+        let is_ambiguous = other_module_file(&path).is_some_and(|other| other.exists());
+        let _ = write!(text, "{name:?}{}{is_ambiguous}", content_of(&path, &file)?);
+    }
+    for name in &reads.variables {
+        let _ = write!(text, "{:?}", (name, context.call.environment.get(name)));
+    }
+    Ok(Digest::of(text.as_bytes()).hex())
+}
+
+/// Returns the hash of a file. rustc cannot read a placeholder.
+fn content_of(path: &Path, file: &FileSource) -> PlanResult<String> {
+    match file.source {
+        Source::Value(name) => Ok(name.digest().hex()),
+        Source::Output(_) => Err(FrontendError::NeedsContent(vec![path.to_owned()])),
+    }
+}
+
+/// Returns the other place of a module: `a/mod.rs` for `a.rs`, and the reverse. rustc looks at both,
+/// and rejects a module that has both.
+fn other_module_file(path: &Path) -> Option<PathBuf> {
+    match path.ends_with("mod.rs") {
+        true => Some(path.parent()?.with_extension("rs")),
+        false => (path.extension()? == "rs").then(|| path.with_extension("").join("mod.rs")),
+    }
+}
+
+/// Returns true if no file has changed since shortly before `started`.
+fn were_at_rest(context: &Context<'_>, reads: &Reads, started: SystemTime) -> bool {
+    reads.files.iter().all(|name| {
+        std::fs::metadata(context.call.working_directory.join(name)).is_ok_and(|found| {
+            let changed = (found.ctime(), found.ctime_nsec());
+            times::is_stable(changed, changed, started)
+        })
+    })
+}
+
+/// Writes the state, the files, an empty text and the variables, each with a zero behind it.
+fn save(place: &Path, state: &str, reads: &Reads) -> io::Result<()> {
+    let directory = place.parent().unwrap_or(place);
+    files::create_private_directory(directory)?;
+    let files = reads.files.iter().map(String::as_str);
+    let texts = [state].into_iter().chain(files).chain([""]);
+    let texts = texts.chain(reads.variables.iter().map(String::as_str));
+    let mut file = tempfile::NamedTempFile::new_in(directory)?;
+    file.write_all(String::from_iter(texts.flat_map(|text| [text, "\0"])).as_bytes())?;
+    file.persist(place)?;
+    Ok(())
+}
+
+/// Reads a file of [`save`]. The state covers the names, so that a damaged file never holds.
+fn load(place: &Path) -> Option<(String, Reads)> {
+    let text = String::from_utf8(files::read(place, LIST_BYTES_MAX).ok()?).ok()?;
+    let mut texts = text.split_terminator('\0').map(str::to_owned);
+    let state = texts.next()?;
+    let files = texts.by_ref().take_while(|text| !text.is_empty()).collect();
+    Some((state, Reads { files, variables: texts.collect() }))
+}

@@ -1,0 +1,3 @@
+fn main() {
+    print!("{}", document_features::document_features!());
+}

@@ -1,0 +1,3 @@
+fn main() {
+    print!("{}", dotenvy_macro::dotenv!("GREETING"));
+}

@@ -1,0 +1,3 @@
+fn main() {
+    print!("{:?}", include_lines::include_lines!("assets/text"));
+}

@@ -1,0 +1,5 @@
+load_dotenv::try_load_dotenv!();
+
+fn main() {
+    print!("{:?}", option_env!("GREETING"));
+}
