@@ -75,6 +75,11 @@ impl CliError {
         self.code
     }
 
+    /// Returns the message.
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Writes the message and the hint to standard error.
     pub(crate) fn print(&self) {
         if self.code == exit::SUCCESS {

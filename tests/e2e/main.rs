@@ -63,6 +63,7 @@ mod sim;
 mod single_calls;
 mod store;
 mod submitted;
+mod suite_reports;
 mod suites;
 mod surroundings;
 mod terminal;

@@ -21,8 +21,16 @@ fn compare(project: &Project, mesh: &MeshHome, plain: &str, arguments: &str) -> 
     let first = test(project, mesh, arguments);
     let found = BTreeSet::from_iter(first.names("verdict", "passed"));
     assert_eq!(Vec::from_iter(found.symmetric_difference(&passed)), [&""; 0]);
-    assert_eq!(test(project, mesh, arguments).ran(), first.failed());
+    let again = test(project, mesh, arguments);
+    assert_eq!(
+        Vec::from_iter(again.ran().into_iter().filter(|name| !is_doctest(name))),
+        first.failed()
+    );
     first
+}
+
+fn is_doctest(name: &str) -> bool {
+    name.contains(" (line ")
 }
 
 #[test]
@@ -49,9 +57,10 @@ fn a_crate_on_five_members() {
     let Some(project) = Project::source("strsim") else { return };
     project.edit("echo '[workspace]' >> Cargo.toml");
     let members = TestMesh::on_loopback(5);
-    let plain = "cargo test --offline --tests | awk '$4 == \"ok\" { print $2 }'";
+    let plain = r"cargo test --offline | sed -n 's/^test \(.*\) \.\.\. ok$/\1/p'";
     let tested = compare(&project, members.home(0), plain, "--remote-only");
-    assert_eq!(tested.names("worker", None::<&str>), [""; 0]);
+    let here = tested.names("worker", None::<&str>);
+    assert!(!here.is_empty() && here.iter().all(|name| is_doctest(name)), "{here:?}");
     project.edit("echo '#[test] fn added() {}' >> tests/lib.rs");
     let again = test(&project, members.home(0), "--local");
     assert!(

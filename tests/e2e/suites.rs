@@ -8,7 +8,7 @@ use mesh_tests::{Finished, MeshHome, Project, TestMesh, binary, finished, skip, 
 use serde_json::Value;
 
 /// Result of one call, with the results of its tests by name.
-pub(crate) struct Tested(Finished, BTreeMap<String, Value>);
+pub(crate) struct Tested(pub(crate) Finished, BTreeMap<String, Value>);
 
 impl Tested {
     pub(crate) fn names(&self, key: &str, value: impl Into<Value>) -> Vec<&str> {
@@ -47,7 +47,17 @@ fn command(project: &Project, mesh: &MeshHome, line: &str) -> Command {
 }
 
 pub(crate) fn test(project: &Project, mesh: &MeshHome, line: &str) -> Tested {
-    let done = finished(command(project, mesh, line).output().unwrap());
+    test_with(project, mesh, line, &[])
+}
+
+pub(crate) fn test_with(
+    project: &Project,
+    mesh: &MeshHome,
+    line: &str,
+    variables: &[(&str, &str)],
+) -> Tested {
+    let done =
+        finished(command(project, mesh, line).envs(variables.iter().copied()).output().unwrap());
     eprintln!("mesh test {line}\n{}", done.stderr);
     let tests = done.stdout.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
     let tests: BTreeMap<_, _> =
@@ -127,7 +137,7 @@ fn the_tests_of_a_crate_run_as_under_cargo() {
     assert_eq!(test(&project, &mesh, "-f whole crate").failed(), ["(whole program)"]);
 }
 
-fn with_pytest() -> Option<Project> {
+pub(crate) fn with_pytest() -> Option<Project> {
     if !target().join("python/bin/pytest").exists() {
         skip::missing("pytest is not installed: run tests/python");
         return None;

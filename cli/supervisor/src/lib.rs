@@ -46,7 +46,7 @@ pub use recorder::host::HostedCall;
 pub use recorder::{
     Footprint, InputChecker, Inputs, OnlyHere, Prediction, RecordOptions, RecordedCommand,
     RecordedEnd, Recorder, RemoteCommand, RemotePlanner, RemoteResult, SECTION_MARK, SectionInputs,
-    Use, command_of,
+    Use, command_of, occurrence_of,
 };
 pub use step::driver::{DriverOptions, ExecutionResources};
 pub use supervisor::{

@@ -3,7 +3,8 @@
 use std::time::SystemTime;
 
 use mesh_protocol::name::OutputRef;
-use mesh_supervisor::{OnlyHere, Prediction, RecordedEnd, Use};
+use mesh_protocol::thunk::Thunk;
+use mesh_supervisor::{OnlyHere, Prediction, RecordedEnd, Use, command_of, occurrence_of};
 
 use super::item::Items;
 use super::{Finished, Pool, Task};
@@ -71,6 +72,7 @@ impl<T: Send + 'static> Pool<T> {
             output,
             written: written.map(|(path, _)| path.into()).collect(),
             result: None,
+            thunk: None,
         })
     }
 
@@ -90,6 +92,11 @@ impl<T: Send + 'static> Pool<T> {
             &prediction,
             task.options,
         ) {
+            Ok(planned)
+                if !deferred.thunk.is_some_and(|it| is_same_command(&it, &planned.thunk)) =>
+            {
+                Err(OnlyHere("the job has run another command".to_owned()))
+            }
             Ok(planned) => self.recorder.adopt(&planned, &result, false)?,
             Err(reason) => Err(reason),
         };
@@ -102,4 +109,9 @@ impl<T: Send + 'static> Pool<T> {
             }
         })
     }
+}
+
+/// Compares two thunks, apart from their files. Another version of mesh may have read the command line differently.
+fn is_same_command(one: &Thunk, other: &Thunk) -> bool {
+    command_of(one) == command_of(other) && occurrence_of(one) == occurrence_of(other)
 }

@@ -172,7 +172,7 @@ impl<T: Send + 'static> Pool<T> {
     pub(super) fn start_here(&mut self, mut task: Task<T>) {
         task.options.is_one_of_many = true;
         task.options.has_footprint = self.others.is_some();
-        task.options.has_network = self.has_network;
+        task.options.has_network |= self.has_network;
         self.waiting.push_back(task);
         self.start_waiting();
     }

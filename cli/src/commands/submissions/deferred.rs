@@ -10,23 +10,30 @@ use std::io::{self, Read, Seek, Write};
 use std::ops::ControlFlow;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Parser;
 use mesh_node::submissions::SubmissionResult;
 use mesh_protocol::codec::{Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::OutputRef;
+use mesh_protocol::thunk::Thunk;
 use mesh_protocol::wire::submission::{Submission, SubmissionId};
 use mesh_store::Store;
-use mesh_supervisor::{RecordedCommand, RemoteResult};
+use mesh_supervisor::{OnlyHere, RecordedCommand, Recorder, RemoteResult};
 use serde::{Deserialize, Serialize};
 
 use crate::args::{Args, Command};
 use crate::commands::pool::item::Items;
-use crate::commands::{print_bytes, test, xargs};
+use crate::commands::{counted, print_bytes, test, xargs};
+use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
+
+/// Note in a job of tests that one of those that ran before the submission has failed.
+const FAILED_HERE: &[u8] = b"a test failed before the submission";
 
 /// One command of a job.
 #[derive(Serialize, Deserialize)]
@@ -38,6 +45,8 @@ pub(crate) struct Deferred {
     pub(crate) written: Vec<OsString>,
     #[serde(skip)]
     pub(crate) result: Option<RemoteResult>,
+    #[serde(skip)]
+    pub(crate) thunk: Option<Arc<Thunk>>,
 }
 
 /// Part of its work that a command line does.
@@ -56,7 +65,8 @@ struct Continuation {
     directory: PathBuf,
     environment: Vec<(OsString, OsString)>,
     commands: Vec<Deferred>,
-    /// Standard output of the first command.
+    /// Standard output of the first command. Tests are reported again from their records, so for them it is
+    /// [`FAILED_HERE`] or empty.
     printed: Vec<u8>,
 }
 
@@ -88,8 +98,15 @@ pub(super) fn begin(store: &Store, words: &[OsString]) -> Result<ControlFlow<u8,
             return Ok(ControlFlow::Break(code));
         }
     };
+    let is_test =
+        Args::try_parse_from(words).is_ok_and(|it| matches!(it.command, Command::Test(_)));
+    let printed = match code {
+        _ if !is_test => printed,
+        Ok(exit::SUCCESS) => Vec::new(),
+        _ => FAILED_HERE.to_vec(),
+    };
     let RecordedCommand { words, directory, environment, .. } =
-        RecordedCommand::new(words.to_vec(), directory).without_dropped_variables();
+        RecordedCommand::new(words.to_vec(), directory).without_dropped_variables(is_test);
     let outputs = commands.iter().map(|it| it.output.clone()).collect();
     let continuation = Continuation {
         words,
@@ -129,6 +146,34 @@ pub(super) fn enter(
     ))
 }
 
+/// Describes the commands of a job that have failed or are still to run, if there are any. The thunk of a command
+/// also succeeds if it only reports that a file was missing.
+pub(super) fn shortfall(
+    store: &Store,
+    submission: &Submission,
+    result: &SubmissionResult,
+    is_own: bool,
+) -> Result<Option<String>, CliError> {
+    let Continuation { printed, .. } =
+        Continuation::decode(&submission.continuation).map_err(invalid)?;
+    let recorder = Recorder::new(store.clone(), &home::directory()?);
+    let submitted = is_own.then(|| UNIX_EPOCH + Duration::from_micros(submission.submitted_us));
+    let (mut reasons, mut failed) = (Vec::new(), usize::from(printed == FAILED_HERE));
+    for report in &result.outputs {
+        match report.as_ref().map(|report| recorder.code_in(report, submitted)) {
+            Some(Ok(exit::SUCCESS | test::SKIPPED)) => {}
+            Some(Ok(_)) => failed += 1,
+            Some(Err(OnlyHere(reason))) => reasons.push(reason),
+            None => reasons.push("it failed".to_owned()),
+        }
+    }
+    let left = reasons.first().map(|reason| {
+        let all = counted(result.outputs.len(), "command");
+        format!("{} of {all} left for `mesh result` to run: {reason}", reasons.len())
+    });
+    Ok(left.or((failed > 0).then(|| format!("tests failed in {}", counted(failed, "command")))))
+}
+
 /// Finishes the command line of a job, and returns its exit code.
 pub(super) fn resume(
     store: &Store,
@@ -142,6 +187,7 @@ pub(super) fn resume(
         let streams = streams.get(&command.output.thunk).copied();
         command.result =
             report.zip(streams).map(|(report, streams)| RemoteResult { report, streams });
+        command.thunk = store.read_thunk(command.output.thunk).ok().map(Into::into);
     }
     run(store, &words, &mut Stage::Resume(commands, printed))
 }

@@ -5,7 +5,8 @@ pub(crate) mod result;
 pub(crate) mod submit;
 
 use mesh_node::control::{Peers, Reply, Request};
-use mesh_node::submissions::{SubmissionInfo, SubmissionResult};
+use mesh_node::submissions::{SubmissionInfo, SubmissionResult, read_submission};
+use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::submission::ThunkCounts;
 use mesh_store::Store;
@@ -82,17 +83,21 @@ impl JobList {
         if saved.vote.committed.is_none() {
             details.insert(0, self.progress(job));
         }
+        let (state, failure) = state(store, job, self.is_own(job));
+        details.splice(0..0, failure);
         if !self.is_own(job) {
             details.push(format!("kept for {}", self.name(saved.group.owner)));
         }
-        format!("{}  {:9}  {}  ({})", saved.id, state(store, job), saved.title, details.join("; "))
+        format!("{}  {state:9}  {}  ({})", saved.id, saved.title, details.join("; "))
     }
 
     fn json(&self, store: &Store, job: &SubmissionInfo) -> Value {
+        let (state, failure) = state(store, job, self.is_own(job));
         json!({
             "job": job.saved.id.to_string(),
             "title": job.saved.title,
-            "state": state(store, job),
+            "state": state,
+            "failure": failure,
             "owner": self.name(job.saved.group.owner),
             "keepers": self.keepers(job),
             "leader": job.leader.filter(|_| job.saved.vote.committed.is_none()).map(|peer| self.name(peer)),
@@ -104,14 +109,32 @@ impl JobList {
     }
 }
 
-fn state(store: &Store, job: &SubmissionInfo) -> &'static str {
-    match job.saved.vote.committed.map(|name| SubmissionResult::read(store, name)) {
-        Some(Ok(SubmissionResult { failure: None, .. })) => "succeeded",
-        Some(_) => "failed",
-        None if job.is_lost => "lost",
-        None if job.leader.is_some() => "running",
-        None => "waiting",
+/// Returns the state of a job, and the reason if it has failed.
+fn state(store: &Store, job: &SubmissionInfo, is_own: bool) -> (&'static str, Option<String>) {
+    match job.saved.vote.committed.map(|result| failure(store, job, result, is_own)) {
+        Some(Ok(None)) => ("succeeded", None),
+        Some(Ok(Some(reason))) => ("failed", Some(one_line(&reason))),
+        Some(Err(error)) => ("failed", Some(one_line(error.text()))),
+        None if job.is_lost => ("lost", None),
+        None if job.leader.is_some() => ("running", None),
+        None => ("waiting", None),
     }
+}
+
+/// Returns the reason why a job that has ended has not done all its work, if there is one.
+fn failure(
+    store: &Store,
+    job: &SubmissionInfo,
+    result: ValueName,
+    is_own: bool,
+) -> Result<Option<String>, CliError> {
+    let result = SubmissionResult::read(store, result)?;
+    let submission = read_submission(store, job.saved.id)?;
+    let shortfall = match submission.continuation.is_empty() {
+        true => None,
+        false => deferred::shortfall(store, &submission, &result, is_own)?,
+    };
+    Ok(shortfall.or(result.failure.map(|failure| failure.reason)))
 }
 
 pub(crate) fn list(store: &Store, args: &JsonArgs) -> Result<(), CliError> {

@@ -68,7 +68,7 @@ pub(super) fn assign(
     Blame { ended, again: Vec::from_iter(Some(left).filter(|left| !left.is_empty())) }
 }
 
-fn noted(output: String, note: &str) -> String {
+pub(super) fn noted(output: String, note: &str) -> String {
     let line_break = if output.is_empty() || output.ends_with('\n') { "" } else { "\n" };
     format!("{output}{line_break}mesh: {note}\n")
 }

@@ -10,6 +10,7 @@
 //! ```
 
 mod blame;
+mod piece;
 mod record;
 mod report;
 mod runner;
@@ -24,8 +25,10 @@ use mesh_store::Store;
 use mesh_supervisor::{InputChecker, RecordOptions, RecordedCommand, RecordedEnd};
 
 use self::blame::ShardEnd;
+use self::piece::Piece;
 use self::record::{LastRun, Record};
 use self::report::{Report, TestResult};
+pub(super) use self::runner::SKIPPED;
 use self::runner::{Suite, Test, Verdict};
 use self::shards::Shards;
 use super::pool::{Finished, Pool, Task};
@@ -42,6 +45,9 @@ const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// Number of tests that `--explain` names for each reason, unless it is `--verbose`.
 const NAMES_SHOWN: usize = 5;
 
+/// Exit status of a program that SIGPIPE has ended.
+const BROKEN_PIPE: u8 = exit::SIGNALLED + 13;
+
 /// Position of a suite, and positions of some of its tests; none for the listing.
 type Shard = (usize, Vec<usize>);
 
@@ -51,7 +57,11 @@ struct SuiteRun {
     record: Record,
     /// The record has to be written.
     has_changed: bool,
+    /// The listing has failed, so that only the runner can tell which tests there are.
+    is_unlisted: bool,
     shards: Shards,
+    /// Tests that run in one command instead of in shards.
+    piece: Option<Piece>,
     /// Tests that have run and will run again, by position.
     attempts: BTreeMap<usize, Attempts>,
 }
@@ -65,22 +75,47 @@ struct Attempts {
     output: String,
 }
 
-struct Run<'a> {
+struct Run<'a, 'r> {
     args: &'a TestArgs,
     store: &'a Store,
     suites: Vec<SuiteRun>,
     pool: Pool<Shard>,
-    report: Report<'a>,
+    report: &'a mut Report<'r>,
     code: u8,
 }
 
 pub(crate) fn run(store: &Store, args: &TestArgs, stage: &mut Stage) -> Result<u8, CliError> {
+    let mut report = Report::new(args)?;
+    let end = match run_suites(store, args, stage, &mut report) {
+        // The reader of the output is gone, perhaps at the first failure. Not all tests have passed.
+        Err(error) if error.code() == exit::SUCCESS && !args.list => Ok(BROKEN_PIPE),
+        end => end,
+    };
+    // For a job, `mesh result` writes the file.
+    let is_submitted = matches!(stage, Stage::Submit(commands) if !commands.is_empty());
+    let written = if is_submitted && end.is_ok() { Ok(()) } else { report.finish(&end) };
+    end.and_then(|code| written.map(|()| code))
+}
+
+fn run_suites<'a>(
+    store: &'a Store,
+    args: &'a TestArgs,
+    stage: &mut Stage,
+    report: &'a mut Report<'_>,
+) -> Result<u8, CliError> {
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
-    let report = Report::new(args)?;
     let suites = runner::suites(args, &directory)?.into_iter().map(|suite| {
         let record = Record::of(store, &suite.listing)?;
         let (shards, attempts) = Default::default();
-        Ok(SuiteRun { suite, record, has_changed: false, shards, attempts })
+        Ok(SuiteRun {
+            suite,
+            record,
+            has_changed: false,
+            is_unlisted: false,
+            shards,
+            piece: None,
+            attempts,
+        })
     });
     let suites = suites.collect::<Result<_, CliError>>()?;
     runtime::start()?.block_on(async {
@@ -93,7 +128,7 @@ pub(crate) fn run(store: &Store, args: &TestArgs, stage: &mut Stage) -> Result<u
     })
 }
 
-impl Run<'_> {
+impl Run<'_, '_> {
     async fn all(&mut self, stage: &mut Stage) -> Result<(), CliError> {
         self.list().await?;
         if self.pool.is_halted() {
@@ -107,15 +142,30 @@ impl Run<'_> {
             return names.try_for_each(print_line);
         }
         self.report.total = selected.iter().map(Vec::len).sum();
-        if self.report.total == 0 && self.args.shard.is_none() {
+        let decides_itself = self
+            .suites
+            .iter()
+            .any(|it| it.record.one_piece.is_some() && (it.is_unlisted || self.selects_all()));
+        if self.report.total == 0 && self.args.shard.is_none() && !decides_itself {
             stderr::write_line("mesh: no test was selected; `mesh test --list` shows their names");
             self.code =
                 self.suites.first().map_or(exit::SUCCESS, |it| it.suite.runner.empty_code());
         }
         let mut checker = InputChecker::new(self.store.clone());
         for (suite, positions) in selected.iter().enumerate() {
-            self.queue(suite, positions, &mut checker, stage)?;
+            match self.suites[suite].record.one_piece.clone() {
+                Some(reason) if matches!(stage, Stage::Submit(_)) => {
+                    let name = &self.suites[suite].suite.name;
+                    let text = format!("cannot submit the tests of {name}: {reason}");
+                    return Err(CliError::new(exit::DATA, text).hint(
+                        "they only run here, in one piece: call mesh test without mesh submit",
+                    ));
+                }
+                Some(reason) => self.queue_piece(suite, positions, &reason),
+                None => self.queue(suite, positions, &mut checker, stage)?,
+            }
         }
+        (0..self.suites.len()).for_each(|suite| self.start_piece(suite));
         match stage {
             Stage::Submit(commands) => self.submit(commands).await?,
             Stage::Resume(commands, _) => commands.drain(..).try_for_each(|it| self.adopt(it))?,
@@ -125,7 +175,7 @@ impl Run<'_> {
             return Ok(());
         }
         self.run_shards().await?;
-        self.report.close()?;
+        self.report.close();
         if !self.args.quiet {
             self.pool.explain_refusals();
         }
@@ -146,10 +196,17 @@ impl Run<'_> {
             let Some(Finished { task, end, time, .. }) = finished else { continue };
             let (run, mut end) = (&mut self.suites[task.tag.0], end?);
             let output = output_of(&mut end)?;
+            run.record.one_piece = run.suite.runner.reason_for_one_piece(&output);
             let tests = match (end.code, run.suite.runner.without_list()) {
                 (0, _) => run.suite.runner.tests(&output),
                 (_, Some(whole)) => vec![whole],
+                // The error belongs into the reports of the runner.
+                (_, None) if run.record.one_piece.is_some() && !self.args.list => {
+                    run.is_unlisted = true;
+                    run.suite.runner.tests(&output)
+                }
                 (code, None) => {
+                    self.report.details = shortened(runner::for_people(&output));
                     stderr::write(runner::for_people(&output));
                     let text =
                         format!("cannot list the tests of {}: {}", run.suite.name, end.status());
@@ -185,6 +242,7 @@ impl Run<'_> {
         checker: &mut InputChecker,
         stage: &Stage,
     ) -> Result<(), CliError> {
+        let is_complete = self.selects_all();
         let (args, run) = (self.args, &mut self.suites[suite]);
         let (record, tests) = (&run.record, &run.record.tests);
         // A test that is not part of a job has had its run when the job was submitted.
@@ -230,6 +288,9 @@ impl Run<'_> {
             .filter_map(|at: &usize| record.runs.get(&tests[*at].name)?.inputs.clone().ok());
         for inputs in earlier.collect::<BTreeSet<_>>() {
             self.pool.expect(|| inputs.footprint(self.store));
+        }
+        if !run.suite.runner.is_divisible() && !due.is_empty() {
+            run.piece = Some(Piece::new(std::mem::take(&mut due), is_complete));
         }
         let start =
             run.suite.runner.runs_several().then(|| shards::start_of(tests, record.listing_time));
@@ -283,7 +344,20 @@ impl Run<'_> {
     fn on_end(&mut self, finished: Finished<Shard>) -> Result<(), CliError> {
         let Finished { task: Task { tag: (suite, shard), .. }, end, time, member, .. } = finished;
         let (run, mut end) = (&mut self.suites[suite], end?);
-        let blame = run.blame(&shard, &mut end)?;
+        if let Some(piece) = run.piece.take() {
+            return self.on_end_of_piece(suite, piece, end, time);
+        }
+        let mut blame = run.blame(&shard, &mut end)?;
+        // A test may have missed something in the sandbox that this machine has.
+        let doubted = blame.ended.extract_if(.., |(at, case)| {
+            member.is_some() && case.verdict == Some(Verdict::Skipped) && run.might_run_here(*at)
+        });
+        let mut doubted = Vec::from_iter(doubted.map(|(at, _)| at));
+        if !doubted.is_empty() {
+            doubted.sort_unstable();
+            self.pool.start_here(self.task_of((suite, doubted)));
+        }
+        let run = &mut self.suites[suite];
         run.shards.fixed.extend(blame.again);
         let mean = time.div_f64(blame.ended.len().max(1) as f64);
         let (mut ended, mut retried) = (Vec::new(), Vec::new());
@@ -352,6 +426,13 @@ impl Run<'_> {
 impl SuiteRun {
     fn tests(&self, positions: &[usize]) -> Vec<&Test> {
         positions.iter().map(|at| &self.record.tests[*at]).collect()
+    }
+
+    /// Returns true unless a test is known to be skipped on this machine.
+    fn might_run_here(&self, at: usize) -> bool {
+        let last = self.record.runs.get(&self.record.tests[at].name);
+        self.suite.runner.skips_at_run_time()
+            && !last.is_some_and(|it| it.verdict == Verdict::Skipped && it.member.is_none())
     }
 
     fn blame(&self, shard: &[usize], end: &mut RecordedEnd) -> Result<blame::Blame, CliError> {

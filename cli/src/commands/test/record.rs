@@ -19,6 +19,21 @@ use crate::history;
 /// Maximum number of suites. The files of others are removed, the oldest first.
 const SUITES_MAX: usize = 1000;
 
+/// Variables that number a window or a login. A verdict depends on whether they are set, and not on their values.
+const SERIAL_NUMBERS: [&str; 11] = [
+    "INVOCATION_ID",
+    "JOURNAL_STREAM",
+    "SSH_CLIENT",
+    "SSH_CONNECTION",
+    "SSH_TTY",
+    "STY",
+    "TERM_SESSION_ID",
+    "TMUX",
+    "TMUX_PANE",
+    "WINDOWID",
+    "XDG_SESSION_ID",
+];
+
 /// Everything that is known about one suite.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -30,6 +45,9 @@ pub(super) struct Record {
     /// Inputs and duration of the command that listed them.
     pub(super) listing: Option<Inputs>,
     pub(super) listing_time: Duration,
+    /// Reason why one command has to run all tests, whatever is known about them.
+    #[serde(default)]
+    pub(super) one_piece: Option<String>,
     pub(super) runs: BTreeMap<String, LastRun>,
 }
 
@@ -52,7 +70,12 @@ impl Record {
         let name = Digest::of(format!("{:?}", (&listing.directory, &listing.words)).as_bytes());
         let path = home::directory()?.join("tests").join(name.hex());
         let mut record = Self { path: path.clone(), ..history::read(&path) };
-        let surroundings = listing.key_of_many(store, RecordOptions::default())?;
+        let mut command = listing.clone();
+        for name in SERIAL_NUMBERS {
+            command.environment.entry(name.into()).and_modify(|value| value.clear());
+        }
+        let options = RecordOptions { is_test: true, ..RecordOptions::default() };
+        let surroundings = command.key_of_many(store, options)?;
         if record.surroundings.replace(surroundings) != Some(surroundings) {
             record.listing = None;
             for run in record.runs.values_mut() {

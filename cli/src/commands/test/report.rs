@@ -1,6 +1,7 @@
 //! Verdicts for people, as lines of JSON, and as JUnit XML.
 
 use std::fmt::{self, Write as _};
+use std::path::Path;
 use std::time::Instant;
 
 use mesh_node::ansi::strip_ansi;
@@ -10,6 +11,7 @@ use super::runner::Verdict;
 use crate::args::TestArgs;
 use crate::commands::{counted, print_bytes, print_line};
 use crate::error::CliError;
+use crate::exit;
 use crate::ui::{JobLine, Verbosity, stderr};
 
 /// Final result of a test. docs/test.md describes the keys.
@@ -64,16 +66,33 @@ pub(super) struct Report<'a> {
     begin: Instant,
     /// Number of the selected tests.
     pub(super) total: usize,
+    /// Output of a runner that explains the error which ends the run.
+    pub(super) details: String,
     results: Vec<TestResult>,
 }
 
 impl<'a> Report<'a> {
     pub(super) fn new(args: &'a TestArgs) -> Result<Self, CliError> {
         let line = JobLine::new(if args.quiet { Verbosity::Quiet } else { Verbosity::Normal });
-        let report = Self { args, line, begin: Instant::now(), total: 0, results: Vec::new() };
-        // Already now, because a file that appears later would change the inputs of tests that list its directory.
-        report.write_junit()?;
+        let report = Self {
+            args,
+            line,
+            begin: Instant::now(),
+            total: 0,
+            details: String::new(),
+            results: Vec::new(),
+        };
+        // Already now, because mesh may be killed, and because a file that appears later would change the inputs of
+        // tests that list its directory. A stream gets only one report.
+        if args.junit.as_ref().is_some_and(|path| !is_stream(path)) {
+            report.write_junit(Some("the run has not ended"))?;
+        }
         Ok(report)
+    }
+
+    /// Prints text of a runner.
+    pub(super) fn show(&mut self, text: &str) {
+        self.line.hide_for(|| stderr::write(text));
     }
 
     pub(super) fn add(&mut self, result: TestResult) -> Result<(), CliError> {
@@ -101,7 +120,7 @@ impl<'a> Report<'a> {
     }
 
     /// Names the failures again, and prints the closing line.
-    pub(super) fn close(&mut self) -> Result<(), CliError> {
+    pub(super) fn close(&mut self) {
         self.line.close();
         if !self.args.quiet {
             for result in self.results.iter().filter(|result| result.is_notable()) {
@@ -125,28 +144,54 @@ impl<'a> Report<'a> {
             stderr::write_line(format_args!("mesh: {tests}, {}, {seconds:.1} s", shown.join(", ")));
         }
         self.results.sort_by(|one, next| (&one.suite, &one.name).cmp(&(&next.suite, &next.name)));
-        self.write_junit()
     }
 
-    fn write_junit(&self) -> Result<(), CliError> {
-        let Some(path) = &self.args.junit else { return Ok(()) };
-        let text = Junit(&self.results).to_string();
+    /// Writes the JUnit file for the end of the run. It has a failure or an error unless the run succeeds.
+    pub(super) fn finish(&self, end: &Result<u8, CliError>) -> Result<(), CliError> {
+        let has_failure = self.count(|it| it.verdict == Verdict::Failed) > 0;
+        let error = match *end {
+            Err(ref error) => Some(format!("{}\n{}", error.text(), self.details)),
+            Ok(code) if code >= exit::SIGNALLED => Some("the run was interrupted".to_owned()),
+            Ok(code) if code == exit::SUCCESS || has_failure => None,
+            Ok(code) => Some(format!("the run ended with exit status {code}")),
+        };
+        self.write_junit(error.as_deref())
+    }
+
+    fn write_junit(&self, error: Option<&str>) -> Result<(), CliError> {
+        let Some(path) = self.args.junit.as_ref().filter(|_| !self.args.list) else {
+            return Ok(());
+        };
+        let text = Junit(&self.results, error).to_string();
         let file = crate::commands::output_file::create(path);
         file.and_then(|mut file| std::io::Write::write_all(&mut file, text.as_bytes()))
             .map_err(CliError::io(path))
     }
 }
 
-/// Results, sorted by suite, in the format of Jenkins and Maven Surefire.
-struct Junit<'r>(&'r [TestResult]);
+fn is_stream(path: &Path) -> bool {
+    path.starts_with("/dev/fd")
+        || path == Path::new("/dev/stdout")
+        || path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
+}
+
+/// Results, sorted by suite, and an error of the whole run, in the format of Jenkins and Maven Surefire.
+struct Junit<'r>(&'r [TestResult], Option<&'r str>);
 
 impl fmt::Display for Junit<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, r#"<?xml version="1.0" encoding="UTF-8"?>"#)?;
-        writeln!(f, "<testsuites {}>", totals(self.0))?;
+        writeln!(f, "<testsuites {}>", totals(self.0, usize::from(self.1.is_some())))?;
+        if let Some(error) = self.1 {
+            let message = Xml(error.lines().next().unwrap_or_default());
+            writeln!(f, r#"  <testsuite name="mesh test" {}>"#, totals(&[], 1))?;
+            writeln!(f, r#"    <testcase classname="mesh test" name="(whole run)" time="0.000">"#)?;
+            writeln!(f, r#"      <error message="{message}">{}</error>"#, Xml(error))?;
+            writeln!(f, "    </testcase>\n  </testsuite>")?;
+        }
         for results in self.0.chunk_by(|one, next| one.suite == next.suite) {
             let suite = Xml(&results[0].suite);
-            writeln!(f, r#"  <testsuite name="{suite}" {}>"#, totals(results))?;
+            writeln!(f, r#"  <testsuite name="{suite}" {}>"#, totals(results, 0))?;
             for result in results {
                 let TestResult { seconds, cached, .. } = result;
                 let (name, output) = (Xml(&result.name), Xml(&result.output));
@@ -173,12 +218,13 @@ impl fmt::Display for Junit<'_> {
     }
 }
 
-fn totals(results: &[TestResult]) -> String {
+fn totals(results: &[TestResult], errors: usize) -> String {
     let count = |verdict| results.iter().filter(|result| result.verdict == verdict).count();
-    let (tests, failed, skipped) = (results.len(), count(Verdict::Failed), count(Verdict::Skipped));
+    let (tests, failed, skipped) =
+        (results.len() + errors, count(Verdict::Failed), count(Verdict::Skipped));
     let time = results.iter().fold(0.0, |sum, result| sum + result.seconds);
     format!(
-        r#"tests="{tests}" failures="{failed}" errors="0" skipped="{skipped}" time="{time:.3}""#
+        r#"tests="{tests}" failures="{failed}" errors="{errors}" skipped="{skipped}" time="{time:.3}""#
     )
 }
 

@@ -9,9 +9,14 @@ use crate::error::CliError;
 /// Number of cores for which the shards of a job are sized.
 const WIDTH: usize = 16;
 
-impl Run<'_> {
+impl Run<'_, '_> {
     /// Runs one test, and adds the others to a job.
     pub(super) async fn submit(&mut self, commands: &mut Vec<Deferred>) -> Result<(), CliError> {
+        // Suites that run in one piece are no part of a job.
+        while !self.pool.is_idle() {
+            let finished = self.pool.next(true).await?.filter(|_| !self.pool.is_halted());
+            finished.map_or(Ok(()), |finished| self.on_end(finished))?;
+        }
         let mut suites = self.suites.iter_mut().enumerate();
         let Some(first) =
             suites.find_map(|(suite, run)| Some((suite, run.shards.take_shortest()?)))

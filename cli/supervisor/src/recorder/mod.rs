@@ -56,6 +56,7 @@ use tokio::time::Instant;
 pub(crate) use self::elsewhere::run_if_asked;
 pub use self::elsewhere::{
     Footprint, OnlyHere, Prediction, RemoteCommand, RemotePlanner, RemoteResult, Use, command_of,
+    occurrence_of,
 };
 use self::host::{Host, HostedCall};
 pub use self::inputs::{InputChecker, Inputs, SECTION_MARK, SectionInputs};
@@ -89,20 +90,18 @@ const TOO_LONG: &str = "it printed more than mesh keeps";
 /// Maximum size of output that is kept in memory.
 const MEMORY_BYTES: usize = 64 << 10;
 
-/// Variables that describe a terminal, a login or a desktop. The command does not get them, so its result does not
-/// depend on them. A name that ends in `*` stands for all that begin with it.
-const DROPPED_VARIABLES: &[&str] = &[
-    "_",
+/// Variables that no command gets: the books of the caller's shell, and the secrets of mesh.
+const DROPPED_VARIABLES: &[&str] = &["_", "MESH_FUNCTION_TOKEN", "MESH_TICKET", "OLDPWD", "SHLVL"];
+
+/// Variables that describe a terminal, a login or a desktop. Only tests get them, which would skip themselves
+/// otherwise. A name that ends in `*` stands for all that begin with it.
+const SESSION_VARIABLES: &[&str] = &[
     "COLUMNS",
     "DBUS_SESSION_BUS_ADDRESS",
     "DISPLAY",
     "INVOCATION_ID",
     "JOURNAL_STREAM",
     "LINES",
-    "MESH_FUNCTION_TOKEN",
-    "MESH_TICKET",
-    "OLDPWD",
-    "SHLVL",
     "SSH_*",
     "STY",
     "TERM_PROGRAM*",
@@ -151,6 +150,8 @@ pub struct RecordOptions {
     pub is_test: bool,
     /// It uses the network, so it always runs, and nobody follows its system calls.
     pub has_network: bool,
+    /// Number of equal commands before it in the same run. Each has a result of its own.
+    pub occurrence: u64,
     /// It is one of many, and a call of a build.
     pub hosted: Option<HostedCall>,
 }
@@ -325,7 +326,9 @@ impl RecordOptions {
             true => [Sink::Pipe; 2],
             false => [Sink::of(&io::stdout()), Sink::of(&io::stderr())],
         };
-        let (is_watched, variant) = (!self.has_network, self.hosted.and_then(|call| call.variant));
+        let occurrence = (self.occurrence > 0).then(|| Digest::of(&self.occurrence.to_le_bytes()));
+        let variant = self.hosted.and_then(|call| call.variant).or(occurrence);
+        let is_watched = !self.has_network;
         RecordingPlan {
             input,
             sinks,
@@ -346,12 +349,15 @@ impl RecordedCommand {
     }
 
     /// Removes the variables that the command does not get.
-    pub fn without_dropped_variables(mut self) -> Self {
+    pub fn without_dropped_variables(mut self, is_test: bool) -> Self {
+        let of_session = if is_test { &[] } else { SESSION_VARIABLES };
         self.environment.retain(|name, _| {
             let name = name.to_string_lossy();
-            !DROPPED_VARIABLES.iter().any(|dropped| match dropped.strip_suffix('*') {
-                Some(start) => name.starts_with(start),
-                None => name == *dropped,
+            !DROPPED_VARIABLES.iter().chain(of_session).any(|dropped| {
+                match dropped.strip_suffix('*') {
+                    Some(start) => name.starts_with(start),
+                    None => name == *dropped,
+                }
             })
         });
         self
@@ -360,7 +366,7 @@ impl RecordedCommand {
     /// Returns the digest of a command that is one of many, with everything that it inherits from this process.
     pub fn key_of_many(&self, store: &Store, options: RecordOptions) -> Result<Digest, BuildError> {
         let plan = RecordOptions { is_one_of_many: true, ..options }.plan(store);
-        self.clone().without_dropped_variables().key(&plan, &foreign_descriptors())
+        self.clone().without_dropped_variables(options.is_test).key(&plan, &foreign_descriptors())
     }
 
     fn key(&self, plan: &RecordingPlan, foreign: &[u32]) -> Result<Digest, BuildError> {
@@ -422,8 +428,11 @@ impl Recorder {
         options: RecordOptions,
     ) -> Result<RecordedEnd, BuildError> {
         // ssh needs its agent.
-        let command =
-            if options.has_network { command } else { command.without_dropped_variables() };
+        let command = if options.has_network {
+            command
+        } else {
+            command.without_dropped_variables(options.is_test)
+        };
         let plan = options.plan(&self.store);
         let RecordingPlan { input, is_many, is_detached, is_test, .. } = plan;
         let mut foreign = if is_test { Vec::new() } else { foreign_descriptors() };

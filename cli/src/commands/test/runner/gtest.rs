@@ -4,7 +4,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Case, Runner, Test, Transcript, Verdict, followed_by, is_whole};
+use super::{Case, Runner, Test, Transcript, Verdict, followed_by, is_whole, writes_profile};
+use crate::args::TestArgs;
 use crate::error::CliError;
 use crate::exit;
 
@@ -16,45 +17,85 @@ const ENDS: [(&str, Verdict); 3] = [
 ];
 
 /// Flags of GoogleTest that apply to a whole run, and the options of mesh that take their place.
-const REPLACED: [(&str, &str); 3] = [
-    ("gtest_repeat", "--repeat N"),
-    ("gtest_output", "--junit FILE"),
-    ("gtest_list_tests", "--list"),
+const REPLACED: [(&str, &str); 2] =
+    [("gtest_repeat", "--repeat N"), ("gtest_list_tests", "--list")];
+
+/// Flags that would hide verdicts, or call the tests after a failure skipped.
+const HIDING_FLAGS: [&str; 2] = ["gtest_brief", "gtest_fail_fast"];
+
+/// Variables with the same effect.
+pub(super) const HIDING_VARIABLES: [&str; 3] =
+    ["GTEST_BRIEF", "GTEST_FAIL_FAST", "TESTBRIDGE_TEST_RUNNER_FAIL_FAST"];
+
+/// Flags that only one process for all tests can follow, with the reasons. Each also has a variable in upper case.
+const FOR_ONE_PIECE: [(&str, &str); 5] = [
+    ("gtest_output", "--gtest_output or GTEST_OUTPUT asks for a report"),
+    ("xml_output_file", "XML_OUTPUT_FILE asks for a report"),
+    ("gtest_stream_result_to", "--gtest_stream_result_to asks for a report"),
+    ("gtest_flagfile", "its file of flags may ask for a report"),
+    ("gtest_total_shards", "with GTEST_TOTAL_SHARDS, it selects its tests itself"),
 ];
 
-/// Variable that would hide verdicts.
-pub(super) const BRIEF_VARIABLE: &str = "GTEST_BRIEF";
+/// Flags for the output that mesh parses.
+const FORMAT: [&str; 3] = ["--gtest_color=no", "--gtest_print_time=1", "--gtest_repeat=1"];
 
 /// Beginning of the text that a program prints instead of running its tests if a flag is wrong. It then succeeds.
 const HELP: &str = "This program contains tests written using Google Test";
 
-/// The program and the arguments of the user.
-pub(super) struct Gtest(Vec<OsString>);
+pub(super) struct Gtest {
+    /// The program and the arguments of the user.
+    words: Vec<OsString>,
+    fails_fast: bool,
+}
+
+/// Returns the value that a word gives to a flag.
+fn value_in(word: &OsString, flag: &str) -> Option<String> {
+    let word = word.to_string_lossy();
+    match word.strip_prefix('-')?.trim_start_matches('-').strip_prefix(flag)? {
+        "" => Some("1".to_owned()),
+        rest => rest.strip_prefix('=').map(str::to_owned),
+    }
+}
+
+/// Returns the value of a flag in the arguments, or else that of its variable, unless it is empty.
+fn value_of(flag: &str, arguments: &[OsString]) -> Option<String> {
+    let variable = || Some(std::env::var_os(flag.to_uppercase())?.to_string_lossy().into_owned());
+    let value = arguments.iter().rev().find_map(|word| value_in(word, flag));
+    value.or_else(variable).filter(|value| !value.is_empty())
+}
+
+fn is_on(flag: &str, arguments: &[OsString]) -> bool {
+    value_of(flag, arguments).is_some_and(|value| !value.starts_with(['0', 'f', 'F']))
+}
 
 impl Gtest {
     pub(super) fn new(program: PathBuf, arguments: &[OsString]) -> Result<Self, CliError> {
         for (flag, option) in REPLACED {
-            let sets =
-                |word: &OsString| word.to_string_lossy().trim_start_matches('-').starts_with(flag);
-            let variable = flag.to_uppercase();
-            if arguments.iter().any(sets)
-                || std::env::var_os(&variable).is_some_and(|it| !it.is_empty())
-            {
-                let text = format!("--{flag} and {variable} do not work under mesh test");
+            if value_of(flag, arguments).is_some() {
+                let text =
+                    format!("--{flag} and {} do not work under mesh test", flag.to_uppercase());
                 return Err(
                     CliError::new(exit::USAGE, text).hint(format!("use mesh test {option}"))
                 );
             }
         }
-        // That option would hide verdicts.
-        let hides = |word: &&OsString| word.as_encoded_bytes().starts_with(b"--gtest_brief");
-        Ok(Self(followed_by(&[program.into()], arguments.iter().filter(|word| !hides(word)))))
+        let hides = |word: &&OsString| HIDING_FLAGS.iter().any(|it| value_in(word, it).is_some());
+        Ok(Self {
+            words: followed_by(&[program.into()], arguments.iter().filter(|word| !hides(word))),
+            fails_fast: is_on("gtest_fail_fast", arguments)
+                || is_on("testbridge_test_runner_fail_fast", &[]),
+        })
     }
 }
 
 impl Runner for Gtest {
     fn list(&self) -> Vec<OsString> {
-        followed_by(&self.0, ["--gtest_list_tests"])
+        // The list would take the place of the report, as one without failures.
+        let has_report =
+            FOR_ONE_PIECE.iter().any(|(flag, _)| value_of(flag, &self.words).is_some());
+        let flags =
+            ["--gtest_list_tests"].into_iter().chain(has_report.then_some("--gtest_output="));
+        followed_by(&self.words, flags)
     }
 
     fn tests(&self, output: &str) -> Vec<Test> {
@@ -71,16 +112,27 @@ impl Runner for Gtest {
 
     fn run(&self, tests: &[&Test]) -> Vec<OsString> {
         if is_whole(tests) {
-            return self.0.clone();
+            return self.words.clone();
         }
         // In a filter, `:` separates patterns and `-` negates them. `?` matches any character.
         let patterns: Vec<String> =
             tests.iter().map(|it| it.name.replace([':', '-'], "?")).collect();
         let filter = format!("--gtest_filter={}", patterns.join(":"));
-        followed_by(
-            &self.0,
-            ["--gtest_color=no", "--gtest_print_time=1", "--gtest_repeat=1", &filter],
-        )
+        followed_by(&self.words, FORMAT.into_iter().chain([filter.as_str()]))
+    }
+
+    fn reason_for_one_piece(&self, _: &str) -> Option<String> {
+        let found = FOR_ONE_PIECE.iter().find(|(flag, _)| value_of(flag, &self.words).is_some());
+        let reason = found.map(|(_, reason)| (*reason).to_owned());
+        reason.or_else(|| writes_profile(self.words[0].as_ref()))
+    }
+
+    fn run_in_one_piece(&self, tests: &[&Test], is_complete: bool, _: &TestArgs) -> Vec<OsString> {
+        if is_complete && !is_whole(tests) {
+            followed_by(&self.words, FORMAT)
+        } else {
+            self.run(tests)
+        }
     }
 
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript {
@@ -119,7 +171,7 @@ impl Runner for Gtest {
         found.has_stray_failure |= current.is_none() && code.is_none_or(|code| code > 1);
         found.cases.extend(current);
         let of_all = verdict_of_all(output).filter(|_| found.cases.is_empty() && code == Some(0));
-        let runs_disabled = self.0.iter().any(|word| word == "--gtest_also_run_disabled_tests");
+        let runs_disabled = is_on("gtest_also_run_disabled_tests", &self.words);
         found.cases.extend(tests.iter().filter_map(|Test { name, .. }| {
             let is_disabled =
                 !runs_disabled && name.split(['.', '/']).any(|it| it.starts_with("DISABLED_"));
@@ -135,7 +187,7 @@ impl Runner for Gtest {
     }
 
     fn fails_fast(&self) -> bool {
-        self.0.iter().any(|word| word == "--gtest_fail_fast")
+        self.fails_fast
     }
 }
 

@@ -1,71 +1,21 @@
 //! Tests in Rust. Their text output is parsed, because stable Rust has no other format.
 
-use std::ffi::{OsStr, OsString};
-use std::os::unix::ffi::OsStrExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::ffi::OsString;
+use std::path::PathBuf;
 
-use super::{Case, Runner, Suite, Test, Transcript, Verdict, followed_by, is_whole};
+use super::{
+    Case, Runner, Test, Transcript, Verdict, followed_by, has_mark, is_whole, writes_profile,
+};
 use crate::args::TestArgs;
-use crate::error::CliError;
-use crate::exit;
 
-/// Setting with which Cargo prints how it would run each program: its path, its directory and its variables, each
-/// with a zero byte, and another zero byte at the end (The Cargo Book, "Configuration").
-const PRINT_ONLY: &str = r#"target.'cfg(all())'.runner = ['sh', '-c', 'printf "%s\0" "$0" "$PWD"; env -0; printf "\0"']"#;
+/// Text in each program with the harness of Rust.
+pub(super) const MARK: &str = "RUST_TEST_THREADS";
 
 /// Arguments of the user that matter after the tests have been selected.
 const PASSED_ON: [&str; 2] = ["--ignored", "--include-ignored"];
 
 /// Exit status after a failure.
-const FAILED: u8 = 101;
-
-/// Builds the tests of a package, and returns a suite for each program.
-pub(super) fn of_package(directory: &Path, args: &TestArgs) -> Result<Vec<Suite>, CliError> {
-    let mut cargo = Command::new("cargo");
-    cargo
-        .args(["test", "--config", PRINT_ONLY])
-        .args(&args.cargo)
-        .args(args.quiet.then_some("--quiet"));
-    // Without a selection, rustdoc would run the examples of the documentation.
-    let selects = |word: &OsString| {
-        let options = ["--lib", "--bin", "--test", "--example", "--bench", "--all-targets"];
-        options.iter().any(|option| word.as_bytes().starts_with(option.as_bytes()))
-    };
-    cargo.args((!args.cargo.iter().any(selects)).then_some("--tests"));
-    let built = cargo
-        .current_dir(directory)
-        .stderr(Stdio::inherit())
-        .output()
-        .map_err(CliError::io("cargo"))?;
-    if !built.status.success() {
-        return Err(CliError::new(FAILED, "Cargo cannot build the tests"));
-    }
-    let words: Vec<&[u8]> = built.stdout.split(|byte| *byte == 0).collect();
-    let programs = words.split(|word| word.is_empty()).filter(|words| !words.is_empty());
-    let suites: Option<Vec<Suite>> =
-        programs.map(|words| suite_of(words, &args.arguments)).collect();
-    suites.ok_or_else(|| {
-        CliError::new(exit::USAGE, "Cargo has run the tests itself")
-            .hint("remove the `runner` from its configuration, or name the test programs")
-    })
-}
-
-fn suite_of(words: &[&[u8]], arguments: &[OsString]) -> Option<Suite> {
-    let text = |bytes| OsStr::from_bytes(bytes).to_owned();
-    let [program, directory, variables @ ..] = words else { return None };
-    let program = PathBuf::from(text(program));
-    // Cargo appends a hash.
-    let name = program.file_name()?.to_str()?.rsplit_once('-')?.0.to_owned();
-    let mut suite =
-        Suite::new(name.as_ref(), Libtest::new(program, arguments), text(directory).as_ref());
-    let variables = variables.iter().filter_map(|variable| {
-        let at = variable.iter().position(|byte| *byte == b'=')?;
-        Some((text(&variable[..at]), text(&variable[at + 1..])))
-    });
-    suite.listing.environment = variables.collect();
-    Some(suite)
-}
+pub(super) const FAILED: u8 = 101;
 
 /// The program and the arguments of the user.
 pub(super) struct Libtest(Vec<OsString>);
@@ -73,6 +23,14 @@ pub(super) struct Libtest(Vec<OsString>);
 impl Libtest {
     pub(super) fn new(program: PathBuf, arguments: &[OsString]) -> Self {
         Self(followed_by(&[program.into()], arguments))
+    }
+
+    /// Returns the arguments of the user that ask for a log of all verdicts.
+    fn log_option(&self) -> &[OsString] {
+        let is_option = |word: &OsString| word.as_encoded_bytes().starts_with(b"--logfile");
+        let rest = &self.0[self.0.iter().position(is_option).unwrap_or(self.0.len())..];
+        let has_value = rest.first().is_some_and(|word| word == "--logfile");
+        &rest[..rest.len().min(1 + usize::from(has_value))]
     }
 }
 
@@ -87,6 +45,9 @@ impl Runner for Libtest {
             .filter_map(|it| it.strip_suffix(": test").or(it.strip_suffix(": benchmark")));
         let tests: Vec<Test> = names.map(Test::named).collect();
         let has_harness = !tests.is_empty() || output.contains("0 tests, 0 benchmarks");
+        // A program with `harness = false` may print an empty list, and still test something.
+        let has_harness =
+            has_harness && (!tests.is_empty() || has_mark(self.0[0].as_ref(), MARK) != Some(false));
         if has_harness { tests } else { vec![Test::whole()] }
     }
 
@@ -137,9 +98,25 @@ impl Runner for Libtest {
         Transcript { cases, has_stray_failure: false }
     }
 
+    fn reason_for_one_piece(&self, _: &str) -> Option<String> {
+        let log = self.log_option().first().map(|_| "--logfile asks for a report".to_owned());
+        log.or_else(|| writes_profile(self.0[0].as_ref()))
+    }
+
+    fn run_in_one_piece(&self, tests: &[&Test], _: bool, _: &TestArgs) -> Vec<OsString> {
+        match tests.is_empty() || is_whole(tests) {
+            true => self.0.clone(),
+            false => followed_by(&self.run(tests), self.log_option()),
+        }
+    }
+
     fn without_list(&self) -> Option<Test> {
         // With `harness = false`, the program runs its tests whatever its arguments are.
         Some(Test::whole())
+    }
+
+    fn skips_at_run_time(&self) -> bool {
+        false
     }
 
     fn failure_code(&self) -> u8 {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::{Runner, Test, Transcript, Verdict, followed_by};
 
 /// Exit status of a test that is skipped, as in Automake and Meson.
-const SKIPPED: u8 = 77;
+pub(crate) const SKIPPED: u8 = 77;
 
 pub(super) struct Lines {
     file: PathBuf,

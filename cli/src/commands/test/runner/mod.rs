@@ -1,17 +1,20 @@
 //! Test runners: how each lists its tests, runs some of them, and reports their verdicts.
 
+mod cargo;
+mod doctests;
 mod gtest;
 mod libtest;
 mod lines;
 mod pytest;
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh_supervisor::RecordedCommand;
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::lines::SKIPPED;
 use crate::args::TestArgs;
 use crate::error::CliError;
 use crate::exit;
@@ -61,6 +64,8 @@ pub(super) struct Case {
     pub(super) output: String,
     /// Its section of the trace.
     pub(super) section: usize,
+    /// It is no test of the list, but a file that could not be loaded.
+    pub(super) is_outside: bool,
 }
 
 /// Output of a runner.
@@ -98,6 +103,32 @@ pub(super) trait Runner {
 
     /// Parses the output of that command. `code` is its exit status, unless a signal ended it.
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript;
+
+    /// Returns the reason why one command has to run all tests, such as a report that it writes. `listing` is the
+    /// output of the command that lists them.
+    fn reason_for_one_piece(&self, _listing: &str) -> Option<String> {
+        None
+    }
+
+    /// Returns that command. With `is_complete`, these tests are all that were listed.
+    fn run_in_one_piece(&self, tests: &[&Test], _is_complete: bool, _: &TestArgs) -> Vec<OsString> {
+        self.run(tests)
+    }
+
+    /// Returns the part of its output that has reports for people.
+    fn summary(&self, _output: &str) -> String {
+        String::new()
+    }
+
+    /// Returns true if a test can look at its surroundings, and then skip itself.
+    fn skips_at_run_time(&self) -> bool {
+        true
+    }
+
+    /// Returns false if each command runs all tests, whichever it is asked for.
+    fn is_divisible(&self) -> bool {
+        true
+    }
 
     /// Returns the test that stands for all if the listing fails; none if that is an error.
     fn without_list(&self) -> Option<Test> {
@@ -165,7 +196,7 @@ pub(super) fn suites(args: &TestArgs, directory: &Path) -> Result<Vec<Suite>, Cl
         let (file, arguments) = (directory.join(path), &args.arguments[..]);
         match named.map_or_else(|| kind_of(path), |(_, kind)| Ok(*kind))? {
             Kind::Pytest => of_pytest.push(path.into()),
-            Kind::Libtest if path.is_dir() => suites.extend(libtest::of_package(path, args)?),
+            Kind::Libtest if path.is_dir() => suites.extend(cargo::suites(path, args)?),
             _ if path.metadata().map_err(CliError::io(path))?.is_dir() => {
                 let text = format!("{} is a directory", path.display());
                 return Err(CliError::new(exit::USAGE, text).hint("name a file with tests"));
@@ -175,7 +206,8 @@ pub(super) fn suites(args: &TestArgs, directory: &Path) -> Result<Vec<Suite>, Cl
             }
             Kind::Gtest => {
                 let mut suite = Suite::new(path, gtest::Gtest::new(file, arguments)?, directory);
-                suite.listing.environment.remove(OsStr::new(gtest::BRIEF_VARIABLE));
+                let hides = |name: &OsString| gtest::HIDING_VARIABLES.iter().any(|it| name == it);
+                suite.listing.environment.retain(|name, _| !hides(name));
                 suites.push(suite);
             }
             Kind::Lines => {
@@ -207,7 +239,7 @@ fn kind_of(path: &Path) -> Result<Kind, CliError> {
         let marks = [
             ("gtest_", Kind::Gtest),
             ("_ZN7testing4Test", Kind::Gtest),
-            ("RUST_TEST_THREADS", Kind::Libtest),
+            (libtest::MARK, Kind::Libtest),
         ];
         let is_marked =
             |(mark, _): &(&str, Kind)| memchr::memmem::find(&program, mark.as_bytes()).is_some();
@@ -221,6 +253,19 @@ fn kind_of(path: &Path) -> Result<Kind, CliError> {
         CliError::new(exit::USAGE, format!("cannot recognise a test suite in {text}"))
             .hint("name its kind and its path: mesh test gtest|libtest|pytest|lines PATH")
     })
+}
+
+/// Returns true if a program contains a text; nothing if it is not compiled, or cannot be read.
+fn has_mark(program: &Path, mark: &str) -> Option<bool> {
+    let bytes = std::fs::read(program).ok().filter(|bytes| bytes.starts_with(b"\x7fELF"))?;
+    Some(memchr::memmem::find(&bytes, mark.as_bytes()).is_some())
+}
+
+/// Returns a reason for one piece if each process of a program writes a profile, as it does for `llvm-cov`.
+fn writes_profile(program: &Path) -> Option<String> {
+    let is_wanted = has_mark(program, "__llvm_prf_cnts")
+        .unwrap_or_else(|| std::env::var_os("LLVM_PROFILE_FILE").is_some());
+    is_wanted.then(|| "it measures coverage".to_owned())
 }
 
 /// Returns the words of a command, followed by more.

@@ -8,9 +8,13 @@ use std::time::Duration;
 use mesh_supervisor::SECTION_MARK;
 use serde::Deserialize;
 
-use super::{Case, Runner, Suite, Test, Transcript, Verdict, followed_by};
+use super::{Case, Runner, Suite, Test, Transcript, Verdict, followed_by, for_people};
+use crate::args::TestArgs;
 
 const DRIVER: &str = include_str!("pytest.py");
+
+/// Position of the first argument of the driver in its command.
+const MARK_AT: usize = 3;
 
 /// Character before each event.
 pub(super) const EVENT: char = '\x1e';
@@ -22,6 +26,10 @@ const NO_TESTS: u8 = 5;
 #[serde(rename_all = "snake_case")]
 enum Event {
     Test(Test),
+    /// Reason why one process has to run all tests.
+    OnePiece(String),
+    /// Name of a file that could not be loaded, and the error.
+    Broken(String, String),
     /// The tests of another file follow.
     File,
     Begin(String),
@@ -85,6 +93,10 @@ impl Runner for Pytest {
         for line in output.split_inclusive('\n') {
             match (event_in(line), cases.last_mut().filter(|case| case.verdict.is_none())) {
                 (Some(Event::File), _) => section += 1,
+                (Some(Event::Broken(name, output)), _) => {
+                    let verdict = Some(Verdict::Failed);
+                    cases.push(Case { name, verdict, output, is_outside: true, ..Case::default() });
+                }
                 (Some(Event::Begin(name)), _) => {
                     cases.push(Case { name, section, ..Case::default() })
                 }
@@ -98,6 +110,28 @@ impl Runner for Pytest {
             }
         }
         Transcript { cases, has_stray_failure: false }
+    }
+
+    fn reason_for_one_piece(&self, listing: &str) -> Option<String> {
+        let mut events = listing.lines().filter_map(event_in);
+        events
+            .find_map(|event| if let Event::OnePiece(reason) = event { Some(reason) } else { None })
+    }
+
+    fn run_in_one_piece(
+        &self,
+        tests: &[&Test],
+        is_complete: bool,
+        args: &TestArgs,
+    ) -> Vec<OsString> {
+        let mut words = self.run(if is_complete { &[] } else { tests });
+        let seconds = args.timeout.map_or(0.0, |limit| Duration::from(limit).as_secs_f64());
+        words[MARK_AT] = format!("--one-piece={seconds}").into();
+        followed_by(&words, args.fail_fast.then_some("--exitfirst"))
+    }
+
+    fn summary(&self, output: &str) -> String {
+        for_people(output)
     }
 
     fn fails_fast(&self) -> bool {

@@ -39,7 +39,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use mesh_protocol::codec::{self, Format, Message};
 use mesh_protocol::limits;
@@ -75,6 +75,9 @@ const SETTINGS: &str = "/.mesh/settings";
 
 /// Directories with the predictions for this command, and for all. Each has a [`VIEW`], and contents by their digests.
 const OBJECTS: [&str; 2] = ["/.mesh/own", "/.mesh/common"];
+
+/// Variable of the recorder that tells the thunks of equal commands apart. The command does not get it.
+const OCCURRENCE: &str = "MESH_OCCURRENCE";
 
 /// Name of a view.
 const VIEW: &str = "view";
@@ -112,6 +115,43 @@ struct Report {
     status: i32,
     /// Parts of the trace of a test.
     sections: Vec<Section>,
+}
+
+impl Report {
+    fn check_doubt(&self) -> Result<(), OnlyHere> {
+        self.doubt.as_deref().map_or(Ok(()), |doubt| Err(OnlyHere(printable(doubt))))
+    }
+
+    /// Fails if the command has missed a path that this machine already had at that time. A sandbox that cannot ask
+    /// assumes that nothing exists but what was sent.
+    fn check_absences(&self, time: SystemTime) -> Result<(), OnlyHere> {
+        let absent = self.seen.iter().filter(|(_, seen)| **seen == Observation::Absent);
+        let missed = absent.map(|(path, _)| Path::new(path)).find(|path| {
+            let born =
+                path.symlink_metadata().and_then(|it| it.created().or_else(|_| it.modified()));
+            !system::is_python_cache(path) && born.is_ok_and(|born| born <= time)
+        });
+        missed.map_or(Ok(()), |path| {
+            Err(OnlyHere(format!("{} was not sent", printable(&path.to_string_lossy()))))
+        })
+    }
+
+    /// Fails if the sandbox has kept the command from doing what it would do on this machine.
+    fn check_completion(&self) -> Result<(), OnlyHere> {
+        self.check_doubt()?;
+        if self.sections.len() > SECTIONS_MAX {
+            return Err(only_here("its report has too many sections"));
+        }
+        for path in self.refused.iter().map(Path::new) {
+            if is_writable(path, true) || is_writable(path, false) {
+                return Err(OnlyHere(format!(
+                    "it tried to change {}",
+                    printable(&path.to_string_lossy())
+                )));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Use that a command made of a path.
@@ -239,7 +279,27 @@ pub fn command_of(thunk: &Thunk) -> &[String] {
     &words[words.iter().position(|word| *word == recorder).map_or(0, |at| at + 1)..]
 }
 
+/// Returns the [`occurrence`](super::RecordOptions::occurrence) of a thunk's command.
+pub fn occurrence_of(thunk: &Thunk) -> u64 {
+    thunk.spec().function.environment.get(OCCURRENCE).and_then(|it| it.parse().ok()).unwrap_or(0)
+}
+
 impl Recorder {
+    /// Returns the exit status in the report of a submitted command, or the reason why the command has not done its
+    /// work. `submitted` is the time of the submission, if it came from this machine.
+    pub fn code_in(
+        &self,
+        report: &OutputObject,
+        submitted: Option<SystemTime>,
+    ) -> Result<u8, OnlyHere> {
+        let report = self.report(report)?;
+        match submitted {
+            Some(time) => report.check_completion().and_then(|()| report.check_absences(time))?,
+            None => report.check_doubt()?,
+        }
+        Ok(RecordedEnd::of(ExitStatus::from_raw(report.status)).code)
+    }
+
     /// Returns true if a result comes from the memo, and depends on files that its thunk does not name.
     pub fn has_other_answers(&self, command: &RemoteCommand, result: &RemoteResult) -> bool {
         command.queries == 0 && self.report(&result.report).is_ok_and(|it| it.queries > 0)
@@ -295,22 +355,7 @@ impl Recorder {
         command: &RemoteCommand,
         mut report: Report,
     ) -> Result<(BTreeMap<PathBuf, Observation>, Report), OnlyHere> {
-        if let Some(reason) =
-            command.refusal.clone().or(report.doubt.as_deref().map(printable).map(OnlyHere))
-        {
-            return Err(reason);
-        }
-        if report.sections.len() > SECTIONS_MAX {
-            return Err(only_here("its report has too many sections"));
-        }
-        for path in report.refused.iter().map(Path::new) {
-            if is_writable(path, true) || is_writable(path, false) {
-                return Err(OnlyHere(format!(
-                    "it tried to change {}",
-                    printable(&path.to_string_lossy())
-                )));
-            }
-        }
+        command.refusal.clone().map_or_else(|| report.check_completion(), Err)?;
         command.check_changes(&mut report)?;
         let is_fresh = command.queries > 0 || report.queries == 0;
         let mut seen = BTreeMap::new();

@@ -24,8 +24,8 @@ use super::installation::Installation;
 use super::sharing::{self, Sharing};
 use super::view::View;
 use super::{
-    Footprint, OBJECTS, OnlyHere, PROGRAM, Prediction, RESULT, RemoteCommand, SETTINGS, Use, VIEW,
-    only_here,
+    Footprint, OBJECTS, OCCURRENCE, OnlyHere, PROGRAM, Prediction, RESULT, RemoteCommand, SETTINGS,
+    Use, VIEW, only_here,
 };
 use crate::process::ancestors::status_of;
 use crate::recorder::observation::Status;
@@ -92,11 +92,14 @@ impl RemotePlanner {
         prediction: &Prediction,
         options: RecordOptions,
     ) -> Result<RemoteCommand, OnlyHere> {
-        let command = command.without_dropped_variables();
+        let command = command.without_dropped_variables(options.is_test);
         let key = command.key_of_many(&self.store, options).map_err(only_here)?;
         let mut spec = self.spec(&command, options)?;
         if !prediction.is_final {
             spec.function.environment.insert(query::PIPES_VARIABLE.to_owned(), String::new());
+        }
+        if options.occurrence > 0 {
+            spec.function.environment.insert(OCCURRENCE.to_owned(), options.occurrence.to_string());
         }
         let usual =
             if prediction.common.is_empty() { usual_paths(&command) } else { Footprint::new() };

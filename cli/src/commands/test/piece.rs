@@ -1,0 +1,221 @@
+//! Suites that run in one piece: one command on this machine runs all their tests.
+//!
+//! A report that the runner writes itself (coverage, JUnit) describes one process. It covers the suite only if that
+//! process runs every test, so no verdict is reused. The exit status of the process then counts, as without mesh.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use mesh_supervisor::{RecordedCommand, RecordedEnd};
+
+use super::blame::noted;
+use super::record::LastRun;
+use super::report::TestResult;
+use super::runner::{Case, Test, Transcript, Verdict, for_people};
+use super::{Attempts, Run, output_of, shortened, task};
+use crate::error::CliError;
+use crate::exit;
+use crate::ui::stderr;
+
+/// Name of the test that stands for a failure outside of all tests, such as too little coverage.
+const OUTSIDE: &str = "(whole suite)";
+
+/// Maximum time limit, which the clock can still add to the present.
+const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The tests of a suite that run in one piece.
+pub(super) struct Piece {
+    positions: Vec<usize>,
+    /// The command line leaves out no test, so the runner decides alone which ones run.
+    is_complete: bool,
+    runs: u32,
+    attempts: BTreeMap<String, Attempts>,
+}
+
+impl Piece {
+    pub(super) fn new(positions: Vec<usize>, is_complete: bool) -> Self {
+        Self { positions, is_complete, runs: 0, attempts: BTreeMap::new() }
+    }
+}
+
+impl Run<'_, '_> {
+    /// Starts the piece of a suite, if it has one.
+    pub(super) fn start_piece(&mut self, suite: usize) {
+        let run = &self.suites[suite];
+        let Some(piece) = &run.piece else { return };
+        let (tests, timeout) = (run.tests(&piece.positions), self.args.timeout.map(Duration::from));
+        let words = run.suite.runner.run_in_one_piece(&tests, piece.is_complete, self.args);
+        let count = u32::try_from(tests.len()).unwrap_or(u32::MAX).saturating_add(1);
+        let timeout = timeout.map(|each| each.saturating_mul(count).min(TIMEOUT_MAX));
+        let command = RecordedCommand { words, ..run.suite.listing.clone() };
+        let mut task = task((suite, piece.positions.clone()), command, timeout);
+        // Nobody needs to follow the system calls of a command whose verdicts are not remembered.
+        task.options.has_network = run.record.one_piece.is_some();
+        self.pool.start_here(task);
+    }
+
+    /// Reports the tests of a piece that has ended, or starts it again.
+    pub(super) fn on_end_of_piece(
+        &mut self,
+        suite: usize,
+        mut piece: Piece,
+        mut end: RecordedEnd,
+        time: Duration,
+    ) -> Result<(), CliError> {
+        let (args, run, output) = (self.args, &mut self.suites[suite], output_of(&mut end)?);
+        let code = (end.signal.is_none() && !end.is_timed_out).then_some(end.code);
+        let tests = run.tests(&piece.positions);
+        let transcript = run.suite.runner.transcript(&tests, &output, code);
+        let failure = (code != Some(exit::SUCCESS)).then(|| end.status());
+        let wanted = (!piece.is_complete).then_some(&tests[..]);
+        let cases = cases_of(transcript, wanted, failure.as_deref(), &output);
+        piece.runs += 1;
+        let mut has_failed = false;
+        for case in &cases {
+            let attempts = piece.attempts.entry(case.name.clone()).or_default();
+            attempts.runs += 1;
+            if is_failed(case) {
+                (attempts.failures, has_failed) = (attempts.failures + 1, true);
+                attempts.output = shortened(case.output.clone());
+            }
+        }
+        // The reports are those of the last run, so that run decides.
+        let runs_wanted =
+            if has_failed { args.retries.saturating_add(1) } else { args.repeat.unwrap_or(1) };
+        if piece.runs < runs_wanted {
+            run.piece = Some(piece);
+            self.start_piece(suite);
+            return Ok(());
+        }
+        let has_reports = run.record.one_piece.is_some();
+        let is_shown = !args.json && cases.last().is_some_and(|case| case.name == OUTSIDE);
+        if has_reports && !args.quiet && !is_shown {
+            self.report.show(&run.suite.runner.summary(&output));
+        }
+        if has_failed {
+            let own = code.filter(|code| has_reports && (1..exit::TIMED_OUT).contains(code));
+            self.code = own.unwrap_or(run.suite.runner.failure_code());
+        }
+        // After a failure, the tests that have not begun count as cancelled.
+        let expected = if has_failed { piece.positions.len() } else { 0 };
+        self.report.total = self.report.total - piece.positions.len() + cases.len().max(expected);
+        let mean = time.div_f64(cases.len().max(1) as f64);
+        let is_steady = piece.attempts.values().all(|it| it.failures == 0);
+        let inputs = match end.inputs.into_iter().next() {
+            _ if has_reports => Err("the last run was in one piece".to_owned()),
+            _ if !is_steady || code.is_none() => {
+                Err("a test of the same command failed".to_owned())
+            }
+            Some(inputs) => inputs,
+            None => Err(end.doubt.unwrap_or_else(|| "its inputs are not known".to_owned())),
+        };
+        run.has_changed = true;
+        for Case { name, verdict, time, .. } in cases {
+            let Attempts { runs, failures, output } =
+                piece.attempts.remove(&name).unwrap_or_default();
+            let (verdict, time) = (verdict.unwrap_or(Verdict::Failed), time.unwrap_or(mean));
+            let last = LastRun {
+                verdict,
+                time,
+                output: output.clone(),
+                member: None,
+                inputs: inputs.clone(),
+            };
+            run.record.runs.insert(name.clone(), last);
+            self.report.add(TestResult {
+                suite: run.suite.name.clone(),
+                name,
+                verdict,
+                cached: false,
+                runs,
+                failures,
+                seconds: time.as_secs_f64(),
+                worker: None,
+                output,
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Makes one piece of the selected tests of a suite that has reports of its own, and says why.
+    pub(super) fn queue_piece(&mut self, suite: usize, positions: &[usize], reason: &str) {
+        let is_complete = self.selects_all() || self.suites[suite].is_unlisted;
+        let run = &mut self.suites[suite];
+        if positions.is_empty() && !is_complete {
+            return;
+        }
+        if !self.args.quiet {
+            let which = if is_complete { "all" } else { "the selected" };
+            stderr::write_line(format_args!(
+                "mesh: running {which} tests of {} here, in one piece: {reason}",
+                run.suite.name
+            ));
+        }
+        run.piece = Some(Piece::new(positions.to_vec(), is_complete));
+    }
+
+    /// Returns true unless the options of mesh leave out tests.
+    pub(super) fn selects_all(&self) -> bool {
+        self.args.filter.is_empty() && self.args.shard.is_none_or(|(_, parts)| parts == 1)
+    }
+}
+
+fn is_failed(case: &Case) -> bool {
+    matches!(case.verdict, None | Some(Verdict::Failed))
+}
+
+/// Returns one case for each test that has begun, or for those among them that are `wanted`, and another one for a
+/// `failure` of the command that no test explains.
+fn cases_of(
+    transcript: Transcript,
+    wanted: Option<&[&Test]>,
+    failure: Option<&str>,
+    output: &str,
+) -> Vec<Case> {
+    let mut cases = BTreeMap::<String, Case>::new();
+    for case in transcript.cases {
+        if cases.get(&case.name).is_none_or(|known| known.verdict != Some(Verdict::Failed)) {
+            cases.insert(case.name.clone(), case);
+        }
+    }
+    let how = failure.unwrap_or("exit status 0");
+    let is_stray =
+        transcript.has_stray_failure || failure.is_some() && !cases.values().any(is_failed);
+    let wanted = wanted.map(|tests| BTreeSet::from_iter(tests.iter().map(|test| &test.name)));
+    let mut cases = Vec::from_iter(cases.into_values().filter(|case| {
+        case.is_outside || wanted.as_ref().is_none_or(|names| names.contains(&case.name))
+    }));
+    for case in cases.iter_mut().filter(|case| case.verdict.is_none()) {
+        case.output = noted(std::mem::take(&mut case.output), &format!("{how} during the test"));
+    }
+    cases.extend(is_stray.then(|| Case {
+        name: OUTSIDE.to_owned(),
+        verdict: Some(Verdict::Failed),
+        output: noted(for_people(output), &format!("{how} outside of all tests")),
+        ..Case::default()
+    }));
+    cases
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn no_failure_is_hidden_and_no_test_is_reported_twice(
+            cases in prop::collection::vec(("[0-3]", 0..4_usize), 0..8),
+            (has_failed, has_stray_failure) in any::<(bool, bool)>(),
+        ) {
+            let verdicts = [Verdict::Passed, Verdict::Skipped, Verdict::Failed];
+            let cases = cases.into_iter().map(|(name, at)| Case { name, verdict: verdicts.get(at).copied(), ..Case::default() });
+            let transcript = Transcript { cases: cases.collect(), has_stray_failure };
+            let is_red = has_failed || has_stray_failure || transcript.cases.iter().any(|it| it.verdict == Some(Verdict::Failed));
+            let found = cases_of(transcript, None, has_failed.then_some("exit status 1"), "");
+            prop_assert!(!is_red || found.iter().any(is_failed));
+            prop_assert_eq!(BTreeSet::from_iter(found.iter().map(|it| &it.name)).len(), found.len());
+        }
+    }
+}
