@@ -75,3 +75,4 @@ mod variables;
 mod versions;
 mod watched;
 mod xargs;
+mod xargs_meaning;

@@ -198,3 +198,42 @@ fn items_and_tests_run_while_their_owner_is_away() {
     assert!(done.stderr.contains("3 by other members, 1 failed"), "{done:?}");
     project.edit("grep -qx then5 items/5");
 }
+
+/// Waits until the only job has ended, and returns its description.
+fn ended_job(mesh: &MeshHome) -> Value {
+    wait_until("the end", || {
+        ["succeeded", "failed"].iter().any(|it| jobs(mesh)[0]["state"] == *it)
+    });
+    jobs(mesh)[0].clone()
+}
+
+#[test]
+fn a_job_has_succeeded_only_if_all_its_commands_have_done_their_work() {
+    let (project, members) = (Project::made([("in", "")]), TestMesh::on_loopback(2));
+    let mesh = members.home(0);
+    project.edit("mkdir a b; echo 1 > a/x.csv; echo 2 > b/y.csv; echo 3 > extra; printf '%s\\n' false true > red; printf '%s\\n' true false > last");
+    for (line, failure, code, output) in [
+        ("xargs 'cat {}/*.csv | cat' ::: a b", "1 of 1 command left", 0, "1\n2"),
+        ("xargs 'test {} = a || cat ex\"\"tra | cat' ::: a b", "1 of 1 command left", 0, "3"),
+        ("test -q lines red", "tests failed", 1, "false"),
+        ("test -q lines last", "tests failed", 1, "false"),
+    ] {
+        shell(&project, mesh, &format!("mesh submit -- mesh {line}")).ok();
+        let job = ended_job(mesh);
+        assert!(job["state"] == "failed" && job["failure"].to_string().contains(failure), "{job}");
+        let done = mesh.run(["result"]);
+        assert!(done.code == Some(code) && done.stdout.contains(output), "{done:?}");
+    }
+}
+
+#[test]
+fn equal_items_of_a_job_have_executions_of_their_own() {
+    let (project, members) = (Project::made([("in", "")]), TestMesh::on_loopback(2));
+    let (mesh, line) =
+        (members.home(0), "mesh xargs perl -MTime::HiRes=time -le 'print time' ::: a a a");
+    shell(&project, mesh, &format!("mesh submit -- {line}")).ok();
+    assert_eq!(ended_job(mesh)["state"], "succeeded");
+    let done = mesh.run(["result"]);
+    let times = std::collections::BTreeSet::from_iter(done.stdout.lines());
+    assert!(times.len() == 3 && done.stderr.contains("2 by other members"), "{done:?}");
+}

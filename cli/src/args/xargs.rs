@@ -37,7 +37,8 @@ pub(crate) struct XargsArgs {
     /// Print the output of a command as soon as it has ended
     #[arg(short, long)]
     pub(crate) unordered: bool,
-    /// Replace this text instead of {} with the item
+    /// Replace only this text with the item, and read the items as xargs -I does: without blank lines, leading blanks
+    /// and quotes
     #[arg(short = 'I', long = "replace", value_name = "TEXT")]
     pub(crate) replaced: Option<String>,
     /// Begin each line of output with the item

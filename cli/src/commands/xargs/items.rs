@@ -14,6 +14,12 @@ use crate::exit;
 /// Items of all commands, read when they are needed.
 pub(super) type AllItems = Box<dyn Iterator<Item = Result<Items, CliError>> + Send>;
 
+/// Maximum size of an item with quotes. Linux allows no longer argument.
+const ITEM_BYTES_MAX: usize = 128 * 1024;
+
+/// Items of one file or stream.
+type Stream = Box<dyn Iterator<Item = Result<OsString, CliError>> + Send>;
+
 /// One list of items.
 struct Source {
     items: Vec<OsString>,
@@ -32,10 +38,20 @@ pub(super) fn split(args: &XargsArgs) -> Result<(&[OsString], &[OsString]), CliE
     Ok((command, rest))
 }
 
+/// Returns the maximum number of items of one command.
+pub(super) fn width(args: &XargsArgs) -> usize {
+    let (mut lists, mut are_files) = (args.files.len(), false);
+    for word in &args.command {
+        let next = separator(word).map(|(is_file, _)| is_file);
+        lists += usize::from(next.map_or(are_files, |is_file| !is_file));
+        are_files = next.unwrap_or(are_files);
+    }
+    lists.max(1).saturating_mul(args.items as usize)
+}
+
 /// Returns the items from all sources.
 pub(super) fn of(args: &XargsArgs) -> Result<AllItems, CliError> {
     let (_, rest) = split(args)?;
-    let delimiter = if args.null { Some(0) } else { args.delimiter };
     let mut sources = Vec::new();
     for word in rest {
         match (separator(word), sources.last_mut()) {
@@ -48,7 +64,7 @@ pub(super) fn of(args: &XargsArgs) -> Result<AllItems, CliError> {
     }
     let mut lists = Vec::new();
     for path in &args.files {
-        lists.push(Source { items: read(path, delimiter)?, is_linked: false });
+        lists.push(Source { items: read(path, args)?, is_linked: false });
     }
     for (is_file, source) in sources {
         if !is_file {
@@ -57,13 +73,13 @@ pub(super) fn of(args: &XargsArgs) -> Result<AllItems, CliError> {
         }
         let mut is_linked = source.is_linked;
         for path in source.items {
-            lists.push(Source { items: read(Path::new(&path), delimiter)?, is_linked });
+            lists.push(Source { items: read(Path::new(&path), args)?, is_linked });
             is_linked = false;
         }
     }
     let one = |item: Result<OsString, CliError>| Ok(vec![item?]);
     let records: AllItems = match lists.is_empty() {
-        true => Box::new(items_in(Path::new("-"), delimiter)?.map(one)),
+        true => Box::new(items_in(Path::new("-"), args)?.map(one)),
         false => Box::new(combinations(lists).into_iter().map(Ok)),
     };
     let skips_blank = args.no_run_if_empty;
@@ -84,19 +100,57 @@ fn separator(word: &OsStr) -> Option<(bool, bool)> {
     }
 }
 
-fn read(path: &Path, delimiter: Option<u8>) -> Result<Vec<OsString>, CliError> {
-    items_in(path, delimiter)?.collect()
+fn read(path: &Path, args: &XargsArgs) -> Result<Vec<OsString>, CliError> {
+    items_in(path, args)?.collect()
 }
 
 /// Returns the items of a file or a stream. Only a file can be a text that an editor has saved: the items in a pipe
 /// come from a program such as `find`, and a carriage return in them is part of a name.
-fn items_in(
-    path: &Path,
-    delimiter: Option<u8>,
-) -> Result<impl Iterator<Item = Result<OsString, CliError>> + use<>, CliError> {
+fn items_in(path: &Path, args: &XargsArgs) -> Result<Stream, CliError> {
     let file = input::open(path)?;
     let is_saved = file.metadata().map_err(input::failed(path))?.is_file();
-    Ok(pieces(file, delimiter.or((!is_saved).then_some(b'\n'))))
+    let delimiter = if args.null { Some(0) } else { args.delimiter };
+    let mut lines = pieces(file, delimiter.or((!is_saved).then_some(b'\n')));
+    Ok(match args.replaced.is_some() && delimiter.is_none() {
+        true => Box::new(std::iter::from_fn(move || unquoted(&mut lines).transpose())),
+        false => Box::new(lines),
+    })
+}
+
+/// Reads the next item as `xargs -I` does: it skips blank lines and leading blanks, and removes quotes and backslashes.
+fn unquoted(
+    lines: &mut impl Iterator<Item = Result<OsString, CliError>>,
+) -> Result<Option<OsString>, CliError> {
+    let (mut item, mut has_begun) = (Vec::new(), false);
+    while let Some(line) = lines.next().transpose()? {
+        // The previous line has ended with a backslash.
+        item.extend(has_begun.then_some(b'\n'));
+        let (mut quote, mut is_escaped) = (None, false);
+        for &byte in line.as_bytes() {
+            match (byte, quote) {
+                (b' ' | b'\t'..=b'\r', _) if !has_begun => continue,
+                _ if std::mem::take(&mut is_escaped) => item.push(byte),
+                (_, Some(open)) if byte == open => quote = None,
+                (b'\'' | b'"', None) => quote = Some(byte),
+                (b'\\', None) => is_escaped = true,
+                _ => item.push(byte),
+            }
+            has_begun = true;
+        }
+        if quote.is_some() {
+            let text = format!("the item {} has an unmatched quote", line.display());
+            return Err(CliError::new(exit::DATA, text).hint(
+                "with -I, quotes are special, as in xargs; -d '\\n' takes each line as it is",
+            ));
+        }
+        if item.len() > ITEM_BYTES_MAX {
+            return Err(CliError::new(exit::DATA, "an item is longer than 128 KiB"));
+        }
+        if has_begun && !is_escaped {
+            return Ok(Some(OsString::from_vec(item)));
+        }
+    }
+    Ok((!item.is_empty()).then(|| OsString::from_vec(item)))
 }
 
 /// Splits bytes after each delimiter. Without one, splits a text into lines, which may end with CRLF.

@@ -1,7 +1,9 @@
 //! `mesh xargs`: runs one command for many items, several at a time.
 
+mod braces;
 mod items;
 mod records;
+mod shell;
 mod template;
 
 use std::collections::BTreeMap;
@@ -12,12 +14,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use mesh_protocol::name::Digest;
 use mesh_store::Store;
-use mesh_supervisor::{RecordOptions, RecordedCommand};
+use mesh_supervisor::{RecordOptions, RecordedCommand, occurrence_of};
 
 use self::items::AllItems;
 use self::records::{JobLog, write_results};
-use self::template::{Template, quoted};
+use self::shell::Surroundings;
+use self::template::{Syntax, Template, left_alone, quoted};
 use super::pool::item::Items;
 use super::pool::{Finished, Pool, Task};
 use super::submissions::deferred::{Deferred, Stage};
@@ -47,7 +51,7 @@ fn has_failed(job: &Job) -> bool {
 }
 
 pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, CliError> {
-    let template = Template::new(items::split(args)?.0, args.replaced.as_deref());
+    let template = template_of(args)?;
     let (all, submitted) = match stage {
         Stage::Resume(commands, printed) => {
             print_bytes(printed)?;
@@ -89,6 +93,7 @@ pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<
         line: JobLine::new(if args.quiet { Verbosity::Quiet } else { Verbosity::Normal }),
         results: BTreeMap::new(),
         submitted: submitted.into_iter(),
+        occurrences: BTreeMap::new(),
         started: done,
         printed: done,
         total,
@@ -110,6 +115,28 @@ pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<
         _ => u8::try_from(run.counts.failed.min(FAILURES_MAX)).unwrap_or(u8::MAX),
     };
     Ok(run.pool.signalled.unwrap_or(code))
+}
+
+fn template_of(args: &XargsArgs) -> Result<Template, CliError> {
+    let (command, _) = items::split(args)?;
+    let syntax = match args.replaced.as_deref() {
+        None => Syntax::Parallel(items::width(args)),
+        Some("") => return Err(CliError::new(exit::USAGE, "the text of -I is empty")),
+        // xargs ignores one of the two, and GNU parallel neither.
+        Some(_) if args.items > 1 => {
+            return Err(CliError::new(exit::USAGE, "with -I, each command gets one item")
+                .hint("remove -n and -L, or use {} without -I"));
+        }
+        Some(replaced) => {
+            if let Some(text) = left_alone(command, replaced).filter(|_| !args.quiet) {
+                stderr::write_line(format_args!(
+                    "mesh: -I replaces only {replaced}, so {text} stays as it is"
+                ));
+            }
+            Syntax::Xargs(replaced)
+        }
+    };
+    Template::new(command, syntax, &Surroundings::of(std::env::vars_os()))
 }
 
 /// Formats a command for a shell.
@@ -169,6 +196,8 @@ struct Run<'a> {
     results: BTreeMap<u64, Option<Job>>,
     /// The next commands, if a submitted job has run them.
     submitted: std::vec::IntoIter<Deferred>,
+    /// Number of times that each command has occurred, by the digest of its words.
+    occurrences: BTreeMap<Digest, u64>,
     /// Numbers of the last command that started, of the last one that was printed, and of the last one of all.
     started: u64,
     printed: u64,
@@ -181,11 +210,13 @@ impl Run<'_> {
         // Read ahead, so that a burst knows how much work there is.
         let (sender, mut items) = tokio::sync::mpsc::channel(WAITING_MAX);
         std::thread::spawn(move || all.all(|items| sender.blocking_send(items).is_ok()));
-        let mut is_over = false;
+        let (mut is_over, mut read) = (false, Ok(()));
         loop {
             while !is_over && self.results.len() < WAITING_MAX && self.pool.has_room() {
                 match items.recv().await {
-                    Some(items) => self.start(items?).await?,
+                    Some(Ok(items)) => self.start(items).await?,
+                    // The commands that have started end regularly.
+                    Some(Err(error)) => (is_over, read) = (true, Err(error)),
                     None => is_over = true,
                 }
             }
@@ -201,7 +232,7 @@ impl Run<'_> {
         for job in std::mem::take(&mut self.results).into_values().flatten() {
             self.line.hide_for(|| print(self.args, job))?;
         }
-        Ok(())
+        read
     }
 
     /// Runs the first command, and adds the others to a job.
@@ -211,7 +242,7 @@ impl Run<'_> {
         commands: &mut Vec<Deferred>,
     ) -> Result<(), CliError> {
         let Some(first) = all.next().transpose()? else { return Ok(()) };
-        let first = self.next_task(first);
+        let first = self.next_task(first, 0);
         let Some(mut job) = self.pool.learn_from(first).await? else { return Ok(()) };
         job.task.tag.attempt = self.args.retries;
         self.on_end(job).await?;
@@ -219,7 +250,7 @@ impl Run<'_> {
             return Ok(());
         }
         for items in all {
-            let task = self.next_task(items?);
+            let task = self.next_task(items?, 0);
             let items = task.items.clone();
             commands.push(self.pool.defer(task, items)?);
         }
@@ -227,7 +258,10 @@ impl Run<'_> {
     }
 
     async fn start(&mut self, items: Items) -> Result<(), CliError> {
-        let (task, submitted) = (self.next_task(items), self.submitted.next());
+        let submitted = self.submitted.next();
+        // Only the job knows whether its first command, which has ended long ago, was an equal one.
+        let thunk = submitted.as_ref().and_then(|it| it.thunk.as_deref());
+        let task = self.next_task(items, thunk.map_or(0, occurrence_of));
         if self.args.resume && self.log.as_ref().is_some_and(|log| log.contains(self.started)) {
             return self.print_in_order(self.started, None);
         }
@@ -241,14 +275,20 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn next_task(&mut self, items: Items) -> Task<Turn> {
+    /// Returns the next command, before which at least `equal` commands had the same words.
+    fn next_task(&mut self, items: Items, equal: u64) -> Task<Turn> {
         self.started += 1;
         let number = self.started;
         let words = self.template.words(&items, number);
+        let digest = Digest::of(words.join(OsStr::new("\0")).as_bytes());
+        let count = self.occurrences.entry(digest).or_default();
+        let occurrence = equal.max(*count);
+        *count = occurrence + 1;
         let mut command = RecordedCommand::new(words, self.directory.clone());
         command.compares_times = self.args.times;
         let options = RecordOptions {
             is_new: self.args.no_memo,
+            occurrence,
             timeout: self.args.timeout.map(Duration::from),
             remembers_failure: self.args.remember_failures,
             ..RecordOptions::default()
