@@ -54,6 +54,7 @@ mod real;
 mod real_suites;
 mod released;
 mod requester;
+mod revoked_admin;
 mod rings;
 mod rot;
 mod run;

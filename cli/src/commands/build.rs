@@ -182,6 +182,10 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
     {
         console.note(warning);
     }
+    if let Some(warning) = options.resources.mesh.then(super::status::revocation_warning).flatten()
+    {
+        console.note(warning);
+    }
     if console.is_live() && options.resources.mesh {
         // Without the names, ids appear.
         console.name_members(members::names().unwrap_or_default());

@@ -1,11 +1,14 @@
 //! `mesh status`
 
 use mesh_node::control::{NodeStatus, PeerStatus, RevokedBy};
+use mesh_node::net::membership::Membership;
 use mesh_protocol::sched::policy_name::PolicyNames;
+use mesh_protocol::wire::admission::PeerRegistry as _;
 use serde_json::{Value, json};
 
 use super::{counted, no_node_error, node_status, print_line, short, size};
 use crate::args::JsonArgs;
+use crate::config::home;
 use crate::error::CliError;
 
 pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
@@ -29,16 +32,7 @@ fn lines(status: &NodeStatus) -> Vec<String> {
             "cores: {own_cores} busy for own builds, {others_cores} for others; {slots} in all, {given} for others"
         ),
     ];
-    lines.extend(status.revoked.map(|by| {
-        let by = match by {
-            RevokedBy::Signed => "by an admin".to_owned(),
-            RevokedBy::Word(peer) => format!("according to {}", short(peer)),
-        };
-        format!(
-            "revoked {by}; to rejoin: mesh leave, remove identity/node.key in MESH_HOME, and join \
-             with a new ticket"
-        )
-    }));
+    lines.extend(status.revoked.map(|by| revocation_line(by, saved_membership().as_ref())));
     lines.extend(status.held.map(|reason| format!("accepts no thunks from others: {reason}")));
     lines.extend(status.metrics.map(|address| format!("metrics: http://{address}/metrics")));
     let NodeStatus { builds, leases, wanted, policies, .. } = status;
@@ -59,6 +53,36 @@ fn lines(status: &NodeStatus) -> Vec<String> {
     ));
     lines.extend(status.peers.iter().map(peer_line));
     lines
+}
+
+/// Returns a warning if this machine was revoked. Does not ask the node, for which a build must not wait.
+pub(super) fn revocation_warning() -> Option<String> {
+    let membership = saved_membership()?;
+    let line = revocation_line(membership.revoked_by()?, Some(&membership));
+    Some(format!("the mesh takes no work from this machine: it was {line}"))
+}
+
+fn saved_membership() -> Option<Membership> {
+    Membership::open(&home::directory().ok()?).ok()?
+}
+
+/// Returns the line that reports this machine's revocation, and how it can rejoin.
+fn revocation_line(by: RevokedBy, membership: Option<&Membership>) -> String {
+    let admin = membership.filter(|it| !it.is_revoked(it.own()));
+    let admin = admin.and_then(Membership::admitted_by);
+    let admin = admin.map(|it| format!("{}, the admin that admitted this machine", it.name));
+    let cause = match (by, admin) {
+        (RevokedBy::Signed, None) => "by an admin".to_owned(),
+        (RevokedBy::Signed, Some(admin)) => format!("together with {admin}"),
+        (RevokedBy::Word(peer), None) => format!("according to {}", short(peer)),
+        (RevokedBy::Word(peer), Some(admin)) => {
+            format!("according to {}, perhaps together with {admin}", short(peer))
+        }
+    };
+    format!(
+        "revoked {cause}; to rejoin: mesh leave, remove identity/node.key in MESH_HOME, and join \
+         with a new ticket"
+    )
 }
 
 fn peer_line(peer: &PeerStatus) -> String {

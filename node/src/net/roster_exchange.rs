@@ -111,6 +111,7 @@ fn apply_roster(from: PeerId, roster: Roster, membership: &SharedMembership) -> 
             }
             if peer == from {
                 membership.set_addresses(peer, &addresses);
+                membership.record_acceptance(peer);
             }
         }
     }

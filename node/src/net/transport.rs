@@ -197,6 +197,10 @@ impl ConnectionAdmission {
     {
         let other = from_libp2p(&peer).ok_or(Refusal::Forged)?;
         *who = Some(RefusedPeer::Peer(other));
+        // Without a reason: the other end would take an unproven claim for this node's own.
+        if !dials && self.membership.lock().avoids(other) {
+            return Err(Refusal::Revoked.into());
+        }
         let context = self.context(other);
         let mut out = Vec::new();
         let mut machine = match dials {

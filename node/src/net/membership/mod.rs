@@ -7,10 +7,12 @@
 //! ```text
 //! MESH_HOME/identity/node.key     key of this node
 //! MESH_HOME/identity/mesh.key     key of the mesh, on the machine that created it
+//! MESH_HOME/identity/refusers     members that refuse this node as revoked, if there are any
 //! MESH_HOME/identity/membership   everything else
 //! ```
 
 mod error;
+mod exclusion;
 mod farewells;
 mod file;
 mod members;
@@ -19,6 +21,7 @@ mod shared;
 mod tickets;
 mod version_1;
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -31,6 +34,7 @@ use mesh_protocol::wire::admission::{
 };
 
 pub use self::error::{MembershipError, Unsaved};
+pub use self::exclusion::RevokedBy;
 use self::file::MembershipFile;
 pub use self::members::Member;
 pub(super) use self::shared::SharedMembership;
@@ -52,6 +56,8 @@ pub struct Membership {
     node: Key,
     mesh_key: Option<Key>,
     file: MembershipFile,
+    /// Members that have refused this node as revoked.
+    refusers: BTreeSet<PeerId>,
     is_dirty: bool,
     /// Maximum life of an ephemeral node, which is never restarted.
     lifetime: Option<Span>,
@@ -78,6 +84,7 @@ impl Membership {
         let own = membership.own();
         let grant = membership.grant(own, Roles::ADMIN, name, now_s, FOUNDER_CERTIFICATE_LIFE);
         membership.file.own = Some(membership.certify(grant, now_s)?);
+        membership.write_refusers()?;
         membership.write()?;
         Ok(membership)
     }
@@ -96,6 +103,8 @@ impl Membership {
         membership.file.ticket = Some(ticket);
         membership.file.is_ephemeral = lifetime.is_some();
         membership.lifetime = lifetime;
+        // Those of an earlier membership say nothing about this one.
+        membership.write_refusers()?;
         membership.write()?;
         Ok(membership)
     }
@@ -110,7 +119,16 @@ impl Membership {
         if certified.is_some_and(|peer| peer.0 != node.public()) {
             return Err(MembershipError::WrongKey(node_path));
         }
-        Ok(Some(Self { path, node, mesh_key: key, file, is_dirty: false, lifetime: None }))
+        let refusers = exclusion::read_refusers(&path)?;
+        Ok(Some(Self {
+            path,
+            node,
+            mesh_key: key,
+            file,
+            refusers,
+            is_dirty: false,
+            lifetime: None,
+        }))
     }
 
     /// Removes the membership permanently, and the key of the mesh if it is here. The node keeps
@@ -143,7 +161,15 @@ impl Membership {
 
     fn new(path: PathBuf, node: Key, mesh_key: Option<Key>, mesh: MeshId, name: &str) -> Self {
         let file = MembershipFile::new(mesh, name);
-        Self { path, node, mesh_key, file, is_dirty: false, lifetime: None }
+        Self {
+            path,
+            node,
+            mesh_key,
+            file,
+            refusers: BTreeSet::new(),
+            is_dirty: false,
+            lifetime: None,
+        }
     }
 
     /// Returns the id of this node.
@@ -194,13 +220,14 @@ impl Membership {
         self.lifetime
     }
 
-    /// Returns the current roles of a member; `None` if the peer is not a member.
+    /// Returns the current roles of a member; `None` if the peer is not a member, or if this node avoids it.
     pub fn roles(&self, peer: PeerId, now_s: u64) -> Option<Roles> {
         let grant = match peer == self.own() {
             true => &self.file.own.as_ref()?.member.grant,
             false => &self.file.members.get(&peer)?.certificate.member.grant,
         };
-        (grant.expires_s > now_s && !self.is_revoked(peer)).then_some(grant.roles)
+        (grant.expires_s > now_s && !self.is_revoked(peer) && !self.avoids(peer))
+            .then_some(grant.roles)
     }
 
     /// Applies a change that others will rely on: first on the disk, then in memory. If writing

@@ -54,6 +54,9 @@ impl SharedMembership {
         };
         let Some(learned) = learned else { return Ok(()) };
         // The next call tries again.
-        learned.write().inspect_err(|_| self.lock().is_dirty = true)
+        learned
+            .write()
+            .and_then(|()| learned.write_refusers())
+            .inspect_err(|_| self.lock().is_dirty = true)
     }
 }

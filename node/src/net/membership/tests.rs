@@ -87,6 +87,49 @@ fn only_a_current_admin_can_admit_members() {
     assert_eq!(founder.roles(founder.own(), NOW_S), Some(Roles::ADMIN));
 }
 
+/// Admits a new node in this home. Both then know each other.
+fn admit(issuer: &mut Membership, home: &Path, roles: Roles) -> Membership {
+    let ticket = invite(issuer, (roles, 1, 100), NOW_S).unwrap();
+    let mut new = Membership::invited(home, ticket.clone(), "new", None).unwrap();
+    let own = redeem(issuer, ticket.secret.id(), new.own(), "new", NOW_S).unwrap();
+    new.join_granted(own.clone());
+    issuer.add_connected(own, NOW_S);
+    new.add_connected(issuer.certificate().unwrap().clone(), NOW_S);
+    new
+}
+
+#[test]
+fn a_refused_node_avoids_its_admin_while_the_refuser_is_credible() {
+    let homes: [_; 5] = std::array::from_fn(|_| tempfile::tempdir().unwrap());
+    let mut founder = Membership::found(homes[0].path(), "founder", NOW_S).unwrap();
+    let mut admin = admit(&mut founder, homes[1].path(), Roles::ADMIN);
+    let refuser = admit(&mut founder, homes[2].path(), Roles::MEMBER);
+    let sibling = admit(&mut admin, homes[3].path(), Roles::MEMBER);
+    let mut node = admit(&mut admin, homes[4].path(), Roles::MEMBER);
+    for other in [&founder, &refuser, &sibling] {
+        node.add_connected(other.certificate().unwrap().clone(), NOW_S);
+    }
+    let peers = [&founder, &refuser, &admin, &sibling].map(Membership::own);
+    let trusted = |node: &Membership| peers.map(|peer| node.roles(peer, NOW_S).is_some());
+    assert!(node.record_refusal(refuser.own()));
+    SharedMembership::new(node).save().unwrap();
+    let node = reopen(homes[4].path());
+    assert_eq!(node.revoked_by(), Some(RevokedBy::Word(refuser.own())));
+    assert_eq!(trusted(&node), [true, true, false, false]);
+
+    let mut accepted = node.clone();
+    accepted.record_acceptance(refuser.own());
+    assert_eq!((accepted.revoked_by(), trusted(&accepted)), (None, [true; 4]));
+
+    let mut cleared = node.clone();
+    cleared.learn_revocation(&founder.revoke(refuser.own(), NOW_S).unwrap());
+    assert_eq!((cleared.revoked_by(), trusted(&cleared)), (None, [true, false, true, true]));
+
+    let mut deceived = node;
+    deceived.learn_revocation(&admin.revoke(refuser.own(), NOW_S).unwrap());
+    assert_eq!(trusted(&deceived), [true, false, false, false]);
+}
+
 #[test]
 fn a_home_can_join_another_mesh_only_after_leaving() {
     let homes = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];

@@ -121,6 +121,8 @@ pub(super) enum RosterResult {
     Sent,
     /// This member did not receive the roster.
     NotSent(PeerId),
+    /// This former member has received the revocation that excludes it, or has had time to.
+    Excluded(PeerId),
 }
 
 /// Next event of the loop.
@@ -226,6 +228,7 @@ impl SwarmLoop {
             LoopEvent::RosterTaskEnded(Some(RosterResult::NotSent(peer))) => {
                 self.roster_retries.insert(peer);
             }
+            LoopEvent::RosterTaskEnded(Some(RosterResult::Excluded(peer))) => self.disconnect(peer),
             LoopEvent::RosterTaskEnded(Some(RosterResult::Sent) | None) => (),
             LoopEvent::Probed(probed) => self.on_probed(probed),
             LoopEvent::Housekeeping => self.on_housekeeping(),

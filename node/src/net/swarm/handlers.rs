@@ -24,7 +24,7 @@ use super::super::{NetworkEvent, Service, Topic};
 use super::behaviour::{BehaviourEvent, name, topic};
 use super::dial_error::{join_state, refusal};
 use super::event_loop::{Command, Connected, RosterResult, SwarmLoop};
-use super::{JoinState, MemberInfo, RevokedBy};
+use super::{JoinState, MemberInfo};
 
 /// Number of queued events above which gossip is dropped, so that incoming streams have space.
 const GOSSIP_WAITING: usize = limits::NETWORK_EVENTS / 2;
@@ -35,6 +35,9 @@ const ROSTERS_PER_PEER: usize = 8;
 /// Maximum duration of sending or receiving a roster. On a connection that loses a fifth of its
 /// packets, one takes half of it.
 const ROSTER_PATIENCE: Duration = Duration::from_secs(30);
+
+/// Maximum time for a former member to receive its revocation. Its connection is closed afterwards.
+const EXCLUSION_PATIENCE: Duration = Duration::from_secs(1);
 
 impl SwarmLoop {
     pub(super) fn on_command(&mut self, command: Command) {
@@ -178,7 +181,7 @@ impl SwarmLoop {
                 has_changed
             });
         } else if is_known && refusal(error) == Some(Refusal::Revoked) {
-            self.on_own_revocation(RevokedBy::Word(peer));
+            self.on_refused_as_revoked(peer);
         } else if !is_known {
             self.reconnect.forget(peer);
             self.neighbours.remove(&peer);
@@ -190,14 +193,25 @@ impl SwarmLoop {
         }
     }
 
-    /// Records that this node was revoked, for its owner to see. Without a signed revocation, the
-    /// claim may be false.
-    fn on_own_revocation(&mut self, by: RevokedBy) {
-        self.parts.revoked_by.send_if_modified(|known| {
-            let has_changed = known.is_none();
-            known.get_or_insert(by);
-            has_changed
-        });
+    /// Handles a member's claim that this node was revoked: disconnects those that may be revoked with it.
+    fn on_refused_as_revoked(&mut self, by: PeerId) {
+        if self.parts.membership.lock().record_refusal(by) {
+            self.save_in_background();
+            self.report_own_revocation();
+            self.connected_without_roles().into_iter().for_each(|peer| self.remove_member(peer));
+        }
+    }
+
+    /// Reports to the owner if this node was revoked.
+    fn report_own_revocation(&self) {
+        let by = self.parts.membership.lock().revoked_by();
+        self.parts.revoked_by.send_if_modified(|known| std::mem::replace(known, by) != by);
+    }
+
+    fn connected_without_roles(&self) -> Vec<PeerId> {
+        let (membership, now_s) = (self.parts.membership.lock(), now_s());
+        let connected = self.connected.keys().copied();
+        connected.filter(|peer| membership.roles(*peer, now_s).is_none()).collect()
     }
 
     /// Returns the issuer of this node's ticket; `None` if this node is a member.
@@ -338,7 +352,7 @@ impl SwarmLoop {
             return MessageAcceptance::Reject;
         }
         if self.parts.membership.lock().learn_revocation(&revocation) {
-            self.on_revoked(&revocation);
+            self.on_revoked(&[revocation]);
         }
         MessageAcceptance::Accept
     }
@@ -387,37 +401,50 @@ impl SwarmLoop {
                 self.publish(Topic::Revocations, bytes);
             }
         }
+        self.on_revoked(&revocations);
         let roster = Roster { revocations, farewells, ..Roster::default() };
         let connected: Vec<PeerId> = self.connected.keys().copied().collect();
         connected.into_iter().for_each(|peer| self.send_roster(peer, roster.clone()));
-        roster.revocations.iter().for_each(|revocation| self.on_revoked(revocation));
         for Farewell { peer, .. } in &roster.farewells {
             tracing::info!("{peer} has left the mesh");
             self.remove_member(*peer);
         }
     }
 
-    fn on_revoked(&mut self, revocation: &Revocation) {
-        if revocation.peer == self.own() {
-            tracing::error!("this node was revoked and is no longer a member");
-            self.on_own_revocation(RevokedBy::Signed);
+    /// Disconnects revoked members and the machines that they admitted. For the node they are gone at once, but their
+    /// connections last until they have the revocations: a machine that had not would keep working with its admin.
+    fn on_revoked(&mut self, revocations: &[Revocation]) {
+        if revocations.is_empty() {
+            return;
         }
-        tracing::info!("{} was revoked", revocation.peer);
-        let now_s = now_s();
-        let is_no_member =
-            |peer: &&PeerId| self.parts.membership.lock().roles(**peer, now_s).is_none();
-        let former: Vec<PeerId> = self.connected.keys().filter(is_no_member).copied().collect();
-        self.remove_member(revocation.peer);
-        // Also the members that it admitted.
-        former.into_iter().for_each(|peer| self.disconnect(peer));
+        self.report_own_revocation();
+        for Revocation { peer, .. } in revocations {
+            tracing::info!("{peer} was revoked");
+            self.stop_dialling(*peer);
+        }
+        for peer in self.connected_without_roles() {
+            let roster = Roster { revocations: revocations.to_vec(), ..Roster::default() };
+            let delivery = self.deliver_roster(peer, roster);
+            self.roster_tasks.spawn(async move {
+                // A machine that misses it is refused as revoked when it dials again.
+                let _ = tokio::time::timeout(EXCLUSION_PATIENCE, delivery).await;
+                RosterResult::Excluded(peer)
+            });
+            self.stop_dialling(peer);
+            self.on_disconnected(peer);
+        }
     }
 
     /// Disconnects a member, and does not dial it again.
     pub(super) fn remove_member(&mut self, peer: PeerId) {
+        self.stop_dialling(peer);
+        self.disconnect(peer);
+    }
+
+    fn stop_dialling(&mut self, peer: PeerId) {
         self.incompatible.remove(&peer);
         self.reconnect.forget(peer);
         self.remove_route(peer);
-        self.disconnect(peer);
     }
 
     /// Announces to all connected members that this node leaves, and replies with the number of
@@ -460,7 +487,11 @@ impl SwarmLoop {
     /// refuses the connection.
     fn on_neighbour(&mut self, name: &libp2p::PeerId, address: Multiaddr) {
         let Some(peer) = from_libp2p(name).filter(|peer| *peer != self.own()) else { return };
-        if self.parts.membership.lock().is_revoked(peer) {
+        let is_unwanted = {
+            let membership = self.parts.membership.lock();
+            membership.is_revoked(peer) || membership.avoids(peer)
+        };
+        if is_unwanted {
             return;
         }
         let is_new = !self.neighbours.contains_key(&peer);

@@ -23,7 +23,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{
-    MeshId, PeerRegistry as _, Refusal, Revocation, Roles, Secret, Ticket, TicketId,
+    MeshId, Refusal, Revocation, Roles, Secret, Ticket, TicketId,
 };
 use mesh_protocol::wire::roster::Profile;
 use serde::{Deserialize, Serialize};
@@ -35,6 +35,7 @@ use self::behaviour::Behaviour;
 use self::event_loop::{Command, Parts, SwarmLoop};
 use super::admission_slots::AdmissionSlots;
 use super::identity::{IdentityError, random};
+pub use super::membership::RevokedBy;
 use super::membership::{
     Member, Membership, MembershipError, SharedMembership, TicketInfo, Unsaved, now_s,
 };
@@ -136,15 +137,6 @@ pub enum JoinState {
     Unreachable(String),
     /// The issuer admitted the node, but the certificate cannot be saved.
     Unsaved(Unsaved),
-}
-
-/// Source of the information that this node was revoked.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub enum RevokedBy {
-    /// A signed revocation.
-    Signed,
-    /// An unproven claim of this member.
-    Word(PeerId),
 }
 
 /// Another member, as this node sees it.
@@ -261,7 +253,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
     let state = if is_member { JoinState::Joined } else { JoinState::Waiting };
     let (joined, joined_seen) = watch::channel(state);
     let (addresses, addresses_seen) = watch::channel(config.external.clone());
-    let (revoked_by, revoked_seen) = watch::channel(None);
+    let (revoked_by, revoked_seen) = watch::channel(membership.lock().revoked_by());
     let (dismissed, dismissed_seen) = watch::channel(false);
     let seed = u64::from_le_bytes(random().map_err(StartError::Random)?);
     let shared_membership = membership.clone();
@@ -481,9 +473,7 @@ impl SwarmHandle {
 
     /// Returns the source of this node's revocation, if it was revoked.
     pub fn revoked(&self) -> Option<RevokedBy> {
-        let membership = self.membership.lock();
-        let is_signed = membership.is_revoked(membership.own());
-        is_signed.then_some(RevokedBy::Signed).or(*self.revoked_by.borrow())
+        self.membership.lock().revoked_by()
     }
 
     /// Waits for a notice that this node was revoked. Cancel-safe.
