@@ -22,6 +22,7 @@ mod pool;
 mod put;
 mod revoke;
 mod run;
+mod send;
 mod service;
 mod sim;
 mod store;
@@ -59,6 +60,7 @@ pub(crate) use pool::PoolArgs;
 pub(crate) use put::PutArgs;
 pub(crate) use revoke::RevokeArgs;
 pub(crate) use run::{RunArgs, SandboxArgs};
+pub(crate) use send::{VariableArgs, WithheldArgs};
 pub(crate) use service::{ServiceCommand, ServiceInstallArgs};
 pub(crate) use sim::{
     Settings, SimCalibrateArgs, SimCommand, SimCompareArgs, SimReplayArgs, SimRunArgs,
@@ -257,6 +259,9 @@ pub(crate) enum Command {
     /// Answer single calls of tools for one project, until none has come for a minute
     #[command(hide = true)]
     ServeCalls(ServeCallsArgs),
+    /// Print the values and the files that must not leave this machine, as JSON for the Python package
+    #[command(hide = true)]
+    Withheld(WithheldArgs),
     /// Explain why a step ran, was reused, or ran without mesh
     ///
     /// For a file, mesh compares the step that made it with the previous one, and lists the changed inputs,

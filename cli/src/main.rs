@@ -98,6 +98,7 @@ fn dispatch(command: Command) -> Result<u8, CliError> {
         Command::Attach(args) => return submissions::result::attach(&args),
         Command::Result(args) => return submissions::result::result(&args),
         Command::Cancel(args) => submissions::cancel(&args),
+        Command::Withheld(args) => commands::withheld::run(&args),
         Command::Put(args) => with_store(|store| commands::put::run(store, &args)),
         Command::Get(args) => with_store(|store| commands::get::run(store, &args)),
         Command::Find(args) => commands::find::run(&args),

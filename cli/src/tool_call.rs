@@ -18,7 +18,7 @@ use mesh_store::files;
 use mesh_supervisor::{CallService, SOCKET_VARIABLE};
 
 use crate::commands::build::warning_without_workers;
-use crate::config::{CALL_VARIABLES, home, is_remote_only};
+use crate::config::{BuildFlags, BuildSettings, CALL_VARIABLES, Config, home, is_remote_only};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
@@ -143,7 +143,11 @@ fn service(tool: &OsStr) -> Result<(PathBuf, PathBuf), CliError> {
     };
     let start = start.map_err(CliError::io("."))?;
     let root = mesh_supervisor::root_of(&start);
-    let socket = socket_of(&home, &root);
+    let settings = send_settings(&root)?;
+    if start != root && send_settings(&start)? != settings {
+        return Err(CliError::new(exit::USAGE, "this directory has settings of its own"));
+    }
+    let socket = socket_of(&home, &root, &settings);
     if socket.as_os_str().len() >= SOCKET_PATH_BYTES {
         return Err(CliError::new(exit::USAGE, "the path of MESH_HOME is too long for a socket"));
     }
@@ -157,7 +161,14 @@ fn service(tool: &OsStr) -> Result<(PathBuf, PathBuf), CliError> {
     Ok((program, socket))
 }
 
-fn socket_of(home: &Path, root: &Path) -> PathBuf {
+/// Describes the settings for what leaves this machine from a directory. A change of them applies to the next call.
+fn send_settings(directory: &Path) -> Result<String, CliError> {
+    let config = Config::of_home()?.with_project(directory)?;
+    let BuildSettings { local, send, .. } = BuildSettings::of(&config, BuildFlags::default());
+    Ok(format!("{local:?}{send:?}"))
+}
+
+fn socket_of(home: &Path, root: &Path, send_settings: &str) -> PathBuf {
     /// Length of the name, in letters. The path of a socket must be short.
     const NAME: usize = 16;
     // Calls with other settings need a service of their own.
@@ -167,6 +178,7 @@ fn socket_of(home: &Path, root: &Path) -> PathBuf {
         key.push(0);
         key.extend(value.as_encoded_bytes());
     }
+    key.extend(send_settings.bytes());
     // So do callers that see other files, or have other rights.
     let (user, group) = (rustix::process::geteuid(), rustix::process::getegid());
     let view = ["/proc/self/ns/mnt", "/"].map(Inode::at);
@@ -202,7 +214,7 @@ pub(crate) fn claim(root: &Path) -> Result<Option<(CallService, std::fs::File)>,
     let home = home::directory()?;
     let directory = home.join(DIRECTORY);
     files::create_private_directory(&directory).map_err(CliError::io(&directory))?;
-    let socket = socket_of(&home, root);
+    let socket = socket_of(&home, root, &send_settings(root)?);
     let path = socket.with_extension("lock");
     let lock = files::open_lock(&path).map_err(CliError::io(&path))?;
     let locked = rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive);

@@ -74,6 +74,8 @@ pub struct NodeOptions {
     pub only_works: bool,
     /// Weakest isolation of the members that get thunks of this machine's builds.
     pub min_isolation: Isolation,
+    /// False to tell no other member what the store had before the node started.
+    pub announces_store: bool,
 }
 
 impl Default for NodeOptions {
@@ -90,6 +92,7 @@ impl Default for NodeOptions {
             engine: EngineChoice::Auto,
             only_works: false,
             min_isolation: Isolation::Container,
+            announces_store: true,
         }
     }
 }
@@ -272,6 +275,9 @@ impl Node {
             profile: Arc::new(profile),
             connected,
         };
+        if options.announces_store {
+            tokio::spawn(publish_store(node.records.clone()));
+        }
         let (event_sender, node_events) = mpsc::channel(EVENTS_MAX);
         tokio::spawn(node.clone().pump(events, event_sender));
         Ok(StartedNode { node, events: node_events, network: task, notes })
@@ -340,7 +346,6 @@ impl Node {
     }
 
     async fn pump(self, mut events: mpsc::Receiver<NetworkEvent>, sender: mpsc::Sender<NodeEvent>) {
-        tokio::spawn(publish_store(self.records.clone()));
         while let Some(event) = events.recv().await {
             if let Some(event) = self.route(event).await {
                 // A slow reader loses events, and does not delay the node.
@@ -406,6 +411,10 @@ impl Node {
             }
             Service::Submissions => {
                 self.submissions.serve(peer, stream);
+                None
+            }
+            Service::Variables => {
+                self.submissions.serve_variables(peer, stream);
                 None
             }
             Service::Records => {

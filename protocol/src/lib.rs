@@ -13,6 +13,7 @@
 //! Read [`name`] and [`thunk`] first. [`limits`] has every limit, with its reason.
 
 pub mod codec;
+pub mod disclosure;
 pub mod limits;
 pub mod link_probe;
 mod model;

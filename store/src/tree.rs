@@ -1,6 +1,6 @@
 //! Directories: storing, exporting and materialising them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::ErrorKind;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
@@ -39,21 +39,38 @@ impl Store {
     /// Symbolic links stay links. Files go through the stat cache. Sockets, pipes, devices, and
     /// names that are not UTF-8 are errors.
     pub fn put_tree(&self, dir: &Path) -> Result<ValueName, StoreError> {
-        self.put_tree_at(dir, 0)
+        self.put_tree_at(dir, &BTreeSet::new(), 0)
     }
 
-    fn put_tree_at(&self, dir: &Path, depth: usize) -> Result<ValueName, StoreError> {
+    /// Like [`Store::put_tree`], but leaves out these paths, which begin with `dir`.
+    pub fn put_tree_without(
+        &self,
+        dir: &Path,
+        without: &BTreeSet<PathBuf>,
+    ) -> Result<ValueName, StoreError> {
+        self.put_tree_at(dir, without, 0)
+    }
+
+    fn put_tree_at(
+        &self,
+        dir: &Path,
+        without: &BTreeSet<PathBuf>,
+        depth: usize,
+    ) -> Result<ValueName, StoreError> {
         check_depth(dir, depth)?;
         let mut entries = BTreeMap::new();
         for entry in fs::read_dir(dir).with_path("list", dir)? {
             let entry = entry.with_path("list", dir)?;
             let path = entry.path();
+            if without.contains(&path) {
+                continue;
+            }
             let Some(name) = entry.file_name().to_str().map(str::to_owned) else {
                 return Err(StoreError::Unsupported { path, problem: "not a name in UTF-8" });
             };
             let kind = entry.file_type().with_path("look at", &path)?;
             let stored = if kind.is_dir() {
-                TreeEntry::Directory(self.put_tree_at(&path, depth + 1)?)
+                TreeEntry::Directory(self.put_tree_at(&path, without, depth + 1)?)
             } else if kind.is_symlink() {
                 TreeEntry::Symlink(read_link(&path)?)
             } else {

@@ -5,6 +5,7 @@ mod absolute;
 mod alike;
 mod beginning;
 mod bench;
+mod canary;
 mod chaos;
 mod clock;
 mod conditions;

@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
 use mesh_protocol::thunk::{Source, Thunk};
@@ -26,6 +27,8 @@ pub struct Settings {
     pub map_paths: bool,
     /// Directory of this user's state, in which models keep what is costly to find out again.
     pub home: Option<PathBuf>,
+    /// Rule for the variables that a thunk may contain.
+    pub rule: Arc<Rule>,
 }
 
 /// One call of a tool, as reported by the interposer.

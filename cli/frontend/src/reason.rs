@@ -63,6 +63,9 @@ pub enum LocalReason {
     /// An environment variable has effects that are not modelled.
     #[error("environment variable {0} is set")]
     Environment(String),
+    /// The tool reads a variable that must not leave this machine.
+    #[error("{0}")]
+    Withheld(mesh_protocol::disclosure::Withheld),
     /// A source is in a temporary directory, so the call is probably a short-lived probe.
     #[error("source in a temporary directory ({0})")]
     TemporarySource(String),

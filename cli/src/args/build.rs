@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
+use mesh_protocol::disclosure::Names;
 
 use super::StartArgs;
 use super::values::slots;
@@ -42,6 +43,12 @@ pub(crate) struct BuildArgs {
     /// Run thunks only on this machine, even if a node could send them to other members
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) local: Option<bool>,
+    /// Let this variable go to other members, even if it looks like a secret
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    pub(crate) env: Vec<OsString>,
+    /// Send only the locale, the variables that --env names, and those that the build sets itself
+    #[arg(long)]
+    pub(crate) env_only: bool,
     /// Name or id of the member that runs thunks first, whenever it has a free core
     ///
     /// Other members, and this machine, run the rest. MESH_PREFER has the same effect.
@@ -74,6 +81,10 @@ pub(crate) struct BuildArgs {
     /// Build command with its arguments
     #[arg(required = true, last = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
+}
+
+fn parse_name(name: &str) -> Result<OsString, &'static str> {
+    Names::is_valid(name).then(|| name.into()).ok_or("expected the name of one variable")
 }
 
 #[derive(Args, Debug)]

@@ -4,15 +4,17 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use super::VariableArgs;
+
 #[derive(Args, Debug, Default)]
 pub(crate) struct PoolArgs {
     /// Number of commands that run on this machine at the same time (default: the number of cores); with 1, no other
     /// member runs any
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) jobs: Option<u32>,
-    /// Run everything on this machine
-    #[arg(long, conflicts_with = "remote_only")]
-    pub(crate) local: bool,
+    /// Run everything on this machine, and send nothing to other members
+    #[arg(long, conflicts_with = "remote_only", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    pub(crate) local: Option<bool>,
     /// The commands use the network: run them on this machine, and remember no result
     #[arg(long, conflicts_with = "remote_only")]
     pub(crate) network: bool,
@@ -22,6 +24,11 @@ pub(crate) struct PoolArgs {
     /// Let other members read this file or directory, besides those of the project and the system
     #[arg(long, value_name = "PATH")]
     pub(crate) share: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) variables: VariableArgs,
+    /// Write to this file, as JSON, which files and variables each other member received
+    #[arg(long, value_name = "FILE")]
+    pub(crate) report: Option<PathBuf>,
 }
 
 impl PoolArgs {

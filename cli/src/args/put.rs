@@ -12,4 +12,10 @@ pub(crate) struct PutArgs {
     /// Pin the objects, so that `mesh gc` never removes them
     #[arg(long)]
     pub(crate) pin: bool,
+    /// Also store the private files in directories: those that other users may not read, .env and the like
+    #[arg(long)]
+    pub(crate) private: bool,
+    /// Tell no other member of the objects
+    #[arg(long, conflicts_with = "pin")]
+    pub(crate) local: bool,
 }

@@ -91,6 +91,9 @@ pub(crate) struct RunArgs {
     /// Run the command on this machine, even if a node could send it to another member
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) local: Option<bool>,
+    /// Write to this file, as JSON, which files and variables another member received
+    #[arg(long, value_name = "FILE")]
+    pub(crate) report: Option<PathBuf>,
     /// Print one JSON object instead of the output of the command
     #[arg(long)]
     pub(crate) json: bool,
@@ -103,6 +106,11 @@ pub(crate) struct RunArgs {
 }
 
 impl RunArgs {
+    /// Returns the options that select its variables.
+    pub(crate) fn variables(&self) -> super::VariableArgs {
+        super::VariableArgs { env: self.declared.env.clone(), env_only: self.env_only }
+    }
+
     /// Returns true if the command runs in a sandbox with the given inputs. Otherwise it runs as usual, and mesh
     /// learns what it reads.
     pub(crate) fn is_planned(&self) -> bool {

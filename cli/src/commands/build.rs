@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use mesh_node::control::PeerStatus;
 use mesh_node::driver::Offload;
+use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_store::Store;
@@ -13,7 +14,7 @@ use mesh_supervisor::{BuildEnd, BuildOptions, ExecutionMode, ExecutionResources}
 
 use super::pool::build_tools::BuildTools;
 use super::{members, node_status, runtime, stats};
-use crate::args::{BuildArgs, InferArgs, MakeArgs, ServeCallsArgs};
+use crate::args::{BuildArgs, InferArgs, MakeArgs, PoolArgs, ServeCallsArgs, VariableArgs};
 use crate::config::{self, BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::ui::report::{Ahead, Peer, Report};
@@ -47,13 +48,13 @@ impl Records<'_> {
 
 pub(crate) fn make(args: &MakeArgs) -> Result<u8, CliError> {
     let command = std::iter::once("make".into()).chain(args.arguments.iter().cloned()).collect();
-    let settings = BuildSettings::of(&Config::of_home()?, BuildFlags::default());
+    let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
     run(&options(command, &settings)?, Records::default(), verbosity(&settings))
 }
 
 pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     let targets = Some(&args.targets_only).filter(|targets| !targets.is_empty());
-    let mut settings = BuildSettings::of(&Config::of_home()?, args.into());
+    let mut settings = BuildSettings::of(&Config::of_project()?, args.into());
     settings.prefer.value = args.prefer.clone().or(settings.prefer.value);
     settings.watch.value.extend_from_slice(&args.watch);
     // The setting `build.keep-going` is that of `mesh force`, and does not change a build command.
@@ -62,13 +63,15 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     let default = options(command, &settings)?;
     let mode = if targets.is_some() { ExecutionMode::OnUse } else { default.mode };
     let root = checked_root(args.root.clone().or(default.root))?;
-    let options = BuildOptions { targets: targets.cloned(), mode, root, ..default };
+    let variables = VariableArgs { env: args.env.clone(), env_only: args.env_only };
+    let rule = Arc::new(settings.send.rule(&variables)?);
+    let options = BuildOptions { targets: targets.cloned(), mode, root, rule, ..default };
     let records = Records { report: args.report.as_deref(), trace: args.trace.as_deref() };
     run(&options, records, verbosity(&settings))
 }
 
 pub(crate) fn infer(args: &InferArgs) -> Result<u8, CliError> {
-    let settings = BuildSettings::of(&Config::of_home()?, args.into());
+    let settings = BuildSettings::of(&Config::of_project()?, args.into());
     let default = options(args.command.clone(), &settings)?;
     let (mode, root) = (ExecutionMode::OnUse, checked_root(args.root.clone().or(default.root))?);
     let options = BuildOptions { targets: Some(Vec::new()), mode, root, ..default };
@@ -88,7 +91,8 @@ pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
     let Some((service, _lock)) = tool_call::claim(&args.root)? else { return Ok(exit::SUCCESS) };
     // Fails only for the leader of a session, which already has its own.
     let _ = rustix::process::setsid();
-    let mut settings = BuildSettings::of(&Config::of_home()?, BuildFlags::default());
+    let config = Config::of_home()?.with_project(&args.root)?;
+    let mut settings = BuildSettings::of(&config, BuildFlags::default());
     // Callers could not show the error, and wait for this process.
     settings.prefer.value = settings.prefer.value.filter(|name| members::find(name).is_ok());
     let default = options(Vec::new(), &settings)?;
@@ -97,6 +101,8 @@ pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
         bind: false,
         root: Some(args.root.clone()),
         service: Some(service),
+        // The environment of this process is only that of the first call.
+        rule: Arc::new(Rule { inherited: None, ..(*default.rule).clone() }),
         ..default
     };
     run(&options, Records::default(), Verbosity::Quiet)
@@ -123,6 +129,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
     Ok(BuildOptions {
         watched: settings.watch.value.clone(),
         remote_tools: None,
+        rule: Arc::new(settings.send.rule(&VariableArgs::default())?),
         command,
         mode: if settings.eager.value { ExecutionMode::Eager } else { ExecutionMode::Lazy },
         targets: None,
@@ -168,11 +175,19 @@ pub(crate) fn warning_without_workers() -> Option<String> {
 
 fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Result<u8, CliError> {
     records.check()?;
-    let tools = Arc::new(BuildTools::new(options.resources.elsewhere == Offload::All));
+    let place = PoolArgs {
+        remote_only: options.resources.elsewhere == Offload::All,
+        report: records.report.map(Path::to_owned),
+        ..PoolArgs::default()
+    };
+    let tools = Arc::new(BuildTools::new(place, Arc::clone(&options.rule)));
     let remote_tools =
         (options.resources.mesh && options.service.is_none()).then(|| Arc::clone(&tools) as _);
     let options = &BuildOptions { remote_tools, ..options.clone() };
     let console = BuildConsole::new(verbosity);
+    if records.report.is_some() {
+        console.list_sent();
+    }
     if records.trace.is_some() {
         console.record(options.resources.slots);
     }
@@ -197,6 +212,10 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
     let ended = supervise(options, store.as_ref(), &console);
     let summary = console.finish();
     let trace = console.take_trace(store.as_ref().ok());
+    let mut sent = console.take_sent();
+    sent.merge(tools.take_sent());
+    let root = ended.as_ref().ok().and_then(|it| it.root.clone()).unwrap_or_default();
+    let sent = store.as_ref().map(|store| sent.finish(store, &root)).unwrap_or_default();
     // Threads of an interrupted build may still use the store.
     let is_interrupted = ended.as_ref().is_ok_and(|ended| ended.signal.is_some());
     let closed = match &store {
@@ -231,7 +250,9 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
         let peers = peers(&summary, &before, &peer_statuses(options));
         let ahead =
             Ahead { taken_back: ended.rolled_back, ended_because: ended.early_commit_reason };
-        Report::new(&summary, peers, ended.infer, ended.bytes, ahead).write(path)?;
+        Report::new(&summary, peers, ended.infer, ended.bytes, ahead)
+            .with_sent(sent)
+            .write(path)?;
     }
     if let (Some(path), Some(trace)) = (records.trace, trace) {
         trace.write(path)?;

@@ -18,7 +18,7 @@ use crate::ui::logging;
 pub(crate) fn check(args: &ConfigCheckArgs) -> Result<(), CliError> {
     let config = match &args.file {
         Some(file) => Config::read(file)?,
-        None => Config::of_home()?,
+        None => Config::of_project()?,
     };
     let rows = rows(&config, command(&args.command)?)?;
     warn_of_tiny_sizes(&rows);
@@ -65,6 +65,8 @@ fn rows(config: &Config, command: Option<Command>) -> Result<Vec<Row>, CliError>
         Some(Command::Infer(args)) => build = (&args).into(),
         Some(Command::Force(args)) => build = (&args).into(),
         Some(Command::Run(args)) => build = (&args).into(),
+        Some(Command::Xargs(args)) => build = (&args.pool).into(),
+        Some(Command::Test(args)) => build = (&args.pool).into(),
         Some(Command::Gc(args)) => quota_bytes = args.quota,
         Some(Command::Init(args)) => join.name = args.name,
         Some(Command::Make(_)) | None => {}
@@ -73,7 +75,9 @@ fn rows(config: &Config, command: Option<Command>) -> Result<Vec<Row>, CliError>
                 exit::USAGE,
                 "that command uses no settings of the configuration file",
             )
-            .hint("these commands do: join, init, build, make, infer, force, run, gc"));
+            .hint(
+                "these commands do: join, init, build, make, infer, force, run, xargs, test, gc",
+            ));
         }
     }
     let log = log_filter(config);
@@ -83,7 +87,8 @@ fn rows(config: &Config, command: Option<Command>) -> Result<Vec<Row>, CliError>
         log.row("log", |log| json!(log)),
     ];
     rows.extend(JoinSettings::of(config, &join).rows());
-    rows.extend(BuildSettings::of(config, build).rows());
+    let build = BuildSettings::of(config, build);
+    rows.extend(build.rows().into_iter().chain(build.send.rows()));
     rows.push(quota(config, quota_bytes).row("store.quota", |bytes| json!(bytes)));
     Ok(rows)
 }
@@ -94,7 +99,9 @@ fn settings(rows: &[Row]) -> Value {
         setting.insert("value".to_owned(), row.value.clone());
         setting.insert("from".to_owned(), json!(row.origin.word()));
         match row.origin {
-            Origin::File(line) => drop(setting.insert("line".to_owned(), json!(line))),
+            Origin::File(line) | Origin::Project(line) => {
+                drop(setting.insert("line".to_owned(), json!(line)))
+            }
             Origin::Environment(variable) => {
                 drop(setting.insert("variable".to_owned(), json!(variable)));
             }

@@ -34,7 +34,7 @@ struct ForceContext {
 }
 
 pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
-    let settings = BuildSettings::of(&Config::of_home()?, args.into());
+    let settings = BuildSettings::of(&Config::of_project()?, args.into());
     let console =
         BuildConsole::new(if settings.quiet.value { Verbosity::Quiet } else { Verbosity::Normal });
     if args.trace.is_some() {

@@ -1,6 +1,7 @@
 //! `mesh log`
 
 use mesh_protocol::name::ThunkName;
+use mesh_protocol::thunk::Reduction;
 use mesh_store::Store;
 
 use super::output_streams::OutputStreams;
@@ -21,6 +22,7 @@ pub(crate) fn run(store: &Store, args: &LogArgs) -> Result<(), CliError> {
     let streams = OutputStreams::read(store, reduction.stdout, reduction.stderr)?;
     let (stdout, stderr) = (&streams.stdout.bytes, &streams.stderr.bytes);
     if args.json {
+        let is_private = reduction.executor == Reduction::PRIVATE;
         return print_line(serde_json::json!({
             "thunk": thunk,
             "stdout": String::from_utf8_lossy(stdout),
@@ -31,7 +33,8 @@ pub(crate) fn run(store: &Store, args: &LogArgs) -> Result<(), CliError> {
             "stderr_cut_bytes": streams.stderr.cut_bytes,
             "outputs": reduction.outputs,
             "usage": reduction.usage,
-            "executor": reduction.executor,
+            "executor": if is_private { Reduction::LOCAL } else { &reduction.executor },
+            "private": is_private,
             "finished_at_s": reduction.finished_at_s,
         }));
     }

@@ -23,7 +23,7 @@ pub(super) fn peers() -> Result<Peers, CliError> {
 }
 
 /// Returns the names of all members.
-pub(super) fn names() -> Result<BTreeMap<PeerId, String>, CliError> {
+pub(crate) fn names() -> Result<BTreeMap<PeerId, String>, CliError> {
     Ok(peers()?.members.into_iter().map(|member| (member.peer, member.name)).collect())
 }
 

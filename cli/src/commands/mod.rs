@@ -28,7 +28,7 @@ pub(crate) mod leave;
 pub(crate) mod log;
 pub(crate) mod ls;
 pub(crate) mod manual;
-mod members;
+pub(crate) mod members;
 mod new_directory;
 pub(crate) mod output_file;
 mod output_streams;
@@ -54,6 +54,7 @@ pub(crate) mod test;
 pub(crate) mod thunk;
 pub(crate) mod tickets;
 pub(crate) mod toolchain;
+pub(crate) mod withheld;
 pub(crate) mod xargs;
 
 use std::fmt::Display;

@@ -3,25 +3,33 @@
 use std::path::Path;
 
 use mesh_node::control::Request;
+use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_store::Store;
+use mesh_supervisor::private_files;
 
-use super::{input, print_line, try_node};
-use crate::args::PutArgs;
+use super::{input, one_line, print_line, try_node};
+use crate::args::{PutArgs, VariableArgs};
+use crate::config::{Config, SendSettings};
 use crate::error::CliError;
 use crate::ui::stderr;
 
 pub(crate) fn run(store: &Store, args: &PutArgs) -> Result<(), CliError> {
+    let settings = SendSettings::of(&Config::of_project()?);
+    let rule = Some(settings.rule(&VariableArgs::default())?).filter(|_| !args.private);
     let mut names = Vec::new();
     let put = args.paths.iter().try_for_each(|path| {
-        let name = put(store, path)?;
+        let name = put(store, path, rule.as_ref())?;
         names.push(name.digest());
         if args.pin {
             store.pin(name.digest(), &path.to_string_lossy())?;
         }
         print_line(name)
     });
+    if args.local || settings.local.value {
+        names.clear();
+    }
     store.note_puts(&names)?;
     // Objects must be durable before other members learn of them.
     store.flush()?;
@@ -41,13 +49,22 @@ pub(super) fn notify_node(names: &[Digest]) {
     }
 }
 
-fn put(store: &Store, path: &Path) -> Result<ValueName, CliError> {
+/// Stores a file or a directory. With a rule, leaves out the private files of a directory, and names them.
+fn put(store: &Store, path: &Path, rule: Option<&Rule>) -> Result<ValueName, CliError> {
     if input::is_stdin(path) {
         return input::store_stdin(store);
     }
     let found = std::fs::metadata(path).map_err(CliError::io(path))?;
     if found.is_dir() {
-        return Ok(store.put_tree(path)?);
+        let private = rule.map(|rule| private_files::below(path, rule)).transpose();
+        let private = private.map_err(CliError::io(path))?.unwrap_or_default();
+        for file in &private {
+            let file = one_line(&file.to_string_lossy());
+            stderr::write_line(format_args!(
+                "mesh: left out {file}, which is private; --private includes it"
+            ));
+        }
+        return Ok(store.put_tree_without(path, &private.into_iter().collect())?);
     }
     Ok(store.name_file(path)?.name)
 }

@@ -7,24 +7,20 @@ use mesh_store::Store;
 use mesh_supervisor::{RecordOptions, RecordedCommand, RecordedEnd, Recorder};
 
 use super::pool::{Pool, Task};
-use super::run::variable_of;
 use super::{counted, runtime};
 use crate::args::{PoolArgs, RunArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
+use crate::ui::sent::SentLedger;
 use crate::ui::stderr;
 
 pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
-    let settings = BuildSettings::of(&Config::of_home()?, args.into());
+    let settings = BuildSettings::of(&Config::of_project()?, args.into());
     let directory = std::env::current_dir().unwrap_or_else(|_| ".".into());
     let mut command = RecordedCommand::new(args.command.clone(), directory);
     command.compares_times = args.times;
-    command.environment.retain(|name, _| !args.env_only || name == "PATH");
-    for variable in &args.declared.env {
-        let (name, value) = variable_of(variable)?;
-        command.environment.extend(value.map(|value| (name.into(), value.into())));
-    }
+    settings.send.rule(&args.variables())?.prepare(&mut command.environment);
     let options = RecordOptions {
         is_new: args.no_memo,
         has_network: args.network,
@@ -37,6 +33,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
             Task { tag: (), command, options: options.with_own_streams(), items: Vec::new() };
         runtime::start()?.block_on(run_elsewhere(store, task, args, settings.quiet.value))?
     } else {
+        args.report.iter().try_for_each(|path| SentLedger::default().write(store, path))?;
         let recorder = Recorder::new(store.clone(), &home::directory()?);
         (runtime::start_without_threads()?.block_on(recorder.run(command, options))?, None)
     };
@@ -65,11 +62,18 @@ async fn run_elsewhere(
     args: &RunArgs,
     is_quiet: bool,
 ) -> Result<(RecordedEnd, Option<String>), CliError> {
-    let place = PoolArgs { remote_only: true, share: args.share.clone(), ..PoolArgs::default() };
+    let place = PoolArgs {
+        remote_only: true,
+        share: args.share.clone(),
+        variables: args.variables(),
+        report: args.report.clone(),
+        ..PoolArgs::default()
+    };
     let mut pool = Pool::open(store, &task.command.directory, &place).await?;
     pool.start(task);
     while !pool.is_idle() {
         let Some(finished) = pool.next(true).await? else { continue };
+        pool.write_report(store, &place)?;
         let mut end = finished.end?;
         if let Some([stdout, stderr]) = &mut end.output {
             io::copy(stderr, &mut io::stderr()).map_err(CliError::io("standard error"))?;

@@ -26,7 +26,7 @@ use serde_json::{Map, Value, json};
 use super::output_streams::{self, OutputStreams};
 use super::output_writer::OutputWriter;
 use super::run_result::{RunResult, status};
-use super::{devices, image, print_bytes, print_line, recorded_run, runtime};
+use super::{devices, image, print_bytes, print_line, recorded_run, runtime, withheld};
 use crate::args::{RunArgs, SandboxArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
@@ -55,11 +55,20 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
             _ => error,
         });
     }
-    let settings = BuildSettings::of(&Config::of_home()?, args.into());
+    let mut settings = BuildSettings::of(&Config::of_project()?, args.into());
     let console =
         BuildConsole::new(if settings.quiet.value { Verbosity::Quiet } else { Verbosity::Normal });
     let planned = plan(&args.declared, &args.command, store)?;
     let thunk = put(store, &planned, |note| console.note(note))?;
+    if !settings.local.value
+        && let Some(reason) = withheld::of_sandbox(&args.declared, &planned, &settings.send)?
+    {
+        console.note(format_args!("the command runs on this machine: {reason}"));
+        settings.local.value = true;
+    }
+    if args.report.is_some() {
+        console.list_sent();
+    }
     console.planned(thunk, &planned.description);
     if args.no_memo {
         store.forget(thunk)?;
@@ -67,6 +76,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     let runtime = runtime::start()?;
     let result = runtime.block_on(execute(&settings, store, &console, thunk, &planned));
     let summary = console.finish();
+    args.report.iter().try_for_each(|path| console.take_sent().write(store, path))?;
     let result = result?;
     let written =
         write_outputs(&OutputWriter::new(store, &planned.thunk, umask), &planned, &result);

@@ -14,8 +14,11 @@ use mesh_supervisor::ExecutionResources;
 use serde_json::{Value, json};
 
 use super::file::Config;
+use super::send::SendSettings;
 use super::setting::{Origin, Row, Setting};
-use crate::args::{BuildArgs, ENGINES, ForceArgs, IdleExit, InferArgs, JoinArgs, Metrics, RunArgs};
+use crate::args::{
+    BuildArgs, ENGINES, ForceArgs, IdleExit, InferArgs, JoinArgs, Metrics, PoolArgs, RunArgs,
+};
 use crate::ui::{logging, stderr};
 
 /// Environment variable that has the effect of `--no-bind`, with any value but the empty one.
@@ -96,6 +99,7 @@ pub(crate) struct JoinSettings {
     pub(crate) speculation: Setting<SpeculationName>,
     engine: Setting<EngineChoice>,
     min_isolation: Setting<Isolation>,
+    is_local: bool,
 }
 
 impl JoinSettings {
@@ -105,6 +109,7 @@ impl JoinSettings {
         let mdns = args.no_mdns.map(|no_mdns| !no_mdns);
         let address = if args.ephemeral { LISTEN_ANYWHERE } else { LISTEN };
         Self {
+            is_local: SendSettings::of(config).local.value,
             engine: Setting::pick(args.engine, &config.engine, || default.engine),
             min_isolation: Setting::pick(args.min_isolation, &keys.min_isolation, || {
                 default.min_isolation
@@ -143,6 +148,7 @@ impl JoinSettings {
             check_permille: 10 * self.check_percent.value,
             engine: self.engine.value,
             only_works: false,
+            announces_store: !self.is_local,
             min_isolation: self.min_isolation.value,
             policies: PolicyNames {
                 placement: self.placement.value,
@@ -219,6 +225,12 @@ impl From<&RunArgs> for BuildFlags {
     }
 }
 
+impl From<&PoolArgs> for BuildFlags {
+    fn from(args: &PoolArgs) -> Self {
+        Self { slots: args.remote_only.then_some(0), local: args.local, ..Self::default() }
+    }
+}
+
 /// Settings of builds.
 #[derive(Clone, Debug)]
 pub(crate) struct BuildSettings {
@@ -234,16 +246,21 @@ pub(crate) struct BuildSettings {
     /// Name or id of the member that gets thunks first.
     pub(crate) prefer: Setting<Option<String>>,
     pub(crate) quiet: Setting<bool>,
+    pub(crate) send: SendSettings,
     engine: Setting<EngineChoice>,
 }
 
 impl BuildSettings {
     pub(crate) fn of(config: &Config, flags: BuildFlags) -> Self {
-        let keys = &config.build;
+        let (keys, send) = (&config.build, SendSettings::of(config));
+        // Only `--local=false` overrides `send.local`, so that no variable of a script sends a private project away.
+        let kept = Some(send.local.clone()).filter(|it| it.value && flags.local.is_none());
         Self {
+            send,
             slots: remote_only(flags.slots, 0)
                 .unwrap_or_else(|| Setting::pick(flags.slots, &keys.slots, cores)),
-            local: remote_only(flags.local, false)
+            local: kept
+                .or_else(|| remote_only(flags.local, false))
                 .unwrap_or_else(|| Setting::pick(flags.local, &keys.local, || false)),
             keep_going: Setting::pick(flags.keep_going, &keys.keep_going, || false),
             eager: Setting::pick(flags.eager, &keys.eager, || false),
@@ -265,6 +282,11 @@ impl BuildSettings {
             quiet: Setting::pick(flags.quiet, &keys.quiet, || false),
             engine: Setting::pick(None, &config.engine, || SandboxOptions::default().engine),
         }
+    }
+
+    /// Returns true if recorded commands stay on this machine. `--remote-only` overrides `build.local` for them.
+    pub(crate) fn keeps_commands(&self, args: &PoolArgs) -> bool {
+        self.local.value && (self.send.local.value || !args.remote_only)
     }
 
     /// Returns the resources that run thunks.

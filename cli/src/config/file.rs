@@ -14,6 +14,7 @@ use mesh_sandbox::EngineChoice;
 use mesh_simulations::config::{ConfigError, Document, Section};
 use mesh_store::files;
 
+use super::send::SendKeys;
 use super::setting::{Origin, Setting};
 use crate::args::{ENGINES, IdleExit, Metrics, PERCENT_MAX, SLOTS, parse_idle_exit, parse_size};
 use crate::config::home;
@@ -46,6 +47,7 @@ pub(crate) struct Config {
     pub(super) engine: Key<EngineChoice>,
     pub(super) join: JoinKeys,
     pub(super) build: BuildKeys,
+    pub(super) send: SendKeys,
     pub(super) quota_bytes: Key<u64>,
 }
 
@@ -95,12 +97,21 @@ impl Config {
         }
     }
 
+    /// Reads the configuration of this home, and that of the project around the working directory.
+    pub(crate) fn of_project() -> Result<Self, CliError> {
+        Self::of_home()?.with_project(&std::env::current_dir().unwrap_or_default())
+    }
+
+    /// Adds the settings of the project around a directory, and the variable that overrides them.
+    pub(crate) fn with_project(mut self, directory: &Path) -> Result<Self, CliError> {
+        self.send.add_project(directory)?;
+        self.send.add_variable()?;
+        Ok(self)
+    }
+
     /// Reads the configuration file at `path`.
     pub(crate) fn read(path: &Path) -> Result<Self, CliError> {
-        // Rejects pipes and other special files.
-        let mut options = std::fs::OpenOptions::new();
-        files::open_followed(path, options.read(true)).map_err(CliError::io(path))?;
-        let config = Self::parse(&Document::read(path)?)?;
+        let config = Self::parse(&document(path)?)?;
         Self { path: Some(path.to_owned()), ..config }.with_engine_variable()
     }
 
@@ -133,11 +144,19 @@ impl Config {
             build: root
                 .section("build")?
                 .map_or_else(|| Ok(BuildKeys::default()), BuildKeys::read)?,
+            send: root.section("send")?.map_or_else(|| Ok(SendKeys::default()), SendKeys::read)?,
             quota_bytes: root.section("store")?.map_or(Ok(None), quota)?,
         };
         root.finish()?;
         Ok(config)
     }
+}
+
+/// Reads a file of settings. Rejects pipes and other special files.
+pub(super) fn document(path: &Path) -> Result<Document, CliError> {
+    files::open_followed(path, std::fs::OpenOptions::new().read(true))
+        .map_err(CliError::io(path))?;
+    Ok(Document::read(path)?)
 }
 
 impl JoinKeys {
@@ -257,7 +276,7 @@ fn number(
     Ok(keep(table, key, number.and_then(|number| u32::try_from(number).ok())))
 }
 
-fn flag(table: &Section<'_>, key: &'static str) -> Result<Key<bool>, ConfigError> {
+pub(super) fn flag(table: &Section<'_>, key: &'static str) -> Result<Key<bool>, ConfigError> {
     Ok(keep(table, key, table.bool(key)?))
 }
 
@@ -273,7 +292,7 @@ fn text(
     }
 }
 
-fn keep<T>(table: &Section<'_>, key: &'static str, value: Option<T>) -> Key<T> {
+pub(super) fn keep<T>(table: &Section<'_>, key: &'static str, value: Option<T>) -> Key<T> {
     let origin = Origin::File(table.line(key).unwrap_or(1));
     value.map(|value| Setting { value, origin })
 }

@@ -17,6 +17,11 @@ pub(crate) fn directory() -> Result<PathBuf, CliError> {
     }
 }
 
+/// Returns the directory in which the node saves submitted jobs.
+pub(crate) fn jobs_directory() -> Result<PathBuf, CliError> {
+    Ok(directory()?.join(mesh_node::submissions::DIRECTORY))
+}
+
 /// Returns the path of the configuration file, which need not exist.
 pub(crate) fn config_file() -> Result<PathBuf, CliError> {
     match variable("MESH_HOME") {

@@ -11,6 +11,7 @@
 mod effective;
 mod file;
 pub(crate) mod home;
+mod send;
 mod setting;
 
 pub(crate) use effective::{
@@ -18,4 +19,5 @@ pub(crate) use effective::{
     must_rerun, name, quota, warn_of_tiny_sizes,
 };
 pub(crate) use file::{Config, ENGINE_VARIABLE};
+pub(crate) use send::SendSettings;
 pub(crate) use setting::{Origin, Row, Setting};

@@ -11,6 +11,8 @@ pub(crate) enum Origin {
     Default,
     /// This line of the configuration file.
     File(usize),
+    /// This line of the project's file.
+    Project(usize),
     /// This environment variable.
     Environment(&'static str),
     /// A flag on the command line.
@@ -23,6 +25,7 @@ impl Origin {
         match self {
             Self::Default => "default",
             Self::File(_) => "file",
+            Self::Project(_) => "project",
             Self::Environment(_) => "environment",
             Self::Flag => "flag",
         }
@@ -34,6 +37,7 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(line) => write!(f, "line {line}"),
+            Self::Project(line) => write!(f, "line {line} of {}", super::send::PROJECT_FILE),
             Self::Environment(variable) => f.write_str(variable),
             Self::Default | Self::Flag => f.write_str(self.word()),
         }

@@ -241,6 +241,7 @@ impl BuildProgress {
                 }
             }
             Progress::FellBack(_, reason) => self.retry(reason),
+            Progress::Sent(..) => {}
             Progress::Alone => {
                 self.news.push(
                     "mesh: this machine's node ended; continuing without the mesh\n".to_owned(),
@@ -263,7 +264,7 @@ impl BuildProgress {
             }
             LeaseUpdate::Speculated(_) => self.summary.speculated += 1,
             LeaseUpdate::Checked(_) => self.summary.checked += 1,
-            LeaseUpdate::Leased(_) => {}
+            LeaseUpdate::Leased(_) | LeaseUpdate::LeasedTo(..) => {}
             LeaseUpdate::Wasted(_, ran) => self.summary.wasted += *ran,
         }
     }

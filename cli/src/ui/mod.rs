@@ -13,6 +13,7 @@ pub(crate) mod node_log;
 mod progress_text;
 pub(crate) mod report;
 mod screen;
+pub(crate) mod sent;
 mod served_work;
 pub(crate) mod stderr;
 pub(crate) mod summary;
@@ -39,6 +40,7 @@ pub(crate) use build_progress::describe;
 pub(crate) use job_line::JobLine;
 pub(crate) use node_console::NodeConsole;
 use screen::Screen;
+use sent::SentLedger;
 pub(crate) use summary::Summary;
 use ticker::Ticker;
 use trace::Trace;
@@ -94,6 +96,8 @@ struct ConsoleShared {
     /// Number of programs that write to the terminal themselves; the block is hidden while there are any.
     sharers: AtomicUsize,
     ticker: Mutex<Option<Ticker>>,
+    /// Set if a report has to list what other members receive.
+    sent: Mutex<Option<SentLedger>>,
 }
 
 impl BuildConsole {
@@ -115,6 +119,7 @@ impl BuildConsole {
             screen: Mutex::new(Screen::new(out)),
             sharers: AtomicUsize::new(0),
             ticker: Mutex::new(None),
+            sent: Mutex::default(),
         }))
     }
 
@@ -130,6 +135,16 @@ impl BuildConsole {
             trace.look_into_trees(store);
         }
         Some(trace)
+    }
+
+    /// Lists what other members receive from now on.
+    pub(crate) fn list_sent(&self) {
+        *self.0.sent.lock() = Some(SentLedger::default());
+    }
+
+    /// Returns that list.
+    pub(crate) fn take_sent(&self) -> SentLedger {
+        self.0.sent.lock().take().unwrap_or_default()
     }
 
     /// Returns whether there is a live block on the terminal.
@@ -160,6 +175,10 @@ impl BuildConsole {
     /// Counts an event of the driver. Never waits for the terminal, and does not print the output of
     /// programs.
     pub(crate) fn on_progress(&self, progress: &Progress) {
+        if let (Progress::Sent(_, thunk, member), Some(sent)) = (progress, &mut *self.0.sent.lock())
+        {
+            sent.add_thunk(*member, thunk);
+        }
         self.update(|state, now| state.on_progress(now, progress));
     }
 

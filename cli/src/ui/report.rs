@@ -8,6 +8,7 @@ use mesh_protocol::peer::PeerId;
 use serde::Serialize;
 
 use super::Summary;
+use super::sent::Sent;
 use super::summary::{LocalCall, Retry};
 use crate::commands::output_file;
 use crate::error::CliError;
@@ -36,6 +37,8 @@ pub(crate) struct Report {
     ahead: Ahead,
     /// Runs by member; empty without a mesh.
     peers: Vec<Peer>,
+    /// Files and variables that each other member received.
+    sent: Vec<Sent>,
     /// Thunks that ran and whose results other copies of the project cannot use, by reason.
     path_bound: BTreeMap<String, u64>,
     /// Calls of watched tools, and those of them whose results were repeated.
@@ -119,6 +122,7 @@ impl Report {
             wasted_ms: summary.wasted.ms(),
             ahead,
             peers,
+            sent: Vec::new(),
             path_bound: summary.path_bound.clone(),
             watched: summary.watched,
             watched_reused: summary.watched_reused,
@@ -132,6 +136,11 @@ impl Report {
             memory_peak_bytes: mesh_supervisor::memory_peak_bytes(),
             own_cpu_ms: milliseconds(mesh_supervisor::own_cpu_time()),
         }
+    }
+
+    /// Adds the lists of what other members received.
+    pub(crate) fn with_sent(self, sent: Vec<Sent>) -> Self {
+        Self { sent, ..self }
     }
 
     /// Writes the report as one line of JSON; `-` is standard output.

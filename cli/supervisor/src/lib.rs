@@ -17,6 +17,7 @@ mod output;
 mod pass;
 pub mod placeholder;
 mod prediction;
+pub mod private_files;
 mod process;
 mod project;
 mod recorder;

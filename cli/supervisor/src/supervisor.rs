@@ -90,6 +90,8 @@ pub struct BuildOptions {
     pub root: Option<PathBuf>,
     /// Replaces the path of the project by `.` in debug information and `__FILE__`.
     pub map_paths: bool,
+    /// Rule for what leaves this machine.
+    pub rule: Arc<mesh_protocol::disclosure::Rule>,
     /// Names of tools whose calls are recorded if no model covers them.
     pub watched: Vec<String>,
     /// Other members that may run the tools which `watched` names one by one.

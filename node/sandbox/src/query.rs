@@ -10,7 +10,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 
 use mesh_protocol::codec::{Format, Message};
 use mesh_protocol::limits;
-use mesh_protocol::name::ValueName;
+use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::thunk::Thunk;
 use rustix::io::{Errno, FdFlags};
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,15 @@ pub enum JobRequest {
 
 impl Message for JobRequest {
     const FORMAT: Format = Format { magic: *b"\x89MQUERY\x01", bytes_max: limits::QUERY_BYTES };
+}
+
+/// Query for the encoded variables of a job's command, by their digest. They are no input of its thunk, because
+/// workers store inputs.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct EnvironmentQuery(pub Digest);
+
+impl Message for EnvironmentQuery {
+    const FORMAT: Format = Format { magic: *b"\x89MENVIR\x01", bytes_max: 64 };
 }
 
 /// Lets the program of a job inherit the pipes, and names them in its environment.

@@ -154,7 +154,13 @@ pub async fn serve(
         Some(address) => Some(listen(address).await?),
         None => None,
     };
-    let started = Node::start(membership, store.clone(), kept, home.join("jobs"), node)?;
+    let started = Node::start(
+        membership,
+        store.clone(),
+        kept,
+        home.join(crate::submissions::DIRECTORY),
+        node,
+    )?;
     let listener = UnixListener::bind(&socket).map_err(at)?;
     std::fs::set_permissions(&socket, PermissionsExt::from_mode(0o600)).map_err(at)?;
     let mut tasks = JoinSet::new();

@@ -48,6 +48,8 @@ pub enum Progress {
     Event(ThunkEvent),
     /// A run started on this member; `None` is this machine.
     Started(ThunkName, Arc<Thunk>, Option<PeerId>),
+    /// This member received a lease, and with it the thunk and its inputs.
+    Sent(ThunkName, Arc<Thunk>, PeerId),
     /// A run ended; its outcome, or the failure of the machine.
     Ended(ThunkName, Result<Outcome, String>),
     /// Something happened to a thunk in the mesh.
@@ -116,6 +118,20 @@ impl Driver {
         watcher: Watcher,
     ) -> Self {
         let mut event_loop = DriverLoop::new(store, policy, Runner::of_engine(engine), watcher);
+        event_loop.set_slots(slots);
+        event_loop.spawn()
+    }
+
+    /// Like [`Driver::start`], but no other member ever learns of the results.
+    pub fn start_private(
+        store: Store,
+        engine: Arc<dyn Engine>,
+        policy: ForcePolicy,
+        slots: u32,
+        watcher: Watcher,
+    ) -> Self {
+        let mut event_loop = DriverLoop::new(store, policy, Runner::of_engine(engine), watcher);
+        event_loop.executor = Reduction::PRIVATE;
         event_loop.set_slots(slots);
         event_loop.spawn()
     }
@@ -239,13 +255,24 @@ struct DriverLoop {
     /// Last value of [`Driver::set_slots`].
     slots: u32,
     load: watch::Sender<Load>,
+    /// Executor in the results of this process's engine.
+    executor: &'static str,
 }
 
 impl DriverLoop {
     fn new(store: Store, policy: ForcePolicy, runner: Runner, watcher: Watcher) -> Self {
-        let (force, load) = (Force::new(policy), watch::Sender::new(Load::default()));
-        let demands = BTreeMap::new();
-        Self { store, force, demands, next_demand: 0, runner, watcher, first: None, slots: 0, load }
+        Self {
+            store,
+            force: Force::new(policy),
+            demands: BTreeMap::new(),
+            next_demand: 0,
+            runner,
+            watcher,
+            first: None,
+            slots: 0,
+            load: watch::Sender::new(Load::default()),
+            executor: Reduction::LOCAL,
+        }
     }
 
     fn spawn(self) -> Driver {
@@ -293,6 +320,7 @@ impl DriverLoop {
             RunnerEvent::Started(name, thunk, at) => {
                 (self.watcher)(Progress::Started(name, thunk, at));
             }
+            RunnerEvent::Sent(name, thunk, to) => (self.watcher)(Progress::Sent(name, thunk, to)),
             RunnerEvent::Tried(name, end) => (self.watcher)(Progress::Ended(name, end)),
             RunnerEvent::Ended(run, end) => self.apply(Input::Ended(run, end)),
             RunnerEvent::Learned(name, outputs, by) => {
@@ -351,7 +379,7 @@ impl DriverLoop {
     fn on_ran(&mut self, run: RunId, name: ThunkName, end: Result<Outcome, EngineError>) {
         let recorded = in_place(|| {
             let reduction = match &end {
-                Ok(outcome) => outcome::to_reduction(&self.store, name, outcome, "local")?,
+                Ok(outcome) => outcome::to_reduction(&self.store, name, outcome, self.executor)?,
                 Err(error) => return Err(outcome::failure(error)),
             };
             match self.store.record(&reduction) {

@@ -228,6 +228,9 @@ impl LeasingRunner {
                 }
                 None
             }
+            LeasingEvent::Update(LeaseUpdate::LeasedTo(name, to)) => {
+                self.thunks.get(&name).map(|known| RunnerEvent::Sent(name, Arc::clone(known), to))
+            }
             LeasingEvent::Update(update) => {
                 if let LeaseUpdate::PutBack { thunk, .. } = &update {
                     self.leased.remove(thunk);

@@ -77,6 +77,7 @@ impl World {
         let watcher = Box::new(move |progress| {
             let line = match progress {
                 Progress::FellBack(_, reason) => reason.to_string(),
+                Progress::Sent(..) => "sent".to_owned(),
                 Progress::Alone => "alone".to_owned(),
                 _ => return,
             };

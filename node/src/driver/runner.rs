@@ -23,6 +23,8 @@ pub(super) enum RunnerEvent {
     Ran(RunId, ThunkName, Result<Outcome, EngineError>),
     /// An attempt started on this member; `None` is this machine.
     Started(ThunkName, Arc<Thunk>, Option<PeerId>),
+    /// This member received a lease.
+    Sent(ThunkName, Arc<Thunk>, PeerId),
     /// An attempt ended somewhere in the mesh; its outcome, or the reason why there is none.
     Tried(ThunkName, Result<Outcome, String>),
     /// Final result from the mesh: outputs that are already recorded, or a failure.

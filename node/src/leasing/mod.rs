@@ -51,6 +51,7 @@ use self::client::{Client, ClientId, LeasingRequest};
 pub use self::client::{LeaseTimes, LeaseUpdate};
 pub(crate) use self::compose::{results, values};
 pub use self::lookups::RecallCounts;
+pub use self::queries::Environments;
 use self::queries::Queries;
 pub(crate) use self::sign::peer_of;
 pub use self::sign::{Signer, Verifier};

@@ -6,10 +6,11 @@
 //!
 //! A stream begins with a frame that has the name of the thunk. Queries and answers then alternate.
 //!
-//! Goals: only a command that waits for the thunk answers; a job whose query is lost fails as on a lost machine, and is
-//! requeued. Non-goal: understanding queries. The command decides what it reveals.
+//! Goals: only a member with a lease for the thunk may ask; only a command that waits for the thunk answers; a job whose
+//! query is lost fails as on a lost machine, and is requeued. Non-goal: understanding queries. The command decides what it
+//! reveals. A submitted job has no command that waits, so the node answers its only query, the one for its variables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io::{self, Read};
 use std::os::fd::OwnedFd;
@@ -17,10 +18,11 @@ use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
-use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
-use mesh_sandbox::query::JobRequest;
+use mesh_protocol::wire::submission::SubmissionId;
+use mesh_sandbox::query::{EnvironmentQuery, JobRequest};
 use mesh_store::Store;
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -43,6 +45,9 @@ type Pending = (Vec<u8>, oneshot::Sender<Vec<u8>>);
 /// The commands of this machine that answer, by thunk.
 type Answerers = BTreeMap<ThunkName, Vec<mpsc::Sender<Pending>>>;
 
+/// Encoded variables of commands, by their digests.
+pub type Environments = BTreeMap<Digest, Vec<u8>>;
+
 /// Both ends of queries in one node; clones share them.
 #[derive(Clone)]
 pub(crate) struct Queries {
@@ -50,6 +55,10 @@ pub(crate) struct Queries {
     network: Arc<dyn Network>,
     transfers: Transfers,
     answerers: Arc<Mutex<Answerers>>,
+    /// Members that have received a lease, by thunk.
+    admitted: Arc<Mutex<BTreeMap<ThunkName, BTreeSet<PeerId>>>>,
+    /// Variables of the submitted jobs that this node owns or keeps.
+    held: Arc<Mutex<BTreeMap<SubmissionId, Arc<Environments>>>>,
     served: ServedStreams,
 }
 
@@ -70,7 +79,35 @@ impl JobPipes {
 impl Queries {
     pub(super) fn new(store: Store, network: Arc<dyn Network>, transfers: Transfers) -> Self {
         let served = ServedStreams::new(limits::QUERY_STREAMS_PER_PEER, limits::QUERY_STREAMS);
-        Self { store, network, transfers, answerers: Arc::default(), served }
+        let (answerers, admitted, held) = Default::default();
+        Self { store, network, transfers, answerers, admitted, held, served }
+    }
+
+    /// Accepts the queries of a member that receives a lease, and forgets the thunks that are no longer wanted.
+    pub(super) fn admit(
+        &self,
+        thunk: ThunkName,
+        worker: PeerId,
+        is_wanted: impl Fn(ThunkName) -> bool,
+    ) {
+        let mut admitted = self.admitted.lock();
+        admitted.retain(|name, _| is_wanted(*name));
+        admitted.entry(thunk).or_default().insert(worker);
+    }
+
+    /// Answers queries for the variables of a submitted job from now on.
+    pub(crate) fn hold(&self, job: SubmissionId, environments: Arc<Environments>) {
+        self.held.lock().insert(job, environments);
+    }
+
+    /// Returns the variables of a submitted job.
+    pub(crate) fn held(&self, job: SubmissionId) -> Option<Arc<Environments>> {
+        self.held.lock().get(&job).cloned()
+    }
+
+    /// Drops the variables of a submitted job.
+    pub(crate) fn release(&self, job: SubmissionId) {
+        self.held.lock().remove(&job);
     }
 
     /// Fulfils the requests of a job, until one fails.
@@ -146,18 +183,20 @@ impl Queries {
         };
         let queries = self.clone();
         tokio::spawn(async move {
-            if let Err(error) = queries.forward(stream).await {
+            if let Err(error) = queries.forward(peer, stream).await {
                 tracing::debug!(%peer, %error, "cannot answer a query");
             }
             drop(slot);
         });
     }
 
-    async fn forward(&self, mut stream: BoxStream) -> io::Result<()> {
+    async fn forward(&self, peer: PeerId, mut stream: BoxStream) -> io::Result<()> {
         let name = frame::read(&mut stream, limits::QUERY_BYTES, limits::LINK_PATIENCE).await?;
         let thunk =
             String::from_utf8_lossy(&name.unwrap_or_default()).parse().map_err(io::Error::other)?;
-        self.answerer(thunk)?;
+        if !self.admitted.lock().get(&thunk).is_some_and(|workers| workers.contains(&peer)) {
+            return Err(io::Error::other("it has no lease for the thunk"));
+        }
         while let Some(query) = frame::read(&mut stream, limits::QUERY_BYTES, Span::MAX).await? {
             let answer = self.ask_command(thunk, query).await?;
             frame::send(&mut stream, &answer, limits::LINK_PATIENCE).await?;
@@ -166,17 +205,21 @@ impl Queries {
     }
 
     async fn ask_command(&self, thunk: ThunkName, query: Vec<u8>) -> io::Result<Vec<u8>> {
+        let Some(answerer) = self.answerer(thunk) else {
+            return self.held_environment(&query).ok_or_else(unanswered);
+        };
         let (sender, answer) = oneshot::channel();
-        self.answerer(thunk)?.send((query, sender)).await.map_err(|_| unanswered())?;
+        answerer.send((query, sender)).await.map_err(|_| unanswered())?;
         answer.await.map_err(|_| unanswered())
     }
 
-    fn answerer(&self, thunk: ThunkName) -> io::Result<mpsc::Sender<Pending>> {
-        self.answerers
-            .lock()
-            .get(&thunk)
-            .and_then(|all| all.first().cloned())
-            .ok_or_else(unanswered)
+    fn answerer(&self, thunk: ThunkName) -> Option<mpsc::Sender<Pending>> {
+        self.answerers.lock().get(&thunk)?.first().cloned()
+    }
+
+    fn held_environment(&self, query: &[u8]) -> Option<Vec<u8>> {
+        let EnvironmentQuery(digest) = EnvironmentQuery::decode(query).ok()?;
+        self.held.lock().values().find_map(|all| all.get(&digest).cloned())
     }
 
     /// Sends `welcome` to a command of this machine, and then the queries of a thunk, until it disconnects.

@@ -198,11 +198,15 @@ impl LeasingLoop {
     }
 
     fn grant(&mut self, stream: StreamId, lease: LeaseId, name: ThunkName, thunk: Arc<Thunk>) {
-        let Some((worker, _)) = self.requester.workers.get(&stream) else { return };
-        let sources = self.sources(*worker, &thunk, lease);
+        let Some(&(worker, _)) = self.requester.workers.get(&stream) else { return };
+        let sources = self.sources(worker, &thunk, lease);
+        if mesh_sandbox::query::has_queries(&thunk) {
+            self.executor.queries.admit(name, worker, |other| self.requester.runs.is_wanted(other));
+        }
         let draft = LeaseDraft { lease, name, thunk, sources };
         self.requester.queue(stream, Outgoing::Lease(draft));
         self.requester.runs.send_update(name, &LeaseUpdate::Leased(name));
+        self.requester.runs.send_update(name, &LeaseUpdate::LeasedTo(name, worker));
     }
 
     /// Returns the peers that probably have the large inputs. Each lease begins with another peer,

@@ -115,6 +115,11 @@ impl Runs {
         }
     }
 
+    /// Returns true if a driver waits for a thunk.
+    pub(super) fn is_wanted(&self, name: ThunkName) -> bool {
+        self.by_name.contains_key(&name)
+    }
+
     pub(super) fn name(&self, id: RunId) -> Option<ThunkName> {
         self.runs.get(&id).map(|driver_run| driver_run.name)
     }

@@ -47,6 +47,8 @@ pub enum Service {
     Submissions,
     /// Queries of a running job to its requester.
     Queries,
+    /// Variables of a submitted job, for its keepers. Release 0.1.0 does not have it.
+    Variables,
 }
 
 /// Topic of gossip: soft state that may be lost.

@@ -46,12 +46,13 @@ impl Channel {
     }
 }
 
-const CHANNELS: [(Channel, &str); 7] = [
+const CHANNELS: [(Channel, &str); 8] = [
     (Channel::Service(Service::Claim), "claim"),
     (Channel::Service(Service::Transfer), "transfer"),
     (Channel::Service(Service::Records), "records"),
     (Channel::Service(Service::Submissions), "submissions"),
     (Channel::Service(Service::Queries), "queries"),
+    (Channel::Service(Service::Variables), "variables"),
     (Channel::Roster, "roster"),
     (Channel::Probe, "probe"),
 ];

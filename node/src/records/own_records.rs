@@ -1,8 +1,10 @@
 //! Records of this node, created from its store when they are needed.
 
+use std::sync::Arc;
+
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
-use mesh_protocol::name::Digest;
+use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::records::{Fact, Record, RecordKey, Statement};
 use mesh_store::{Store, StoreError};
@@ -32,11 +34,16 @@ pub(super) fn all_keys(store: &Store) -> Result<Vec<RecordKey>, StoreError> {
         if all.len() >= limits::RECORDS_PUBLISHED {
             break;
         }
-        if let Some(reduction) = store.find_reduction(thunk)? {
+        if let Some(reduction) = shared_reduction(store, thunk)? {
             all.extend(keys(store, &reduction));
         }
     }
     Ok(all)
+}
+
+/// Returns the result of a thunk, unless the user has kept it on this machine.
+fn shared_reduction(store: &Store, thunk: ThunkName) -> Result<Option<Arc<Reduction>>, StoreError> {
+    Ok(store.find_reduction(thunk)?.filter(|it| it.executor != Reduction::PRIVATE))
 }
 
 /// Returns true if the store has the object. Unlike [`Store::contains`], this does not count as a
@@ -53,8 +60,8 @@ impl RecordsState {
         self.registry.may_publish(self.own, &key).ok()?;
         let fact = match key {
             RecordKey::Reduction(thunk) => {
-                let mut reduction = (*self.store.find_reduction(thunk).ok()??).clone();
-                if reduction.executor == "local" {
+                let mut reduction = (*shared_reduction(&self.store, thunk).ok()??).clone();
+                if reduction.executor == Reduction::LOCAL {
                     // The thunk ran before this node was a member, or in another process.
                     reduction.executor = self.own.to_string();
                 }

@@ -51,6 +51,32 @@ pub(super) fn spawn(submissions: &Submissions, saved: SavedSubmission) -> JobHan
     JobHandle { inbox, info }
 }
 
+/// Fetches the variables of a job until this node has them, and shows meanwhile that it waits.
+async fn recover_variables(
+    submissions: Submissions,
+    shown: watch::Sender<SubmissionInfo>,
+    found: watch::Sender<bool>,
+) {
+    let SavedSubmission { id, group, .. } = shown.borrow().saved.clone();
+    let (queries, others) =
+        (&submissions.parts.leasing.queries, group.others(submissions.parts.swarm.own()));
+    // Forcing reports a job that cannot be read.
+    let is_needed = submissions.needs_variables(id).unwrap_or(false);
+    let (others, mut problem) = (Vec::from_iter(others), None);
+    while is_needed && queries.held(id).is_none() && shown.borrow().saved.vote.result().is_none() {
+        match submissions.find_variables(id, &others).await {
+            Ok(environments) => queries.hold(id, environments),
+            Err(error) => {
+                problem = Some(error.to_string());
+                shown.send_modify(|info| info.problem.clone_from(&problem));
+                tokio::time::sleep(limits::LEADER_TIMEOUT.into()).await;
+            }
+        }
+    }
+    shown.send_modify(|info| drop(info.problem.take_if(|it| problem.as_ref() == Some(it))));
+    found.send_replace(true);
+}
+
 struct JobLoop<'a> {
     submissions: &'a Submissions,
     shown: &'a watch::Sender<SubmissionInfo>,
@@ -66,6 +92,9 @@ struct JobLoop<'a> {
     tally: Tally,
     forcing: ResultTask,
     fetching: ResultTask,
+    /// Looks for the variables of the job after a restart. Ends once this node has them, or needs none.
+    _recovering: JoinSet<()>,
+    has_variables: watch::Receiver<bool>,
 }
 
 impl<'a> JobLoop<'a> {
@@ -77,7 +106,12 @@ impl<'a> JobLoop<'a> {
         let (saved, own) = (shown.borrow().saved.clone(), submissions.parts.swarm.own());
         // After an error, such as a full disk, this node stays silent until another keeper can take over.
         let silence = limits::LEADER_TIMEOUT.saturating_mul(if is_failing { 2 } else { 0 });
+        let (found, has_variables) = watch::channel(false);
+        let mut recovering = JoinSet::new();
+        recovering.spawn(recover_variables(submissions.clone(), shown.clone(), found));
         Self {
+            _recovering: recovering,
+            has_variables,
             submissions,
             shown,
             own,
@@ -251,7 +285,10 @@ impl<'a> JobLoop<'a> {
         // This node may have missed results of an earlier leader, which another keeper has copied.
         let follower = self.replica.follower().filter(|_| self.saved.vote.term > 0);
         let asking = driver.clone();
+        let mut has_variables = self.has_variables.clone();
         self.forcing.spawn(async move {
+            // The sender is dropped only after it has sent true, or with this task.
+            let _ = has_variables.wait_for(|has_them| *has_them).await;
             if let Some(follower) = follower {
                 asking.ask_first(follower).await;
             }

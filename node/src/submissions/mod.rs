@@ -14,6 +14,7 @@ mod forcing;
 mod links;
 mod objects;
 mod saved;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -39,14 +40,18 @@ use tokio::task::JoinSet;
 use self::links::Links;
 pub use self::objects::{SubmissionFailure, SubmissionResult, put_submission, read_submission};
 pub use self::saved::SavedSubmission;
+pub use self::variables::JobVariables;
 use crate::in_place::in_place;
-use crate::leasing::Leasing;
+use crate::leasing::{Environments, Leasing};
 use crate::net::membership::now_s;
 use crate::net::served_streams::ServedStreams;
 use crate::net::swarm::SwarmHandle;
 use crate::net::{BoxStream, Network};
 use crate::owner::SharingController;
 use crate::transfer::{FetchError, Transfers};
+
+/// Directory of the jobs in a home.
+pub const DIRECTORY: &str = "jobs";
 
 /// Error of a submitted job on this node.
 #[derive(Debug, Error)]
@@ -117,6 +122,8 @@ pub(crate) struct Submissions {
     parts: Arc<SubmissionsParts>,
     links: Links,
     served_streams: ServedStreams,
+    /// Members that are being asked to keep a job, and whether they have fetched its variables.
+    candidates: Arc<Mutex<BTreeMap<(SubmissionId, PeerId), bool>>>,
     /// `None` once the node is stopping.
     jobs: Arc<Mutex<Option<Jobs>>>,
 }
@@ -140,6 +147,7 @@ impl Submissions {
                 limits::SUBMISSIONS_PER_OWNER,
                 limits::CONNECTIONS as usize,
             ),
+            candidates: Arc::default(),
             jobs: Arc::default(),
         };
         let mut jobs = submissions.jobs.lock();
@@ -175,9 +183,21 @@ impl Submissions {
 
     /// Hands a job of [`put_submission`] to its keepers. Returns the members that refused it, with their reasons.
     pub(crate) async fn submit(&self, id: SubmissionId) -> Result<Vec<String>, SubmissionError> {
+        let submitted = self.hand_over(id).await;
+        self.candidates.lock().retain(|(job, _), _| *job != id);
+        if submitted.is_err() && self.list().iter().all(|job| job.saved.id != id) {
+            variables::remove(&self.parts, id);
+        }
+        submitted
+    }
+
+    async fn hand_over(&self, id: SubmissionId) -> Result<Vec<String>, SubmissionError> {
         let own = self.parts.swarm.own();
         self.check_owner(&mut self.jobs.lock(), own)?;
         self.copy(own, id).await?;
+        if self.needs_variables(id)? {
+            self.parts.leasing.queries.hold(id, self.find_variables(id, &[]).await?);
+        }
         let (others, refusals) = self.find_keepers(id).await;
         let group = Group::choose(own, &others);
         self.keep(id, group.clone())?;
@@ -226,12 +246,13 @@ impl Submissions {
                 {
                     Err(SubmissionError::Isolation(least))
                 }
-                KeeperNote::Copy(_) => self.accept(peer, id).await,
-                // Nothing is fetched again, but the job may never have been copied.
-                KeeperNote::Keep(keepers) => self
-                    .accept(peer, id)
-                    .await
-                    .and_then(|()| self.keep(id, Group { owner: peer, keepers })),
+                KeeperNote::Copy(_) => self.accept(peer, id).await.map(drop),
+                // No object is fetched again, but the job may never have been copied.
+                KeeperNote::Keep(keepers) => self.accept(peer, id).await.and_then(|variables| {
+                    self.keep(id, Group { owner: peer, keepers })?;
+                    variables.into_iter().for_each(|it| self.parts.leasing.queries.hold(id, it));
+                    Ok(())
+                }),
                 note => {
                     self.deliver(peer, id, note);
                     continue;
@@ -261,6 +282,10 @@ impl Submissions {
         // Spreads jobs over the members.
         members.sort_by_cached_key(|it| ValueName::of(&[it.peer.0, id.0.digest().sha256].concat()));
         let (mut keepers, mut refusals, mut asked) = (Vec::new(), Vec::new(), JoinSet::new());
+        let lacks_variables = |peer| {
+            self.parts.leasing.queries.held(id).is_some()
+                && self.candidates.lock().get(&(id, peer)) != Some(&true)
+        };
         let deadline = tokio::time::Instant::now() + limits::FETCH_TIMEOUT.into();
         loop {
             while keepers.len() + asked.len() < limits::KEEPERS
@@ -270,9 +295,13 @@ impl Submissions {
                     self.links.clone(),
                     KeeperMessage(id, KeeperNote::Copy(self.parts.min_isolation)),
                 );
+                self.candidates.lock().insert((id, member.peer), false);
                 asked.spawn(async move { (links.ask(member.peer, request).await, member) });
             }
             match tokio::time::timeout_at(deadline, asked.join_next()).await {
+                Ok(Some(Ok((Ok(()), member)))) if lacks_variables(member.peer) => refusals.push(
+                    format!("{}: its mesh is too old to keep variables off its disk", member.name),
+                ),
                 Ok(Some(Ok((Ok(()), member)))) => keepers.push(member.peer),
                 Ok(Some(Ok((Err(reason), member)))) => {
                     refusals.push(format!("{}: {reason}", member.name))
@@ -282,8 +311,12 @@ impl Submissions {
         }
     }
 
-    /// Copies another member's job, if this node can keep it.
-    async fn accept(&self, owner: PeerId, id: SubmissionId) -> Result<(), SubmissionError> {
+    /// Copies another member's job, if this node can keep it. Returns its variables, if it has any.
+    async fn accept(
+        &self,
+        owner: PeerId,
+        id: SubmissionId,
+    ) -> Result<Option<Arc<Environments>>, SubmissionError> {
         let SubmissionsParts { swarm, store, sharing, .. } = &*self.parts;
         require(swarm.has_roles(swarm.own(), Roles::MEMBER), "its role does not allow it")?;
         require(!swarm.is_ephemeral(), "it is ephemeral")?;
@@ -293,7 +326,11 @@ impl Submissions {
         let jobs = self.list();
         let roots = jobs.iter().flat_map(|job| job.saved.pins()).chain([id.0.digest()]).collect();
         let bytes = in_place(|| store.reachable_bytes(roots))?;
-        require(bytes <= store.quota_bytes() / 2, "jobs would take more than half of its store")
+        require(bytes <= store.quota_bytes() / 2, "jobs would take more than half of its store")?;
+        match self.needs_variables(id)? {
+            true => self.find_variables(id, &[owner]).await.map(Some),
+            false => Ok(None),
+        }
     }
 
     async fn copy(&self, owner: PeerId, id: SubmissionId) -> Result<(), SubmissionError> {

@@ -63,6 +63,7 @@ impl SavedSubmission {
 
     /// Removes the state and the pins. What remains after an error goes when the job expires or the node starts.
     pub(super) fn remove(&self, parts: &SubmissionsParts) {
+        super::variables::remove(parts, self.id);
         let path = self.path(parts);
         let removed = match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {

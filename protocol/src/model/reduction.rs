@@ -22,7 +22,7 @@ pub struct Reduction {
     pub stderr: ValueName,
     /// Resources that the job used.
     pub usage: Usage,
-    /// Node that ran the thunk: its id, or `local` for a node that is not a member of a mesh.
+    /// Node that ran the thunk: its id, [`Reduction::LOCAL`] or [`Reduction::PRIVATE`].
     pub executor: String,
     /// End time, in seconds since 1970, by the executor's clock.
     pub finished_at_s: u64,
@@ -73,6 +73,12 @@ impl Message for Reduction {
 }
 
 impl Reduction {
+    /// Executor of a thunk that ran on this machine without its node.
+    pub const LOCAL: &str = "local";
+
+    /// The same if the user has kept the work on this machine. No other member learns of the result.
+    pub const PRIVATE: &str = "private";
+
     /// Returns every value that must be available for the reduction to be useful.
     pub fn values(&self) -> impl Iterator<Item = ValueName> + '_ {
         let outputs = self.outputs.values().map(OutputObject::object);

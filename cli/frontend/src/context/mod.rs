@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use foldhash::HashMap;
+use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::{Tag, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Function, Limits, Output, Platform, Source, Thunk, ThunkSpec};
@@ -119,6 +120,7 @@ pub(crate) struct Context<'a> {
     /// True if a source is beside the root of the project.
     pub(crate) has_source_beside_root: bool,
     map_paths: bool,
+    rule: &'a Rule,
 }
 
 /// Decisions of a model about the thunk.
@@ -173,6 +175,7 @@ impl<'a> Context<'a> {
             path_dependence: PathDependence::No,
             has_source_beside_root: false,
             map_paths: settings.map_paths,
+            rule: &settings.rule,
         })
     }
 
@@ -485,9 +488,15 @@ impl<'a> Context<'a> {
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;
+        let (rule, own) = (self.rule, &self.call.environment);
         // A newer tool may have options that write further files. Its real run must then make them.
         let planned = self.assemble(draft, &closure, true)?;
         check_places(&planned)?;
+        let variables = planned.thunk.spec().function.environment.iter();
+        let mut passed = variables.filter(|(name, value)| own.get(*name) == Some(value));
+        passed
+            .try_for_each(|(name, it)| rule.check_read(name, it))
+            .map_err(LocalReason::Withheld)?;
         Ok(planned)
     }
 

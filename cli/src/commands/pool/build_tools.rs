@@ -2,8 +2,10 @@
 
 use std::fmt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use mesh_protocol::disclosure::Rule;
 use mesh_store::Store;
 use mesh_supervisor::{
     RecordOptions, RecordedCommand, RecordedEnd, Recorder, RemoteRun, RemoteTools,
@@ -15,10 +17,12 @@ use super::elsewhere::OtherMembers;
 use super::item::Items;
 use crate::args::PoolArgs;
 use crate::config::home;
+use crate::ui::sent::SentLedger;
 
 /// Offers calls to other members while another one has not ended. A single call is done sooner here.
 pub(crate) struct BuildTools {
     args: PoolArgs,
+    rule: Arc<Rule>,
     state: Mutex<State>,
 }
 
@@ -38,13 +42,26 @@ impl fmt::Debug for BuildTools {
 }
 
 impl BuildTools {
-    pub(crate) fn new(remote_only: bool) -> Self {
-        Self { args: PoolArgs { remote_only, ..PoolArgs::default() }, state: Mutex::default() }
+    pub(crate) fn new(args: PoolArgs, rule: Arc<Rule>) -> Self {
+        Self { args, rule, state: Mutex::default() }
+    }
+
+    /// Returns the list of what other members have received.
+    pub(crate) fn take_sent(&self) -> SentLedger {
+        self.state
+            .lock()
+            .others
+            .iter()
+            .flatten()
+            .map(OtherMembers::take_sent)
+            .next()
+            .unwrap_or_default()
     }
 
     fn connect(&self, store: &Store) -> Option<OtherMembers> {
         let (home, directory) = (home::directory().ok()?, std::env::current_dir().ok()?);
-        Handle::current().block_on(OtherMembers::open(store, &home, &directory, &self.args))
+        let rule = Arc::clone(&self.rule);
+        Handle::current().block_on(OtherMembers::open(store, &home, &directory, &self.args, rule))
     }
 
     /// Returns lines that say how many calls other members ran, and why not more.

@@ -25,7 +25,7 @@ impl<T: Send + 'static> Pool<T> {
         if self.others.is_none() {
             return Err(CliError::new(
                 exit::USAGE,
-                "with --local or -j 1, no other member runs commands",
+                "with --local, the setting `local` or -j 1, no other member runs commands",
             ));
         }
         stderr::write_line(
@@ -66,6 +66,7 @@ impl<T: Send + 'static> Pool<T> {
         let planned = others.elsewhere().planner.plan(task.command, &prediction, task.options);
         let planned = planned.map_err(|OnlyHere(reason)| failed(&reason))?;
         let written = prediction.own.into_iter().filter(|(_, used)| *used >= Use::Written);
+        let environment = planned.environment().to_vec();
         let output = OutputRef { thunk: planned.name, tag: planned.tag };
         Ok(Deferred {
             items,
@@ -73,6 +74,7 @@ impl<T: Send + 'static> Pool<T> {
             written: written.map(|(path, _)| path.into()).collect(),
             result: None,
             thunk: None,
+            environment,
         })
     }
 

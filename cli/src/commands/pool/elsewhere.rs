@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use mesh_node::control::{Answerer, BuildSession};
 use mesh_node::driver::{Driver, Offload, Progress, Watcher};
+use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
@@ -27,6 +28,7 @@ use super::experience::Experience;
 use super::item::Items;
 use crate::args::PoolArgs;
 use crate::commands::{counted, members, short};
+use crate::ui::sent::SentLedger;
 
 /// Time for which no command is offered after nobody has claimed one.
 const PAUSE: Duration = Duration::from_secs(20);
@@ -71,11 +73,13 @@ impl OtherMembers {
         home: &Path,
         directory: &Path,
         args: &PoolArgs,
+        rule: Arc<Rule>,
     ) -> Option<Self> {
         let session = BuildSession::open(home).await.ok()??;
         let report = Box::new(session.backlog_reporter());
-        let planner = RemotePlanner::new(store.clone(), home, directory, &args.share).ok()?;
+        let planner = RemotePlanner::new(store.clone(), home, directory, &args.share, rule).ok()?;
         let elsewhere = Elsewhere::new(store, home, session, planner);
+        elsewhere.workers.lock().sent = args.report.as_ref().map(|_| SentLedger::default());
         let experience = Experience::new(directory.to_owned());
         Some(Self {
             has_workers: elsewhere.find_workers(),
@@ -94,6 +98,11 @@ impl OtherMembers {
 
     pub(super) fn elsewhere(&self) -> Elsewhere {
         self.elsewhere.clone()
+    }
+
+    /// Returns the list of what other members have received.
+    pub(super) fn take_sent(&self) -> SentLedger {
+        self.elsewhere.workers.lock().sent.take().unwrap_or_default()
     }
 
     /// Returns true if other members run the commands, as far as anybody knows.
@@ -213,6 +222,10 @@ struct Workers {
     /// The member that last started each command, and the names of all members.
     places: BTreeMap<ThunkName, PeerId>,
     names: BTreeMap<PeerId, String>,
+    /// Members that have received each offered command.
+    leased: BTreeMap<ThunkName, Vec<PeerId>>,
+    /// Set if a report has to list what they receive.
+    sent: Option<SentLedger>,
     /// Reasons why commands came back.
     failures: BTreeMap<ThunkName, Arc<str>>,
     /// Time at which they are asked again, because nobody claimed a command.
@@ -324,6 +337,9 @@ impl Elsewhere {
         };
         let mut workers = self.workers.lock();
         workers.offered.remove(&command.name);
+        for member in workers.leased.remove(&command.name).into_iter().flatten() {
+            workers.sent.iter_mut().for_each(|sent| sent.add_command(member, command));
+        }
         let member = match workers.places.remove(&command.name) {
             Some(peer) => workers.names.get(&peer).cloned().unwrap_or_else(|| short(peer)),
             None => "another member".to_owned(),
@@ -349,6 +365,7 @@ fn watcher(workers: Arc<Mutex<Workers>>, started: Arc<Notify>) -> Watcher {
                 workers.running.insert(name);
                 started.notify_one();
             }
+            Progress::Sent(name, _, to) => workers.leased.entry(name).or_default().push(to),
             Progress::Ended(name, _) => drop(workers.running.remove(&name)),
             Progress::FellBack(name, reason) => {
                 if workers.running.is_empty() {

@@ -8,8 +8,10 @@ pub(super) mod item;
 
 use std::collections::VecDeque;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use mesh_protocol::disclosure::Rule;
 use mesh_store::Store;
 use mesh_supervisor::{
     BuildError, Footprint, OnlyHere, Prediction, RecordOptions, RecordedCommand, RecordedEnd,
@@ -22,7 +24,7 @@ use tokio::task::JoinSet;
 use self::elsewhere::{Elsewhere, OtherMembers, has_changed};
 use self::item::Items;
 use crate::args::PoolArgs;
-use crate::config::home;
+use crate::config::{BuildSettings, Config, SendSettings, home};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
@@ -86,10 +88,17 @@ impl<T: Send + 'static> Pool<T> {
         args: &PoolArgs,
     ) -> Result<Self, CliError> {
         let home = home::directory()?;
+        let settings = BuildSettings::of(&Config::of_project()?, args.into());
+        let (is_local, rule) = (settings.keeps_commands(args), Arc::new(rule_of(args)?));
+        if is_local && args.is_remote_only() {
+            stderr::write_line(
+                "mesh: everything runs here, because of --local or the setting send.local",
+            );
+        }
         // With one job, each command may depend on the previous one.
-        let others = match args.local || args.network || args.jobs == Some(1) {
+        let others = match is_local || args.network || args.jobs == Some(1) {
             true => None,
-            false => OtherMembers::open(store, &home, directory, args).await,
+            false => OtherMembers::open(store, &home, directory, args, rule).await,
         };
         let listen = |kind| signal(kind).map_err(CliError::io("listening to signals"));
         Ok(Self {
@@ -276,12 +285,23 @@ impl<T: Send + 'static> Pool<T> {
         }
     }
 
+    /// Writes the list of what other members have received, if the arguments ask for it.
+    pub(super) fn write_report(&self, store: &Store, args: &PoolArgs) -> Result<(), CliError> {
+        let sent = self.others.as_ref().map(OtherMembers::take_sent).unwrap_or_default();
+        args.report.as_deref().map_or(Ok(()), |path| sent.write(store, path))
+    }
+
     /// Prints the reasons why this machine ran commands that others were asked to run.
     pub(super) fn explain_refusals(&self) {
         for line in self.others.iter().flat_map(OtherMembers::refusals) {
             stderr::write_line(format_args!("mesh: {line}"));
         }
     }
+}
+
+/// Returns the rule for the variables of a pool's commands. The caller prepares each environment with it.
+pub(super) fn rule_of(args: &PoolArgs) -> Result<Rule, CliError> {
+    SendSettings::of(&Config::of_project()?).rule(&args.variables)
 }
 
 /// Ends the commands that an error leaves behind. The runtime would wait for them.

@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Parser;
-use mesh_node::submissions::SubmissionResult;
+use mesh_node::submissions::{JobVariables, SubmissionResult};
 use mesh_protocol::codec::{Format, Message};
 use mesh_protocol::limits;
-use mesh_protocol::name::OutputRef;
+use mesh_protocol::name::{Digest, OutputRef};
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::wire::submission::{Submission, SubmissionId};
 use mesh_store::Store;
@@ -47,6 +47,9 @@ pub(crate) struct Deferred {
     pub(crate) result: Option<RemoteResult>,
     #[serde(skip)]
     pub(crate) thunk: Option<Arc<Thunk>>,
+    /// Its encoded variables, which no other member may store.
+    #[serde(skip)]
+    pub(crate) environment: Vec<u8>,
 }
 
 /// Part of its work that a command line does.
@@ -63,6 +66,7 @@ pub(crate) enum Stage {
 struct Continuation {
     words: Vec<OsString>,
     directory: PathBuf,
+    /// Only in jobs of release 0.1.0. That of later ones is in their [`JobVariables`].
     environment: Vec<(OsString, OsString)>,
     commands: Vec<Deferred>,
     /// Standard output of the first command. Tests are reported again from their records, so for them it is
@@ -80,8 +84,8 @@ pub(super) fn is_own_command(words: &[OsString]) -> bool {
     words.first().is_some_and(|program| Path::new(program).ends_with("mesh"))
 }
 
-/// Outputs that are left to force, and the encoded continuation.
-type Rest = (Vec<OutputRef>, Vec<u8>);
+/// Outputs that are left to force, the encoded continuation, and the variables.
+type Rest = (Vec<OutputRef>, Vec<u8>, JobVariables);
 
 /// Starts a command line of mesh. Breaks with its exit code if nothing is left for a job.
 pub(super) fn begin(store: &Store, words: &[OsString]) -> Result<ControlFlow<u8, Rest>, CliError> {
@@ -108,14 +112,12 @@ pub(super) fn begin(store: &Store, words: &[OsString]) -> Result<ControlFlow<u8,
     let RecordedCommand { words, directory, environment, .. } =
         RecordedCommand::new(words.to_vec(), directory).without_dropped_variables(is_test);
     let outputs = commands.iter().map(|it| it.output.clone()).collect();
-    let continuation = Continuation {
-        words,
-        directory,
-        environment: Vec::from_iter(environment),
-        commands,
-        printed,
-    };
-    Ok(ControlFlow::Continue((outputs, continuation.encode().map_err(invalid)?)))
+    let mut variables = JobVariables { own: environment, ..JobVariables::default() };
+    let environments = commands.iter().map(|it| &it.environment);
+    variables.commands.extend(environments.map(|it| (Digest::of(it), it.clone())));
+    let continuation =
+        Continuation { words, directory, environment: Vec::new(), commands, printed };
+    Ok(ControlFlow::Continue((outputs, continuation.encode().map_err(invalid)?, variables)))
 }
 
 /// Returns what some work prints on standard output, where only the id of the job belongs.
@@ -138,6 +140,13 @@ pub(super) fn enter(
 ) -> Result<u8, CliError> {
     let Continuation { directory, environment, .. } =
         Continuation::decode(&submission.continuation).map_err(invalid)?;
+    let environment = match JobVariables::read(&home::jobs_directory()?, id)? {
+        Some(saved) => Vec::from_iter(saved.own),
+        None if environment.is_empty() => {
+            return Err(invalid("the file with its variables is missing"));
+        }
+        None => environment,
+    };
     let mut command =
         std::process::Command::new(std::env::current_exe().map_err(CliError::io("mesh"))?);
     command.args(["result", "--entered", &id.to_string()]).args(keeps.then_some("--keep"));

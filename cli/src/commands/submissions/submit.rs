@@ -16,7 +16,8 @@ use mesh_supervisor::placeholder;
 use super::{JobList, deferred};
 use crate::args::{SandboxArgs, SubmitArgs};
 use crate::commands::force::ForceTarget;
-use crate::commands::{one_line, print_line, request_node, run, unexpected_reply};
+use crate::commands::{one_line, print_line, request_node, run, unexpected_reply, withheld};
+use crate::config::{BuildFlags, BuildSettings, Config, SendSettings, home};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::{JobLine, Verbosity, stderr};
@@ -27,6 +28,15 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
     if args.expires > limits::SUBMISSION_LIFE {
         return Err(CliError::new(exit::USAGE, "--expires allows at most 30d"));
     }
+    let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
+    if settings.local.value {
+        let text = format!(
+            "the setting `local` ({}) keeps all work on this machine",
+            settings.local.origin
+        );
+        return Err(CliError::new(exit::USAGE, text).hint("run the command without `mesh submit`"));
+    }
+    let mut variables = None;
     let now: Span = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().into();
     let (targets, continuation) = if deferred::is_own_command(&args.command) {
         if args.declared != SandboxArgs::default() {
@@ -38,15 +48,16 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
         }
         // Fails before the first command runs.
         JobList::of_node()?;
-        let (outputs, continuation) = match deferred::begin(store, &args.command)? {
+        let (outputs, continuation, saved) = match deferred::begin(store, &args.command)? {
             ControlFlow::Continue(rest) => rest,
             ControlFlow::Break(code) => return Ok(code),
         };
+        variables = Some(saved);
         (outputs.into_iter().map(|output| (output, Destination::Nowhere)).collect(), continuation)
     } else if args.command.is_empty() {
         (named_targets(store, &args.names)?, Vec::new())
     } else {
-        (command_targets(store, args)?, Vec::new())
+        (command_targets(store, args, &settings.send)?, Vec::new())
     };
     let words = || args.names.join(" ") + &args.command.join(" ".as_ref()).to_string_lossy();
     let title = args.title.clone().unwrap_or_else(words);
@@ -56,6 +67,9 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
         &Submission { title, submitted_us: now.us(), life: args.expires, targets, continuation },
     )?;
     store.flush()?;
+    if let Some(variables) = variables {
+        variables.write(&home::jobs_directory()?, id)?;
+    }
     let mut line = JobLine::new(Verbosity::Normal);
     line.draw("mesh: copying the inputs to other members");
     let reply = request_node(&Request::Submit(id));
@@ -82,8 +96,15 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
     Ok(exit::SUCCESS)
 }
 
-fn command_targets(store: &Store, args: &SubmitArgs) -> Result<Targets, CliError> {
+fn command_targets(
+    store: &Store,
+    args: &SubmitArgs,
+    settings: &SendSettings,
+) -> Result<Targets, CliError> {
     let planned = run::plan(&args.declared, &args.command, store)?;
+    if let Some(reason) = withheld::of_sandbox(&args.declared, &planned, settings)? {
+        return Err(CliError::new(exit::DATA, format_args!("cannot submit the command: {reason}")));
+    }
     let thunk = run::put(store, &planned, |note| stderr::write_line(format_args!("mesh: {note}")))?;
     run::hints(&planned, false);
     if planned.outputs.is_empty() {

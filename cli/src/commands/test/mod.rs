@@ -104,7 +104,9 @@ fn run_suites<'a>(
     report: &'a mut Report<'_>,
 ) -> Result<u8, CliError> {
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
-    let suites = runner::suites(args, &directory)?.into_iter().map(|suite| {
+    let rule = super::pool::rule_of(&args.pool)?;
+    let suites = runner::suites(args, &directory)?.into_iter().map(|mut suite| {
+        rule.prepare(&mut suite.listing.environment);
         let record = Record::of(store, &suite.listing)?;
         let (shards, attempts) = Default::default();
         Ok(SuiteRun {
@@ -124,6 +126,7 @@ fn run_suites<'a>(
         let ended = run.all(stage).await;
         // Verdicts are kept whatever has ended the run.
         run.suites.iter().filter(|it| it.has_changed).try_for_each(|it| it.record.write())?;
+        run.pool.write_report(store, &args.pool)?;
         ended.map(|()| run.pool.signalled.unwrap_or(run.code))
     })
 }

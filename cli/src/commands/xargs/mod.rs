@@ -85,6 +85,7 @@ pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<
     let runtime = runtime::start()?;
     let mut run = Run {
         pool: runtime.block_on(Pool::open(store, &directory, &args.pool))?,
+        rule: super::pool::rule_of(&args.pool)?,
         template,
         directory,
         args,
@@ -104,7 +105,7 @@ pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<
         _ => runtime.block_on(run.all(all)),
     };
     run.line.close();
-    ended?;
+    run.pool.write_report(store, &args.pool).and(ended)?;
     if !args.quiet {
         let seconds = run.begin.elapsed().as_secs_f64();
         stderr::write_line(format_args!("mesh: {}, {seconds:.1} s", run.counts));
@@ -186,6 +187,7 @@ impl fmt::Display for Counts {
 
 struct Run<'a> {
     pool: Pool<Turn>,
+    rule: mesh_protocol::disclosure::Rule,
     template: Template,
     directory: PathBuf,
     args: &'a XargsArgs,
@@ -286,6 +288,7 @@ impl Run<'_> {
         *count = occurrence + 1;
         let mut command = RecordedCommand::new(words, self.directory.clone());
         command.compares_times = self.args.times;
+        self.rule.prepare(&mut command.environment);
         let options = RecordOptions {
             is_new: self.args.no_memo,
             occurrence,

@@ -35,6 +35,8 @@ pub(crate) struct BuildContext {
     pub(super) home: PathBuf,
     /// Names of tools whose calls are recorded if no model covers them.
     pub(super) watched: Vec<String>,
+    /// Rule for what leaves this machine.
+    pub(crate) rule: Arc<mesh_protocol::disclosure::Rule>,
     pub(super) remote_tools: Option<Arc<dyn RemoteTools>>,
     /// Root directory of the project.
     pub(crate) root: PathBuf,
@@ -80,6 +82,7 @@ impl BuildContext {
             relocation: relocation.clone(),
             map_paths: options.map_paths,
             home: Some(home.to_owned()),
+            rule: Arc::clone(&options.rule),
         };
         Ok(Self {
             store,
@@ -88,6 +91,7 @@ impl BuildContext {
             frontends: Frontends::new(settings),
             home: home.to_owned(),
             watched: options.watched.clone(),
+            rule: Arc::clone(&options.rule),
             remote_tools: options.remote_tools.clone(),
             root,
             relocation,

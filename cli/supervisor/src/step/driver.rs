@@ -58,6 +58,9 @@ impl DriverOptions<'_> {
                 let store = store.clone();
                 Driver::start_in_session(store, session, engine, elsewhere, policy, slots, watcher)
             }
+            Ok(None) if !resources.mesh => {
+                Driver::start_private(store.clone(), engine, policy, slots, watcher)
+            }
             Ok(None) => Driver::start(store.clone(), engine, policy, slots, watcher),
             Err(error) => {
                 console.note(&format_args!("this machine's node cannot be used: {error}"));

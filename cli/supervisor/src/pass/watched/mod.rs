@@ -205,13 +205,16 @@ impl Pass {
         if call.arguments.first().is_some_and(|it| it.contains('/') && !call.spells_program(it)) {
             words[0] = call.program.clone().into();
         }
+        let mut environment =
+            environment.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        // Single calls run on this machine, and mesh cannot tell there which variables their build has set.
+        if !self.context.is_service {
+            self.context.rule.prepare(&mut environment);
+        }
         RecordedCommand {
             words,
             directory: call.working_directory.clone(),
-            environment: environment
-                .into_iter()
-                .map(|(name, value)| (name.into(), value.into()))
-                .collect(),
+            environment,
             compares_times: false,
         }
     }

@@ -46,6 +46,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
 use mesh_protocol::tree::TreeEntry;
+use mesh_sandbox::query::EnvironmentQuery;
 use mesh_store::Store;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -221,9 +222,30 @@ pub struct RemoteCommand {
     /// Paths that nearly every command uses. The first answer describes them.
     usual: Footprint,
     is_test: bool,
+    /// Its encoded variables, and their names.
+    environment: Vec<u8>,
+    variables: Vec<OsString>,
+    /// Files that it has in common with other commands, and the others whose contents it has received.
+    common: Arc<plan::Common>,
+    files: BTreeSet<OsString>,
 }
 
 impl RemoteCommand {
+    /// Returns its encoded variables, for which its sandbox asks.
+    pub fn environment(&self) -> &[u8] {
+        &self.environment
+    }
+
+    /// Returns the names of the variables that travel with it.
+    pub fn variables(&self) -> impl Iterator<Item = &OsString> {
+        self.variables.iter()
+    }
+
+    /// Returns the paths of the files whose contents were sent ahead, or on request.
+    pub fn files(&self) -> impl Iterator<Item = &OsString> {
+        self.common.view.contents.keys().chain(&self.files)
+    }
+
     /// Returns the result in a reduction of its thunk.
     pub fn result(&self, reduction: &Reduction) -> Option<RemoteResult> {
         Some(RemoteResult {
@@ -234,12 +256,16 @@ impl RemoteCommand {
 
     /// Answers a query of the command's sandbox. After one refusal, it refuses all.
     pub fn answer(&mut self, query: &[u8]) -> Vec<u8> {
+        if EnvironmentQuery::decode(query).is_ok() {
+            return self.environment.clone();
+        }
         self.queries = self.queries.saturating_add(1);
         let answer =
             self.refusal.clone().map_or_else(|| Query::decode(query).map_err(only_here), Err);
         let answer = answer.and_then(|query| {
             Describer::answer(&self.store, &self.sharing, &query, &std::mem::take(&mut self.usual))
         });
+        self.files.extend(answer.iter().flat_map(|it| it.view.contents.keys().cloned()));
         answer.and_then(|answer| answer.encode().map_err(only_here)).unwrap_or_else(|reason| {
             self.refusal = Some(reason);
             Vec::new()

@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
+use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
-use mesh_protocol::name::{Tag, ValueName};
+use mesh_protocol::name::{Digest, Tag, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Function, Input, Limits, Output, Platform, Thunk, ThunkSpec};
 use mesh_protocol::tree::{Entries, Tree, TreeEntry};
@@ -19,9 +20,9 @@ use parking_lot::Mutex;
 use rustix::process::{getegid, geteuid};
 
 use super::describe::Describer;
-use super::inside::Settings;
+use super::inside::{Settings, Variables};
 use super::installation::Installation;
-use super::sharing::{self, Sharing};
+use super::sharing::Sharing;
 use super::view::View;
 use super::{
     Footprint, OBJECTS, OCCURRENCE, OnlyHere, PROGRAM, Prediction, RESULT, RemoteCommand, SETTINGS,
@@ -45,9 +46,9 @@ pub struct RemotePlanner {
 }
 
 #[derive(Debug)]
-struct Common {
+pub(super) struct Common {
     footprint: Arc<Footprint>,
-    view: View,
+    pub(super) view: View,
     tree: ValueName,
 }
 
@@ -79,8 +80,9 @@ impl RemotePlanner {
         home: &Path,
         directory: &Path,
         shared: &[PathBuf],
+        rule: Arc<Rule>,
     ) -> Result<Self, OnlyHere> {
-        let sharing = Sharing::new(directory, shared);
+        let sharing = Sharing::new(directory, shared, rule);
         let installation = Installation::of_this_program(home, &store)?;
         Ok(Self { store, sharing, installation, common: Arc::default() })
     }
@@ -94,10 +96,10 @@ impl RemotePlanner {
     ) -> Result<RemoteCommand, OnlyHere> {
         let command = command.without_dropped_variables(options.is_test);
         let key = command.key_of_many(&self.store, options).map_err(only_here)?;
-        let mut spec = self.spec(&command, options)?;
-        if !prediction.is_final {
-            spec.function.environment.insert(query::PIPES_VARIABLE.to_owned(), String::new());
-        }
+        let variables = self.sharing.rule.outgoing(&command.environment, &command.words);
+        let variables = Variables(variables.map_err(only_here)?);
+        let environment = variables.encode().map_err(only_here)?;
+        let mut spec = self.spec(&command, Digest::of(&environment), prediction, options)?;
         if options.occurrence > 0 {
             spec.function.environment.insert(OCCURRENCE.to_owned(), options.occurrence.to_string());
         }
@@ -151,6 +153,10 @@ impl RemotePlanner {
             writable,
             usual,
             is_test,
+            environment,
+            variables: variables.0.into_keys().collect(),
+            common,
+            files: own.contents.into_keys().collect(),
         })
     }
 
@@ -190,20 +196,15 @@ impl RemotePlanner {
     fn spec(
         &self,
         command: &RecordedCommand,
+        environment: Digest,
+        prediction: &Prediction,
         options: RecordOptions,
     ) -> Result<ThunkSpec, OnlyHere> {
-        if let Some((name, _)) =
-            command.environment.iter().find(|(name, value)| sharing::is_secret(name, value))
-        {
-            let name = name.display();
-            return Err(OnlyHere(format!(
-                "the variable {name} may be a secret; remove it with env -u {name}"
-            )));
-        }
         let umask = status_of("self", "Umask").and_then(|it| u32::from_str_radix(&it, 8).ok());
         let settings = Settings {
             words: command.words.clone(),
-            environment: command.environment.clone(),
+            environment,
+            may_ask: !prediction.is_final,
             user: (geteuid().as_raw(), getegid().as_raw()),
             umask: umask.unwrap_or(0o022),
             compares_times: command.compares_times,
@@ -224,8 +225,10 @@ impl RemotePlanner {
             function: Function {
                 executable: parse(&self.installation.call[0])?,
                 arguments: self.installation.call.iter().cloned().chain(words).collect(),
-                environment: [(relay::CALLS_VARIABLE.to_owned(), crate::watch::relayed_calls())]
-                    .into(),
+                environment: BTreeMap::from([
+                    (relay::CALLS_VARIABLE.to_owned(), crate::watch::relayed_calls()),
+                    (query::PIPES_VARIABLE.to_owned(), String::new()),
+                ]),
                 working_directory: parse(&command.directory)?,
             },
             inputs: BTreeMap::from([

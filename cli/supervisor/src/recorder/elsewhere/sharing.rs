@@ -2,11 +2,15 @@
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mesh_protocol::disclosure::{self, Rule};
 
 use super::{OnlyHere, printable};
+use crate::private_files::{has_credentials, has_secret_name};
 use crate::project::root_of;
-use crate::recorder::observation::Status;
 use crate::recorder::{RecordedCommand, system};
 
 /// Characters that separate paths in a line of a shell, or in an option.
@@ -26,76 +30,11 @@ const LIBRARY_VARIABLES: [&str; 7] = [
     "RUSTUP_HOME",
 ];
 
-/// Beginnings of the names of files that often contain secrets although everybody may read them.
-const SECRET_FILES: &[&str] = &[".env", ".git-credentials", ".netrc", ".npmrc", ".pypirc"];
-
 /// Names beside the directory of a program that belong to its installation.
 const INSTALLATION: &[&str] = &["lib", "lib64", "libexec", "include", "pyvenv.cfg"];
 
 /// Directory with the programs of a version manager, such as pyenv. It has everything else beside it.
 const SHIMS: &str = "shims";
-
-/// Permission of everybody to read a file.
-const READ_BY_ALL: u32 = 0o004;
-
-/// Permission of everybody to use what is in a directory.
-const SEARCH_BY_ALL: u32 = 0o001;
-
-/// Parts of the names of variables that contain secrets.
-const SECRETS: &[&str] = &[
-    "API_KEY",
-    "COOKIE",
-    "CREDENTIAL",
-    "CREDS",
-    "JWT",
-    "PASS",
-    "PRIVATE_KEY",
-    "SECRET",
-    "TOKEN",
-    "WEBHOOK",
-    "_AUTH",
-    "_KEY",
-    "_PAT",
-    "_PWD",
-    "_SK",
-];
-
-/// Parts of values that are secrets, in upper case: connection strings, keys in PEM, and tokens of common services.
-const SECRET_VALUES: &[&str] =
-    &["PASSWORD=", "PRIVATE KEY-----", "GHP_", "GITHUB_PAT_", "GLPAT-", "SK_LIVE_", "XOXB-"];
-
-/// Variables with which password managers stay unlocked.
-const VAULT_SESSIONS: &[&str] = &["BW_SESSION", "OP_SESSION"];
-
-/// Returns true if a variable probably contains a secret. That may also be a password in an address.
-pub(super) fn is_secret(name: &OsStr, value: &OsStr) -> bool {
-    let (name, value) = (name.to_string_lossy().to_uppercase(), value.to_string_lossy());
-    let host = value.split_once("://").map_or("", |(_, rest)| rest.split('/').next().unwrap_or(""));
-    let is_name = |secret: &&str| match secret.strip_prefix('_') {
-        Some(_) => name.ends_with(secret),
-        None => name.contains(secret),
-    };
-    // Images of Python and PHP name the public key of their release.
-    let is_harmless = name == "GPG_KEY" || ["", "0", "1", "false", "true"].contains(&&*value);
-    let is_named =
-        SECRETS.iter().any(is_name) || VAULT_SESSIONS.iter().any(|start| name.starts_with(start));
-    let upper = value.to_uppercase();
-    host.contains('@')
-        || SECRET_VALUES.iter().any(|part| upper.contains(part))
-        || !is_harmless && is_named
-}
-
-/// Returns true for a file of git that names a remote with its password, as those of checkouts in CI do.
-fn has_git_credentials(place: &Path) -> bool {
-    let may_have = place.iter().any(|step| step == ".git")
-        && ["config", "FETCH_HEAD"].iter().any(|name| place.ends_with(name));
-    let is_one =
-        |line: &str| line.contains("extraheader") || line.contains("http") && line.contains('@');
-    may_have
-        && place.is_file()
-        && std::fs::read(place)
-            .is_ok_and(|text| String::from_utf8_lossy(&text).to_lowercase().lines().any(is_one))
-}
 
 /// Rules about the files that leave this machine, and those that come back. All paths are without links.
 #[derive(Clone, Debug)]
@@ -110,13 +49,18 @@ pub(super) struct Sharing {
     readable: Vec<PathBuf>,
     /// Paths in the words of the command, to which the same applies. They need not exist.
     pub(super) mentioned: Vec<PathBuf>,
-    /// Files and directories that are sent whatever their permissions are.
+    /// Files that the user has named one by one. They are sent even if they are private.
     named: Vec<PathBuf>,
+    /// Directories that the user has released, without the private files in them.
+    shared: Vec<PathBuf>,
+    pub(super) rule: Arc<Rule>,
 }
 
 impl Sharing {
     /// Returns the rules for commands in `directory`. `shared` is what the user has released.
-    pub(super) fn new(directory: &Path, shared: &[PathBuf]) -> Self {
+    pub(super) fn new(directory: &Path, shared: &[PathBuf], rule: Arc<Rule>) -> Self {
+        let shared = shared.iter().filter_map(|path| directory.join(path).canonicalize().ok());
+        let (shared, named) = shared.partition(|place| place.is_dir());
         let software = system::DIRECTORIES.iter().filter(|it| !CONFIGURATION.contains(it));
         let mut rules = Self {
             directory: directory.to_owned(),
@@ -125,10 +69,9 @@ impl Sharing {
             readable: CONFIGURATION.iter().map(PathBuf::from).collect(),
             project: None,
             mentioned: Vec::new(),
-            named: shared
-                .iter()
-                .filter_map(|path| directory.join(path).canonicalize().ok())
-                .collect(),
+            named,
+            shared,
+            rule,
         };
         rules.project = [root_of(directory), directory.to_owned()]
             .into_iter()
@@ -220,27 +163,28 @@ impl Sharing {
 
     /// Checks that the bytes of a file, or the names in a directory, may be sent.
     pub(super) fn check_content(&self, place: &Path) -> Result<(), OnlyHere> {
-        let has = |at: &Path, mode| Status::at(at).is_some_and(|found| found.mode & mode != 0);
+        let is_private = |at: &Path| {
+            let is_closed = at.symlink_metadata().is_ok_and(|it| disclosure::is_closed(it.mode()));
+            is_closed && !self.rule.is_public(at) || has_secret_name(at)
+        };
         let is_open = |root: &PathBuf| {
-            let mut inside =
-                place.ancestors().skip(1).take_while(|at| at.starts_with(root) && at != root);
-            place.starts_with(root) && inside.all(|at| has(at, SEARCH_BY_ALL))
+            let mut inside = place.ancestors().take_while(|at| at != root);
+            place.starts_with(root) && !inside.any(is_private)
+        };
+        // Words of the command can be parts of a script, and so name nothing one by one.
+        let is_open_itself = |root: &PathBuf| {
+            is_open(root) && (place != root || !is_private(root)) && !has_secret_name(root)
         };
         let mut roots = self.software.iter().chain(&self.readable).chain(&self.mentioned);
-        let is_named = place == self.directory || self.named.iter().any(|at| place.starts_with(at));
-        let is_secret = |name: &OsStr| {
-            SECRET_FILES.iter().any(|start| name.as_bytes().starts_with(start.as_bytes()))
-        };
-        // A virtual environment may be called `.env`.
-        let is_secret = place.file_name().is_some_and(is_secret)
-            || place.iter().any(is_secret) && !self.is_software(place)
-            || has_git_credentials(place);
-        if is_named || !is_secret && has(place, READ_BY_ALL) && roots.any(is_open) {
+        let is_named = place == self.directory || self.named.iter().any(|it| it == place);
+        let is_released = self.shared.iter().any(is_open) || roots.any(is_open_itself);
+        if is_named || is_released && !has_credentials(place) {
             return Ok(());
         }
         let place = printable(&place.to_string_lossy());
         Err(OnlyHere(format!(
-            "it asked for {place}, which mesh does not send to other members (--share allows it)"
+            "it asked for {place}, which mesh does not send to other members (--share with this path \
+             allows it)"
         )))
     }
 
@@ -292,29 +236,4 @@ fn editable_packages(prefix: &Path) -> Vec<PathBuf> {
         .filter(|line| line.starts_with('/'))
         .map(PathBuf::from)
         .collect()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn variables_with_secrets_are_recognised() {
-        let is_secret = |name: &str, value: &str| is_secret(name.as_ref(), value.as_ref());
-        let names = "GITHUB_TOKEN GH_PAT OPENAI_KEY MYSQL_PWD SSHPASS my_secret npm_config__auth BW_SESSION";
-        for name in names.split(' ') {
-            assert!(is_secret(name, "x"), "{name}");
-        }
-        assert!(is_secret("DATABASE_URL", "postgres://me:hidden@host/base"));
-        assert!(is_secret("CONNECTION", "Server=a;Password=b"));
-        for (name, value) in [
-            ("GIT_AUTHOR_NAME", "me"),
-            ("PWD", "/tmp"),
-            ("TOKENIZERS_PARALLELISM", "false"),
-            ("PATH", "/bin"),
-            ("URL", "https://host/a@b"),
-        ] {
-            assert!(!is_secret(name, value), "{name}");
-        }
-    }
 }

@@ -32,6 +32,9 @@ impl Bench {
             "work/sub/.git/config",
             "keys/key",
             "shared/a",
+            "shared/open",
+            "shared/closed",
+            "shared/.env",
             "env/lib/m",
             "env/bin/tool",
         ] {
@@ -40,7 +43,7 @@ impl Bench {
             fs::write(path, "hidden").unwrap();
         }
         fs::write(place.path().join("work/sub/.git/config"), "url = https://u:hidden@h/r").unwrap();
-        for path in ["work/secret", "work/named", "work/closed", "shared/a"] {
+        for path in ["work/secret", "work/named", "work/closed", "shared/a", "shared/closed"] {
             fs::set_permissions(place.path().join(path), PermissionsExt::from_mode(0o700)).unwrap();
         }
         symlink("../keys", directory.join("link")).unwrap();
@@ -48,8 +51,9 @@ impl Bench {
         fs::write(place.path().join("other"), "other").unwrap();
         let home = place.path().join("home");
         let store = Store::open(StoreOptions::new(home.join("store"))).unwrap();
+        let shared = ["../shared".into(), "../shared/a".into()];
         let planner =
-            RemotePlanner::new(store.clone(), &home, &directory, &["../shared".into()]).unwrap();
+            RemotePlanner::new(store.clone(), &home, &directory, &shared, Arc::default()).unwrap();
         let command = RecordedCommand {
             words: ["sh", "-c", "sort in > out", "named", "..", "../env/bin/tool"]
                 .map(OsString::from)
@@ -160,7 +164,7 @@ fn a_member_changes_only_files_that_the_command_changes() {
 #[test]
 fn a_member_gets_only_files_of_the_project_or_named_ones() {
     let mut bench = Bench::new();
-    for path in ["work/in", "work/named", "shared/a", "env/lib/m"] {
+    for path in ["work/in", "work/named", "shared/a", "shared/open", "env/lib/m"] {
         let sent = Vec::from_iter(bench.ask(path, Use::Read).unwrap().inline.into_values());
         assert_eq!(sent, [fs::read(bench.path(path)).unwrap()], "{path}");
     }
@@ -174,6 +178,8 @@ fn a_member_gets_only_files_of_the_project_or_named_ones() {
         "work/closed/a",
         "work/.envs/a",
         "work/sub/.git/config",
+        "shared/closed",
+        "shared/.env",
         "other",
         "keys/key",
         "work/link/key",

@@ -1,0 +1,110 @@
+//! Applies the rule for what leaves this machine to sandboxes, and as `mesh withheld` for the Python package.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use mesh_frontend::PlannedCommand;
+use mesh_protocol::disclosure::{self, Rule, Withheld};
+use mesh_store::files;
+use mesh_supervisor::{private_files, root_of};
+use serde_json::json;
+
+use super::print_line;
+use crate::args::{SandboxArgs, VariableArgs, WithheldArgs};
+use crate::config::{BuildFlags, BuildSettings, Config, SendSettings};
+use crate::error::CliError;
+
+/// Minimum length of a value that is looked for in other data. Shorter ones occur by chance.
+const TEXT_CHARS_MIN: usize = 6;
+
+/// Maximum size of a file of variables.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Returns the reason why a command in a sandbox cannot leave this machine: a private file in one of its directories.
+/// Its variables are an exact list already.
+pub(super) fn of_sandbox(
+    args: &SandboxArgs,
+    planned: &PlannedCommand,
+    settings: &SendSettings,
+) -> Result<Option<Withheld>, CliError> {
+    let (spec, rule) = (planned.thunk.spec(), settings.rule(&VariableArgs::default())?);
+    let named = Vec::from_iter(args.inputs.iter().filter_map(|path| path.canonicalize().ok()));
+    // A variable such as `PYTHONPATH` adds the directories that it names.
+    let variables = spec.function.environment.iter().filter(|(name, _)| *name != "PATH");
+    let entries = variables.flat_map(|(_, value)| value.split([':', ' ']));
+    let added = entries.filter_map(|it| Path::new(it.trim_end_matches("/*")).canonicalize().ok());
+    let added = added.filter(|place| spec.inputs.keys().any(|it| Path::new(it.as_str()) == place));
+    for directory in added.chain(named.clone()).filter(|place| place.is_dir()) {
+        let found = private_files::below(&directory, &rule).map_err(CliError::io(&directory))?;
+        if let Some(file) = found.into_iter().find(|file| !named.contains(file)) {
+            return Ok(Some(Withheld::File(file)));
+        }
+    }
+    Ok(None)
+}
+
+pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
+    let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
+    let rule = settings.send.rule(&VariableArgs::default())?;
+    let mut private = Vec::new();
+    let mut directories = vec![std::env::current_dir().map_err(CliError::io("."))?];
+    for path in &args.paths {
+        let path = std::path::absolute(path).map_err(CliError::io(path))?;
+        if path.is_dir() {
+            private.extend(private_files::below(&path, &rule).map_err(CliError::io(&path))?);
+            directories.push(path);
+        } else {
+            directories.extend(path.parent().map(Path::to_owned));
+        }
+    }
+    let mut texts = BTreeMap::new();
+    let near = directories.iter().flat_map(|directory| files_of_variables(directory));
+    for file in near.chain(private.iter().filter(|it| has_variables(it)).cloned()) {
+        let source = format!("the file {}", file.display());
+        texts.extend(values_in(&file, &rule).into_iter().map(|text| (text, source.clone())));
+    }
+    for (name, value) in std::env::vars_os() {
+        let (label, text) = (name.to_string_lossy(), value.to_string_lossy());
+        // Paths and the names of users and locales are part of all kinds of data.
+        let is_ordinary = !disclosure::is_secret(&label, &text) && is_ordinary(&label, &text);
+        if rule.check(&name, &value).is_err() && !is_ordinary {
+            texts.insert(text.into_owned(), format!("the variable {label}"));
+        }
+    }
+    texts.retain(|text, _| text.len() >= TEXT_CHARS_MIN);
+    let texts = texts.into_iter().map(|(text, source)| json!({ "text": text, "source": source }));
+    print_line(json!({
+        "local": settings.local.value,
+        "texts": Vec::from_iter(texts),
+        "files": Vec::from_iter(private.iter().map(|path| path.to_string_lossy())),
+    }))
+}
+
+fn is_ordinary(name: &str, value: &str) -> bool {
+    let names = ["LANG*", "LC_*", "LOGNAME", "TERM", "USER"];
+    names.iter().any(|it| disclosure::matches(it, name)) || Path::new(value).exists()
+}
+
+fn has_variables(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default();
+    disclosure::is_secret_name(name) && name.to_string_lossy().contains(".env") && path.is_file()
+}
+
+/// Returns the files such as `.env` that dotenv can find from a directory: there, and above it in its project.
+fn files_of_variables(directory: &Path) -> Vec<PathBuf> {
+    let root = root_of(directory);
+    let above = directory.ancestors().skip(1);
+    let (inside, outside): (Vec<&Path>, Vec<&Path>) = above.partition(|it| it.starts_with(&root));
+    let listed = inside.into_iter().chain([directory]).filter_map(|it| it.read_dir().ok());
+    let listed = listed.flatten().flatten().map(|entry| entry.path());
+    let all = listed.chain(outside.into_iter().map(|it| it.join(".env")));
+    all.filter(|path| has_variables(path)).collect()
+}
+
+/// Returns the values in a private file, except those of variables that the user has allowed.
+fn values_in(file: &Path, rule: &Rule) -> Vec<String> {
+    let bytes = file.canonicalize().and_then(|real| files::read(&real, FILE_BYTES_MAX));
+    let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default());
+    let all = disclosure::assignments(text.trim_start_matches('\u{feff}')).into_iter();
+    all.filter(|(name, _)| !rule.is_named(name.as_ref())).map(|(_, it)| it.to_owned()).collect()
+}

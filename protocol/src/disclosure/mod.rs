@@ -1,0 +1,168 @@
+//! The rule for what leaves this machine: which variables travel with a command, and which files are private.
+//!
+//! Builds, single commands, tests, submitted jobs and the Python package all apply this rule.
+//!
+//! | variable | treatment |
+//! |---|---|
+//! | named by the user | travels |
+//! | inherited, and outside of the user's exact list | the command does not get it |
+//! | a likely secret of a terminal or an editor | stays behind, unless the command names it |
+//! | any other likely secret | keeps the command on this machine |
+//! | everything else | travels |
+//!
+//! Non-goal: recognising every secret. That is impossible, and an exact list needs no guess.
+
+mod files;
+mod secrets;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use thiserror::Error;
+
+pub use self::files::{
+    assignments, has_credentials, is_closed, is_private, is_secret_name, may_have_credentials,
+};
+pub use self::secrets::{is_of_session, is_secret};
+
+/// Variables by name.
+pub type Environment = BTreeMap<OsString, OsString>;
+
+/// Names of variables. One that ends in `*` stands for all that begin with it.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Names(pub Vec<String>);
+
+impl Names {
+    /// Returns true if a text can be an entry of such a list.
+    pub fn is_valid(entry: &str) -> bool {
+        let name = entry.strip_suffix('*').unwrap_or(entry);
+        !entry.is_empty() && !name.contains(|it: char| it.is_whitespace() || "=*,\0".contains(it))
+    }
+
+    /// Returns true if an entry stands for this name.
+    pub fn contains(&self, name: &str) -> bool {
+        self.0.iter().any(|entry| matches(entry, name))
+    }
+}
+
+/// Returns true if a name is equal to a pattern, or begins with one that ends in `*`.
+pub fn matches(pattern: &str, name: &str) -> bool {
+    pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start))
+}
+
+/// Reason why a command stays on this machine.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum Withheld {
+    /// The variable with this name is a likely secret.
+    #[error(
+        "the variable {0} may be a secret; remove it with env -u {0}, or allow it with --env {0} or \
+         the setting send.allow"
+    )]
+    Secret(String),
+    /// The tool reads this variable, and the exact list does not have it.
+    #[error("the variable {0} is not among those to send; add it to --env or the setting send.env")]
+    Unlisted(String),
+    /// A directory that the command gets contains this private file.
+    #[error(
+        "{} is private; to send it, name it with -i, or make it readable for all users",
+        .0.display()
+    )]
+    File(PathBuf),
+}
+
+/// Choices of the user about what may leave this machine.
+#[derive(Clone, PartialEq, Eq, Default)]
+pub struct Rule {
+    /// The only inherited variables that commands get besides `PATH`; `None` for all.
+    pub exact: Option<Names>,
+    /// Variables that travel even if they look like secrets. Commands get them despite an exact list.
+    pub allowed: Names,
+    /// Variables that the user sets for the commands.
+    pub given: Environment,
+    /// Environment of mesh itself. A variable with another value was set by a build or a test runner, which needs it.
+    /// With `None`, all variables count as inherited.
+    pub inherited: Option<Environment>,
+    /// Directories, without links, in which permissions make no file private.
+    pub public: Vec<PathBuf>,
+}
+
+/// Leaves out the values of variables.
+impl fmt::Debug for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { exact, allowed, public, .. } = self;
+        let mut rule = f.debug_struct("Rule");
+        rule.field("exact", exact).field("allowed", allowed).field("public", public);
+        rule.finish_non_exhaustive()
+    }
+}
+
+impl Rule {
+    /// Makes an environment that of a command, wherever it runs: applies the exact list, and sets the given variables.
+    pub fn prepare(&self, environment: &mut Environment) {
+        environment.retain(|name, value| !self.is_unlisted(name, value));
+        environment.extend(self.given.clone());
+    }
+
+    /// Returns the variables that travel with a command that has these words.
+    pub fn outgoing(
+        &self,
+        environment: &Environment,
+        words: &[OsString],
+    ) -> Result<Environment, Withheld> {
+        let mut outgoing = Environment::new();
+        for (name, value) in environment {
+            let text = name.to_string_lossy();
+            let is_used = || words.iter().any(|word| word.to_string_lossy().contains(&*text));
+            match self.check(name, value) {
+                Ok(()) => drop(outgoing.insert(name.clone(), value.clone())),
+                Err(Withheld::Secret(_)) if is_of_session(&text) && !is_used() => {}
+                Err(reason) => return Err(reason),
+            }
+        }
+        Ok(outgoing)
+    }
+
+    /// Checks that a variable which a modelled tool reads may travel. Every tool reads its locale.
+    pub fn check_read(&self, name: &str, value: &str) -> Result<(), Withheld> {
+        let is_locale = ["LANG", "LANGUAGE", "LC_*"].iter().any(|it| matches(it, name));
+        match self.check(name.as_ref(), value.as_ref()) {
+            Err(Withheld::Unlisted(_)) if is_locale || value.is_empty() => Ok(()),
+            checked => checked,
+        }
+    }
+
+    /// Checks that a variable may travel.
+    pub fn check(&self, name: &OsStr, value: &OsStr) -> Result<(), Withheld> {
+        let text = name.to_string_lossy();
+        if self.is_unlisted(name, value) {
+            Err(Withheld::Unlisted(text.into_owned()))
+        } else if !self.is_named(name) && is_secret(&text, &value.to_string_lossy()) {
+            Err(Withheld::Secret(text.into_owned()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Returns true if the user has named a variable.
+    pub fn is_named(&self, name: &OsStr) -> bool {
+        let mut lists = self.exact.iter().chain([&self.allowed]);
+        self.given.contains_key(name) || lists.any(|it| it.contains(&name.to_string_lossy()))
+    }
+
+    /// Returns true if the permissions of a path do not matter.
+    pub fn is_public(&self, place: &Path) -> bool {
+        self.public.iter().any(|directory| place.starts_with(directory))
+    }
+
+    fn is_unlisted(&self, name: &OsStr, value: &OsStr) -> bool {
+        let has_value = |all: &Environment| all.get(name).is_some_and(|it| it == value);
+        self.exact.is_some()
+            && name != "PATH"
+            && !self.is_named(name)
+            && self.inherited.as_ref().is_none_or(has_value)
+    }
+}
