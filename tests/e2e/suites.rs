@@ -133,6 +133,9 @@ fn the_tests_of_a_crate_run_as_under_cargo() {
     project.edit("echo no > crate/data");
     assert_eq!(test(&project, &mesh, "--remember-failures crate").ran(), ["bad_crash", "reads"]);
     assert_eq!(test(&project, &mesh, "crate -- --ignored").failed(), ["ignored"]);
+    let logged = test(&project, &mesh, "--cargo=--lib crate -- p --skip bad --logfile log");
+    assert_eq!(logged.names("verdict", "passed"), ["panics", "prints"]);
+    project.edit("grep -c ^ok crate/log | grep -qx 2");
     project.edit("echo 'fn main() { panic!() }' > crate/tests/bare.rs");
     assert_eq!(test(&project, &mesh, "-f whole crate").failed(), ["(whole program)"]);
 }

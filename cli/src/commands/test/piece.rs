@@ -96,9 +96,8 @@ impl Run<'_, '_> {
             let own = code.filter(|code| has_reports && (1..exit::TIMED_OUT).contains(code));
             self.code = own.unwrap_or(run.suite.runner.failure_code());
         }
-        // After a failure, the tests that have not begun count as cancelled.
-        let expected = if has_failed { piece.positions.len() } else { 0 };
-        self.report.total = self.report.total - piece.positions.len() + cases.len().max(expected);
+        // The tests that have not begun count as cancelled.
+        self.report.total += cases.len().saturating_sub(piece.positions.len());
         let mean = time.div_f64(cases.len().max(1) as f64);
         let is_steady = piece.attempts.values().all(|it| it.failures == 0);
         let inputs = match end.inputs.into_iter().next() {

@@ -259,6 +259,7 @@ impl Scanner<'_> {
             self.has_pattern |= word.iter().any(|byte| b"*?".contains(byte));
             self.needs_bash |= has_list(word)
                 || contains(word, "[^")
+                || word.starts_with(b"~+")
                 || word.starts_with(b"/dev/tcp/")
                 || word.starts_with(b"/dev/udp/");
         }
@@ -273,7 +274,8 @@ impl Scanner<'_> {
             b"[" | b"test" => has("== -v"),
             b"set" if has("pipefail errtrace functrace") => true,
             b"trap" => has("DEBUG ERR RETURN") || arguments.iter().any(|it| it.starts_with(b"SIG")),
-            b"printf" if arguments.first().is_some_and(|it| contains(it, "%q")) => true,
+            b"kill" => arguments.iter().take(2).any(|it| contains(it, "SIG")),
+            b"printf" if arguments.first().is_some_and(|it| has_format_of_bash(it)) => true,
             // `sh` starts the program of that name.
             b"time" if self.surroundings.has_program("time") => false,
             _ if !variable.is_empty() && (after.starts_with(b"+=") || contains(after, "]=")) => {
@@ -306,6 +308,10 @@ fn has_list(word: &[u8]) -> bool {
         let inner = (*byte == b'}').then(|| open.pop()).flatten().map(|start| &word[start..at]);
         inner.is_some_and(|inner| inner.contains(&b',') || contains(inner, ".."))
     })
+}
+
+fn has_format_of_bash(format: &[u8]) -> bool {
+    ["%q", "%(", "\\x", "\\u"].iter().any(|part| contains(format, part))
 }
 
 fn has_option_of_bash(name: &[u8], arguments: &[&[u8]]) -> bool {
@@ -353,6 +359,8 @@ mod tests {
             "echo $((2 ** 3))",
             "echo $'a'",
             "echo -ne a",
+            r"printf '\x41'",
+            "kill -SIGTERM $!",
             "set -eo pipefail; a | b",
             "IFS=, read -ra x",
         ] {

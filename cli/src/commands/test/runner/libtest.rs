@@ -11,6 +11,9 @@ use crate::args::TestArgs;
 /// Text in each program with the harness of Rust.
 pub(super) const MARK: &str = "RUST_TEST_THREADS";
 
+/// Warning that precedes the name of the first test, without a line break.
+const LOG_WARNING: &str = "warning: `--logfile` is deprecated";
+
 /// Arguments of the user that matter after the tests have been selected.
 const PASSED_ON: [&str; 2] = ["--ignored", "--include-ignored"];
 
@@ -40,6 +43,7 @@ impl Runner for Libtest {
     }
 
     fn tests(&self, output: &str) -> Vec<Test> {
+        let output = output.strip_prefix(LOG_WARNING).unwrap_or(output);
         let names = output
             .lines()
             .filter_map(|it| it.strip_suffix(": test").or(it.strip_suffix(": benchmark")));
