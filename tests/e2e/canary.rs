@@ -26,7 +26,7 @@ const SENDING: [(&str, &str); 7] = [
     ("mesh build --slots 0 --watch sort -- sort data/a", "other members ran 1 watched call"),
     ("mesh run --remote-only -- wc data/a", "run by n1"),
     ("mesh run --remote-only --report - -i data/b -- wc data/b", r#""name":"n1""#),
-    ("mesh xargs --remote-only wc ::: data/a data/b", "2 by other members"),
+    ("mesh xargs --remote-only sum ::: data/a data/b", "2 by other members"),
     ("mesh test --remote-only --json lines suite", r#""worker":"n1""#),
     ("mesh submit -- mesh xargs cksum ::: data/a data/b && mesh attach", "1 by other members"),
 ];
@@ -107,7 +107,7 @@ fn no_marked_value_is_stored_by_another_member() {
         ("URL=a://b:canary-value@c mesh run --remote-only -- cat data/a", "URL may be a secret"),
         ("DB_PW=canary-allowed mesh run --remote-only --env DB_PW -- tac data/a", "run by n1"),
         ("mesh run --remote-only -- sh -c 'cat data/k* | wc'", "data/key, which mesh does not"),
-        ("mesh run --remote-only -- sh -c 'cat data/*/a | wc'", "closed, which mesh does not"),
+        ("mesh run --remote-only -- sh -c 'cat data/*/a | wc'", "closed/a, which mesh does not"),
         ("mesh xargs --remote-only --share data '. data/.env # {}' ::: a", ".env, which mesh"),
         ("mesh run --remote-only -i data -- wc -c data/key", "data/.env is private"),
         ("mesh run --remote-only --sandbox --env PYTHONPATH=package -- true", ".env is private"),
@@ -145,12 +145,9 @@ fn with_an_exact_list_another_member_receives_no_other_variable() {
     }
     let names = "sh -c 'env | cut -d= -f1 | sort | xargs'";
     for (line, listed) in [
-        (format!("LISTED=1 LC_X=1 mesh run --remote-only -- {names}"), "LC_X LISTED PATH PWD\n"),
-        (
-            format!("MESH_SEND_ENV=A,B A=1 LISTED=1 mesh run --remote-only -- {names}"),
-            "A PATH PWD\n",
-        ),
-        (format!("mesh xargs --remote-only --env-only --env B=1 {names} ::: a"), "B PATH PWD\n"),
+        (format!("LISTED=1 LC_X=1 mesh run --remote-only -- {names}"), "LC_X LISTED PATH PWD"),
+        (format!("MESH_SEND_ENV=A,B A=1 LISTED=1 mesh run --remote-only -- {names}"), "A PATH PWD"),
+        (format!("mesh xargs --remote-only --env-only --env B=1 {names} ::: a"), "B PATH PWD"),
     ] {
         assert_eq!(team.shell(&line).ok(), listed, "{line}");
     }
@@ -202,7 +199,8 @@ fn local_work_is_neither_sent_nor_announced_even_after_a_restart() {
     });
     team.members.start(0);
     team.members.wait_until_all_connected();
-    let is_found = |thunk: &str| team.members.home(1).run(["find", thunk]).code == Some(0);
+    let is_found =
+        |thunk: &str| team.members.home(1).run(["find", thunk]).stdout.contains("run by");
     wait_until("the announcement of the other result", || is_found(&thunks[1]));
     assert!(!is_found(&thunks[0]));
 
@@ -226,7 +224,7 @@ fn local_work_is_neither_sent_nor_announced_even_after_a_restart() {
 fn a_keeper_that_restarts_gets_the_variables_of_a_job_again() {
     let mut team = Team::new();
     team.shell("mesh pause").ok();
-    let line = "mesh submit -- mesh xargs 'test {} = a || sleep 2; echo $PLAIN | wc -c' ::: a b";
+    let line = "mesh submit -- mesh xargs 'sleep {}; echo $PLAIN | wc -c' ::: 0 2";
     team.shell(line).ok();
     drop(team.members.take(0));
     // Its owner knows only this address.
@@ -238,6 +236,6 @@ fn a_keeper_that_restarts_gets_the_variables_of_a_job_again() {
     let jobs = |members: &TestMesh| members.home(1).ok(["jobs", "--json"]);
     wait_until("the job to wait", || jobs(&team.members).contains("waits for its variables"));
     team.members.start(0);
-    assert_eq!(team.says("mesh attach", "1 by other members").ok(), "13\n13\n");
+    assert_eq!(team.says("mesh attach", "1 by other members").ok(), "13\n13");
     assert_eq!(team.members.home(0).home().join("jobs.variables").read_dir().unwrap().count(), 0);
 }
