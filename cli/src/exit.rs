@@ -22,6 +22,7 @@
 //! | 126 | the command cannot be executed |
 //! | 127 | the command does not exist |
 //! | 128 + N | signal N ended the command; 137 also if it exceeded its memory limit |
+//! | 153 | the output of the command is too large |
 //!
 //! docs/cli.md shows these tables to users.
 
@@ -52,5 +53,7 @@ pub(crate) const TIMED_OUT: u8 = 124;
 pub(crate) const NOT_EXECUTABLE: u8 = 126;
 /// A command does not exist.
 pub(crate) const NO_COMMAND: u8 = 127;
+/// The output of a command is too large, as if SIGXFSZ had ended it.
+pub(crate) const TOO_LARGE: u8 = 153;
 /// Added to the number of the signal that ended a command, as in a shell.
 pub(crate) const SIGNALLED: u8 = 128;

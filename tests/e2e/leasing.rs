@@ -233,10 +233,10 @@ fn output_that_a_worker_cut_off_is_reported() {
         cluster.home().run([&["run"], options, &words].concat())
     };
     let first = run(&[]);
-    assert_eq!((first.code, first.stdout.len()), (Some(0), KEPT));
+    assert_eq!((first.code, first.stdout.len()), (Some(153), KEPT));
     assert!(first.stderr.contains("1 run, 1 on 1 peer"), "{}", first.stderr);
     let again = run(&["--quiet"]);
-    assert_eq!((again.code, again.stdout.len()), (Some(0), KEPT));
+    assert_eq!((again.code, again.stdout.len()), (Some(153), KEPT));
     assert!(again.stderr.starts_with("mesh: cut off the last 7 bytes of standard output: "));
     assert!(first.stderr.contains(&again.stderr), "{}", first.stderr);
 }

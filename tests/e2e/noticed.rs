@@ -75,7 +75,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ),
     (
         "a signal to one process",
-        "perl -e '$SIG{INT} = \"DEFAULT\"; exec @ARGV' $M sh -c 'trap \"echo caught; exit 3\" INT; touch ready; while :; do sleep .01; done' & while ! test -e ready; do :; done; kill -INT $!; wait $!; echo $?",
+        "perl -e '$SIG{INT} = \"DEFAULT\"; exec @ARGV' $M sh -c 'trap \"echo caught; exit 3\" INT; : >ready; while :; do sleep .01; done' & while ! test -e ready; do :; done; kill -INT $!; wait $!; echo $?",
     ),
     (
         "background jobs",
@@ -137,7 +137,7 @@ const SCRIPTS: &[(&str, &str)] = &[
     ("a sparse file", "for i in 1 2; do rm -f s; $M truncate -s 64M s; stat -c '%s %b' s; done"),
     (
         "an interruption",
-        "cat >i.sh <<'X'\ntrap 'echo partial; exit 0' TERM\ntouch ready\ni=0; while [ $i -lt 5 ]; do sleep .1; i=$((i+1)); done; echo complete\nX\n$M sh i.sh & while ! test -e ready; do :; done; kill $!; wait; $M sh i.sh",
+        "cat >i.sh <<'X'\ntrap 'echo partial; exit 0' TERM\n: >ready\ni=0; while [ $i -lt 5 ]; do sleep .1; i=$((i+1)); done; echo complete\nX\n$M sh i.sh & while ! test -e ready; do :; done; kill $!; wait; $M sh i.sh",
     ),
 ];
 
@@ -191,19 +191,16 @@ fn a_command_that_replaces_its_output_runs_once() {
 }
 
 #[test]
-fn a_result_of_an_interrupted_call_is_not_remembered() {
-    let script = "$SIG{CHLD} = sub {}; for (1..500) { fork or exit; -e '/bin/sh' or $missed++ for 1..20; last if $missed }
-        1 while wait > 0; -e '/bin/sh'; print rand if $missed";
+fn the_end_of_a_child_makes_no_call_fail_in_a_remembered_result() {
+    let script =
+        "$SIG{CHLD} = sub {}; for (1..200) { fork or exit; -e '/bin/sh' or $missed++ for 1..20 }
+        1 while wait > 0; print $missed + 0";
     let (mesh, place) = (MeshHome::new(), tempfile::tempdir().unwrap());
-    let [first, second] = [(); 2].map(|()| {
-        let mut command = mesh.command(["run", "--", "perl", "-e", script]);
-        command.current_dir(&place).output().unwrap()
-    });
-    assert!(first.status.success(), "{first:?}");
-    if first.stdout.is_empty() {
-        return skip::unable("no signal arrived during a system call");
-    }
-    assert_ne!(first.stdout, second.stdout);
+    let mut command = mesh.command(["run", "--", "perl", "-e", script]);
+    let done = mesh_tests::finished(command.current_dir(&place).output().unwrap());
+    // Without the permission to debug, mesh can only notice the failures.
+    let is_noticed = !crate::absolute::can_redirect() && done.stderr.contains("runs it again");
+    assert!(done.stdout == "0" || is_noticed, "{done:?}");
 }
 
 #[test]
@@ -244,7 +241,7 @@ fn a_command_that_met_a_full_disk_runs_again() {
 
 #[test]
 fn own_pipes_and_temporary_files_are_no_inputs() {
-    let command = "$M sh -c 't=$(mktemp); head -c 9 /dev/urandom | od > $t; cat < $t; rm $t'";
+    let command = "$M sh -c 't=$(mktemp); echo $$ | od > $t; cat < $t; rm $t'";
     let script = format!("for i in 1 2; do echo $i | {command} | md5sum; done | uniq | wc -l");
     for (option, results) in [("", "1"), ("--network", "2")] {
         let said = said(&script, &format!("{} run -q {option} --", mesh_tests::binary().display()));

@@ -118,7 +118,9 @@ fn no_memo_runs_a_command_again_in_a_mesh() {
     let members = TestMesh::on_loopback(2);
     fs::write(members.home(0).home().join("config.toml"), "[build]\nslots = 0\n").unwrap();
     let run = |options: &[&str]| {
-        let words = [&["run", "-q", "--sandbox"], options, &["--", "date", "+%N"]].concat();
+        // mesh does not see that bash reads the clock.
+        let command = ["--", "bash", "-c", "echo $EPOCHREALTIME"];
+        let words = [&["run", "-q", "--sandbox"], options, &command].concat();
         members.home(0).ok(words)
     };
     let first = run(&[]);
@@ -178,7 +180,7 @@ fn run_has_the_streams_and_exit_status_of_its_command() {
 const KEPT: usize = 16 << 20;
 
 #[test]
-fn output_beyond_the_limit_is_cut_off_with_a_notice() {
+fn output_beyond_the_limit_fails_with_a_notice() {
     let site = Site::new();
     let write = |more: usize, then: &str| format!("head -c {} /dev/zero {then}", KEPT + more);
     let run = |script: &str, options: &[&str]| {
@@ -195,7 +197,8 @@ fn output_beyond_the_limit_is_cut_off_with_a_notice() {
     let whole = run(&write(0, ""), &[]);
     assert_eq!((whole.code, whole.stdout.len(), whole.stderr.as_str()), (0, KEPT, ""));
     // The first command runs, the second is in the memo, and the third fails.
-    for (script, code) in [(write(1000, ""), 0), (write(1000, ""), 0), (write(1000, "; exit 5"), 5)]
+    for (script, code) in
+        [(write(1000, ""), 153), (write(1000, ""), 153), (write(1000, "; exit 5"), 5)]
     {
         let cut = run(&script, &[]);
         let seen = (cut.code, cut.stdout.len(), cut.stderr);
@@ -208,7 +211,7 @@ fn output_beyond_the_limit_is_cut_off_with_a_notice() {
     let both = run(&format!("{}; {}", write(1, ""), write(2, ">&2")), &[]);
     let said = notice("1 bytes of standard output and the last 2 bytes of standard error");
     assert!(both.stderr.ends_with(&said) && both.stderr.len() == KEPT + said.len());
-    assert_eq!((both.code, both.stdout.len()), (0, KEPT));
+    assert_eq!((both.code, both.stdout.len()), (153, KEPT));
 }
 
 #[test]
@@ -586,4 +589,29 @@ fn a_command_always_sees_the_same_attributes_of_its_inputs() {
     fs::set_permissions(site.path(), fs::Permissions::from_mode(0o755)).unwrap();
     std::os::unix::fs::chown(home.path(), Some(NOBODY), Some(NOBODY)).unwrap();
     assert_eq!(look(home.path(), Some(NOBODY)), first);
+}
+
+#[test]
+fn a_time_limit_alone_leaves_the_command_its_files() {
+    let site = Site::new();
+    site.write("log", "old\n");
+    let done = site.run(&["--timeout", "600", "--", "sh", "-c", "echo new >> log; cp log copy"]);
+    assert_eq!((done.code, site.read("copy").as_str()), (0, "old\nnew\n"), "{done:?}");
+    // The end of the output shows that `sleep` has ended too.
+    let late = site.run(&["--timeout", "0.2", "--", "sh", "-c", "sleep 6000; echo more"]);
+    assert_eq!((late.code, late.stdout.as_str()), (124, ""), "{late:?}");
+}
+
+#[test]
+fn a_sandbox_without_outputs_names_the_file_that_it_would_drop() {
+    let site = Site::new();
+    site.write("in", "text\n");
+    let options: [&[&str]; 5] =
+        [&["--memory", "1G"], &["--json"], &["--stdin", "in"], &["--sandbox"], &["-i", "in"]];
+    for options in options {
+        let done = site.run(&[options, &["--", "sh", "-c", "echo x > made"]].concat());
+        assert_eq!(done.code, 153, "{options:?}: {done:?}");
+        assert!(done.stderr.contains("/made is no output"), "{options:?}: {done:?}");
+        assert!(done.stderr.contains("name its outputs with -o"), "{options:?}: {done:?}");
+    }
 }

@@ -11,18 +11,8 @@ use super::StartArgs;
 use super::values::{parse_device, parse_seconds, parse_size};
 
 /// Arguments that select a sandbox with the given inputs.
-const PLANNED: [&str; 10] = [
-    "sandbox",
-    "json",
-    "inputs",
-    "outputs",
-    "stdin",
-    "timeout",
-    "memory",
-    "image",
-    "devices",
-    "isolation",
-];
+const PLANNED: [&str; 9] =
+    ["sandbox", "json", "inputs", "outputs", "stdin", "memory", "image", "devices", "isolation"];
 
 // The sandbox of a command.
 #[derive(Args, Debug, Default, PartialEq)]
@@ -39,10 +29,10 @@ pub(crate) struct SandboxArgs {
     /// File for the standard input in a sandbox (default: empty); - passes on the standard input of mesh
     #[arg(long, value_name = "FILE")]
     pub(crate) stdin: Option<PathBuf>,
-    /// Time limit, in seconds or such as 10m (default: one day); selects a sandbox, so name the inputs with -i
+    /// Time limit, in seconds or such as 10m (default in a sandbox: one day)
     #[arg(long, value_name = "TIME", value_parser = parse_seconds)]
     pub(crate) timeout: Option<Span>,
-    /// Memory limit of the command: bytes, or a size such as 8G
+    /// Memory limit of the command: bytes, or a size such as 8G; selects a sandbox, so name the files with -i and -o
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) memory: Option<u64>,
     /// Take the programs, libraries and variables from this image (`mesh image import`) instead of this machine
@@ -119,7 +109,6 @@ impl RunArgs {
             || !self.declared.inputs.is_empty()
             || !self.declared.outputs.is_empty()
             || self.declared.stdin.is_some()
-            || self.declared.timeout.is_some()
             || self.declared.memory.is_some()
             || self.declared.image.is_some()
             || !self.declared.devices.is_empty()

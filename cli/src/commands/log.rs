@@ -40,6 +40,5 @@ pub(crate) fn run(store: &Store, args: &LogArgs) -> Result<(), CliError> {
     }
     print_bytes(stdout)?;
     stderr::write_bytes(stderr)?;
-    streams.notice().into_iter().for_each(stderr::write);
-    Ok(())
+    streams.check()
 }

@@ -41,6 +41,7 @@ mod recorded_run;
 mod resolve;
 pub(crate) mod revoke;
 pub(crate) mod run;
+mod run_guards;
 mod run_result;
 mod runtime;
 pub(crate) mod service;

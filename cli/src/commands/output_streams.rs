@@ -11,6 +11,8 @@ use mesh_store::Store;
 use crate::error::CliError;
 use crate::exit;
 
+const HINT: &str = "let the command write to a file, and name that as an output";
+
 /// Both streams, without what was cut off.
 pub(crate) struct OutputStreams {
     pub(crate) stdout: KeptStream,
@@ -26,8 +28,17 @@ impl OutputStreams {
         Ok(Self { stdout: read(store, stdout)?, stderr: read(store, stderr)? })
     }
 
+    /// Fails if anything was cut off, because a reader of the streams would take them for complete.
+    pub(crate) fn check(&self) -> Result<(), CliError> {
+        self.loss().map_or(Ok(()), |loss| Err(CliError::new(exit::TOO_LARGE, loss).hint(HINT)))
+    }
+
     /// Returns a notice if anything was cut off.
     pub(crate) fn notice(&self) -> Option<String> {
+        self.loss().map(|loss| format!("mesh: {loss}\nhint: {HINT}\n"))
+    }
+
+    fn loss(&self) -> Option<String> {
         let streams = [("standard output", &self.stdout), ("standard error", &self.stderr)];
         let cut: Vec<String> = streams
             .into_iter()
@@ -36,8 +47,7 @@ impl OutputStreams {
             .collect();
         (!cut.is_empty()).then(|| {
             format!(
-                "mesh: cut off the last {}: mesh keeps 16 MiB of each stream\n\
-                 hint: let the command write to a file, and name that as an output\n",
+                "cut off the last {}: mesh keeps 16 MiB of each stream",
                 cut.join(" and the last ")
             )
         })

@@ -1,7 +1,7 @@
 //! `mesh run` without inputs and outputs: mesh learns what the command depends on.
 
 use std::io;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mesh_store::Store;
 use mesh_supervisor::{RecordOptions, RecordedCommand, RecordedEnd, Recorder};
@@ -25,6 +25,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         is_new: args.no_memo,
         has_network: args.network,
         remembers_failure: args.remember_failures,
+        timeout: args.declared.timeout.map(Duration::from),
         ..RecordOptions::default()
     };
     let started = Instant::now();
@@ -51,6 +52,10 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         if let Some(doubt) = end.doubt {
             stderr::write_line(format_args!("mesh: the next call runs it again: {doubt}"));
         }
+    }
+    if end.is_timed_out {
+        stderr::write_line("mesh: the command exceeded its time limit");
+        return Ok(exit::TIMED_OUT);
     }
     Ok(end.code)
 }

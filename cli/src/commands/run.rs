@@ -15,8 +15,8 @@ use mesh_node::driver::{Progress, Watcher};
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{OutputRef, Tag, ThunkName, ValueName};
 use mesh_protocol::sched::force::ForcePolicy;
-use mesh_protocol::thunk::{OutputObject, Thunk};
-use mesh_sandbox::{Exit, Outcome};
+use mesh_protocol::thunk::{OutputObject, Thunk, is_cut};
+use mesh_sandbox::{Excess, Exit, Outcome};
 use mesh_store::Store;
 use mesh_supervisor::{DriverOptions, is_interposer, placeholder};
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ use serde_json::{Map, Value, json};
 use super::output_streams::{self, OutputStreams};
 use super::output_writer::OutputWriter;
 use super::run_result::{RunResult, status};
-use super::{devices, image, print_bytes, print_line, recorded_run, runtime, withheld};
+use super::{devices, image, print_bytes, print_line, recorded_run, run_guards, runtime, withheld};
 use crate::args::{RunArgs, SandboxArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
@@ -80,17 +80,27 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
     let result = result?;
     let written =
         write_outputs(&OutputWriter::new(store, &planned.thunk, umask), &planned, &result);
+    let is_cut = [result.run.stdout, result.run.stderr].into_iter().any(is_cut);
+    let code = match status(result.run.exit) {
+        exit::SUCCESS if is_cut => exit::TOO_LARGE,
+        code => code,
+    };
     if args.json {
-        print_json(store, thunk, &planned, &result)?;
+        print_json(store, thunk, &planned, &result, code)?;
     } else {
         show(store, result.run.stdout, result.run.stderr)?;
+    }
+    if args.json && result.run.exit == Exit::TooLarge(Excess::Undeclared) {
+        // Only its last line names the file.
+        let messages = output_streams::read(store, result.run.stderr)?.bytes;
+        String::from_utf8_lossy(&messages).lines().last().into_iter().for_each(stderr::write_line);
     }
     console.note(summary);
     if args.declared.stdin.is_none() && has_input() {
         console.note("the command did not get the standard input; pass it on with --stdin -");
     }
     written?;
-    finish(&settings, store, &planned, &result)
+    finish(&settings, store, &planned, &result, code)
 }
 
 /// Returns whether standard input has unread data.
@@ -141,7 +151,7 @@ pub(super) fn plan(
     let hidden_directories = interposers(line.environment.get("PATH"));
     let frontends = Frontends::new(Settings { hidden_directories, ..Settings::default() });
     let files = RealFiles(StoreFiles::new(store.clone()));
-    let planned = frontends.plan_command(&line, &files).map_err(|error| {
+    let mut planned = frontends.plan_command(&line, &files).map_err(|error| {
         let code = match &error {
             CommandError::Reason(LocalReason::DiskFull(_)) => return CliError::full(error),
             CommandError::NotFound { .. } => exit::NO_COMMAND,
@@ -156,6 +166,7 @@ pub(super) fn plan(
         CliError::new(code, error)
     })?;
     line.image.iter().try_for_each(|root| image::check_links(store, root, &planned.thunk))?;
+    planned.thunk = run_guards::add(&planned, &line)?;
     Ok(planned)
 }
 
@@ -334,13 +345,13 @@ fn watcher(console: BuildConsole, outcome: Arc<Mutex<Option<Outcome>>>) -> Watch
     })
 }
 
-/// Prints the output of the command, and then a notice if some of it was cut off.
-pub(super) fn show(store: &Store, stdout: ValueName, stderr: ValueName) -> Result<(), CliError> {
+/// Prints the output of the command, and then a notice if some of it was cut off. Returns true if it is complete.
+pub(super) fn show(store: &Store, stdout: ValueName, stderr: ValueName) -> Result<bool, CliError> {
     let streams = OutputStreams::read(store, stdout, stderr)?;
     stderr::write_bytes(&streams.stderr.bytes)?;
     let printed = print_bytes(&streams.stdout.bytes);
     streams.notice().into_iter().for_each(stderr::write);
-    printed
+    printed.map(|()| streams.check().is_ok())
 }
 
 /// Writes the outputs to their places, also after a failure, as the command itself would have done.
@@ -369,6 +380,7 @@ fn finish(
     store: &Store,
     planned: &PlannedCommand,
     result: &CommandResult,
+    code: u8,
 ) -> Result<u8, CliError> {
     match result.run.exit {
         Exit::TimedOut => stderr::write_line("mesh: the command exceeded its time limit"),
@@ -378,10 +390,14 @@ fn finish(
         }
         Exit::Code(_) | Exit::Signal(_) => {}
     }
-    let code = status(result.run.exit);
     if !settings.quiet.value {
         // Also after success, because the command may have continued without a missing file.
         hints(planned, code == exit::NO_COMMAND || has_printed(store, result, NO_PROGRAM));
+        if result.run.exit == Exit::TooLarge(Excess::Undeclared)
+            || has_printed(store, result, &["Read-only file system"])
+        {
+            stderr::write_line("hint: the command ran in a sandbox; name its outputs with -o");
+        }
         if has_printed(store, result, NO_NETWORK) {
             stderr::write_line(format_args!(
                 "hint: a sandbox has no network; use `mesh run --network` without -i and -o"
@@ -438,6 +454,7 @@ fn print_json(
     thunk: ThunkName,
     planned: &PlannedCommand,
     result: &CommandResult,
+    code: u8,
 ) -> Result<(), CliError> {
     let mut outputs = Map::new();
     for output in &planned.outputs {
@@ -450,6 +467,7 @@ fn print_json(
         ("outputs".to_owned(), Value::Object(outputs)),
     ]);
     object.extend(result.run.to_json(store)?);
+    object.insert("status".to_owned(), json!(code));
     print_line(Value::Object(object))
 }
 

@@ -47,7 +47,7 @@ pub use recorder::host::HostedCall;
 pub use recorder::{
     Footprint, InputChecker, Inputs, OnlyHere, Prediction, RecordOptions, RecordedCommand,
     RecordedEnd, Recorder, RemoteCommand, RemotePlanner, RemoteResult, SECTION_MARK, SectionInputs,
-    Use, command_of, occurrence_of,
+    Use, command_of, names_chance, occurrence_of,
 };
 pub use step::driver::{DriverOptions, ExecutionResources};
 pub use supervisor::{

@@ -4,7 +4,9 @@ use std::time::SystemTime;
 
 use mesh_protocol::name::OutputRef;
 use mesh_protocol::thunk::Thunk;
-use mesh_supervisor::{OnlyHere, Prediction, RecordedEnd, Use, command_of, occurrence_of};
+use mesh_supervisor::{
+    OnlyHere, Prediction, RecordOptions, RecordedEnd, Use, command_of, occurrence_of,
+};
 
 use super::item::Items;
 use super::{Finished, Pool, Task};
@@ -36,7 +38,11 @@ impl<T: Send + 'static> Pool<T> {
         while !self.is_idle() {
             finished = self.next(true).await?;
         }
-        if let Some(Finished { end: Ok(RecordedEnd { doubt: Some(doubt), .. }), .. }) = &finished {
+        if let Some(Finished {
+            end: Ok(RecordedEnd { doubt: Some(doubt), footprint: None, .. }),
+            ..
+        }) = &finished
+        {
             stderr::write_line(format_args!("mesh: it can only run here: {doubt}"));
         }
         Ok(finished.filter(|_| !self.is_halted))
@@ -63,7 +69,9 @@ impl<T: Send + 'static> Pool<T> {
             is_final: true,
             ..prediction.ok_or_else(|| failed("they change the same file"))?
         };
-        let planned = others.elsewhere().planner.plan(task.command, &prediction, task.options);
+        // Nobody can offer it again if it turns out to depend on chance.
+        let options = RecordOptions { is_new: true, ..task.options };
+        let planned = others.elsewhere().planner.plan(task.command, &prediction, options);
         let planned = planned.map_err(|OnlyHere(reason)| failed(&reason))?;
         let written = prediction.own.into_iter().filter(|(_, used)| *used >= Use::Written);
         let environment = planned.environment().to_vec();

@@ -230,6 +230,8 @@ struct Workers {
     failures: BTreeMap<ThunkName, Arc<str>>,
     /// Time at which they are asked again, because nobody claimed a command.
     paused_until: Option<Instant>,
+    /// A command has depended on chance, so that the others get thunks of their own at once.
+    has_chance: bool,
 }
 
 impl Elsewhere {
@@ -300,6 +302,7 @@ impl Elsewhere {
         prediction: &Prediction,
         mut options: RecordOptions,
     ) -> Result<Result<(RecordedEnd, String), Option<OnlyHere>>, BuildError> {
+        options.is_new |= self.workers.lock().has_chance;
         loop {
             let mut planned = match self.planner.plan(command.clone(), prediction, options) {
                 Ok(planned) => planned,
@@ -319,6 +322,9 @@ impl Elsewhere {
             match recorder.adopt(&planned, &result, is_known || is_of_others)? {
                 // The memo has the result for other files.
                 Err(_) if is_of_others && !options.is_new => options.is_new = true,
+                Err(reason) if reason.needs_own_run() && !options.is_new => {
+                    (options.is_new, self.workers.lock().has_chance) = (true, true);
+                }
                 adopted => return Ok(adopted.map(|end| (end, member)).map_err(Some)),
             }
         }

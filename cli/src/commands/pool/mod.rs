@@ -24,6 +24,7 @@ use tokio::task::JoinSet;
 use self::elsewhere::{Elsewhere, OtherMembers, has_changed};
 use self::item::Items;
 use crate::args::PoolArgs;
+use crate::commands::counted;
 use crate::config::{BuildSettings, Config, SendSettings, home};
 use crate::error::CliError;
 use crate::exit;
@@ -74,6 +75,8 @@ pub(super) struct Pool<T> {
     /// No more commands start.
     is_halted: bool,
     is_stopped: bool,
+    /// Number of commands in which a signal may have made a watched call fail.
+    disturbed: u64,
     interrupted: Signal,
     terminated: Signal,
     /// Exit code for the signal that this process has received.
@@ -113,6 +116,7 @@ impl<T: Send + 'static> Pool<T> {
             waiting: VecDeque::new(),
             is_halted: false,
             is_stopped: false,
+            disturbed: 0,
             interrupted: listen(SignalKind::interrupt())?,
             terminated: listen(SignalKind::terminate())?,
             signalled: None,
@@ -254,6 +258,9 @@ impl<T: Send + 'static> Pool<T> {
         if let (Some(others), Ok(end)) = (&mut self.others, &mut finished.end) {
             others.learn(&finished.task.items, end, finished.time, finished.member.is_some());
         }
+        // A test that has failed in this way runs again.
+        let is_disturbed = finished.end.as_ref().is_ok_and(|end| end.is_disturbed);
+        self.disturbed += u64::from(is_disturbed && !finished.task.options.is_test);
         Some(finished)
     }
 
@@ -291,10 +298,16 @@ impl<T: Send + 'static> Pool<T> {
         args.report.as_deref().map_or(Ok(()), |path| sent.write(store, path))
     }
 
-    /// Prints the reasons why this machine ran commands that others were asked to run.
+    /// Prints the reasons why this machine ran commands that others were asked to run, and warns of signals.
     pub(super) fn explain_refusals(&self) {
         for line in self.others.iter().flat_map(OtherMembers::refusals) {
             stderr::write_line(format_args!("mesh: {line}"));
+        }
+        if self.disturbed > 0 {
+            stderr::write_line(format_args!(
+                "mesh: a signal may have interrupted a system call in {}; --network runs commands unwatched",
+                counted(self.disturbed, "command")
+            ));
         }
     }
 }

@@ -123,6 +123,7 @@ fn write_outputs(
     args: &ResultArgs,
 ) -> Result<(), CliError> {
     let umask = run::read_umask();
+    let mut is_cut = false;
     let failure = home::with_store(|store| {
         let result = SubmissionResult::read(store, result)?;
         let targets = || submission.targets.iter().zip(&result.outputs);
@@ -161,7 +162,7 @@ fn write_outputs(
         }
         for (_, [stdout, messages]) in result.streams {
             match is_command {
-                true => run::show(store, stdout, messages)?,
+                true => is_cut |= !run::show(store, stdout, messages)?,
                 false => stderr::write_bytes(&output_streams::messages(store, messages)?)?,
             }
         }
@@ -170,7 +171,10 @@ fn write_outputs(
     if !args.keep {
         request_node(&Request::RemoveSubmission(id))?;
     }
-    let Some(SubmissionFailure { reason, exit }) = failure else { return Ok(()) };
+    let Some(SubmissionFailure { reason, exit }) = failure else {
+        let text = format!("the output of job {id} is incomplete");
+        return if is_cut { Err(CliError::new(exit::TOO_LARGE, text)) } else { Ok(()) };
+    };
     let code = exit.map_or(exit::FOUND_WRONG, status).max(exit::FOUND_WRONG);
     Err(CliError::new(code, format_args!("job {id} failed: {}", one_line(&reason))))
 }

@@ -344,13 +344,29 @@ impl Run<'_, '_> {
         task(shard, command, self.args.timeout.map(Duration::from))
     }
 
+    /// Runs tests again whose failure may be due to mesh, so that only the verdict of a plain run counts.
+    fn start_unwatched(&mut self, mut task: Task<Shard>) {
+        task.options.is_unwatched = true;
+        self.pool.start_here(task);
+    }
+
     fn on_end(&mut self, finished: Finished<Shard>) -> Result<(), CliError> {
-        let Finished { task: Task { tag: (suite, shard), .. }, end, time, member, .. } = finished;
+        let Finished { task, end, time, member, .. } = finished;
+        let (suite, shard) = task.tag.clone();
         let (run, mut end) = (&mut self.suites[suite], end?);
+        if run.piece.is_some() && end.is_disturbed && end.code != exit::SUCCESS {
+            self.start_unwatched(task);
+            return Ok(());
+        }
         if let Some(piece) = run.piece.take() {
             return self.on_end_of_piece(suite, piece, end, time);
         }
         let mut blame = run.blame(&shard, &mut end)?;
+        let has_failed = |verdict: Option<Verdict>| verdict.is_none_or(|it| it == Verdict::Failed);
+        if end.is_disturbed && blame.ended.iter().any(|(_, case)| has_failed(case.verdict)) {
+            self.start_unwatched(task);
+            return Ok(());
+        }
         // A test may have missed something in the sandbox that this machine has.
         let doubted = blame.ended.extract_if(.., |(at, case)| {
             member.is_some() && case.verdict == Some(Verdict::Skipped) && run.might_run_here(*at)

@@ -235,9 +235,10 @@ impl Rules<'_> {
                 requirements
             }
             SystemCall::Stat(path) => self.stat(path),
-            SystemCall::List { .. } | SystemCall::Identify | SystemCall::Lock(_) => {
-                Requirements::default()
-            }
+            SystemCall::List { .. }
+            | SystemCall::Identify
+            | SystemCall::Random(..)
+            | SystemCall::Lock(_) => Requirements::default(),
             SystemCall::Change(change) => self.change(change, is_runner),
             SystemCall::Connect(peer) => self.connect(peer),
             SystemCall::Affect(whom) => self.affect(pid, *whom),

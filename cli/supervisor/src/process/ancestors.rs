@@ -77,3 +77,20 @@ pub(crate) fn launcher_above(pid: Pid) -> Option<String> {
 pub(crate) fn is_timed(pid: Pid) -> bool {
     program_of_parent(pid).is_some_and(|parent| parent == "timeout")
 }
+
+/// Returns true for a process of the command. They all descend from this one.
+pub(crate) fn is_of_command(mut pid: Pid) -> bool {
+    let own = std::process::id();
+    while let Some(parent) = parent_of(pid).filter(|parent| *parent > 1 && pid != own) {
+        if parent == own {
+            return true;
+        }
+        pid = parent;
+    }
+    false
+}
+
+/// Returns the name of a process's program.
+pub(crate) fn name_of(pid: Pid) -> String {
+    std::fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default().trim_end().to_owned()
+}

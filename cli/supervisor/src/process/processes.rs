@@ -164,6 +164,21 @@ fn parents() -> BTreeMap<Pid, Pid> {
     parents
 }
 
+/// Sends a signal to all that descend from a process. Calls `first` once they are known, which may end that process.
+pub(crate) fn signal_descendants(root: Pid, signal: Signal, first: impl FnOnce()) {
+    let (mut parents, mut found) = (parents(), vec![root]);
+    while let Some(child) = parents.iter().find(|(_, parent)| found.contains(parent)) {
+        let child = *child.0;
+        parents.remove(&child);
+        found.push(child);
+    }
+    first();
+    for pid in found.into_iter().skip(1).filter_map(process) {
+        // It may have ended already.
+        let _ = kill_process(pid, signal);
+    }
+}
+
 fn read_parents() -> BTreeMap<Pid, Pid> {
     all_processes().filter_map(|pid| Some((pid, parent_of(pid)?))).collect()
 }

@@ -27,6 +27,9 @@ pub(super) struct Section {
     pub(super) paths: BTreeSet<OsString>,
     /// Reason why its tests may have another verdict with the same inputs.
     pub(super) doubt: Option<String>,
+    /// The same for chance, with which another member may still run them. A report has it in `doubt`.
+    #[serde(skip)]
+    pub(super) chance: Option<String>,
 }
 
 /// Stored observations of a test: those of the first section, and those of its own.
@@ -44,12 +47,12 @@ impl Inputs {
         sections: Vec<Section>,
     ) -> Result<SectionInputs, BuildError> {
         let mut parts = Vec::new();
-        for Section { paths, doubt } in sections {
+        for Section { paths, doubt, chance } in sections {
             let own = paths.into_iter().filter_map(|path| {
                 let seen = seen.get(Path::new(&path))?;
                 Some((path, seen.clone()))
             });
-            parts.push(match doubt {
+            parts.push(match doubt.or(chance) {
                 None => Ok(put_observations(store, &own.collect())?),
                 Some(doubt) => Err(doubt),
             });

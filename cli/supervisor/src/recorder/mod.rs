@@ -12,9 +12,10 @@
 //! ```
 //!
 //! Goals: a repeated result is the one that the command would have now, and an unknown command behaves exactly as
-//! without mesh. Non-goals: commands that depend on the time, on random numbers or on extended attributes without
-//! a system call that shows it.
+//! without mesh. Non-goals: commands that depend on the time, on [`chance`] or on extended attributes without
+//! a sign of it in their system calls or their scripts.
 
+mod chance;
 mod changes;
 mod copier;
 mod elsewhere;
@@ -27,6 +28,7 @@ mod own;
 mod paths;
 mod recording;
 mod replacing;
+mod scripts;
 pub(crate) mod system;
 mod trace;
 
@@ -53,6 +55,7 @@ use tempfile::SpooledTempFile;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+pub use self::chance::names_chance;
 pub(crate) use self::elsewhere::run_if_asked;
 pub use self::elsewhere::{
     Footprint, OnlyHere, Prediction, RemoteCommand, RemotePlanner, RemoteResult, Use, command_of,
@@ -67,10 +70,12 @@ use crate::error::{BuildError, ErrorKind};
 use crate::output::{is_same, metadata_of};
 use crate::process::ancestors::statuses_of;
 use crate::process::child::{RunningCommand, Signals, code_of, signal_of};
+use crate::process::processes::signal_descendants;
 use crate::step::streams::is_null;
 use crate::watch as watcher;
 
-const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x05", bytes_max: 64 << 20 };
+/// Encoding of a command. Its version rises when a rule becomes stricter, so that results under the old rule are not found.
+const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x06", bytes_max: 64 << 20 };
 
 /// Reason why a result is not remembered.
 const LEFT_RUNNING: &str = "it left programs running";
@@ -86,6 +91,9 @@ const NOT_ITS_OWN: u8 = 124;
 
 /// Reason why a result is not remembered.
 const TOO_LONG: &str = "it printed more than mesh keeps";
+
+/// Reason why a result is not remembered.
+const INTERRUPTED: &str = "a signal may have interrupted one of its system calls";
 
 /// Maximum size of output that is kept in memory.
 const MEMORY_BYTES: usize = 64 << 10;
@@ -152,6 +160,8 @@ pub struct RecordOptions {
     pub has_network: bool,
     /// Number of equal commands before it in the same run. Each has a result of its own.
     pub occurrence: u64,
+    /// Nobody follows its system calls, because that may have disturbed its last run.
+    pub is_unwatched: bool,
     /// It is one of many, and a call of a build.
     pub hosted: Option<HostedCall>,
 }
@@ -167,6 +177,8 @@ pub struct RecordedEnd {
     pub is_timed_out: bool,
     /// True if an earlier result was repeated.
     pub is_reused: bool,
+    /// True if a system call may have failed only because it was watched.
+    pub is_disturbed: bool,
     /// Number of times that it asked this machine for files, if it ran on another one.
     pub queries: u32,
     /// Time for which it ran there, as that member reports it.
@@ -176,7 +188,7 @@ pub struct RecordedEnd {
     /// Standard output and standard error, from their beginning, if the command is one of many and they are not
     /// printed yet.
     pub output: Option<[SpooledTempFile; 2]>,
-    /// Paths that it used, if the result is remembered.
+    /// Paths that it used, if all are known.
     pub footprint: Option<Footprint>,
     /// Inputs of a test; empty if there is a doubt.
     pub inputs: SectionInputs,
@@ -328,7 +340,7 @@ impl RecordOptions {
         };
         let occurrence = (self.occurrence > 0).then(|| Digest::of(&self.occurrence.to_le_bytes()));
         let variant = self.hosted.and_then(|call| call.variant).or(occurrence);
-        let is_watched = !self.has_network;
+        let is_watched = !self.has_network && !self.is_unwatched;
         RecordingPlan {
             input,
             sinks,
@@ -434,7 +446,7 @@ impl Recorder {
             command.without_dropped_variables(options.is_test)
         };
         let plan = options.plan(&self.store);
-        let RecordingPlan { input, is_many, is_detached, is_test, .. } = plan;
+        let RecordingPlan { input, is_many, is_test, .. } = plan;
         let mut foreign = if is_test { Vec::new() } else { foreign_descriptors() };
         let key = command.key(&plan, &foreign)?;
         let mut doubt = if is_many { None } else { doubt_about_descriptors() };
@@ -449,6 +461,8 @@ impl Recorder {
         let is_watched = plan.is_watched && watcher::is_available();
         if options.has_network {
             doubt = Some("it may use the network (--network)");
+        } else if options.is_unwatched {
+            doubt = Some(INTERRUPTED);
         } else if !is_watched {
             doubt = Some("another program already follows its system calls");
         }
@@ -461,17 +475,17 @@ impl Recorder {
         let signals = Signals::listen()?;
         let (recording, child) = Recording::start(self, &command, plan, foreign)?;
         let stopped = self.is_stopped.subscribe();
-        let (status, was_signalled) =
-            run_until(child, signals, options, is_detached, stopped).await?;
+        let (status, was_signalled) = run_until(child, signals, options, plan, stopped).await?;
         if was_signalled {
             doubt = Some("it received a signal");
         }
         let (trace, mut output) = recording.finish()?;
         let is_timed_out = was_signalled && options.timeout.is_some_and(|it| begin.elapsed() >= it);
-        let mut end = RecordedEnd { is_timed_out, ..RecordedEnd::of(status) };
+        let is_disturbed = !was_signalled && trace.as_ref().is_ok_and(|it| it.is_disturbed);
+        let mut end = RecordedEnd { is_timed_out, is_disturbed, ..RecordedEnd::of(status) };
         let is_result = end.code == 0 || options.remembers_failure && end.code < NOT_ITS_OWN;
         match (trace, doubt) {
-            _ if !is_result && !is_test => {}
+            _ if !is_result && !is_test => end.doubt = is_disturbed.then(|| INTERRUPTED.to_owned()),
             (_, Some(doubt)) => end.doubt = Some(doubt.to_owned()),
             (Err(doubt), _) => end.doubt = Some(doubt),
             (Ok(mut trace), None) if is_test => {
@@ -487,7 +501,8 @@ impl Recorder {
                 let remembered =
                     self.remember(key, trace, started, &mut output, (input_end, end.code));
                 match remembered.unwrap_or_else(|error| Err(error.to_string())) {
-                    Ok(manifest) => {
+                    Ok((manifest, chance)) => {
+                        end.doubt = chance;
                         end.footprint =
                             options.has_footprint.then(|| manifest.footprint(&self.store));
                     }
@@ -549,7 +564,8 @@ impl Recorder {
         Ok(Some(RecordedEnd { code, is_reused: true, output, footprint, ..RecordedEnd::default() }))
     }
 
-    /// Stores the result of a command, or returns the reason why that is impossible.
+    /// Stores the result of a command, or returns the reason why that is impossible. A result that depends on chance is
+    /// only returned, with that reason.
     fn remember(
         &self,
         key: Digest,
@@ -557,12 +573,14 @@ impl Recorder {
         started: SystemTime,
         output: &mut [Option<Kept>; 2],
         ending: (Option<u64>, u8),
-    ) -> Result<Result<Manifest, String>, BuildError> {
+    ) -> Result<Result<(Manifest, Option<String>), String>, BuildError> {
         trace.check();
         if let Some(doubt) = trace.doubt {
             return Ok(Err(doubt));
         }
-        let [Some(stdout), Some(stderr)] = output else { return Ok(Err(TOO_LONG.to_owned())) };
+        let [Some(stdout), Some(stderr)] = output else {
+            return Ok(Err(recording::why_not_kept().to_owned()));
+        };
         let changes = match changes::collect(&trace, &self.store, started) {
             Ok(changes) => changes,
             Err(doubt) => return Ok(Err(doubt)),
@@ -574,8 +592,11 @@ impl Recorder {
         let [Some(stdout), Some(stderr)] = streams else { return Ok(Err(TOO_LONG.to_owned())) };
         let streams = [stdout, stderr];
         let manifest = Manifest::new(&self.store, trace.seen, changes, streams, ending)?;
-        self.manifests.add(&self.store, key, &manifest)?;
-        Ok(Ok(manifest))
+        let chance = trace.chance.finish();
+        if chance.is_none() {
+            self.manifests.add(&self.store, key, &manifest)?;
+        }
+        Ok(Ok((manifest, chance)))
     }
 
     /// Returns stored output in the form of that of a run.
@@ -612,14 +633,19 @@ async fn run_until(
     child: Child,
     mut signals: Signals,
     RecordOptions { timeout, is_test, .. }: RecordOptions,
-    has_group: bool,
+    RecordingPlan { is_detached: has_group, is_watched, .. }: RecordingPlan,
     mut stopped: watch::Receiver<bool>,
 ) -> Result<(ExitStatus, bool), BuildError> {
     let mut was_signalled = false;
     let mut running = RunningCommand::new(child);
-    let send = |running: &RunningCommand, signal: Signal| match has_group {
-        true => running.signal_group(signal),
-        false => running.signal(signal),
+    let send = |running: &RunningCommand, signal: Signal| {
+        if is_watched {
+            watcher::shield::raise_for(running.pid(), signal.as_raw());
+        }
+        match has_group {
+            true => running.signal_group(signal),
+            false => running.signal(signal),
+        }
     };
     let mut is_asked = false;
     let mut due = timeout.map(|timeout| (Instant::now() + timeout, Signal::TERM));
@@ -654,7 +680,9 @@ async fn run_until(
             () = time_is_up => {
                 let Some((_, signal)) = due.take() else { continue };
                 was_signalled = true;
-                send(&running, signal);
+                // A shell would start its next command if it saw the end of the previous one.
+                let first = || send(&running, signal);
+                if has_group { first() } else { signal_descendants(running.pid(), signal, first) }
                 if signal == Signal::TERM {
                     due = Some((Instant::now() + GRACE, Signal::KILL));
                 }

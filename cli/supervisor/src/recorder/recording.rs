@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, OnceLock, mpsc};
 
@@ -16,7 +17,7 @@ use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process};
 use super::copier::Copier;
 use super::host::Host;
 use super::trace::Trace;
-use super::{Input, Kept, LEFT_RUNNING, RecordedCommand, Recorder, Sink};
+use super::{Input, Kept, LEFT_RUNNING, RecordedCommand, Recorder, Sink, TOO_LONG};
 use crate::error::{BuildError, ErrorKind};
 use crate::output::{Stream, metadata_of, open_terminal};
 use crate::step::streams::is_null;
@@ -185,6 +186,15 @@ fn position(stream: &impl AsFd) -> u64 {
     rustix::fs::tell(stream).unwrap_or(0)
 }
 
+/// Returns the reason why the output of a command that has ended is missing.
+pub(super) fn why_not_kept() -> &'static str {
+    let is_closed = |path: &&str| Path::new(path).is_file() && File::open(path).is_err();
+    match ["/proc/self/fd/1", "/proc/self/fd/2"].iter().any(is_closed) {
+        true => "its output went to a file that mesh may not read",
+        false => TOO_LONG,
+    }
+}
+
 /// Reads what a command has written to a file.
 fn region(path: &str, start: u64, end: u64) -> Option<Kept> {
     let mut file = File::open(path).ok()?;
@@ -207,6 +217,8 @@ fn cannot_start(program: &OsString, error: &io::Error) -> BuildError {
 /// Answers system calls until no process is left, or until another process goes on with that.
 fn listen(listener: &Listener, host: Option<&dyn Host>, mut trace: Trace) -> Trace {
     while let Ok(Some(notification)) = listener.next(|_| true) {
+        // Before the call, which may begin another section.
+        trace.note_interruption(listener.take_interruption());
         if let Some(host) = host {
             if let Err(error) = host.admit(notification.pid, &notification.call) {
                 trace.doubt(error);
@@ -220,8 +232,6 @@ fn listen(listener: &Listener, host: Option<&dyn Host>, mut trace: Trace) -> Tra
         // The caller may have died.
         let _ = listener.allow(&notification);
     }
-    if let Some(doubt) = listener.doubt() {
-        trace.doubt(doubt);
-    }
+    trace.note_interruption(listener.take_interruption());
     trace
 }

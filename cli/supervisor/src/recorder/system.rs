@@ -44,7 +44,7 @@ pub(super) fn temporary_directories(chosen: Option<&OsString>) -> Vec<PathBuf> {
     all.filter_map(|directory| directory.canonicalize().ok()).collect()
 }
 
-/// Devices that give the same to every command, or that nobody expects to repeat.
+/// Devices that give the same to every command, or whose use is a matter of [chance](super::chance).
 const DEVICES: &[&str] =
     &["null", "zero", "full", "random", "urandom", "fd", "stdin", "stdout", "stderr", "pts"];
 
@@ -115,8 +115,8 @@ const GIT_WITHOUT_INDEX: &[&str] = &["archive", "cat-file", "hash-object", "ls-t
 
 /// Programs that print the time, the load or something random.
 const FLEETING_PROGRAMS: &[&str] = &[
-    "date", "df", "findmnt", "free", "iostat", "lsblk", "mount", "ps", "shuf", "top", "uptime",
-    "uuidgen", "vmstat", "w", "who",
+    "cal", "date", "df", "findmnt", "free", "iostat", "lsblk", "mount", "ncal", "ps", "shuf",
+    "top", "uptime", "uuidgen", "vmstat", "w", "who",
 ];
 
 /// Programs that compare or write down the modification times of files and directories.

@@ -9,8 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
-use std::fs::{self, File};
-use std::io::{self, Read};
+use std::fs;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -18,6 +18,8 @@ use std::path::{Path, PathBuf};
 use mesh_frontend::loader_of;
 use mesh_protocol::name::Digest;
 
+use super::INTERRUPTED;
+use super::chance::{self, Chance};
 use super::elsewhere::Supplier;
 use super::inputs::{SECTION_MARK, Section};
 use super::observation::{Contents, FILE, Look, Observation, Status, digest_of, entries_of};
@@ -25,14 +27,12 @@ use super::overlap::Claims;
 use super::own::Own;
 use super::paths::{LINKS_MAX, absolute, is_mount_point, is_writable, process_at, steps};
 use super::replacing::Replaced;
+use super::scripts::is_script_that_compares;
 use super::system::{self, Effect, Habits, Times};
-use crate::process::ancestors::{parent_of, process_of, program_of};
+use crate::process::ancestors::{is_of_command, name_of, parent_of, process_of, program_of};
 use crate::process::{interpreter, sockets};
 use crate::slots::Pid;
 use crate::watch::{Change, Peer, SystemCall, read_arguments};
-
-/// Maximum size of a script in which comparisons of times are looked for.
-const SCRIPT_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The caller's own terminal.
 const TERMINAL: &str = "/dev/tty";
@@ -77,6 +77,9 @@ pub(super) struct Trace {
     refused: BTreeSet<PathBuf>,
     /// Parts of the trace of a test; none for other commands.
     sections: Vec<Section>,
+    pub(super) chance: Chance,
+    /// A system call may have failed only because it was watched.
+    pub(super) is_disturbed: bool,
     /// Reason why the result cannot be remembered.
     pub(super) doubt: Option<String>,
 }
@@ -103,14 +106,17 @@ impl Trace {
             claims: Claims::new(),
             refused: BTreeSet::new(),
             sections: Vec::new(),
+            chance: Chance::default(),
+            is_disturbed: false,
             doubt: None,
         }
     }
 
     /// Begins the first or the next section of the trace of a test.
     pub(super) fn begin_section(&mut self) {
+        let chance = self.chance.end_section();
         if let Some(last) = self.sections.last_mut() {
-            last.doubt = self.doubt.take();
+            (last.doubt, last.chance) = (self.doubt.take(), chance);
         }
         // The new section depends on the same links.
         self.ways.clear();
@@ -155,6 +161,7 @@ impl Trace {
         if self.doubt.is_some() {
             return;
         }
+        self.chance.call(pid, call);
         match call {
             SystemCall::Open { path, flags } => self.open(pid, path, *flags),
             SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
@@ -164,7 +171,7 @@ impl Trace {
             SystemCall::Lock(path) => self.lock(path),
             SystemCall::Connect(peer) => self.connect(pid, peer),
             SystemCall::Affect(whom) => self.affect(*whom),
-            SystemCall::Identify => {}
+            SystemCall::Identify | SystemCall::Random(..) => {}
             SystemCall::Use(files) => files.iter().for_each(|file| self.use_open_file(file)),
             SystemCall::ChangeRoot => self.doubt("it changed its root directory or a namespace"),
             SystemCall::Final(what) => self.doubt(format_args!("it made {what}")),
@@ -241,6 +248,14 @@ impl Trace {
         self.doubt.get_or_insert_with(|| reason.to_string());
     }
 
+    /// Notes whether a signal may have made a call fail.
+    pub(super) fn note_interruption(&mut self, is_possible: bool) {
+        if is_possible {
+            self.is_disturbed = true;
+            self.doubt(INTERRUPTED);
+        }
+    }
+
     fn look(&mut self, pid: Pid, path: &Path, look: Look) {
         let Some(path) = absolute(path) else { return };
         let is_link = fs::symlink_metadata(&path).is_ok_and(|found| found.is_symlink());
@@ -284,7 +299,7 @@ impl Trace {
             Effect::None if self.supplier.is_some() && system::is_about_machine(&place) => {
                 return self.doubt(format_args!("it read {}", place.display()));
             }
-            Effect::None => return,
+            Effect::None => return self.chance.open_device(pid, &place),
             // bash only looks whether it has a terminal.
             Effect::Fleeting if place == Path::new(TERMINAL) && has(libc::O_NONBLOCK) => return,
             Effect::Fleeting => {
@@ -321,6 +336,9 @@ impl Trace {
             }
             Ok(kind) if kind.is_file() => {
                 self.observe(&place, Look::Content, habits);
+                // Python reads the compiled form of a module, and only looks at its source.
+                let source = self.chance.source_of(&place).and_then(|it| self.read_for(pid, &it));
+                self.chance.read(pid, source.as_deref().unwrap_or(&place));
                 if habits.is_shell && is_script_that_compares(&place) {
                     self.programs.insert(pid, Habits { times: Times::OfAll, ..habits });
                 }
@@ -356,6 +374,7 @@ impl Trace {
         // The parts of a compiler count as one program.
         let first = self.habits(pid).replacer.unwrap_or(pid);
         let mut habits = Habits::of(&name, &words, first);
+        self.chance.execute(pid, &path, interpreter::named_by(&program).as_deref(), &words);
         let mut file = program;
         for _ in 0..interpreter::DEPTH_MAX {
             let script = interpreter::named_by(&file);
@@ -397,6 +416,8 @@ impl Trace {
         }
         if system::is_fleeting(&name) {
             self.doubt(format_args!("the output of {name} is a new one each time"));
+        } else if chance::compares_with_clock(&name, &words) {
+            self.doubt(format_args!("the result of {name} depends on the current time"));
         }
     }
 
@@ -447,6 +468,10 @@ impl Trace {
             Change::Move(from, to) => self.move_entry(from, to, habits, false),
             Change::MoveWithFlags(from, to) => self.move_entry(from, to, habits, true),
             Change::Link(from, to) => {
+                // With `AT_SYMLINK_FOLLOW`, the new name is one of the file behind a link.
+                if from.is_symlink() && from.parent() != Some(format!("/proc/{pid}/fd").as_ref()) {
+                    self.look(pid, from, Look::Content);
+                }
                 let (Some(from), Some(to)) =
                     (self.place(from, false, habits), self.place(to, false, habits))
                 else {
@@ -749,31 +774,4 @@ impl Trace {
         }
         self.own.insert(place, Own::of(before, is_entry));
     }
-}
-
-/// Returns true for a process of the command. They all descend from this one.
-fn is_of_command(mut pid: Pid) -> bool {
-    let own = std::process::id();
-    while let Some(parent) = parent_of(pid).filter(|parent| *parent > 1 && pid != own) {
-        if parent == own {
-            return true;
-        }
-        pid = parent;
-    }
-    false
-}
-
-/// Returns the name of a process's program.
-pub(super) fn name_of(pid: Pid) -> String {
-    fs::read_to_string(format!("/proc/{pid}/comm")).unwrap_or_default().trim_end().to_owned()
-}
-
-fn is_script_that_compares(script: &Path) -> bool {
-    let mut text = Vec::new();
-    let read = |file: File| {
-        // A shell also opens its libraries and locales.
-        (&file).take(80).read_to_end(&mut text)?;
-        file.take(if text.contains(&0) { 0 } else { SCRIPT_BYTES_MAX }).read_to_end(&mut text)
-    };
-    script.is_file() && File::open(script).and_then(read).is_ok() && system::has_comparison(&text)
 }

@@ -18,7 +18,7 @@ use rustix::process::{
     Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit,
 };
 
-use super::system_calls::{Unless, Watched, uses_of_descriptors, watched_by};
+use super::system_calls::{EMPTY_PATH, Unless, Watched, uses_of_descriptors, watched_by};
 use super::{Listener, WatchedCalls};
 use crate::interpose::mounts::Mounts;
 use crate::process::ancestors::status_of;
@@ -102,7 +102,7 @@ pub(crate) fn spawn(
     let since = remaining::now();
     let server = std::thread::Builder::new().name("mesh-watch".to_owned()).spawn(move || {
         if let Ok(Some(descriptor)) = receive_descriptor(&ours)
-            && let Ok(listener) = Listener::new(descriptor, since)
+            && let Ok(listener) = Listener::new(descriptor, since, watch)
         {
             serve(listener);
         }
@@ -230,10 +230,10 @@ fn filter(watch: WatchedCalls, descriptors: &[u32]) -> Vec<libc::sock_filter> {
         jump(JUMP_ABOVE, X32 as u32, 0, 1),
         statement(RETURN, foreign),
     ];
-    match watch {
-        // A recorder has to know the handlers of all programs.
-        WatchedCalls::All | WatchedCalls::AllInSandbox => program.extend(restart::filter()),
-        _ => program.extend(restart::filter_for_shells()),
+    // The calls of a recorder include all handlers.
+    let is_recorder = matches!(watch, WatchedCalls::All | WatchedCalls::AllInSandbox);
+    if !is_recorder {
+        program.extend(restart::filter_for_shells());
     }
     for (call, at) in uses_of_descriptors() {
         if descriptors.is_empty() {
@@ -250,12 +250,10 @@ fn filter(watch: WatchedCalls, descriptors: &[u32]) -> Vec<libc::sock_filter> {
         program.push(statement(LOAD, NUMBER_AT));
     }
     for call in calls {
-        let report = match watch {
-            // Those of open files, too.
-            WatchedCalls::AllInSandbox if call.is_stat() => {
-                vec![statement(RETURN, libc::SECCOMP_RET_USER_NOTIF)]
-            }
-            _ => report(call),
+        // A filter cannot read a path, so that it cannot tell whether the call is about an open file.
+        let report = match is_recorder && call.is_stat() {
+            true => vec![statement(RETURN, libc::SECCOMP_RET_USER_NOTIF)],
+            false => report(call),
         };
         program.push(jump(JUMP_EQUAL, call.number as u32, 0, report.len() as u8));
         program.extend(report);
@@ -270,12 +268,19 @@ fn report(call: &Watched) -> Vec<libc::sock_filter> {
     let allow = statement(RETURN, libc::SECCOMP_RET_ALLOW);
     match call.unless {
         Unless::Never => vec![notify],
-        Unless::Has(at, bits) => {
-            vec![statement(LOAD, argument_at(at)), jump(JUMP_BITS, bits, 1, 0), notify, allow]
-        }
-        Unless::HasOrIsMarked(at, bits) => vec![
+        Unless::IsOfDescriptor(at) => vec![
+            statement(LOAD, argument_at(0)),
+            jump(JUMP_EQUAL, libc::AT_FDCWD.cast_unsigned(), 2, 0),
             statement(LOAD, argument_at(at)),
-            jump(JUMP_BITS, bits, 5, 0),
+            jump(JUMP_BITS, EMPTY_PATH, 1, 0),
+            notify,
+            allow,
+        ],
+        Unless::IsOfDescriptorOrMarked(at) => vec![
+            statement(LOAD, argument_at(0)),
+            jump(JUMP_EQUAL, libc::AT_FDCWD.cast_unsigned(), 2, 0),
+            statement(LOAD, argument_at(at)),
+            jump(JUMP_BITS, EMPTY_PATH, 5, 0),
             statement(LOAD, argument_at(mark::ARGUMENT)),
             jump(JUMP_EQUAL, mark::MARK as u32, 0, 2),
             statement(LOAD, argument_at(mark::ARGUMENT) + 4),

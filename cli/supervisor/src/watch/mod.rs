@@ -17,7 +17,10 @@ mod filter;
 mod interruptions;
 mod io_uring;
 pub(crate) mod orphan_handler;
+mod randomness;
 mod redirect;
+pub(crate) mod shield;
+mod signals;
 mod system_calls;
 
 use std::fs::File;
@@ -26,6 +29,7 @@ use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Instant;
 
 pub(crate) use mesh_sandbox::notify::metadata::MetadataChange;
 use mesh_sandbox::notify::{self, Answer, Call, memory, metadata, relay, restart};
@@ -40,8 +44,10 @@ pub(crate) use filter::{
     SpawnOptions, end_with_this_thread, is_available, is_inherited, spawn, spawn_unwatched,
 };
 pub use filter::{can_listen, inherit_only_streams};
-use interruptions::Interruptions;
+use interruptions::{Interruptions, Running, Sight};
+use randomness::FastPath;
 pub use redirect::can_redirect;
+use signals::SignalCall;
 pub(crate) use system_calls::{Change, INPUT_AND_SAVED, Peer, SystemCall, read_arguments};
 
 /// Description of a call of a process whose memory mesh may not read.
@@ -102,7 +108,9 @@ pub(crate) struct Listener {
     channel: Arc<Channel>,
     /// Some process may have another root directory than this one.
     has_roots: AtomicBool,
+    sight: Sight,
     interruptions: Mutex<Interruptions>,
+    fast_path: Mutex<FastPath>,
     /// The thread that got the last answer.
     last_caller: AtomicU32,
     /// The watched calls, if the descriptor is a relay of the container engine.
@@ -111,22 +119,33 @@ pub(crate) struct Listener {
 
 impl Listener {
     /// Returns a listener for a command that was started at `since`.
-    fn new(descriptor: OwnedFd, since: Ticks) -> io::Result<Self> {
+    fn new(descriptor: OwnedFd, since: Ticks, watch: WatchedCalls) -> io::Result<Self> {
         notify::hand_over_processor(&descriptor);
-        Ok(Self::of(Channel::new(descriptor, since)?, None))
+        let sight = match watch {
+            WatchedCalls::All => Sight::Recorder,
+            WatchedCalls::AllInSandbox => Sight::Sandbox,
+            _ => Sight::Build,
+        };
+        Ok(Self::of(Channel::new(descriptor, since)?, sight, None))
     }
 
     /// Returns a listener for the calls of [`relayed_calls`].
     pub(crate) fn of_relay(descriptor: OwnedFd) -> io::Result<Self> {
         let watched = system_calls::watched_by(WatchedCalls::AllInSandbox);
-        Ok(Self::of(Channel::new(descriptor, 0)?, Some(watched)))
+        Ok(Self::of(Channel::new(descriptor, 0)?, Sight::Relay, Some(watched)))
     }
 
-    fn of(channel: Channel, relayed: Option<Vec<&'static system_calls::Watched>>) -> Self {
+    fn of(
+        channel: Channel,
+        sight: Sight,
+        relayed: Option<Vec<&'static system_calls::Watched>>,
+    ) -> Self {
         Self {
             channel: Arc::new(channel),
             has_roots: AtomicBool::new(false),
-            interruptions: Mutex::default(),
+            sight,
+            interruptions: Mutex::new(Interruptions::new(sight)),
+            fast_path: Mutex::default(),
             last_caller: AtomicU32::new(0),
             relayed,
         }
@@ -145,16 +164,28 @@ impl Listener {
         stat_matters: impl Fn(u32) -> bool,
     ) -> io::Result<Option<Notification>> {
         loop {
-            let Some(raw) = self.receive()? else { return Ok(None) };
-            let handler = match system_calls::is_foreign(&raw) {
-                true => None,
-                false => restart::adjust(&raw, || program_of(raw.pid)),
+            let Some(raw) = self.receive()? else {
+                self.interruptions.lock().note_end(Instant::now());
+                return Ok(None);
             };
-            self.interruptions.lock().note(raw.id, handler);
+            let is_native = !system_calls::is_foreign(&raw);
+            let is_handler = is_native && restart::adjust(&raw, || program_of(raw.pid));
+            let signal = is_native.then(|| SignalCall::of(&raw)).flatten();
+            if let Some(SignalCall::Debug(thread)) = signal {
+                shield::lower(thread);
+            }
+            self.interruptions.lock().note((raw.id, raw.pid), signal, Instant::now(), &Running);
+            if is_native && self.fast_path.lock().refuses(&raw) {
+                self.answer(&raw, Answer::Value((-libc::ENOSYS).into()))?;
+                continue;
+            }
             // A build that has nothing to do makes some thousands of `stat` calls, so not even the
             // path is read.
-            let is_irrelevant = system_calls::is_stat(&raw) && !stat_matters(raw.pid);
-            if handler.is_some() || is_irrelevant || self.channel.is_stopped() {
+            let is_irrelevant = system_calls::is_stat(&raw) && !stat_matters(raw.pid)
+                // Only a sandbox has other answers about open files.
+                || matches!(self.sight, Sight::Build | Sight::Recorder)
+                    && system_calls::is_stat_of_descriptor(&raw);
+            if is_handler || is_irrelevant || self.channel.is_stopped() {
                 self.answer(&raw, Answer::Proceed)?;
                 continue;
             }
@@ -176,9 +207,9 @@ impl Listener {
         }
     }
 
-    /// Returns the reason if a call may have failed only because it was watched.
-    pub(crate) fn doubt(&self) -> Option<&'static str> {
-        self.interruptions.lock().doubt()
+    /// Returns true if a call may have failed only because it was watched, since the last question.
+    pub(crate) fn take_interruption(&self) -> bool {
+        self.interruptions.lock().take_doubt()
     }
 
     /// Lets the call continue.
@@ -278,7 +309,7 @@ impl Listener {
             Some(_) => relay::answer(descriptor, call.id, answer),
             None if notify::interrupts_received_calls() => {
                 if !notify::deliver(descriptor, call.id, answer)? {
-                    self.interruptions.lock().note_unanswered();
+                    self.interruptions.lock().note_gap(&Running);
                 }
                 Ok(())
             }

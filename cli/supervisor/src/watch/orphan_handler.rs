@@ -12,7 +12,7 @@ use std::process::{Child, ExitCode, Stdio};
 use mesh_sandbox::helper::{self, Environment};
 use parking_lot::Mutex;
 
-use super::{Channel, Listener, inherit_only_streams};
+use super::{Channel, Listener, WatchedCalls, inherit_only_streams};
 
 /// Name of the process, in `argv[0]`.
 const NAME: &str = "mesh-orphans";
@@ -53,7 +53,8 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
 
 fn serve() -> io::Result<()> {
     let since = std::env::var(SINCE_VARIABLE).ok().and_then(|it| it.parse().ok()).unwrap_or(0);
-    let listener = Listener::new(io::stdin().as_fd().try_clone_to_owned()?, since)?;
+    let descriptor = io::stdin().as_fd().try_clone_to_owned()?;
+    let listener = Listener::new(descriptor, since, WatchedCalls::Executions)?;
     let channel = listener.channel();
     // Without this thread, the process ends when the last zombie is reaped.
     let _ = std::thread::Builder::new().spawn(move || channel.stop_at_zombies());

@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::net::IpAddr;
 use std::os::fd::RawFd;
 use std::os::unix::ffi::OsStringExt;
+#[cfg(target_arch = "x86_64")]
+use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use mesh_sandbox::notify::{Call, memory};
@@ -31,6 +33,8 @@ pub(crate) enum SystemCall {
     Stat(PathBuf),
     /// Asks for its user or group, or sets it.
     Identify,
+    /// Asks for this number of random bytes, with these flags of getrandom(2).
+    Random(u64, u32),
     /// Lists an open directory.
     List {
         /// Its path, as this process can reach it.
@@ -102,10 +106,10 @@ impl Peer {
 pub(super) enum Unless {
     /// Always reported.
     Never,
-    /// The argument has one of these bits.
-    Has(usize, u32),
+    /// The first argument is a descriptor, and this one has `AT_EMPTY_PATH`. A recorder gets these calls too.
+    IsOfDescriptor(usize),
     /// The same, or the call has the mark of the `stat` preload.
-    HasOrIsMarked(usize, u32),
+    IsOfDescriptorOrMarked(usize),
     /// The argument is this number.
     Is(usize, u32),
     /// The argument is a null pointer.
@@ -134,6 +138,9 @@ enum CallKind {
     Stat(At),
     StatOf(usize),
     Identify,
+    Random,
+    /// Sets a handler or a timer, which only the listener has to know.
+    Signal,
     List(usize),
     Make(At),
     /// Removes a file, or a directory if the flags in this argument say so.
@@ -212,20 +219,20 @@ const SYS_FCHMODAT2: i64 = 452;
 const SYS_SETXATTRAT: i64 = 463;
 const SYS_REMOVEXATTRAT: i64 = 466;
 
-/// Flag with which fstat(3) of glibc and others reads the metadata of an open file.
-const EMPTY_PATH: u32 = libc::AT_EMPTY_PATH as u32;
+/// Position of the rules for the look-up in a `struct open_how`.
+const RESOLVE_AT: u64 = 16;
+
+/// Flag with which fstat(3) of glibc and others reads the metadata of an open file. The kernel ignores it
+/// unless the path is empty.
+pub(super) const EMPTY_PATH: u32 = libc::AT_EMPTY_PATH as u32;
 
 const CHANGES: &[Watched] = &[
     #[cfg(target_arch = "x86_64")]
     watched(libc::SYS_stat, CallKind::Stat((None, 0))),
     #[cfg(target_arch = "x86_64")]
     watched(libc::SYS_lstat, CallKind::Stat((None, 0))),
-    unless(
-        libc::SYS_newfstatat,
-        Unless::HasOrIsMarked(3, EMPTY_PATH),
-        CallKind::Stat((Some(0), 1)),
-    ),
-    unless(libc::SYS_statx, Unless::Has(2, EMPTY_PATH), CallKind::Stat((Some(0), 1))),
+    unless(libc::SYS_newfstatat, Unless::IsOfDescriptorOrMarked(3), CallKind::Stat((Some(0), 1))),
+    unless(libc::SYS_statx, Unless::IsOfDescriptor(2), CallKind::Stat((Some(0), 1))),
     #[cfg(target_arch = "x86_64")]
     watched(libc::SYS_rename, CallKind::Move((None, 0), (None, 1))),
     #[cfg(target_arch = "x86_64")]
@@ -284,6 +291,11 @@ const CHANGES: &[Watched] = &[
     watched(libc::SYS_rt_sigqueueinfo, CallKind::Affect(0)),
     watched(libc::SYS_rt_tgsigqueueinfo, CallKind::Affect(1)),
     watched(libc::SYS_pidfd_send_signal, CallKind::Final("a signal to a process")),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_alarm, CallKind::Signal),
+    watched(libc::SYS_setitimer, CallKind::Signal),
+    watched(libc::SYS_timer_create, CallKind::Signal),
+    watched(libc::SYS_timer_settime, CallKind::Signal),
     // Only calls about other processes matter; 0 is the caller.
     unless(libc::SYS_setpriority, Unless::Is(1, 0), CallKind::Affect(1)),
     unless(libc::SYS_ioprio_set, Unless::Is(1, 0), CallKind::Affect(1)),
@@ -323,7 +335,7 @@ const CHANGES: &[Watched] = &[
     watched(libc::SYS_reboot, CallKind::Final(SYSTEM)),
 ];
 
-/// Calls that read something about a path, besides those in the other lists.
+/// Calls that tell a recorder what a command depends on, besides those in the other lists.
 const READS: &[Watched] = &[
     #[cfg(target_arch = "x86_64")]
     watched(libc::SYS_access, CallKind::Stat((None, 0))),
@@ -336,6 +348,8 @@ const READS: &[Watched] = &[
     watched(libc::SYS_readlinkat, CallKind::Stat((Some(0), 1))),
     watched(libc::SYS_getdents64, CallKind::List(0)),
     watched(libc::SYS_chdir, CallKind::Stat((None, 0))),
+    watched(libc::SYS_getrandom, CallKind::Random),
+    unless(libc::SYS_rt_sigaction, Unless::IsNull(1), CallKind::Signal),
 ];
 
 /// Calls that have another answer in a sandbox, besides those in the other lists.
@@ -451,13 +465,12 @@ impl Watched {
     pub(super) fn matches(&self, call: &Call) -> bool {
         let low = |at: usize| call.arguments[at] as u32;
         let is_exempt = match self.unless {
-            Unless::Never => false,
-            Unless::Has(at, bits) | Unless::HasOrIsMarked(at, bits) => low(at) & bits != 0,
+            Unless::Never | Unless::IsOfDescriptor(_) | Unless::IsOfDescriptorOrMarked(_) => false,
             Unless::Is(at, number) => low(at) == number,
             Unless::IsNull(at) => call.arguments[at] == 0,
             Unless::IsNoneOf(at, numbers) => !numbers.contains(&low(at)),
         };
-        self.number == call.number && (self.is_stat() || !is_exempt)
+        self.number == call.number && !is_exempt
     }
 
     /// Returns true if the call reads the metadata of a file.
@@ -469,6 +482,47 @@ impl Watched {
 /// Returns true if the call reads the size and times of a file.
 pub(super) fn is_stat(raw: &Call) -> bool {
     !is_foreign(raw) && watched_call(raw).is_some_and(Watched::is_stat)
+}
+
+/// Returns true for the forms of fstat(3) that have an empty path, or none.
+pub(super) fn is_stat_of_descriptor(raw: &Call) -> bool {
+    let [directory, path, ..] = raw.arguments;
+    !is_foreign(raw)
+        && has_empty_path_flag(raw)
+        && matches!(raw.number, libc::SYS_newfstatat | libc::SYS_statx)
+        && directory as RawFd != libc::AT_FDCWD
+        && (path == 0 || memory::read(raw.pid, path) == Some([0]))
+}
+
+/// Returns true if an empty path stands for the directory argument of a call.
+fn has_empty_path_flag(raw: &Call) -> bool {
+    let at = match raw.number {
+        libc::SYS_statx | SYS_SETXATTRAT | SYS_REMOVEXATTRAT => 2,
+        libc::SYS_newfstatat | libc::SYS_faccessat2 | libc::SYS_utimensat | SYS_FCHMODAT2 => 3,
+        libc::SYS_fchownat => 4,
+        _ => return false,
+    };
+    raw.arguments[at] as u32 & EMPTY_PATH != 0
+}
+
+/// Returns true if a call may wait, and so be interrupted by a signal, even if nobody watches it.
+#[cfg(target_arch = "x86_64")]
+pub(super) fn may_wait(raw: &Call) -> bool {
+    let second = raw.arguments[1] as i32;
+    match watched_call(raw).map(|call| call.kind) {
+        Some(CallKind::Open(at, _)) => {
+            let path = CallingProcess { pid: raw.pid, has_own_root: true }.path(&raw.arguments, at);
+            path.is_some_and(|path| path.metadata().is_ok_and(|found| found.file_type().is_fifo()))
+        }
+        Some(CallKind::Lock) if raw.number == libc::SYS_flock => {
+            second & (libc::LOCK_NB | libc::LOCK_UN) == 0
+        }
+        Some(CallKind::Lock) => [libc::F_SETLKW, libc::F_OFD_SETLKW].contains(&second),
+        Some(CallKind::Connect | CallKind::Use | CallKind::Ring | CallKind::Final(_)) => true,
+        Some(_) => false,
+        None => ![libc::SYS_dup, libc::SYS_dup2, libc::SYS_dup3, libc::SYS_fcntl, libc::SYS_mmap]
+            .contains(&raw.number),
+    }
 }
 
 /// The process that makes a call.
@@ -485,7 +539,13 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
     }
     let Some(call) = watched_call(raw) else { return decode_use(raw, caller) };
     let arguments = &raw.arguments;
-    let path = |at: At| caller.path(arguments, at);
+    let path = |at: At| {
+        let is_directory =
+            || has_empty_path_flag(raw) && memory::read(caller.pid, arguments[at.1]) == Some([0]);
+        caller
+            .path(arguments, at)
+            .or_else(|| is_directory().then(|| caller.reach(None, vec![b'.'])))
+    };
     let of_descriptor = |at: usize| PathBuf::from(caller.descriptor(arguments[at] as RawFd));
     let follows = |follow: Follow| match follow {
         Follow::Yes => true,
@@ -497,7 +557,15 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
             let flags = match flags {
                 Flags::Argument(at) => arguments[at],
                 Flags::Structure(at) => {
-                    u64::from_ne_bytes(memory::read(caller.pid, arguments[at])?)
+                    let word = |offset: u64| {
+                        let address = arguments[at].wrapping_add(offset);
+                        memory::read(caller.pid, address).map(u64::from_ne_bytes)
+                    };
+                    // Absolute paths and links then begin at the directory argument.
+                    if word(RESOLVE_AT)? & libc::RESOLVE_IN_ROOT != 0 {
+                        return Some(SystemCall::Final("an open below another root directory"));
+                    }
+                    word(0)?
                 }
                 Flags::Create => (libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC) as u64,
             };
@@ -509,6 +577,8 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
         CallKind::Stat(at) => return Some(SystemCall::Stat(path(at)?)),
         CallKind::StatOf(at) => return Some(SystemCall::Stat(of_descriptor(at))),
         CallKind::Identify => return Some(SystemCall::Identify),
+        CallKind::Random => return Some(SystemCall::Random(arguments[1], arguments[2] as u32)),
+        CallKind::Signal => return None,
         CallKind::List(at) => {
             let size = usize::try_from(arguments[2]).unwrap_or(0);
             return Some(SystemCall::List {
@@ -527,8 +597,12 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
         }
         CallKind::RemoveDirectory(at) => Change::RemoveDirectory(path(at)?),
         CallKind::Move(from, to) => Change::Move(path(from)?, path(to)?),
-        CallKind::MoveWithFlags(from, to, flags) => match arguments[flags] {
+        CallKind::MoveWithFlags(from, to, flags) => match arguments[flags] as u32 {
             0 => Change::Move(path(from)?, path(to)?),
+            // A directory moves with everything in it, whichever of the two names it has.
+            libc::RENAME_EXCHANGE if path(to)?.symlink_metadata().is_ok_and(|it| it.is_dir()) => {
+                Change::MoveWithFlags(path(to)?, path(from)?)
+            }
             _ => Change::MoveWithFlags(path(from)?, path(to)?),
         },
         CallKind::Link(from, to) => Change::Link(path(from)?, path(to)?),

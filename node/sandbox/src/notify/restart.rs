@@ -38,36 +38,22 @@ pub fn filter_for_shells() -> impl Iterator<Item = libc::sock_filter> {
     unless_asked.into_iter().chain(filter().into_iter().skip(1))
 }
 
-/// Effect of a handler for SIGCHLD on watched calls.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Handler {
-    /// Calls are restarted, or the signal has no handler.
-    Harmless,
-    /// Calls can fail with `EINTR`.
-    Interrupts,
-}
-
-/// Adds the flag if a shell sets its handler. `program` returns the file name of the caller's program. Returns `None` unless
+/// Adds the flag if a shell sets its handler. `program` returns the file name of the caller's program. Returns false unless
 /// [`filter`] has reported the call, which should then proceed.
-pub fn adjust(call: &Call, program: impl FnOnce() -> Option<String>) -> Option<Handler> {
+pub fn adjust(call: &Call, program: impl FnOnce() -> Option<String>) -> bool {
     let [signal, action, ..] = call.arguments;
     if call.number != libc::SYS_rt_sigaction || signal as i32 != libc::SIGCHLD {
-        return None;
+        return false;
     }
     let word = |at| memory::read(call.pid, action.wrapping_add(at)).map(u64::from_ne_bytes);
     let is_function = word(0).is_some_and(|handler| handler > libc::SIG_IGN as u64);
     let restart = libc::SA_RESTART as u64;
     let flags = word(FLAGS_AT).filter(|flags| is_function && flags & restart == 0);
     // This changes a copy that libc has made on the stack.
-    let is_harmless = flags.is_none_or(|flags| {
-        program().is_some_and(|name| is_shell(&name))
-            && memory::write(
-                call.pid,
-                action.wrapping_add(FLAGS_AT),
-                &(flags | restart).to_ne_bytes(),
-            )
-    });
-    Some(if is_harmless { Handler::Harmless } else { Handler::Interrupts })
+    if let Some(flags) = flags.filter(|_| program().is_some_and(|name| is_shell(&name))) {
+        memory::write(call.pid, action.wrapping_add(FLAGS_AT), &(flags | restart).to_ne_bytes());
+    }
+    true
 }
 
 /// Also accepts names such as `dash-0.5.12` and `busybox.static`.

@@ -26,8 +26,11 @@ use super::installation::NAME;
 use super::listing::Listings;
 use super::supply::Supplier;
 use super::view::View;
-use super::{OBJECTS, OWN, REPORT, REPORT_FORMAT, RESULT, Report, SETTINGS, Use, VIEW};
+use super::{
+    NEEDS_OWN_RUN, OBJECTS, OWN, REPORT, REPORT_FORMAT, RESULT, Report, SETTINGS, Use, VIEW,
+};
 use crate::recorder::changes;
+use crate::recorder::inputs::Section;
 use crate::recorder::observation::{Contents, DIRECTORY, FILE, Observation, Status};
 use crate::recorder::trace::Trace;
 use crate::recorder::{LEFT_RUNNING, system};
@@ -110,7 +113,7 @@ fn run() -> io::Result<ExitCode> {
         is_test,
         is_joined,
         has_input,
-        ..
+        nonce,
     } = read(SETTINGS)?;
     let [program, arguments @ ..] = &words[..] else {
         return Err(io::Error::other("the command is missing"));
@@ -133,7 +136,7 @@ fn run() -> io::Result<ExitCode> {
     let (sender, traces) = mpsc::channel();
     let file_systems = file_systems()?;
     let serve = move |listener: Listener| {
-        listen(&listener, &mut trace, is_test, &file_systems);
+        listen(&listener, &mut trace, (is_test, nonce.is_some()), &file_systems);
         if let Some(doubt) = trace.doubt.take() {
             // The command has to run again in any case. The sandbox ends with this process.
             std::process::exit(write_report(&trace, Err(doubt)).is_err().into());
@@ -192,8 +195,14 @@ fn run() -> io::Result<ExitCode> {
     if is_test {
         sections = trace.end_test(&std::env::current_dir()?, environment.get(OsStr::new("TMPDIR")));
         trace.doubt = sections.iter().find_map(|section| section.doubt.clone());
+        sections.iter_mut().for_each(|section| section.doubt = section.chance.take());
     } else {
         trace.check();
+        let doubt = trace.chance.finish();
+        if doubt.is_some() && nonce.is_none() {
+            trace.doubt(NEEDS_OWN_RUN);
+        }
+        sections.push(Section { doubt, ..Section::default() });
     }
     let report =
         report(&mut trace, started).map(|it| Report { status: status.into_raw(), sections, ..it });
@@ -291,8 +300,14 @@ fn intent_of(call: &SystemCall) -> Use {
     }
 }
 
-/// Answers system calls until no process is left, or until there is a doubt.
-fn listen(listener: &Listener, trace: &mut Trace, is_test: bool, file_systems: &File) {
+/// Answers system calls until no process is left, or until there is a doubt. With `is_unique`, no other call of the
+/// command can get this result from a memo.
+fn listen(
+    listener: &Listener,
+    trace: &mut Trace,
+    (is_test, is_unique): (bool, bool),
+    file_systems: &File,
+) {
     let mut listings = Listings::default();
     while let Ok(Some(notification)) = listener.next(|_| true) {
         let Notification { pid, ref call, .. } = notification;
@@ -324,8 +339,11 @@ fn listen(listener: &Listener, trace: &mut Trace, is_test: bool, file_systems: &
             }
             call => trace.call(pid, call),
         }
-        if let Some(doubt) = listener.doubt() {
-            trace.doubt(doubt);
+        trace.note_interruption(listener.take_interruption());
+        if let Some(program) = trace.chance.key_maker().filter(|_| !is_test) {
+            trace.doubt(format!("{program} may make a secret key"));
+        } else if trace.chance.is_known() && !is_unique {
+            trace.doubt(NEEDS_OWN_RUN);
         }
         let Some(supplier) = trace.supplier.as_ref().filter(|_| trace.doubt.is_none()) else {
             return;
@@ -361,6 +379,7 @@ fn listen(listener: &Listener, trace: &mut Trace, is_test: bool, file_systems: &
             trace.doubt(format_args!("it listed {}, whose order is unknown", directory.display()));
         }
     }
+    trace.note_interruption(listener.take_interruption());
 }
 
 fn report(trace: &mut Trace, started: SystemTime) -> Result<Report, String> {

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use super::OWN;
 use super::describe::is_link_up;
 use super::supply::Supplier;
+use crate::process::ancestors::name_of;
 use crate::recorder::observation::file_type_of;
 use crate::recorder::system::PYTHON_CACHE;
-use crate::recorder::trace::name_of;
 use crate::slots::Pid;
 use crate::watch::DirectoryEntry;
 

@@ -100,6 +100,9 @@ const REPORT_FORMAT: Format = Format { magic: *b"\x89MREPRT\x05", bytes_max: REP
 /// Maximum length of a reason in a report, in characters.
 const DOUBT_CHARS_MAX: usize = 500;
 
+/// Reason with which a command stops if its result depends on chance or time, and a memo may know its thunk.
+const NEEDS_OWN_RUN: &str = "it depends on chance or on the time";
+
 /// Observations and changes of a command in a sandbox.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Report {
@@ -114,7 +117,7 @@ struct Report {
     doubt: Option<String>,
     /// End of a test, as wait(2) encodes it. Other commands have a report only if they succeed.
     status: i32,
-    /// Parts of the trace of a test.
+    /// Parts of the trace of a test. Other commands have one, with the reason if their result depends on chance.
     sections: Vec<Section>,
 }
 
@@ -176,6 +179,13 @@ pub type Footprint = BTreeMap<PathBuf, Use>;
 /// Reason why a command has to run on this machine.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct OnlyHere(pub String);
+
+impl OnlyHere {
+    /// Returns true if another member can run the command as a [new one](super::RecordOptions::is_new).
+    pub fn needs_own_run(&self) -> bool {
+        self.0 == NEEDS_OWN_RUN
+    }
+}
 
 fn only_here(error: impl Display) -> OnlyHere {
     OnlyHere(error.to_string())
@@ -363,10 +373,15 @@ impl Recorder {
             // The command itself shows why.
             return Ok(Err(only_here(error)));
         }
-        self.manifests.add(&self.store, command.key, &manifest)?;
+        // The recorder of release 0.1.0, which may have run a submitted job, did not look for chance.
+        let section = report.sections.into_iter().next();
+        if section.as_ref().is_some_and(|section| section.doubt.is_none()) {
+            self.manifests.add(&self.store, command.key, &manifest)?;
+        }
         let footprint = Some(manifest.footprint(&self.store));
         Ok(Ok(RecordedEnd {
             is_reused,
+            doubt: section.and_then(|section| section.doubt),
             queries: command.queries,
             remote_time,
             output,
@@ -382,6 +397,9 @@ impl Recorder {
         mut report: Report,
     ) -> Result<(BTreeMap<PathBuf, Observation>, Report), OnlyHere> {
         command.refusal.clone().map_or_else(|| report.check_completion(), Err)?;
+        for section in &mut report.sections {
+            section.doubt = section.doubt.as_deref().map(printable);
+        }
         command.check_changes(&mut report)?;
         let is_fresh = command.queries > 0 || report.queries == 0;
         let mut seen = BTreeMap::new();

@@ -110,9 +110,8 @@ impl Broker {
 
     pub(crate) fn on_call(&mut self) -> Result<(), String> {
         let Ok(Some(call)) = notify::receive(&self.listener) else { return Ok(()) };
-        if restart::adjust(&call, || self.places.processes.program_of(call.pid)).is_some() {
-            return self.send(&call, Answer::Proceed);
-        }
+        // The program behind a relay has to know the handler too.
+        restart::adjust(&call, || self.places.processes.program_of(call.pid));
         let relay = self.relay.as_mut().filter(|relay| {
             relay.calls.contains(&call.number)
                 && !self.places.processes.has_thread(self.program, call.pid)

@@ -1,0 +1,168 @@
+//! Signs in the text of a script for what no system call shows: comparisons of times, the clock, and generators of random
+//! numbers that the interpreter seeds in every start.
+//!
+//! A sign only ever makes a command run again, so that a false one costs time and nothing else.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use super::system;
+
+/// Maximum size of the part of a script that is searched.
+const SCRIPT_BYTES_MAX: u64 = 1024 * 1024;
+
+/// Calls that give Python's generators a seed, if they have an argument.
+const SEEDING: &[&str] =
+    &["seed(", "Random(", "RandomState(", "default_rng(", "PRNGKey(", "random_state="];
+
+/// Language of a script.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Language {
+    Awk,
+    JavaScript,
+    Perl,
+    Python,
+    Ruby,
+    Shell,
+}
+
+/// Signs in one text.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) struct Signs {
+    /// It uses a generator without a seed of its own.
+    pub(super) has_chance: bool,
+    /// It uses one of Python's generators, and gives it a seed.
+    pub(super) has_seed: bool,
+    pub(super) has_clock: bool,
+}
+
+impl Language {
+    /// Returns the language of an interpreter, whose name may end with a version.
+    pub(super) fn of(program: &str) -> Option<Self> {
+        Some(match program.trim_end_matches(|it: char| it.is_ascii_digit() || it == '.') {
+            "awk" | "gawk" | "mawk" | "nawk" => Self::Awk,
+            "node" | "nodejs" | "bun" | "deno" => Self::JavaScript,
+            "perl" => Self::Perl,
+            "python" | "pypy" => Self::Python,
+            "ruby" => Self::Ruby,
+            name if system::is_shell(name) => Self::Shell,
+            _ => return None,
+        })
+    }
+
+    /// Returns true if an interpreter that reads this file probably runs it.
+    pub(super) fn is_source(self, file: &Path) -> bool {
+        let extensions: &[&str] = match self {
+            Self::Awk => &["awk"],
+            Self::JavaScript => &["js", "cjs", "mjs", "ts"],
+            Self::Perl => &["pl", "pm"],
+            Self::Python => &["py"],
+            Self::Ruby => &["rb"],
+            Self::Shell => return true,
+        };
+        file.extension().is_some_and(|found| extensions.iter().any(|it| found == *it))
+    }
+
+    /// Returns the signs in a text of this language.
+    pub(super) fn signs(self, text: &str) -> Signs {
+        let (chance, clock): (&[&str], &[&str]) = match self {
+            Self::Awk => (&["rand("], &["systime(", "strftime("]),
+            Self::JavaScript => (
+                &[
+                    "Math.random",
+                    "generateKey",
+                    "generatePrime",
+                    "getRandomValues",
+                    "randomBytes",
+                    "randomFill",
+                    "randomInt",
+                    "randomUUID",
+                ],
+                &["Date.now", "Date()"],
+            ),
+            Self::Perl => (&[], &["localtime", "gmtime", "time()", "time;", "print time", "-M "]),
+            Self::Python => (
+                &[],
+                &[".now(", ".utcnow(", ".today(", "time.time(", "time.time_ns(", "time.strftime("],
+            ),
+            Self::Ruby => (&[], &["Time.now", "Date.today"]),
+            Self::Shell => (
+                &["$RANDOM", "{RANDOM", "(RANDOM", "( RANDOM"],
+                &["$EPOCH", "{EPOCH", "$SECONDS", ")T"],
+            ),
+        };
+        let has_any = |signs: &[&str]| signs.iter().any(|sign| text.contains(sign));
+        // A shell script may have a Python program in a here-document.
+        let has_generator = matches!(self, Self::Python | Self::Shell) && uses_generator(text);
+        let has_seed = has_generator && sets_seed(text);
+        Signs {
+            has_chance: has_any(chance) || has_generator && !has_seed,
+            has_seed,
+            has_clock: has_any(clock),
+        }
+    }
+}
+
+/// Returns true if Python code imports or calls a module named `random`, or draws from NumPy's generator by a method.
+fn uses_generator(text: &str) -> bool {
+    let mut statements = text.split(['\n', ';']).map(|it| it.split('#').next().unwrap_or(it));
+    statements.any(|statement| {
+        let mut words = statement.split(|it: char| !it.is_alphanumeric() && it != '_');
+        statement.contains("import") && words.any(|word| word == "random")
+            || [".random.", ".sample(", ".rvs("].iter().any(|call| statement.contains(call))
+    })
+}
+
+fn sets_seed(text: &str) -> bool {
+    let code = text.lines().map(|line| line.split('#').next().unwrap_or(line));
+    let mut arguments = code.flat_map(|line| SEEDING.iter().flat_map(|it| line.split(it).skip(1)));
+    arguments.any(|rest| {
+        let argument = rest.split(')').next().unwrap_or(rest).trim();
+        !argument.is_empty() && !["None", "time", "pid"].iter().any(|it| argument.contains(it))
+    })
+}
+
+/// Returns the beginning of a file, or nothing if it is no text. A shell also opens its libraries and locales.
+pub(super) fn text_of(script: &Path) -> Vec<u8> {
+    let mut text = Vec::new();
+    let read = |file: File| {
+        (&file).take(80).read_to_end(&mut text)?;
+        match text.contains(&0) {
+            true => text.clear(),
+            false => drop(file.take(SCRIPT_BYTES_MAX).read_to_end(&mut text)?),
+        }
+        Ok(())
+    };
+    // The interpreter cannot read it either.
+    let _ = script.is_file().then(|| File::open(script).and_then(read));
+    text
+}
+
+/// Returns true if a shell script compares the times of two files.
+pub(super) fn is_script_that_compares(script: &Path) -> bool {
+    system::has_comparison(&text_of(script))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_generator_of_python_is_chance_unless_it_has_a_seed() {
+        for (text, has_chance) in [
+            ("import os, random", true),
+            ("from random import choice", true),
+            ("x = np.random.rand()", true),
+            ("import random; random.seed()", true),
+            ("import random; random.seed(int(time.time()))", true),
+            ("import random\n# random.seed(1)", true),
+            ("import random; random.seed(args.seed)", false),
+            ("r = np.random.default_rng(7)", false),
+            ("import tempfile # for a random name", false),
+            ("print('random access')", false),
+        ] {
+            assert_eq!(Language::Python.signs(text).has_chance, has_chance, "{text}");
+        }
+    }
+}
