@@ -11,8 +11,8 @@ import time
 import types
 from typing import Any, Callable, Dict, Iterable, Iterator, List, Mapping, Optional, Sequence, Set, Tuple, TypeVar
 
-from ._engine import Call, engine, print_streams
-from ._function import Options, travel
+from ._engine import Batch, Call, discard_streams, engine, print_rest, print_streams
+from ._function import Memo, Options, travel
 from ._jobs import collect
 from ._thunk import Thunk, apply
 from ._values import Error
@@ -28,30 +28,38 @@ def map(
     memory: Optional[int] = None,
     timeout: Optional[float] = None,
     variables: Mapping[str, str] = types.MappingProxyType({}),
+    memo: Memo = True,
+    local: bool = False,
 ) -> Iterator[Result]:
     """Calls a function for each item, in parallel, and returns the results in the order of the items.
 
-    The calls start at once. Results that are known are not computed again.
+    The calls start at once. Each item has a call of its own, also among equal ones. Results that are known are not
+    computed again. Files that a call writes arrive with its result.
 
     - `programs`: names of programs that the function starts, such as `["ffmpeg"]`
     - `packages`: names of modules that the function imports in a way that mesh cannot see
     - `memory`: limit of each process, in bytes
     - `timeout`: limit of each process, in seconds
     - `variables`: environment variables for the function, which has no others
+    - `memo`: `True` remembers the results of calls that draw no random numbers, `"always"` all, and `False` none
+    - `local`: run the calls on this machine, and send nothing to others
 
     If a call raises an exception, so does the iterator when it arrives at this item. The cause of the exception has
     its traceback. Raises `mesh.Error` if mesh cannot run the function.
     """
-    options = Options.of(programs, packages, memory, timeout, variables)
-    return _results(_start(function, options, [(arguments, {}) for arguments in zip(*iterables)], None))
+    options = Options.of(programs, packages, memory, timeout, variables, memo, local)
+    return _results(_start(function, options, [(arguments, {}) for arguments in zip(*iterables)], Batch()))
 
 
-def _start(function: Callable[..., Any], options: Options, calls: Any, environments: Any) -> List[Call]:
+def _start(function: Callable[..., Any], options: Options, calls: Any, batch: Batch) -> List[Call]:
     if not calls:
         return []
-    prepared, items = travel(function, options, calls, environments)
+    prepared, items = travel(function, options, calls, batch.environments)
+    # An executor that remembers nothing need not keep the keys of all its calls.
+    counts = batch.counts if options.memo else {}
+    items = [item.counted(counts, prepared.key) for item in items]
     collect(prepared, items)
-    return engine().submit(prepared, items)
+    return engine().submit(prepared, items, batch)
 
 
 def _results(calls: List[Call], until: Optional[float] = None) -> Iterator[Any]:
@@ -63,12 +71,14 @@ def _results(calls: List[Call], until: Optional[float] = None) -> Iterator[Any]:
     finally:
         if any([call.future.cancel() for call in calls]):
             engine().abandon()
+        discard_streams(calls)
 
 
 class Executor(concurrent.futures.Executor):
     """Runs calls on the mesh, with the interface of `concurrent.futures`. The options are those of `mesh.map`.
 
-    Edits of installed packages count from the next executor on.
+    Like other executors, it runs every call, unless `memo` is given. Edits of installed packages count from the next
+    executor on.
     """
 
     def __init__(
@@ -79,9 +89,11 @@ class Executor(concurrent.futures.Executor):
         memory: Optional[int] = None,
         timeout: Optional[float] = None,
         variables: Mapping[str, str] = types.MappingProxyType({}),
+        memo: Memo = False,
+        local: bool = False,
     ) -> None:
-        self._options = Options.of(programs, packages, memory, timeout, variables)
-        self._environments: Dict[Any, Any] = {}
+        self._options = Options.of(programs, packages, memory, timeout, variables, memo, local)
+        self._batch = Batch(is_awaited=True)
         self._lock = threading.Lock()
         self._open: Set["concurrent.futures.Future[Any]"] = set()
         self._is_shut_down = False
@@ -92,7 +104,7 @@ class Executor(concurrent.futures.Executor):
         with self._lock:
             if self._is_shut_down:
                 raise RuntimeError("cannot schedule new futures after shutdown")
-            started = _start(function, self._options, calls, self._environments)
+            started = _start(function, self._options, calls, self._batch)
             self._open.update(call.future for call in started)
         for call in started:
             call.future.add_done_callback(self._open.discard)
@@ -130,6 +142,7 @@ class Executor(concurrent.futures.Executor):
             except KeyboardInterrupt:
                 self.shutdown(wait=False, cancel_futures=True)
                 raise
+            print_rest(self._batch)
 
     def __exit__(self, kind: Any, error: Any, trace: Any) -> None:
         # After Ctrl-C, nobody wants the results.
@@ -142,11 +155,25 @@ def force(*thunks: Any) -> List[Any]:
     return _Reduction().run(thunks)
 
 
+class _Origin:
+    """A call whose returned thunks are being reduced."""
+
+    def __init__(self, parent: Optional["_Origin"]) -> None:
+        self.parent = parent
+        #: False if the call, or one that it has led to, drew random numbers or is not to be remembered.
+        self.is_repeatable = True
+
+    def spoil(self) -> None:
+        origin: Optional[_Origin] = self
+        while origin is not None and origin.is_repeatable:
+            origin.is_repeatable, origin = False, origin.parent
+
+
 class _Reduction:
-    """The reduction of a graph of thunks. Equal calls run once."""
+    """The reduction of a graph of thunks. Equal calls run once, unless their result is not repeatable."""
 
     def __init__(self) -> None:
-        self.environments: Dict[Any, Any] = {}
+        self.batch = Batch()
         self.settled: "queue.SimpleQueue[Any]" = queue.SimpleQueue()
         #: Number of calls that have yet to come from there.
         self.running = 0
@@ -155,15 +182,17 @@ class _Reduction:
         #: Thunks that wait for a result, by the thunk whose result it is.
         self.waiting: Dict[int, List[Callable[[Any], None]]] = {}
         self.values: Dict[int, Any] = {}
-        self.calls: Dict[Tuple[str, bytes], List[Callable[[Any], None]]] = {}
+        #: Steps that wait for the end of an equal call.
+        self.calls: Dict[Tuple[str, bytes], List[Callable[[], None]]] = {}
         self.known: Dict[Tuple[str, bytes], Any] = {}
+        self.unrepeatable: Set[Tuple[str, bytes]] = set()
         #: Keeps thunks alive, so that no two have the same id.
         self.seen: List[Any] = []
 
     def run(self, roots: Sequence[Any]) -> List[Any]:
         results: Dict[int, Any] = {}
         for place, root in enumerate(roots):
-            self._replace(root, functools.partial(results.__setitem__, place))
+            self._replace(root, None, functools.partial(results.__setitem__, place))
         try:
             while len(results) < len(roots):
                 while self.steps:
@@ -171,10 +200,12 @@ class _Reduction:
                 if len(results) < len(roots):
                     if not self.running:
                         raise Error(f"thunks wait for their own results: {self._unfinished()}")
-                    key, call = self.settled.get()
+                    call, origin, done = self.settled.get()
                     self.running -= 1
                     print_streams(call)
-                    self._settle(key, call.future.result())
+                    if call.has_drawn or not call.memo:
+                        origin.spoil()
+                    self._replace(call.future.result(), origin, done)
         finally:
             self.steps.clear()
         return [results[place] for place in range(len(roots))]
@@ -182,27 +213,19 @@ class _Reduction:
     def _unfinished(self) -> str:
         return ", ".join(sorted({thunk.function.__qualname__ for thunk in self.seen if id(thunk) in self.waiting}))
 
-    def _settle(self, key: Tuple[str, bytes], value: Any) -> None:
-        def done(value: Any) -> None:
-            self.known[key] = value
-            for then in self.calls.pop(key):
-                self.steps.append(functools.partial(then, value))
-
-        self._replace(value, done)
-
-    def _replace(self, item: Any, then: Callable[[Any], None]) -> None:
+    def _replace(self, item: Any, origin: Optional[_Origin], then: Callable[[Any], None]) -> None:
         """Passes on the item with the results of all thunks in it."""
         if isinstance(item, Thunk):
             # As a step of its own, because thunks can be nested deeply.
-            self.steps.append(lambda: self._reduce(item, then))
+            self.steps.append(lambda: self._reduce(item, origin, then))
         elif type(item) in (list, tuple) and item:
-            self._replace_all(list(item), lambda parts: then(type(item)(parts)))
+            self._replace_all(list(item), origin, lambda parts: then(type(item)(parts)))
         elif type(item) is dict and item:
-            self._replace_all(list(item.values()), lambda parts: then(dict(zip(item, parts))))
+            self._replace_all(list(item.values()), origin, lambda parts: then(dict(zip(item, parts))))
         else:
             self.steps.append(lambda: then(item))
 
-    def _replace_all(self, items: List[Any], then: Callable[[List[Any]], None]) -> None:
+    def _replace_all(self, items: List[Any], origin: Optional[_Origin], then: Callable[[List[Any]], None]) -> None:
         results: Dict[int, Any] = {}
 
         def one(place: int, value: Any) -> None:
@@ -211,9 +234,9 @@ class _Reduction:
                 then([results[place] for place in range(len(items))])
 
         for place, item in enumerate(items):
-            self._replace(item, functools.partial(one, place))
+            self._replace(item, origin, functools.partial(one, place))
 
-    def _reduce(self, thunk: Any, then: Callable[[Any], None]) -> None:
+    def _reduce(self, thunk: Any, origin: Optional[_Origin], then: Callable[[Any], None]) -> None:
         if id(thunk) in self.values:
             self.steps.append(lambda: then(self.values[id(thunk)]))
             return
@@ -228,17 +251,33 @@ class _Reduction:
             for then in self.waiting.pop(id(thunk)):
                 self.steps.append(functools.partial(then, value))
 
-        self._replace((thunk.arguments, thunk.named), lambda parts: self._call(thunk, parts, done))
+        def call(parts: Any) -> None:
+            prepared, items = travel(thunk.function, Options.of(**thunk.options), [parts], self.batch.environments)
+            self._call(prepared, items[0], origin, done)
 
-    def _call(self, thunk: Any, parts: Any, then: Callable[[Any], None]) -> None:
-        prepared, items = travel(thunk.function, Options.of(**thunk.options), [parts], self.environments)
-        key = (prepared.key, items[0].key)
-        if key in self.known:
+        self._replace((thunk.arguments, thunk.named), origin, call)
+
+    def _call(self, prepared: Any, item: Any, parent: Optional[_Origin], then: Callable[[Any], None]) -> None:
+        key, origin = (prepared.key, item.key), _Origin(parent)
+        is_shared = bool(prepared.options.memo) and key not in self.unrepeatable
+        if is_shared and key in self.known:
             self.steps.append(lambda: then(self.known[key]))
-        elif key in self.calls:
-            self.calls[key].append(then)
-        else:
-            self.calls[key] = [then]
-            self.running += 1
-            call = engine().submit(prepared, items)[0]
-            call.future.add_done_callback(lambda _: self.settled.put((key, call)))
+            return
+        if is_shared and key in self.calls:
+            self.calls[key].append(lambda: self._call(prepared, item, parent, then))
+            return
+
+        def done(value: Any) -> None:
+            if is_shared:
+                if origin.is_repeatable:
+                    self.known[key] = value
+                else:
+                    self.unrepeatable.add(key)
+                self.steps += self.calls.pop(key)
+            self.steps.append(lambda: then(value))
+
+        if is_shared:
+            self.calls[key] = []
+        self.running += 1
+        call = engine().submit(prepared, [item.counted(self.batch.counts, prepared.key)], self.batch)[0]
+        call.future.add_done_callback(lambda _: self.settled.put((call, origin, done)))

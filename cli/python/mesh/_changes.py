@@ -8,12 +8,11 @@ import contextlib
 import copy
 import functools
 import os
-import re
 import sys
 import types
-import warnings
-from typing import Any, Dict, Iterator, List, Mapping, Sequence, Set, Tuple
+from typing import Any, Dict, Iterator, List, Mapping, Optional, Sequence, Set, Tuple
 
+from ._disclosure import SecretValues
 from ._encoding import DELETED, SCALARS, STAYS, canonical, parts_of
 from ._packages import is_local, parse
 from ._values import Error, File
@@ -139,9 +138,6 @@ SIMPLE = SCALARS | {dict, list, set, tuple}
 #: Packages whose objects are declarations, or belong to their process.
 NO_DATA = frozenset({"__future__", "_io", "logging", "mesh", "os", "typing", "typing_extensions"})
 
-#: Names of environment variables whose values stay on this machine.
-SECRET = re.compile("AUTH(?!OR)|CREDENTIAL|KEY|PASS|SECRET|TOKEN", re.IGNORECASE)
-
 
 def is_data(value: Any) -> bool:
     """Returns whether a value that a module has computed can take the place of the one that it computes again."""
@@ -156,26 +152,25 @@ def is_data(value: Any) -> bool:
     return not is_application and not hasattr(type(value), "__get__")
 
 
-def portable(value: Any, label: str, depth: int = 4) -> Any:
-    """Returns a value, or a copy with `STAYS` in place of secrets and of parts that cannot travel."""
+def portable(value: Any, label: str, secrets: Optional[SecretValues], depth: int = 4) -> Any:
+    """Returns a value, or a copy with `Aside` in place of secrets, and `STAYS` in place of parts that cannot travel."""
     content = canonical(value)
-    secrets = {name: os.fsencode(text) for name, text in os.environ.items() if SECRET.search(name) and len(text) >= 8}
-    found = [name for name, secret in secrets.items() if secret in (content or b"")]
-    if content is not None and not found:
+    source = secrets and secrets.rule.secret_in(content or b"")
+    if content is not None and not source:
         return value
     if depth and (isinstance(value, (dict, types.SimpleNamespace)) or is_local(type(value).__module__)):
         with contextlib.suppress(Exception):
             reduced = copy.copy(value)
             parts = parts_of(reduced)
             if parts is not parts_of(value):
-                parts.update({key: portable(part, label, depth - 1) for key, part in parts.items()})
-                return portable(reduced, label, 0)
-    if found:
-        warnings.warn(f"mesh does not send the part of {label} that contains the variable {found[0]}")
-    return STAYS
+                parts.update({key: portable(part, label, secrets, depth - 1) for key, part in parts.items()})
+                rest = canonical(reduced)
+                if rest is not None and not (secrets and secrets.rule.secret_in(rest)):
+                    return reduced
+    return secrets.set_aside(value, f"{label}, which contains a secret of {source}") if secrets and source else STAYS
 
 
-def changes(name: str, path: str) -> Dict[str, Any]:
+def changes(name: str, path: str, secrets: Optional[SecretValues] = None) -> Dict[str, Any]:
     """Returns what the program has set in a loaded module and its classes, by name: options in a `config` module, or
     functions in place of those of the module.
 
@@ -253,7 +248,7 @@ def changes(name: str, path: str) -> Dict[str, Any]:
     for variable, value in found.items():
         # If the program has set something that cannot travel, the encoder says so.
         if variable in computed or canonical(value) is not None:
-            found[variable] = portable(value, f"{name}.{variable}")
+            found[variable] = portable(value, f"{name}.{variable}", secrets)
     return {variable: value for variable, value in sorted(found.items()) if value is not STAYS}
 
 

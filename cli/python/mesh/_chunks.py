@@ -22,18 +22,22 @@ class ChunkWriter:
         #: Names of contents that mesh has stored.
         self.stored: set[str] = set()
 
-    def line(self, function: TravelFunction, items: Sequence[Item], is_of_job: bool = False) -> str:
-        """Returns the thunk of some calls as a line of JSON."""
+    def line(self, function: TravelFunction, items: Sequence[Item], unique: str = "") -> str:
+        """Returns the thunk of some calls as a line of JSON. No other thunk may have the text `unique`."""
         files = dict(function.files)
         for item in items:
             files.update(item.files)
         self._store_files(files)
         modules = sorted({name for item in items for name in item.modules})
+        # With the occurrences, chunks of equal items are different thunks.
+        content = dumps((modules, [item.node for item in items], [item.occurrence for item in items]))
         inputs = dict(function.environment.inputs)
         inputs[_worker.FUNCTION] = {"source": self._source(function.content)}
-        inputs[_worker.ITEMS] = {"source": self._source(dumps((modules, [item.node for item in items])))}
-        if is_of_job:
-            inputs[_worker.OF_JOB] = {"source": {"text": ""}}
+        inputs[_worker.ITEMS] = {"source": self._source(content)}
+        if unique:
+            inputs[_worker.UNIQUE] = {"source": {"text": unique}}
+        if function.has_aside:
+            inputs[_worker.ASIDE] = {"source": self._source(function.aside)}
         for name, file_name in files:
             inputs[f"{_worker.FILES}/{name}/{file_name}"] = {"source": {"value": name}}
         return json.dumps({**function.thunk, "inputs": inputs})

@@ -11,14 +11,25 @@ from . import _program
 Path = Union[str, "os.PathLike[str]"]
 
 
+def _flags(memo: bool, local: bool) -> List[str]:
+    return ["--no-memo"] * (not memo) + ["--local"] * bool(local)
+
+
 def run(
-    command: Sequence[Path], *, inputs: Iterable[Path] = (), outputs: Iterable[Path] = (), **options: Any
+    command: Sequence[Path],
+    *,
+    inputs: Iterable[Path] = (),
+    outputs: Iterable[Path] = (),
+    memo: bool = True,
+    local: bool = False,
+    **options: Any,
 ) -> "subprocess.CompletedProcess[Any]":
     """Runs a command with `mesh run`, which remembers its result. Other options are those of `subprocess.run`.
 
-    Without inputs and outputs, the command runs on this machine. With them, any member can run it.
+    Without inputs and outputs, the command runs on this machine. With them, any member can run it, unless `local` is
+    true. With `memo=False`, it runs even if its result is known.
     """
-    arguments: List[Path] = []
+    arguments: List[Path] = [*_flags(memo, local)]
     for path in inputs:
         arguments += ["--input", path]
     for path in outputs:
@@ -27,12 +38,19 @@ def run(
 
 
 def xargs(
-    command: Union[str, Sequence[Path]], items: Iterable[Path], *, jobs: Optional[int] = None, **options: Any
+    command: Union[str, Sequence[Path]],
+    items: Iterable[Path],
+    *,
+    jobs: Optional[int] = None,
+    memo: bool = True,
+    local: bool = False,
+    **options: Any,
 ) -> "subprocess.CompletedProcess[Any]":
     """Runs a command for each item with `mesh xargs`: `{}` stands for the item. Other options are those of
-    `subprocess.run`. The exit status is the number of commands that failed, and 101 if there were more than 100."""
+    `subprocess.run`. The exit status is the number of commands that failed, and 101 if there were more than 100.
+    `memo` and `local` are as in `mesh.run`."""
     words = [command] if isinstance(command, str) else list(command)
-    arguments = ["--jobs", str(jobs)] if jobs else []
+    arguments = _flags(memo, local) + (["--jobs", str(jobs)] if jobs else [])
     separated = b"".join(os.fsencode(item) + b"\0" for item in items)
     if options.get("text") or options.get("encoding") or options.get("universal_newlines"):
         separated = separated.decode()  # type: ignore[assignment]

@@ -35,6 +35,10 @@ STAYS = "\0mesh: as the module has it"
 #: Stands for a variable that the program has deleted from a module or a class.
 DELETED = "\0mesh: deleted"
 
+#: Generators behind functions such as `random.random`, by the module of their type. All calls would draw the same
+#: numbers from copies of them.
+GENERATORS = {"random": "_inst", "numpy.random.mtrand": "_rand"}
+
 #: Types that no module contains before Python 3.10.
 _NAMELESS = {type(None): None, type(Ellipsis): Ellipsis, type(NotImplemented): NotImplemented}
 
@@ -52,6 +56,13 @@ class UnknownDefinition(Exception):
     def __init__(self, definition: Any) -> None:
         super().__init__(definition)
         self.definition = definition
+
+
+class Aside:
+    """Stands for a value that stays on this machine, by its number."""
+
+    def __init__(self, number: int) -> None:
+        self.number = number
 
 
 def dumps(node: Any) -> bytes:
@@ -186,6 +197,12 @@ class Encoder:
         return dumps(alone.encode(item))
 
     def _other(self, item: Any, kind: type) -> Any:
+        if kind is Aside:
+            return ("aside", item.number)
+        if kind.__module__ in GENERATORS:
+            if item is getattr(sys.modules.get(kind.__module__), GENERATORS[kind.__module__], None):
+                self.policy.modules.add(kind.__module__)
+                return ("name", kind.__module__, GENERATORS[kind.__module__])
         if kind.__module__ == "dataclasses":
             for name in SINGLETONS:
                 if item is getattr(sys.modules["dataclasses"], name, None):
@@ -354,9 +371,14 @@ class Encoder:
 class Decoder:
     """Builds objects from nodes."""
 
-    def __init__(self, known: Optional[List[Any]] = None, file: Optional[Callable[[str, str], Any]] = None) -> None:
+    def __init__(
+        self,
+        known: Optional[List[Any]] = None,
+        file: Optional[Callable[[str, str], Any]] = None,
+        aside: Callable[[int], Any] = Aside,
+    ) -> None:
         self.known = known or []
-        self.file = file
+        self.file, self._aside = file, aside
         self.objects: List[Any] = []
         #: Code objects, in the order of their nodes.
         self.codes: List[types.CodeType] = []

@@ -18,13 +18,17 @@ import sys
 import tempfile
 import threading
 import time
-from concurrent.futures import Future
-from typing import Any, Deque, Dict, Iterable, List, Optional, Sequence, Tuple
+import warnings
+from concurrent.futures import Future, wait
+from typing import Any, Deque, Dict, Iterable, List, Optional, Sequence, Set, Tuple
 from collections import deque
 
 from . import _packages, _program, _worker
 from ._chunks import ChunkWriter
-from ._function import Item, TravelFunction
+from ._delivery import Delivery
+from ._disclosure import ADVICE
+from ._function import Item, Memo, TravelFunction
+from ._jobs import of_jobs
 from ._notes import notes
 from ._values import Error
 
@@ -46,6 +50,11 @@ GROWTH = 16
 #: Number of times that a call may lack something in the store.
 LOSSES_MAX = 3
 
+SHARED_GENERATOR = (
+    "a function draws from a random generator that exists outside of its calls, so mesh gives it a new seed for each call; "
+    "for repeatable results, pass a seed or a generator with each item"
+)
+
 #: Program that starts another one, which ends when the process with the given number does, even after `kill -9`. The
 #: engine's thread starts it, and lives as long as its process.
 END_TOGETHER = """
@@ -57,11 +66,30 @@ if os.getppid() == int(sys.argv[1]):
 """
 
 
+class Batch:
+    """What the calls of one map, executor or `force` share."""
+
+    def __init__(self, is_awaited: bool = False) -> None:
+        #: True if the program waits for the calls when it ends, as it does for those of other executors.
+        self.is_awaited = is_awaited
+        self.environments: Dict[Any, Any] = {}
+        #: Number of occurrences of each item so far.
+        self.counts: Dict[Any, int] = {}
+        #: Paths of the files that the calls have written.
+        self.written: Set[str] = set()
+
+
 class Call:
     """One call, and its future result."""
 
-    def __init__(self, item: Item) -> None:
-        self.item = item
+    def __init__(self, item: Item, memo: Memo, batch: Batch, directory: str) -> None:
+        self.item, self.memo, self.batch = item, memo, batch
+        #: Working directory of the caller, which receives the files of the call.
+        self.directory = directory
+        #: True if the call must not be answered by a thunk that has run before, or that runs for another call.
+        self.is_unique = not memo
+        #: True once it is known that the call drew random numbers.
+        self.has_drawn = False
         self.future: "Future[Any]" = Future()
         #: Number of times that the store lacked something that the call needs.
         self.losses = 0
@@ -81,6 +109,8 @@ class Group:
         self.samples: Dict[int, float] = {}
         self.started = time.monotonic()
         self.running = 0
+        #: True if the calls draw random numbers, or are likely to.
+        self.draws = False
 
     def pace(self) -> Tuple[int, bool]:
         """Returns the size of the next chunk, and whether it is based on knowledge of the time that a call takes."""
@@ -99,9 +129,13 @@ class Group:
 class Engine:
     """A running `mesh force -`, and the calls that it runs."""
 
-    def __init__(self) -> None:
+    def __init__(self, home: Tuple[str, str], is_local: bool = False) -> None:
         self.pid = os.getpid()
-        self.home = (_program.home(), _program.program())
+        self.home, self.is_local = home, is_local
+        #: Engine of the calls that must stay on this machine.
+        self.local: Optional[Engine] = None
+        #: Calls without a result, by their futures.
+        self.open: Dict["Future[Any]", Call] = {}
         self.events: "queue.SimpleQueue[Tuple[Any, ...]]" = queue.SimpleQueue()
         self.groups: Dict[str, Group] = {}
         self.chunks: Dict[int, Tuple[Group, List[Call], int]] = {}
@@ -114,16 +148,41 @@ class Engine:
         self.slots = len(os.sched_getaffinity(0))
         threading.Thread(target=self._run, name="mesh", daemon=True).start()
         atexit.register(self._end)
+        with contextlib.suppress(RuntimeError):
+            # As `concurrent.futures` does. The handlers of `atexit` can no longer start threads.
+            threading._register_atexit(self._finish)  # type: ignore[attr-defined]
 
-    def submit(self, function: TravelFunction, items: Sequence[Item]) -> List[Call]:
+    def submit(self, function: TravelFunction, items: Sequence[Item], batch: Batch) -> List[Call]:
         """Starts calls of a function."""
-        calls = [Call(item) for item in items]
+        for secret in {function.secret, *(item.secret for item in items)} - {""}:
+            if not (function.options.local or function.rule.is_local):
+                _warn_of(secret)
+        directory = os.getcwd()
+        calls = [Call(item, function.options.memo, batch, directory) for item in items]
+        for call in calls:
+            self.open[call.future] = call
+            call.future.add_done_callback(self.open.pop)
         self.events.put(("submit", function, list(calls)))
         return calls
 
     def abandon(self) -> None:
         """Ends running calls if all remaining ones are cancelled."""
         self.events.put(("abandon",))
+
+    def _finish(self) -> None:
+        """Waits for the calls of executors when the program ends, and reports other calls whose effects are lost."""
+        if os.getpid() != self.pid or isinstance(getattr(sys, "last_value", None), KeyboardInterrupt):
+            return
+        awaited = [call for call in list(self.open.values()) if call.batch.is_awaited]
+        wait([call.future for call in awaited if not call.future.cancelled()])
+        print_rest()
+        for call in awaited:
+            if not call.future.cancelled() and call.future.exception() is not None:
+                print(f"mesh: {call.item.label} failed: {call.future.exception()!r}", file=sys.stderr)
+        lost = [call for call in list(self.open.values()) if not call.future.done()]
+        if lost:
+            others = f" and {len(lost) - 1} more" if lost[1:] else ""
+            print(f"mesh: the program ends without the result of {lost[0].item.label}{others}", file=sys.stderr)
 
     def _run(self) -> None:
         while True:
@@ -174,6 +233,8 @@ class Engine:
         pass
 
     def _on_abandon(self) -> None:
+        if self.local is not None:
+            self.local.abandon()
         for group in self.groups.values():
             group.waiting = deque(call for call in group.waiting if not call.future.cancelled())
             group.alone = deque(call for call in group.alone if not call.future.cancelled())
@@ -192,22 +253,47 @@ class Engine:
 
     def _start(self, function: TravelFunction, calls: List[Call]) -> None:
         """Settles calls whose results are known, and queues the others."""
+        if function.aside_labels and not function.has_aside:
+            needed = notes().known(f"aside {function.key}")
+            if needed is not None and not function.is_local:
+                _warn_of(f"a function uses {function.aside_labels[needed]}")
+            if needed is not None or function.is_local:
+                function = function.whole()
+        if not self.is_local:
+            staying = [call for call in calls if function.is_local or call.item.secret]
+            calls = [call for call in calls if not (function.is_local or call.item.secret)]
+            if staying:
+                self.local = self.local or Engine(self.home, is_local=True)
+                self.local.events.put(("submit", function, staying))
         group = self.groups.setdefault(function.key, Group(function))
-        known = notes().results(function.key, [call.item.key for call in calls])
-        places = [known.get(call.item.key) for call in calls]
+        group.draws = function.is_likely_chance or bool(notes().known(f"draws {function.key}"))
+        keys = [call.item.key for call in calls]
+        of_job, known = notes().take_results(of_jobs(function), keys), notes().results(function.key, keys)
+        are_of_job = [of_job.pop(key, None) for key in keys]
+        places = [it or (known.get(call.item.key) if call.memo else None) for call, it in zip(calls, are_of_job)]
         contents = _program.read([place[0] for place in places if place])
         results: Dict[str, Any] = {}
         for name, content in contents.items():
-            missing, found = pickle.loads(content)
+            missing, outcomes = pickle.loads(content)
             # A package that was missing may be installed by now.
             if not _importable(missing, function):
-                results[name] = found
-        for call, place in zip(calls, places):
+                results[name] = outcomes
+        found = []
+        kept: Dict[str, List[Optional[bytes]]] = {}
+        for call, place, is_of_job in zip(calls, places, are_of_job):
+            outcome = results[place[0]][place[1]] if place and place[0] in results else _worker.AGAIN
+            is_remembered = _is_remembered(call, outcome)
+            if place and is_of_job and is_remembered:
+                kept.setdefault(place[0], [None] * len(results[place[0]]))[place[1]] = call.item.key
             # The result of a job may also contain exceptions.
-            if place and place[0] in results and results[place[0]][place[1]][0][0] == "value":
-                self._settle_result(group, call, results[place[0]][place[1]])
+            if is_remembered or is_of_job and outcome[0][0] == "value":
+                found.append((call, outcome))
             else:
                 group.waiting.append(call)
+        for name, items in kept.items():
+            notes().note_results(function.key, name, items)
+        for call, outcome in found:
+            self._settle_result(group, call, outcome)
 
     def _send(self, group: Group) -> None:
         """Sends as many chunks as are reasonable now."""
@@ -236,7 +322,8 @@ class Engine:
                 _settle(call, error=error)
 
     def _send_chunk(self, group: Group, calls: List[Call]) -> None:
-        line = self.writer.line(group.function, [call.item for call in calls])
+        is_unique = group.draws or any(call.is_unique for call in calls)
+        line = self.writer.line(group.function, [call.item for call in calls], os.urandom(16).hex() if is_unique else "")
         process = self._start_process()
         self.lines += 1
         self.chunks[self.lines] = (group, calls, self.repairs)
@@ -253,12 +340,16 @@ class Engine:
         if self.process is None:
             self.errors = tempfile.TemporaryFile()
             command = [self.home[1], "force", "-", "--quiet", "--keep-going", "--contents", "1M"]
+            variables = {**os.environ, "MESH_HOME": self.home[0]}
+            if self.is_local:
+                command.append("--local")
+                variables.pop("MESH_REMOTE_ONLY", None)
             self.process = subprocess.Popen(
                 [sys.executable, "-I", "-S", "-c", END_TOGETHER, str(os.getpid()), *command],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 stderr=self.errors,
-                env={**os.environ, "MESH_HOME": self.home[0]},
+                env=variables,
                 # Ctrl-C is for the caller, who cancels the calls.
                 start_new_session=True,
             )
@@ -339,12 +430,29 @@ class Engine:
             for call in calls:
                 _settle(call, error=group.function.load_error(results))
             return
-        seconds = line["usage"]["wall_us"] / 1e6
-        group.samples[len(calls)] = min(seconds, group.samples.get(len(calls), seconds))
-        if succeeded:
-            notes().note_results(group.function.key, name, [call.item.key for call in calls])
-        for call, result in zip(calls, results):
-            self._settle_result(group, call, result)
+        kinds = [outcome[0][0] for outcome in results]
+        if not {"again", "aside"}.intersection(kinds):
+            seconds = line["usage"]["wall_us"] / 1e6
+            group.samples[len(calls)] = min(seconds, group.samples.get(len(calls), seconds))
+        key = group.function.key
+        if "again" in kinds and not group.draws:
+            group.draws = True
+            notes().note(f"draws {key}", True)
+        keys = [call.item.key if _is_remembered(call, outcome) else None for call, outcome in zip(calls, results)]
+        if succeeded and any(keys):
+            notes().note_results(key, name, keys)
+        needy = []
+        for call, outcome, kind in zip(calls, results, kinds):
+            if kind == "again":
+                call.is_unique = True
+                group.waiting.appendleft(call)
+            elif kind == "aside":
+                notes().note(f"aside {key}", outcome[0][1])
+                needy.append(call)
+            else:
+                self._settle_result(group, call, outcome)
+        if needy:
+            self._start(group.function, needy)
 
     def _prepare_again(self, group: Group, calls: List[Call], modules: Iterable[str]) -> None:
         """Continues with a function that has more modules, or whose environment is stored again."""
@@ -376,9 +484,23 @@ class Engine:
                 _settle(call, error=Error(f"{call.item.label}: {reason}\n{text}".strip()))
 
     def _settle_result(self, group: Group, call: Call, found: Any) -> None:
-        result, call.streams = found
+        if call.future.cancelled():
+            return
+        result, call.streams, effects, drawn = found
+        call.has_drawn = bool(drawn)
         try:
-            if result[0] == "value":
+            problems = Delivery(call.directory, call.batch.written).deliver(effects) if effects else ""
+            failure = f"not all files of {call.item.label} have arrived:\n{problems}"
+            if problems and (call.batch.is_awaited or result[0] != "value"):
+                # Nobody may ask for the result, or it is another error.
+                call.streams = (call.streams[0], call.streams[1] + os.fsencode(f"mesh: {failure}\n"))
+            if any(call.streams):
+                _unprinted[call] = None
+            if drawn == "shared":
+                warnings.warn(SHARED_GENERATOR)
+            if problems and result[0] == "value":
+                _settle(call, error=Error(failure))
+            elif result[0] == "value":
                 _settle(call, value=group.function.decode(result[1]))
             elif result[0] == "end":
                 text = call.streams[1].decode(errors="replace")
@@ -399,6 +521,16 @@ def _settle(call: Call, value: Any = None, error: Optional[BaseException] = None
         call.future.set_result(value)
 
 
+def _is_remembered(call: Call, outcome: Any) -> bool:
+    """Returns whether an outcome may also answer a later call."""
+    result, _, _, drawn = outcome
+    return result[0] == "value" and bool(call.memo) and (not drawn or call.memo == "always")
+
+
+def _warn_of(secret: str) -> None:
+    warnings.warn(f"mesh runs calls only on this machine, because {secret}; {ADVICE}")
+
+
 def _importable(missing: Iterable[str], function: TravelFunction) -> List[str]:
     """Returns those modules that a function looked for in vain, although this machine has them."""
     return [name for name in missing if name not in function.modules and _packages.find_spec(name) is not None]
@@ -414,13 +546,47 @@ def engine() -> Engine:
     with _lock:
         place = (_program.home(), _program.program())
         if _engine is None or _engine.pid != os.getpid() or _engine.home != place:
-            _engine = Engine()
+            _engine = Engine(place)
         return _engine
 
 
+#: Calls whose output has not been printed yet, in the order of their ends.
+_unprinted: Dict[Call, None] = {}
+_printing = threading.RLock()
+
+
 def print_streams(call: Call) -> None:
-    """Prints what a call printed."""
-    for stream, content in zip((sys.stdout, sys.stderr), call.streams):
-        if content:
-            stream.write(content.decode(errors="replace"))
+    """Prints what a call printed, once."""
+    with _printing:
+        if _unprinted.pop(call, call) is call:
+            return
+        for stream, content in zip((sys.stdout, sys.stderr), call.streams):
+            if content:
+                _write(stream, content)
+
+
+def discard_streams(calls: Iterable[Call]) -> None:
+    """Drops the output of calls whose results the program has refused. An executor still prints that of its calls."""
+    for call in calls:
+        if not call.batch.is_awaited:
+            _unprinted.pop(call, None)
+
+
+def print_rest(batch: Optional[Batch] = None) -> None:
+    """Prints the output of the calls whose results nobody has taken: those of one batch, or all."""
+    with _printing:
+        for call in list(_unprinted):
+            if batch in (None, call.batch):
+                print_streams(call)
+
+
+def _write(stream: Any, content: bytes) -> None:
+    try:
+        stream.write(content.decode())
+    except UnicodeError:
+        if hasattr(stream, "buffer"):
             stream.flush()
+            stream.buffer.write(content)
+        else:
+            stream.write(content.decode(errors="backslashreplace"))
+    stream.flush()

@@ -12,9 +12,9 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from typing import Any, Dict, Iterable, List, NamedTuple, Sequence, Set
+from typing import Any, Dict, Iterable, List, NamedTuple, Sequence, Set, Tuple
 
-from . import _packages, _program, _worker
+from . import _disclosure, _packages, _program, _worker
 from ._notes import notes
 from ._packages import STDLIB, Distribution, LocalModule
 from ._values import Error
@@ -28,7 +28,7 @@ SELDOM = frozenset({"test", "idlelib", "turtledemo", "lib2to3", "ensurepip", "tk
 LOADER_DIRECTORIES = re.compile(r"(/usr)?/lib(64)?(/[^/]+-linux-[^/]+)?")
 
 #: Modules of this package that the worker imports.
-RUNTIME = ("__init__.py", "_encoding.py", "_thunk.py", "_values.py", "_worker.py")
+RUNTIME = ("__init__.py", "_chance.py", "_effects.py", "_encoding.py", "_stand_in.py", "_thunk.py", "_values.py", "_worker.py")
 
 
 class Environment(NamedTuple):
@@ -39,14 +39,16 @@ class Environment(NamedTuple):
     variables: Dict[str, str]
     #: Paths on this machine by paths in the sandbox, for tracebacks.
     paths: Dict[str, str]
+    #: Private files of packages, which the sandbox lacks.
+    left_out: Tuple[str, ...] = ()
 
 
 def _fingerprint(paths: Iterable[str]) -> str:
-    """Returns a hash of the names, sizes and modification times of all files below these paths."""
+    """Returns a hash of the names, sizes, modes and modification times of all files below these paths."""
     files: List[Any] = [sys.version, sys.flags.optimize]
 
     def add(path: str, found: os.stat_result) -> None:
-        files.append((path, found.st_size, found.st_mtime_ns, found.st_ino))
+        files.append((path, found.st_size, found.st_mode, found.st_mtime_ns, found.st_ino))
 
     def walk(directory: str) -> None:
         with os.scandir(directory) as entries:
@@ -161,6 +163,34 @@ def _interpreter() -> Dict[str, Any]:
     return found
 
 
+def _open_up(directory: str) -> None:
+    """Makes the copies below a directory readable for all, so that only their names and content can make them private."""
+    for current, _, names in os.walk(directory):
+        os.chmod(current, 0o755)
+        for path in (os.path.join(current, name) for name in names):
+            if _disclosure.is_closed(path):
+                # It may be a link to the file of the installation.
+                shutil.copy2(path, f"{path}.mesh")
+                os.replace(f"{path}.mesh", path)
+                os.chmod(path, os.stat(path).st_mode | 0o044)
+
+
+def _remove_private(root: str, distribution: Distribution) -> List[str]:
+    """Removes the private files from the copy of a package. Returns their paths in the installation."""
+    entry = os.path.join(distribution.directory, distribution.entries[0])
+    # An installer writes these with the umask of the whole package, which then says nothing about single files.
+    top = distribution.metadata or entry
+    if any(map(_disclosure.is_closed, (top, f"{top}/METADATA", f"{top}/__init__.py"))):
+        _open_up(root)
+    os.chmod(root, 0o755)
+    root = os.path.realpath(root)
+    found = _disclosure.private_files(root)
+    for path in found:
+        shutil.rmtree(path) if os.path.isdir(path) else os.unlink(path)
+    names = (os.path.relpath(path, root) for path in found)
+    return [os.path.join(distribution.directory, name) for name in names if "__pycache__" not in name]
+
+
 def _package(name: str, distribution: Distribution) -> Dict[str, Any]:
     """Stores an installed package."""
     paths = [os.path.join(distribution.directory, entry) for entry in distribution.entries]
@@ -171,11 +201,12 @@ def _package(name: str, distribution: Distribution) -> Dict[str, Any]:
             os.mkdir(root)
             for path in filter(os.path.exists, paths):
                 _copy(path, os.path.join(root, os.path.basename(path)))
+            left_out = _remove_private(root, distribution)
             binaries = [binary for path in paths for binary in _binaries(path)]
             libraries = _libraries(binaries) - _libraries()
             outside = [path for path in libraries if not os.path.realpath(path).startswith(distribution.directory + "/")]
             _compile(root, f"{_worker.SITE}/{name}")
-            return {"tree": _program.put([root])[0], "libraries": sorted(outside)}
+            return {"tree": _program.put([root])[0], "libraries": sorted(outside), "left_out": left_out}
 
     found: Dict[str, Any] = notes().remember(f"tree package {name} {_fingerprint(paths)}", store)
     return found
@@ -256,6 +287,7 @@ def prepare(modules: Set[str], local: Dict[str, LocalModule], programs: Sequence
     trees = {PYTHON: python["tree"], f"{_worker.SITE}/mesh": _runtime()}
     paths = {PYTHON: os.path.realpath(sys.base_prefix)}
     wanted = _packages.packages(modules)
+    left_out = []
     for seldom in sorted(SELDOM & {name.partition(".")[0] for name in modules}):
         wanted[seldom] = Distribution(STDLIB, (seldom,))
     for name, distribution in sorted(wanted.items()):
@@ -265,6 +297,7 @@ def prepare(modules: Set[str], local: Dict[str, LocalModule], programs: Sequence
         trees[f"{_worker.SITE}/{name}"] = stored["tree"]
         paths[f"{_worker.SITE}/{name}"] = distribution.directory
         system.update(stored["libraries"])
+        left_out += stored["left_out"]
     if local:
         trees[_worker.MODULES] = _modules(local)
         paths.update({f"{_worker.MODULES}/{target}": path for path, target in local.values()})
@@ -272,7 +305,6 @@ def prepare(modules: Set[str], local: Dict[str, LocalModule], programs: Sequence
     system.update(found, *(_libraries(program=program) for program in found))
     trees.update(_system(sorted(system)))
     variables = {
-        "HOME": "/tmp",
         # A call has one core. Numerical libraries would start a thread for each core of the machine.
         "OMP_NUM_THREADS": "1",
         "PATH": ":".join(dict.fromkeys(os.path.dirname(program) for program in found)) or "/usr/bin",
@@ -283,4 +315,4 @@ def prepare(modules: Set[str], local: Dict[str, LocalModule], programs: Sequence
     search = [path for path in search if not LOADER_DIRECTORIES.fullmatch(path)]
     variables["LD_LIBRARY_PATH"] = ":".join(search)
     inputs = {path: {"source": {"value": name}, "mode": "tree"} for path, name in trees.items()}
-    return Environment(inputs, variables, paths)
+    return Environment(inputs, variables, paths, tuple(left_out))

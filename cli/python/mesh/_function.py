@@ -2,21 +2,30 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import hashlib
 import json
 import linecache
 import os
 import pickle
+import re
 import sys
 import types
-from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Set, Tuple
+import warnings
+from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Set, Tuple, Union
 
-from . import _changes, _environment, _packages, _program, _worker
+from . import _changes, _disclosure, _effects, _environment, _packages, _program, _worker
 from ._encoding import Decoder, Encoder, Policy, UnknownDefinition, dumps, line_at
 from ._notes import notes
 from ._thunk import written
 from ._values import Error, RemoteTraceback
+
+#: True, False or "always": see `mesh.map`.
+Memo = Union[bool, str]
+
+#: Names in a function that is likely to draw random numbers. Without this guess, its first calls would run twice.
+LIKELY_CHANCE = re.compile(rb"random|secrets|uuid")
 
 
 class Options(NamedTuple):
@@ -27,6 +36,8 @@ class Options(NamedTuple):
     memory: Optional[int] = None
     timeout: Optional[float] = None
     variables: Tuple[Tuple[str, str], ...] = ()
+    memo: Memo = True
+    local: bool = False
 
     @classmethod
     def of(
@@ -36,9 +47,13 @@ class Options(NamedTuple):
         memory: Optional[int] = None,
         timeout: Optional[float] = None,
         variables: Mapping[str, str] = types.MappingProxyType({}),
+        memo: Memo = True,
+        local: bool = False,
     ) -> "Options":
         """Returns the options of a call of `mesh.map`."""
-        return cls(tuple(programs), tuple(packages), memory, timeout, tuple(sorted(variables.items())))
+        if memo not in (True, False, "always"):
+            raise ValueError(f'memo must be True, False or "always", not {memo!r}')
+        return cls(tuple(programs), tuple(packages), memory, timeout, tuple(sorted(variables.items())), memo, local)
 
 
 #: Paths on this machine, by the names of their content and the names of the files.
@@ -54,6 +69,17 @@ class Item(NamedTuple):
     #: Names of the modules that the arguments refer to.
     modules: Set[str]
     label: str
+    #: Description of a secret in the arguments, which keeps the call on this machine.
+    secret: str = ""
+    #: Number of equal items before this one.
+    occurrence: int = 0
+
+    def counted(self, counts: Dict[Any, int], function: str) -> "Item":
+        """Returns the item with a key that differs from those of the equal items that were counted before."""
+        count = counts.get((function, self.key), 0)
+        counts[function, self.key] = count + 1
+        key = hashlib.sha256(b"%b%d" % (self.key, count)).digest() if count else self.key
+        return self._replace(key=key, occurrence=count)
 
 
 @functools.lru_cache(maxsize=65536)
@@ -96,6 +122,8 @@ class TravelFunction:
         changes: List[Tuple[str, Any]] = []
         variables: Dict[int, Tuple[str, str]] = {}
         first = _packages.first_imports(function)
+        environments = {} if environments is None else environments
+        secrets = _disclosure.SecretValues(_disclosure.Rule())
         while True:
             policy = TravelPolicy(as_files)
             policy.replacements.update(
@@ -106,6 +134,7 @@ class TravelFunction:
             encoder = Encoder(policy)
             # The sandbox makes the changes before it decodes the rest.
             node = [encoder.encode(changes)]
+            aside = [Encoder(policy).encode(value) for value in secrets.values]
             policy.variables = variables
             node.append(encoder.encode([first, function, *definitions]))
             wanted = policy.modules | {*options.packages, *modules}
@@ -114,20 +143,33 @@ class TravelFunction:
                 break
             as_files = as_files | set(local)
             changes, variables = [], {}
+            secrets = _disclosure.SecretValues(_disclosure.rule([it.path for it in local.values()], environments))
             for name, module in sorted(local.items()):
-                changed = _changes.changes(name, module.path)
+                changed = _changes.changes(name, module.path, secrets)
                 changes += [(f"{name}:{variable}", value) for variable, value in changed.items()]
                 variables.update(_changes.variables(name, module.path, changed))
         self.modules = wanted
         self.policy, self.objects, self.codes = policy, encoder.objects, encoder.codes
         self.content = dumps(node)
         self.environments = environments
+        sources = [module.path for module in local.values()]
+        origins = {code.co_filename for code in self.codes}
+        self.rule = _disclosure.rule([*sources, *origins], environments)
+        #: Values of modules that stay on this machine, and their descriptions.
+        self.aside, self.aside_labels = dumps(aside), secrets.labels
+        self.has_aside = False
+        #: Description of a secret that cannot be separated from the function, which keeps its calls on this machine.
+        self.secret = self.rule.secret_of(getattr(function, "__qualname__", "the function"), self.content, sources)
+        self.secret = self.secret or _disclosure.private_module(sources, origins, environments)
+        self.is_local = options.local or self.rule.is_local or bool(self.secret)
+        self.is_likely_chance = bool(LIKELY_CHANCE.search(self.content))
         place = (frozenset(wanted | others), tuple(sorted(local)), options.programs)
-        environment = (environments or {}).get(place)
+        environment = environments.get(place)
         if environment is None:
             environment = _environment.prepare(wanted | others, local, options.programs)
-        if environments is not None:
-            environments[place] = environment
+            for path in environment.left_out:
+                warnings.warn(f"mesh does not send {path}, which is private; a function that needs it can get a mesh.File")
+        environments[place] = environment
         self.environment = environment
         self.files = dict(policy.files)
         limits: Dict[str, Any] = {}
@@ -140,7 +182,7 @@ class TravelFunction:
             "function": {
                 "executable": f"{_environment.PYTHON}/bin/python",
                 "arguments": command,
-                "environment": {**self.environment.variables, **dict(options.variables)},
+                "environment": {"HOME": _effects.HOME, **self.environment.variables, **dict(options.variables)},
                 "working_directory": "/tmp",
             },
             "outputs": {"result": _worker.RESULT},
@@ -152,9 +194,17 @@ class TravelFunction:
 
     def again(self, modules: Iterable[str] = (), is_lost: bool = False) -> "TravelFunction":
         """Prepares the function again, with more modules, or because the store has lost its environment."""
-        if is_lost and self.environments is not None:
+        if is_lost:
             self.environments.clear()
-        return TravelFunction(self.function, self.options, self.definitions, {*self.modules, *modules}, self.environments)
+        new = TravelFunction(self.function, self.options, self.definitions, {*self.modules, *modules}, self.environments)
+        return new.whole() if self.has_aside else new
+
+    def whole(self) -> "TravelFunction":
+        """Returns the function with the values that were set aside. It runs on this machine only."""
+        whole = copy.copy(self)
+        whole.has_aside = whole.is_local = True
+        whole.key = hashlib.sha256(self.key.encode() + self.aside).hexdigest()
+        return whole
 
     def decode(self, content: bytes) -> Any:
         """Returns a value that the function returned."""
@@ -219,6 +269,7 @@ def travel(
 ) -> Tuple[TravelFunction, List[Item]]:
     """Prepares a function and the arguments of some calls."""
     definitions: List[Any] = []
+    environments = {} if environments is None else environments
     prepared = TravelFunction(function, options, environments=environments)
     while True:
         policy = TravelPolicy(prepared.policy.as_files)
@@ -237,7 +288,11 @@ def travel(
                 continue
             except (TypeError, AttributeError, RecursionError, pickle.PicklingError) as error:
                 raise pickle.PicklingError(f"{label} cannot travel: {error}") from error
-            items.append(Item(node, hashlib.sha256(dumps(node)).digest(), policy.files, policy.modules, label))
+            content = dumps(node)
+            secret = prepared.rule.secret_of("an argument", content)
+            # Labels appear in messages.
+            label = f"item {number}" if secret else label
+            items.append(Item(node, hashlib.sha256(content).digest(), policy.files, policy.modules, label, secret))
             modules |= policy.modules
         if not unknown:
             break

@@ -95,15 +95,26 @@ class Notes:
                 rows = list(self.base.execute(f"{query} AND item IN ({places})", (function, *items)))
         return {item: (name, position) for item, name, position in rows}
 
-    def note_results(self, function: str, name: str, items: Iterable[bytes]) -> None:
-        """Records that an object contains the results of these items."""
+    def note_results(self, function: str, name: str, items: Iterable[Optional[bytes]]) -> None:
+        """Records that an object contains the results of these items. Skips the positions that have `None`."""
         rows: List[Tuple[Any, ...]] = [
-            (function, item, name, position, self.today) for position, item in enumerate(items)
+            (function, item, name, position, self.today) for position, item in enumerate(items) if item
         ]
         with self.lock:
             self.base.execute("BEGIN")
             self.base.executemany("INSERT OR REPLACE INTO results VALUES (?, ?, ?, ?, ?)", rows)
             self.base.execute("COMMIT")
+
+    def take_results(self, function: str, items: Sequence[bytes]) -> Dict[bytes, Tuple[str, int]]:
+        """Returns where the results of these items are, and forgets it. No other process gets the same ones."""
+        known = self.results(function, items)
+        query = "DELETE FROM results WHERE function = ? AND item = ?"
+        with self.lock:
+            return {
+                item: known[item]
+                for item in items
+                if item in known and self.base.execute(query, (function, item)).rowcount
+            }
 
 
 _notes: Optional[Notes] = None

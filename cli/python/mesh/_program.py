@@ -57,11 +57,11 @@ def output_of(arguments: Sequence[str], text: str = "") -> str:
 
 
 def put(paths: Sequence[str]) -> List[str]:
-    """Stores files and directories, and returns their names."""
+    """Stores files and whole directories, and returns their names. Other members get them only with a thunk."""
     names: List[str] = []
     for start in range(0, len(paths), NAMES_MAX):
         some = [os.path.abspath(path) for path in paths[start : start + NAMES_MAX]]
-        names += output_of(["put", "--", *some]).split()
+        names += output_of(["put", "--private", "--local", "--", *some]).split()
     return names
 
 

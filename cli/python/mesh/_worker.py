@@ -3,8 +3,10 @@
 The function and its modules are loaded once. Each call then has a process of its own, forked from that state, and finds
 the same files. No call can therefore see what another one changed.
 
-The results must depend on the function and the items alone, so that members can verify each other. They contain no
-times and no paths of the machine.
+Unless the run is unique, the results must depend on the function and the items alone, so that members can verify and
+reuse them. They contain no times and no paths of the machine.
+
+The outcome of a call consists of its result, what it printed, its effects on files, and how it depends on chance.
 """
 
 from __future__ import annotations
@@ -17,6 +19,9 @@ import signal
 import sys
 import types
 
+from mesh import _effects, _stand_in
+from mesh._chance import Chance
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any, Callable, Dict, List, Optional, Tuple
@@ -26,18 +31,22 @@ ROOT = "/mesh"
 FUNCTION, ITEMS, RESULT = f"{ROOT}/function", f"{ROOT}/items", f"{ROOT}/out/result"
 MODULES, SITE, FILES = f"{ROOT}/modules", f"{ROOT}/site", f"{ROOT}/files"
 
-#: Directories in which a function can write.
-WRITABLE = ("/tmp", "/dev/shm", os.path.dirname(RESULT))
-#: Copies of the files that modules wrote while they were loaded.
-LOADED = f"{os.path.dirname(RESULT)}/.loaded"
-
 #: Exit status of a run in which a call did not return a value. The results are on standard output, because mesh keeps
 #: no outputs of a failed run.
 RAISED = 3
 #: Exit status of a run in which the function could not be loaded. The exception is on standard output.
 NOT_LOADED = 4
-#: File that exists in a run of a job. Such a run succeeds whatever its calls do, so that the job keeps their results.
-OF_JOB = f"{ROOT}/job"
+#: File with a random number, which makes a run unlike all others. Only such a run returns results that depend on chance.
+#: It succeeds whatever its calls do, so that a job keeps their results.
+UNIQUE = f"{ROOT}/unique"
+#: File with the values of modules that do not travel. It exists only in runs on the machine of the caller.
+ASIDE = f"{ROOT}/aside"
+
+#: Size of results up to which standard output is certain to have space for them, in bytes.
+STDOUT_BYTES = 15 << 20
+
+#: Outcome of a call that has to be repeated in a unique run.
+AGAIN = (("again",), (b"", b""), [], "")
 
 
 class MissingModules:
@@ -73,8 +82,7 @@ class Streams:
 
     def take(self) -> Tuple[bytes, bytes, bytes]:
         """Returns what was written since the last call: standard output, standard error and the result."""
-        sys.stdout.flush()
-        sys.stderr.flush()
+        _effects.flush([sys.stdout, sys.stderr])
         taken = []
         for file in self.files:
             parts, size = [], 0
@@ -86,39 +94,6 @@ class Streams:
             if size:
                 os.ftruncate(file, 0)
         return taken[0], taken[1], taken[2]
-
-
-class LoadedState:
-    """The state of the sandbox after the function was loaded, as far as processes share it."""
-
-    def __init__(self) -> None:
-        self.has_files = any(os.listdir(directory) for directory in WRITABLE)
-        if self.has_files:
-            import shutil
-
-            self.copy: Callable[..., Any] = shutil.copytree
-            os.mkdir(LOADED)
-            for number, directory in enumerate(WRITABLE):
-                ignore = shutil.ignore_patterns(os.path.basename(LOADED))
-                self.copy(directory, f"{LOADED}/{number}", symlinks=True, ignore=ignore)
-        # Processes that fork share the positions in open files.
-        self.positions = {}
-        for name in os.listdir("/proc/self/fd"):
-            try:
-                self.positions[int(name)] = os.lseek(int(name), 0, os.SEEK_CUR)
-            except OSError:
-                # A pipe, or the directory that was just listed.
-                continue
-
-    def restore(self) -> None:
-        """Ends all other processes, and restores files and positions."""
-        end_others()
-        for number, directory in enumerate(WRITABLE):
-            clear(directory)
-            if self.has_files:
-                self.copy(f"{LOADED}/{number}", directory, symlinks=True, dirs_exist_ok=True)
-        for file, position in self.positions.items():
-            os.lseek(file, position, os.SEEK_SET)
 
 
 def end_others() -> None:
@@ -134,20 +109,6 @@ def end_others() -> None:
         except ChildProcessError:
             # The init waits for them.
             os.sched_yield()
-
-
-def clear(directory: str) -> None:
-    """Removes everything in a directory, except the copies of loaded files."""
-    with os.scandir(directory) as entries:
-        for entry in entries:
-            if entry.path == LOADED:
-                continue
-            if entry.is_dir(follow_symlinks=False):
-                os.chmod(entry.path, 0o700)
-                clear(entry.path)
-                os.rmdir(entry.path)
-            else:
-                os.unlink(entry.path)
 
 
 def refusing(module: str) -> types.ModuleType:
@@ -218,6 +179,10 @@ def main() -> None:
     """Runs the items, and ends the process."""
     streams = Streams()
     missing = MissingModules()
+    chance, is_unique = Chance(ROOT, MODULES), os.path.exists(UNIQUE)
+    os.mkdir(_effects.HOME)
+    os.mkdir(_effects.WORK)
+    os.chdir(_effects.WORK)
     sites = sorted(os.listdir(SITE)) if os.path.isdir(SITE) else []
     sys.path[:] = [MODULES, *sys.path[1:], *(f"{SITE}/{name}" for name in sites)]
     sys.meta_path.append(missing)
@@ -233,6 +198,8 @@ def main() -> None:
 
     def end(status: int, results: Any) -> None:
         output = dumps((sorted(missing.names), results))
+        if status == RAISED and len(output) > STDOUT_BYTES:
+            end(0, [AGAIN] * len(results))
         if status == 0:
             with open(RESULT, "wb") as target:
                 target.write(output)
@@ -242,7 +209,22 @@ def main() -> None:
         # Threads and handlers of modules have no part in the result.
         os._exit(status)
 
-    decoder = Decoder(file=file)
+    with open(ITEMS, "rb") as source:
+        modules, items, _occurrences = pickle.load(source)
+    stand_ins: List[int] = []
+
+    def aside(number: int) -> Any:
+        if os.path.exists(ASIDE):
+            with open(ASIDE, "rb") as source:
+                return Decoder(file=file).decode(pickle.load(source)[number])
+        stand_ins.append(number)
+        return _stand_in.MeshStandIn(number)
+
+    def needing(numbers: List[int]) -> Any:
+        """Returns the outcome of a call that needs one of these values, which have stayed with the caller."""
+        return (("aside", numbers[0]), (b"", b""), [], "")
+
+    decoder = Decoder(file=file, aside=aside)
     try:
         with open(FUNCTION, "rb") as source:
             changes, rest = pickle.load(source)
@@ -259,7 +241,10 @@ def main() -> None:
                     delattr(place, name)
                 continue
             old = getattr(place, name) if isinstance(place, types.FunctionType) else vars(place).get(name, place)
+            uses = len(_stand_in.used)
             value = reconciled(value, old, copies)
+            # Its comparisons are no use by the program.
+            del _stand_in.used[uses:]
             if value is not old:
                 setattr(place, name, value)
         first, function, *_ = decoder.decode(rest)
@@ -268,16 +253,20 @@ def main() -> None:
             if isinstance(item, (type, types.FunctionType)) and item.__module__ == "__main__":
                 setattr(sys.modules["__main__"], item.__qualname__, item)
     except BaseException as error:
+        if stand_ins:
+            end(0, [needing(_stand_in.used or stand_ins)] * len(items))
         end(NOT_LOADED, chain(error, {id(code): number for number, code in enumerate(decoder.codes)}))
-    with open(ITEMS, "rb") as source:
-        modules, items = pickle.load(source)
     preload([*first, *((name, ()) for name in modules)])
+    if len(sites) > 1:
+        # Packages may have extension modules, whose buffers only the C library can flush.
+        preload([("ctypes", ())])
     codes = {id(code): number for number, code in enumerate(decoder.codes)}
 
-    def call(item: Any) -> Any:
+    def call(item: Any, seeds_shared: bool) -> Any:
         """Returns the description of the result of a call."""
         try:
             arguments, named = Decoder(known=decoder.objects, file=file).decode(item)
+            chance.begin(seeds_shared)
             value = function(*arguments, **named)
             return ("value", dumps(Encoder(Policy(), known=decoder.objects).encode(value)))
         except BaseException as error:
@@ -287,31 +276,45 @@ def main() -> None:
                 content = dumps(None)
             return ("error", content, chain(error, codes))
 
-    results: List[Any] = []
-    streams.take()
-    state = LoadedState()
-    # The collector would write to memory that the processes share.
-    gc.freeze()
-    state.restore()
-    for item in items:
+    def call_and_report(item: Any, seeds_shared: bool) -> None:
+        """Runs a call in its own process, and writes what only this process knows about it."""
+        own, accesses = os.getpid(), _effects.Accesses()
+
+        def on_event(event: str, arguments: Tuple[Any, ...]) -> None:
+            accesses.on_event(event, arguments)
+            chance.on_event(event, arguments)
+
+        os.chdir(files.directory)
+        accesses.watch_lookups()
+        sys.addaudithook(on_event)
+        result = call(item, seeds_shared)
+        if os.getpid() != own:
+            return
+        drawn = chance.end()
+        files.flush(accesses)
+        # Functions of C that reject a stand-in only name its type.
+        is_rejected = result[0] == "error" and _stand_in.MeshStandIn.__name__ in repr(result[2])
+        needed = _stand_in.used or (stand_ins if is_rejected else [])
+        report = (result, accesses.uses, list(accesses.missed), drawn, needed)
+        streams.write_result(dumps((sorted(missing.names), "cloudpickle" in sys.modules, report)))
+
+    def run(item: Any, seeds_shared: bool) -> Any:
+        """Returns the outcome of a call."""
         child = os.fork()
         if child == 0:
-            child = os.getpid()
-            if "numpy.random" in sys.modules:
-                # Python itself does this for `random`.
-                sys.modules["numpy.random"].seed()
-            result = call(item)
-            if os.getpid() == child:
-                streams.write_result(dumps((sorted(missing.names), "cloudpickle" in sys.modules, result)))
-                sys.stdout.flush()
-                sys.stderr.flush()
+            try:
+                call_and_report(item, seeds_shared)
+            except BaseException as error:
+                sys.excepthook(type(error), error, error.__traceback__)
+                os._exit(1)
             os._exit(0)
         status = os.waitpid(child, 0)[1]
         # First ends processes that could still print.
-        state.restore()
+        end_others()
         *printed, content = streams.take()
+        uses, missed, drawn, needed = {}, [], "", []
         if status == 0 and content:
-            names, needs_cloudpickle, result = pickle.loads(content)
+            names, needs_cloudpickle, (result, uses, missed, drawn, needed) = pickle.loads(content)
             if needs_cloudpickle:
                 # Otherwise, each call would import it for its result.
                 preload([("cloudpickle", ("cloudpickle",))])
@@ -320,8 +323,34 @@ def main() -> None:
             result = ("end", f"signal {os.WTERMSIG(status)} ended its process")
         else:
             result = ("end", f"its process exited with status {os.WEXITSTATUS(status)}, without a result")
-        results.append((result, tuple(printed)))
-    end(0 if os.path.exists(OF_JOB) or all(result[0] == "value" for result, _ in results) else RAISED, results)
+        effects = files.take(uses, missed)
+        if needed:
+            return needing(needed)
+        # The files of a process that died may be incomplete.
+        return (result, tuple(printed), [] if result[0] == "end" else effects, "shared" if seeds_shared else drawn)
+
+    end_others()
+    objects = gc.get_objects()
+    chance.find_shared(objects)
+    files = _effects.LoadedFiles(objects)
+    del objects
+    streams.take()
+    # The collector would write to memory that the processes share.
+    gc.freeze()
+    results: List[Any] = []
+    seeds_shared = False
+    for item in items:
+        outcome = run(item, seeds_shared)
+        if outcome[3] and not is_unique:
+            results += [AGAIN] * (len(items) - len(results))
+            break
+        if outcome[3] == "shared" and not seeds_shared:
+            # Only now, because a call may also copy a generator, and rely on its seed.
+            seeds_shared = True
+            outcome = run(item, seeds_shared)
+        results.append(outcome)
+    has_raised = any(outcome[0][0] in ("error", "end") for outcome in results)
+    end(RAISED if has_raised and not is_unique else 0, results)
 
 
 if __name__ == "__main__":

@@ -34,7 +34,7 @@ class Job:
 
 def identity(item):
     """Returns what differs in each run."""
-    return item, os.urandom(8)
+    return item, time.time_ns()
 
 
 def test_results_have_the_order_of_the_items_and_are_remembered():
@@ -96,6 +96,8 @@ def change(_):
 
 def test_a_call_does_not_see_what_another_changed(monkeypatch):
     monkeypatch.setattr("mesh._engine.Group.pace", lambda group: (4, True))
+    # These paths would appear on this machine.
+    monkeypatch.setattr("mesh._delivery.Delivery.deliver", lambda delivery, effects: "")
     found = list(mesh.map(change, range(8), programs=["sleep"]))
     assert [seen for seen, _ in found] == [found[0][0]] * 8
     assert found[0][0][:5] == [1, 1, None, 0o22, None] and found[0][0][6:8] == [[], []]
@@ -278,7 +280,7 @@ def state(given=ABSENT, table=table):
 """
 
 
-def test_a_module_keeps_computed_values_except_secrets(tmp_path, monkeypatch):
+def test_a_module_keeps_computed_values(tmp_path, monkeypatch):
     (tmp_path / "computed.py").write_text(COMPUTED)
     monkeypatch.syspath_prepend(str(tmp_path))
     monkeypatch.setenv("MODE", "fast")
@@ -287,8 +289,9 @@ def test_a_module_keeps_computed_values_except_secrets(tmp_path, monkeypatch):
     for number, turn in (2, module.math.cos), (3, json.dumps):
         module.SIZE = module.table["a"] = module.options.k = number
         module.turn = turn
-        with pytest.warns(match="contains the variable API_KEY"):
-            assert next(mesh.map(lambda _: module.state(), [0])) == (*[number] * 3, turn(0), "fast", None, True, True)
+        with pytest.warns(match="only on this machine.*the variable API_KEY"):
+            found = next(mesh.map(lambda _: module.state(), [0]))
+        assert found == (*[number] * 3, turn(0), "fast", "for nobody else", True, True)
 
 
 SUBTLE = """

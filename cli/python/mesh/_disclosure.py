@@ -1,0 +1,110 @@
+"""Applies the rule for what leaves this machine. The rule itself is in the program: see `mesh withheld`."""
+
+from __future__ import annotations
+
+import functools
+import json
+import os
+import stat
+import sys
+from collections.abc import Iterable, Sequence
+from typing import Any, NamedTuple
+
+from . import _program
+from ._encoding import Aside, canonical
+
+ADVICE = "to send it, allow its variable with the setting send.allow, or make a private module readable for all users"
+
+
+class Rule(NamedTuple):
+    """What must stay on this machine."""
+
+    #: True if everything must.
+    is_local: bool = False
+    #: Secret values, each with the variable or file that has it.
+    texts: tuple[tuple[bytes, str], ...] = ()
+
+    def secret_in(self, content: bytes) -> str:
+        """Returns the source of a secret that the content contains, or an empty text."""
+        return next((source for text, source in self.texts if text in content), "")
+
+    def secret_of(self, label: str, content: bytes, modules: Iterable[str] = ()) -> str:
+        """Describes a secret in the content or in the files of these modules, or returns an empty text."""
+        if source := self.secret_in(content):
+            return f"{label} contains a secret of {source}"
+        for path in modules if self.texts else ():
+            found = os.stat(path)
+            if source := _secret_in_file(self, path, (found.st_size, found.st_mtime_ns, found.st_ino)):
+                return f"{path} contains a secret of {source}"
+        return ""
+
+
+@functools.lru_cache(maxsize=4096)
+def _secret_in_file(rule: Rule, path: str, _state: tuple[int, ...]) -> str:
+    with open(path, "rb") as file:
+        return rule.secret_in(file.read())
+
+
+class SecretValues:
+    """Values of modules that contain secrets. A function travels without them, until a call uses one."""
+
+    def __init__(self, rule: Rule) -> None:
+        self.rule = rule
+        self.values: list[Any] = []
+        self.labels: list[str] = []
+
+    def set_aside(self, value: Any, label: str) -> Aside:
+        """Returns what travels in place of a value."""
+        self.values.append(value)
+        self.labels.append(label)
+        return Aside(len(self.values) - 1)
+
+
+def _ask(paths: Sequence[str]) -> Any:
+    return json.loads(_program.output_of(["withheld", "--", *paths]))
+
+
+def rule(sources: Iterable[str], answers: dict[Any, Any]) -> Rule:
+    """Returns the rule for a function with code from these files. `answers` keeps those of `mesh` for later calls.
+
+    Libraries look for `.env` beside the code that calls them, so `mesh` gets one file of each directory."""
+    main = getattr(sys.modules.get("__main__"), "__file__", None) or ""
+    files = {os.path.dirname(path): path for path in sorted({*sources, main}) if os.path.isfile(path)}
+    key = ("rule", os.getcwd(), tuple(os.environ.items()), tuple(files))
+    if key not in answers:
+        answer = _ask(list(files.values()))
+        texts = ((it["text"].encode(), it["source"]) for it in answer["texts"])
+        answers[key] = Rule(answer["local"], tuple(it for it in texts if it[0] not in _vocabulary()))
+    known: Rule = answers[key]
+    return known
+
+
+@functools.cache
+def _vocabulary() -> bytes:
+    """Returns the words with which mesh describes every function. A value such as "default" is no secret for that."""
+    return canonical(lambda: None) or b""
+
+
+def private_files(directory: str) -> list[str]:
+    """Returns the private files and directories below a directory."""
+    files: list[str] = _ask([directory])["files"]
+    return files
+
+
+def is_closed(path: str) -> bool:
+    """Returns true if a file was made under a umask that keeps other users out, or was closed to them later."""
+    return os.path.exists(path) and not os.stat(path).st_mode & stat.S_IROTH
+
+
+def private_module(modules: Sequence[str], others: Iterable[str], answers: dict[Any, Any]) -> str:
+    """Describes a module that is private while other sources of the program are not, or returns an empty text."""
+    closed = [path for path in modules if is_closed(path)]
+    if not closed or all(is_closed(path) or not os.path.exists(path) for path in (*modules, *others)):
+        return ""
+    for path in closed:
+        key = ("private", os.path.dirname(path))
+        if key not in answers:
+            answers[key] = private_files(key[1])
+        if path in answers[key]:
+            return f"{path} is private"
+    return ""

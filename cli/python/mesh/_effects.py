@@ -1,0 +1,228 @@
+"""Runs in the sandbox: finds what a call did to files, and undoes it for the next call.
+
+`_delivery` repeats these effects on the machine of the caller.
+"""
+
+from __future__ import annotations
+
+import gc
+import io
+import os
+import stat
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+    from typing import Any
+
+    #: Mode and content of each path. The content of a link is its target.
+    Snapshot = dict[str, tuple[int, bytes]]
+    #: The kind of an effect, its path in the sandbox, and details that depend on the kind.
+    Effect = tuple[Any, ...]
+
+OUT = "/mesh/out"
+#: Directories that stand for the working directory and the home directory of the caller.
+WORK, HOME = f"{OUT}/work", f"{OUT}/home"
+#: Directories in which a function can write.
+WRITABLE = ("/tmp", "/dev/shm", OUT)
+#: Caches may be deleted at any time, and those of the sandbox contain its paths.
+CACHES = f"{HOME}/.cache"
+
+#: Audit events that change an existing path, with the position of their `dir_fd` argument.
+CHANGES = {"os.remove": 1, "os.rmdir": 1, "shutil.rmtree": 1, "os.rename": 2, "os.chmod": 2, "os.utime": 3}
+
+_BELOW_WRITABLE = tuple(f"{directory}/" for directory in WRITABLE)
+_WRITERS = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
+
+
+def is_below(path: str, directory: str) -> bool:
+    """Returns true if a path is the directory or lies in it."""
+    return f"{path}/".startswith(f"{directory}/")
+
+
+def flush(objects: Iterable[Any]) -> None:
+    """Flushes the open files among some objects, as the regular end of Python would."""
+    for item in objects:
+        if type(item) in _WRITERS:
+            try:
+                item.flush()
+            except ValueError:
+                # It is closed.
+                continue
+
+
+def _scan() -> Snapshot:
+    found: Snapshot = {}
+    directories = list(WRITABLE)
+    while directories:
+        for entry in list(os.scandir(directories.pop())):
+            mode, content = entry.stat(follow_symlinks=False).st_mode, b""
+            needed = 0o700 if stat.S_ISDIR(mode) else 0o600
+            if mode & needed != needed:
+                mode |= needed
+                os.chmod(entry.path, stat.S_IMODE(mode))
+            if stat.S_ISDIR(mode):
+                directories.append(entry.path)
+            elif stat.S_ISLNK(mode):
+                content = os.fsencode(os.readlink(entry.path))
+            elif stat.S_ISREG(mode):
+                with open(entry.path, "rb") as file:
+                    content = file.read()
+            found[entry.path] = (mode, content)
+    return found
+
+
+class Accesses:
+    """Records how the Python code of one call uses paths. Other programs are not observed."""
+
+    def __init__(self) -> None:
+        #: First use of each path: "replaced", "appended", "sought" if it was missing, or "created".
+        self.uses: dict[str, str] = {}
+        #: Paths that the call tried to remove or change, although the sandbox does not have them.
+        self.missed: dict[str, None] = {}
+        self.listed: set[str] = set()
+        self.has_written = False
+        self._lstat = os.lstat
+
+    def watch_lookups(self) -> None:
+        """Wraps the functions that test whether a file exists, which raise no audit event."""
+        for name in ("stat", "lstat", "access"):
+            original = getattr(os, name)
+            wrapper = self._watching(original)
+            for known in (os.supports_dir_fd, os.supports_fd, os.supports_follow_symlinks, os.supports_effective_ids):
+                if original in known:
+                    known.add(wrapper)
+            setattr(os, name, wrapper)
+
+    def _watching(self, original: Callable[..., Any]) -> Callable[..., Any]:
+        def look(path: Any, *arguments: Any, **named: Any) -> Any:
+            found = False
+            try:
+                found = original(path, *arguments, **named)
+            finally:
+                if found is False and named.get("dir_fd") is None:
+                    self._use(path, "sought")
+            return found
+
+        return look
+
+    def on_event(self, event: str, arguments: tuple[Any, ...]) -> None:
+        """Handles an audit event, which precedes its operation."""
+        if event == "open":
+            path, _, flags = arguments
+            if flags & os.O_ACCMODE != os.O_RDONLY:
+                self.has_written = True
+            if flags & os.O_CREAT:
+                self._use(path, "replaced" if flags & os.O_TRUNC else "appended" if flags & os.O_APPEND else "created")
+            else:
+                self._use(path, "sought")
+        elif event in ("os.listdir", "os.scandir"):
+            self.listed.add(_absolute(arguments[0] or "."))
+        elif event in CHANGES:
+            is_relative_to_cwd = arguments[CHANGES[event] :][:1] in ((), (None,), (-1,))
+            path = _absolute(arguments[0]) if is_relative_to_cwd else ""
+            if path and self._is_missing(path) and self.uses.get(path, "sought") == "sought":
+                self.missed[path] = None
+            if path and event == "os.rename":
+                self._use(arguments[1], "replaced")
+
+    def _use(self, given: Any, use: str) -> None:
+        path = _absolute(given)
+        if path.startswith(_BELOW_WRITABLE) and (use != "sought" or self._is_missing(path)):
+            is_chosen_by_listing = use == "replaced" and os.path.dirname(path) in self.listed
+            self.uses.setdefault(path, "created" if is_chosen_by_listing else use)
+
+    def _is_missing(self, path: str) -> bool:
+        try:
+            self._lstat(path)
+        except (OSError, ValueError):
+            return True
+        return False
+
+
+def _absolute(path: Any) -> str:
+    try:
+        return os.path.abspath(os.fsdecode(path))
+    except (TypeError, OSError):
+        # A file descriptor, or the working directory is gone.
+        return ""
+
+
+class LoadedFiles:
+    """The files of the sandbox after the function was loaded. Each call begins with them."""
+
+    def __init__(self, objects: Iterable[Any]) -> None:
+        self.writers = [item for item in objects if type(item) in _WRITERS]
+        # Otherwise, each call would write the rest of their buffers again.
+        flush(self.writers)
+        self.directory = os.getcwd()
+        self.loaded = _scan()
+        # Processes that fork share the positions in open files.
+        self.positions = {}
+        for name in os.listdir("/proc/self/fd"):
+            try:
+                self.positions[int(name)] = os.lseek(int(name), 0, os.SEEK_CUR)
+            except OSError:
+                # A pipe, or the directory that was just listed.
+                continue
+
+    def flush(self, accesses: Accesses) -> None:
+        """Writes what the process of a call still has in buffers."""
+        flush([*self.writers, *(gc.get_objects() if accesses.has_written else ()), sys.stdout, sys.stderr])
+        if "ctypes" in sys.modules:
+            # The buffers of C, for extension modules that print.
+            sys.modules["ctypes"].CDLL(None).fflush(None)
+
+    def take(self, uses: dict[str, str], missed: Iterable[str]) -> list[Effect]:
+        """Returns the effects of the call that has just ended, and restores files and positions."""
+        now = _scan()
+        effects: list[Effect] = [("missed", path) for path in missed if path not in now or stat.S_ISDIR(now[path][0])]
+        effects += [
+            ("sought", path)
+            for path, use in uses.items()
+            if use == "sought" and path not in now and is_below(path, WORK)
+        ]
+        if now != self.loaded:
+            effects += [("changed", path) for path in self.loaded if path not in now]
+            for path in sorted(now):
+                effects += self._effects(path, *now[path], uses.get(path, ""))
+            self._restore(now)
+        for file, position in self.positions.items():
+            os.lseek(file, position, os.SEEK_SET)
+        return [effect for effect in effects if not is_below(effect[1], CACHES)]
+
+    def _effects(self, path: str, mode: int, content: bytes, use: str) -> list[Effect]:
+        if path in self.loaded:
+            old_mode, old = self.loaded[path]
+            if (mode, content) == (old_mode, old):
+                return []
+            # A log that a module has opened.
+            is_extended = stat.S_ISREG(mode) and mode == old_mode and use != "replaced" and content.startswith(old)
+            return [("extended", path, content[len(old) :]) if is_extended else ("changed", path)]
+        if stat.S_ISDIR(mode):
+            # Libraries prepare directories for their settings.
+            return [] if is_below(path, HOME) else [("directory", path, stat.S_IMODE(mode))]
+        if stat.S_ISLNK(mode):
+            return [("link", path, os.fsdecode(content))]
+        return [("file", path, stat.S_IMODE(mode), use, content)] if stat.S_ISREG(mode) else []
+
+    def _restore(self, now: Snapshot) -> None:
+        for path in sorted(now, reverse=True):
+            mode = now[path][0]
+            is_same_kind = stat.S_IFMT(self.loaded.get(path, (0, b""))[0]) == stat.S_IFMT(mode)
+            if not is_same_kind or stat.S_ISLNK(mode):
+                (os.rmdir if stat.S_ISDIR(mode) else os.unlink)(path)
+        for path, (mode, content) in sorted(self.loaded.items()):
+            if stat.S_ISLNK(mode):
+                os.symlink(content, path)
+            elif now.get(path) == (mode, content):
+                continue
+            elif stat.S_ISDIR(mode):
+                os.makedirs(path, exist_ok=True)
+                os.chmod(path, stat.S_IMODE(mode))
+            elif stat.S_ISREG(mode):
+                # In place, because a module may have it open.
+                with open(path, "wb") as file:
+                    file.write(content)
+                os.chmod(path, stat.S_IMODE(mode))

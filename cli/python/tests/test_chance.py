@@ -1,0 +1,116 @@
+"""Each occurrence of a call is a trial of its own, and results that depend on chance are not remembered."""
+
+import os
+import random
+import tempfile
+import time
+import uuid
+from random import random as imported
+
+import mesh
+import pytest
+
+SHARED = random.Random(1)
+
+
+def stamp(_):
+    return time.time_ns()
+
+
+def twice(function, **options):
+    return [list(mesh.map(function, [1] * 3, **options)) for _ in range(2)]
+
+
+def late(_):
+    return __import__("ran" + "dom").getrandbits(64)
+
+
+def device(_):
+    with open("/dev/ur" + "ando" + chr(109), "rb") as file:
+        return file.read(8)
+
+
+def seeds_too_late(seed):
+    number = random.random()
+    random.seed(seed)
+    return number
+
+
+@pytest.mark.parametrize(
+    "function",
+    [lambda _: imported(), lambda _: random.Random().random(), lambda _: uuid.uuid4(), late, device, seeds_too_late],
+)
+def test_trials_differ_within_and_between_maps(function):
+    first, second = twice(function)
+    assert len({*first, *second}) == 6
+
+
+def test_a_generator_outside_of_the_calls_gets_new_seeds():
+    with pytest.warns(match="new seed for each call"):
+        first, second = twice(lambda _: SHARED.random())
+    assert len({*first, *second}) == 6
+
+
+def test_numpy_trials_differ_unless_they_are_seeded():
+    numpy = pytest.importorskip("numpy", reason="run tests/python to install it")
+    shared, rand = numpy.random.default_rng(), numpy.random.rand
+
+    def trial(kind):
+        if kind == "seeded":
+            numpy.random.seed(1)
+            return rand() + numpy.random.default_rng(1).random(), time.time_ns()
+        return {"implicit": rand, "new": lambda: numpy.random.default_rng().random(), "shared": shared.random}[kind]()
+
+    assert next(mesh.map(trial, ["seeded"])) == next(mesh.map(trial, ["seeded"]))
+    with pytest.warns(match="new seed for each call"):
+        numbers = [number for _ in range(2) for number in mesh.map(trial, ["implicit", "new", "shared"] * 2)]
+    assert len(set(numbers)) == 12
+
+
+def test_seeded_calls_and_temporary_files_are_remembered():
+    def seeded(seed):
+        random.seed(seed)
+        with tempfile.TemporaryDirectory():
+            return random.random() + random.Random(seed).random(), time.time_ns()
+
+    first, second = twice(seeded)
+    assert first == second and len(set(first)) == 3
+    assert {number for number, _ in first} == {2 * random.Random(1).random()}
+
+
+def test_memo_chooses_what_is_remembered():
+    first, second = twice(stamp, memo=False)
+    assert len({*first, *second}) == 6
+    first, second = twice(lambda _: os.urandom(8), memo="always")
+    assert first == second and len(set(first)) == 3
+    with pytest.raises(ValueError, match="memo must be"):
+        mesh.map(stamp, [1], memo="sometimes")
+
+
+def test_an_executor_remembers_only_if_asked():
+    def results(**options):
+        with mesh.Executor(**options) as executor:
+            return [future.result() for future in [executor.submit(stamp, 2) for _ in range(3)]]
+
+    first = results(memo=True)
+    assert results(memo=True) == first
+    assert len({*first, *results(), *results()}) == 9
+
+
+@mesh.thunk
+def trial():
+    return random.random()
+
+
+@mesh.thunk
+def indirect():
+    return trial()
+
+
+def test_equal_thunks_share_only_repeatable_results():
+    same, timed = trial(), mesh.thunk(stamp)
+    numbers = mesh.force(same, same, trial(), indirect(), indirect(), indirect())
+    assert numbers[0] == numbers[1] and len(set(numbers)) == 5
+    assert len(set(mesh.force(timed(3), timed(3)))) == 1
+    timed = mesh.thunk(memo=False)(stamp)
+    assert len(set(mesh.force(timed(3), timed(3)))) == 2
