@@ -256,7 +256,7 @@ class Engine:
         if function.aside_labels and not function.has_aside:
             needed = notes().known(f"aside {function.key}")
             if needed is not None and not function.is_local:
-                _warn_of(f"a function uses {function.aside_labels[needed]}")
+                _warn_of("a function uses " + ", or ".join(function.aside_labels[number] for number in needed))
             if needed is not None or function.is_local:
                 function = function.whole()
         if not self.is_local:

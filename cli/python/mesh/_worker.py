@@ -222,7 +222,7 @@ def main() -> None:
 
     def needing(numbers: List[int]) -> Any:
         """Returns the outcome of a call that needs one of these values, which have stayed with the caller."""
-        return (("aside", numbers[0]), (b"", b""), [], "")
+        return (("aside", sorted(set(numbers))), (b"", b""), [], "")
 
     decoder = Decoder(file=file, aside=aside)
     try:

@@ -9,10 +9,11 @@ import pytest
 from mesh._program import program
 
 SETTINGS = """
-import os
+import os, urllib.parse
 def read(name):
     return dict(line.strip().split("=", 1) for line in open(name)) if os.path.exists(name) else {}
 URL = read(".env").get("DATABASE_URL")
+LOGIN = urllib.parse.unquote(urllib.parse.urlsplit(URL or "").password or "")
 OPTIONS = dict(read(".env.local"), scale=3)
 PASSWORDS = [os.environ.get("DB_PW")]
 """
@@ -41,7 +42,7 @@ job = mesh.submit(lambda x: random.random(), [1] * 3)
 print(len({number for _ in range(2) for number in mesh.map(lambda x: random.random(), [1] * 3)}))
 """
 
-URL, TOKEN, PASSWORD = "postgres://app:CANARY-url@db.invalid/app", "CANARY-token", "CANARY-variable"
+URL, TOKEN, PASSWORD = "postgres://app:CANARY%2Furl@db.invalid/app", "CANARY-token", "CANARY-variable"
 
 
 def write(root, files):

@@ -71,6 +71,11 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
             texts.insert(text.into_owned(), format!("the variable {label}"));
         }
     }
+    for (text, source) in texts.clone() {
+        for part in parts_of(&text) {
+            texts.entry(part).or_insert_with(|| source.clone());
+        }
+    }
     texts.retain(|text, _| text.len() >= TEXT_CHARS_MIN);
     let texts = texts.into_iter().map(|(text, source)| json!({ "text": text, "source": source }));
     print_line(json!({
@@ -78,6 +83,29 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
         "texts": Vec::from_iter(texts),
         "files": Vec::from_iter(private.iter().map(|path| path.to_string_lossy())),
     }))
+}
+
+/// Returns what libraries for settings take out of a secret: the password of an address, and the lines of a key.
+fn parts_of(text: &str) -> Vec<String> {
+    let mut parts = Vec::from_iter(text.split("\\n").map(str::to_owned));
+    let login = text.split_once("://").and_then(|(_, address)| address.rsplit_once('@'));
+    if let Some((_, password)) = login.and_then(|(login, _)| login.split_once(':')) {
+        parts.extend([password.to_owned(), percent_decoded(password)]);
+    }
+    parts
+}
+
+fn percent_decoded(text: &str) -> String {
+    let mut pieces = text.split('%');
+    let mut bytes = Vec::from(pieces.next().unwrap_or_default());
+    for piece in pieces {
+        let code = piece.split_at_checked(2);
+        match code.and_then(|(code, rest)| Some((u8::from_str_radix(code, 16).ok()?, rest))) {
+            Some((byte, rest)) => bytes.extend([byte].into_iter().chain(rest.bytes())),
+            None => bytes.extend([b'%'].into_iter().chain(piece.bytes())),
+        }
+    }
+    String::from_utf8_lossy(&bytes).into_owned()
 }
 
 fn is_ordinary(name: &str, value: &str) -> bool {
