@@ -38,6 +38,7 @@ mod locked;
 mod logging;
 mod looks;
 mod macros;
+mod meanwhile;
 mod membership;
 mod memo;
 mod metrics;

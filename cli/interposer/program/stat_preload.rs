@@ -4,7 +4,8 @@
 //! `make` checks some ten thousand files and never has to wait, but each report costs 10 us. A
 //! filter does not know the caller, but it sees all six argument registers, of which such a call
 //! uses four. This library therefore replaces libc's `stat` functions. Its versions make the same
-//! call with [`mark::MARK`] in an unused register, and the filter lets that pass.
+//! call with [`mark::MARK`] in an unused register, and the filter lets that pass. They repeat it without the
+//! mark if the file may be a placeholder, whose time only the supervisor knows.
 //!
 //! The child processes of `make` must not do this, nor see the library. It therefore removes itself
 //! from the environment before `main`, and marks nothing if that fails. Only another `make` gets it too
@@ -32,6 +33,10 @@ const EINVAL: c_int = 22;
 /// Versions of `struct stat` that `__xstat` accepts. On these architectures, they have the same
 /// layout.
 const VERSIONS: core::ops::RangeInclusive<c_int> = 0..=1;
+
+/// Positions of `st_size` and `st_mtime` in `struct stat`, in words of 8 bytes, on both architectures.
+const SIZE_AT: usize = 6;
+const MODIFIED_AT: usize = 11;
 
 const PRELOAD: &[u8] = b"LD_PRELOAD=";
 
@@ -134,7 +139,17 @@ unsafe fn stat_at(path: *const c_char, found: *mut c_void, flags: usize) -> c_in
         arguments[mark::ARGUMENT] = mark::MARK as usize;
     }
     // SAFETY: the caller ensures the conditions.
-    let result = unsafe { syscall::call_six(NEWFSTATAT, arguments) };
+    let mut result = unsafe { syscall::call_six(NEWFSTATAT, arguments) };
+    // SAFETY: the kernel has filled the structure if the call has succeeded.
+    let word = |at: usize| unsafe { *found.cast::<u64>().add(at) };
+    if result == 0
+        && word(MODIFIED_AT) < mark::BACKDATED_BEFORE_S
+        && word(SIZE_AT) <= mark::PLACEHOLDER_BYTES_MAX
+    {
+        arguments[mark::ARGUMENT] = 0;
+        // SAFETY: as above.
+        result = unsafe { syscall::call_six(NEWFSTATAT, arguments) };
+    }
     if result < 0 { fail(-result as c_int) } else { 0 }
 }
 

@@ -7,7 +7,7 @@
 //! step are [`placeholder`]s until it has finished; a program that uses one waits
 //! ([`pass::syscall_handler`]). As long as a step may still fail, the build is a transaction
 //! ([`pass::transaction`]): file changes can be undone ([`undo`]), and printed output is held back
-//! ([`output`]). [`slots`] shares the cores.
+//! ([`output`]). [`slots`] shares the cores. Builds in one directory tree take turns ([`tree_lock`]).
 //!
 //! The [`recorder`] runs single commands that no model knows, and repeats their results.
 
@@ -24,6 +24,7 @@ mod recorder;
 mod slots;
 mod step;
 mod supervisor;
+mod tree_lock;
 mod undo;
 mod watch;
 

@@ -38,9 +38,10 @@ use crate::slots::build_command::{BuildCommand, Client};
 use crate::slots::jobserver::Jobserver;
 use crate::slots::slot_manager::SlotManager;
 use crate::step::driver::ExecutionResources;
+use crate::tree_lock::TreeLock;
 use crate::undo::cleanup_process::CleanupProcess;
 use crate::undo::journal::{self, Journal};
-use crate::undo::{UndoLog, Unrestored};
+use crate::undo::{self, Conflict, Guard, UndoLog};
 use crate::watch::{self, SpawnOptions, WatchedCalls};
 
 /// Program whose calls of rustc need a variable.
@@ -62,6 +63,9 @@ const CCACHE_CHECK: &str = "CCACHE_COMPILERCHECK";
 
 /// Time without calls after which a service stores their history.
 const SAVED_AFTER: Duration = Duration::from_millis(100);
+
+/// Exit code of a build in which mesh has refused a change, and whose command has succeeded.
+const INCOMPLETE: u8 = 1;
 
 /// Name of the jobserver's pipe.
 const PIPE: &str = "slots";
@@ -162,7 +166,17 @@ pub fn run(
     let builds = home.join("builds");
     files::create_private_directory(&builds).map_err(BuildError::io(&builds))?;
     let builds = builds.canonicalize().map_err(BuildError::io(&builds))?;
+    // Single calls wait for their tools, and leave no placeholders.
+    let lock = match options.service {
+        Some(_) => TreeLock::default(),
+        None => TreeLock::acquire(&options.command, &**console),
+    };
     journal::clean_all(&builds).map_err(BuildError::io(&builds))?;
+    if options.service.is_none() {
+        for message in undo::take_unreported(&builds) {
+            console.warn(&format_args!("after a build that was killed: {message}"));
+        }
+    }
     let ended = runtime.block_on(async {
         let (engine, tools) = side_by_side(
             || BestEngine::start(store.clone(), options.sandbox.clone()),
@@ -187,11 +201,11 @@ pub fn run(
             Ok(context) => Arc::new(context),
             Err(error) => return plain(options, &**console, &error).await,
         };
-        let build =
-            Build { options, context, home, builds: &builds, open_files: raise_open_files() };
+        let open_files = raise_open_files();
+        let build = Build { options, context, home, builds: &builds, lock: &lock, open_files };
         let ended = match &options.service {
             Some(service) => build.serve(service).await,
-            None => build.passes().await,
+            None => build.guarded_passes().await,
         };
         engine.stop();
         ended
@@ -295,24 +309,47 @@ struct Build<'a> {
     context: Arc<BuildContext>,
     home: &'a Path,
     builds: &'a Path,
+    lock: &'a TreeLock,
     /// Limit of open files for the build command.
     open_files: Rlimit,
 }
 
 impl Build<'_> {
-    async fn passes(&self) -> Result<BuildEnd, BuildError> {
+    /// Runs the build, and reports the files of other programs that its second run has met.
+    async fn guarded_passes(&self) -> Result<BuildEnd, BuildError> {
+        let mut guards = Vec::new();
+        let mut ended = self.passes(&mut guards).await;
+        for guard in guards {
+            complain(&*self.context.console, guard.finish());
+            for path in guard.refused() {
+                self.context.console.warn(&format_args!(
+                    "did not let the build change {} a second time, because another program has saved it since \
+                     the first; check the file, and build again",
+                    path.display()
+                ));
+                // The build command may have ignored the error.
+                if let Ok(BuildEnd { code: Some(code @ 0), .. }) = &mut ended {
+                    *code = INCOMPLETE;
+                }
+            }
+        }
+        ended
+    }
+
+    async fn passes(&self, guards: &mut Vec<Arc<Guard>>) -> Result<BuildEnd, BuildError> {
         let mut mode = self.options.mode;
         let (mut printed, mut rolled_back) = (PrintedLines::default(), false);
         let input = Input::at_start();
         let mut signals = Signals::listen()?;
         loop {
             let (code, signal, early_commit_reason) =
-                match self.pass(mode, printed, &mut signals).await? {
+                match self.pass(mode, printed, guards, &mut signals).await? {
                     PassEnd::Ended(status, reason) => {
                         (Some(code_of(status)), signal_of(status), reason)
                     }
                     PassEnd::Interrupted(signal) => (None, Some(signal), None),
-                    PassEnd::RolledBack(lines) => {
+                    PassEnd::RolledBack(lines, guard) => {
+                        guards.push(guard);
                         (printed, rolled_back) = (*lines, true);
                         input.rewind();
                         if mode == ExecutionMode::Lazy {
@@ -341,7 +378,7 @@ impl Build<'_> {
 
     /// Answers calls until none has come for a while.
     async fn serve(&self, service: &CallService) -> Result<BuildEnd, BuildError> {
-        let run = self.prepare(ExecutionMode::Eager, PrintedLines::default()).await?;
+        let run = self.prepare(ExecutionMode::Eager, PrintedLines::default(), &[]).await?;
         let mut signals = Signals::listen()?;
         let mut calls = run.pass.calls.subscribe();
         // Callers wait until the link exists.
@@ -378,9 +415,10 @@ impl Build<'_> {
         &self,
         mode: ExecutionMode,
         printed: PrintedLines,
+        guards: &[Arc<Guard>],
         signals: &mut Signals,
     ) -> Result<PassEnd, BuildError> {
-        let run = self.prepare(mode, printed).await?;
+        let run = self.prepare(mode, printed, guards).await?;
         let mut process = self.command(&run)?;
         // Without substitutes for the streams, the build command writes to ours directly.
         let covers = run.pass.output.covers_all();
@@ -396,7 +434,14 @@ impl Build<'_> {
                 run.pass.drain(targets).await?;
                 Ok::<_, BuildError>(status)
             };
+            // A server, or a command that starts a build through one (ssh, docker), must not keep other builds waiting.
+            let unlocking = async {
+                run.pass.wait_until_reaching_out().await;
+                self.lock.release();
+                std::future::pending().await
+            };
             tokio::select! {
+                never = unlocking => never,
                 status = whole => PassEvent::Ended(status),
                 signal = signals.next() => PassEvent::Signal(signal),
                 () = run.pass.wait_failed() => PassEvent::Failed,
@@ -416,6 +461,7 @@ impl Build<'_> {
         &self,
         mode: ExecutionMode,
         printed: PrintedLines,
+        guards: &[Arc<Guard>],
     ) -> Result<PassRun, BuildError> {
         let makeflags = std::env::var_os("MAKEFLAGS");
         let words = self.options.command.clone();
@@ -436,9 +482,9 @@ impl Build<'_> {
         let slot_manager = SlotManager::start(driver.0.clone(), jobserver, slots);
         let socket = place.path().join(SOCKET);
         let listener = UnixListener::bind(&socket).map_err(BuildError::io(&socket))?;
-        let transaction = (mode != ExecutionMode::Eager).then(|| {
+        let undo = (mode != ExecutionMode::Eager).then(|| {
             let excluded = [self.home, place.path()].map(canonical);
-            Transaction::new(UndoLog::new(Arc::clone(&journal), excluded.into()))
+            Arc::new(UndoLog::new(Arc::clone(&journal), excluded.into()))
         });
         let cover = if mode == ExecutionMode::Lazy || !printed.is_empty() {
             Cover::All
@@ -448,11 +494,12 @@ impl Build<'_> {
         let output = OutputCapture::open(&self.context.console, cover, printed);
         let pass = Pass::new(Parts {
             context: Arc::clone(&self.context),
-            placeholders: Placeholders::new(Some(Arc::clone(&journal))),
+            placeholders: Placeholders::new(Some(Arc::clone(&journal))).reporting_to(undo.clone()),
             driver,
             slot_manager,
             mode,
-            transaction,
+            transaction: undo.map(Transaction::new),
+            guards: guards.to_vec(),
             output: output.map_err(BuildError::io("the build's streams"))?,
             socket: socket.clone(),
             is_watched,
@@ -526,7 +573,7 @@ impl Build<'_> {
         let usable =
             usable().find(|parent| Jobserver::is_plain(parent)).or_else(|| usable().next());
         let parent = usable.unwrap_or(&parents[0]);
-        let cleanup = CleanupProcess::start(&journal, &parent.join(&name));
+        let cleanup = CleanupProcess::start(&journal, &parent.join(&name), self.lock.share());
         let cleanup = cleanup.map_err(BuildError::io("starting the cleanup process"))?;
         let journal = Journal::create(journal).map_err(BuildError::io(self.builds))?;
         let place = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir_in(parent);
@@ -548,6 +595,9 @@ impl Build<'_> {
         let watched = match run.mode {
             ExecutionMode::Lazy if run.pass.input.is_some() => WatchedCalls::ChangesAndInput,
             ExecutionMode::Lazy | ExecutionMode::OnUse => WatchedCalls::Changes,
+            ExecutionMode::Eager if run.pass.guards.iter().any(|guard| guard.is_active()) => {
+                WatchedCalls::Changes
+            }
             ExecutionMode::Eager if self.context.tools.binding.is_some() => WatchedCalls::Opens,
             // Without placeholders and bound tools, opens do not matter.
             ExecutionMode::Eager => WatchedCalls::Executions,
@@ -625,6 +675,7 @@ impl PassRun {
         }
         self.pass.forbid_writes();
         if let Some(transaction) = &self.pass.transaction {
+            self.pass.files.placeholders.close_all();
             let undone = transaction.undo.undo_unfinished(&recipes);
             complain(&*self.pass.context.console, undone.map_err(BuildError::io("the undo log"))?);
         }
@@ -651,13 +702,14 @@ impl PassRun {
         self.pass.cancel("another step failed").await;
         self.kill(&mut running).await?;
         self.pass.forbid_writes();
-        if let Some(transaction) = &self.pass.transaction {
-            let undone = transaction.undo.undo();
-            complain(console, undone.map_err(BuildError::io("the undo log"))?);
-        }
+        self.pass.files.placeholders.close_all();
+        let undone = self.pass.transaction.as_ref().map(|transaction| transaction.undo.undo());
+        let undone = undone.transpose().map_err(BuildError::io("the undo log"))?;
+        let (conflicts, guard) = undone.unwrap_or_default();
+        complain(console, conflicts);
         let printed = self.pass.output.discard();
         self.close()?;
-        Ok(PassEnd::RolledBack(Box::new(printed)))
+        Ok(PassEnd::RolledBack(Box::new(printed), Arc::new(guard)))
     }
 
     async fn kill(&self, running: &mut RunningCommand) -> Result<(), BuildError> {
@@ -674,11 +726,9 @@ impl PassRun {
     }
 }
 
-/// Reports the files that could not be restored.
-fn complain(console: &dyn Console, unrestored: Vec<Unrestored>) {
-    for Unrestored { path, error } in unrestored {
-        console.note(&format_args!("cannot restore {}: {error}", path.display()));
-    }
+/// Reports the files that were not restored.
+fn complain(console: &dyn Console, conflicts: Vec<Conflict>) {
+    conflicts.iter().for_each(|conflict| console.warn(conflict));
 }
 
 fn canonical(path: &Path) -> PathBuf {
@@ -725,5 +775,5 @@ enum PassEnd {
     /// This signal ended the pass.
     Interrupted(Signal),
     /// The pass was rolled back. Only its printed output remains, and the command has to run again.
-    RolledBack(Box<PrintedLines>),
+    RolledBack(Box<PrintedLines>, Arc<Guard>),
 }

@@ -39,6 +39,11 @@ pub trait Console: Send + Sync {
     /// Writes a line from mesh itself.
     fn note(&self, text: &dyn Display);
 
+    /// Writes a line from mesh itself that a quiet build prints too.
+    fn warn(&self, text: &dyn Display) {
+        self.print(format!("mesh: {text}\n").as_bytes());
+    }
+
     /// Calls `work`, which writes whole lines to standard output, without damage to the live block.
     fn with_block_hidden(&self, work: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()>;
 

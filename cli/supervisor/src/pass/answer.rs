@@ -18,6 +18,7 @@ use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::thunk::{Reduction, is_cut};
 use mesh_store::{ObjectReader, Store};
 
+use super::saving::this_thread;
 use super::transaction::Transaction;
 use super::{ExecutionMode, Pass, Reduced, file_of, stdin};
 use crate::error::{BuildError, ErrorKind};
@@ -31,8 +32,8 @@ use crate::slots::Pid;
 use crate::step::streams::{CallerStreams, Destination, OutputRules, with_plain_quotes};
 use crate::step::{CallKey, Step, StepEnd};
 use crate::supervisor::FinishedStep;
-use crate::undo::CannotUndo;
 use crate::undo::journal::StepNumber;
+use crate::undo::{CannotUndo, Intent};
 
 /// Maximum number of attempts to plan one call. Each may find that it needs the content of more
 /// placeholders.
@@ -79,6 +80,14 @@ impl Pass {
         streams: Streams,
         pid: Pid,
     ) -> CallReply {
+        let reply = self.find_answer(request, streams, pid);
+        if let Some(transaction) = &self.transaction {
+            transaction.undo.settle(this_thread());
+        }
+        reply
+    }
+
+    fn find_answer(self: &Arc<Self>, request: Request, streams: Streams, pid: Pid) -> CallReply {
         let Request { arguments, file, working_directory, mut environment, umask } = request;
         // Queries to the tool get these variables. Inside another build, that one may start an interposer for a query,
         // which must not call this build.
@@ -424,9 +433,11 @@ impl Pass {
         let Some(number) = transaction.begin(step, open) else { return Ok(false) };
         let saved = step.outputs.iter().try_for_each(|output| {
             let undo = &transaction.undo;
-            undo.save_entry(&output.path, Some(number))
+            let save = || undo.save_entry(&output.path, Some(number));
+            undo.change(this_thread(), (&output.path, false), Intent::Output, save)
         });
         if let Err(CannotUndo(reason)) = saved {
+            transaction.undo.settle(this_thread());
             transaction.stop(&reason);
             transaction.finished(number);
             return Ok(false);
@@ -545,6 +556,10 @@ impl Pass {
         }
         for ResultFile { file, executable, mut bytes } in result.files {
             let written = materialise::write(&file, &mut bytes)?;
+            if let Some(transaction) = saving {
+                let noted = transaction.undo.wrote(&file.path, &written, file.name.digest());
+                noted.map_err(BuildError::io("the undo log"))?;
+            }
             self.files.stored.record(&written, file.name);
             self.context.record_written(file.name.digest().length);
             if executable {
@@ -562,15 +577,17 @@ impl Pass {
     /// possible.
     fn save(&self, result: &StepResult, number: Option<StepNumber>) -> Option<String> {
         let transaction = self.transaction.as_ref()?;
-        let removed = result.removed.iter();
-        let removed = removed
-            .filter_map(|output| transaction.save(|undo| undo.save_entry(&output.path, number)));
-        let unsaved = result.files.iter().filter_map(|ResultFile { file, .. }| {
-            let is_into = materialise::is_written_into(&file.path, file.overwrite);
-            transaction.save(|undo| match is_into {
-                true => undo.save_content(&file.path),
-                false => undo.save_entry(&file.path, number),
+        let save = |path: &Path, is_into: bool| {
+            transaction.save(|undo| {
+                undo.change(this_thread(), (path, false), Intent::Output, || match is_into {
+                    true => undo.save_content(path),
+                    false => undo.save_entry(path, number),
+                })
             })
+        };
+        let removed = result.removed.iter().filter_map(|output| save(&output.path, false));
+        let unsaved = result.files.iter().filter_map(|ResultFile { file, .. }| {
+            save(&file.path, materialise::is_written_into(&file.path, file.overwrite))
         });
         removed.chain(unsaved).last()
     }

@@ -20,6 +20,7 @@ mod links;
 mod proof;
 mod real_tool;
 pub(crate) mod recipes;
+mod saving;
 pub(crate) mod stdin;
 pub(crate) mod syscall_handler;
 pub(crate) mod transaction;
@@ -40,12 +41,12 @@ use mesh_protocol::thunk::OutputObject;
 use mesh_store::Store;
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::error::{BuildError, ErrorKind};
 use crate::output::OutputCapture;
-use crate::placeholder::Placeholders;
 use crate::placeholder::files::BuildFiles;
+use crate::placeholder::{Fill, Placeholders};
 use crate::process::exits::Exits;
 use crate::process::processes::Processes;
 use crate::process::state::ResourceLimits;
@@ -54,6 +55,7 @@ use crate::slots::Pid;
 use crate::slots::slot_manager::SlotManager;
 use crate::step::driver::{DriverOptions, ExecutionResources};
 use crate::step::{Step, StepEnd};
+use crate::undo::Guard;
 use crate::watch::{Channel, orphan_handler};
 use build_context::BuildContext;
 use failures::FailedRuns;
@@ -87,6 +89,7 @@ pub(super) struct Parts {
     pub(super) transaction: Option<Transaction>,
     pub(super) output: OutputCapture,
     pub(super) socket: PathBuf,
+    pub(super) guards: Vec<Arc<Guard>>,
     pub(super) is_watched: bool,
     pub(super) input: Option<Inode>,
 }
@@ -101,6 +104,10 @@ pub(crate) struct Pass {
     pub(super) mode: ExecutionMode,
     /// `None` if no call may be answered early.
     pub(super) transaction: Option<Transaction>,
+    /// Files that earlier rollbacks have left to other programs.
+    pub(super) guards: Vec<Arc<Guard>>,
+    /// Notified when a program of the build connects to another one, or reads the build's input.
+    reaches_out: Notify,
     /// Resource limits of mesh, which the build's processes inherit.
     pub(super) limits: Option<ResourceLimits>,
     pub(super) started: Instant,
@@ -173,6 +180,8 @@ impl Pass {
             driver,
             mode: parts.mode,
             transaction: parts.transaction,
+            guards: parts.guards,
+            reaches_out: Notify::new(),
             limits: ResourceLimits::own(),
             started: Instant::now(),
             caution_end: OnceLock::new(),
@@ -380,13 +389,20 @@ impl Pass {
         let (name, executable) = file_of(object)?;
         let mut bytes = self.context.store.open_checked(name.digest())?;
         let path = self.files.placeholders.path(inode).unwrap_or_default();
-        let filled = self.files.placeholders.fill(inode, &mut bytes, executable);
-        if let Some(filled) = filled.map_err(BuildError::io(&path))? {
-            self.files.stored.record(&filled.metadata, name);
-            self.context.record_written(name.digest().length);
-            if executable {
-                Store::wait_until_executable(&filled.path())?;
+        let filled = self.files.placeholders.fill(inode, (&mut bytes, name.digest()), executable);
+        match filled.map_err(BuildError::io(&path))? {
+            Fill::Done(filled) => {
+                self.files.stored.record(&filled.metadata, name);
+                self.context.record_written(name.digest().length);
+                if executable {
+                    Store::wait_until_executable(&filled.path())?;
+                }
             }
+            Fill::Overwritten => self.context.console.warn(&format_args!(
+                "kept {}: another program saved it before its step had finished",
+                path.display()
+            )),
+            Fill::Gone => {}
         }
         Ok(())
     }
@@ -432,6 +448,14 @@ impl Pass {
         match &self.transaction {
             Some(transaction) => transaction.reached(Phase::Failed).await,
             None => std::future::pending().await,
+        }
+    }
+
+    /// Waits until the build may depend on a program outside of it, and has no placeholders any more.
+    pub(crate) async fn wait_until_reaching_out(&self) {
+        self.reaches_out.notified().await;
+        if let Some(transaction) = &self.transaction {
+            transaction.reached(Phase::Committed).await;
         }
     }
 

@@ -12,13 +12,16 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use mesh_frontend::Inode;
 use mesh_interposer::frame::SOCKET_QUESTION;
 use mesh_protocol::name::OutputRef;
+use mesh_sandbox::notify::metadata::Original;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::saving::{self, Save};
 use super::{ExecutionMode, Pass};
 use crate::interpose::binding::Binding;
 use crate::interpose::by_path::ToolFiles;
@@ -27,8 +30,9 @@ use crate::process::ancestors::{RUN_RECIPES, parent_of, process_of, program_of};
 use crate::process::interpreter;
 use crate::slots::Pid;
 use crate::step::StepEnd;
-use crate::undo::{CannotUndo, UndoLog};
-use crate::watch::{Change, Listener, Notification, Peer, SystemCall, read_arguments};
+use crate::watch::{
+    Change, Listener, MetadataChange, Notification, Peer, SystemCall, read_arguments,
+};
 
 /// Programs that mostly wait for others, and therefore need no slot.
 const COORDINATORS: &[&str] = &[
@@ -96,8 +100,6 @@ struct Requirements {
     tool: Option<PathBuf>,
 }
 
-type Save = Box<dyn FnOnce(&UndoLog) -> Result<(), CannotUndo> + Send>;
-
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Program {
     Command,
@@ -106,16 +108,15 @@ enum Program {
 
 impl SyscallHandler {
     /// Returns the next call. Reads of metadata matter while there are placeholders, whose sizes
-    /// are wrong.
+    /// and times are wrong.
     fn next(&self) -> io::Result<Option<Notification>> {
         let placeholders = &self.shared.pass.files.placeholders;
-        let matters = |pid| !placeholders.is_empty() && !self.recipe_runners.contains(&pid);
-        self.shared.listener.next(matters)
+        self.shared.listener.next(|_| !placeholders.is_empty())
     }
 
     fn on_call(&mut self, notification: Notification) {
         let pid = notification.pid;
-        let requirements = match &notification.call {
+        let mut requirements = match &notification.call {
             SystemCall::Execute { path, arguments } if asks_for_socket(path) => {
                 let socket = self.shared.pass.socket.as_os_str().as_bytes();
                 return drop(self.shared.listener.reply_with_bytes(
@@ -125,6 +126,13 @@ impl SyscallHandler {
                 ));
             }
             SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
+            SystemCall::Stat(path) if self.recipe_runners.contains(&pid) => {
+                return drop(self.shared.reply_with_time(&notification, path));
+            }
+            call if self.shared.pass.refuses(call) => {
+                let error = -i64::from(libc::EBUSY);
+                return drop(self.shared.listener.reply_with_value(&notification, error));
+            }
             call => match self.shared.rules().requirements(
                 pid,
                 call,
@@ -136,6 +144,12 @@ impl SyscallHandler {
                 }
             },
         };
+        if let SystemCall::Change(Change::Attributes(path, _)) = &notification.call
+            && saving::sets_times(notification.raw.number)
+        {
+            // With another time, a placeholder would look finished to programs outside of the build.
+            requirements.materialise.extend(self.shared.rules().stat(path).materialise);
+        }
         self.meet(requirements, notification);
     }
 
@@ -239,15 +253,21 @@ impl Rules<'_> {
             | SystemCall::Identify
             | SystemCall::Random(..)
             | SystemCall::Lock(_) => Requirements::default(),
-            SystemCall::Change(change) => self.change(change, is_runner),
+            SystemCall::Change(change) => self.change(pid, change, is_runner),
             SystemCall::Connect(peer) => self.connect(peer),
             SystemCall::Affect(whom) => self.affect(pid, *whom),
             SystemCall::Use(files) => self.read_input(files),
             SystemCall::ChangeRoot => {
                 Requirements::after_quiesce("a change of the root directory or of a namespace")
             }
-            SystemCall::Final(what) => Requirements::after_quiesce(*what),
+            SystemCall::Final(what) => self.reach_out(what),
         })
+    }
+
+    /// Returns the requirements of a call after which the build may wait for a program outside of it.
+    fn reach_out(&self, reason: &str) -> Requirements {
+        self.pass.reaches_out.notify_one();
+        Requirements::after_quiesce(reason)
     }
 
     fn stat(&self, path: &Path) -> Requirements {
@@ -300,7 +320,7 @@ impl Rules<'_> {
         if pass.is_watching_changes()
             && (!is_reader || has(libc::O_TRUNC) || is_new && has(libc::O_CREAT))
         {
-            requirements.save = Some(Box::new(move |undo| undo.save_content(&path)));
+            requirements.save = Some(saving::before_open(pid, path.to_path_buf(), flags));
         }
         Opened::Needs(requirements)
     }
@@ -320,50 +340,18 @@ impl Rules<'_> {
         (binding.covers(&found) && found.mode() & 0o004 != 0).then_some(file)
     }
 
-    fn change(&self, change: &Change, is_runner: bool) -> Requirements {
+    fn change(&self, pid: Pid, change: &Change, is_runner: bool) -> Requirements {
         if !self.pass.is_watching_changes() {
             return Requirements::default();
         }
         let mut requirements = Requirements::default();
-        let save: Save = match change {
-            Change::Remove(path) if is_runner => {
-                let path = path.clone();
-                Box::new(move |undo| undo.save_target(&path))
-            }
-            Change::Make(path) | Change::Remove(path) => {
-                let path = path.clone();
-                Box::new(move |undo| undo.save_entry(&path, None))
-            }
-            Change::RemoveDirectory(path) => {
-                let path = path.clone();
-                Box::new(move |undo| undo.save_directory(&path))
-            }
-            Change::Move(from, to) | Change::MoveWithFlags(from, to) => {
-                let (from, to) = (from.clone(), to.clone());
-                Box::new(move |undo| undo.save_move(&from, &to))
-            }
-            Change::Link(from, to) => {
-                let (from, to) = (from.clone(), to.clone());
-                Box::new(move |undo| undo.save_link(&from, &to))
-            }
-            Change::Truncate(path) => {
-                if let Ok(found) = std::fs::metadata(path) {
-                    requirements.materialise.extend(self.placeholder(path, &found));
-                    self.pass.files.stored.forget(&found);
-                }
-                let path = path.clone();
-                Box::new(move |undo| undo.save_content(&path))
-            }
-            Change::Attributes(path, follow) => {
-                let (path, follow) = (path.clone(), *follow);
-                Box::new(move |undo| undo.save_attributes(&path, follow))
-            }
-            Change::Owner(path, follow) => {
-                let (path, follow) = (path.clone(), *follow);
-                Box::new(move |undo| undo.check_owner_change(&path, follow))
-            }
-        };
-        requirements.save = Some(save);
+        if let Change::Truncate(path) = change
+            && let Ok(found) = std::fs::metadata(path)
+        {
+            requirements.materialise.extend(self.placeholder(path, &found));
+            self.pass.files.stored.forget(&found);
+        }
+        requirements.save = Some(saving::before_change(pid, change, is_runner));
         requirements
     }
 
@@ -379,7 +367,7 @@ impl Rules<'_> {
         };
         match is_harmless {
             true => Requirements::default(),
-            false => Requirements::after_quiesce("a connection to another program"),
+            false => self.reach_out("a connection to another program"),
         }
     }
 
@@ -400,7 +388,7 @@ impl Rules<'_> {
             std::fs::metadata(file).is_ok_and(|found| self.pass.input == Some(Inode::of(&found)))
         };
         match files.iter().any(is_ours) {
-            true => Requirements::after_quiesce("a read of the build's input"),
+            true => self.reach_out("a read of the build's input"),
             false => Requirements::default(),
         }
     }
@@ -493,6 +481,30 @@ impl Rules<'_> {
 impl HandlerContext {
     fn rules(&self) -> Rules<'_> {
         Rules { pass: &self.pass }
+    }
+
+    /// Answers a look of `make` at a file. A placeholder gets the time of its step, and `make` does not wait for it.
+    fn reply_with_time(&self, notification: &Notification, path: &Path) -> io::Result<()> {
+        let found = match notification.is_about_link() {
+            true => std::fs::symlink_metadata(path),
+            false => std::fs::metadata(path),
+        };
+        let change = found.ok().and_then(|found| {
+            let time = self.pass.files.placeholders.time_for_build(&found)?;
+            let time = time.duration_since(UNIX_EPOCH).ok()?;
+            let original = Original {
+                mode: found.mode() & 0o7777,
+                links: found.nlink(),
+                length: found.len(),
+                modified: (time.as_secs().cast_signed(), time.subsec_nanos().into()),
+                changed: (found.ctime(), found.ctime_nsec()),
+            };
+            Some(MetadataChange { owner: (found.uid(), found.gid()), original: Some(original) })
+        });
+        match change {
+            Some(change) => self.listener.reply_with_metadata(notification, path, &change),
+            None => self.listener.allow(notification),
+        }
     }
 
     /// Records the start of a program, unless that needs to wait. Saves two switches between threads.
@@ -661,6 +673,9 @@ impl Drop for Waiting<'_> {
 impl Pass {
     /// Blocks until a process of a watched tool may make a system call. Returns false if it never may.
     pub(super) fn admit(self: &Arc<Self>, caller: Pid, pid: Pid, call: &SystemCall) -> bool {
+        if self.refuses(call) {
+            return false;
+        }
         let rules = Rules { pass: self };
         // No interposer hides tools from this process.
         let Opened::Needs(mut requirements) = rules.requirements(pid, call, false) else {
@@ -691,6 +706,10 @@ impl Pass {
             }
         });
         answered.recv().is_ok()
+    }
+
+    fn refuses(&self, call: &SystemCall) -> bool {
+        self.guards.iter().any(|guard| saving::is_refused(guard, call))
     }
 
     fn has_failed(&self) -> bool {

@@ -31,7 +31,7 @@ pub(crate) const COMMAND_ENDED: &str = "the build command has ended";
 /// The transaction of one pass.
 #[derive(Debug)]
 pub(crate) struct Transaction {
-    pub(crate) undo: UndoLog,
+    pub(crate) undo: Arc<UndoLog>,
     state: Mutex<TransactionState>,
     phase: watch::Sender<Phase>,
 }
@@ -57,7 +57,7 @@ pub(crate) enum Phase {
 
 impl Transaction {
     /// Creates the state without pending steps.
-    pub(crate) fn new(undo: UndoLog) -> Self {
+    pub(crate) fn new(undo: Arc<UndoLog>) -> Self {
         Self { undo, state: Mutex::default(), phase: watch::Sender::new(Phase::Running) }
     }
 

@@ -25,7 +25,7 @@ pub(crate) struct OutputFile {
 
 /// Writes an object to a file as its tool would have done it. Returns the metadata of the file.
 pub(crate) fn write(file: &OutputFile, bytes: &mut ObjectReader) -> Result<Metadata, BuildError> {
-    let copy = |file: &mut File| bytes.copy_to(file);
+    let copy = |file: &mut File| bytes.copy_to(file).and_then(|()| stamp(file));
     let written = match written_into(&file.path, file.overwrite) {
         Some(_) => overwrite(&file.path, copy),
         None => place(&file.path, file.mode, copy),
@@ -53,7 +53,6 @@ fn overwrite(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io
         .custom_flags(OFlags::NOFOLLOW.bits().cast_signed())
         .open(path)?;
     write(&mut file)?;
-    stamp(&file)?;
     Ok(file)
 }
 
@@ -117,7 +116,6 @@ pub(crate) fn place(
         Err(error) => return Err(error.into()),
     };
     write(&mut file)?;
-    stamp(&file)?;
     set_mode(&file, directory, mode)?;
     let source = format!("/proc/self/fd/{}", file.as_raw_fd());
     remove_if_there(path)?;
@@ -135,7 +133,6 @@ fn place_by_rename(
     let directory = path.parent().unwrap_or(Path::new("/"));
     let mut file = File::options().write(true).read(true).create_new(true).open(&beside)?;
     let placed = write(&mut file)
-        .and_then(|()| stamp(&file))
         .and_then(|()| set_mode(&file, directory, mode))
         .and_then(|()| fs::rename(&beside, path));
     match placed {
@@ -151,7 +148,7 @@ fn place_by_rename(
 /// memo can follow each other within one tick of the clock for file times. Since Linux 6.13, a file
 /// whose times were read gets a precise time at its next change, and no file gets an earlier time
 /// after that (`Documentation/filesystems/multigrain-ts.rst`).
-fn stamp(file: &File) -> io::Result<()> {
+pub(super) fn stamp(file: &File) -> io::Result<()> {
     rustix::fs::fstat(file)?;
     let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
     let times = Timestamps { last_access: now, last_modification: now };

@@ -3,11 +3,12 @@
 //! A lazy build answers a call before its compiler has run, and writes a placeholder at the path of
 //! each output. A placeholder is identified by its *inode*, not by its path, so that the build may
 //! rename it, link to it, or reach it through a symbolic link. When the output exists, its content
-//! is written into this inode, and all its names have it. The modification time stays, so that
-//! `make` sees the order in which its commands ran.
+//! is written into this inode, and all its names have it. It gets the time at which the placeholder
+//! was written ([`times`]), so that `make` sees the order in which its commands ran.
 
 pub(crate) mod files;
 pub(crate) mod materialise;
+mod times;
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -18,13 +19,15 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::SystemTime;
 
 use mesh_frontend::Inode;
-use mesh_protocol::name::OutputRef;
+use mesh_protocol::name::{Digest, OutputRef};
 use mesh_store::ObjectReader;
 use parking_lot::Mutex;
 
 use crate::undo::journal::Journal;
+use crate::undo::{Intent, Lease, UndoLog};
 
 const MAGIC: &str = "mesh placeholder 1\n";
 
@@ -34,7 +37,7 @@ const PERMISSIONS: u32 = 0o7777;
 pub const BYTES_MIN: u64 = 80;
 
 /// Upper bound for the size of a placeholder, in bytes. Larger files need not be opened.
-pub const BYTES_MAX: u64 = 256;
+pub const BYTES_MAX: u64 = mesh_interposer::mark::PLACEHOLDER_BYTES_MAX;
 
 /// Number of bytes of an output that are read before its file is changed. Only larger outputs are
 /// read while they are written.
@@ -49,6 +52,8 @@ struct Placeholder {
     path: PathBuf,
     /// Its permissions when it was created.
     mode: u32,
+    /// Its modification time on the disk when it was created.
+    modified: SystemTime,
     /// Another build created it.
     is_foreign: bool,
     /// Locked while it is filled or removed.
@@ -59,6 +64,21 @@ impl Placeholder {
     fn is_program(&self) -> bool {
         self.mode & 0o111 != 0
     }
+
+    /// Returns the modification time for the build, given that on the disk.
+    fn time_for_build(&self, on_disk: SystemTime) -> SystemTime {
+        if on_disk == self.modified { times::written_at(on_disk) } else { on_disk }
+    }
+}
+
+/// The result of an attempt to fill a placeholder.
+#[derive(Debug)]
+pub(crate) enum Fill {
+    Done(Box<Filled>),
+    /// It was removed, or has been filled before.
+    Gone,
+    /// Another program has written into it. That content stays.
+    Overwritten,
 }
 
 /// A placeholder that has become a file, at whatever path.
@@ -84,12 +104,32 @@ pub(crate) struct Placeholders {
     count: AtomicUsize,
     programs: AtomicUsize,
     journal: Option<Arc<Journal>>,
+    undo: Option<Arc<UndoLog>>,
 }
 
 impl Placeholders {
     /// Creates an empty table. Without a journal, unfilled placeholders stay when the build ends.
     pub(crate) fn new(journal: Option<Arc<Journal>>) -> Self {
-        Self { table: Mutex::default(), count: 0.into(), programs: 0.into(), journal }
+        Self { table: Mutex::default(), count: 0.into(), programs: 0.into(), journal, undo: None }
+    }
+
+    /// Reports all writes to this undo log.
+    pub(crate) fn reporting_to(self, undo: Option<Arc<UndoLog>>) -> Self {
+        Self { undo, ..self }
+    }
+
+    /// Closes all placeholders. An undo would otherwise have to find out who has each of them open.
+    pub(crate) fn close_all(&self) {
+        let inodes = Vec::from_iter(self.table.lock().keys().copied());
+        inodes.into_iter().for_each(|inode| drop(self.take(inode)));
+    }
+
+    /// Returns the modification time that `make` has to see for this file, if it is one of this build's placeholders.
+    pub(crate) fn time_for_build(&self, found: &Metadata) -> Option<SystemTime> {
+        let table = self.table.lock();
+        let placeholder = table.get(&Inode::of(found))?;
+        // A fill changes the time for a moment.
+        Some(placeholder.time_for_build(placeholder.modified))
     }
 
     fn insert(&self, inode: Inode, placeholder: Placeholder) {
@@ -130,13 +170,19 @@ impl Placeholders {
     /// and not written to, as assemblers and linkers do.
     pub(crate) fn create(&self, path: &Path, output: OutputRef, mode: u32) -> io::Result<Inode> {
         // Complete from the beginning: `make` would take an empty file for a finished one.
+        let text = format!("{MAGIC}{output}\n");
         let file = materialise::place(path, mode, |file| {
-            file.write_all(format!("{MAGIC}{output}\n").as_bytes())
+            file.write_all(text.as_bytes())?;
+            materialise::stamp(file)?;
+            times::backdate(file)
         })?;
-        let inode = Inode::of(&file.metadata()?);
-        let path = path.to_owned();
-        let file = Mutex::new(file);
-        let placeholder = Placeholder { output, path, mode, is_foreign: false, file };
+        let found = file.metadata()?;
+        if let Some(undo) = &self.undo {
+            undo.wrote(path, &found, Digest::of(text.as_bytes()))?;
+        }
+        let (inode, modified) = (Inode::of(&found), found.modified()?);
+        let (path, file) = (path.to_owned(), Mutex::new(file));
+        let placeholder = Placeholder { output, path, mode, modified, is_foreign: false, file };
         self.insert(inode, placeholder);
         Ok(inode)
     }
@@ -155,58 +201,80 @@ impl Placeholders {
     /// Adds a placeholder that another build left at `path`.
     pub(crate) fn adopt(&self, path: &Path, inode: Inode, output: OutputRef) -> io::Result<()> {
         let file = File::options().read(true).write(true).open(path)?;
-        let mode = file.metadata()?.mode() & PERMISSIONS;
+        let found = file.metadata()?;
+        let (mode, modified) = (found.mode() & PERMISSIONS, found.modified()?);
         let path = path.to_owned();
         // If another file is there by now, `fill` will not find the placeholder in it.
         let file = Mutex::new(file);
-        let placeholder = Placeholder { output, path, mode, is_foreign: true, file };
+        let placeholder = Placeholder { output, path, mode, modified, is_foreign: true, file };
         self.insert(inode, placeholder);
         Ok(())
     }
 
     /// Turns a placeholder into the real file: writes the content, and sets the execute bits if the
-    /// output has them. Keeps the modification time. Returns the file, or `None` if the build has
-    /// deleted or overwritten the placeholder.
+    /// output has them. `content` is the digest of the bytes.
     pub(crate) fn fill(
         &self,
         inode: Inode,
-        bytes: &mut ObjectReader,
+        (bytes, content): (&mut ObjectReader, Digest),
         executable: bool,
-    ) -> io::Result<Option<Filled>> {
-        let Some(placeholder) = self.table.lock().get(&inode).cloned() else { return Ok(None) };
-        let mut file = placeholder.file.lock();
+    ) -> io::Result<Fill> {
+        let Some(placeholder) = self.table.lock().get(&inode).cloned() else {
+            return Ok(Fill::Gone);
+        };
+        let file = placeholder.file.lock();
+        // An editor that saves now waits, and then overwrites the finished file. Several threads may open a foreign one.
+        let lease = (!placeholder.is_foreign).then(|| Lease::take(&file));
         let before = file.metadata()?;
-        let lives = before.nlink() > 0 && is_untouched(&mut file, &placeholder.output)?;
+        let lives = before.nlink() > 0 && is_untouched(&file, &placeholder.output)?;
         if lives {
             let journal = self.journal.as_ref().filter(|_| placeholder.is_foreign);
             if let Some(journal) = journal {
                 journal.filling(inode, &placeholder.path)?;
             }
             // Permissions that the build has changed meanwhile stay.
-            let is_as_made = before.mode() & PERMISSIONS == placeholder.mode;
-            write_all(&mut file, &before, bytes, is_as_made.then_some(executable))?;
+            let executable =
+                (before.mode() & PERMISSIONS == placeholder.mode).then_some(executable);
+            let modified = placeholder.time_for_build(before.modified()?);
+            let mut write = || write_all(&file, before.mode(), modified, bytes, executable);
+            match &self.undo {
+                Some(undo) => undo.fill(&file, content, write)?,
+                None => write()?,
+            }
             if let Some(journal) = journal {
                 journal.filled(inode)?;
             }
         }
-        let reader = File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
         let metadata = file.metadata()?;
+        drop(lease);
+        let reader = File::open(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
         // It was a placeholder until now, so that programs that opened it have waited.
-        self.take(inode);
-        Ok(lives.then_some(Filled { metadata, reader }))
+        let is_first = self.take(inode).is_some();
+        Ok(match lives {
+            true => Fill::Done(Box::new(Filled { metadata, reader })),
+            false if is_first && metadata.nlink() > 0 && !placeholder.is_foreign => {
+                Fill::Overwritten
+            }
+            false => Fill::Gone,
+        })
     }
 
     /// Removes a placeholder whose output will never exist, even if the build has renamed it.
     pub(crate) fn remove(&self, inode: Inode) -> io::Result<()> {
         let Some(placeholder) = self.take(inode) else { return Ok(()) };
-        let mut file = placeholder.file.lock();
-        if file.metadata()?.nlink() == 0 || !is_untouched(&mut file, &placeholder.output)? {
+        let file = placeholder.file.lock();
+        if file.metadata()?.nlink() == 0 || !is_untouched(&file, &placeholder.output)? {
             return Ok(());
         }
         let Some(directory) = placeholder.path.parent() else { return Ok(()) };
         let beside = fs::read_dir(directory)?.filter_map(|entry| Some(entry.ok()?.path()));
         for path in std::iter::once(placeholder.path.clone()).chain(beside) {
             if fs::symlink_metadata(&path).is_ok_and(|found| Inode::of(&found) == inode) {
+                if let Some(undo) = &self.undo {
+                    // If this fails, an undo reports the path as a conflict.
+                    let _ =
+                        undo.change(std::process::id(), (&path, false), Intent::Remove, || Ok(()));
+                }
                 fs::remove_file(&path)?;
             }
         }
@@ -224,19 +292,21 @@ pub fn fill_at(
     let table = Placeholders::new(None);
     let inode = Inode::of(&fs::metadata(path)?);
     table.adopt(path, inode, output)?;
-    table.fill(inode, bytes, executable).map(drop)
+    // Only an undo log needs the digest.
+    table.fill(inode, (bytes, Digest::of(&[])), executable).map(drop)
 }
 
-/// Writes the content, and restores the modification time. Programs that read the time in between
+/// Writes the content, and sets the modification time. Programs that read the time in between
 /// do not wait, and see a file that is newer than everything made from it. Everything that can be
 /// done before or after is therefore not done in between.
 fn write_all(
-    file: &mut File,
-    before: &Metadata,
+    mut file: &File,
+    mode: u32,
+    modified: SystemTime,
     bytes: &mut ObjectReader,
     executable: Option<bool>,
 ) -> io::Result<()> {
-    let (length, modified) = (bytes.length(), before.modified()?);
+    let length = bytes.length();
     let mut first = Vec::new();
     Read::by_ref(bytes).take(READ_FIRST_BYTES).read_to_end(&mut first)?;
     file.rewind()?;
@@ -245,10 +315,9 @@ fn write_all(
     file.set_len(length)?;
     file.write_all(&first)?;
     if length > first.len() as u64 {
-        bytes.copy_to(file)?;
+        bytes.copy_to(&mut file.try_clone()?)?;
     }
     file.set_modified(modified)?;
-    let mode = before.mode();
     let wanted = match executable {
         Some(true) => mode | (mode & 0o444) >> 2,
         Some(false) => mode & !0o111,
@@ -260,17 +329,16 @@ fn write_all(
     Ok(())
 }
 
-fn is_untouched(file: &mut File, output: &OutputRef) -> io::Result<bool> {
+fn is_untouched(file: &File, output: &OutputRef) -> io::Result<bool> {
     Ok(read_from(file)?.as_ref() == Some(output))
 }
 
 /// Returns the output that the file at `path` stands for, if it is a placeholder of any build.
 pub fn read(path: &Path) -> io::Result<Option<OutputRef>> {
-    let mut file = File::open(path)?;
-    read_from(&mut file)
+    read_from(&File::open(path)?)
 }
 
-fn read_from(file: &mut File) -> io::Result<Option<OutputRef>> {
+fn read_from(mut file: &File) -> io::Result<Option<OutputRef>> {
     let metadata = file.metadata()?;
     if !metadata.is_file() || metadata.len() > BYTES_MAX {
         return Ok(None);
@@ -311,7 +379,7 @@ mod tests {
         fs::rename(&made, &moved).unwrap();
         fs::hard_link(&moved, &linked).unwrap();
         assert_eq!(table.output(Inode::of(&fs::metadata(&linked).unwrap())), Some(output()));
-        table.fill(inode, &mut bytes(b"real"), true).unwrap();
+        table.fill(inode, (&mut bytes(b"real"), Digest::of(b"real")), true).unwrap();
         for path in [moved, linked] {
             assert_eq!(fs::read(&path).unwrap(), b"real");
             let metadata = fs::metadata(&path).unwrap();
@@ -338,7 +406,7 @@ mod tests {
                 }
                 sizes
             });
-            table.fill(inode, &mut content, false).unwrap();
+            table.fill(inode, (&mut content, Digest::of(&[])), false).unwrap();
             is_filled.store(true, std::sync::atomic::Ordering::Relaxed);
             watcher.join().unwrap()
         });
@@ -354,9 +422,9 @@ mod tests {
         let deleted = table.create(&second, output(), 0o644).unwrap();
         fs::write(&first, "mine").unwrap();
         fs::remove_file(&second).unwrap();
-        for inode in [overwritten, deleted] {
-            assert!(table.fill(inode, &mut bytes(b"real"), false).unwrap().is_none());
-        }
+        let fill = |inode| table.fill(inode, (&mut bytes(b"real"), Digest::of(b"real")), false);
+        assert!(matches!(fill(overwritten).unwrap(), Fill::Overwritten));
+        assert!(matches!(fill(deleted).unwrap(), Fill::Gone));
         assert_eq!(fs::read(&first).unwrap(), b"mine");
         assert!(!second.exists());
     }

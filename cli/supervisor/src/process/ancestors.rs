@@ -3,7 +3,7 @@
 use crate::slots::Pid;
 
 /// Programs that run recipes, and assume that a new file is complete. Of the many files that they
-/// look at, they need only the modification times, which placeholders have right.
+/// look at, they need only the modification times, which mesh reports for placeholders without waiting.
 pub(crate) const RUN_RECIPES: &[&str] = &["make", "gmake", "ninja", "samu"];
 
 /// Returns the ancestors of a process, its parent first. Reads each of them only when it is asked for.

@@ -183,7 +183,7 @@ fn read_parents() -> BTreeMap<Pid, Pid> {
     all_processes().filter_map(|pid| Some((pid, parent_of(pid)?))).collect()
 }
 
-pub(super) fn all_processes() -> impl Iterator<Item = Pid> {
+pub(crate) fn all_processes() -> impl Iterator<Item = Pid> {
     let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }

@@ -7,6 +7,7 @@
 //! Then it removes the directory, and undoes what is unfinished according to the journal.
 
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -29,15 +30,15 @@ pub(crate) struct CleanupProcess {
 
 impl CleanupProcess {
     /// Starts the cleanup process of a build that will create this journal and the directory
-    /// `place`.
-    pub(crate) fn start(journal: &Path, place: &Path) -> io::Result<Self> {
+    /// `place`. It keeps `lock` open until it has finished.
+    pub(crate) fn start(journal: &Path, place: &Path, lock: Option<File>) -> io::Result<Self> {
         let mut command = helper::command();
         command
             .args([journal, place])
             .current_dir("/")
             .process_group(0)
             .stdin(Stdio::piped())
-            .stdout(Stdio::null())
+            .stdout(lock.map_or_else(Stdio::null, Stdio::from))
             .stderr(Stdio::null());
         let mut child = helper::spawn(&mut command, NAME, Environment::Inherited)?;
         Ok(Self { _end: child.stdin.take() })

@@ -17,6 +17,9 @@ use mesh_frontend::Inode;
 use mesh_store::files;
 use rustix::fs::{FlockOperation, flock};
 
+use super::conflicts::{self, KeptFiles};
+use super::ledger::{FileState, Freedom, Note, Occupant, Writer};
+use super::restoration::Setting;
 use super::{backup, restore};
 use crate::pass::recipes::is_alive;
 use crate::slots::Pid;
@@ -57,6 +60,8 @@ pub(super) enum Record {
     Times { path: PathBuf, attributes: Attributes },
     /// This file will be moved to another name.
     Moved { from: PathBuf, to: PathBuf, inode: Inode },
+    /// The file at this path will be moved. The copy serves if it cannot return.
+    Spare { path: PathBuf, copy: PathBuf, inode: Inode },
     /// The file at this path will be written to. Its content is in the copy.
     Content { path: PathBuf, copy: PathBuf, attributes: Attributes },
     /// Permissions or times at this path will change.
@@ -65,6 +70,8 @@ pub(super) enum Record {
     Filling { path: PathBuf, inode: Inode },
     /// That placeholder has its whole content.
     Filled { inode: Inode },
+    /// A state in which the build leaves a path.
+    Note(Note),
 }
 
 /// Permissions and times.
@@ -143,6 +150,15 @@ impl Journal {
         (&self.file).write_all(&record.encode())
     }
 
+    pub(super) fn write_all(&self, records: impl Iterator<Item = Record>) -> io::Result<()> {
+        (&self.file).write_all(&Vec::from_iter(records.flat_map(|record| record.encode())))
+    }
+
+    /// Returns the circumstances of an undo by the build itself.
+    pub(super) fn setting(&self) -> Setting {
+        setting(&self.path, &self.file, false)
+    }
+
     pub(super) fn read(&self) -> io::Result<Vec<Record>> {
         Ok(Record::decode(&files::read(&self.path, u64::MAX)?))
     }
@@ -198,6 +214,20 @@ impl Record {
             }
             Self::Filling { path: at, inode } => path(b"filling", &[at], &[inode_text(*inode)]),
             Self::Filled { inode } => path(b"filled", &[], &[inode_text(*inode)]),
+            Self::Spare { path: at, copy, inode } => {
+                path(b"spare", &[at, copy], &[inode_text(*inode)]);
+            }
+            Self::Note(Note::Holds(at, occupant)) => path(b"holds", &[at], &[occupant.text()]),
+            Self::Note(Note::MayHold(at, occupant)) => path(b"may hold", &[at], &[occupant.text()]),
+            Self::Note(Note::Is(inode, state)) => {
+                path(b"is", &[], &[inode_text(*inode), state.text()]);
+            }
+            Self::Note(Note::MayChange(inode, freedom)) => {
+                path(b"may change", &[], &[inode_text(*inode), freedom.text().to_owned()]);
+            }
+            Self::Note(Note::Foreign(at, inode)) => {
+                path(b"foreign", &[at], &Vec::from_iter(inode.map(inode_text)));
+            }
         }
         bytes.push(0);
         bytes
@@ -228,10 +258,8 @@ impl Record {
         let text = |at: usize| std::str::from_utf8(fields.get(at)?).ok();
         let step = |at: usize| text(at)?.parse().ok();
         let attributes = |at: usize| Attributes::parse(text(at)?);
-        let inode = |at: usize| {
-            let (device, number) = text(at)?.split_once(':')?;
-            Some(Inode::of_parts(device.parse().ok()?, number.parse().ok()?))
-        };
+        let inode = |at: usize| parse_inode(text(at)?);
+        let occupant = |at: usize| Occupant::parse(text(at)?);
         Some(match *kind {
             b"step" => {
                 let recipe = |at: usize| {
@@ -256,9 +284,81 @@ impl Record {
             b"attributes" => Self::Attributes { path: path(0)?, attributes: attributes(1)? },
             b"filling" => Self::Filling { path: path(0)?, inode: inode(1)? },
             b"filled" => Self::Filled { inode: inode(0)? },
+            b"spare" => Self::Spare { path: path(0)?, copy: path(1)?, inode: inode(2)? },
+            b"holds" => Self::Note(Note::Holds(path(0)?, occupant(1)?)),
+            b"may hold" => Self::Note(Note::MayHold(path(0)?, occupant(1)?)),
+            b"is" => Self::Note(Note::Is(inode(0)?, FileState::parse(text(1)?)?)),
+            b"may change" => Self::Note(Note::MayChange(inode(0)?, Freedom::parse(text(1)?)?)),
+            b"foreign" => Self::Note(Note::Foreign(path(0)?, inode(1))),
             _ => return None,
         })
     }
+}
+
+impl FileState {
+    fn text(&self) -> String {
+        let Self { mode, length, modified: (seconds, nanoseconds), digest } = self;
+        let digest = digest.map_or_else(|| "-".to_owned(), |digest| digest.to_string());
+        format!("{mode:o} {length} {seconds} {nanoseconds} {digest}")
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let words = Vec::from_iter(text.split(' '));
+        let [mode, length, seconds, nanoseconds, digest] = words[..] else { return None };
+        Some(Self {
+            mode: u32::from_str_radix(mode, 8).ok()?,
+            length: length.parse().ok()?,
+            modified: (seconds.parse().ok()?, nanoseconds.parse().ok()?),
+            digest: digest.parse().ok(),
+        })
+    }
+}
+
+impl Occupant {
+    fn text(self) -> String {
+        match self {
+            Self::Nothing => "nothing".to_owned(),
+            Self::Special => "special".to_owned(),
+            Self::New(writer) => Freedom::Content(writer).text().to_owned(),
+            Self::Directory(mode) => format!("{mode:o}"),
+            Self::File(inode) => inode_text(inode),
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        match (text, Freedom::parse(text)) {
+            ("nothing", _) => Some(Self::Nothing),
+            ("special", _) => Some(Self::Special),
+            (_, Some(Freedom::Content(writer))) => Some(Self::New(writer)),
+            _ if text.contains(':') => parse_inode(text).map(Self::File),
+            _ => u32::from_str_radix(text, 8).ok().map(Self::Directory),
+        }
+    }
+}
+
+impl Freedom {
+    fn text(self) -> &'static str {
+        match self {
+            Self::Attributes => "attributes",
+            Self::Content(Writer::Program) => "program",
+            Self::Content(Writer::Step) => "step",
+        }
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        let all = [Self::Attributes, Self::Content(Writer::Program), Self::Content(Writer::Step)];
+        all.into_iter().find(|freedom| freedom.text() == text)
+    }
+}
+
+fn parse_inode(text: &str) -> Option<Inode> {
+    let (device, number) = text.split_once(':')?;
+    Some(Inode::of_parts(device.parse().ok()?, number.parse().ok()?))
+}
+
+fn setting(journal: &Path, file: &File, is_late: bool) -> Setting {
+    let began = file.metadata().and_then(|found| found.created()).ok();
+    Setting { kept: KeptFiles::of(journal), began, is_late }
 }
 
 fn step_text(step: Option<StepNumber>) -> String {
@@ -305,7 +405,8 @@ pub(crate) fn running_recipes(journal: &Path) -> BTreeSet<StepNumber> {
 }
 
 /// Undoes what the build with this journal had not finished, once its lock is free. `running`: the
-/// latest steps of recipes that had not ended when the build died, if they are known.
+/// latest steps of recipes that had not ended when the build died. They are known only
+/// right after that. The next build reports the conflicts.
 pub(crate) fn clean(
     journal: &Path,
     lock: FlockOperation,
@@ -323,7 +424,13 @@ pub(crate) fn clean(
     let mut bytes = Vec::new();
     file.read_to_end(&mut bytes)?;
     let records = Record::decode(&bytes);
-    restore::restore(&records, restore::RestorePoint::FirstUnfinished, running);
+    let (to, setting) =
+        (restore::RestorePoint::FirstUnfinished, setting(journal, &file, running.is_none()));
+    let restored = restore::restore(&records, to, running, setting);
+    // A second undo of the same records would take this one for the work of another program.
+    file.set_len(0)?;
+    let reported =
+        conflicts::report_later(journal.parent().unwrap_or(journal), &restored.conflicts);
     for record in &records {
         if let Record::BackupDirectory(directory) = record {
             backup::remove(directory);
@@ -331,7 +438,7 @@ pub(crate) fn clean(
     }
     match fs::remove_file(journal) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
+        _ => reported,
     }
 }
 
@@ -344,7 +451,21 @@ mod tests {
         let attributes = Attributes { mode: 0o644, accessed: (1, 2), modified: (-3, 4) };
         let (path, backup) = (PathBuf::from("/a b\nc"), PathBuf::from("/backup/1"));
         let inode = Inode::of_parts(5, 6);
+        let digest = Some(mesh_protocol::name::Digest::of(b"abc"));
+        let state = FileState { mode: 0o100_644, length: 3, modified: (-1, 2), digest };
         let records = vec![
+            Record::Note(Note::Holds(path.clone(), Occupant::Nothing)),
+            Record::Note(Note::Holds(path.clone(), Occupant::Directory(0o40755))),
+            Record::Note(Note::Holds(path.clone(), Occupant::File(inode))),
+            Record::Note(Note::MayHold(path.clone(), Occupant::Special)),
+            Record::Note(Note::MayHold(path.clone(), Occupant::New(Writer::Program))),
+            Record::Note(Note::Is(inode, state)),
+            Record::Note(Note::Is(inode, FileState { digest: None, ..state })),
+            Record::Note(Note::MayChange(inode, Freedom::Attributes)),
+            Record::Note(Note::MayChange(inode, Freedom::Content(Writer::Step))),
+            Record::Note(Note::Foreign(path.clone(), Some(inode))),
+            Record::Note(Note::Foreign(path.clone(), None)),
+            Record::Spare { path: path.clone(), copy: backup.clone(), inode },
             Record::Step { step: 1, open: OpenRecipes::new() },
             Record::Step { step: 2, open: OpenRecipes::from([(1, 70), (2, 80)]) },
             Record::BackupDirectory(backup.clone()),

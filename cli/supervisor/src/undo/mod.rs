@@ -4,7 +4,8 @@
 //! Goals: if a step fails that was answered early, restore the files as they were at the start of
 //! the build, with content, permissions, times and hard links. If the build is interrupted or
 //! killed, restore them as a build without mesh would have left them: as they were before the first
-//! unfinished step.
+//! unfinished step. Restore a path only while it is as the build left it: whatever another program
+//! has changed stays ([`ledger`], [`tracker`], [`conflicts`]).
 //!
 //! Non-goals: changes that cannot be saved, or that are not worth it. The caller receives
 //! [`CannotUndo`], and lets the change wait until no pending step can fail.
@@ -22,22 +23,38 @@
 
 mod backup;
 pub(crate) mod cleanup_process;
+mod conflicts;
+mod directory_events;
+mod guard;
 pub(crate) mod journal;
+mod ledger;
+mod look;
+mod replace;
+mod restoration;
 mod restore;
+mod tracker;
+mod writers;
 
 use std::collections::{BTreeSet, HashMap};
-use std::fs::Metadata;
+use std::fs::{File, Metadata};
 use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh_frontend::Inode;
+use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
 
+use crate::slots::Pid;
 use backup::BackupDirectories;
+pub(crate) use conflicts::{Conflict, take_unreported};
+pub(crate) use guard::Guard;
 use journal::{Attributes, Journal, OpenRecipes, Record, StepNumber};
-pub(crate) use restore::Unrestored;
+use restoration::Restored;
+pub(crate) use tracker::Intent;
+use tracker::Tracker;
+pub(crate) use writers::Lease;
 
 /// Maximum size of a file that is copied before a change, in bytes, where the file system cannot
 /// share blocks.
@@ -60,6 +77,7 @@ pub(crate) struct UndoLog {
     /// Directories that have no files of the build: this user's state, and that of the build's
     /// socket.
     excluded: Vec<PathBuf>,
+    tracker: Tracker,
     state: Mutex<UndoState>,
 }
 
@@ -107,7 +125,61 @@ impl UndoLog {
             copied: 0,
             closed: false,
         };
-        Self { journal, excluded, state: Mutex::new(state) }
+        let tracker = Tracker::new(Arc::clone(&journal));
+        Self { journal, excluded, tracker, state: Mutex::new(state) }
+    }
+
+    /// Announces a change that the thread `by` is about to make at a path, and calls `save` for the old state. `follow`:
+    /// the change follows a symbolic link at the end of the path.
+    pub(crate) fn change(
+        &self,
+        by: Pid,
+        (path, follow): (&Path, bool),
+        intent: Intent,
+        save: impl FnOnce() -> Result<(), CannotUndo>,
+    ) -> Result<(), CannotUndo> {
+        let intent = match intent {
+            Intent::Move(to) => self.place_of(&to, false).map(Intent::Move),
+            intent => Some(intent),
+        };
+        let Some((path, intent)) = self.place_of(path, follow).zip(intent) else { return save() };
+        if is_history(&path) {
+            return Err(CannotUndo(format!("a change of a git repository: {}", path.display())));
+        }
+        let foreign = self.tracker.announce(by, &path, &intent).map_err(cannot(&path));
+        let saved = foreign.and_then(|foreign| {
+            foreign.iter().for_each(|(path, inode)| self.state.lock().forget(path, *inode));
+            save()
+        });
+        if saved.is_err() {
+            // Without its notes, an undo keeps a copy of the file.
+            let _ = self.tracker.withdraw(by);
+        }
+        saved
+    }
+
+    /// Records the file that mesh has written after an [`Intent::Output`].
+    pub(crate) fn wrote(&self, path: &Path, written: &Metadata, content: Digest) -> io::Result<()> {
+        let place = self.place_of(path, false);
+        place.map_or(Ok(()), |path| self.tracker.wrote(&path, &look::of(written, Some(content))))
+    }
+
+    /// Calls `write`, which writes this content into an open placeholder.
+    pub(crate) fn fill(
+        &self,
+        file: &File,
+        content: Digest,
+        write: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        self.tracker.filling(file)?;
+        write()?;
+        self.tracker.filled(|| Ok(look::of(&file.metadata()?, Some(content))))
+    }
+
+    /// Records the results of all changes that a thread of mesh has announced.
+    pub(crate) fn settle(&self, by: Pid) {
+        // Without their notes, an undo keeps copies of the files.
+        let _ = self.tracker.settle_all_of(by);
     }
 
     /// Marks the state before a step is answered. `open` returns the latest steps of recipes that
@@ -197,6 +269,11 @@ impl UndoLog {
         self.save_entry(&to, None)?;
         let mut state = self.state.lock();
         self.times_of_parent(&mut state, &from)?;
+        // A link would be cheaper, but `gzip` refuses a file with several names.
+        if found.is_file() && !state.closed && !state.names.contains_key(&from) {
+            let copy = self.copy(&mut state, &from, &found)?;
+            self.save(&mut state, &Record::Spare { path: from.clone(), copy, inode })?;
+        }
         state.renamed.insert(inode);
         let at = state.count;
         state.names.insert(from.clone(), at);
@@ -287,6 +364,7 @@ impl UndoLog {
     pub(crate) fn commit(&self) -> io::Result<()> {
         let mut state = self.state.lock();
         if !std::mem::replace(&mut state.closed, true) {
+            self.tracker.stop();
             // Cleared first, so that the cleanup process of a killed build does not look for the
             // saved files.
             self.journal.clear()?;
@@ -295,9 +373,12 @@ impl UndoLog {
         Ok(())
     }
 
-    /// Restores the state at the start of the build.
-    pub(crate) fn undo(&self) -> io::Result<Vec<Unrestored>> {
-        self.restore(restore::RestorePoint::Start, None)
+    /// Restores the state at the start of the build. Returns the conflicts, and the guard for the next run.
+    pub(crate) fn undo(&self) -> io::Result<(Vec<Conflict>, Guard)> {
+        Ok(self
+            .restore(restore::RestorePoint::Start, None)?
+            .map(Restored::guarded)
+            .unwrap_or_default())
     }
 
     /// Undoes all changes after the first unfinished step was answered. Also undoes the outputs of
@@ -305,23 +386,27 @@ impl UndoLog {
     pub(crate) fn undo_unfinished(
         &self,
         running: &BTreeSet<StepNumber>,
-    ) -> io::Result<Vec<Unrestored>> {
-        self.restore(restore::RestorePoint::FirstUnfinished, Some(running))
+    ) -> io::Result<Vec<Conflict>> {
+        let restored = self.restore(restore::RestorePoint::FirstUnfinished, Some(running))?;
+        Ok(restored.map(|restored| restored.conflicts).unwrap_or_default())
     }
 
     fn restore(
         &self,
         to: restore::RestorePoint,
         running: Option<&BTreeSet<StepNumber>>,
-    ) -> io::Result<Vec<Unrestored>> {
+    ) -> io::Result<Option<Restored>> {
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.closed, true) {
-            return Ok(Vec::new());
+            return Ok(None);
         }
-        let unrestored = restore::restore(&self.journal.read()?, to, running);
+        // Without their notes, the undo keeps copies of the files.
+        let _ = self.tracker.settle_programs();
+        self.tracker.stop();
+        let restored = restore::restore(&self.journal.read()?, to, running, self.journal.setting());
         self.journal.clear()?;
         state.backups.remove();
-        Ok(unrestored)
+        Ok(Some(restored))
     }
 
     /// Resolves the symbolic links on the way to a path, and with `follow` also those at its end.
@@ -393,6 +478,18 @@ impl UndoLog {
         if is_saved || !state.is_old(path, inode) {
             return Ok(());
         }
+        let copy = self.copy(state, path, found)?;
+        state.contents.insert(inode, state.count);
+        let attributes = Attributes::of(found);
+        self.save(state, &Record::Content { path: path.to_owned(), copy, attributes })
+    }
+
+    fn copy(
+        &self,
+        state: &mut UndoState,
+        path: &Path,
+        found: &Metadata,
+    ) -> Result<PathBuf, CannotUndo> {
         let room = COPY_BYTES_MAX.min(COPIED_BYTES_MAX.saturating_sub(state.copied));
         let made =
             |directory: &Path| self.journal.write(&Record::BackupDirectory(directory.to_owned()));
@@ -401,9 +498,7 @@ impl UndoLog {
             return Err(CannotUndo(format!("a change of a large file: {}", path.display())));
         };
         state.copied += bytes;
-        state.contents.insert(inode, state.count);
-        let attributes = Attributes::of(found);
-        self.save(state, &Record::Content { path: path.to_owned(), copy, attributes })
+        Ok(copy)
     }
 
     /// Keeps a file under another name.
@@ -443,6 +538,16 @@ impl UndoLog {
 }
 
 impl UndoState {
+    /// Forgets what was saved of a path that another program has changed, so that the next change saves that version.
+    fn forget(&mut self, path: &Path, inode: Option<Inode>) {
+        self.names.remove(path);
+        self.born.remove(path);
+        if let Some(inode) = inode {
+            self.contents.remove(&inode);
+            self.attributes.remove(&inode);
+        }
+    }
+
     /// Returns true if this name was saved after the last savepoint.
     fn is_named(&self, path: &Path) -> bool {
         self.names.get(path).is_some_and(|at| *at >= self.savepoint)
@@ -453,6 +558,11 @@ impl UndoState {
     fn is_old(&self, path: &Path, inode: Inode) -> bool {
         !self.is_named(path) || self.renamed.contains(&inode) || self.kept.contains_key(&inode)
     }
+}
+
+/// Returns true for an object or a reference of git. A user's commit may build on it without changing it.
+fn is_history(path: &Path) -> bool {
+    path.iter().skip_while(|name| *name != ".git").any(|name| name == "objects" || name == "refs")
 }
 
 fn cannot(path: &Path) -> impl FnOnce(io::Error) -> CannotUndo {
@@ -482,5 +592,7 @@ pub(super) fn resolve(path: &Path, follow: bool) -> Option<PathBuf> {
     None
 }
 
+#[cfg(test)]
+mod foreign_tests;
 #[cfg(test)]
 mod tests;

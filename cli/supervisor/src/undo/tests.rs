@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use proptest::prelude::*;
 use rustix::fs::FlockOperation;
@@ -12,9 +13,9 @@ use rustix::fs::FlockOperation;
 use super::*;
 
 /// State of a path: kind and content, permissions, modification time, and inode.
-type Entry = (String, u32, (i64, i64), u64);
+pub(super) type Entry = (String, u32, (i64, i64), u64);
 
-fn look(root: &Path) -> BTreeMap<PathBuf, Entry> {
+pub(super) fn look(root: &Path) -> BTreeMap<PathBuf, Entry> {
     let mut all = BTreeMap::new();
     let mut next = vec![root.to_owned()];
     while let Some(path) = next.pop() {
@@ -35,10 +36,13 @@ fn look(root: &Path) -> BTreeMap<PathBuf, Entry> {
     all
 }
 
-const NAMES: &[&str] = &["a", "b", "c", "d/a", "d/b", "e/a", "link"];
+/// The thread that makes the changes of the build.
+pub(super) static THREAD: LazyLock<Pid> = LazyLock::new(std::process::id);
+
+pub(super) const NAMES: &[&str] = &["a", "b", "c", "d/a", "d/b", "e/a", "link"];
 
 #[derive(Clone, Debug)]
-enum Action {
+pub(super) enum Action {
     Write(usize, String),
     Append(usize, String),
     Remove(usize),
@@ -54,7 +58,7 @@ enum Action {
     Finish(usize),
 }
 
-fn action() -> impl Strategy<Value = Action> {
+pub(super) fn action() -> impl Strategy<Value = Action> {
     let name = || 0..NAMES.len();
     let text = || "[xyz]{0,3}";
     prop_oneof![
@@ -74,9 +78,9 @@ fn action() -> impl Strategy<Value = Action> {
 }
 
 /// A build that saves before each change, as the system call handler does. Its calls may fail.
-struct Build {
-    root: PathBuf,
-    undo: UndoLog,
+pub(super) struct Build {
+    pub(super) root: PathBuf,
+    pub(super) undo: UndoLog,
     /// Latest steps of recipes that continue.
     open: BTreeSet<StepNumber>,
     pending: Vec<(StepNumber, BTreeMap<PathBuf, Entry>)>,
@@ -84,53 +88,70 @@ struct Build {
 }
 
 impl Build {
-    fn act(&mut self, action: &Action) {
-        let at = |name: &usize| self.root.join(NAMES[*name]);
+    pub(super) fn act(&mut self, action: &Action) {
+        let (at, undo) = (|name: &usize| self.root.join(NAMES[*name]), &self.undo);
+        let write = |path: &Path| {
+            let intent = Intent::Open(libc::O_WRONLY | libc::O_CREAT);
+            undo.change(*THREAD, (path, true), intent, || undo.save_content(path)).is_ok()
+        };
+        let entry = |path: &Path, intent| {
+            undo.change(*THREAD, (path, false), intent, || undo.save_entry(path, None)).unwrap();
+        };
+        let attributes = |path: &Path| {
+            let save = || undo.save_attributes(path, true);
+            undo.change(*THREAD, (path, true), Intent::Attributes, save).unwrap();
+        };
         match action {
             Action::Write(name, text) => {
-                self.undo.save_content(&at(name)).unwrap();
-                drop(fs::write(at(name), text));
+                if write(&at(name)) {
+                    drop(fs::write(at(name), text));
+                }
             }
             Action::Append(name, text) => {
-                self.undo.save_content(&at(name)).unwrap();
-                if let Ok(mut file) = File::options().append(true).create(true).open(at(name)) {
+                if write(&at(name))
+                    && let Ok(mut file) = File::options().append(true).create(true).open(at(name))
+                {
                     file.write_all(text.as_bytes()).unwrap();
                 }
             }
             Action::Remove(name) => {
-                self.undo.save_entry(&at(name), None).unwrap();
+                entry(&at(name), Intent::Remove);
                 drop(fs::remove_file(at(name)));
             }
             Action::Move(from, to) => {
-                if self.undo.save_move(&at(from), &at(to)).is_ok() {
+                let save = || undo.save_move(&at(from), &at(to));
+                if undo.change(*THREAD, (&at(from), false), Intent::Move(at(to)), save).is_ok() {
                     drop(fs::rename(at(from), at(to)));
                 }
             }
             Action::Link(from, to) => {
-                self.undo.save_link(&at(from), &at(to)).unwrap();
+                let save = || undo.save_link(&at(from), &at(to));
+                undo.change(*THREAD, (&at(to), false), Intent::Link(at(from)), save).unwrap();
                 drop(fs::hard_link(at(from), at(to)));
             }
             Action::Symlink(to, name) => {
-                self.undo.save_entry(&at(name), None).unwrap();
+                entry(&at(name), Intent::Make);
                 drop(symlink(at(to), at(name)));
             }
             Action::Mode(name, mode) => {
-                self.undo.save_attributes(&at(name), true).unwrap();
+                attributes(&at(name));
                 drop(fs::set_permissions(at(name), fs::Permissions::from_mode(*mode)));
             }
             Action::Touch(name) => {
-                self.undo.save_attributes(&at(name), true).unwrap();
+                attributes(&at(name));
                 if let Ok(file) = File::open(at(name)) {
                     drop(file.set_modified(std::time::UNIX_EPOCH));
                 }
             }
             Action::MakeDirectory => {
-                self.undo.save_entry(&self.root.join("e"), None).unwrap();
+                entry(&self.root.join("e"), Intent::Make);
                 drop(fs::create_dir(self.root.join("e")));
             }
             Action::RemoveDirectory => {
-                self.undo.save_directory(&self.root.join("d")).unwrap();
-                drop(fs::remove_dir(self.root.join("d")));
+                let path = self.root.join("d");
+                let save = || undo.save_directory(&path);
+                undo.change(*THREAD, (&path, false), Intent::Remove, save).unwrap();
+                drop(fs::remove_dir(path));
             }
             Action::Step(name, text) => {
                 let path = at(name);
@@ -139,9 +160,11 @@ impl Build {
                     .savepoint(|_| self.open.iter().map(|step| (*step, 0)).collect())
                     .unwrap();
                 self.pending.push((step, look(&self.root)));
-                self.undo.save_entry(&path, Some(step)).unwrap();
+                let save = || undo.save_entry(&path, Some(step));
+                undo.change(*THREAD, (&path, false), Intent::Output, save).unwrap();
                 drop(fs::remove_file(&path));
                 drop(fs::write(&path, text));
+                undo.settle(*THREAD);
             }
             Action::Finish(at) => {
                 if *at < self.pending.len() {
@@ -154,7 +177,7 @@ impl Build {
     }
 }
 
-fn start(place: &Path) -> Build {
+pub(super) fn start(place: &Path) -> Build {
     let root = place.canonicalize().unwrap().join("tree");
     fs::create_dir_all(root.join("d")).unwrap();
     for name in ["a", "b", "d/a"] {
@@ -188,8 +211,8 @@ proptest! {
         let mut build = start(place.path());
         let before = look(&build.root);
         actions.iter().for_each(|action| build.act(action));
-        let unrestored = build.undo.undo().unwrap();
-        prop_assert!(unrestored.is_empty(), "{unrestored:?}");
+        let (conflicts, _) = build.undo.undo().unwrap();
+        prop_assert!(conflicts.is_empty(), "{conflicts:?}");
         assert_same(&before, &build.root);
         let left = fs::read_dir(place.path().join("builds")).unwrap().count();
         prop_assert_eq!(left, 1, "only the empty journal is left");
@@ -206,6 +229,8 @@ proptest! {
         let is_in_order = build.finished.iter().all(|step| *step < first);
         let journal = build.undo.journal.path().to_owned();
         let root = build.root.clone();
+        // The tracker's thread does this within milliseconds.
+        build.undo.tracker.settle_programs().unwrap();
         drop(build);
         journal::clean(&journal, FlockOperation::LockExclusive, None).unwrap();
         if is_in_order {
@@ -280,11 +305,12 @@ fn a_file_keeps_its_times_if_a_directory_took_its_name() {
     let build = start(place.path());
     let path = build.root.join("a");
     let before = fs::metadata(&path).unwrap().modified().unwrap();
-    build.undo.save_entry(&path, None).unwrap();
+    let undo = &build.undo;
+    undo.change(*THREAD, (&path, false), Intent::Remove, || undo.save_entry(&path, None)).unwrap();
     fs::remove_file(&path).unwrap();
-    build.undo.save_entry(&path, None).unwrap();
+    undo.change(*THREAD, (&path, false), Intent::Make, || undo.save_entry(&path, None)).unwrap();
     fs::create_dir(&path).unwrap();
-    build.undo.save_directory(&path).unwrap();
+    undo.change(*THREAD, (&path, false), Intent::Remove, || undo.save_directory(&path)).unwrap();
     fs::remove_dir(&path).unwrap();
     build.undo.undo().unwrap();
     assert_eq!(fs::metadata(&path).unwrap().modified().unwrap(), before);
@@ -301,6 +327,15 @@ fn changes_of_large_files_and_moves_of_directories_cannot_be_undone() {
         assert!(reason.starts_with("a change of a large file: "), "{reason}");
     }
     assert!(build.undo.save_move(&build.root.join("d"), &build.root.join("e")).is_err());
+    let open = |name| {
+        let path = build.root.join(name);
+        build.undo.change(*THREAD, (&path, true), Intent::Open(libc::O_WRONLY), || Ok(()))
+    };
+    assert!(open("a").is_err(), "it has another name");
+    open("b").unwrap();
+    let _writer = File::options().append(true).open(build.root.join("b")).unwrap();
+    let moved = Intent::Move(build.root.join("e"));
+    assert!(build.undo.change(*THREAD, (&build.root.join("b"), false), moved, || Ok(())).is_err());
     build.undo.commit().unwrap();
     build.undo.save_content(&large).unwrap();
 }

@@ -61,7 +61,7 @@ pub(crate) enum SystemCall {
 }
 
 /// A change at a path, other than by an open.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Change {
     /// Creates something at a path where nothing exists.
     Make(PathBuf),
