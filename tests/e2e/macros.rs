@@ -195,6 +195,37 @@ fn other_members_receive_only_the_sources_of_a_crate() {
     assert!(!has_text(members.home(1).home(), "marked-unread"));
 }
 
+#[test]
+fn a_secret_stays_here_with_the_crates_that_contain_it() {
+    let manifest = package("app", "[workspace]\n[dependencies]\nkeys.path = \"keys\"\n");
+    let script = r#"fn main() {
+        let line = std::fs::read_to_string("../.env").unwrap();
+        let made = format!("{:?}", line.split_once('=').unwrap().1);
+        std::fs::write(std::env::var("OUT_DIR").unwrap() + "/made.rs", made).unwrap()
+    }"#;
+    let members = TestMesh::on_loopback(2);
+    for (key, printed) in [
+        (r#"env!("SHOP_PASSWORD")"#, "marked-secret-1"),
+        (r#"include!(concat!(env!("OUT_DIR"), "/made.rs"))"#, "marked-secret-2"),
+    ] {
+        let mut project = with_cargo(Project::made([
+            ("Cargo.toml", &*manifest),
+            (".env", "API_TOKEN=marked-secret-2"),
+            ("src/main.rs", "fn main() { print!(\"{}\", keys::key()) }"),
+            ("keys/Cargo.toml", &package("keys", "")),
+            ("keys/build.rs", script),
+            ("keys/src/lib.rs", &format!("pub fn key() -> &'static str {{ {key} }}")),
+        ]));
+        project.set("SHOP_PASSWORD", "marked-secret-1");
+        let built = build_anew(&project, With::Elsewhere(members.home(0)));
+        assert_eq!(printed_by(&project, "app"), printed);
+        let local = local_crates(built.report());
+        assert!(local.keys().eq(&["app", "keys"]), "{local:?}");
+        assert!(local.values().all(|reason| reason.contains("may be a secret")), "{local:?}");
+        assert!(!has_text(members.home(1).home(), "marked-secret"));
+    }
+}
+
 /// Each program of the project uses one crate, and prints what that has read.
 #[test]
 fn real_crates_give_the_programs_of_a_plain_build() {

@@ -261,7 +261,7 @@ unsafe fn redirect_symbols(library: &Library) {
                 if is_pure(name.to_bytes()) || *slot == 0 {
                     continue;
                 }
-                if !ADDRESSES.iter().any(|kind| *kind == relocation.kind)
+                if !ADDRESSES.contains(&relocation.kind)
                     || mprotect(slot.addr() & !(page - 1), page, PROT_READ_WRITE) != 0
                 {
                     stop(name.to_bytes());

@@ -120,7 +120,7 @@ pub(crate) struct Context<'a> {
     /// True if a source is beside the root of the project.
     pub(crate) has_source_beside_root: bool,
     map_paths: bool,
-    rule: &'a Rule,
+    pub(crate) rule: &'a Rule,
 }
 
 /// Decisions of a model about the thunk.
