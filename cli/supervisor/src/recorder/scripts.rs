@@ -81,7 +81,9 @@ impl Language {
                 ],
                 &["Date.now", "Date()"],
             ),
-            Self::Perl => (&[], &["localtime", "gmtime", "time()", "time;", "print time", "-M "]),
+            Self::Perl => {
+                (&[], &["time()", "time)", "time;", "print time", "scalar localtime", "-M "])
+            }
             Self::Python => (
                 &[],
                 &[".now(", ".utcnow(", ".today(", "time.time(", "time.time_ns(", "time.strftime("],

@@ -158,7 +158,7 @@ impl Chance {
             let what = format!("the script of {program}");
             words.iter().for_each(|word| self.search(language, word, &what));
         }
-        let allowance = [&OF_PROCESS[..], programs::draws_at_start(&program)].concat();
+        let allowance = [&OF_PROCESS[..], programs::draws_at_start(&program, words)].concat();
         self.threads.insert(pid, pid);
         self.processes.insert(pid, Process { program, script, allowance, ..Process::default() });
     }

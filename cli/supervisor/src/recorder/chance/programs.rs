@@ -73,14 +73,27 @@ const TELLING_NAMES: &[&str] = &[
 ];
 
 /// Returns the draws of a program's start, besides [`OF_PROCESS`].
-pub(super) fn draws_at_start(program: &str) -> &'static [Draw] {
+pub(super) fn draws_at_start(program: &str, words: &[&[u8]]) -> &'static [Draw] {
     match (Language::of(program), program) {
         (Some(Language::Perl), _) => &[Draw::Device, Draw::Device],
         (Some(Language::Ruby), _) => &[Draw::Call(24, 0)],
+        // SQLite seeds one generator for its journals and for `random()`.
+        (_, "sqlite3") if is_all_sql_without_chance(words) => &[Draw::Device],
         (_, "jq") => &[Draw::Call(4, 0)],
         _ if program.starts_with("php") => &[Draw::Call(16, 0), Draw::Call(16, 0)],
         _ => &[],
     }
+}
+
+/// Returns true if the words of sqlite3(1) are a new database and all statements for it, none of which names chance.
+fn is_all_sql_without_chance(words: &[&[u8]]) -> bool {
+    let is_open = |word: &&[u8]| {
+        let word = String::from_utf8_lossy(word).to_lowercase();
+        ["random", ".read", "-init", ".open", "attach"].iter().any(|it| word.contains(it))
+    };
+    // A view or a trigger in an existing database may call `random()`.
+    let mut rest = words.iter().skip_while(|word| **word != b":memory:").skip(1);
+    rest.any(|word| !word.starts_with(b"-")) && !words.iter().any(is_open)
 }
 
 /// Returns the draw that a library makes when it is loaded from this file, and whether it makes it again and again.
