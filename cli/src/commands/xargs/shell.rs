@@ -148,8 +148,11 @@ impl Scanner<'_> {
 
     /// Scans commands up to `end`.
     fn commands(&mut self, end: Option<u8>, depth: usize) {
+        if depth >= DEPTH_MAX {
+            return;
+        }
         let (mut words, mut word) = (Vec::new(), Vec::new());
-        while depth < DEPTH_MAX {
+        loop {
             self.needs_bash |= OPERATORS.iter().any(|it| self.rest.starts_with(it.as_bytes()));
             let Some(byte) = self.next().filter(|byte| Some(*byte) != end) else { break };
             match byte {
