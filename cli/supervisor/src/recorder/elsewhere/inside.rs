@@ -13,17 +13,16 @@ use std::time::SystemTime;
 
 use mesh_protocol::codec::{self, Format, Message};
 use mesh_protocol::disclosure::Environment;
-use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, Hasher};
 use mesh_sandbox::notify::metadata::{self, Original};
 use mesh_sandbox::notify::relay;
-use mesh_sandbox::query::{EnvironmentQuery, QueryPipes};
 use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit};
 use serde::{Deserialize, Serialize};
 
 use super::installation::NAME;
 use super::listing::Listings;
+use super::requester::{REQUESTER, Requester};
 use super::supply::Supplier;
 use super::view::View;
 use super::{
@@ -44,10 +43,8 @@ use crate::watch::{
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Settings {
     pub(super) words: Vec<OsString>,
-    /// Digest of its [`Variables`].
-    pub(super) environment: Digest,
-    /// False if the requester may be off, so that the command gets no further files.
-    pub(super) may_ask: bool,
+    /// Empty since release 0.2.0, because workers store this file. The [`Requester`] has the variables.
+    pub(super) environment: Environment,
     /// User and group.
     pub(super) user: (u32, u32),
     pub(super) umask: u32,
@@ -62,25 +59,7 @@ pub(super) struct Settings {
 }
 
 impl Message for Settings {
-    const FORMAT: Format = Format { magic: *b"\x89MRUN\0\0\x02", bytes_max: 64 << 20 };
-}
-
-/// Environment of the command. It arrives as the answer to a query, so that the worker never stores it.
-#[derive(Serialize, Deserialize)]
-pub(super) struct Variables(pub(super) Environment);
-
-impl Message for Variables {
-    const FORMAT: Format = Format { magic: *b"\x89MVARS\0\x01", bytes_max: limits::ANSWER_BYTES };
-}
-
-impl Variables {
-    fn fetch(pipes: &mut QueryPipes, digest: Digest) -> io::Result<Environment> {
-        let answer = pipes.ask(EnvironmentQuery(digest).encode().map_err(io::Error::other)?)?;
-        if Digest::of(&answer) != digest {
-            return Err(io::Error::other("its variables did not arrive"));
-        }
-        Ok(Self::decode(&answer).map_err(io::Error::other)?.0)
-    }
+    const FORMAT: Format = Format { magic: *b"\x89MRUN\0\0\x01", bytes_max: 64 << 20 };
 }
 
 /// List of file systems, which no sandbox has. Without it, libselinux assumes that SELinux is enabled, and looks for
@@ -104,22 +83,12 @@ fn read<T: Message>(path: impl AsRef<Path>) -> io::Result<T> {
 
 fn run() -> io::Result<ExitCode> {
     let Settings {
-        words,
-        environment,
-        may_ask,
-        user,
-        umask,
-        compares_times,
-        is_test,
-        is_joined,
-        has_input,
-        nonce,
+        words, user, umask, compares_times, is_test, is_joined, has_input, nonce, ..
     } = read(SETTINGS)?;
     let [program, arguments @ ..] = &words[..] else {
         return Err(io::Error::other("the command is missing"));
     };
-    let mut pipes = QueryPipes::take().ok_or_else(|| io::Error::other("it has no requester"))?;
-    let environment = Variables::fetch(&mut pipes, environment)?;
+    let (environment, pipes) = read::<Requester>(REQUESTER)?.connect()?;
     rustix::process::umask(Mode::from_raw_mode(umask));
     let relay = relay::take();
     let mut view = View::default();
@@ -128,7 +97,7 @@ fn run() -> io::Result<ExitCode> {
     }
     let zone = environment.get(OsStr::new("TZ")).cloned();
     let mut trace = Trace::new(Box::new(Results), compares_times, zone);
-    trace.supplier = Some(Supplier::new(view, user, may_ask.then_some(pipes)));
+    trace.supplier = Some(Supplier::new(view, user, pipes));
     if is_test {
         trace.begin_section();
     }

@@ -28,6 +28,7 @@ mod inside;
 mod installation;
 mod listing;
 mod plan;
+mod requester;
 mod sharing;
 mod supply;
 mod view;

@@ -20,8 +20,9 @@ use parking_lot::Mutex;
 use rustix::process::{getegid, geteuid};
 
 use super::describe::Describer;
-use super::inside::{Settings, Variables};
+use super::inside::Settings;
 use super::installation::Installation;
+use super::requester::{REQUESTER, Requester, Variables};
 use super::sharing::Sharing;
 use super::view::View;
 use super::{
@@ -99,7 +100,10 @@ impl RemotePlanner {
         let variables = self.sharing.rule.outgoing(&command.environment, &command.words);
         let variables = Variables(variables.map_err(only_here)?);
         let environment = variables.encode().map_err(only_here)?;
-        let mut spec = self.spec(&command, Digest::of(&environment), prediction, options)?;
+        let mut spec = self.spec(&command, options)?;
+        let requester =
+            Requester { variables: Digest::of(&environment), has_files: !prediction.is_final };
+        spec.inputs.insert(parse(REQUESTER)?, Input::file(self.put(&requester)?));
         if options.occurrence > 0 {
             spec.function.environment.insert(OCCURRENCE.to_owned(), options.occurrence.to_string());
         }
@@ -196,15 +200,12 @@ impl RemotePlanner {
     fn spec(
         &self,
         command: &RecordedCommand,
-        environment: Digest,
-        prediction: &Prediction,
         options: RecordOptions,
     ) -> Result<ThunkSpec, OnlyHere> {
         let umask = status_of("self", "Umask").and_then(|it| u32::from_str_radix(&it, 8).ok());
         let settings = Settings {
             words: command.words.clone(),
-            environment,
-            may_ask: !prediction.is_final,
+            environment: BTreeMap::new(),
             user: (geteuid().as_raw(), getegid().as_raw()),
             umask: umask.unwrap_or(0o022),
             compares_times: command.compares_times,
