@@ -12,11 +12,13 @@
 use std::ffi::OsString;
 use std::fs::File;
 use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use parking_lot::Mutex;
+use rustix::fs::Access;
 
 use crate::output::console::Console;
 use crate::process::ancestors::{RUN_RECIPES, ancestors};
@@ -37,12 +39,14 @@ const PAUSE_MS: u32 = 40;
 pub(crate) struct TreeLock(Mutex<Vec<(File, i64)>>);
 
 impl TreeLock {
-    /// Waits until no other build runs in the tree of this command. Directories that cannot be locked are left out.
+    /// Waits until no other build runs in the tree of this command. Leaves out directories in which this user cannot build.
     pub(crate) fn acquire(command: &[OsString], console: &dyn Console) -> Self {
         let Ok(directory) = directory_of(command).canonicalize() else { return Self::default() };
-        let open =
-            |(depth, path)| Some((File::open(path).ok()?, if depth == 0 { HERE } else { BELOW }));
-        let directories = Vec::from_iter(directory.ancestors().enumerate().filter_map(open));
+        let above = directory.ancestors().skip(1).filter(|path| !is_common(path));
+        let all = [(directory.as_path(), HERE)].into_iter().chain(above.map(|path| (path, BELOW)));
+        let all = all.filter(|(path, _)| rustix::fs::access(*path, Access::WRITE_OK).is_ok());
+        let directories =
+            Vec::from_iter(all.filter_map(|(path, range)| Some((File::open(path).ok()?, range))));
         let (this, mut awaited) = (std::process::id(), None);
         loop {
             set_all(&directories, libc::F_RDLCK);
@@ -76,6 +80,12 @@ impl Drop for TreeLock {
     fn drop(&mut self) {
         self.release();
     }
+}
+
+/// Returns true for `/` and for directories such as `/tmp`. A build there would otherwise stop unrelated ones below it.
+fn is_common(directory: &Path) -> bool {
+    directory.parent().is_none()
+        || directory.metadata().is_ok_and(|found| found.mode() & libc::S_ISVTX != 0)
 }
 
 /// Returns the directory in which a command builds: the current one, or the one that its options name.
@@ -143,6 +153,15 @@ fn request(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn common_directories_belong_to_no_project() {
+        let own = tempfile::tempdir().unwrap();
+        assert_eq!(
+            [Path::new("/"), Path::new("/tmp"), own.path()].map(is_common),
+            [true, true, false]
+        );
+    }
 
     #[test]
     fn options_name_the_directory_of_a_build() {

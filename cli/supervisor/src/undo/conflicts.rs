@@ -34,6 +34,8 @@ pub(crate) struct Conflict {
 pub(crate) enum Cause {
     /// Another program has changed the path.
     Changed,
+    /// The journal of a killed build does not show who wrote the file last.
+    Unclear,
     /// Another program has removed the file.
     Removed,
     /// The build has created this directory, and another program uses it.
@@ -51,6 +53,7 @@ impl Display for Conflict {
         let path = self.path.display();
         match &self.cause {
             Cause::Changed => write!(f, "kept {path}: another program changed it during the build"),
+            Cause::Unclear => write!(f, "kept {path}: mesh cannot tell who wrote it last"),
             Cause::Removed => {
                 write!(f, "did not restore {path}: another program removed it during the build")
             }

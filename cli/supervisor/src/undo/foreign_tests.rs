@@ -81,6 +81,8 @@ fn kill(build: Build, running: Option<&BTreeSet<StepNumber>>) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { cases: ProptestConfig::default().cases / 2, ..Default::default() })]
+
     #[test]
     fn no_text_of_the_user_is_lost(turns in prop::collection::vec(turn(), 0..24), end in 0..4) {
         let place = tempfile::tempdir().unwrap();

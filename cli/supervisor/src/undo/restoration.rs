@@ -223,6 +223,12 @@ impl<'a> Restoration<'a> {
         if version.is_none() && self.conflicts.iter().any(is_told) {
             return;
         }
+        let origin = || self.ledger.origin(path, &look::at(path, |_| true));
+        if matches!(cause, Cause::Changed)
+            && matches!(origin(), Origin::Unknown | Origin::Unsure(_))
+        {
+            cause = Cause::Unclear;
+        }
         let kept = version.map(|version| self.setting.kept.keep(version, path)).transpose();
         let kept = kept.unwrap_or_else(|error| {
             cause = Cause::Failed(error);
