@@ -38,7 +38,7 @@ mod writers;
 use std::collections::{BTreeSet, HashMap};
 use std::fs::{File, Metadata};
 use std::io;
-use std::os::unix::fs::FileTypeExt;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -146,6 +146,10 @@ impl UndoLog {
         if is_history(&path) {
             return Err(CannotUndo(format!("a change of a git repository: {}", path.display())));
         }
+        if matches!(intent, Intent::Open(_)) && self.has_other_names(&path) {
+            let path = path.display();
+            return Err(CannotUndo(format!("a write to a file with several names: {path}")));
+        }
         let foreign = self.tracker.announce(by, &path, &intent).map_err(cannot(&path));
         let saved = foreign.and_then(|foreign| {
             foreign.iter().for_each(|(path, inode)| self.state.lock().forget(path, *inode));
@@ -156,6 +160,14 @@ impl UndoLog {
             let _ = self.tracker.withdraw(by);
         }
         saved
+    }
+
+    /// Returns true if another program could write to this file under a name that the tracker does not watch.
+    fn has_other_names(&self, path: &Path) -> bool {
+        std::fs::metadata(path).is_ok_and(|found| {
+            let is_kept = self.state.lock().kept.contains_key(&Inode::of(&found));
+            found.is_file() && found.nlink() > 1 + u64::from(is_kept)
+        })
     }
 
     /// Records the file that mesh has written after an [`Intent::Output`].

@@ -20,7 +20,6 @@
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -282,9 +281,6 @@ impl State {
             }
             Intent::Link(from) if !is_there => new.occupants = self.sources(from)?,
             Intent::Open(flags) if opens_file(*flags, &before) => {
-                if path.metadata().is_ok_and(|found| found.nlink() > 1) {
-                    return Err(io::Error::other("a write to a file with several names"));
-                }
                 new.end = End::Close { is_closed: false, is_disturbed: false };
                 new.occupants.extend((!is_there).then_some(Occupant::New(Writer::Program)));
                 new.freedom = Some(Freedom::Content(Writer::Program));
