@@ -1,4 +1,4 @@
-//! What release 0.1.0 wrote and accepted keeps working. `tests/released/README.md` describes the files.
+//! The files and command lines of release 0.1.0 keep working. `tests/released/README.md` describes the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

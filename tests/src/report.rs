@@ -20,7 +20,7 @@ pub struct Report {
     pub watched: u64,
     /// Calls of watched tools whose results were reused.
     pub watched_reused: u64,
-    /// Whether a call that was answered early failed, so that the build ran twice.
+    /// True if a call that was answered early failed, so that the build ran twice.
     pub is_rolled_back: bool,
     /// Calls that ran locally, as if mesh were absent.
     pub local: Vec<Local>,

@@ -17,7 +17,7 @@ ADVICE = "to send it, allow its variable with the setting send.allow, or make a 
 
 
 class Rule(NamedTuple):
-    """What must stay on this machine."""
+    """Values and files that must stay on this machine."""
 
     #: True if everything must.
     is_local: bool = False

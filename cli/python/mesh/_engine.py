@@ -67,7 +67,7 @@ if os.getppid() == int(sys.argv[1]):
 
 
 class Batch:
-    """What the calls of one map, executor or `force` share."""
+    """State that the calls of one map, executor or `force` share."""
 
     def __init__(self, is_awaited: bool = False) -> None:
         #: True if the program waits for the calls when it ends, as it does for those of other executors.

@@ -1,4 +1,4 @@
-"""What a function does to files, and what it prints, arrives; or the call fails and names the file."""
+"""The files and the output of a function arrive, or the call fails and names the file."""
 
 import importlib
 import os

@@ -1,4 +1,4 @@
-//! What release 0.1.0 wrote about commands, here and on other members, keeps its meaning.
+//! The records of release 0.1.0 about commands, here and on other members, keep their meaning.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
