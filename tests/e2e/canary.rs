@@ -102,6 +102,9 @@ fn no_marked_value_is_stored_by_another_member() {
         team.says(line, said).ok();
     }
     let secret = "DB_PW may be a secret; remove it with env -u DB_PW, or allow it with --env DB_PW";
+    let copied = "an argument contains T_KEY, which may be a secret";
+    let make = r#"echo 'const char *t = T;' > t.c; T_KEY=canary-argument mesh build --slots 0 --report - \
+        -- sh -c 'cc -DT=\"$T_KEY\" -c t.c && ar rc t.a t.o'"#;
     for (line, said) in [
         ("DB_PW=canary-name mesh xargs --remote-only cat ::: data/a", secret),
         ("URL=a://b:canary-value@c mesh run --remote-only -- cat data/a", "URL may be a secret"),
@@ -109,6 +112,10 @@ fn no_marked_value_is_stored_by_another_member() {
         ("mesh run --remote-only -- sh -c 'cat data/k* | wc'", "data/key, which mesh does not"),
         ("mesh run --remote-only -- sh -c 'cat data/*/a | wc'", "closed/a, which mesh does not"),
         ("mesh xargs --remote-only --share data '. data/.env # {}' ::: a", ".env, which mesh"),
+        ("echo data/key | mesh xargs --remote-only sort", "data/key, which mesh does not"),
+        ("export T_KEY=canary-word; mesh run --remote-only --env-only -- echo $T_KEY", copied),
+        ("export T_KEY=canary-word; mesh run --remote-only --sandbox -- echo $T_KEY", copied),
+        (make, "/t.o contains T_KEY, which may be a secret"),
         ("mesh run --remote-only -i data -- wc -c data/key", "data/.env is private"),
         ("mesh run --remote-only --sandbox --env PYTHONPATH=package -- true", ".env is private"),
     ] {
@@ -151,7 +158,8 @@ fn with_an_exact_list_another_member_receives_no_other_variable() {
     ] {
         assert_eq!(team.shell(&line).ok(), listed, "{line}");
     }
-    let compile = "SOURCE_DATE_EPOCH=1 mesh build --slots 0 --report - -- cc -c a.c";
+    let compile =
+        "echo 'char d[] = __DATE__;' > d.c; SOURCE_DATE_EPOCH=1 mesh build --report - -- cc -c d.c";
     team.says(compile, "SOURCE_DATE_EPOCH is not among those to send").ok();
     team.shell("LISTED=for-the-keeper mesh submit -- mesh xargs tac ::: data/a data/b").ok();
     assert!(team.has_in_memory("for-the-keeper"));

@@ -63,7 +63,7 @@ pub enum LocalReason {
     /// An environment variable has effects that are not modelled.
     #[error("environment variable {0} is set")]
     Environment(String),
-    /// The tool reads a variable that must not leave this machine.
+    /// The call has a variable, or the value of one, that must not leave this machine.
     #[error("{0}")]
     Withheld(mesh_protocol::disclosure::Withheld),
     /// A source is in a temporary directory, so the call is probably a short-lived probe.
@@ -126,14 +126,6 @@ pub enum LocalReason {
     /// A procedural macro of Rust uses this function, whose result may be another one in a sandbox.
     #[error("a macro uses more than its input and variables ({0})")]
     MacroAccess(String),
-    /// An input contains the value of a variable that must not leave this machine.
-    #[error("{file} contains {name}, which may be a secret; allow it with the setting send.allow")]
-    CopiedSecret {
-        /// Path of the input.
-        file: String,
-        /// Name of the variable.
-        name: String,
-    },
     /// The call has a thunk, but neither this machine nor another member would run it.
     #[error("this machine cannot isolate, and no member takes its steps")]
     NoIsolation,

@@ -20,14 +20,18 @@ const TEXT_CHARS_MIN: usize = 6;
 /// Maximum size of a file of variables.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Returns the reason why a command in a sandbox cannot leave this machine: a private file in one of its directories.
-/// Its variables are an exact list already.
+/// Returns the reason why a command in a sandbox cannot leave this machine: a private file in one of its directories,
+/// or a secret in an argument. Its variables are an exact list already.
 pub(super) fn of_sandbox(
     args: &SandboxArgs,
     planned: &PlannedCommand,
     settings: &SendSettings,
 ) -> Result<Option<Withheld>, CliError> {
-    let (spec, rule) = (planned.thunk.spec(), settings.rule(&VariableArgs::default())?);
+    let (spec, mut rule) = (planned.thunk.spec(), settings.rule(&VariableArgs::default())?);
+    rule.allowed.0.extend(spec.function.environment.keys().cloned());
+    if let Err(reason) = rule.secrets([]).check_arguments(&spec.function.arguments) {
+        return Ok(Some(reason));
+    }
     let named = Vec::from_iter(args.inputs.iter().filter_map(|path| path.canonicalize().ok()));
     // A variable such as `PYTHONPATH` adds the directories that it names.
     let variables = spec.function.environment.iter().filter(|(name, _)| *name != "PATH");

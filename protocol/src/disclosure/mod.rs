@@ -8,6 +8,7 @@
 //! | inherited, and outside of the user's exact list | the command does not get it |
 //! | a likely secret of a terminal or an editor | stays behind, unless the command names it |
 //! | any other likely secret | keeps the command on this machine |
+//! | a likely secret whose value is in an argument | keeps the command on this machine, even without the variable |
 //! | everything else | travels |
 //!
 //! Non-goal: recognising every secret. That is impossible, and an exact list needs no guess.
@@ -17,7 +18,7 @@ mod secrets;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -27,6 +28,7 @@ use thiserror::Error;
 pub use self::files::{
     assignments, has_credentials, is_closed, is_private, is_secret_name, may_have_credentials,
 };
+use self::secrets::is_distinctive;
 pub use self::secrets::{is_of_session, is_secret};
 
 /// Variables by name.
@@ -63,15 +65,40 @@ pub enum Withheld {
          the setting send.allow"
     )]
     Secret(String),
+    /// An argument or an input contains the value of a likely secret.
+    #[error(
+        "{place} contains {name}, which may be a secret; allow it with --env {name} or the setting send.allow"
+    )]
+    Copied {
+        /// Description of the argument, or path of the input.
+        place: String,
+        /// Name of the variable.
+        name: String,
+    },
     /// The tool reads this variable, and the exact list does not have it.
     #[error("the variable {0} is not among those to send; add it to --env or the setting send.env")]
     Unlisted(String),
     /// A directory that the command gets contains this private file.
     #[error(
-        "{} is private; to send it, name it with -i, or make it readable for all users",
+        "{} is private by its name, content or permissions; to send it, name it with -i",
         .0.display()
     )]
     File(PathBuf),
+}
+
+/// Names of likely secrets by their values.
+pub struct Secrets<'a>(pub BTreeMap<&'a str, &'a str>);
+
+impl Secrets<'_> {
+    /// Checks that no argument of a command contains a secret.
+    pub fn check_arguments(&self, arguments: &[impl AsRef<OsStr>]) -> Result<(), Withheld> {
+        let is_used =
+            |value: &str| arguments.iter().any(|it| it.as_ref().to_string_lossy().contains(value));
+        let Some((_, name)) = self.0.iter().find(|(value, _)| is_used(value)) else {
+            return Ok(());
+        };
+        Err(Withheld::Copied { place: "an argument".to_owned(), name: (*name).to_owned() })
+    }
 }
 
 /// Choices of the user about what may leave this machine.
@@ -123,7 +150,23 @@ impl Rule {
                 Err(reason) => return Err(reason),
             }
         }
+        self.secrets([]).check_arguments(words)?;
         Ok(outgoing)
+    }
+
+    /// Returns the likely secrets among these variables and the inherited ones that can be recognised in other data.
+    pub fn secrets<'a>(
+        &'a self,
+        variables: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Secrets<'a> {
+        let inherited = self.inherited.iter().flatten();
+        let inherited = inherited.filter_map(|(name, value)| name.to_str().zip(value.to_str()));
+        // Builds ask for each call, and most variables of a call are inherited.
+        let all = BTreeSet::from_iter(variables.into_iter().chain(inherited)).into_iter();
+        let found = all.filter(|(name, value)| {
+            is_distinctive(value) && is_secret(name, value) && !self.is_named(name.as_ref())
+        });
+        Secrets(found.map(|(name, value)| (value, name)).collect())
     }
 
     /// Checks that a variable which a modelled tool reads may travel. Every tool reads its locale.

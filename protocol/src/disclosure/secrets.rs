@@ -101,6 +101,12 @@ const TOKEN_USER_CHARS_MIN: usize = 16;
 /// Minimum length of a value that can be told from a word by its mixture of characters.
 const RANDOM_CHARS_MIN: usize = 24;
 
+/// Minimum length of a value that does not occur in other data by chance, in bytes.
+const VALUE_BYTES_MIN: usize = 8;
+
+/// The same for a value of small letters alone, such as `postgres`.
+const WORD_BYTES_MIN: usize = 16;
+
 /// Variables of terminals, shells, prompts, editors and desktops.
 const OF_SESSIONS: &[&str] = &[
     "ALACRITTY_*",
@@ -167,6 +173,12 @@ pub fn is_secret(name: &str, value: &str) -> bool {
     is_named && can_be_secret(&words, value)
         || has_secret(value)
         || !is_public && looks_random(value)
+}
+
+/// Returns true if a value is long enough to be looked for in arguments and files.
+pub(super) fn is_distinctive(value: &str) -> bool {
+    let is_word = value.bytes().all(|byte| byte.is_ascii_lowercase());
+    value.len() >= if is_word { WORD_BYTES_MIN } else { VALUE_BYTES_MIN }
 }
 
 /// Splits a name such as `npm_config__authToken` into words in upper case, without the lookalikes.

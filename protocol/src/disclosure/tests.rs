@@ -92,6 +92,18 @@ fn an_exact_list_keeps_what_a_build_has_set() {
 }
 
 #[test]
+fn the_value_of_a_secret_in_an_argument_keeps_a_command_here() {
+    let inherited = environment(&[("A_KEY", "long-enough"), ("B_KEY", "postgres")]);
+    let mut rule = Rule { inherited: Some(inherited), ..Rule::default() };
+    let outgoing = |rule: &Rule, word: &str| rule.outgoing(&Environment::new(), &[word.into()]);
+    let copied = Withheld::Copied { place: "an argument".to_owned(), name: "A_KEY".to_owned() };
+    assert_eq!(outgoing(&rule, "-DA=long-enough"), Err(copied));
+    assert_eq!(outgoing(&rule, "postgres"), Ok(Environment::new()));
+    rule.allowed.0.push("A_*".to_owned());
+    assert_eq!(outgoing(&rule, "-DA=long-enough"), Ok(Environment::new()));
+}
+
+#[test]
 fn private_files_are_recognised() {
     let is_private = |name: &str, mode| is_private(name.as_ref(), mode);
     for name in [".env", ".env.local", "prod.env", ".netrc", "id_ed25519", "a.tfstate"] {

@@ -1,6 +1,7 @@
 //! State that all models need while they plan one call.
 
 pub(crate) mod layout;
+mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -120,7 +121,7 @@ pub(crate) struct Context<'a> {
     /// True if a source is beside the root of the project.
     pub(crate) has_source_beside_root: bool,
     map_paths: bool,
-    pub(crate) rule: &'a Rule,
+    rule: &'a Rule,
 }
 
 /// Decisions of a model about the thunk.
@@ -485,6 +486,7 @@ impl<'a> Context<'a> {
         if let Some(path) = self.view.inaccessible.get() {
             return Err(LocalReason::Inaccessible(path.to_string()).into());
         }
+        secrets::check(&self, &draft.arguments)?;
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;

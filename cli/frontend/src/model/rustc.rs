@@ -6,7 +6,6 @@
 //! other times, listings and programs, and a macro may silently fall back on a default.
 
 mod expansion;
-mod secrets;
 mod sources;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,14 +67,13 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     if real.file_name().is_some_and(|name| name == "rustup") {
         return Err(LocalReason::Toolchain("rustup selects the compiler".to_owned()).into());
     }
-    let package = context.variable(PACKAGE).ok_or(LocalReason::Unclear("not a call by Cargo"))?;
+    context.variable(PACKAGE).ok_or(LocalReason::Unclear("not a call by Cargo"))?;
     let links = arguments.links();
     crates::add(&mut context, &arguments.externs, &arguments.dependencies, links)?;
     sysroot::add(&mut context, arguments.target.as_deref(), links)?;
     let reads = sources::add(&mut context, &words)?;
     let environment = environment(&context, &reads)?;
     native_libraries(&mut context, &arguments)?;
-    secrets::check(&context, package)?;
     if links {
         link(&mut context, &arguments)?;
     }

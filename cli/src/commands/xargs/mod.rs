@@ -6,14 +6,15 @@ mod records;
 mod shell;
 mod template;
 
-use std::collections::BTreeMap;
-use std::ffi::OsStr;
+use std::collections::{BTreeMap, HashSet};
+use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::Digest;
 use mesh_store::Store;
 use mesh_supervisor::{RecordOptions, RecordedCommand, occurrence_of};
@@ -85,6 +86,7 @@ pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<
     let runtime = runtime::start()?;
     let mut run = Run {
         pool: runtime.block_on(Pool::open(store, &directory, &args.pool))?,
+        typed: args.command.iter().collect(),
         rule: super::pool::rule_of(&args.pool)?,
         template,
         directory,
@@ -187,7 +189,9 @@ impl fmt::Display for Counts {
 
 struct Run<'a> {
     pool: Pool<Turn>,
-    rule: mesh_protocol::disclosure::Rule,
+    /// Words of the command line. Other items come from a list.
+    typed: HashSet<&'a OsString>,
+    rule: Rule,
     template: Template,
     directory: PathBuf,
     args: &'a XargsArgs,
@@ -288,6 +292,8 @@ impl Run<'_> {
         *count = occurrence + 1;
         let mut command = RecordedCommand::new(words, self.directory.clone());
         command.compares_times = self.args.times;
+        let is_listed = |item: &&OsString| !item.is_empty() && !self.typed.contains(item);
+        command.listed = items.iter().filter(is_listed).cloned().collect();
         self.rule.prepare(&mut command.environment);
         let options = RecordOptions {
             is_new: self.args.no_memo,

@@ -133,6 +133,9 @@ pub struct RecordedCommand {
     pub environment: BTreeMap<OsString, OsString>,
     /// True if the result depends on modification times.
     pub compares_times: bool,
+    /// Parts of its words that come from a list, such as the output of `find`. They release no private file.
+    #[serde(skip)]
+    pub listed: Vec<OsString>,
 }
 
 /// Options for one run of a command.
@@ -357,7 +360,8 @@ impl RecordOptions {
 impl RecordedCommand {
     /// Returns a command with the environment of this process.
     pub fn new(words: Vec<OsString>, directory: PathBuf) -> Self {
-        Self { words, directory, environment: std::env::vars_os().collect(), compares_times: false }
+        let environment = std::env::vars_os().collect();
+        Self { words, directory, environment, compares_times: false, listed: Vec::new() }
     }
 
     /// Removes the variables that the command does not get.

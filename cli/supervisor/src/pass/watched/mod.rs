@@ -215,6 +215,7 @@ impl Pass {
             words,
             directory: call.working_directory.clone(),
             environment,
+            listed: Vec::new(),
             compares_times: false,
         }
     }

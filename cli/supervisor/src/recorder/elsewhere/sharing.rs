@@ -89,8 +89,10 @@ impl Sharing {
         let mut rules = Self { directory: command.directory.clone(), ..self.clone() };
         for word in &command.words {
             let path = command.directory.join(word);
-            rules.named.extend(path.canonicalize().ok().filter(|path| path.is_file()));
-            let bytes = word.as_bytes();
+            let (bytes, text) = (word.as_bytes(), word.to_string_lossy());
+            if !command.listed.iter().any(|item| text.contains(&*item.to_string_lossy())) {
+                rules.named.extend(path.canonicalize().ok().filter(|path| path.is_file()));
+            }
             let quoted = bytes.split(|byte| b"'\"".contains(byte)).skip(1).step_by(2);
             let parts = bytes.split(|byte| SEPARATORS.contains(byte)).chain(quoted).chain([bytes]);
             for part in parts.filter(|part| !part.is_empty()) {

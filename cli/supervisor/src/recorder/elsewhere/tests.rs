@@ -61,6 +61,7 @@ impl Bench {
             directory: directory.clone(),
             environment: BTreeMap::new(),
             compares_times: false,
+            listed: Vec::new(),
         };
         let own = [(directory.join("in"), Use::Read), (directory.join("out"), Use::Written)];
         let prediction = Prediction { common: Arc::new(own.into()), ..Prediction::default() };

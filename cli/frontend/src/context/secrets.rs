@@ -1,0 +1,54 @@
+//! Secrets that a build has copied into the arguments or the inputs of a step.
+//!
+//! A step that reads a secret runs on this machine, but its output then contains the value. So may the
+//! sources and libraries that a script writes.
+
+use std::path::Path;
+
+use mesh_protocol::disclosure::{Withheld, assignments};
+use mesh_store::files;
+
+use super::Context;
+use crate::link::crates::Words;
+use crate::reason::{LocalReason, PlanResult};
+use crate::view::View;
+
+/// Variable with the directory of a Rust package.
+const PACKAGE: &str = "CARGO_MANIFEST_DIR";
+
+/// File from which macros and build scripts load variables. They search it upwards from the package.
+const VARIABLES_FILE: &str = ".env";
+
+/// Maximum size of that file, in bytes.
+const VARIABLES_BYTES_MAX: u64 = 1 << 20;
+
+/// Directories of installed files, which no build has written.
+const INSTALLED: &[&str] = &["/usr/include/", "/usr/lib/", "/usr/lib64/", "/usr/libexec/"];
+
+/// Rejects a call if an argument or a file of its view contains the value of a likely secret.
+pub(super) fn check(context: &Context<'_>, arguments: &[String]) -> PlanResult<()> {
+    let directories =
+        context.variable(PACKAGE).into_iter().flat_map(|it| Path::new(it).ancestors());
+    let places = directories.map(|directory| directory.join(VARIABLES_FILE));
+    let texts = places.filter_map(|place| files::read_followed(&place, VARIABLES_BYTES_MAX).ok());
+    let texts = Vec::from_iter(texts.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()));
+    let own = context.call.environment.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+    let secrets = context.rule.secrets(own.chain(texts.iter().flat_map(|text| assignments(text))));
+    if secrets.0.is_empty() {
+        return Ok(());
+    }
+    secrets.check_arguments(arguments).map_err(LocalReason::Withheld)?;
+    let (values, names): (Vec<&str>, Vec<&str>) = secrets.0.into_iter().unzip();
+    let words = Words::new(&values)?;
+    for (path, known) in &context.view.regular_files {
+        // A placeholder is the output of a step that has passed this check.
+        if View::is_placeholder(&known.file) || INSTALLED.iter().any(|it| path.starts_with(it)) {
+            continue;
+        }
+        if let Some(&index) = words.occurring(context, path, &known.file)?.first() {
+            let (place, name) = (path.to_string(), names[index].to_owned());
+            return Err(LocalReason::Withheld(Withheld::Copied { place, name }).into());
+        }
+    }
+    Ok(())
+}
