@@ -230,6 +230,11 @@ fn a_test_that_looks_for_a_device_runs_here() {
     assert!(done.failed().len() == 1 && !done.names("worker", "n1").is_empty());
 }
 
+/// Returns the tests that run each time: those of the file with failures, and one that reads a random device.
+fn never_cached() -> Vec<&'static str> {
+    [&bad_file()[..], &["tests/test_database.py::test_database"]].concat()
+}
+
 #[test]
 fn after_an_edit_pytest_runs_only_the_files_that_use_it() {
     let (Some(project), mesh) = (with_pytest(), MeshHome::new()) else { return };
@@ -237,9 +242,9 @@ fn after_an_edit_pytest_runs_only_the_files_that_use_it() {
     let first = test("-j1");
     assert_eq!((first.0.code, first.failed(), first.1.len()), (Some(1), BAD.to_vec(), 27));
     assert!(["assert 1 == 2", "captured"].iter().all(|it| first.output(BAD[1]).contains(it)));
-    assert_eq!(test("").ran(), bad_file());
+    assert_eq!(test("").ran(), never_cached());
     project.edit("echo '# more' >> pytest/tests/test_surroundings.py");
-    assert_eq!(test("-f surroundings -f answer").ran().len(), 3);
+    assert_eq!(test("-f surroundings -f answer").ran().len(), 2);
     project.edit("echo '# more' >> pytest/answer.py");
     let edited = test("-j8 -f surroundings -f answer");
     assert_eq!((edited.0.code, edited.ran().len()), (Some(0), 20));
@@ -257,7 +262,7 @@ fn pytest_has_the_same_verdicts_on_another_member() {
     assert_eq!(test(&project, members.home(0), "-C pytest --local").failed(), BAD);
     let again = test(&project, members.home(0), "-C pytest --remote-only --no-memo");
     assert_eq!((again.failed(), again.names("worker", "n1").len()), (BAD.to_vec(), 27));
-    assert_eq!(test(&project, members.home(0), "-C pytest --local").ran(), bad_file());
+    assert_eq!(test(&project, members.home(0), "-C pytest --local").ran(), never_cached());
 }
 
 #[test]

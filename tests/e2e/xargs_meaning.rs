@@ -95,10 +95,10 @@ fn a_command_has_the_meaning_of_the_shell_that_it_needs() {
 fn equal_commands_have_executions_of_their_own() {
     let (project, members) = (Project::made([("in", "")]), TestMesh::on_loopback(2));
     for options in ["-j1", "--remote-only"] {
-        // mesh cannot see that a program reads the clock.
+        // mesh does not know this way to read the clock.
         let line = |count| {
             format!(
-                "seq {count} | mesh xargs {options} -I{{}} perl -MTime::HiRes=time -le 'print time' -- {options}"
+                "seq {count} | mesh xargs {options} -I{{}} perl -MTime::HiRes=gettimeofday -le 'print scalar gettimeofday' -- {options}"
             )
         };
         let first = bash(&project, members.home(0), &line(3));

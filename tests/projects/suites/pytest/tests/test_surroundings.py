@@ -3,13 +3,8 @@
 import os
 import pwd
 import socket
-import sqlite3
 import subprocess
 import tempfile
-
-
-def test_database(tmp_path):
-    sqlite3.connect(tmp_path / "db").execute("create table t (c)")
 
 
 def test_server():
