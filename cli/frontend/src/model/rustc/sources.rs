@@ -1,4 +1,4 @@
-//! Sources of a crate, from its [expansion](super::expansion) or from an earlier one that still holds.
+//! Sources of a crate, from its [expansion] or from an earlier one that still holds.
 //!
 //! An expansion reads the same again while the call, the crates that it loads, and all that it has
 //! read are the same. The digest of all this is its *state*. Each call has a small file with the state
