@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use mesh_protocol::codec::{self, CodecError, Format, Message};
 use mesh_protocol::limits;
@@ -89,7 +89,7 @@ impl BuildSession {
     /// Leases the thunks to this member first, whenever it has a free slot.
     pub fn preferring(self, peer: PeerId) -> Self {
         if let LeasingSender::Remote(requests) = &self.client.requests {
-            // Cannot fail: the channel of a new session is empty.
+            // Cannot fail: the channel of a new session has room.
             let _ = requests.try_send(LeasingRequest::Prefer(peer));
         }
         self
@@ -118,6 +118,8 @@ impl BuildSession {
                 tracing::warn!(%error, "cannot read the messages of the node");
             }
         });
+        // Asks for `LeaseUpdate::LeasedTo` in a way that a node of release 0.1.0 ignores. The channel is empty.
+        let _ = request_sender.try_send(LeasingRequest::Levels(Vec::new()));
         tokio::spawn(send_to_node(write, requests));
         let requests = LeasingSender::Remote(request_sender);
         Self { client: Client { events, requests, load } }
@@ -220,18 +222,23 @@ fn encode_for_node(request: LeasingRequest) -> Result<Vec<u8>, CodecError> {
 pub(super) async fn serve(stream: UnixStream, leasing: &Leasing) -> io::Result<()> {
     let Client { events, requests, load } = leasing.client();
     let (read, write) = stream.into_split();
+    // A build of release 0.1.0 cannot decode the receivers of leases. Later ones begin with an empty list of levels.
+    let wants_receivers = OnceLock::new();
     tokio::select! {
-        ended = receive_from_build(read, requests) => ended,
-        ended = send_to_build(write, events, load) => ended,
+        ended = receive_from_build(read, requests, &wants_receivers) => ended,
+        ended = send_to_build(write, events, load, &wants_receivers) => ended,
     }
 }
 
 async fn receive_from_build(
     mut read: OwnedReadHalf,
     mut requests: LeasingSender,
+    wants_receivers: &OnceLock<bool>,
 ) -> io::Result<()> {
     while let Some(bytes) = frame::read(&mut read, TO_NODE.bytes_max, NO_LIMIT).await? {
-        let request = match super::parse(TO_NODE, &bytes)? {
+        let message = super::parse(TO_NODE, &bytes)?;
+        wants_receivers.get_or_init(|| matches!(&message, ToNode::Levels(all) if all.is_empty()));
+        let request = match message {
             ToNode::Ready { run, name, thunk, level } => {
                 if ThunkName::of(&thunk) != name {
                     return Err(io::Error::other("the name of a thunk does not match its content"));
@@ -260,6 +267,7 @@ async fn send_to_build(
     mut write: OwnedWriteHalf,
     mut events: mpsc::Receiver<LeasingEvent>,
     mut load: watch::Receiver<Load>,
+    wants_receivers: &OnceLock<bool>,
 ) -> io::Result<()> {
     let mut queue: VecDeque<LeasingEvent> = VecDeque::new();
     let mut new_load = Some(*load.borrow_and_update());
@@ -270,6 +278,8 @@ async fn send_to_build(
         }
         tokio::select! {
             event = events.recv() => match event {
+                Some(LeasingEvent::Update(LeaseUpdate::LeasedTo(..)))
+                    if wants_receivers.get() != Some(&true) => {}
                 Some(event) if queue.len() < limits::SESSION_QUEUE => queue.push_back(event),
                 Some(_) => return Err(io::Error::other("the build does not read")),
                 None => return Ok(()),
@@ -316,6 +326,43 @@ impl From<LeasingEvent> for ToBuild {
             ),
             LeasingEvent::Update(update) => Self::Update(update),
             LeasingEvent::Learned(name, outputs, by) => Self::Learned(name, (*outputs).clone(), by),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_build_of_release_0_1_gets_no_receivers_of_leases() {
+        let name = ThunkName::of(b"thunk");
+        for wants_receivers in [false, true] {
+            let (ours, mut theirs) = UnixStream::pair().unwrap();
+            let ((sender, events), (_load, load)) =
+                (mpsc::channel(2), watch::channel(Load::default()));
+            for update in [LeaseUpdate::LeasedTo(name, PeerId([1; 32])), LeaseUpdate::Leased(name)]
+            {
+                sender.send(LeasingEvent::Update(update)).await.unwrap();
+            }
+            let first_update = async {
+                loop {
+                    let bytes =
+                        frame::read(&mut theirs, TO_BUILD.bytes_max, NO_LIMIT).await.unwrap();
+                    if let ToBuild::Update(update) =
+                        codec::decode(TO_BUILD, &bytes.unwrap()).unwrap()
+                    {
+                        return update;
+                    }
+                }
+            };
+            let wanted = OnceLock::from(wants_receivers);
+            tokio::select! {
+                ended = send_to_build(ours.into_split().1, events, load, &wanted) => panic!("{ended:?}"),
+                update = first_update => {
+                    assert_eq!(matches!(update, LeaseUpdate::LeasedTo(..)), wants_receivers);
+                }
+            }
         }
     }
 }
