@@ -44,6 +44,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use mesh_protocol::codec::{self, Format};
+use mesh_protocol::disclosure;
 use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
 use mesh_store::Store;
@@ -369,12 +370,7 @@ impl RecordedCommand {
         let of_session = if is_test { &[] } else { SESSION_VARIABLES };
         self.environment.retain(|name, _| {
             let name = name.to_string_lossy();
-            !DROPPED_VARIABLES.iter().chain(of_session).any(|dropped| {
-                match dropped.strip_suffix('*') {
-                    Some(start) => name.starts_with(start),
-                    None => name == *dropped,
-                }
-            })
+            !DROPPED_VARIABLES.iter().chain(of_session).any(|it| disclosure::matches(it, &name))
         });
         self
     }
