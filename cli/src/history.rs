@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::home;
 use crate::error::CliError;
-use crate::ui::summary::{LocalCall, Summary};
+use crate::ui::summary::{LocalCall, Summary, WatchedCall};
 
 const DIRECTORY: &str = "history";
 
@@ -59,8 +59,8 @@ pub(crate) struct History {
     pub(crate) outputs: BTreeMap<PathBuf, Origin>,
     /// Local calls of the last build that had any.
     pub(crate) local: Vec<LocalCall>,
-    /// The same for watched calls.
-    pub(crate) watched: Vec<LocalCall>,
+    /// The latest watched calls, the newest first. Only the last call or step that has made a file has it as its output.
+    pub(crate) watched: Vec<WatchedCall>,
     /// Thunks of placeholders that need not run at the path of the project, with
     /// [`Relocation::is_accepted_in_objects`].
     relocatable: BTreeMap<ThunkName, bool>,
@@ -99,9 +99,27 @@ impl History {
                 self.outputs.insert(path, origin);
             }
         }
+        self.forget_watched(|path| seen.contains(path));
         if !local.is_empty() {
             self.local = local.iter().take(CALLS_MAX).cloned().collect();
         }
+    }
+
+    fn add_watched(&mut self, calls: &[WatchedCall]) {
+        let made = BTreeSet::from_iter(calls.iter().flat_map(|call| &call.outputs));
+        self.outputs.retain(|path, _| !made.contains(path));
+        self.forget_watched(|path| made.contains(path));
+        self.watched.splice(..0, calls.iter().rev().cloned());
+        self.watched.truncate(CALLS_MAX);
+    }
+
+    /// Removes the outputs of watched calls that were made again, and the calls that have no other.
+    fn forget_watched(&mut self, is_new: impl Fn(&PathBuf) -> bool) {
+        self.watched.retain_mut(|call| {
+            let had_none = call.outputs.is_empty();
+            call.outputs.retain(|path| !is_new(path));
+            had_none || !call.outputs.is_empty()
+        });
     }
 }
 
@@ -144,9 +162,7 @@ pub(crate) fn record(
     // Some results are found only after the call: at other members, or when the inputs exist.
     steps.iter_mut().for_each(|step| step.reused |= reused_thunks.contains(&step.thunk));
     history.add(steps, local, now);
-    if !watched_calls.is_empty() {
-        history.watched = watched_calls.iter().take(CALLS_MAX).cloned().collect();
-    }
+    history.add_watched(watched_calls);
     write(&path, &history, PROJECTS_MAX)
 }
 

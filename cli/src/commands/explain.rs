@@ -6,11 +6,9 @@ use std::fmt::Display;
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::Call;
-use mesh_protocol::codec::Message;
-use mesh_protocol::limits;
-use mesh_protocol::name::{ThunkName, ValueName};
-use mesh_protocol::thunk::{InputMode, Source, Thunk};
-use mesh_protocol::tree::{Tree, TreeEntry};
+use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
+use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
+use mesh_protocol::tree::TreeEntry;
 use mesh_store::Store;
 
 use super::print_line;
@@ -19,7 +17,7 @@ use crate::args::ExplainArgs;
 use crate::config::{BuildFlags, BuildSettings, Config};
 use crate::error::CliError;
 use crate::history::{History, Origin};
-use crate::ui::summary::hint_for;
+use crate::ui::summary::{LocalCall, hint_for};
 use crate::{exit, tool_call};
 
 /// Maximum number of differences that are shown to people.
@@ -27,6 +25,8 @@ const SHOWN: usize = 20;
 
 /// Maximum number of steps that are compared.
 const COMPARED: usize = 100;
+
+const CHANGED: &str = "has changed";
 
 pub(crate) fn run(store: &Store, args: &ExplainArgs) -> Result<(), CliError> {
     match &args.file {
@@ -151,6 +151,11 @@ struct Nearest {
 
 impl Nearest {
     fn print(&self, what: &str, file: &Path) -> Result<(), CliError> {
+        if self.differences.is_empty() {
+            return print_line(format_args!(
+                "{what}. Its arguments and the bytes of its inputs are those of the previous step."
+            ));
+        }
         match self.file == file {
             true => print_line(format_args!(
                 "{what}. Differences from the previous step for this file:"
@@ -202,23 +207,40 @@ fn nearest(
     compared.min_by_key(|nearest| nearest.differences.len())
 }
 
-/// Explains a file that no thunk has made, if a local or watched call names it.
+/// Explains a file that no thunk has made, if a watched call has written it, or a local or watched call names it.
 fn explain_local(history: &History, file: &Path, json: bool) -> Result<(), CliError> {
-    let name = file.file_name().unwrap_or_default().to_string_lossy();
-    let names_file = |word: &String| Path::new(word).file_name().is_some_and(|it| it == &*name);
-    let local = history.local.iter().map(|call| (call, "local", "ran without mesh"));
-    let mut calls =
-        local.chain(history.watched.iter().map(|call| (call, "watched", "was watched")));
-    let Some((call, key, words)) = calls.find(|(call, ..)| call.argv.iter().any(names_file)) else {
-        let text = format!("no build in this home has made {}", file.display());
-        return Err(CliError::new(exit::NOT_FOUND, text)
-            .hint("name a file that a compiler, linker or archiver has written under mesh"));
+    let describe = |call: &LocalCall, words: &str| {
+        print_line(format_args!("The call {words}: {}.", call.reason))?;
+        print_line(format_args!("  {}", call.argv.join(" ")))
     };
-    if json {
-        return print_line(serde_json::json!({"file": file, key: call}));
+    let writer = history.watched.iter().find(|it| it.outputs.iter().any(|path| path == file));
+    let local = history.local.iter().find(|call| may_make(call, file)).filter(|_| writer.is_none());
+    let watched =
+        || history.watched.iter().find(|it| it.outputs.is_empty() && may_make(&it.call, file));
+    match (local, writer.or_else(watched)) {
+        (Some(call), _) if json => print_line(serde_json::json!({"file": file, "local": call})),
+        (Some(call), _) => describe(call, "ran without mesh"),
+        (_, Some(it)) if json => print_line(serde_json::json!({"file": file, "watched": it})),
+        (_, Some(it)) if it.reused => describe(&it.call, "was watched, and its result was reused"),
+        (_, Some(it)) => describe(&it.call, "was watched"),
+        (None, None) => {
+            let text = format!("no build in this home has made {}", file.display());
+            Err(CliError::new(exit::NOT_FOUND, text)
+                .hint("name a file that a compiler, linker or archiver has written under mesh"))
+        }
     }
-    print_line(format_args!("The call {words}: {}.", call.reason))?;
-    print_line(format_args!("  {}", call.argv.join(" ")))
+}
+
+/// Returns true if a call names a file, or a source after which a compiler without `-o` would name it.
+fn may_make(call: &LocalCall, file: &Path) -> bool {
+    let has = |option: &str| call.argv.iter().any(|word| word.starts_with(option));
+    let is_derived = !has("-o")
+        && [("-c", "o"), ("-S", "s")]
+            .iter()
+            .any(|(option, suffix)| has(option) && file.extension() == Some(suffix.as_ref()));
+    call.argv.iter().skip(1).map(Path::new).any(|word| {
+        word.file_name() == file.file_name() || is_derived && word.file_stem() == file.file_stem()
+    })
 }
 
 /// Returns the path of a file, with a directory that exists and has no symbolic links.
@@ -240,11 +262,22 @@ fn differences(store: &Store, old: &Thunk, new: &Thunk) -> Vec<String> {
     if lines.is_empty() && before.arguments != after.arguments {
         lines.push("the arguments have another order".to_owned());
     }
-    compare(&mut lines, "variable", &before.environment, &after.environment);
+    compare(&mut lines, "variable", &before.environment, &after.environment, |_, _| CHANGED);
     if before.working_directory != after.working_directory {
         lines.push(format!("another directory: {}", after.working_directory.as_str()));
     }
-    compare(&mut lines, "", &files_of(store, old), &files_of(store, new));
+    let (old, new) = (Inputs::of(store, old), Inputs::of(store, new));
+    let lost = BTreeSet::from_iter(old.lost.iter().chain(&new.lost));
+    let is_known = |path: &String| !lost.iter().any(|it| Path::new(path).starts_with(it));
+    let known = |inputs: &Inputs| {
+        let files = inputs.files.iter().filter(|(path, _)| is_known(path));
+        BTreeMap::from_iter(files.map(|(path, content)| (path.clone(), content.clone())))
+    };
+    compare(&mut lines, "", &known(&old), &known(&new), |old, new| match (old, new) {
+        (Content::Known(_), Content::Known(_)) => CHANGED,
+        _ => "comes from another step, and the memo no longer has its bytes",
+    });
+    lines.extend(lost.iter().map(|it| format!("the store no longer lists the inputs below {it}")));
     lines
 }
 
@@ -253,13 +286,14 @@ fn compare<T: PartialEq>(
     kind: &str,
     old: &BTreeMap<String, T>,
     new: &BTreeMap<String, T>,
+    describe: impl Fn(&T, &T) -> &'static str,
 ) {
     let line =
         |name: &str, what: &dyn Display| format!("{kind} {name} {what}").trim_start().to_owned();
     for (name, value) in new {
         match old.get(name) {
             None => lines.push(line(name, &"is new")),
-            Some(other) if other != value => lines.push(line(name, &"has changed")),
+            Some(other) if other != value => lines.push(line(name, &describe(other, value))),
             Some(_) => {}
         }
     }
@@ -267,35 +301,65 @@ fn compare<T: PartialEq>(
     lines.extend(gone.map(|name| line(name, &"is no longer used")));
 }
 
-/// Returns all files that a thunk may read, with a text that identifies their contents.
-fn files_of(store: &Store, thunk: &Thunk) -> BTreeMap<String, String> {
-    let mut files = BTreeMap::new();
-    for (path, input) in &thunk.spec().inputs {
-        match (&input.source, input.mode) {
-            (Source::Value(tree), InputMode::Tree) => {
-                add_tree(store, *tree, path.as_str().trim_end_matches('/'), &mut files);
-            }
-            (Source::Value(name), _) => drop(files.insert(path.to_string(), name.to_string())),
-            (Source::Output(output), _) => {
-                files.insert(path.to_string(), output.to_string());
-            }
-        }
-    }
-    for (path, target) in &thunk.spec().symlinks {
-        files.insert(path.to_string(), target.clone());
-    }
-    files
+/// Content of an input.
+#[derive(Clone, PartialEq, Eq)]
+enum Content {
+    /// Name of its bytes, or the target of a link.
+    Known(String),
+    /// Output of a step without a result in the memo.
+    Unknown(OutputRef),
 }
 
-fn add_tree(store: &Store, name: ValueName, path: &str, files: &mut BTreeMap<String, String>) {
-    let bytes = store.read(name.digest(), limits::TREE_BYTES).unwrap_or_default();
-    let Ok(tree) = Tree::decode(&bytes) else { return };
-    for (entry, content) in tree.entries() {
-        let path = format!("{path}/{entry}");
-        match content {
-            TreeEntry::File { name, .. } => drop(files.insert(path, name.to_string())),
-            TreeEntry::Symlink(target) => drop(files.insert(path, target.clone())),
-            TreeEntry::Directory(below) => add_tree(store, *below, &path, files),
+/// All files that a thunk may read.
+#[derive(Default)]
+struct Inputs {
+    files: BTreeMap<String, Content>,
+    /// Directories whose trees the store no longer has.
+    lost: Vec<String>,
+}
+
+impl Inputs {
+    fn of(store: &Store, thunk: &Thunk) -> Self {
+        let mut inputs = Self::default();
+        for (path, input) in &thunk.spec().inputs {
+            let content = match (&input.source, input.mode) {
+                (Source::Value(tree), InputMode::Tree) => {
+                    inputs.add_tree(store, *tree, path.as_str().trim_end_matches('/'));
+                    continue;
+                }
+                (Source::Value(name), _) => Content::Known(name.to_string()),
+                // The input was a placeholder. Different steps may have made the same bytes.
+                (Source::Output(output), _) => {
+                    let result = store.find_reduction(output.thunk).ok().flatten();
+                    match result.as_ref().and_then(|it| it.outputs.get(&output.tag)) {
+                        Some(OutputObject::File { name, .. }) => Content::Known(name.to_string()),
+                        _ => Content::Unknown(output.clone()),
+                    }
+                }
+            };
+            inputs.files.insert(path.to_string(), content);
+        }
+        for (path, target) in &thunk.spec().symlinks {
+            inputs.files.insert(path.to_string(), Content::Known(target.clone()));
+        }
+        inputs
+    }
+
+    fn add_tree(&mut self, store: &Store, name: ValueName, path: &str) {
+        let Ok(tree) = store.read_tree(name) else {
+            return self.lost.push(format!("{path}/"));
+        };
+        for (entry, content) in tree.entries() {
+            let path = format!("{path}/{entry}");
+            let content = match content {
+                TreeEntry::File { name, .. } => name.to_string(),
+                TreeEntry::Symlink(target) => target.clone(),
+                TreeEntry::Directory(below) => {
+                    self.add_tree(store, *below, &path);
+                    continue;
+                }
+            };
+            self.files.insert(path, Content::Known(content));
         }
     }
 }

@@ -58,6 +58,10 @@ struct Statistics {
     /// Local calls, and the most frequent reasons.
     local_count: u64,
     local: BTreeMap<String, u64>,
+    /// Watched calls, those of them whose results were repeated, and the most frequent reasons.
+    watched_count: u64,
+    watched_reused: u64,
+    watched: BTreeMap<String, u64>,
     /// Calls by the name of their tool.
     tools: BTreeMap<String, ToolCounts>,
     /// User and system time of the thunks that ran.
@@ -98,6 +102,11 @@ impl Statistics {
         for call in &summary.calls {
             add_reason(&mut self.local, call.kind(), 1);
         }
+        self.watched_count += summary.watched;
+        self.watched_reused += summary.watched_reused;
+        for watched in &summary.watched_calls {
+            add_reason(&mut self.watched, &watched.call.reason, 1);
+        }
         for (tool, added) in &summary.tools {
             if self.tools.len() < TOOLS_MAX || self.tools.contains_key(tool) {
                 let counts = self.tools.entry(tool.clone()).or_default();
@@ -124,6 +133,11 @@ impl Statistics {
             format!("{:<20}{:>8}", "path-bound", self.path_bound.values().sum::<u64>()),
         ];
         lines.extend(frequent(&self.path_bound));
+        if self.watched_count > 0 {
+            let (count, reused) = (self.watched_count, self.watched_reused);
+            lines.push(format!("{:<20}{count:>8}  {reused} reused", "watched calls"));
+            lines.extend(frequent(&self.watched));
+        }
         lines.push(format!("{:<20}{:>8}", "local calls", self.local_count));
         lines.extend(frequent(&self.local));
         let mut tools: Vec<_> = self.tools.iter().collect();

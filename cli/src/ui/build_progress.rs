@@ -20,7 +20,7 @@ use mesh_protocol::sched::force::ThunkEvent;
 use mesh_protocol::thunk::Thunk;
 use mesh_supervisor::command_of;
 
-use super::summary::{LocalCall, Retry, Summary, ToolCounts};
+use super::summary::{LocalCall, Retry, Summary, ToolCounts, WatchedCall};
 use super::trace::Trace;
 use crate::commands;
 
@@ -189,11 +189,17 @@ impl BuildProgress {
         }
     }
 
-    pub(super) fn watched(&mut self, argv: &[String], reason: &str, is_reused: bool) {
+    pub(super) fn watched(
+        &mut self,
+        argv: &[String],
+        reason: &str,
+        reused: bool,
+        outputs: Vec<PathBuf>,
+    ) {
         let call = self.kept(self.summary.watched_calls.len(), argv, reason);
-        self.summary.watched_calls.extend(call);
+        self.summary.watched_calls.extend(call.map(|call| WatchedCall::new(call, reused, outputs)));
         self.summary.watched += 1;
-        self.summary.watched_reused += u64::from(is_reused);
+        self.summary.watched_reused += u64::from(reused);
     }
 
     pub(super) fn local(&mut self, now: Instant, argv: &[String], reason: &str) {

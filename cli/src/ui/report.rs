@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::Summary;
 use super::sent::Sent;
-use super::summary::{LocalCall, Retry};
+use super::summary::{LocalCall, Retry, WatchedCall};
 use crate::commands::output_file;
 use crate::error::CliError;
 use crate::exit;
@@ -44,6 +44,8 @@ pub(crate) struct Report {
     /// Calls of watched tools, and those of them whose results were repeated.
     watched: u64,
     watched_reused: u64,
+    /// The first watched calls.
+    watched_calls: Vec<WatchedCall>,
     /// Number of local calls. `local` has the first of them.
     local_count: u64,
     local: Vec<LocalCall>,
@@ -126,6 +128,7 @@ impl Report {
             path_bound: summary.path_bound.clone(),
             watched: summary.watched,
             watched_reused: summary.watched_reused,
+            watched_calls: summary.watched_calls.clone(),
             local_count: summary.local,
             local: summary.calls.clone(),
             wall_ms: milliseconds(summary.elapsed),

@@ -58,6 +58,7 @@ fn expected() -> Value {
         "path_bound": {"-g": 2}, "local_count": 1, "local": [{"argv": ["sed", "s/a/b/"], "reason": "why"}],
         "wall_ms": 38_200, "cpu_ms": 1, "infer_ms": 7, "bytes_in": 11, "bytes_out": 13,
         "memory_peak_bytes": 17, "own_cpu_ms": 19, "watched": 4, "watched_reused": 3,
+        "watched_calls": [],
     })
 }
 

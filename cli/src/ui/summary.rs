@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use mesh_frontend::{CROSSES_ROOT, RUN_PATH};
@@ -40,6 +41,31 @@ impl LocalCall {
     /// Returns the reason without what the tool has printed.
     pub(crate) fn kind(&self) -> &str {
         if self.reason.starts_with(SANDBOX_FAILED) { SANDBOX_FAILED } else { &self.reason }
+    }
+}
+
+/// A watched call, with the reason why it is no thunk.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct WatchedCall {
+    #[serde(flatten)]
+    pub(crate) call: LocalCall,
+    /// True if an earlier result was repeated.
+    #[serde(default)]
+    pub(crate) reused: bool,
+    /// The first files that it has written.
+    #[serde(default)]
+    pub(crate) outputs: Vec<PathBuf>,
+}
+
+impl WatchedCall {
+    /// Maximum number of outputs.
+    const OUTPUTS_MAX: usize = 32;
+
+    pub(crate) fn new(call: LocalCall, reused: bool, mut outputs: Vec<PathBuf>) -> Self {
+        // JSON has no other paths.
+        outputs.retain(|path| path.to_str().is_some());
+        outputs.truncate(Self::OUTPUTS_MAX);
+        Self { call, reused, outputs }
     }
 }
 
@@ -109,7 +135,7 @@ pub(crate) struct Summary {
     /// First local calls, up to a limit.
     pub(crate) calls: Vec<LocalCall>,
     /// The first watched calls, with the reasons why they are no thunks.
-    pub(crate) watched_calls: Vec<LocalCall>,
+    pub(crate) watched_calls: Vec<WatchedCall>,
 }
 
 impl Summary {

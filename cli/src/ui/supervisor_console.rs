@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::fmt::Display;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mesh_node::driver::Progress;
 use mesh_protocol::name::ThunkName;
@@ -34,8 +34,8 @@ impl mesh_supervisor::Console for BuildConsole {
         Self::local_call(self, argv, reason);
     }
 
-    fn watched_call(&self, argv: &[String], reason: &str, is_reused: bool) {
-        self.update(|state, _| state.watched(argv, reason, is_reused));
+    fn watched_call(&self, argv: &[String], reason: &str, is_reused: bool, outputs: Vec<PathBuf>) {
+        self.update(|state, _| state.watched(argv, reason, is_reused, outputs));
     }
 
     fn on_progress(&self, progress: &Progress) {

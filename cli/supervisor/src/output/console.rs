@@ -3,7 +3,7 @@
 use std::any::Any;
 use std::fmt::Display;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mesh_node::driver::Progress;
 use mesh_protocol::name::ThunkName;
@@ -27,8 +27,8 @@ pub trait Console: Send + Sync {
     /// Reports a call that runs locally, with the reason.
     fn local_call(&self, argv: &[String], reason: &str);
 
-    /// Reports a call of a watched tool, which ran or whose result was repeated.
-    fn watched_call(&self, argv: &[String], reason: &str, is_reused: bool);
+    /// Reports a call of a watched tool, which ran or whose result was repeated, with the files that it has written.
+    fn watched_call(&self, argv: &[String], reason: &str, is_reused: bool, outputs: Vec<PathBuf>);
 
     /// Receives an event of the driver. Never waits for the terminal.
     fn on_progress(&self, progress: &Progress);

@@ -22,6 +22,7 @@ use tokio::task::JoinSet;
 use super::answer::CallerInfo;
 use super::real_tool::path_without;
 use super::{ExecutionMode, Pass};
+use crate::Use;
 use crate::error::{BuildError, ErrorKind};
 use crate::interpose::binding::REAL_VARIABLE;
 use crate::interpose::protocol::{Done, Streams};
@@ -148,7 +149,7 @@ impl Pass {
             is_new: self.context.reruns(),
             is_one_of_many: true,
             has_input: true,
-            has_footprint: remote.is_some(),
+            has_footprint: true,
             is_joined: origin.streams.is_merged,
             hosted: Some(HostedCall::new(
                 store,
@@ -259,11 +260,14 @@ impl Pass {
     ) -> Result<Done, BuildError> {
         match &end.doubt {
             Some(doubt) => self.context.console.local_call(&call.arguments, doubt),
-            None => self.context.console.watched_call(
-                &call.arguments,
-                &reason.to_string(),
-                end.is_reused,
-            ),
+            None => {
+                let used = end.footprint.into_iter().flatten();
+                let written = used.filter(|(_, used)| matches!(used, Use::Written | Use::Changed));
+                // Temporary files are gone.
+                let outputs = written.map(|(path, _)| path).filter(|path| path.is_file()).collect();
+                let (console, reason) = (&self.context.console, reason.to_string());
+                console.watched_call(&call.arguments, &reason, end.is_reused, outputs);
+            }
         }
         let mut done = Done { stdout: Vec::new(), stderr: Vec::new(), status: end.code };
         for (mut from, to) in
