@@ -33,11 +33,13 @@ mod reason;
 mod scan;
 mod tool;
 mod toolchain;
+mod turns;
 mod view;
 
 pub use call::location::RUN_PATH;
 pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
+pub use model::width_argument;
 pub use overwrite::{OverwriteMode, has_default_acl};
 pub use plan::{
     Call, FileSource, Files, PathDependence, Plan, PlannedOutput, PlannedThunk, Preprocessing,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
-use mesh_protocol::relocation::Relocation;
+use mesh_protocol::relocation::{Installations, Relocation};
 use mesh_protocol::thunk::{Source, Thunk};
 use thiserror::Error;
 
@@ -126,6 +126,11 @@ pub struct PlannedThunk {
     pub description: String,
     /// Dependence of the result on the path of the project.
     pub path_dependence: PathDependence,
+    /// Directories outside of the project that move with it.
+    pub installations: Installations,
+    /// Width of the caller's terminal, if rustc was asked to fit its messages into it, and the thunk is not. The caller
+    /// needs another thunk if there are messages.
+    pub omitted_width: Option<u16>,
     /// True if the source is beside the root of the project, so that the step names its real path.
     pub has_source_beside_root: bool,
 }

@@ -36,6 +36,8 @@ pub enum Tool {
     Yasm,
     /// The Rust compiler. Cargo calls it through a launcher, not by its name.
     Rustc,
+    /// `clang-scan-deps`, which lists the C++ modules that a source provides and needs.
+    ModuleScanner,
 }
 
 /// Names of the tools, without target and version.
@@ -49,6 +51,7 @@ const NAMES: &[(&str, Tool)] = &[
     ("g++", Tool::CompilerCxx),
     ("c++", Tool::CompilerCxx),
     ("clang++", Tool::CompilerCxx),
+    ("clang-scan-deps", Tool::ModuleScanner),
     ("ar", Tool::Archiver),
     ("as", Tool::Assembler),
     ("ld", Tool::Linker),
@@ -75,9 +78,10 @@ impl Tool {
         if let Some((_, tool)) = exact(unversioned) {
             return Some(*tool);
         }
-        let (target, bare) = unversioned.rsplit_once('-')?;
+        let (target, tool) = NAMES.iter().find_map(|(bare, tool)| {
+            Some((unversioned.strip_suffix(bare)?.strip_suffix('-')?, tool))
+        })?;
         // `gcc-ar` and `git-ld` are other programs, even with a target before their names.
-        let (_, tool) = exact(bare)?;
         let is_wrapper = target.split('-').any(|word| exact(word).is_some());
         (is_target(target) && !is_wrapper).then_some(*tool)
     }
@@ -210,6 +214,7 @@ mod tests {
             ("clang++-14", Tool::CompilerCxx),
             ("x86_64-linux-gnu-g++-12", Tool::CompilerCxx),
             ("aarch64-linux-gnu-gcc-12.2.0", Tool::CompilerC),
+            ("x86_64-conda-linux-gnu-clang-scan-deps-23", Tool::ModuleScanner),
             ("arm-none-eabi-ar", Tool::Archiver),
             ("x86_64-w64-mingw32-gcc-12-win32", Tool::CompilerC),
             ("x86_64-linux-gnu-ld.bfd", Tool::Linker),

@@ -80,7 +80,11 @@ impl SentLedger {
         let (names, root) = (names.unwrap_or_default(), root.to_string_lossy());
         let sent = |(peer, Received { leases, variables, mut files, trees }): (PeerId, _)| {
             files.extend(files_in(store, trees));
-            let files = files.iter().map(|path| path.replacen(COMMON_ROOT, &root, 1)).collect();
+            let own = |path: String| match path.strip_prefix(COMMON_ROOT) {
+                Some(rest) => format!("{root}{rest}"),
+                None => path,
+            };
+            let files = files.into_iter().map(own).collect();
             Sent {
                 peer: peer.to_string(),
                 name: names.get(&peer).cloned(),

@@ -22,14 +22,12 @@ pub(crate) fn relocation_of(
     relocation: Option<&Arc<Relocation>>,
     planned: &PlannedThunk,
 ) -> Option<Arc<Relocation>> {
-    let relocation = relocation?;
-    match planned.path_dependence {
-        PathDependence::Yes(_) => None,
-        PathDependence::No | PathDependence::IfExpanded(_) => Some(Arc::clone(relocation)),
-        PathDependence::DebugInformation => {
-            Some(Arc::new((**relocation).clone().accepting_in_objects()))
-        }
-    }
+    let relocation = (**relocation?).clone().with_installations(planned.installations.clone());
+    Some(Arc::new(match planned.path_dependence {
+        PathDependence::Yes(_) => return None,
+        PathDependence::No | PathDependence::IfExpanded(_) => relocation,
+        PathDependence::DebugInformation => relocation.accepting_in_objects(),
+    }))
 }
 
 /// Returns the reason why a call has to run at the path of its project. May run the preprocessor.

@@ -10,8 +10,8 @@ use mesh_protocol::relocation::{COMMON_ROOT, Relocation, find_common_root};
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk, is_cut};
 use mesh_store::{Store, StoreError};
 
-/// Maximum size of a dependency file that is converted.
-const DEPENDENCY_BYTES: u64 = 4 * 1024 * 1024;
+/// Maximum size of a dependency file or a preprocessed source that is converted.
+const DEPENDENCY_BYTES: u64 = 32 * 1024 * 1024;
 
 /// Finds the result of a thunk in the memo: its own, or that of its relocated variant.
 pub fn find_result(

@@ -161,8 +161,15 @@ impl Rule {
     ) -> Secrets<'a> {
         let inherited = self.inherited.iter().flatten();
         let inherited = inherited.filter_map(|(name, value)| name.to_str().zip(value.to_str()));
-        // Builds ask for each call, and most variables of a call are inherited.
-        let all = BTreeSet::from_iter(variables.into_iter().chain(inherited)).into_iter();
+        self.secrets_among(variables.into_iter().chain(inherited))
+    }
+
+    /// Returns those of [`Rule::secrets`] that are among these variables.
+    pub fn secrets_among<'a>(
+        &self,
+        variables: impl IntoIterator<Item = (&'a str, &'a str)>,
+    ) -> Secrets<'a> {
+        let all = BTreeSet::from_iter(variables).into_iter();
         let found = all.filter(|(name, value)| {
             is_distinctive(value) && is_secret(name, value) && !self.is_named(name.as_ref())
         });

@@ -147,6 +147,20 @@ pub(crate) struct Invocation {
     pub(crate) module_directory: Option<String>,
     /// True for `-cpp`, false for `-nocpp`.
     pub(crate) fortran_cpp: Option<bool>,
+    pub(crate) modules: Modules,
+}
+
+/// Options of GCC for the modules of C++20.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(crate) struct Modules {
+    /// Option that enables them, as written.
+    pub(crate) option: Option<String>,
+    /// Value of `-fmodule-mapper=`.
+    pub(crate) mapper: Option<String>,
+    /// True if the compiler lists the modules of the source in a file.
+    pub(crate) are_listed: bool,
+    /// Name of that file, if it does not follow from that of the output.
+    pub(crate) list: Option<String>,
 }
 
 /// Options for the directory that stands for `/` in the default search paths.
@@ -182,7 +196,13 @@ impl Invocation {
             || self.uses_profile
             || self.saved_files.is_some()
             || self.time_trace
+            || self.modules.are_listed && self.modules.list.is_none()
             || self.dependencies && self.dependency_file.is_none()
+    }
+
+    /// Returns true if the output is a file with preprocessed text.
+    pub(crate) fn writes_text(&self) -> bool {
+        self.mode == Mode::Preprocess && !self.prints()
     }
 
     /// Returns true if the driver prints its result (`-E` or `-M` without `-o`, or `-o -`).
@@ -346,6 +366,10 @@ impl Parser<'_> {
             }
             M::ModuleDirectory => call.module_directory = Some(value),
             M::FortranCpp => call.fortran_cpp = Some(given.name == "-cpp"),
+            M::Modules => call.modules.option = Some(given.word.to_owned()),
+            M::ModuleMapper => call.modules.mapper = Some(value),
+            M::ModuleListFormat => call.modules.are_listed = true,
+            M::ModuleList => call.modules.list = Some(value),
             M::TimeTrace => call.time_trace = true,
             M::PrecompiledHeader => call.precompiled = Some(value),
             M::CompilerWord => return self.compiler_word(&value),
@@ -491,6 +515,7 @@ pub(crate) fn are_plain_specs(text: &str) -> bool {
         match meaning {
             M::Plain => plain(word).is_ok() && !location::may_write_path(word),
             M::Search | M::LinkPlain | M::LinkValue | M::Library | M::LibraryDirectory => true,
+            meaning if meaning.is_for_preprocessor() => true,
             _ => false,
         }
     };

@@ -4,7 +4,7 @@
 //! `-c` and `-S`, the names are based on the output, or on the source if no output is given. In a
 //! link, each source has its own files, whose names begin with that of the program.
 
-use mesh_protocol::relocation::DEPENDENCIES;
+use mesh_protocol::relocation::{DEPENDENCIES, MODULE_DEPENDENCIES};
 
 use super::options::{Invocation, Language, Mode, SavedFiles, SourceFile};
 
@@ -110,6 +110,11 @@ fn beside(call: &Invocation, source: &SourceFile, base: &str) -> Vec<Expected> {
     if call.dependencies && preprocessed {
         let path = dependency_file(call, source);
         all.push(Expected { tag: DEPENDENCIES, path, required: true, language });
+    }
+    if call.modules.are_listed {
+        let base = call.output.as_deref().map_or(base, without_suffix);
+        let path = call.modules.list.clone().unwrap_or_else(|| format!("{base}.ddi"));
+        all.push(Expected { tag: MODULE_DEPENDENCIES, path, required: true, language });
     }
     all
 }

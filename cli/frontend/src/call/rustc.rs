@@ -11,6 +11,10 @@ pub(crate) struct Arguments {
     pub(crate) crate_types: Vec<String>,
     /// True for `--test`, which makes a program of any crate.
     pub(crate) is_test: bool,
+    /// Values of `--cfg`.
+    pub(crate) conditions: Vec<String>,
+    /// True if no lint is reported, as in the crates that Cargo has downloaded.
+    pub(crate) hides_lints: bool,
     emits: Vec<String>,
     /// Directory of the outputs.
     directory: String,
@@ -51,8 +55,6 @@ pub(crate) enum Product {
 /// Options with a value that names no file.
 const WITH_VALUE: &[&str] = &[
     "--allow",
-    "--cap-lints",
-    "--cfg",
     "--check-cfg",
     "--color",
     "--deny",
@@ -173,6 +175,8 @@ impl Arguments {
         match option {
             "--crate-name" => self.crate_name = value,
             "--crate-type" => self.crate_types.extend(value.split(',').map(str::to_owned)),
+            "--cfg" => self.conditions.push(value),
+            "--cap-lints" => self.hides_lints = value == "allow",
             "--emit" => self.emits.extend(value.split(',').map(str::to_owned)),
             "--out-dir" => self.directory = value,
             "--target" if value.ends_with(".json") => {

@@ -104,6 +104,21 @@ pub(crate) enum Meaning {
     ModuleDirectory,
     /// `-cpp`, `-nocpp`: selects whether Fortran is preprocessed.
     FortranCpp,
+    /// `-fmodules-ts`: modules of C++20 in GCC.
+    Modules,
+    /// `-fmodule-mapper=`: the file that names the compiled interfaces of modules.
+    ModuleMapper,
+    /// `-fdeps-format=`: GCC lists the modules of a source in a file.
+    ModuleListFormat,
+    /// `-fdeps-file=`: the name of that file.
+    ModuleList,
+}
+
+impl Meaning {
+    /// Returns true for an option that gives the preprocessor a directory, a header or a macro.
+    pub(crate) fn is_for_preprocessor(self) -> bool {
+        matches!(self, M::Bracket | M::Quote | M::System | M::After | M::ForcedInclude | M::Define)
+    }
 }
 
 /// Row of the table: option, form of its value, meaning.
@@ -187,6 +202,8 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-isysroot", Either, M::Search),
     ("--sysroot=", Prefix, M::Search),
     ("--sysroot", Separate, M::Search),
+    ("-resource-dir", Separate, M::Search),
+    ("-resource-dir=", Prefix, M::Search),
     ("-nostdinc", Exact, M::Search),
     ("-nostdinc++", Exact, M::Search),
     ("-nostdlibinc", Exact, M::Search),
@@ -333,7 +350,13 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-fprebuilt-", Prefix, M::Local),
     ("-fimplicit-module", Prefix, M::Local),
     ("-fbuild-session", Prefix, M::Local),
+    ("-fmodules", Exact, M::Modules),
+    ("-fmodules-ts", Exact, M::Modules),
+    ("-fmodule-mapper=", Prefix, M::ModuleMapper),
     ("-fdeps-", Prefix, M::Local),
+    ("-fdeps-format=p1689r5", Exact, M::ModuleListFormat),
+    ("-fdeps-file=", Prefix, M::ModuleList),
+    ("-fdeps-target=", Prefix, M::Plain),
     ("-fpch-", Prefix, M::Local),
     ("-fpch-deps", Exact, M::Plain),
     ("-fpch-preprocess", Exact, M::Plain),
@@ -419,6 +442,7 @@ pub(crate) const PATH_LIKE: &[&str] = &[
     "-frandom-seed=",
     "-fcrash-diagnostics-dir=",
     "-fmodule-name=",
+    "-fdeps-target=",
 ];
 
 /// Returns the row that matches an argument, and the value that is joined to the option.

@@ -1,5 +1,6 @@
 //! State that all models need while they plan one call.
 
+mod installations;
 pub(crate) mod layout;
 mod secrets;
 
@@ -30,6 +31,7 @@ use crate::tool::is_program;
 use crate::toolchain::closure::{Closure, Closures, Roots};
 use crate::toolchain::probe::{Prober, QueryCache};
 use crate::toolchain::sysroot::SysrootCache;
+use crate::turns::Turns;
 use crate::view::listing::{DirectoryCache, EntryKind};
 use crate::view::trees::TreeStore;
 use crate::view::{self, DirId, ResolvedPath, View, ViewFile, is_below};
@@ -53,6 +55,9 @@ pub(crate) struct Caches {
     pub(crate) trees: TreeStore,
     pub(crate) contents: ContentCache,
     pub(crate) sysroots: SysrootCache,
+    pub(crate) expansions: Turns,
+    mentions: installations::Mentions,
+    inherited_secrets: secrets::Inherited,
     directives: ByContent<Directives>,
     macros: ByContent<Macros>,
     nasm: ByContent<NasmDirectives>,
@@ -99,6 +104,8 @@ pub(crate) struct Context<'a> {
     pub(crate) needs_library_path: bool,
     /// Real paths of system include directories.
     pub(crate) system_directories: Vec<Rc<str>>,
+    /// Real paths of the files from which a compiler takes options.
+    pub(crate) configuration_files: BTreeSet<Rc<str>>,
     /// Interpreters whose standard library has been added.
     pub(crate) runtimes: BTreeSet<PathBuf>,
     outputs: BTreeMap<Tag, (Output, PlannedOutput)>,
@@ -164,6 +171,7 @@ impl<'a> Context<'a> {
             library_directories: Vec::new(),
             needs_library_path: false,
             system_directories: Vec::new(),
+            configuration_files: BTreeSet::new(),
             runtimes: BTreeSet::new(),
             outputs: BTreeMap::new(),
             output_directories: BTreeSet::new(),
@@ -184,12 +192,12 @@ impl<'a> Context<'a> {
     /// debugger that is started in the root of the project finds the sources through
     /// `/proc/self/cwd`. gfortran warns about the option for macros.
     pub(crate) fn path_maps(&self, has_fortran: bool) -> Vec<String> {
-        let Some(relocation) = self.view.relocation().filter(|_| self.map_paths) else {
-            return Vec::new();
+        let options = |kind: &'static str, for_root| {
+            let maps = self.mapped_directories(for_root).into_iter();
+            maps.map(move |(old, new)| format!("-f{kind}-prefix-map={old}={new}"))
         };
-        let root = relocation.root().as_str();
-        let of_macros = (!has_fortran).then(|| format!("-fmacro-prefix-map={root}=."));
-        of_macros.into_iter().chain([format!("-fdebug-prefix-map={root}=/proc/self/cwd")]).collect()
+        let of_macros = options("macro", ".").filter(|_| !has_fortran);
+        of_macros.chain(options("debug", "/proc/self/cwd")).collect()
     }
 
     /// Returns true if the user accepts other paths in debug information.
@@ -506,7 +514,12 @@ impl<'a> Context<'a> {
     pub(crate) fn closure(&self) -> PlanResult<Arc<Closure>> {
         let caches = self.caches;
         let preferred = &self.library_directories;
-        let roots = Roots { files: &self.roots, loads: &self.loads, preferred };
+        let roots = Roots {
+            files: &self.roots,
+            loads: &self.loads,
+            preferred,
+            installations: self.view.installations(),
+        };
         caches.closures.of(roots, self.view.files, &caches.directories, &caches.trees)
     }
 
@@ -527,6 +540,7 @@ impl<'a> Context<'a> {
         }
         add_library_path(&mut environment, closure);
         let path_dependence = self.path_dependence(closure, &draft.arguments, &environment);
+        let installations = self.movable_installations(closure).unwrap_or_default();
         let caches = self.caches;
         let ThunkInputs { inputs, symlinks, mut directories } =
             layout::place(&self.view, closure, &self.system_directories, &caches.trees)?;
@@ -568,6 +582,8 @@ impl<'a> Context<'a> {
             diagnostics: draft.diagnostics,
             description: draft.description,
             path_dependence,
+            installations,
+            omitted_width: None,
             has_source_beside_root: self.has_source_beside_root,
         })
     }

@@ -3,7 +3,9 @@
 //! A step that reads a secret runs on this machine, but its output then contains the value. So may the
 //! sources and libraries that a script writes.
 
+use std::ffi::OsStr;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use mesh_protocol::disclosure::{Withheld, assignments};
 use mesh_store::files;
@@ -25,6 +27,9 @@ const VARIABLES_BYTES_MAX: u64 = 1 << 20;
 /// Directories of installed files, which no build has written.
 const INSTALLED: &[&str] = &["/usr/include/", "/usr/lib/", "/usr/lib64/", "/usr/libexec/"];
 
+/// Values and names of the likely secrets in the environment of mesh itself. Most variables of a call come from there.
+pub(super) type Inherited = OnceLock<Vec<(String, String)>>;
+
 /// Rejects a call if an argument or a file of its view contains the value of a likely secret.
 pub(super) fn check(context: &Context<'_>, arguments: &[String]) -> PlanResult<()> {
     let directories =
@@ -33,7 +38,16 @@ pub(super) fn check(context: &Context<'_>, arguments: &[String]) -> PlanResult<(
     let texts = places.filter_map(|place| files::read_followed(&place, VARIABLES_BYTES_MAX).ok());
     let texts = Vec::from_iter(texts.map(|bytes| String::from_utf8_lossy(&bytes).into_owned()));
     let own = context.call.environment.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    let secrets = context.rule.secrets(own.chain(texts.iter().flat_map(|text| assignments(text))));
+    let rule = context.rule;
+    let inherited = |name: &str| rule.inherited.as_ref()?.get(OsStr::new(name));
+    let own = own.filter(|(name, value)| inherited(name).is_none_or(|it| it != value));
+    let mut secrets =
+        rule.secrets_among(own.chain(texts.iter().flat_map(|text| assignments(text))));
+    let known = context.caches.inherited_secrets.get_or_init(|| {
+        let found = rule.secrets([]).0.into_iter();
+        found.map(|(value, name)| (value.to_owned(), name.to_owned())).collect()
+    });
+    secrets.0.extend(known.iter().map(|(value, name)| (value.as_str(), name.as_str())));
     if secrets.0.is_empty() {
         return Ok(());
     }

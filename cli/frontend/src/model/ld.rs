@@ -44,6 +44,8 @@ pub(super) fn collect(
     line: &LinkLine,
     search: &LibrarySearch,
 ) -> PlanResult<()> {
+    let installations = context.view.installations();
+    context.view.pin_if(line.run_path.iter().any(|path| installations.are_in(path)));
     for input in &line.inputs {
         context.input(input)?;
     }

@@ -25,12 +25,13 @@ use crate::reason::{LocalReason, PlanResult};
 use crate::tool::Tool;
 use crate::toolchain::probe::ToolBinary;
 use configure_probe::{check_place, check_probe, check_temporary};
+pub use rustc::width_argument;
 
 /// Option that enables colours in the thunk of a compile, if `strip_colour_unless_tty` is set.
 pub(crate) const COLOUR: &str = "-fdiagnostics-color=always";
 
 /// Plans a call of the tool.
-pub(crate) fn plan(tool: Tool, context: Context<'_>) -> PlanResult<PlannedThunk> {
+pub(crate) fn plan(tool: Tool, mut context: Context<'_>) -> PlanResult<PlannedThunk> {
     check_place(&context)?;
     let words = context.call.arguments.get(1..).unwrap_or_default();
     if tool == Tool::Rustc {
@@ -38,10 +39,12 @@ pub(crate) fn plan(tool: Tool, context: Context<'_>) -> PlanResult<PlannedThunk>
         return rustc::plan(context, words.to_vec());
     }
     let words = response::expand(&context, words)?;
+    context.move_installations(None);
     match tool {
         _ if version::is_asked(tool, &words) => version::plan(context, words),
         Tool::CompilerC => gcc::plan(context, &words, false),
         Tool::CompilerCxx => gcc::plan(context, &words, true),
+        Tool::ModuleScanner => gcc::plan_scan(context, &words),
         Tool::Archiver => ar::plan(context, words),
         Tool::Assembler => r#as::plan(context, words),
         Tool::Linker => ld::plan(context, words),

@@ -7,6 +7,7 @@
 
 mod expansion;
 mod sources;
+mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -34,8 +35,13 @@ const OF_THE_COMPILER: &[&str] = &[
     "RUSTC_FORCE_RUSTC_VERSION",
     "RUSTC_OVERRIDE_VERSION_STRING",
     "RUST_MIN_STACK",
-    "SOURCE_DATE_EPOCH",
 ];
+
+/// Variable with the time of the build. Only linkers read it.
+const BUILD_TIME: &str = "SOURCE_DATE_EPOCH";
+
+/// Option with which Cargo passes on the width of its terminal.
+const WIDTH: &str = "--diagnostic-width=";
 
 /// Variables that have another value in the sandbox, or none, besides those of the [`JOBSERVER`].
 const WITHHELD: &[&str] = &["LD_LIBRARY_PATH", "LD_PRELOAD", "PATH", "RUSTC_WRAPPER", "TMPDIR"];
@@ -58,8 +64,10 @@ const OUT: &str = "out";
 /// Libraries that the standard library needs (`library/unwind`, `library/std` and the `libc` crate).
 const STANDARD: &[&str] = &["-lgcc_s", "-lutil", "-lrt", "-lpthread", "-lm", "-ldl", "-lc"];
 
-pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<PlannedThunk> {
+pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResult<PlannedThunk> {
     let arguments = parse(&words)?;
+    // Such a crate hardly ever has a message, and is then the same step in every terminal.
+    let omitted_width = arguments.hides_lints.then(|| remove_width(&mut words)).flatten();
     if let Some(name) = KEEP_HERE.iter().find(|name| context.variable(name).is_some()) {
         return Err(LocalReason::Environment((*name).to_owned()).into());
     }
@@ -68,11 +76,13 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
         return Err(LocalReason::Toolchain("rustup selects the compiler".to_owned()).into());
     }
     context.variable(PACKAGE).ok_or(LocalReason::Unclear("not a call by Cargo"))?;
+    let packages = cargo_home(&context);
+    context.move_installations(packages);
     let links = arguments.links();
     crates::add(&mut context, &arguments.externs, &arguments.dependencies, links)?;
     sysroot::add(&mut context, arguments.target.as_deref(), links)?;
-    let reads = sources::add(&mut context, &words)?;
-    let environment = environment(&context, &reads)?;
+    let reads = sources::add(&mut context, &words, &arguments)?;
+    let environment = environment(&context, &reads, links)?;
     native_libraries(&mut context, &arguments)?;
     if links {
         link(&mut context, &arguments)?;
@@ -82,10 +92,9 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     path_dependence(&mut context, &arguments, &environment);
     let mut all = vec![context.program.to_string_lossy().into_owned()];
     all.extend(words);
-    if let Some(relocation) = context.view.relocation().filter(|_| context.maps_paths()) {
-        // A debugger that is started in the root of the project finds the sources.
-        all.push(format!("--remap-path-prefix={}=/proc/self/cwd", relocation.root().as_str()));
-    }
+    // A debugger that is started in the root of the project finds the sources.
+    let maps = context.mapped_directories("/proc/self/cwd").into_iter();
+    all.extend(maps.map(|(old, new)| format!("--remap-path-prefix={old}={new}")));
     let description = format!("rustc {}", arguments.crate_name);
     let mut planned = context.finish(Draft {
         arguments: all,
@@ -94,12 +103,33 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
         diagnostics: None,
         description,
     })?;
+    planned.omitted_width = omitted_width;
     // The files appear in this order.
     let order = [RUST_DEPENDENCIES, METADATA, ARCHIVE, OUT];
     planned
         .outputs
         .sort_by_key(|output| order.iter().position(|tag| output.tag.as_str().starts_with(tag)));
     Ok(planned)
+}
+
+/// Removes the width of the terminal from the arguments, and returns it.
+fn remove_width(words: &mut Vec<String>) -> Option<u16> {
+    let at = words.iter().position(|word| word.starts_with(WIDTH))?;
+    let width = words[at][WIDTH.len()..].parse().ok()?;
+    words.remove(at);
+    Some(width)
+}
+
+/// Returns the argument with which rustc fits its messages into a terminal, if these messages depend on it.
+pub fn width_argument(width: u16, messages: &[u8]) -> Option<String> {
+    memchr::memmem::find(messages, br#""spans":[{"#).map(|_| format!("{WIDTH}{width}"))
+}
+
+/// Returns the directory in which Cargo keeps the sources of dependencies.
+fn cargo_home(context: &Context<'_>) -> Option<PathBuf> {
+    let usual = || Some(Path::new(context.variable("HOME")?).join(".cargo"));
+    let home = context.variable("CARGO_HOME").map(PathBuf::from).or_else(usual)?;
+    home.is_absolute().then(|| home.canonicalize().ok())?
 }
 
 fn outputs(context: &mut Context<'_>, arguments: &Arguments) -> PlanResult<()> {
@@ -203,14 +233,20 @@ fn requested_libraries(printed: &str) -> Vec<String> {
 }
 
 /// Returns the variables that the call reads. Those that are not set are missing in the sandbox too.
-fn environment(context: &Context<'_>, reads: &Reads) -> PlanResult<BTreeMap<String, String>> {
+fn environment(
+    context: &Context<'_>,
+    reads: &Reads,
+    links: bool,
+) -> PlanResult<BTreeMap<String, String>> {
     let mut withheld = WITHHELD.iter().chain(JOBSERVER);
     if let Some(name) = withheld.find(|name| reads.variables.contains(**name)) {
         return Err(LocalReason::Environment((*name).to_owned()).into());
     }
     let mut environment = context.call.environment.clone();
     environment.retain(|name, _| {
-        reads.variables.contains(name) || OF_THE_COMPILER.contains(&name.as_str())
+        reads.variables.contains(name)
+            || OF_THE_COMPILER.contains(&name.as_str())
+            || links && name == BUILD_TIME
     });
     Ok(environment)
 }

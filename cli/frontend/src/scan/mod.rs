@@ -47,10 +47,21 @@ pub(crate) struct SearchPath {
     pub(crate) quote: Vec<DirId>,
     /// For both forms.
     pub(crate) bracket: Vec<DirId>,
+    /// For both forms, at an unknown position among the others.
+    pub(crate) unordered: Vec<DirId>,
     /// For the assembler's own directives, after the working directory.
     pub(crate) assembler: Vec<DirId>,
     /// For `#embed`.
     pub(crate) embed: Vec<DirId>,
+}
+
+impl SearchPath {
+    /// Adds directories whose position is unknown. A file in one of them ends no search.
+    pub(crate) fn add_unordered(&mut self, directories: Vec<DirId>) {
+        self.quote.retain(|id| !directories.contains(id));
+        self.bracket.retain(|id| !directories.contains(id));
+        self.unordered.extend(directories);
+    }
 }
 
 /// Include whose condition has not been found possible yet.
@@ -531,7 +542,7 @@ impl<'s, 'a> Scan<'s, 'a> {
         let embed = if directive == Directive::Embed { &search.embed[..] } else { &[] };
         let quote = if from.is_some() { &search.quote[..] } else { &[] };
         let list = from.iter().chain(embed).chain(quote).chain(&search.bracket);
-        for directory in list {
+        for (position, directory) in search.unordered.iter().chain(list).enumerate() {
             let Some(resolved) = self.look(*directory, name) else { continue };
             let is_text = directive != Directive::Embed;
             let file = self.context.view.add(&resolved, is_text)?;
@@ -540,7 +551,7 @@ impl<'s, 'a> Scan<'s, 'a> {
             }
             // The including file may itself come from any directory of the path, so all later files
             // of this name are added.
-            if directive != Directive::IncludeNext {
+            if directive != Directive::IncludeNext && position >= search.unordered.len() {
                 break;
             }
         }
@@ -564,11 +575,13 @@ impl<'s, 'a> Scan<'s, 'a> {
         let view = &self.context.view;
         let quote = if from.is_some() { &self.search.quote[..] } else { &[] };
         let mut found = Vec::new();
-        for directory in from.iter().chain(quote).chain(&self.search.bracket) {
+        let unordered = &self.search.unordered;
+        let list = from.iter().chain(quote).chain(&self.search.bracket);
+        for (position, directory) in unordered.iter().chain(list).enumerate() {
             if name.contains('/') || view.has_gch(*directory, name) {
                 found.extend(view.resolve(*directory, &gch));
             }
-            if self.look(*directory, name).is_some() {
+            if position >= unordered.len() && self.look(*directory, name).is_some() {
                 break;
             }
         }

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use mesh_protocol::name::ValueName;
+use mesh_protocol::relocation::Installations;
 use mesh_protocol::thunk::Source;
 use mesh_protocol::tree::Leaf;
 use parking_lot::Mutex;
@@ -64,13 +65,18 @@ pub(crate) struct Closure {
     pub(crate) library_path: Vec<String>,
     /// Names of all libraries, which `LD_LIBRARY_PATH` could replace.
     pub(crate) library_names: BTreeSet<String>,
+    /// The same tree with the installations at their common paths, unless a path leads into one of them or out of it.
+    pub(crate) moved_tree: Option<ValueName>,
+    /// Files in the installations, by their real paths.
+    pub(crate) installed_files: Vec<(String, ValueName)>,
 }
 
 impl Closure {
     /// Returns a tree that has no file of this machine, so that every input is laid over it.
     pub(crate) fn of_image(tree: ValueName) -> Self {
         let (entries, stamps, library_path, library_names) = Default::default();
-        Self { tree, entries, stamps, library_path, library_names }
+        let (moved_tree, installed_files) = Default::default();
+        Self { tree, entries, stamps, library_path, library_names, moved_tree, installed_files }
     }
 
     /// Returns true if this file or link is in the tree.
@@ -104,10 +110,12 @@ pub(crate) struct Roots<'r> {
     /// Directories of `LD_LIBRARY_PATH`. The closure contains the libraries found in them in
     /// addition to those found without them, because the loader decides between the two.
     pub(crate) preferred: &'r [String],
+    /// Directories that move if the thunk is relocated.
+    pub(crate) installations: &'r Installations,
 }
 
 /// [`Roots`] as the key of a cache.
-type Key = (Vec<PathBuf>, Vec<PathBuf>, Vec<String>);
+type Key = (Vec<PathBuf>, Vec<PathBuf>, Vec<String>, Installations);
 
 /// Subdirectories with libraries for newer processors, which the loader searches first.
 const HARDWARE: &[&str] =
@@ -131,7 +139,12 @@ impl Closures {
         trees: &TreeStore,
     ) -> PlanResult<Arc<Closure>> {
         let list = |paths: &BTreeSet<PathBuf>| paths.iter().cloned().collect::<Vec<_>>();
-        let key = (list(roots.files), list(roots.loads), roots.preferred.to_vec());
+        let key = (
+            list(roots.files),
+            list(roots.loads),
+            roots.preferred.to_vec(),
+            roots.installations.clone(),
+        );
         let known = || {
             let known = self.known.lock().get(&key).cloned();
             known.filter(|closure| closure.still_holds())
@@ -186,6 +199,7 @@ impl<'a> Builder<'a> {
 
     fn build(mut self, roots: Roots<'_>, trees: &TreeStore) -> PlanResult<Closure> {
         self.preferred = roots.preferred.to_vec();
+        self.view.install(roots.installations.clone());
         for root in roots.files {
             let path = text(root)?.to_owned();
             self.waiting.push(Waiting { path, search: Vec::new(), lenient: false });
@@ -304,12 +318,14 @@ impl<'a> Builder<'a> {
     fn finish(self, trees: &TreeStore) -> PlanResult<Closure> {
         let mut leaves = Vec::new();
         let mut entries = BTreeMap::new();
+        let (installations, mut installed_files) = (self.view.installations(), Vec::new());
         for (path, view_file) in &self.view.regular_files {
             let Source::Value(name) = view_file.file.source else {
                 return Err(LocalReason::Toolchain(format!("{path} is a placeholder")).into());
             };
             leaves.push((&path[1..], Leaf::File { name, executable: view_file.file.executable }));
             entries.insert(path.to_string(), None);
+            installed_files.extend(installations.are_in(path).then(|| (path.to_string(), name)));
         }
         for (path, target) in &self.view.links {
             leaves.push((&path[1..], Leaf::Link(target)));
@@ -317,13 +333,30 @@ impl<'a> Builder<'a> {
         }
         // Directories that a path leaves again with `..`, such as `lib/../lib64`.
         leaves.extend(self.view.directories.iter().map(|path| (&path[1..], Leaf::Directory)));
+        let moves = !installations.is_empty() && !self.view.is_pinned();
         Ok(Closure {
+            moved_tree: moves.then(|| self.put_moved(&leaves, trees)).transpose()?,
+            installed_files,
             tree: trees.put(self.view.files, &leaves)?,
             entries,
             stamps: self.stamps,
             library_path: self.library_path,
             library_names: self.library_names,
         })
+    }
+
+    /// Stores the tree of these leaves with the installations at their common paths.
+    fn put_moved(&self, leaves: &[(&str, Leaf<'_>)], trees: &TreeStore) -> PlanResult<ValueName> {
+        let installations = self.view.installations();
+        let texts = Vec::from_iter(leaves.iter().map(|(path, leaf)| {
+            let target = if let Leaf::Link(target) = leaf { *target } else { "" };
+            (installations.text(&format!("/{path}")), installations.text(target))
+        }));
+        let moved = leaves.iter().zip(&texts).map(|((_, leaf), (path, target))| match leaf {
+            Leaf::Link(_) => (&path[1..], Leaf::Link(target)),
+            other => (&path[1..], *other),
+        });
+        trees.put(self.view.files, &Vec::from_iter(moved))
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) mod store_files;
 pub(crate) mod trees;
 
 use std::borrow::Cow;
-use std::cell::{OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -21,7 +21,7 @@ use std::sync::Arc;
 
 use foldhash::HashMap;
 use mesh_protocol::name::ValueName;
-use mesh_protocol::relocation::{COMMON_ROOT, Relocation};
+use mesh_protocol::relocation::{COMMON_ROOT, Installations, Relocation};
 use mesh_protocol::thunk::{PRELOAD_FILES, Source};
 use object::read::ReadCache;
 
@@ -97,6 +97,11 @@ pub(crate) struct View<'a> {
     /// Trees of whole directories by their real paths.
     pub(crate) trees: BTreeMap<Rc<str>, ValueName>,
     root: Option<ProjectRoot<'a>>,
+    installations: Installations,
+    /// Directories of the installations, each before those in it.
+    installed: Vec<DirId>,
+    /// True if the installations have to stay at their paths.
+    is_pinned: Cell<bool>,
     /// The first of [`PRELOAD_FILES`] that was looked up.
     pub(crate) preload_file: OnceCell<&'static str>,
     /// The first path whose look-up fails for another reason than a missing file. Tools report that, whereas a sandbox would
@@ -123,6 +128,9 @@ impl<'a> View<'a> {
             directories: BTreeSet::new(),
             trees: BTreeMap::new(),
             root: None,
+            installations: Installations::default(),
+            installed: Vec::new(),
+            is_pinned: Cell::new(false),
             preload_file: OnceCell::new(),
             inaccessible: OnceCell::new(),
         };
@@ -134,6 +142,28 @@ impl<'a> View<'a> {
     pub(crate) fn relocate(&mut self, relocation: &'a Relocation) {
         let id = self.intern(relocation.root().as_str().into());
         self.root = Some(ProjectRoot { relocation, id, obstacle: OnceCell::new() });
+    }
+
+    /// Notices from now on whether all paths would lead to the same files if these directories moved.
+    pub(crate) fn install(&mut self, installations: Installations) {
+        self.installed =
+            installations.directories().map(|(it, _)| self.intern(it.into())).collect();
+        self.installations = installations;
+    }
+
+    /// Returns the directories outside of the project that should move.
+    pub(crate) fn installations(&self) -> &Installations {
+        &self.installations
+    }
+
+    /// Keeps the installations at their paths if a condition is true.
+    pub(crate) fn pin_if(&self, condition: bool) {
+        self.is_pinned.set(self.is_pinned.get() || condition);
+    }
+
+    /// Returns true if the installations have to stay at their paths.
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.is_pinned.get()
     }
 
     /// Returns the root directory of the project, if it is known.
@@ -181,11 +211,12 @@ impl<'a> View<'a> {
     }
 
     /// Returns the directory where the resolution of an absolute path begins, and the rest of the
-    /// path. A relocated path begins at the root of the project.
+    /// path. A relocated path begins at the root of the project, or at an installation.
     fn start_of<'t>(&self, text: &'t str) -> (DirId, &'t str) {
-        let rest = self.root.as_ref().and_then(|root| {
-            let rest = text.strip_prefix(root.relocation.root().as_str())?;
-            (rest.is_empty() || rest.starts_with('/')).then_some((root.id, rest))
+        let mut moved = self.root.iter().map(|root| &root.id).chain(self.installed.iter().rev());
+        let rest = moved.find_map(|id| {
+            let rest = text.strip_prefix(&*self.path_of(*id))?;
+            (rest.is_empty() || rest.starts_with('/')).then_some((*id, rest))
         });
         rest.unwrap_or((Self::ROOT, text))
     }
@@ -421,11 +452,13 @@ impl<'v, 'a> Walk<'v, 'a> {
                 ".." => {
                     self.traversed.directories.push(self.at);
                     self.view.note_crossing(self.at);
+                    self.view.pin_if(self.view.installed.contains(&self.at));
                     self.at = self.view.parent(self.at);
                 }
                 name => match self.view.kind(self.at, name)? {
                     EntryKind::Directory => {
                         self.at = self.view.child(self.at, name);
+                        self.view.pin_if(self.view.installed.contains(&self.at));
                         if !self.names_root {
                             self.view.note_crossing(self.at);
                         }

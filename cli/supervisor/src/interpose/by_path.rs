@@ -20,7 +20,7 @@ use crate::slots::Pid;
 /// Texts of which each modelled tool contains one: those of GNU, clang, NASM and Yasm. A project may have a program of its
 /// own with the name of a tool, and some SDKs have wrappers. Running these to ask them would have effects.
 const SIGNATURES: &[&str] =
-    &["Free Software Foundation", "CCC_OVERRIDE_OPTIONS", "NASMENV", "Libyasm"];
+    &["Free Software Foundation", "CCC_OVERRIDE_OPTIONS", "clang-scan-deps", "NASMENV", "Libyasm"];
 
 /// Maximum length of a signature, and the number of bytes that are searched at once.
 const SIGNATURE_BYTES_MAX: usize = 32;

@@ -636,6 +636,7 @@ impl Pass {
             _ => Ok(self.context.store.read(name.digest(), limits::STREAM_BYTES)?),
         };
         let (stdout, stderr) = (read(reduction.stdout)?, read(reduction.stderr)?);
+        let stderr = self.at_width(reduction.thunk, stderr, rules.width)?;
         if rules.is_merged && !stdout.is_empty() && !stderr.is_empty() {
             let text = "it prints to both streams, whose order is not recorded";
             return Err(BuildError::new(ErrorKind::Data, text));
@@ -723,7 +724,8 @@ impl CallerInfo {
         let links = planned
             .has_manual_links
             .then(|| Links::of(arguments, &call.environment, self.streams.is_terminal));
-        OutputRules { strip_colour, links, has_plain_quotes, is_merged: self.streams.is_merged }
+        let (width, is_merged) = (planned.omitted_width, self.streams.is_merged);
+        OutputRules { strip_colour, links, has_plain_quotes, width, is_merged }
     }
 }
 

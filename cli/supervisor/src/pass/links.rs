@@ -1,4 +1,5 @@
-//! Gets the links to its manual that GCC would write to a terminal. [`mesh_frontend::manual_links`] explains how.
+//! Gets the messages that a compiler would write to a terminal: those of GCC with the links to its manual
+//! ([`mesh_frontend::manual_links`]), and those of rustc at the width of the terminal.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -7,12 +8,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use mesh_frontend::manual_links::{self, ALWAYS};
+use mesh_frontend::width_argument;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, OutputRef, ThunkName};
 use mesh_protocol::thunk::Thunk;
 use mesh_store::files;
 
 use super::Pass;
+use crate::error::{BuildError, ErrorKind};
 
 /// Directory in this user's state with a file for each compiler, which lists the links of options.
 const DIRECTORY: &str = "manual-links";
@@ -27,7 +30,8 @@ impl Pass {
         let file = self.file_of_links(&thunk)?;
         let known = files::read(&file, FILE_BYTES_MAX).unwrap_or_default();
         manual_links::add(messages, &known).or_else(|| {
-            let linked = self.messages_with_links(&thunk)?;
+            let linked =
+                self.messages_with(&thunk, ALWAYS, "links for the warnings of a compiler")?;
             let mut new = Vec::from_iter(manual_links::options_in(&linked));
             new.sort_unstable();
             new.dedup();
@@ -38,6 +42,23 @@ impl Pass {
         })
     }
 
+    /// Returns the messages of a thunk at the width that it has omitted. May run a thunk.
+    pub(super) fn at_width(
+        &self,
+        name: ThunkName,
+        messages: Vec<u8>,
+        width: Option<u16>,
+    ) -> Result<Vec<u8>, BuildError> {
+        let Some(argument) = width.and_then(|it| width_argument(it, &messages)) else {
+            return Ok(messages);
+        };
+        let thunk = self.context.store.read_thunk(name)?;
+        let fitted =
+            self.messages_with(&thunk, &argument, "the warnings of rustc for this terminal");
+        fitted
+            .ok_or_else(|| BuildError::new(ErrorKind::Data, "its messages depend on the terminal"))
+    }
+
     fn file_of_links(&self, thunk: &Thunk) -> Option<PathBuf> {
         let compiler = thunk.spec().function.executable.as_str();
         let found = fs::metadata(compiler).ok()?;
@@ -45,16 +66,16 @@ impl Pass {
         Some(self.context.home.join(DIRECTORY).join(Digest::of(version.as_bytes()).hex()))
     }
 
-    /// Runs a thunk with the option for links, unless the memo has that result.
-    fn messages_with_links(&self, thunk: &Thunk) -> Option<Vec<u8>> {
+    /// Runs a thunk with a further option, unless the memo has that result.
+    fn messages_with(&self, thunk: &Thunk, option: &str, description: &str) -> Option<Vec<u8>> {
         let (store, mut spec) = (&self.context.store, thunk.spec().clone());
-        spec.function.arguments.push(ALWAYS.to_owned());
+        spec.function.arguments.push(option.to_owned());
         let thunk = Thunk::try_from(spec).ok()?;
         let (name, bytes) = thunk.encode().ok()?;
         if store.find_reduction(name).ok()?.is_none() {
             let output = OutputRef { thunk: name, tag: thunk.primary_output()?.clone() };
             store.put_bytes(&bytes).ok()?;
-            self.context.console.planned(name, "links for the warnings of a compiler");
+            self.context.console.planned(name, description);
             self.runtime.block_on(async {
                 self.driver.add(name, Arc::new(thunk)).await;
                 // The memo tells whether it has succeeded. It may have no output.

@@ -25,6 +25,8 @@ pub(crate) struct OutputRules {
     pub(crate) links: Option<Links>,
     /// Replaces the quotation marks of GCC by those that it uses in the C locale.
     pub(crate) has_plain_quotes: bool,
+    /// See [`mesh_frontend::PlannedThunk::omitted_width`].
+    pub(crate) width: Option<u16>,
     /// Standard output and error lead to the same place. The order of writes to the two is not
     /// recorded, so that a tool that writes to both runs locally.
     pub(crate) is_merged: bool,

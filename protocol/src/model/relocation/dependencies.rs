@@ -25,15 +25,18 @@ struct Rule<'t> {
     dependencies: Vec<&'t str>,
 }
 
-/// Replaces the directory `from` by `to` in all paths of a dependency file. Returns `None` if the
-/// file does not have this layout.
-pub(super) fn replace(text: &str, layout: Layout, from: &str, to: &str) -> Option<String> {
+/// Converts all paths of a dependency file. Returns `None` if the file does not have this layout.
+pub(super) fn replace(
+    text: &str,
+    layout: Layout,
+    convert: impl Fn(&str) -> String,
+) -> Option<String> {
     let rules = parse(text)?;
     let write = |word: &dyn Fn(&str) -> String| {
         let words = |words: &[&str]| words.iter().map(|it| word(it)).collect::<Vec<_>>();
         layout.write(rules.iter().map(|rule| (words(&rule.targets), words(&rule.dependencies))))
     };
-    (write(&str::to_owned) == text).then(|| write(&|word| word.replace(from, to)))
+    (write(&str::to_owned) == text).then(|| write(&convert))
 }
 
 fn parse(text: &str) -> Option<Vec<Rule<'_>>> {

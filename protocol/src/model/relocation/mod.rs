@@ -8,15 +8,19 @@
 //! [`Relocation::thunk`] returns the relocated thunk. Its printed text and its dependency files are
 //! converted back by [`Relocation::restore_text`] and [`Relocation::restore_dependencies`]. If any
 //! other output contains [`COMMON_ROOT`], the path does matter, and the original thunk has to run.
+//!
+//! A toolchain or the packages of Cargo can move in the same way ([`Installations`]).
 
 mod dependencies;
+mod installations;
 
 use std::collections::BTreeMap;
 
 use crate::name::Tag;
 use crate::path::AbsPath;
-use crate::thunk::{Thunk, ThunkSpec};
+use crate::thunk::{Source, Thunk, ThunkSpec};
 use dependencies::Layout;
+pub use installations::{Installation, Installations};
 
 /// Root directory of every relocated project. No file contains this text by accident.
 pub const COMMON_ROOT: &str = "/mesh-common-root-b7e2";
@@ -31,6 +35,12 @@ pub const CLANG_DEPENDENCIES: &str = "deps";
 /// Tag of the dependency file that rustc writes.
 pub const RUST_DEPENDENCIES: &str = "crate-deps";
 
+/// Tag of the text that a preprocessor writes. Paths in it have no effect on its layout.
+pub const PREPROCESSED: &str = "out-text";
+
+/// Tag of the list of C++ modules that a source provides and needs (WG21 paper P1689).
+pub const MODULE_DEPENDENCIES: &str = "modules";
+
 /// Tag of the object that a compiler or an assembler writes.
 const OBJECT: &str = "out";
 
@@ -39,15 +49,20 @@ const OBJECT: &str = "out";
 pub struct Relocation {
     root: AbsPath,
     is_accepted_in_objects: bool,
+    installations: Installations,
 }
 
 impl Relocation {
     /// Returns the relocation of the project in `root`. Returns `None` if the project cannot be
     /// relocated: `root` is `/`, or has characters that tools write in different ways.
     pub fn of(root: AbsPath) -> Option<Self> {
-        let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+@~".contains(&byte);
-        (!root.is_root() && root.as_str().bytes().all(is_usual))
-            .then_some(Self { root, is_accepted_in_objects: false })
+        let installations = Installations::default();
+        is_usual(&root).then_some(Self { root, is_accepted_in_objects: false, installations })
+    }
+
+    /// Moves these directories too.
+    pub fn with_installations(self, installations: Installations) -> Self {
+        Self { installations, ..self }
     }
 
     /// Accepts objects that contain [`COMMON_ROOT`]. This is for debug information of tools that
@@ -83,6 +98,11 @@ impl Relocation {
                 .collect::<Option<_>>()?,
             ..spec.clone()
         };
+        for input in moved.inputs.values_mut() {
+            if let Source::Value(name) = &mut input.source {
+                *name = self.installations.value(*name);
+            }
+        }
         let links = spec.symlinks.iter();
         moved.symlinks = links
             .map(|(path, target)| Some((self.path(path)?, self.text(target))))
@@ -112,23 +132,17 @@ impl Relocation {
         self.text(path.as_str()).parse().ok()
     }
 
+    /// Replaces all paths that move. An installation may contain the project, but not the reverse.
+    fn text(&self, text: &str) -> String {
+        let text = self.replace_root(text);
+        if self.installations.are_in(&text) { self.installations.text(&text) } else { text }
+    }
+
     /// Replaces all paths in the project that a text contains. Also replaces the path of the root
     /// where it continues another path: CMake names objects so, if their sources are outside of its
     /// own source directory (`x.dir/home/u/p/a.c.o`).
-    fn text(&self, text: &str) -> String {
-        let mut replaced = String::with_capacity(text.len());
-        let mut rest = text;
-        while let Some(at) = rest.find(self.root.as_str()) {
-            let end = at + self.root.as_str().len();
-            let before = text.len() - rest.len() + at;
-            let is_path =
-                (self.is_unique() || begins_path(&text[..before])) && ends_component(&rest[end..]);
-            replaced.push_str(&rest[..at]);
-            replaced.push_str(if is_path { COMMON_ROOT } else { &rest[at..end] });
-            rest = &rest[end..];
-        }
-        replaced.push_str(rest);
-        replaced
+    fn replace_root(&self, text: &str) -> String {
+        replace_directory(text, self.root.as_str(), COMMON_ROOT, self.is_unique())
     }
 
     /// Returns true if the path of the root is so long that another path contains it only on
@@ -140,18 +154,24 @@ impl Relocation {
 
     /// Returns true if a text, such as an argument, contains a path in the project.
     pub fn is_in(&self, text: &str) -> bool {
-        text.contains(self.root.as_str()) && self.text(text) != text
+        text.contains(self.root.as_str()) && self.replace_root(text) != text
     }
 
-    /// Replaces [`COMMON_ROOT`] in a printed text by the root of this project. Returns `None` if
-    /// the text does not contain it.
+    /// Replaces the common paths in a printed text by those of this machine. Returns `None` if the
+    /// text has none.
     pub fn restore_text(&self, text: &[u8]) -> Option<Vec<u8>> {
         let mut replaced = Vec::new();
         let mut rest = text;
         while let Some(at) = find_common_root(rest) {
-            replaced.extend_from_slice(&rest[..at]);
-            replaced.extend_from_slice(self.root.as_str().as_bytes());
-            rest = &rest[at + COMMON_ROOT.len()..];
+            let (text, after) = rest.split_at(at + COMMON_ROOT.len());
+            let mut kinds = Installation::ALL.into_iter();
+            let (common, own) = match kinds.find(|it| text.ends_with(it.common_path().as_bytes())) {
+                Some(kind) => (kind.common_path(), self.installations.directory(kind)),
+                None => (COMMON_ROOT, Some(self.root.as_str())),
+            };
+            replaced.extend_from_slice(&text[..text.len() - common.len()]);
+            replaced.extend_from_slice(own.unwrap_or(common).as_bytes());
+            rest = after;
         }
         if rest.len() == text.len() {
             return None;
@@ -161,23 +181,51 @@ impl Relocation {
     }
 
     /// Converts the output with this tag from a relocated compile to that of the original one.
-    /// Returns `None` if it is no dependency file, or if its layout is not known: compilers break
-    /// lines by their length.
+    /// Returns `None` if it is neither a dependency file nor preprocessed text, or if its layout is
+    /// not known: compilers break lines by their length.
     pub fn restore_dependencies(&self, tag: &Tag, text: &str) -> Option<String> {
+        // Paths are ASCII, so that the text stays valid.
+        let restore = |text: &str| {
+            let restored = self.restore_text(text.as_bytes());
+            restored.and_then(|it| String::from_utf8(it).ok()).unwrap_or_else(|| text.to_owned())
+        };
         let layout = match tag.as_str().split('.').next()? {
             DEPENDENCIES => Layout::Gcc,
             CLANG_DEPENDENCIES => Layout::Clang,
-            // It never breaks lines.
-            RUST_DEPENDENCIES => return Some(text.replace(COMMON_ROOT, self.root.as_str())),
+            // These have no breaks that depend on lengths.
+            RUST_DEPENDENCIES | PREPROCESSED | MODULE_DEPENDENCIES => return Some(restore(text)),
             _ => return None,
         };
-        dependencies::replace(text, layout, COMMON_ROOT, self.root.as_str())
+        dependencies::replace(text, layout, restore)
     }
 }
 
 /// Returns the position of [`COMMON_ROOT`] in these bytes.
 pub fn find_common_root(bytes: &[u8]) -> Option<usize> {
     memchr::memmem::find(bytes, COMMON_ROOT.as_bytes())
+}
+
+/// Returns true for a directory other than `/` whose path all tools write in the same way.
+fn is_usual(directory: &AbsPath) -> bool {
+    let is_usual = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-+@~".contains(&byte);
+    !directory.is_root() && directory.as_str().bytes().all(is_usual)
+}
+
+/// Replaces a directory in all paths of a text. With `within_paths`, it may also continue another path.
+fn replace_directory(text: &str, directory: &str, common: &str, within_paths: bool) -> String {
+    let mut replaced = String::with_capacity(text.len());
+    let mut rest = text;
+    while let Some(at) = rest.find(directory) {
+        let end = at + directory.len();
+        let before = text.len() - rest.len() + at;
+        let is_path =
+            (within_paths || begins_path(&text[..before])) && ends_component(&rest[end..]);
+        replaced.push_str(&rest[..at]);
+        replaced.push_str(if is_path { common } else { &rest[at..end] });
+        rest = &rest[end..];
+    }
+    replaced.push_str(rest);
+    replaced
 }
 
 /// Returns true if a path can begin after this text: at the start of an argument, after an option

@@ -127,3 +127,37 @@ fn dependency_files_are_restored() {
     let restored = relocation.restore_dependencies(&by_clang, &clang).unwrap();
     assert_eq!(restored, format!("{one_line}\nb.h:\n"));
 }
+
+fn with_tools(root: &str, tools: &str) -> Relocation {
+    let mut installations = Installations::default();
+    installations.add(Installation::Tools, tools.parse().unwrap());
+    installations.replace(ValueName::of(b"tools"), ValueName::of(b"moved tools"));
+    relocation(root).with_installations(installations)
+}
+
+#[test]
+fn an_installation_moves_even_if_it_contains_the_project() {
+    let thunk = |root: &str, tools: &str| {
+        let arguments = format!("cc -B{tools}/lib -I/mnt/sdk -IROOT/include -c src/a.c");
+        with_tools(root, tools).thunk(&compile(root, &arguments)).unwrap()
+    };
+    let first = thunk("/home/alice/work", "/home/alice");
+    assert_eq!(first, thunk("/srv/b/p", "/sdk"));
+    assert_eq!(first.spec().inputs[&AbsPath::root()], Input::tree(ValueName::of(b"moved tools")));
+}
+
+#[test]
+fn each_common_path_is_restored_to_its_own_directory() {
+    let [tools, packages] = Installation::ALL.map(Installation::common_path);
+    let relocation = with_tools("/home/p", "/opt/sdk");
+    let text = format!("# 1 \"{tools}/a.h\"\n{COMMON_ROOT}/b.c {packages}/c.rs\n");
+    assert_eq!(
+        relocation.restore_dependencies(&PREPROCESSED.parse().unwrap(), &text).unwrap(),
+        format!("# 1 \"/opt/sdk/a.h\"\n/home/p/b.c {packages}/c.rs\n")
+    );
+    let rule = format!("a.o: {COMMON_ROOT}/src/long-name.c \\\n {tools}/a.h\n");
+    assert_eq!(
+        relocation.restore_dependencies(&DEPENDENCIES.parse().unwrap(), &rule).unwrap(),
+        "a.o: /home/p/src/long-name.c /opt/sdk/a.h\n"
+    );
+}

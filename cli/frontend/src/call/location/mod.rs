@@ -3,7 +3,7 @@
 pub(crate) mod prefix_maps;
 pub(crate) mod preprocessed;
 
-use mesh_protocol::relocation::Relocation;
+use mesh_protocol::relocation::{Installations, Relocation};
 
 use super::options::{Invocation, Mode};
 use super::table::{self, Form, Meaning};
@@ -94,6 +94,10 @@ pub(crate) fn path_dependence(
     if call.link_time {
         return Found::IntermediateCode;
     }
+    // The paths in that file are converted.
+    if call.writes_text() {
+        return Found::Nothing;
+    }
     // `-M` breaks lines by their length.
     let writes_paths = (call.mode == Mode::Preprocess || call.prints())
         && !call.syntax_only
@@ -150,6 +154,22 @@ fn has_run_path(call: &Invocation, relocation: &Relocation) -> bool {
         .any(|it| ["-rpath", "--rpath", "-R"].contains(&it[0]) && relocation.is_in(it[1]))
 }
 
+/// Returns true if the outputs may depend on the path of the compiler's installation, although options replace it.
+pub(crate) fn uses_installation(
+    call: &Invocation,
+    words: &[String],
+    installations: &Installations,
+) -> bool {
+    let hides = |word: &String| compresses(word) || DERIVING.iter().any(|it| word.starts_with(it));
+    call.records
+        || call.precompiles
+        || call.saved_files.is_some()
+        || call.prints() && !call.syntax_only
+        || call.has_fortran_source()
+        || call.defines.iter().any(|it| installations.are_in(it))
+        || !call.sources.is_empty() && words.iter().any(hides)
+}
+
 /// Returns true for an option with which the output may depend on the path of the project.
 pub(crate) fn may_write_path(word: &str) -> bool {
     word.starts_with("-g") || is_recording(word) || DERIVING.iter().any(|it| word.starts_with(it))
@@ -193,7 +213,7 @@ fn recorded_word(words: &[String], relocation: &Relocation) -> Option<String> {
         let Some(value) = value.filter(|value| relocation.is_in(value)) else { continue };
         let is_harmless = match meaning {
             Meaning::Plain => {
-                matches!(name, "-MT" | "-MQ")
+                matches!(name, "-MT" | "-MQ" | "-fdeps-target=")
                     || [DEBUG_MAPS, MACRO_MAPS]
                         .into_iter()
                         .flatten()
@@ -256,6 +276,7 @@ mod tests {
             ("-DDATA=\"/home/p/data\" -c a.c", none, yes("-DDATA=\"/home/p/data\"")),
             ("-D DATA=/home/p -c a.c", none, yes("-D")),
             ("-E /home/p/a.c", none, yes("-E")),
+            ("-E /home/p/a.c -o a.i", named, Found::Nothing),
             ("-fsyntax-only /home/p/a.c", none, Found::Nothing),
             (
                 "-c /home/p/a.c",

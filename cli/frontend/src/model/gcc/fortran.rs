@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ask_compiler, directories};
+use super::headers::{ask_compiler, directories};
 use crate::call::location::preprocessed::marked_file;
 use crate::call::options::{Invocation, Language, Mode, SourceFile};
 use crate::context::Context;

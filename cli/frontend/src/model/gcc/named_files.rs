@@ -44,6 +44,18 @@ pub(super) fn check_directories(
         }
     }
     // GCC names a system header by its real path if that is shorter (`-fcanonical-system-headers`).
+    let installations = context.view.installations();
+    let is_named_otherwise = |path: &String| {
+        context.view.resolve(context.cwd, path).is_some_and(|found| {
+            let [real, given] = [&*found.real, path].map(|it| installations.text(it).len());
+            (found.real.len() < path.len()) != (real < given)
+        })
+    };
+    if kind == CompilerKind::Gcc && !installations.is_empty() {
+        context
+            .view
+            .pin_if(call.system.iter().chain(&call.after).chain(defaults).any(is_named_otherwise));
+    }
     let root = context.view.root().filter(|_| kind == CompilerKind::Gcc).unwrap_or("/");
     let is_shortened = |path: &String| {
         let found = context.view.resolve(context.cwd, path);

@@ -1,6 +1,7 @@
 //! Decides whether the result of a compiler's call depends on the path of its project.
 
-use super::{CompilerKind, preprocessing};
+use super::CompilerKind;
+use super::headers::preprocessing;
 use crate::call::location::{self, Found, prefix_maps};
 use crate::call::options::{Invocation, Mode};
 use crate::context::Context;
@@ -16,6 +17,7 @@ pub(super) fn find(
     words: &[String],
 ) -> Option<PathDependence> {
     let relocation = context.view.relocation()?;
+    context.view.pin_if(location::uses_installation(call, all_words, context.view.installations()));
     let needs_plain_bytes = !context.maps_paths();
     if needs_plain_bytes && (call.link_time || !call.sources.is_empty()) {
         let directory = context.view.path_of(context.cwd);

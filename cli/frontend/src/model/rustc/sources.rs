@@ -1,4 +1,4 @@
-//! Sources of a crate, from its [expansion] or from an earlier one that still holds.
+//! Sources of a crate: from its [tokens], from its [expansion], or from an earlier answer that still holds.
 //!
 //! An expansion reads the same again while the call, the crates that it loads, and all that it has
 //! read are the same. The digest of all this is its *state*. Each call has a small file with the state
@@ -15,11 +15,13 @@ use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::Source;
 use mesh_store::{files, times};
 
-use super::OF_THE_COMPILER;
 use super::expansion::{self, GUARD, LIST_BYTES_MAX, Reads};
+use super::{OF_THE_COMPILER, tokens};
+use crate::call::rustc::Arguments;
 use crate::context::Context;
 use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
+use crate::toolchain::probe::ToolBinary;
 use crate::view::identity::FileStamp;
 
 /// Directory of the files in the home.
@@ -32,17 +34,28 @@ const NAME_DIGITS: usize = 4;
 /// Number of expansions of one call. The second one confirms the first if a source is very new.
 const ATTEMPTS: usize = 2;
 
+/// Maximum size of a source whose tokens are read, in bytes. They need many times as much memory.
+const SOURCE_BYTES_MAX: u64 = 512 << 10;
+
 const CHANGING: LocalReason = LocalReason::Unclear("a source of the crate is being changed");
 
 /// Adds the files that a crate reads, and returns all its reads. The view has the crates and the
 /// sysroot, and nothing else.
-pub(super) fn add(context: &mut Context<'_>, words: &[String]) -> PlanResult<Reads> {
+pub(super) fn add(
+    context: &mut Context<'_>,
+    words: &[String],
+    arguments: &Arguments,
+) -> PlanResult<Reads> {
     let call = format!("{:?}", (&context.program, &context.call.working_directory, words));
     let place = context
         .home
         .map(|home| home.join(DIRECTORY).join(&Digest::of(call.as_bytes()).hex()[..NAME_DIGITS]));
     let base = base_of(context, call)?;
-    let (state, reads) = find(context, words, &base, place.as_deref())?;
+    let look = || match read_tokens(context, arguments) {
+        Some(reads) => Ok(reads),
+        None => context.caches.expansions.run(|| expansion::run(context, words)),
+    };
+    let (state, reads) = find(context, look, &base, place.as_deref())?;
     for path in &reads.files {
         let resolved = context.resolve(path)?;
         context.view.add(&resolved, true)?;
@@ -53,10 +66,27 @@ pub(super) fn add(context: &mut Context<'_>, words: &[String]) -> PlanResult<Rea
     }
 }
 
-/// Returns the reads of a crate, with the state in which it has them.
+/// Returns the reads of a crate, if its tokens tell them.
+fn read_tokens(context: &Context<'_>, arguments: &Arguments) -> Option<Reads> {
+    let has_macros = context.view.regular_files.keys().any(|path| path.ends_with(".so"));
+    if has_macros || context.variable("RUSTC_BOOTSTRAP").is_some() {
+        return None;
+    }
+    let rustc = ToolBinary::at(&context.program).ok()?;
+    let version = context.prober().line(&rustc, &["-V"]).ok()??;
+    // Other channels have a suffix, such as `-nightly`.
+    version.split(' ').nth(1).filter(|number| !number.contains('-'))?;
+    let directory = &context.call.working_directory;
+    let read = |path: &Path| {
+        String::from_utf8(files::read_followed(&directory.join(path), SOURCE_BYTES_MAX).ok()?).ok()
+    };
+    tokens::reads(arguments, read, |path| directory.join(path).exists())
+}
+
+/// Returns the reads of a crate, with the state in which it has them. `look` finds them anew.
 fn find(
     context: &Context<'_>,
-    words: &[String],
+    look: impl Fn() -> PlanResult<Reads>,
     base: &str,
     place: Option<&Path>,
 ) -> PlanResult<(String, Reads)> {
@@ -69,7 +99,7 @@ fn find(
     }
     for _ in 0..ATTEMPTS {
         let started = SystemTime::now();
-        let reads = expansion::run(context, words)?;
+        let reads = look()?;
         let state = state_of(context, base, &reads)?;
         // Otherwise, rustc may have read another version of a file than the state has.
         if before.as_ref() == Some(&state) || were_at_rest(context, &reads, started) {

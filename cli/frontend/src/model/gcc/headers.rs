@@ -1,0 +1,268 @@
+//! The headers of a call: its search path, the scan, and questions to the compiler where the scan cannot decide.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::path::Path;
+
+use mesh_protocol::relocation::Relocation;
+
+use super::named_files::check_directories;
+use super::{BUILD_TIME, CompilerKind, specs};
+use crate::call::options::{Invocation, Language, Mode, STANDARD_INPUT, SYSROOT};
+use crate::call::table::{self, Form, Meaning};
+use crate::context::{Context, HeaderDiscovery};
+use crate::lex::{SourceSyntax, macros};
+use crate::model::option_test;
+use crate::plan::PathDependence;
+use crate::reason::{LocalReason, PlanResult};
+use crate::scan::search::{self, Defaults, SearchLanguage};
+use crate::scan::{self, Query, Scan, SearchPath};
+use crate::toolchain::probe::ToolBinary;
+
+/// Header of glibc that compilers include into every translation unit.
+const PREINCLUDED: &str = "stdc-predef.h";
+
+/// Adds every header that the sources may read. `has_specs` is true if specs give options to the preprocessor.
+pub(super) fn add(
+    context: &mut Context<'_>,
+    compiler: &ToolBinary,
+    kind: CompilerKind,
+    call: &Invocation,
+    words: &[String],
+    has_specs: bool,
+) -> PlanResult<()> {
+    let added = match has_specs {
+        true => specs::preprocessor_options(context, compiler, call, words)?,
+        false => specs::Added::default(),
+    };
+    let mut given = String::new();
+    for definition in call.defines.iter().chain(&added.defines) {
+        check_clock(context, definition)?;
+        given.push_str(&macros::directive_of_option(definition));
+    }
+    given.extend(context.call.input.as_deref());
+    let mut searches = BTreeMap::new();
+    for source in &call.sources {
+        let (language, syntax, preprocessed) = match source.language {
+            Language::C => (SearchLanguage::C, SourceSyntax::C, true),
+            Language::Cxx => (SearchLanguage::Cxx, SourceSyntax::C, true),
+            Language::AssemblerWithCpp => {
+                (SearchLanguage::Assembler, SourceSyntax::PreprocessedAssembler, true)
+            }
+            Language::CPreprocessed | Language::CxxPreprocessed => {
+                (SearchLanguage::C, SourceSyntax::C, false)
+            }
+            Language::Assembler => (SearchLanguage::Assembler, SourceSyntax::Assembler, false),
+            Language::Fortran | Language::FortranWithCpp => continue,
+        };
+        let (search, predefined) = match searches.entry((language, preprocessed)) {
+            Entry::Occupied(known) => known.into_mut(),
+            Entry::Vacant(place) if preprocessed => {
+                let Defaults { directories, macros } =
+                    search::defaults(&context.prober(), compiler, language, &call.search_flags)?;
+                check_directories(context, kind, call, &directories)?;
+                check_directories(context, kind, call, &added.directories)?;
+                let mut search = search_path(context, call, language, &directories);
+                search.add_unordered(self::directories(context, &added.directories));
+                place.insert((search, macros))
+            }
+            Entry::Vacant(place) => {
+                let assembler = directories(context, &call.bracket);
+                place.insert((SearchPath { assembler, ..Default::default() }, None))
+            }
+        };
+        if let Some(header) = call.precompiled.as_ref().filter(|_| preprocessed) {
+            context.input(header)?;
+            context.depend_on_path(PathDependence::Yes("a precompiled header".to_owned()));
+        }
+        let mut scan = Scan::new(context, search, &given);
+        if let Some(macros) = predefined.as_ref().filter(|_| !may_hide_macros(call, words)) {
+            scan = scan.with_predefined(macros);
+        }
+        if kind == CompilerKind::Clang {
+            scan = scan.by_inode();
+            if call.precompiled.is_some() && preprocessed {
+                scan = scan.with_compiler();
+            }
+        } else if syntax == SourceSyntax::C && call.mode != Mode::Preprocess && !call.precompiles {
+            scan = scan.with_precompiled();
+        }
+        if ![option_test::NOTHING, STANDARD_INPUT].contains(&source.path.as_str()) {
+            scan.source(&source.path, syntax)?;
+        }
+        if preprocessed {
+            scan.preincluded(PREINCLUDED)?;
+            for name in call.forced.iter().chain(&added.forced) {
+                scan.forced(name)?;
+            }
+        }
+        let path = source.path.clone();
+        scan.run(|context, query| match path.as_str() {
+            option_test::NOTHING if call.forced.is_empty() => Ok(String::new()),
+            STANDARD_INPUT => Err(LocalReason::ComputedInclude("standard input".to_owned()).into()),
+            path => ask_compiler(context, words, call, path, query),
+        })?;
+    }
+    Ok(())
+}
+
+/// Returns true if macros may come from elsewhere than the scan assumes, or directives may have another syntax.
+fn may_hide_macros(call: &Invocation, words: &[String]) -> bool {
+    const OPTIONS: &[&str] = &["-B", "-Xclang", "-fms", "-traditional"];
+    call.precompiled.is_some()
+        || !call.specs.is_empty()
+        || words.iter().any(|word| OPTIONS.iter().any(|option| word.starts_with(option)))
+}
+
+fn check_clock(context: &Context<'_>, definition: &str) -> PlanResult<()> {
+    let file = || format!("-D{definition}");
+    // Chromium defines these macros itself.
+    let value = definition.split_once('=').map_or("", |(_, value)| value);
+    if value.contains("__TIMESTAMP__") {
+        return Err(LocalReason::Timestamp(file()).into());
+    }
+    let clock = ["__DATE__", "__TIME__"].into_iter().find(|name| value.contains(name));
+    match clock {
+        Some(macro_name) if context.variable(BUILD_TIME).is_none() => {
+            Err(LocalReason::Clock { macro_name, file: file() }.into())
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(super) fn directories(context: &mut Context<'_>, list: &[String]) -> Vec<crate::view::DirId> {
+    let is_absolute = |it: &Relocation| list.iter().any(|directory| it.is_in(directory));
+    context.file_name_uses.has_absolute_headers |=
+        context.view.relocation().is_some_and(is_absolute);
+    list.iter().filter_map(|directory| context.directory(directory)).collect()
+}
+
+fn search_path(
+    context: &mut Context<'_>,
+    call: &Invocation,
+    language: SearchLanguage,
+    defaults: &[String],
+) -> SearchPath {
+    let list = |value: Option<&str>| -> Vec<String> {
+        let parts = value.into_iter().flat_map(|value| value.split(':'));
+        parts.map(|part| if part.is_empty() { "." } else { part }.to_owned()).collect()
+    };
+    let by_language = match language {
+        SearchLanguage::Cxx => "CPLUS_INCLUDE_PATH",
+        SearchLanguage::C | SearchLanguage::Assembler => "C_INCLUDE_PATH",
+    };
+    let sysroot = call.search_value(SYSROOT).unwrap_or_default();
+    let rooted = |list: &[String]| -> Vec<String> {
+        let below = |path: &String| {
+            let rest = path.strip_prefix('=').or_else(|| path.strip_prefix("$SYSROOT"));
+            rest.map_or_else(|| path.clone(), |rest| format!("{sysroot}{rest}"))
+        };
+        list.iter().map(below).collect()
+    };
+    let quote = directories(context, &rooted(&call.quote));
+    let assembler = directories(context, &call.bracket);
+    let mut user = directories(context, &rooted(&call.bracket));
+    user.extend(directories(context, &list(context.variable("CPATH"))));
+    let mut system = directories(context, &rooted(&call.system));
+    system.extend(directories(context, &list(context.variable(by_language))));
+    let default_ids = directories(context, defaults);
+    for id in &default_ids {
+        let path = context.view.path_of(*id);
+        if !context.system_directories.contains(&path) {
+            context.system_directories.push(path);
+        }
+    }
+    system.extend(default_ids);
+    system.extend(directories(context, &rooted(&call.after)));
+    let embed = directories(context, &call.embed);
+    let bracket = scan::without_repeats(&context.view, user, system);
+    SearchPath { quote, bracket, unordered: Vec::new(), assembler, embed }
+}
+
+/// Runs the compiler to preprocess one source or to list its dependencies.
+pub(super) fn ask_compiler(
+    context: &Context<'_>,
+    words: &[String],
+    call: &Invocation,
+    source: &str,
+    query: Query,
+) -> PlanResult<String> {
+    let mut arguments = preprocessing(words, call, Some(source));
+    match (query, &call.precompiled) {
+        (Query::Dependencies, None) => arguments.push("-M"),
+        (Query::Text, _) => arguments.extend(["-E", "-P"]),
+        (Query::MarkedText, _) => arguments.push("-E"),
+        // Only a compile validates the precompiled header.
+        (Query::Dependencies, Some(_)) => {
+            arguments.retain(|word| *word != source);
+            let language = if is_cxx_source(call, source) { "c++" } else { "c" };
+            arguments.extend(["-fsyntax-only", "-w", "-MD", "-MF", "-", "-x", language]);
+            arguments.push(option_test::NOTHING);
+        }
+    }
+    let cwd = context.view.path_of(context.cwd);
+    let output = context.prober().run_as_called(&context.program, &arguments, Path::new(&*cwd))?;
+    if let Some(header) = call.precompiled.as_ref().filter(|_| !output.success) {
+        return Err(LocalReason::PrecompiledHeader(header.clone()).into());
+    }
+    // After an `#error`, GCC lists all dependencies; after a fatal error, none.
+    let is_whole = output.success
+        || query == Query::Dependencies && context.scanning == HeaderDiscovery::WithCompiler;
+    if !is_whole || output.stdout.is_empty() {
+        return Err(LocalReason::ComputedInclude(source.to_owned()).into());
+    }
+    Ok(output.stdout)
+}
+
+fn is_cxx_source(call: &Invocation, path: &str) -> bool {
+    call.sources.iter().any(|source| source.path == path && source.language == Language::Cxx)
+}
+
+/// Returns the arguments of a call without those that write files. `source` selects one of several
+/// sources.
+pub(super) fn preprocessing<'w>(
+    words: &'w [String],
+    call: &Invocation,
+    source: Option<&str>,
+) -> Vec<&'w str> {
+    let mut arguments: Vec<&str> = Vec::new();
+    let mut rest = words.iter().map(String::as_str);
+    let is_other = |word: &str| {
+        source.is_some_and(|source| word != source)
+            && call.sources.iter().any(|other| other.path == word)
+    };
+    while let Some(word) = rest.next() {
+        if is_other(word) {
+            continue;
+        }
+        let Some(((_, form, meaning), joined)) = table::row(word) else {
+            arguments.push(word);
+            continue;
+        };
+        let is_separate = form == Form::Separate || form == Form::Either && joined.is_empty();
+        let value = if is_separate { rest.next() } else { None };
+        if !writes_files(word, meaning) {
+            arguments.extend([word].into_iter().chain(value));
+        }
+    }
+    arguments
+}
+
+/// Returns true for an option that selects a result, or names a file that the compiler writes.
+fn writes_files(word: &str, meaning: Meaning) -> bool {
+    match meaning {
+        Meaning::Object
+        | Meaning::Assembly
+        | Meaning::Preprocess
+        | Meaning::Output
+        | Meaning::Dependencies
+        | Meaning::DependencyFile
+        | Meaning::CompilationDatabase
+        | Meaning::ModuleList
+        | Meaning::ModuleListFormat
+        | Meaning::SaveTemps
+        | Meaning::TimeTrace => true,
+        Meaning::PreprocessorWords => word.starts_with("-Wp,-M"),
+        _ => ["-MP", "-MT", "-MQ", "-fdeps-"].iter().any(|option| word.starts_with(option)),
+    }
+}
