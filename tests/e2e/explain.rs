@@ -49,3 +49,42 @@ fn a_step_is_explained_by_its_differences_from_the_previous_one() {
     let missing = mesh.run(["explain", "/nowhere/a.o"]);
     assert_ne!(missing.code, Some(0));
 }
+
+#[test]
+fn an_input_with_the_same_bytes_has_not_changed() {
+    let rules = "l.a: a.o\n\tar rcs $@ $^\na.o: a.c\n\tgcc -c a.c\n";
+    let mut project = Project::made([("Makefile", rules), ("a.c", "int a;\n")]);
+    // The archive then gets a placeholder as its input.
+    project.mesh_option("--targets-only=l.a");
+    let mesh = MeshHome::new();
+    project.build(With::Lazy(&mesh), "make").ok();
+    let object = project.directory().canonicalize().unwrap().join("a.o");
+    let changed = format!("{} has changed", object.display());
+    for (line, wanted) in [("/* A comment. */", vec![]), ("int b;", vec![changed])] {
+        project.edit(&format!("echo '{line}' >> a.c; rm a.o l.a"));
+        project.build(With::Lazy(&mesh), "make").ok();
+        assert_eq!(explain(&project, &mesh, "l.a")["differences"], serde_json::json!(wanted));
+    }
+}
+
+#[test]
+fn watched_calls_appear_with_their_reasons_and_outputs() {
+    const REASON: &str = "option -fcallgraph-info is not modelled";
+    let mut project = Project::made([("a.c", "int a;\n"), ("b.c", "int b;\n")]);
+    project.mesh_option("--root=.");
+    let mesh = MeshHome::new();
+    project.build(With::Lazy(&mesh), "gcc -c a.c").ok();
+    for source in ["a.c", "b.c"] {
+        let built = project.build(With::Lazy(&mesh), &format!("gcc -fcallgraph-info -c {source}"));
+        assert_eq!(built.ok().report().json["watched_calls"][0]["reason"], REASON);
+    }
+    for file in ["a.o", "a.ci", "b.o"] {
+        assert_eq!(explain(&project, &mesh, file)["watched"]["reason"], REASON, "{file}");
+    }
+    let stats: Value = serde_json::from_str(&mesh.ok(["stats", "--json"])).unwrap();
+    assert_eq!(stats["watched"], serde_json::json!({ REASON: 2 }));
+    assert!(mesh.ok(["stats"]).contains(REASON));
+
+    project.build(With::Lazy(&mesh), "gcc -O1 -c a.c").ok();
+    assert!(explain(&project, &mesh, "a.o")["thunk"].is_string());
+}

@@ -72,6 +72,7 @@ mod suites;
 mod surroundings;
 mod terminal;
 mod tidy;
+mod toolchains;
 mod tools;
 mod trace;
 mod typed;

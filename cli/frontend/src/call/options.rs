@@ -9,6 +9,10 @@ use crate::reason::{LocalReason, PlanResult};
 /// Name of a source that comes from standard input.
 pub(crate) const STANDARD_INPUT: &str = "-";
 
+/// Reason for a compile that reads or writes the compiled interface of a module.
+pub(crate) const USES_MODULES: LocalReason =
+    LocalReason::Unclear("it provides or imports a module of C++20");
+
 /// Last stage that the driver runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) enum Mode {
@@ -368,6 +372,7 @@ impl Parser<'_> {
             M::FortranCpp => call.fortran_cpp = Some(given.name == "-cpp"),
             M::Modules => call.modules.option = Some(given.word.to_owned()),
             M::ModuleMapper => call.modules.mapper = Some(value),
+            M::ModuleInterface => return Err(USES_MODULES.into()),
             M::ModuleListFormat => call.modules.are_listed = true,
             M::ModuleList => call.modules.list = Some(value),
             M::TimeTrace => call.time_trace = true,
@@ -692,6 +697,7 @@ fn language_option(name: &str) -> PlanResult<Option<InputLanguage>> {
         "assembler-with-cpp" => Language::AssemblerWithCpp.into(),
         "f77" | "f95" => Language::Fortran.into(),
         "f77-cpp-input" | "f95-cpp-input" => Language::FortranWithCpp.into(),
+        "c++-module" => return Err(USES_MODULES.into()),
         "c-header" => header(Language::C),
         "c++-header" => header(Language::Cxx),
         other => return Err(LocalReason::Language(format!("-x {other}")).into()),

@@ -208,7 +208,7 @@ mod tests {
         }
     }
 
-    /// Files that GCC 12 writes.
+    /// Files that GCC 12 writes, and GCC 16 for modules.
     #[test]
     fn outputs_have_the_names_that_gcc_gives_them() {
         let all = "-g -gsplit-dwarf -fstack-usage --coverage -MD";
@@ -238,6 +238,9 @@ mod tests {
             ("d/s.h", "d/s.h.gch"),
             ("-c -MD -g -gsplit-dwarf d/s.h", "d/s.h.gch s.d"),
             ("-x c++-header -MD -c s.cc -o d/s.h.gch", "d/s.h.d d/s.h.gch"),
+            ("-c -fdeps-format=p1689r5 s.cc -o d/s.cc.o", "d/s.cc.ddi d/s.cc.o"),
+            ("-c -fdeps-format=p1689r5 d/s.cc", "s.ddi s.o"),
+            ("-E -fdeps-format=p1689r5 -fdeps-file=x.json s.cc -o s.i", "s.i x.json"),
             ("-c -MJ d/s.json -ftime-trace s.c -o d/x.o", "d/s.json d/x.json d/x.o"),
         ] {
             let wanted: Vec<&str> = wanted.split_whitespace().collect();

@@ -108,6 +108,8 @@ pub(crate) enum Meaning {
     Modules,
     /// `-fmodule-mapper=`: the file that names the compiled interfaces of modules.
     ModuleMapper,
+    /// An interface of a module that clang reads or writes.
+    ModuleInterface,
     /// `-fdeps-format=`: GCC lists the modules of a source in a file.
     ModuleListFormat,
     /// `-fdeps-file=`: the name of that file.
@@ -350,6 +352,8 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-fprebuilt-", Prefix, M::Local),
     ("-fimplicit-module", Prefix, M::Local),
     ("-fbuild-session", Prefix, M::Local),
+    ("-fmodule-file=", Prefix, M::ModuleInterface),
+    ("-fmodule-output", Prefix, M::ModuleInterface),
     ("-fmodules", Exact, M::Modules),
     ("-fmodules-ts", Exact, M::Modules),
     ("-fmodule-mapper=", Prefix, M::ModuleMapper),

@@ -2,55 +2,17 @@
 //!
 //! They move only with [`Settings::map_paths`](crate::Settings::map_paths), because the paths of their headers and sources
 //! reach the outputs otherwise. They stay if a path enters or leaves one of them, or if an input contains the path of
-//! one, as a tool does that finds its parts by an absolute path. Only the configuration of a compiler is rewritten.
+//! one, as a tool does that finds its parts by an absolute path. Only the configuration of a compiler is rewritten,
+//! and [what conda has written](crate::toolchain::prefix).
 
-use std::fs::File;
-use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-use foldhash::HashMap;
-use memchr::memmem;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::relocation::{Installation, Installations};
 use mesh_protocol::thunk::Source;
-use parking_lot::Mutex;
 
 use super::Context;
 use crate::toolchain::closure::Closure;
-
-/// Number of bytes that are searched at once.
-const PIECE_BYTES: u64 = 256 * 1024;
-
-/// Contents that are known to contain the path of a directory, or to lack it.
-#[derive(Debug, Default)]
-pub(crate) struct Mentions(Mutex<HashMap<String, HashMap<ValueName, bool>>>);
-
-impl Mentions {
-    /// Returns true if one of these files contains the path, or cannot be read.
-    fn are_in<'f>(
-        &self,
-        directory: &str,
-        mut files: impl Iterator<Item = (&'f str, ValueName)>,
-    ) -> bool {
-        // Parallel calls wait here, so that they do not all read a new compiler.
-        let mut all = self.0.lock();
-        let known = all.entry(directory.to_owned()).or_default();
-        files.any(|(path, name)| {
-            *known.entry(name).or_insert_with(|| contains(path, directory).unwrap_or(true))
-        })
-    }
-}
-
-fn contains(path: &str, text: &str) -> io::Result<bool> {
-    let (file, mut bytes) = (File::open(path)?, Vec::new());
-    while (&file).take(PIECE_BYTES).read_to_end(&mut bytes)? > 0 {
-        if memmem::find(&bytes, text.as_bytes()).is_some() {
-            return Ok(true);
-        }
-        bytes.drain(..bytes.len().saturating_sub(text.len()));
-    }
-    Ok(false)
-}
 
 /// Returns the directory that contains the installation of a program, unless that belongs to the system. `called` may be
 /// a link to `real` from another directory of the same user.
@@ -100,16 +62,12 @@ impl Context<'_> {
         if links.any(|(_, target)| installations.are_in(target)) {
             return None;
         }
-        let tools = closure.installed_files.iter().map(|(path, name)| (path.as_str(), *name));
         let inputs = self.view.regular_files.iter().filter_map(|(path, known)| {
             let Source::Value(name) = known.file.source else { return None };
             (!self.configuration_files.contains(path)).then_some((&**path, name))
         });
-        let files = tools.chain(inputs);
-        let mentions = &self.caches.mentions;
-        if installations.directories().any(|(it, _)| mentions.are_in(it, files.clone())) {
-            return None;
-        }
+        let moved = self.caches.prefixes.moved(&self.view, inputs.clone())?;
+        inputs.map(|(_, name)| name).eq(moved).then_some(())?;
         installations.replace(closure.tree, moved_tree);
         for path in &self.configuration_files {
             let bytes = self.view.read(path).ok()?;

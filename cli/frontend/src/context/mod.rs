@@ -29,6 +29,7 @@ use crate::plan::{Call, FileSource, Files, PathDependence, PlannedOutput, Planne
 use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
 use crate::tool::is_program;
 use crate::toolchain::closure::{Closure, Closures, Roots};
+use crate::toolchain::prefix::Prefixes;
 use crate::toolchain::probe::{Prober, QueryCache};
 use crate::toolchain::sysroot::SysrootCache;
 use crate::turns::Turns;
@@ -56,7 +57,7 @@ pub(crate) struct Caches {
     pub(crate) contents: ContentCache,
     pub(crate) sysroots: SysrootCache,
     pub(crate) expansions: Turns,
-    mentions: installations::Mentions,
+    prefixes: Prefixes,
     inherited_secrets: secrets::Inherited,
     directives: ByContent<Directives>,
     macros: ByContent<Macros>,
@@ -519,6 +520,7 @@ impl<'a> Context<'a> {
             loads: &self.loads,
             preferred,
             installations: self.view.installations(),
+            prefixes: &caches.prefixes,
         };
         caches.closures.of(roots, self.view.files, &caches.directories, &caches.trees)
     }

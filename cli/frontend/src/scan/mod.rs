@@ -242,6 +242,17 @@ impl<'s, 'a> Scan<'s, 'a> {
         self.include(cwd, Directive::Include, &Operand::Angle(name.into()))
     }
 
+    /// Adds the headers with a name that the compiler looks up by itself, without including them.
+    pub(crate) fn looked_up(&mut self, name: &str) -> PlanResult<()> {
+        let search = self.search;
+        for directory in search.unordered.iter().chain(&search.bracket) {
+            if let Some(resolved) = self.look(*directory, name) {
+                self.context.view.add(&resolved, true)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Follows all includes. `ask_compiler` runs the compiler.
     pub(crate) fn run(
         mut self,

@@ -17,6 +17,7 @@ use mesh_protocol::tree::Leaf;
 use parking_lot::Mutex;
 
 use super::elf::{self, Needs};
+use super::prefix::Prefixes;
 use crate::plan::Files;
 use crate::reason::{LocalReason, PlanResult};
 use crate::view::View;
@@ -65,18 +66,15 @@ pub(crate) struct Closure {
     pub(crate) library_path: Vec<String>,
     /// Names of all libraries, which `LD_LIBRARY_PATH` could replace.
     pub(crate) library_names: BTreeSet<String>,
-    /// The same tree with the installations at their common paths, unless a path leads into one of them or out of it.
+    /// The same tree with the installations at their common paths, if they can move.
     pub(crate) moved_tree: Option<ValueName>,
-    /// Files in the installations, by their real paths.
-    pub(crate) installed_files: Vec<(String, ValueName)>,
 }
 
 impl Closure {
     /// Returns a tree that has no file of this machine, so that every input is laid over it.
     pub(crate) fn of_image(tree: ValueName) -> Self {
         let (entries, stamps, library_path, library_names) = Default::default();
-        let (moved_tree, installed_files) = Default::default();
-        Self { tree, entries, stamps, library_path, library_names, moved_tree, installed_files }
+        Self { tree, entries, stamps, library_path, library_names, moved_tree: None }
     }
 
     /// Returns true if this file or link is in the tree.
@@ -112,6 +110,7 @@ pub(crate) struct Roots<'r> {
     pub(crate) preferred: &'r [String],
     /// Directories that move if the thunk is relocated.
     pub(crate) installations: &'r Installations,
+    pub(crate) prefixes: &'r Prefixes,
 }
 
 /// [`Roots`] as the key of a cache.
@@ -214,7 +213,7 @@ impl<'a> Builder<'a> {
         while let Some(next) = self.waiting.pop() {
             self.add(&next)?;
         }
-        self.finish(trees)
+        self.finish(trees, roots.prefixes)
     }
 
     fn add(&mut self, wanted: &Waiting) -> PlanResult<()> {
@@ -315,17 +314,15 @@ impl<'a> Builder<'a> {
         None
     }
 
-    fn finish(self, trees: &TreeStore) -> PlanResult<Closure> {
+    fn finish(self, trees: &TreeStore, prefixes: &Prefixes) -> PlanResult<Closure> {
         let mut leaves = Vec::new();
         let mut entries = BTreeMap::new();
-        let (installations, mut installed_files) = (self.view.installations(), Vec::new());
         for (path, view_file) in &self.view.regular_files {
             let Source::Value(name) = view_file.file.source else {
                 return Err(LocalReason::Toolchain(format!("{path} is a placeholder")).into());
             };
             leaves.push((&path[1..], Leaf::File { name, executable: view_file.file.executable }));
             entries.insert(path.to_string(), None);
-            installed_files.extend(installations.are_in(path).then(|| (path.to_string(), name)));
         }
         for (path, target) in &self.view.links {
             leaves.push((&path[1..], Leaf::Link(target)));
@@ -333,10 +330,8 @@ impl<'a> Builder<'a> {
         }
         // Directories that a path leaves again with `..`, such as `lib/../lib64`.
         leaves.extend(self.view.directories.iter().map(|path| (&path[1..], Leaf::Directory)));
-        let moves = !installations.is_empty() && !self.view.is_pinned();
         Ok(Closure {
-            moved_tree: moves.then(|| self.put_moved(&leaves, trees)).transpose()?,
-            installed_files,
+            moved_tree: self.put_moved(&leaves, trees, prefixes),
             tree: trees.put(self.view.files, &leaves)?,
             entries,
             stamps: self.stamps,
@@ -345,18 +340,34 @@ impl<'a> Builder<'a> {
         })
     }
 
-    /// Stores the tree of these leaves with the installations at their common paths.
-    fn put_moved(&self, leaves: &[(&str, Leaf<'_>)], trees: &TreeStore) -> PlanResult<ValueName> {
+    /// Stores the tree of these leaves with the installations at their common paths, if they can move.
+    fn put_moved(
+        &self,
+        leaves: &[(&str, Leaf<'_>)],
+        trees: &TreeStore,
+        prefixes: &Prefixes,
+    ) -> Option<ValueName> {
         let installations = self.view.installations();
-        let texts = Vec::from_iter(leaves.iter().map(|(path, leaf)| {
-            let target = if let Leaf::Link(target) = leaf { *target } else { "" };
-            (installations.text(&format!("/{path}")), installations.text(target))
-        }));
-        let moved = leaves.iter().zip(&texts).map(|((_, leaf), (path, target))| match leaf {
+        (!installations.is_empty() && !self.view.is_pinned()).then_some(())?;
+        let mut moved = Vec::new();
+        for (path, leaf) in leaves {
+            let (path, mut leaf) = (format!("/{path}"), *leaf);
+            let mut target = String::new();
+            match &mut leaf {
+                Leaf::File { name, .. } => {
+                    let file = std::iter::once((path.as_str(), *name));
+                    *name = prefixes.moved(&self.view, file)?.pop()?;
+                }
+                Leaf::Link(own) => target = installations.text(own),
+                Leaf::Directory => {}
+            }
+            moved.push((installations.text(&path), leaf, target));
+        }
+        let leaves = moved.iter().map(|(path, leaf, target)| match leaf {
             Leaf::Link(_) => (&path[1..], Leaf::Link(target)),
             other => (&path[1..], *other),
         });
-        trees.put(self.view.files, &Vec::from_iter(moved))
+        trees.put(self.view.files, &Vec::from_iter(leaves)).ok()
     }
 }
 

@@ -3,5 +3,6 @@
 pub(crate) mod closure;
 pub(crate) mod elf;
 pub(crate) mod native;
+pub(crate) mod prefix;
 pub(crate) mod probe;
 pub(crate) mod sysroot;

@@ -22,6 +22,9 @@ use crate::toolchain::probe::ToolBinary;
 /// Header of glibc that compilers include into every translation unit.
 const PREINCLUDED: &str = "stdc-predef.h";
 
+/// Header whose compiled interface GCC 16 would import instead of any standard header.
+const WHOLE_LIBRARY: &str = "bits/stdc++.h";
+
 /// Adds every header that the sources may read. `has_specs` is true if specs give options to the preprocessor.
 pub(super) fn add(
     context: &mut Context<'_>,
@@ -92,6 +95,9 @@ pub(super) fn add(
         }
         if preprocessed {
             scan.preincluded(PREINCLUDED)?;
+            if call.modules.option.is_some() {
+                scan.looked_up(WHOLE_LIBRARY)?;
+            }
             for name in call.forced.iter().chain(&added.forced) {
                 scan.forced(name)?;
             }

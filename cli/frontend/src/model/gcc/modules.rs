@@ -11,7 +11,7 @@ use mesh_protocol::relocation::CLANG_DEPENDENCIES;
 use super::configuration::{self, Configured};
 use super::{CompilerKind, clang_installation, headers, is_launcher, with_configured};
 use crate::call::environment::{ToolClass, environment, logical_directory};
-use crate::call::options::{self, Invocation, Language, Mode, Modules};
+use crate::call::options::{self, Invocation, Language, Mode, Modules, USES_MODULES};
 use crate::context::{Context, Draft};
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::PlannedThunk;
@@ -24,8 +24,6 @@ const DEFAULT_REPOSITORY: &str = "gcm.cache";
 
 /// Variable that names a mapper.
 const MAPPER_VARIABLE: &str = "CXX_MODULE_MAPPER";
-
-const USES_MODULES: LocalReason = LocalReason::Unclear("it provides or imports a module of C++20");
 
 /// Checks the options of GCC for modules, and adds the file of the mapper. Returns the directory of the interfaces, if
 /// modules are enabled.

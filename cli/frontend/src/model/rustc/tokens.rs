@@ -205,9 +205,10 @@ mod tests {
             ("src/both/mod.rs", ""),
         ];
         let read = |path: &Path| all.iter().find(|it| path == it.0).map(|it| it.1.to_owned());
-        let mut arguments = Arguments::default();
-        arguments.source = "src/lib.rs".to_owned();
-        arguments.conditions.push("feature=\"on\"".to_owned());
+        let line = "--crate-name x src/lib.rs --error-format=json --out-dir t --crate-type lib \
+                    --emit=link --cfg feature=\"on\"";
+        let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+        let mut arguments = crate::call::rustc::parse(&words).unwrap();
         arguments.externs.extend(uses_crate.then(|| "libother.rlib".to_owned()));
         let found = reads(&arguments, read, |path| read(path).is_some())?;
         Some(Vec::from_iter(found.files).join(" ").replace("src/", ""))
@@ -269,7 +270,10 @@ mod tests {
 
     #[test]
     fn damaged_sources() {
-        Fuzz::new("rust")
+        Fuzz::new("rust-source")
+            .with([
+                b"#[cfg(test)] mod a; /// A\npub mod b; fn f() { vec![r#\"x\"#, 'y']; }".to_vec()
+            ])
             .memory(1024)
             .run(|bytes| std::str::from_utf8(bytes).is_ok_and(|text| files(text, true).is_some()));
     }
