@@ -409,6 +409,10 @@ impl Node {
                 self.transfers.serve(peer, stream);
                 None
             }
+            Service::Relay => {
+                self.transfers.serve_relayed(peer, stream);
+                None
+            }
             Service::Submissions => {
                 self.submissions.serve(peer, stream);
                 None

@@ -1,5 +1,5 @@
 //! Composes a lease just before it is sent: adds the encoded thunk, and the small inputs that this
-//! stream has not carried yet.
+//! stream has not carried yet and that no other worker can relay.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,6 +10,8 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::{InputMode, OutputObject, Reduction, Source, Thunk};
 use mesh_protocol::wire::claim::{InlineObject, Lease, LeaseId};
 use mesh_store::Store;
+
+use crate::transfer::Transfers;
 
 /// Lease without encoded thunk and inputs.
 pub(super) struct LeaseDraft {
@@ -22,12 +24,14 @@ pub(super) struct LeaseDraft {
 /// Composes the leases of one stream, and remembers the inputs that it has carried.
 pub(super) struct Composer {
     store: Store,
+    transfers: Transfers,
+    worker: PeerId,
     sent: BTreeSet<ValueName>,
 }
 
 impl Composer {
-    pub(super) fn new(store: Store) -> Self {
-        Self { store, sent: BTreeSet::new() }
+    pub(super) fn new(store: Store, transfers: Transfers, worker: PeerId) -> Self {
+        Self { store, transfers, worker, sent: BTreeSet::new() }
     }
 
     /// Returns the complete lease. Fails if the thunk cannot be encoded or stored, or if the node
@@ -53,9 +57,11 @@ impl Composer {
         if self.sent.len() > limits::CLAIMANT_HOLDS {
             self.sent.clear();
         }
-        let small = files(&thunk).into_iter().filter(|name| !self.sent.contains(name));
-        let objects = inline(&self.store, small, limits::LEASE_INLINE_BYTES);
-        self.sent.extend(objects.iter().map(|object| object.name));
+        let new = files(&thunk).into_iter().filter(|name| !self.sent.contains(name));
+        let small = fitting(new, limits::LEASE_INLINE_BYTES);
+        self.sent.extend(&small);
+        let carried = self.transfers.to_inline(self.worker, small);
+        let objects = inline(&self.store, carried, limits::LEASE_INLINE_BYTES);
         let rerun = self.store.is_forgotten(name).map_err(|error| error.to_string())?;
         Ok(Lease { lease, thunk: name, bytes, sources, objects, rerun })
     }
@@ -103,19 +109,21 @@ pub(super) fn inline(
     names: impl IntoIterator<Item = ValueName>,
     each: u64,
 ) -> Vec<InlineObject> {
+    let read =
+        |name: ValueName| Some(InlineObject { name, bytes: store.read(name.digest(), each).ok()? });
+    fitting(names, each).into_iter().filter_map(read).collect()
+}
+
+/// Returns the objects that [`inline`] reads.
+fn fitting(names: impl IntoIterator<Item = ValueName>, each: u64) -> Vec<ValueName> {
     let mut short: Vec<ValueName> =
         names.into_iter().filter(|name| name.digest().length <= each).collect();
     short.sort_unstable_by_key(|name| (name.digest().length, *name));
-    let (mut objects, mut left) = (Vec::new(), limits::CLAIM_INLINE_BYTES as u64);
-    for name in short.into_iter().take(limits::CLAIM_INLINE_OBJECTS) {
-        let length = name.digest().length;
-        if length > left {
-            break;
-        }
-        if let Ok(bytes) = store.read(name.digest(), each) {
-            left -= length;
-            objects.push(InlineObject { name, bytes });
-        }
-    }
-    objects
+    short.truncate(limits::CLAIM_INLINE_OBJECTS);
+    let mut total = 0;
+    short.retain(|name| {
+        total += name.digest().length;
+        total <= limits::CLAIM_INLINE_BYTES as u64
+    });
+    short
 }

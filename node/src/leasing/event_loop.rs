@@ -194,6 +194,7 @@ impl LeasingLoop {
             }
             NetworkEvent::Disconnected(peer) => {
                 self.members.remove(&peer);
+                self.executor.transfers.forget(peer);
                 self.lease(lease::Input::Others(self.has_others()));
                 self.update_preferred();
             }

@@ -179,6 +179,7 @@ impl ClaimStreams {
                 let objects = std::mem::take(&mut lease.objects);
                 self.transfers.note(peer, bytes_of(&objects), 0);
                 let kept = self.keep_objects(objects, None).await;
+                self.transfers.note_arrival();
                 kept.map_err(|reason| io::Error::other(CodecError::Malformed(reason)))?;
             }
             self.send_to_task(LeasingMessage::FromRequester(id, message)).await;
@@ -222,7 +223,7 @@ impl ClaimStreams {
         mut queue: mpsc::Receiver<Outgoing>,
         mut write: WriteHalf<BoxStream>,
     ) -> io::Result<()> {
-        let mut composer = Composer::new(self.store.clone());
+        let mut composer = Composer::new(self.store.clone(), self.transfers.clone(), peer);
         while let Some(outgoing) = queue.recv().await {
             let message = match outgoing {
                 Outgoing::Message(message) => {

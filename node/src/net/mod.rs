@@ -49,6 +49,8 @@ pub enum Service {
     Queries,
     /// Variables of a submitted job, for its keepers. Release 0.1.0 does not have it.
     Variables,
+    /// Transfers with referrals ([`mesh_protocol::wire::relay`]). Release 0.1.0 does not have it.
+    Relay,
 }
 
 /// Topic of gossip: soft state that may be lost.

@@ -46,13 +46,14 @@ impl Channel {
     }
 }
 
-const CHANNELS: [(Channel, &str); 8] = [
+const CHANNELS: [(Channel, &str); 9] = [
     (Channel::Service(Service::Claim), "claim"),
     (Channel::Service(Service::Transfer), "transfer"),
     (Channel::Service(Service::Records), "records"),
     (Channel::Service(Service::Submissions), "submissions"),
     (Channel::Service(Service::Queries), "queries"),
     (Channel::Service(Service::Variables), "variables"),
+    (Channel::Service(Service::Relay), "relay"),
     (Channel::Roster, "roster"),
     (Channel::Probe, "probe"),
 ];

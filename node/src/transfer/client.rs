@@ -1,6 +1,6 @@
 //! One request and its answer. Streams are reused for later requests.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -8,7 +8,9 @@ use mesh_protocol::codec::{CodecError, Message};
 use mesh_protocol::limits;
 use mesh_protocol::outboard;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::time::Span;
+use mesh_protocol::sched::relay::{Lines, RelayEnd};
+use mesh_protocol::time::{Span, Time};
+use mesh_protocol::wire::relay::{Ask, Notice, Referral, Role};
 use mesh_protocol::wire::transfer::{Answer, AnswerPart, AnswerTracker, Encoding, Want};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -37,6 +39,7 @@ pub(super) enum AskError {
 pub(super) enum ReceivedPart {
     Bytes { item: usize, start: u64, bytes: Vec<u8>, last: bool, proof: Vec<outboard::NodeHash> },
     Missing,
+    Referred { item: usize, referral: Referral, root: Option<outboard::Root> },
 }
 
 /// Time limit for an answer, however steadily it arrives.
@@ -46,6 +49,22 @@ pub(super) enum TimeLimit {
     Brief,
     /// Long: no other peer has the object.
     Patient,
+    /// For a relay, whose bytes the origin has too.
+    Relay(Span),
+}
+
+/// Manner of a request.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    /// Role of the peer in a relayed transfer; `None` for a plain one.
+    pub(super) role: Option<Role>,
+    pub(super) time_limit: TimeLimit,
+}
+
+impl Request {
+    pub(super) fn plain(time_limit: TimeLimit) -> Self {
+        Self { role: None, time_limit }
+    }
 }
 
 impl TimeLimit {
@@ -53,6 +72,7 @@ impl TimeLimit {
         match self {
             Self::Brief => limits::TRANSFER_BRIEF,
             Self::Patient => limits::TRANSFER_ANSWER,
+            Self::Relay(span) => span,
         }
     }
 }
@@ -60,11 +80,16 @@ impl TimeLimit {
 pub(super) struct TransferClient {
     network: Arc<dyn Network>,
     traffic: Arc<Ledger>,
-    idle: Mutex<BTreeMap<PeerId, Vec<(BoxStream, Instant)>>>,
+    idle: Mutex<BTreeMap<Target, Vec<(BoxStream, Instant)>>>,
+    lines: Mutex<Lines>,
+    start: Instant,
     permits: Semaphore,
     /// Permits of each peer with running requests.
     of_peers: Mutex<BTreeMap<PeerId, Arc<Semaphore>>>,
 }
+
+/// A peer, and the service of a stream to it.
+type Target = (PeerId, Service);
 
 /// Permission for one request to one peer.
 type Permit<'a> = (OwnedSemaphorePermit, SemaphorePermit<'a>);
@@ -72,52 +97,113 @@ type Permit<'a> = (OwnedSemaphorePermit, SemaphorePermit<'a>);
 /// An answer that is arriving.
 pub(super) struct PendingAnswer<'a> {
     client: &'a TransferClient,
-    peer: PeerId,
+    target: Target,
     stream: BoxStream,
     expected: AnswerTracker,
     first: Option<ReceivedPart>,
     deadline: Instant,
+    /// Time of the request, and the time from then until the first frame of the answer.
+    times: (Instant, Option<Span>),
+    received_bytes: u64,
     permit: Permit<'a>,
 }
 
 impl TransferClient {
     pub(super) fn new(network: Arc<dyn Network>, traffic: Arc<Ledger>) -> Self {
         let permits = Semaphore::new(limits::TRANSFER_STREAMS);
-        Self { network, traffic, idle: Mutex::default(), permits, of_peers: Mutex::default() }
+        let (idle, lines, of_peers) = Default::default();
+        Self { network, traffic, idle, lines, start: Instant::now(), permits, of_peers }
     }
 
-    /// Sends a request, and waits for the beginning of the answer.
+    pub(super) fn own(&self) -> PeerId {
+        self.network.own()
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO + self.start.elapsed().into()
+    }
+
+    /// See [`Lines::role_of`].
+    pub(super) fn role_of(&self, origin: PeerId, failed: &BTreeSet<PeerId>) -> Option<Role> {
+        self.lines.lock().role_of(self.now(), origin, failed)
+    }
+
+    /// See [`Lines::needs_sample`].
+    pub(super) fn needs_sample(&self, origin: PeerId) -> bool {
+        self.lines.lock().needs_sample(origin)
+    }
+
+    /// See [`Lines::patience`].
+    pub(super) fn patience(&self, origin: PeerId, bytes: u64) -> Span {
+        self.lines.lock().patience(origin, bytes)
+    }
+
+    /// Records the end of a request to a relay.
+    pub(super) fn record_relay(&self, relay: PeerId, error: Option<&AskError>) {
+        let end = match error {
+            None => RelayEnd::Answered,
+            Some(AskError::Network(_)) => RelayEnd::Unreachable,
+            Some(_) => RelayEnd::Failed,
+        };
+        self.lines.lock().record_relay(self.now(), relay, end);
+    }
+
+    /// Sends a request, and waits for the beginning of the answer. A peer without relayed transfers
+    /// receives a plain request.
     pub(super) async fn ask(
         &self,
         peer: PeerId,
         want: Want,
+        Request { role, time_limit }: Request,
+    ) -> Result<PendingAnswer<'_>, AskError> {
+        if let Some(role) = role.filter(|_| !self.lines.lock().is_plain(self.now(), peer)) {
+            let ask = Ask { want: want.clone(), role };
+            match self.send((peer, Service::Relay), &ask.encode()?, ask.want, time_limit).await {
+                Err(AskError::Network(NetworkError::Refused(..))) => {
+                    self.lines.lock().record_refusal(self.now(), peer);
+                }
+                // The peer has closed the stream without an answer.
+                Err(AskError::Broken(error)) if error.kind() != io::ErrorKind::TimedOut => {}
+                asked => return asked,
+            }
+        }
+        self.send((peer, Service::Transfer), &want.encode()?, want, time_limit).await
+    }
+
+    async fn send(
+        &self,
+        target: Target,
+        encoded: &[u8],
+        want: Want,
         time_limit: TimeLimit,
     ) -> Result<PendingAnswer<'_>, AskError> {
-        let permit = self.permit(peer).await?;
+        let mut permit = self.permit(target.0).await?;
         let deadline = Instant::now() + time_limit.span().into();
         let mut request = Vec::new();
-        frame::append(&mut request, &want.encode()?);
-        let expected = AnswerTracker::new(want);
-        if let Some(stream) = self.take(peer) {
-            let pending = PendingAnswer {
-                client: self,
-                peer,
-                stream,
-                expected: expected.clone(),
-                first: None,
-                deadline,
-                permit,
-            };
+        frame::append(&mut request, encoded);
+        let pending = |stream, permit| PendingAnswer {
+            client: self,
+            target,
+            stream,
+            expected: AnswerTracker::new(want.clone()),
+            first: None,
+            deadline,
+            times: (Instant::now(), None),
+            received_bytes: 0,
+            permit,
+        };
+        if let Some(stream) = self.take(target) {
             // The peer may have closed the stream, or reconnected.
-            match pending.begin(&request).await {
-                Err((AskError::Broken(_), permit)) => {
-                    self.ask_on_new_stream(peer, expected, deadline, permit, &request).await
-                }
-                result => result.map_err(|(error, _)| error),
+            match pending(stream, permit).begin(&request).await {
+                Err((AskError::Broken(_), returned)) => permit = returned,
+                result => return result.map_err(|(error, _)| error),
             }
-        } else {
-            self.ask_on_new_stream(peer, expected, deadline, permit, &request).await
         }
+        let (peer, service) = target;
+        let silence = limits::TRANSFER_SILENCE.min(time_limit.span());
+        let opened = tokio::time::timeout(silence.into(), self.network.open(peer, service)).await;
+        let stream = opened.unwrap_or(Err(NetworkError::TimedOut(peer)))?;
+        pending(stream, permit).begin(&request).await.map_err(|(error, _)| error)
     }
 
     /// Acquires the peer's permit before the common one, so that requests waiting for a slow peer
@@ -135,40 +221,24 @@ impl TransferClient {
         Ok((of_peer, of_all))
     }
 
-    async fn ask_on_new_stream<'a>(
-        &'a self,
-        peer: PeerId,
-        expected: AnswerTracker,
-        deadline: Instant,
-        permit: Permit<'a>,
-        request: &[u8],
-    ) -> Result<PendingAnswer<'a>, AskError> {
-        let open = self.network.open(peer, Service::Transfer);
-        let opened = tokio::time::timeout(limits::TRANSFER_SILENCE.into(), open).await;
-        let stream = opened.unwrap_or(Err(NetworkError::TimedOut(peer)))?;
-        let pending =
-            PendingAnswer { client: self, peer, stream, expected, first: None, deadline, permit };
-        pending.begin(request).await.map_err(|(error, _)| error)
-    }
-
-    fn take(&self, peer: PeerId) -> Option<BoxStream> {
+    fn take(&self, target: Target) -> Option<BoxStream> {
         let mut idle = self.idle.lock();
-        let streams = idle.get_mut(&peer)?;
+        let streams = idle.get_mut(&target)?;
         let (stream, since) = streams.pop()?;
         // The peer closes streams that idle for too long. The other streams are older.
         if since.elapsed() < (limits::TRANSFER_IDLE / 2).into() {
             return Some(stream);
         }
-        idle.remove(&peer);
+        idle.remove(&target);
         None
     }
 
-    fn keep(&self, peer: PeerId, stream: BoxStream) {
+    fn keep(&self, target: Target, stream: BoxStream) {
         let mut idle = self.idle.lock();
         if idle.len() >= limits::SCORES_KEPT {
             idle.clear();
         }
-        let streams = idle.entry(peer).or_default();
+        let streams = idle.entry(target).or_default();
         if streams.len() < limits::TRANSFER_KEPT {
             streams.push((stream, Instant::now()));
         }
@@ -201,10 +271,12 @@ impl<'a> PendingAnswer<'a> {
         }
     }
 
-    /// Keeps the stream for later requests if the answer is complete.
+    /// Records the speed, and keeps the stream for later requests, if the answer is complete.
     pub(super) fn end(self) {
-        if self.expected.is_complete() {
-            self.client.keep(self.peer, self.stream);
+        if let (true, (asked, Some(first))) = (self.expected.is_complete(), self.times) {
+            let (peer, whole) = (self.target.0, asked.elapsed().into());
+            self.client.lines.lock().record_answer(peer, self.received_bytes, first, whole);
+            self.client.keep(self.target, self.stream);
         }
     }
 
@@ -216,8 +288,18 @@ impl<'a> PendingAnswer<'a> {
     }
 
     async fn read_next(&mut self) -> Result<ReceivedPart, AskError> {
-        let answer = self.frame(limits::TRANSFER_HEADER_BYTES).await?;
-        let answer = Answer::decode(&answer)?;
+        let answer = loop {
+            let header = self.frame(limits::TRANSFER_HEADER_BYTES).await?;
+            self.times.1.get_or_insert(self.times.0.elapsed().into());
+            if self.target.1 != Service::Relay || !header.starts_with(&Notice::FORMAT.magic) {
+                break Answer::decode(&header)?;
+            }
+            if let Notice::Referred { item, referral, root } = Notice::decode(&header)? {
+                self.expected.accept(&Answer::Missing { item })?;
+                let root = root.map(outboard::Root::from_bytes);
+                return Ok(ReceivedPart::Referred { item: item as usize, referral, root });
+            }
+        };
         let part = self.expected.accept(&answer)?;
         let (
             AnswerPart::Bytes { item, start, last },
@@ -237,7 +319,8 @@ impl<'a> PendingAnswer<'a> {
         if bytes.len() != length as usize {
             return Err(malformed(io::Error::other("a piece has the wrong length")).into());
         }
-        self.client.traffic.received(self.peer, bytes.len() as u64);
+        self.received_bytes += bytes.len() as u64;
+        self.client.traffic.received(self.target.0, bytes.len() as u64);
         Ok(ReceivedPart::Bytes { item, start, bytes, last, proof })
     }
 

@@ -20,13 +20,29 @@ pub(super) enum Packing {
     Level(i32),
 }
 
+impl Packing {
+    /// Returns bytes as one Zstandard frame, if there is a level and compression pays. Blocks.
+    pub(super) fn pack(self, bytes: &[u8]) -> Packed {
+        let Self::Level(level) = self else { return None };
+        // Saving less than a tenth does not pay for decompression.
+        let pays = |packed: &Vec<u8>| packed.len() < bytes.len() - bytes.len() / 10;
+        zstd::bulk::compress(bytes, level).ok().filter(pays).map(Arc::new)
+    }
+}
+
 /// Measured speed of a stream.
 #[derive(Default)]
 pub(super) struct Pace {
     bytes_per_s: Option<f64>,
+    /// Speed that the receiver expects. Buffers hide a slow line from the sender.
+    expected_bytes_per_s: Option<f64>,
 }
 
 impl Pace {
+    pub(super) fn expect(&mut self, bytes_per_s: Option<u64>) {
+        self.expected_bytes_per_s = bytes_per_s.map(|it| it as f64);
+    }
+
     pub(super) fn note(&mut self, bytes: usize, took: Duration) {
         // Smaller writes may only fill a buffer, so their duration does not show the speed.
         if bytes >= limits::TRANSFER_PIECE_BYTES as usize / 4 {
@@ -39,7 +55,7 @@ impl Pace {
     /// level 1 compresses 398 MB/s to 1/2.45, level 3 211 MB/s to 1/2.65, level 9 60 MB/s to
     /// 1/2.81.
     pub(super) fn packing(&self) -> Packing {
-        match self.bytes_per_s {
+        match self.bytes_per_s.into_iter().chain(self.expected_bytes_per_s).reduce(f64::min) {
             None => Packing::IfDone,
             Some(slow) if slow < 2e6 => Packing::Level(9),
             Some(slow) if slow < 14e6 => Packing::Level(3),
@@ -73,11 +89,7 @@ impl Packer {
         match packing {
             Packing::Never => None,
             Packing::IfDone => self.0.get(key).flatten(),
-            Packing::Level(level) => self.0.get_or_make(key, || {
-                // Saving less than a tenth does not pay for decompression.
-                let pays = |packed: &Vec<u8>| packed.len() < bytes.len() - bytes.len() / 10;
-                zstd::bulk::compress(bytes, level).ok().filter(pays).map(Arc::new)
-            }),
+            Packing::Level(_) => self.0.get_or_make(key, || packing.pack(bytes)),
         }
     }
 }

@@ -5,33 +5,50 @@ use std::collections::{BTreeSet, VecDeque};
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::wire::relay::Referral;
 use mesh_protocol::wire::transfer::{Want, WantedRange};
 use mesh_store::ReceiveResult;
 use tokio::time::Instant;
 
-use super::client::{AskError, ReceivedPart, TimeLimit};
+use super::client::{AskError, ReceivedPart, Request, TimeLimit};
 use super::in_flight::{Leads, PATIENCE};
-use super::{FetchError, Sources, TransferState, blocking};
+use super::{FetchError, Route, TransferState, blocking};
 
 /// Result of requesting a batch from one peer.
-enum BatchResult {
-    /// The peer does not have these objects. The others are stored.
-    Lacks(BTreeSet<ValueName>),
+pub(super) enum BatchResult {
+    /// The peer answered, and the objects that it sent are stored.
+    Answered {
+        /// True if it sent all objects.
+        is_complete: bool,
+        /// Objects that it referred to relays.
+        referred: Vec<(ValueName, Referral)>,
+    },
     /// The peer exceeded the brief time limit. The objects that arrived are stored.
     IsSlow,
     /// The peer sent false bytes, broke a rule, or its stream failed.
     Failed(String),
 }
 
+/// Content of an answer.
+#[derive(Default)]
+struct Collected {
+    /// Objects that arrived completely.
+    whole: Vec<(ValueName, Vec<u8>)>,
+    referred: Vec<(ValueName, Referral)>,
+}
+
 impl TransferState {
     pub(super) async fn fetch(
         &self,
         names: BTreeSet<ValueName>,
-        sources: &Sources,
+        route: Route<'_>,
     ) -> Result<(), FetchError> {
         let mut names = self.missing(names).await?;
-        let peers: BTreeSet<PeerId> =
-            sources.origin.iter().chain(&sources.hints).copied().collect();
+        let peers: BTreeSet<PeerId> = match route.referrer() {
+            // Hints add nothing to the origin's referrals, and do not justify a second fetch.
+            Some(origin) => [origin].into(),
+            None => route.sources.origin.iter().chain(&route.sources.hints).copied().collect(),
+        };
         let mut late = Vec::new();
         while let Some(largest) = names.iter().max_by_key(|name| name.digest().length) {
             if largest.digest().length > limits::TRANSFER_OBJECT_BYTES {
@@ -43,7 +60,7 @@ impl TransferState {
             let stored: Vec<ValueName> =
                 joined.leads.names().filter(|name| !missing.contains(name)).collect();
             stored.into_iter().for_each(|name| joined.leads.complete(name));
-            self.lead(joined.leads, sources).await?;
+            self.lead(joined.leads, route).await?;
             // Other fetches have deadlines. This one takes over those that fail or take too long.
             late.clear();
             let deadline = Instant::now() + PATIENCE.into();
@@ -65,16 +82,16 @@ impl TransferState {
         blocking(find).await
     }
 
-    async fn lead(&self, mut leads: Leads, sources: &Sources) -> Result<(), FetchError> {
+    async fn lead(&self, mut leads: Leads, route: Route<'_>) -> Result<(), FetchError> {
         let small = leads.split(|name| name.digest().length <= limits::TRANSFER_HELD_BYTES);
-        tokio::try_join!(self.lead_small(small, sources), self.lead_large(leads, sources))?;
+        tokio::try_join!(self.lead_small(small, route), self.lead_large(leads, route))?;
         Ok(())
     }
 
-    async fn lead_large(&self, mut leads: Leads, sources: &Sources) -> Result<(), FetchError> {
+    async fn lead_large(&self, mut leads: Leads, route: Route<'_>) -> Result<(), FetchError> {
         let names: Vec<ValueName> = leads.names().collect();
         for name in names {
-            self.fetch_large(name, sources).await?;
+            self.fetch_large(name, route).await?;
             leads.complete(name);
         }
         Ok(())
@@ -82,13 +99,17 @@ impl TransferState {
 
     /// Fetches small objects from one source after another. The origin is first, as it certainly
     /// has them.
-    async fn lead_small(&self, mut leads: Leads, sources: &Sources) -> Result<(), FetchError> {
+    async fn lead_small(&self, mut leads: Leads, route: Route<'_>) -> Result<(), FetchError> {
         let empty = ValueName::of(b"");
         if leads.names().any(|name| name == empty) {
             let store = self.store.clone();
             blocking(move || store.put_bytes(b"")).await??;
             leads.complete(empty);
         }
+        if let Some(origin) = route.referrer() {
+            self.lead_relayed(&mut leads, origin).await?;
+        }
+        let sources = route.sources;
         let peers = self.suspects.order(sources.origin.iter().chain(&sources.hints).copied());
         let first = if peers.len() > 1 { TimeLimit::Brief } else { TimeLimit::Patient };
         let mut peers: VecDeque<_> = peers.into_iter().map(|peer| (peer, first)).collect();
@@ -100,9 +121,11 @@ impl TransferState {
             }
             asked += usize::from(time_limit == first);
             while let Some(batch) = take_batch(&mut open) {
-                match self.ask_batch(peer, time_limit, &batch, &mut leads).await? {
-                    BatchResult::Lacks(lacks) if lacks.is_empty() => {}
-                    BatchResult::Lacks(_) => last = Some("it does not have the object".to_owned()),
+                match self.ask_batch(peer, Request::plain(time_limit), &batch, &mut leads).await? {
+                    BatchResult::Answered { is_complete: true, .. } => {}
+                    BatchResult::Answered { .. } => {
+                        last = Some("it does not have the object".to_owned())
+                    }
                     BatchResult::IsSlow => {
                         peers.push_back((peer, TimeLimit::Patient));
                         break;
@@ -120,14 +143,19 @@ impl TransferState {
         }
     }
 
-    async fn ask_batch(
+    pub(super) async fn ask_batch(
         &self,
         peer: PeerId,
-        time_limit: TimeLimit,
+        request: Request,
         batch: &[ValueName],
         leads: &mut Leads,
     ) -> Result<BatchResult, FetchError> {
-        let (held, mut end) = self.collect_batch(peer, time_limit, batch).await;
+        let time_limit = request.time_limit;
+        let (Collected { whole: held, referred }, end) =
+            self.collect_batch(peer, request, batch).await;
+        if let TimeLimit::Relay(_) = time_limit {
+            self.client.record_relay(peer, end.as_ref().err());
+        }
         let store = self.store.clone();
         let check = move || {
             let (mut stored, mut lie) = (Vec::new(), None);
@@ -152,44 +180,46 @@ impl TransferState {
             self.suspects.was_slow(peer);
             return Ok(BatchResult::IsSlow);
         }
-        if let Err(error) = &mut end {
+        if let Err(error) = &end {
             self.blame(peer, error);
             return Ok(BatchResult::Failed(error.to_string()));
         }
         self.suspects.worked(peer);
-        Ok(BatchResult::Lacks(
-            batch.iter().filter(|name| !stored.contains(name)).copied().collect(),
-        ))
+        Ok(BatchResult::Answered { is_complete: stored.len() == batch.len(), referred })
     }
 
-    /// Returns the objects that arrived completely, and the end of the answer.
+    /// Returns the content of an answer, and its end.
     async fn collect_batch(
         &self,
         peer: PeerId,
-        time_limit: TimeLimit,
+        request: Request,
         batch: &[ValueName],
-    ) -> (Vec<(ValueName, Vec<u8>)>, Result<(), AskError>) {
-        let mut whole = Vec::new();
+    ) -> (Collected, Result<(), AskError>) {
+        let mut collected = Collected::default();
         let items = batch.iter().copied().map(WantedRange::whole).collect();
         let collect = async {
-            let mut answer = self.client.ask(peer, Want { items }, time_limit).await?;
+            let mut answer = self.client.ask(peer, Want { items }, request).await?;
             let mut held = Vec::new();
             while let Some(part) = answer.next().await? {
                 match part {
                     ReceivedPart::Bytes { item, bytes, last, .. } => {
                         held.extend(bytes);
                         if let (true, Some(name)) = (last, batch.get(item)) {
-                            whole.push((*name, std::mem::take(&mut held)));
+                            collected.whole.push((*name, std::mem::take(&mut held)));
                         }
                     }
                     ReceivedPart::Missing => held.clear(),
+                    ReceivedPart::Referred { item, referral, .. } => {
+                        held.clear();
+                        collected.referred.extend(batch.get(item).map(|name| (*name, referral)));
+                    }
                 }
             }
             answer.end();
             Ok(())
         };
         let end = collect.await;
-        (whole, end)
+        (collected, end)
     }
 
     /// Records the failure of a peer.
@@ -202,7 +232,7 @@ impl TransferState {
 }
 
 /// Removes and returns as many names as one request may contain.
-fn take_batch(open: &mut BTreeSet<ValueName>) -> Option<Vec<ValueName>> {
+pub(super) fn take_batch(open: &mut BTreeSet<ValueName>) -> Option<Vec<ValueName>> {
     let mut batch = Vec::new();
     let mut bytes = 0;
     while let Some(name) = open.first().copied() {

@@ -20,11 +20,17 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::arriving::Arrivals;
+
 /// Time for which a follower with another source waits before it leads a fetch itself.
 pub(super) const PATIENCE: Span = limits::TRANSFER_BRIEF;
 
 #[derive(Default)]
-pub(super) struct InFlightFetches(Mutex<BTreeMap<ValueName, InFlightFetch>>);
+pub(super) struct InFlightFetches {
+    fetches: Mutex<BTreeMap<ValueName, InFlightFetch>>,
+    /// Pieces of these objects, for members that wait for them.
+    pub(super) arrivals: Arrivals,
+}
 
 struct InFlightFetch {
     end: watch::Receiver<()>,
@@ -66,7 +72,7 @@ impl InFlightFetches {
     ) -> JoinedFetches {
         let mut held = BTreeMap::new();
         let mut follows = Vec::new();
-        let mut fetches = self.0.lock();
+        let mut fetches = self.fetches.lock();
         for name in names {
             let fetch = fetches.get(&name);
             // Another follower may have replaced the late fetch already.
@@ -89,11 +95,17 @@ impl InFlightFetches {
 
     /// Removes a fetch unless a newer one has replaced it.
     fn end(&self, name: ValueName, sender: &watch::Sender<()>) {
-        let mut fetches = self.0.lock();
+        let mut fetches = self.fetches.lock();
         let own = sender.subscribe();
         if fetches.get(&name).is_some_and(|fetch| fetch.end.same_channel(&own)) {
             fetches.remove(&name);
         }
+        self.arrivals.notify();
+    }
+
+    /// Returns true if a caller is fetching this object.
+    pub(super) fn contains(&self, name: ValueName) -> bool {
+        self.fetches.lock().contains_key(&name)
     }
 }
 
@@ -107,6 +119,11 @@ impl Leads {
         if let Some(sender) = self.held.remove(&name) {
             self.fetches.end(name, &sender);
         }
+    }
+
+    /// Takes back the objects of leads that were split off.
+    pub(super) fn merge(&mut self, mut other: Self) {
+        self.held.append(&mut other.held);
     }
 
     /// Moves some of the objects to separate leads.
@@ -167,7 +184,7 @@ mod tests {
         for follow in second.follows.drain(..) {
             assert!(follow.wait(Instant::now() + PATIENCE.into()).await.is_none());
         }
-        assert!(fetches.0.lock().is_empty());
+        assert!(fetches.fetches.lock().is_empty());
     }
 
     #[tokio::test(start_paused = true)]
@@ -186,9 +203,9 @@ mod tests {
         let late = follows.next().unwrap().wait(until).await.unwrap();
         assert_eq!(join(&other, &[late]).leads.names().count(), 0);
         drop(first);
-        assert_eq!(fetches.0.lock().len(), 1, "it has another leader");
+        assert_eq!(fetches.fetches.lock().len(), 1, "it has another leader");
         assert!(!join(&(&slow | &other), &[]).follows[0].knows_more);
         drop(second);
-        assert!(fetches.0.lock().is_empty());
+        assert!(fetches.fetches.lock().is_empty());
     }
 }

@@ -12,17 +12,26 @@ use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::outboard::{self, Outboard};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::wire::relay::Referral;
 use mesh_protocol::wire::transfer::{Want, WantedRange};
 use mesh_store::{Incoming, ReceiveResult, Store, StoreError};
 use parking_lot::Mutex;
 
-use super::client::{AskError, ReceivedPart, TimeLimit};
-use super::{FetchError, Sources, TransferState, blocking};
+use super::arriving::Arriving;
+use super::client::{AskError, ReceivedPart, Request, TimeLimit};
+use super::in_flight::InFlightFetches;
+use super::peer_futures::PeerFutures;
+use super::{FetchError, Route, TransferState, blocking};
 
 /// An object that is being fetched.
 struct LargeFetch {
     name: ValueName,
     store: Store,
+    in_flight: Arc<InFlightFetches>,
+    /// Origin that may refer this node to relays.
+    referrer: Option<PeerId>,
+    /// Selects the first part, so that workers ask an origin for different parts.
+    first_part: u64,
     /// One file per root, up to [`limits::TRANSFER_SOURCES`].
     files: Mutex<Vec<Arc<PartialFile>>>,
 }
@@ -31,6 +40,8 @@ struct LargeFetch {
 struct PartialFile {
     name: ValueName,
     incoming: Incoming,
+    /// Passes the pieces on to other members.
+    arriving: Option<Arc<Arriving>>,
     state: Mutex<PartialState>,
 }
 
@@ -71,8 +82,20 @@ enum StopReason {
     Dissents(outboard::Root),
     /// The peer exceeded the brief time limit, so other peers send the rest.
     IsSlow,
+    /// The origin named a relay for the part, and the root of its pieces.
+    Referred(Referral, outboard::Root),
     Failed(AskError),
     Store(FetchError),
+}
+
+/// Peer that is asked for a part.
+#[derive(Clone, Copy)]
+enum Sender {
+    /// The peer answers for its pieces.
+    Direct(PeerId),
+    /// The relay passes on pieces of the origin, which answers for those with this root. The relay
+    /// cannot know yet whether they are right.
+    Relayed { relay: PeerId, origin: PeerId, root: outboard::Root },
 }
 
 impl TransferState {
@@ -80,9 +103,9 @@ impl TransferState {
     pub(super) async fn fetch_large(
         &self,
         name: ValueName,
-        sources: &Sources,
+        route: Route<'_>,
     ) -> Result<(), FetchError> {
-        let hints = sources.hints.iter().chain(&sources.origin).copied();
+        let hints = route.sources.hints.iter().chain(&route.sources.origin).copied();
         // Peers that failed or were slow lately are asked last, because others cannot send a part
         // while it is assigned to one of them.
         let (good, mut doubtful) = self.suspects.sort(hints);
@@ -91,7 +114,15 @@ impl TransferState {
         let mut slow = BTreeSet::new();
         // Peers whose root has no file, because there are too many roots.
         let mut dissenters = Vec::new();
-        let fetch = LargeFetch { name, store: self.store.clone(), files: Mutex::default() };
+        let ([a, b, ..], referrer) = (self.client.own().0, route.referrer());
+        let fetch = LargeFetch {
+            name,
+            store: self.store.clone(),
+            in_flight: Arc::clone(&self.in_flight),
+            referrer,
+            first_part: referrer.map_or(0, |_| u16::from_le_bytes([a, b]).into()),
+            files: Mutex::default(),
+        };
         let shared = &fetch;
         let mut running = PeerFutures::default();
         loop {
@@ -124,7 +155,9 @@ impl TransferState {
             match stopped {
                 // If another peer fails, this one can send its parts.
                 StopReason::Idle => waiting.push_front(peer),
-                StopReason::Lacks => last = Some("it does not have the object".to_owned()),
+                StopReason::Lacks | StopReason::Referred(..) => {
+                    last = Some("it does not have the object".to_owned());
+                }
                 StopReason::Dissents(_) => dissenters.push(peer),
                 StopReason::IsSlow => {
                     self.suspects.was_slow(peer);
@@ -175,10 +208,21 @@ impl TransferState {
         peer: PeerId,
         time_limit: TimeLimit,
     ) -> StopReason {
+        let mut failed_relays = BTreeSet::new();
         loop {
             let Some(part) = file.next_part() else { return StopReason::Idle };
             let mut assigned = AssignedPart { file: &file, part, length: 0 };
-            match self.fetch_part(&mut assigned, peer, time_limit).await {
+            let fetched = match fetch.referrer == Some(peer) {
+                true => {
+                    self.fetch_from_origin(&mut assigned, peer, time_limit, &mut failed_relays)
+                        .await
+                }
+                false => {
+                    let request = Request::plain(time_limit);
+                    self.fetch_part(&mut assigned, Sender::Direct(peer), request, u64::MAX).await
+                }
+            };
+            match fetched {
                 Ok(()) => self.suspects.worked(peer),
                 Err(StopReason::Failed(AskError::TooSlow)) if time_limit == TimeLimit::Brief => {
                     return StopReason::IsSlow;
@@ -196,26 +240,75 @@ impl TransferState {
         }
     }
 
+    /// Fetches a part from the origin, or from the relays that it names.
+    async fn fetch_from_origin(
+        &self,
+        assigned: &mut AssignedPart<'_>,
+        origin: PeerId,
+        time_limit: TimeLimit,
+        failed: &mut BTreeSet<PeerId>,
+    ) -> Result<(), StopReason> {
+        let direct = Sender::Direct(origin);
+        if self.client.needs_sample(origin) {
+            let piece = limits::TRANSFER_PIECE_BYTES.into();
+            self.fetch_part(assigned, direct, Request::plain(time_limit), piece).await?;
+        }
+        let mut may_refer = true;
+        while assigned.left() > 0 {
+            let role = self.client.role_of(origin, failed).filter(|_| may_refer);
+            let asked = self.fetch_part(assigned, direct, Request { role, time_limit }, u64::MAX);
+            let (relay, root) = match asked.await {
+                Err(StopReason::Referred(referral, root)) => (referral.relay, root),
+                other => return other,
+            };
+            if !self.suspects.is_liar(relay) {
+                let request = self.relay_request(origin, assigned.left(), false);
+                let sender = Sender::Relayed { relay, origin, root };
+                match self.fetch_part(assigned, sender, request, u64::MAX).await {
+                    Ok(()) => {
+                        self.client.record_relay(relay, None);
+                        break;
+                    }
+                    Err(StopReason::Failed(error)) => self.client.record_relay(relay, Some(&error)),
+                    Err(stop @ (StopReason::Dissents(_) | StopReason::Store(_))) => {
+                        return Err(stop);
+                    }
+                    Err(_) => {}
+                }
+            }
+            may_refer = failed.insert(relay);
+        }
+        Ok(())
+    }
+
+    /// Fetches the rest of a part, but at most `bytes_max`.
     async fn fetch_part(
         &self,
         assigned: &mut AssignedPart<'_>,
-        peer: PeerId,
-        time_limit: TimeLimit,
+        sender: Sender,
+        request: Request,
+        bytes_max: u64,
     ) -> Result<(), StopReason> {
         let name = assigned.file.name;
-        let Part { start, length } = assigned.part;
+        let (start, length) =
+            (assigned.part.start + assigned.length, assigned.left().min(bytes_max));
         let want = Want { items: vec![WantedRange { name, start, length }] };
-        let mut answer =
-            self.client.ask(peer, want, time_limit).await.map_err(StopReason::Failed)?;
+        let (Sender::Direct(peer) | Sender::Relayed { relay: peer, .. }) = sender;
+        let mut answer = self.client.ask(peer, want, request).await.map_err(StopReason::Failed)?;
         let mut next = answer.next().await;
         while let Some(part) = next.map_err(StopReason::Failed)? {
             let ReceivedPart::Bytes { start, bytes, proof, .. } = part else {
                 answer.end();
-                return Err(StopReason::Lacks);
+                return Err(match part {
+                    ReceivedPart::Referred { referral, root: Some(root), .. } => {
+                        StopReason::Referred(referral, root)
+                    }
+                    _ => StopReason::Lacks,
+                });
             };
             let file = Arc::clone(assigned.file);
             let length = bytes.len() as u64;
-            let write = blocking(move || file.write_piece(peer, start, &bytes, &proof));
+            let write = blocking(move || file.write_piece(sender, start, &bytes, &proof));
             // Receives the next piece while this one is hashed and written.
             let written;
             (written, next) = tokio::join!(write, answer.next());
@@ -234,7 +327,7 @@ impl TransferState {
     }
 
     async fn finish(&self, filled: PartialFile) -> Result<ReceiveResult, FetchError> {
-        let PartialFile { name, incoming, state } = filled;
+        let PartialFile { name, incoming, state, arriving: _served } = filled;
         let result = blocking(move || incoming.finish()).await??;
         if result == ReceiveResult::Stored {
             let state = state.into_inner();
@@ -294,7 +387,15 @@ impl LargeFetch {
 
     async fn begin(&self, root: Option<outboard::Root>) -> Result<Arc<PartialFile>, FetchError> {
         let (store, name) = (self.store.clone(), self.name);
-        let incoming = blocking(move || store.receive(name.digest())).await??;
+        let is_passed_on =
+            self.referrer.is_some() && name.digest().length <= limits::RELAY_OBJECT_BYTES;
+        let receive = move || {
+            let incoming = store.receive(name.digest())?;
+            let file = is_passed_on.then(|| incoming.open_unchecked()).transpose()?;
+            Ok::<_, StoreError>((incoming, file))
+        };
+        let (incoming, file) = blocking(receive).await??;
+        let arriving = file.and_then(|file| self.in_flight.arrivals.begin(name, file));
         let mut left = VecDeque::new();
         let mut start = 0;
         // A complete list is short enough: the largest object has 16,384 parts.
@@ -303,9 +404,10 @@ impl LargeFetch {
             left.push_back(Part { start, length });
             start += length;
         }
+        left.rotate_left(self.first_part as usize % left.len().max(1));
         let (senders, pieces) = (BTreeSet::new(), Vec::new());
         let state = Mutex::new(PartialState { left, written_bytes: 0, root, senders, pieces });
-        Ok(Arc::new(PartialFile { name, incoming, state }))
+        Ok(Arc::new(PartialFile { name, incoming, arriving, state }))
     }
 
     /// Removes and returns a complete file that no peer is filling any more.
@@ -324,7 +426,7 @@ impl PartialFile {
     /// Writes a piece if it has the same root as the others. Blocks.
     fn write_piece(
         &self,
-        peer: PeerId,
+        sender: Sender,
         start: u64,
         bytes: &[u8],
         proof: &[outboard::NodeHash],
@@ -332,6 +434,11 @@ impl PartialFile {
         let piece = outboard::piece(start, bytes);
         let root = outboard::root(self.name.digest().length, start, piece, proof);
         let Some(root) = root else { return Ok(PieceResult::False) };
+        let peer = match sender {
+            Sender::Direct(peer) => peer,
+            Sender::Relayed { origin, root: named, .. } if named == root => origin,
+            Sender::Relayed { .. } => return Ok(PieceResult::False),
+        };
         {
             let mut state = self.state.lock();
             if *state.root.get_or_insert(root) != root {
@@ -348,6 +455,7 @@ impl PartialFile {
             }
         }
         self.incoming.write_at(start, bytes)?;
+        self.arriving.iter().for_each(|arriving| arriving.add(start, proof));
         self.state.lock().written_bytes += bytes.len() as u64;
         Ok(PieceResult::Written)
     }
@@ -368,6 +476,13 @@ struct AssignedPart<'a> {
     length: u64,
 }
 
+impl AssignedPart<'_> {
+    /// Returns the number of bytes that have not arrived.
+    fn left(&self) -> u64 {
+        self.part.length - self.length
+    }
+}
+
 impl Drop for AssignedPart<'_> {
     fn drop(&mut self) {
         let Part { start, length } = self.part;
@@ -375,38 +490,5 @@ impl Drop for AssignedPart<'_> {
             let rest = Part { start: start + self.length, length: length - self.length };
             self.file.state.lock().left.push_front(rest);
         }
-    }
-}
-
-/// Futures of a few peers, polled in the caller's task, because they borrow from it.
-#[derive(Default)]
-struct PeerFutures<'a>(Vec<PartsFuture<'a>>);
-
-type PartsFuture<'a> = std::pin::Pin<Box<dyn Future<Output = (PeerId, StopReason)> + Send + 'a>>;
-
-impl<'a> PeerFutures<'a> {
-    fn len(&self) -> usize {
-        self.0.len()
-    }
-
-    fn push(&mut self, future: PartsFuture<'a>) {
-        self.0.push(future);
-    }
-
-    /// Waits for the first future that completes. Returns `None` if there are none.
-    async fn next(&mut self) -> Option<(PeerId, StopReason)> {
-        if self.0.is_empty() {
-            return None;
-        }
-        std::future::poll_fn(|context| {
-            for (index, future) in self.0.iter_mut().enumerate() {
-                if let std::task::Poll::Ready(end) = future.as_mut().poll(context) {
-                    drop(self.0.swap_remove(index));
-                    return std::task::Poll::Ready(Some(end));
-                }
-            }
-            std::task::Poll::Pending
-        })
-        .await
     }
 }

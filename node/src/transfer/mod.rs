@@ -15,6 +15,9 @@
 //!         each piece verified on arrival
 //! ```
 //!
+//! **Inputs** are [relayed](mesh_protocol::wire::relay): their origin sends each range once, and
+//! refers other workers to its receiver, which passes the pieces on as they arrive.
+//!
 //! **Liars among the sources of a large object.** The proof of the first piece determines the root
 //! of the object's [BLAKE3 tree](mesh_protocol::outboard). If a peer's later piece has another root
 //! than its earlier ones, the peer lied, and the piece is not written. A peer whose first piece has
@@ -23,6 +26,7 @@
 //! lied; otherwise, all peers that contributed to the file did. A peer that sends the right bytes
 //! is never taken for a liar.
 
+mod arriving;
 mod cache;
 mod client;
 mod compression;
@@ -31,6 +35,8 @@ mod in_flight;
 mod installed;
 mod large;
 mod outboards;
+mod peer_futures;
+mod relayed;
 mod serve;
 mod suspects;
 #[cfg(test)]
@@ -43,18 +49,20 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::{Source, Thunk};
 use mesh_store::{Store, StoreError};
 use thiserror::Error;
+use tokio::sync::{Semaphore, oneshot};
 
 pub use suspects::Suspicion;
 pub use traffic::Traffic;
 
 use crate::in_place::in_place;
 use crate::leasing::values;
-use crate::net::{BoxStream, Network};
+use crate::net::{BoxStream, Network, Service};
 
 /// Members that may have the wanted objects, the best first.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -69,6 +77,29 @@ impl Sources {
     /// Returns sources with one member.
     pub fn only(peer: PeerId) -> Self {
         Self { origin: Some(peer), hints: Vec::new() }
+    }
+}
+
+/// Sources of one fetch.
+#[derive(Clone, Copy)]
+struct Route<'a> {
+    sources: &'a Sources,
+    /// True for inputs, which other members need too.
+    is_relayed: bool,
+}
+
+impl<'a> Route<'a> {
+    fn plain(sources: &'a Sources) -> Self {
+        Self { sources, is_relayed: false }
+    }
+
+    fn relayed(sources: &'a Sources) -> Self {
+        Self { sources, is_relayed: true }
+    }
+
+    /// Returns the origin, if it may refer this node to relays.
+    fn referrer(self) -> Option<PeerId> {
+        self.sources.origin.filter(|_| self.is_relayed)
     }
 }
 
@@ -120,6 +151,8 @@ struct TransferState {
     suspects: Arc<suspects::Suspects>,
     traffic: Arc<traffic::Ledger>,
     server: serve::Server,
+    /// Bounds the fetches of trees that continue for cancelled leases.
+    lingering: Semaphore,
 }
 
 impl Transfers {
@@ -127,10 +160,17 @@ impl Transfers {
     pub fn new(store: Store, network: Arc<dyn Network>) -> Self {
         let traffic = Arc::new(traffic::Ledger::default());
         let suspects = Arc::new(suspects::Suspects::default());
-        let server = serve::Server::new(store.clone(), Arc::clone(&traffic), Arc::clone(&suspects));
+        let in_flight = Arc::default();
+        let server = serve::Server::new(
+            store.clone(),
+            Arc::clone(&in_flight),
+            Arc::clone(&traffic),
+            Arc::clone(&suspects),
+        );
         Self(Arc::new(TransferState {
             client: client::TransferClient::new(network, Arc::clone(&traffic)),
-            in_flight: Arc::default(),
+            in_flight,
+            lingering: Semaphore::new(limits::TREES_LINGERING),
             installed: Arc::new(installed::Installed::of_system()),
             suspects,
             server,
@@ -142,7 +182,12 @@ impl Transfers {
     /// Serves a member's requests on this stream. Closes streams in excess of
     /// [`TRANSFER_SERVED_PER_PEER`](mesh_protocol::limits::TRANSFER_SERVED_PER_PEER).
     pub fn serve(&self, peer: PeerId, stream: BoxStream) {
-        self.0.server.accept(peer, stream);
+        self.0.server.accept(peer, Service::Transfer, stream);
+    }
+
+    /// Like [`Transfers::serve`], for a stream of [`Service::Relay`].
+    pub fn serve_relayed(&self, peer: PeerId, stream: BoxStream) {
+        self.0.server.accept(peer, Service::Relay, stream);
     }
 
     /// Fetches these objects into the store. Dropping the future stops its transfers.
@@ -151,7 +196,16 @@ impl Transfers {
         names: BTreeSet<ValueName>,
         sources: &Sources,
     ) -> Result<(), FetchError> {
-        self.0.fetch(names, sources).await
+        self.0.fetch(names, Route::plain(sources)).await
+    }
+
+    /// Like [`Transfers::fetch`], for objects that other workers of the origin may need too.
+    pub(crate) async fn fetch_relayed(
+        &self,
+        names: BTreeSet<ValueName>,
+        sources: &Sources,
+    ) -> Result<(), FetchError> {
+        self.0.fetch(names, Route::relayed(sources)).await
     }
 
     /// Fetches these trees into the store, with everything that they reach.
@@ -160,7 +214,7 @@ impl Transfers {
         roots: BTreeSet<ValueName>,
         sources: &Sources,
     ) -> Result<(), FetchError> {
-        self.0.fetch_trees(roots, tree::Places::new(), sources).await
+        self.0.fetch_trees(roots, tree::Places::new(), Route::plain(sources)).await
     }
 
     /// Fetches objects and trees at the same time.
@@ -198,8 +252,51 @@ impl Transfers {
             };
             blocking(copy).await?;
         }
-        tokio::try_join!(state.fetch(files, sources), state.fetch_trees(trees, of_trees, sources))?;
+        let trees = self.fetch_lingering(trees, of_trees, sources);
+        tokio::try_join!(self.fetch_relayed(files, sources), trees)?;
         Ok(())
+    }
+
+    /// Fetches trees in a task that outlives this future by [`limits::TREES_LINGER`].
+    async fn fetch_lingering(
+        &self,
+        trees: BTreeSet<ValueName>,
+        places: tree::Places,
+        sources: &Sources,
+    ) -> Result<(), FetchError> {
+        let (state, sources) = (Arc::clone(&self.0), sources.clone());
+        let (mut sender, fetched) = oneshot::channel();
+        tokio::spawn(async move {
+            let linger = async {
+                sender.closed().await;
+                if let Ok(_permit) = state.lingering.try_acquire() {
+                    tokio::time::sleep(limits::TREES_LINGER.into()).await;
+                }
+            };
+            let end = tokio::select! {
+                end = state.fetch_trees(trees, places, Route::relayed(&sources)) => end,
+                () = linger => return,
+            };
+            // The lease may have been cancelled.
+            let _ = sender.send(end);
+        });
+        fetched.await.map_err(|_| FetchError::Closed)?
+    }
+
+    /// Returns those of the objects that a lease should carry to a worker, which gets the others
+    /// from relays.
+    pub(crate) fn to_inline(&self, worker: PeerId, names: Vec<ValueName>) -> Vec<ValueName> {
+        self.0.server.to_inline(worker, names)
+    }
+
+    /// Wakes the requests that wait for objects, after a lease has carried some.
+    pub(crate) fn note_arrival(&self) {
+        self.0.in_flight.arrivals.notify();
+    }
+
+    /// Stops referring members to one that has disconnected.
+    pub(crate) fn forget(&self, peer: PeerId) {
+        self.0.server.forget(peer);
     }
 
     /// Returns the peers that are not asked, or asked last, with the reasons.

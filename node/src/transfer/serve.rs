@@ -1,43 +1,73 @@
-//! Serves objects to other members.
+//! Serves objects to other members: as their only source, as an origin that refers them to relays,
+//! or as a relay.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
-use mesh_protocol::name::Digest;
+use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::outboard::{self, Outboard};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::relay::{Delivery, Referrals};
+use mesh_protocol::time::Time;
+use mesh_protocol::wire::relay::{Ask, Notice, Referral, Role};
 use mesh_protocol::wire::transfer::{Answer, Encoding, Want, WantedRange};
 use mesh_store::Store;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::compression::{Pace, Packer, Packing};
+use super::in_flight::InFlightFetches;
 use super::outboards::Outboards;
 use super::suspects::Suspects;
 use super::traffic::Ledger;
 use crate::frame;
-use crate::net::BoxStream;
 use crate::net::served_streams::ServedStreams;
+use crate::net::{BoxStream, Service};
 
 pub(super) struct Server {
     served: Arc<ServedStore>,
     traffic: Arc<Ledger>,
     suspects: Arc<Suspects>,
     streams: ServedStreams,
+    relay_streams: ServedStreams,
     /// Dropping this stops the tasks that serve streams.
     alive: watch::Sender<()>,
 }
 
 impl Server {
-    pub(super) fn new(store: Store, traffic: Arc<Ledger>, suspects: Arc<Suspects>) -> Self {
+    pub(super) fn new(
+        store: Store,
+        in_flight: Arc<InFlightFetches>,
+        traffic: Arc<Ledger>,
+        suspects: Arc<Suspects>,
+    ) -> Self {
         let (outboards, packer) = (Outboards::new(), Packer::new());
-        let served = Arc::new(ServedStore { store, outboards, packer });
-        let streams = ServedStreams::new(limits::TRANSFER_SERVED_PER_PEER, limits::TRANSFER_SERVED);
-        Self { served, traffic, suspects, streams, alive: watch::channel(()).0 }
+        let (referrals, start) = (Mutex::default(), Instant::now());
+        let served =
+            Arc::new(ServedStore { store, outboards, packer, in_flight, referrals, start });
+        let [streams, relay_streams] = [(); 2].map(|()| {
+            ServedStreams::new(limits::TRANSFER_SERVED_PER_PEER, limits::TRANSFER_SERVED)
+        });
+        Self { served, traffic, suspects, streams, relay_streams, alive: watch::channel(()).0 }
+    }
+
+    /// Returns those of the objects that a lease should carry to a worker, which gets the others
+    /// from relays.
+    pub(super) fn to_inline(&self, worker: PeerId, names: Vec<ValueName>) -> Vec<ValueName> {
+        let ranges: Vec<_> = names.iter().copied().map(WantedRange::whole).collect();
+        let referrals = self.served.route(worker, &ranges, &BTreeSet::new(), Delivery::Inlined);
+        names.into_iter().zip(referrals).filter(|(_, it)| it.is_none()).map(|it| it.0).collect()
+    }
+
+    /// Stops naming a member as a relay.
+    pub(super) fn forget(&self, peer: PeerId) {
+        self.served.referrals.lock().forget(peer);
     }
 
     /// Caches the hash tree of an object that was just fetched: others may request it next.
@@ -45,8 +75,9 @@ impl Server {
         self.served.outboards.keep(digest, outboard);
     }
 
-    pub(super) fn accept(&self, peer: PeerId, stream: BoxStream) {
-        let Some(slot) = self.streams.acquire(peer) else {
+    pub(super) fn accept(&self, peer: PeerId, service: Service, stream: BoxStream) {
+        let streams = if service == Service::Relay { &self.relay_streams } else { &self.streams };
+        let Some(slot) = streams.acquire(peer) else {
             return tracing::debug!(%peer, "refusing a transfer stream: the peer has too many");
         };
         let mut alive = self.alive.subscribe();
@@ -57,7 +88,7 @@ impl Server {
             let _slot = slot;
             tokio::select! {
                 _ = alive.changed() => {}
-                end = serving.serve() => if let Err(error) = end {
+                end = serving.serve(service) => if let Err(error) = end {
                     suspects.record_stream_error(peer, &error);
                     tracing::debug!(%peer, %error, "a transfer stream failed");
                 },
@@ -71,6 +102,22 @@ struct ServedStore {
     store: Store,
     outboards: Outboards,
     packer: Packer,
+    in_flight: Arc<InFlightFetches>,
+    referrals: Mutex<Referrals>,
+    start: Instant,
+}
+
+impl ServedStore {
+    fn route(
+        &self,
+        asker: PeerId,
+        ranges: &[WantedRange],
+        avoid: &BTreeSet<PeerId>,
+        delivery: Delivery,
+    ) -> Vec<Option<Referral>> {
+        let now = Time::ZERO + self.start.elapsed().into();
+        self.referrals.lock().route(now, asker, ranges, avoid, delivery)
+    }
 }
 
 struct Serving {
@@ -82,30 +129,62 @@ struct Serving {
 }
 
 impl Serving {
-    async fn serve(&mut self) -> io::Result<()> {
-        while let Some(want) =
-            frame::read(&mut self.stream, limits::TRANSFER_WANT_BYTES, limits::TRANSFER_IDLE)
-                .await?
+    async fn serve(&mut self, service: Service) -> io::Result<()> {
+        let is_relayed = service == Service::Relay;
+        let bytes_max = if is_relayed { Ask::FORMAT } else { Want::FORMAT }.bytes_max;
+        while let Some(bytes) =
+            frame::read(&mut self.stream, bytes_max, limits::TRANSFER_IDLE).await?
         {
-            let want = Want::decode(&want).map_err(io::Error::other)?;
-            self.answer(want).await?;
+            let cursor = match is_relayed {
+                true => self.cursor_of(Ask::decode(&bytes).map_err(io::Error::other)?),
+                false => RequestCursor::new(Want::decode(&bytes).map_err(io::Error::other)?),
+            };
+            self.answer(cursor).await?;
         }
         Ok(())
     }
 
+    fn cursor_of(&mut self, Ask { want, role }: Ask) -> RequestCursor {
+        let mut cursor = RequestCursor::new(want);
+        match role {
+            Role::Origin { avoid, bytes_per_s } => {
+                self.pace.expect(bytes_per_s);
+                cursor.referrals =
+                    self.served.route(self.peer, &cursor.items, &avoid, Delivery::Asked);
+            }
+            Role::Relay { is_announced } => {
+                self.pace.expect(None);
+                let grace = limits::RELAY_ANNOUNCED.saturating_mul(is_announced.into());
+                cursor.expected_until = Some(Instant::now() + grace.into());
+            }
+        }
+        cursor
+    }
+
     /// Answers a request. Reads the next pieces while it writes the previous ones.
-    async fn answer(&mut self, want: Want) -> io::Result<()> {
-        let mut reader =
-            Reader { served: Arc::clone(&self.served), cursor: RequestCursor::new(want) };
+    async fn answer(&mut self, cursor: RequestCursor) -> io::Result<()> {
+        let mut changes = self.served.in_flight.arrivals.changes();
+        let mut reader = Reader { served: Arc::clone(&self.served), cursor };
         let mut reading = read_next(reader);
+        let mut notice_at = Instant::now() + limits::RELAY_NOTICE.into();
         loop {
             let pieces;
             (reader, pieces) = reading.await.map_err(io::Error::other)?;
-            if pieces.is_empty() {
+            if pieces.is_empty() && reader.cursor.is_complete() {
                 return Ok(());
             }
+            if pieces.is_empty()
+                && (notice_at <= Instant::now()
+                    || tokio::time::timeout_at(notice_at, changes.changed()).await.is_err())
+            {
+                let notice = Notice::Waiting.encode().map_err(io::Error::other)?;
+                frame::send(&mut self.stream, &notice, limits::TRANSFER_SILENCE).await?;
+                notice_at = Instant::now() + limits::RELAY_NOTICE.into();
+            }
             reading = read_next(reader);
-            self.write(pieces).await?;
+            if !pieces.is_empty() {
+                self.write(pieces).await?;
+            }
         }
     }
 
@@ -126,10 +205,16 @@ impl Serving {
     }
 }
 
-/// The next bytes of an item, or nothing if the object is missing.
+/// The next part of the answer for an item.
 struct Piece {
     item: u32,
-    found: Option<Found>,
+    content: Content,
+}
+
+enum Content {
+    Found(Found),
+    Missing,
+    Referred(Referral, Option<outboard::Root>),
 }
 
 struct Found {
@@ -137,24 +222,40 @@ struct Found {
     position: (Digest, u64),
     bytes: Vec<u8>,
     proof: Vec<outboard::NodeHash>,
+    /// False for a piece of an object that is still arriving, which must not enter the cache.
+    is_checked: bool,
 }
 
 impl Piece {
     fn length(&self) -> u64 {
-        self.found.as_ref().map_or(0, |found| found.bytes.len() as u64)
+        match &self.content {
+            Content::Found(found) => found.bytes.len() as u64,
+            Content::Missing | Content::Referred(..) => 0,
+        }
     }
 }
 
 /// Encodes pieces for the stream. Blocks if it has to compress them.
 fn join(pieces: Vec<Piece>, packer: &Packer, packing: Packing) -> io::Result<Vec<u8>> {
     let mut buffer = Vec::new();
-    for Piece { item, found } in pieces {
-        let Some(Found { position, bytes, proof }) = found else {
-            let missing = Answer::Missing { item }.encode().map_err(io::Error::other)?;
-            frame::append(&mut buffer, &missing);
-            continue;
+    for Piece { item, content } in pieces {
+        let Found { position, bytes, proof, is_checked } = match content {
+            Content::Found(found) => found,
+            Content::Missing => {
+                let missing = Answer::Missing { item }.encode().map_err(io::Error::other)?;
+                frame::append(&mut buffer, &missing);
+                continue;
+            }
+            Content::Referred(referral, root) => {
+                let notice = Notice::Referred { item, referral, root: root.map(Into::into) };
+                frame::append(&mut buffer, &notice.encode().map_err(io::Error::other)?);
+                continue;
+            }
         };
-        let packed = packer.pack(position, &bytes, packing);
+        let packed = match is_checked {
+            true => packer.pack(position, &bytes, packing),
+            false => packing.pack(&bytes),
+        };
         let size = |bytes: &[u8]| u32::try_from(bytes.len()).map_err(io::Error::other);
         let encoding = match &packed {
             Some(packed) => Encoding::Zstd(size(packed)?),
@@ -172,11 +273,19 @@ struct RequestCursor {
     items: Vec<WantedRange>,
     item: usize,
     done: u64,
+    /// Relays of the items, if this node is their origin.
+    referrals: Vec<Option<Referral>>,
+    /// Set if this node is a relay: the time until which it waits for objects that it is not fetching.
+    expected_until: Option<Instant>,
 }
 
 impl RequestCursor {
     fn new(want: Want) -> Self {
-        Self { items: want.items, item: 0, done: 0 }
+        Self { items: want.items, item: 0, done: 0, referrals: Vec::new(), expected_until: None }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.item >= self.items.len()
     }
 }
 
@@ -193,7 +302,8 @@ fn read_next(mut reader: Reader) -> JoinHandle<(Reader, Vec<Piece>)> {
 }
 
 impl Reader {
-    /// Returns the next pieces, with a total size of about one maximum piece; none at the end.
+    /// Returns the next pieces, with a total size of about one maximum piece. Returns none at
+    /// the end, and while the next one has not arrived.
     fn next(&mut self) -> Vec<Piece> {
         let (mut pieces, mut bytes) = (Vec::new(), 0);
         while bytes < u64::from(limits::TRANSFER_PIECE_BYTES)
@@ -203,16 +313,49 @@ impl Reader {
             let left = wanted.length - self.cursor.done;
             let length = left.min(limits::TRANSFER_PIECE_BYTES.into());
             let item = self.cursor.item as u32;
-            let found = self.read(wanted, start, length);
+            let Some(content) = self.content(wanted, start, length) else { break };
             bytes += length;
-            if found.is_none() || length == left {
+            if !matches!(content, Content::Found(_)) || length == left {
                 (self.cursor.item, self.cursor.done) = (self.cursor.item + 1, 0);
             } else {
                 self.cursor.done += length;
             }
-            pieces.push(Piece { item, found });
+            pieces.push(Piece { item, content });
         }
         pieces
+    }
+
+    /// Returns the answer for the next bytes of an item; `None` if they are still to arrive.
+    fn content(&self, wanted: WantedRange, start: u64, length: u64) -> Option<Content> {
+        if let Some(referral) = self.cursor.referrals.get(self.cursor.item).copied().flatten() {
+            let root = wanted.is_proven().then(|| self.root(wanted, start, length));
+            return Some(match root {
+                Some(None) => Content::Missing,
+                root => Content::Referred(referral, root.flatten()),
+            });
+        }
+        let in_flight = &self.served.in_flight;
+        // Comes before the reads, because a fetch stores its object before it ends.
+        let is_expected = self
+            .cursor
+            .expected_until
+            .is_some_and(|until| in_flight.contains(wanted.name) || Instant::now() < until);
+        let arrived = || {
+            self.cursor.expected_until?;
+            let (bytes, proof) = in_flight.arrivals.read(wanted.name, start, length)?;
+            Some(Found { position: (wanted.name.digest(), start), bytes, proof, is_checked: false })
+        };
+        match arrived().or_else(|| self.read(wanted, start, length)) {
+            Some(found) => Some(Content::Found(found)),
+            None => (!is_expected).then_some(Content::Missing),
+        }
+    }
+
+    /// Returns the root of a large object's hash tree.
+    fn root(&self, wanted: WantedRange, start: u64, length: u64) -> Option<outboard::Root> {
+        let Found { bytes, proof, .. } = self.read(wanted, start, length)?;
+        let piece = outboard::piece(start, &bytes);
+        outboard::root(wanted.name.digest().length, start, piece, &proof)
     }
 
     /// Reads bytes of an object after the store has verified it. An object that rotted on this disk
@@ -228,6 +371,6 @@ impl Reader {
         };
         let mut bytes = vec![0; usize::try_from(length).ok()?];
         file.read_exact_at(&mut bytes, start).ok()?;
-        Some(Found { position: (digest, start), bytes, proof })
+        Some(Found { position: (digest, start), bytes, proof, is_checked: true })
     }
 }

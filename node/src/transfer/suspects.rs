@@ -33,6 +33,16 @@ struct Suspect {
 }
 
 impl Suspects {
+    /// Returns true if a peer has neither lied nor failed lately.
+    pub(super) fn is_good(&self, peer: PeerId) -> bool {
+        !self.sort([peer]).0.is_empty()
+    }
+
+    /// Returns true if a peer is not asked at all.
+    pub(super) fn is_liar(&self, peer: PeerId) -> bool {
+        self.order([peer]).is_empty()
+    }
+
     /// Returns the peers that may be asked, without duplicates, unsuspected ones first.
     pub(super) fn order(&self, peers: impl IntoIterator<Item = PeerId>) -> Vec<PeerId> {
         let (mut good, doubtful) = self.sort(peers);

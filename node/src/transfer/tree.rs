@@ -9,7 +9,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::tree::TreeEntry;
 
-use super::{FetchError, Sources, TransferState, blocking};
+use super::{FetchError, Route, TransferState, blocking};
 
 /// Paths at which this machine may have the content of objects.
 pub(super) type Places = BTreeMap<ValueName, PathBuf>;
@@ -28,7 +28,7 @@ impl TransferState {
         &self,
         roots: BTreeSet<ValueName>,
         mut places: Places,
-        sources: &Sources,
+        route: Route<'_>,
     ) -> Result<(), FetchError> {
         let mut level = self.incomplete(roots).await?;
         let mut seen = level.clone();
@@ -45,7 +45,7 @@ impl TransferState {
             {
                 return Err(FetchError::TooMuch(*tree, "too large for a tree"));
             }
-            self.fetch(wanted, sources).await?;
+            self.fetch(wanted, route).await?;
             let children = self.children(level, places).await?;
             places = children.places;
             level = self.incomplete(children.directories).await?;
@@ -54,7 +54,7 @@ impl TransferState {
         }
         match level.first() {
             Some(tree) => Err(FetchError::TooMuch(*tree, "nested too deeply for a tree")),
-            None => self.fetch(wanted, sources).await,
+            None => self.fetch(wanted, route).await,
         }
     }
 

@@ -308,12 +308,19 @@ impl Node {
             while let Some(event) = events.recv().await {
                 all.update(&event);
                 match deliverer.deliver(event).await {
-                    Some(NetworkEvent::Incoming { peer, service: Service::Transfer, stream }) => {
+                    Some(NetworkEvent::Incoming {
+                        peer,
+                        service: service @ (Service::Transfer | Service::Relay),
+                        stream,
+                    }) => {
                         let seconds = delay_s.load(SeqCst);
                         if seconds > 0 {
                             tokio::time::sleep(Duration::from_secs(seconds)).await;
                         }
-                        served.serve(peer, stream);
+                        match service {
+                            Service::Relay => served.serve_relayed(peer, stream),
+                            _ => served.serve(peer, stream),
+                        }
                     }
                     Some(NetworkEvent::Incoming { peer, service: Service::Records, stream }) => {
                         if let Some(records) = &records {

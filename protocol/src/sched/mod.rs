@@ -27,6 +27,7 @@ pub mod member;
 pub mod offer;
 pub mod placement;
 pub mod policy_name;
+pub mod relay;
 pub mod reputation;
 pub mod sharing;
 pub mod speculation;

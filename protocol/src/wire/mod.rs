@@ -9,6 +9,7 @@ pub mod claim;
 pub mod offer;
 pub mod outboard;
 pub mod records;
+pub mod relay;
 pub mod roster;
 pub mod submission;
 pub mod transfer;

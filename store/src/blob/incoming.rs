@@ -4,6 +4,7 @@
 //! hashed as soon as they continue the beginning of the object.
 
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 
 use mesh_protocol::name::{Digest, Hasher};
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 
 use crate::Store;
 use crate::store::error::{Context, StoreError};
-use crate::sys::Temporary;
+use crate::sys::{Temporary, files};
 
 /// An object that is being received. Dropping it removes all its bytes.
 #[derive(Debug)]
@@ -80,6 +81,12 @@ impl Incoming {
             arrived.take(&buffer);
         }
         Ok(())
+    }
+
+    /// Opens the file for reading the pieces that are written. Nothing has checked them yet.
+    pub fn open_unchecked(&self) -> Result<File, StoreError> {
+        let path = self.temporary.path();
+        files::open(path, File::options().read(true)).with_path("read", path)
     }
 
     /// Checks the complete object and adds it to the store.

@@ -1,0 +1,135 @@
+//! An asker's measurements of its lines to other members, and its experience with relays.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::limits;
+use crate::peer::PeerId;
+use crate::time::{Span, Time};
+use crate::wire::relay::Role;
+
+/// Factor by which a relay may take longer than the origin would. The relay may still be receiving
+/// the bytes, over a line that many workers share.
+const RELAY_SLACK: u64 = 16;
+
+/// Time for which an asker waits for a relay at least, if the origin is near.
+const NEAR_PATIENCE: Span = Span::from_s(5);
+
+/// Assumed speed of a distant member until it is measured: a home line.
+const FAR_BYTES_PER_S: u64 = 2_000_000;
+
+/// End of a request to a relay.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum RelayEnd {
+    /// The relay answered, perhaps that it lacks the bytes.
+    Answered,
+    /// The relay took too long, or sent something else.
+    Failed,
+    /// There is no connection to the relay.
+    Unreachable,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Line {
+    /// Shortest time until an answer began.
+    round_trip: Option<Span>,
+    /// Speed of the last large answer.
+    bytes_per_s: Option<u64>,
+    /// Time until which the member is not used as a relay.
+    avoided_until: Time,
+    /// Time until which the member counts as a node of release 0.1.0.
+    plain_until: Time,
+}
+
+impl Line {
+    fn is_near(&self) -> bool {
+        self.round_trip.is_some_and(|it| it < limits::NEAR_ROUND_TRIP)
+    }
+}
+
+/// The lines of one node to other members.
+#[derive(Debug, Default)]
+pub struct Lines {
+    lines: BTreeMap<PeerId, Line>,
+    /// Number of unreachable relays in a row, and the time of the last one.
+    unreachable: (u32, Time),
+}
+
+impl Lines {
+    /// Records an answer of `bytes` that began after `first` and ended after `whole`.
+    pub fn record_answer(&mut self, peer: PeerId, bytes: u64, first: Span, whole: Span) {
+        let line = self.line_mut(peer);
+        line.round_trip = Some(line.round_trip.map_or(first, |known| known.min(first)));
+        if bytes >= limits::LINE_SAMPLE_BYTES {
+            line.bytes_per_s = Some(bytes.saturating_mul(1_000_000) / whole.us().max(1));
+        }
+    }
+
+    /// Records that a member does not provide relayed transfers.
+    pub fn record_refusal(&mut self, now: Time, peer: PeerId) {
+        self.line_mut(peer).plain_until = now + limits::RELAY_PAUSE;
+    }
+
+    /// Records the end of a request to a relay.
+    pub fn record_relay(&mut self, now: Time, relay: PeerId, end: RelayEnd) {
+        match end {
+            RelayEnd::Answered => return self.unreachable.0 = 0,
+            RelayEnd::Failed => {}
+            // Several requests to one relay fail together.
+            RelayEnd::Unreachable if now < self.line(relay).avoided_until => {}
+            RelayEnd::Unreachable => self.unreachable = (self.unreachable.0.saturating_add(1), now),
+        }
+        self.line_mut(relay).avoided_until = now + limits::RELAY_PAUSE;
+    }
+
+    /// Returns true if a member has lately refused a relayed transfer.
+    pub fn is_plain(&self, now: Time, peer: PeerId) -> bool {
+        now < self.line(peer).plain_until
+    }
+
+    /// Returns the role in which to ask an origin, or `None` for a plain transfer. `failed` has the
+    /// relays that have failed in this fetch.
+    pub fn role_of(&self, now: Time, origin: PeerId, failed: &BTreeSet<PeerId>) -> Option<Role> {
+        let line = self.line(origin);
+        let (unreachable, last) = self.unreachable;
+        let is_isolated = unreachable >= limits::RELAY_ATTEMPTS && now < last + limits::RELAY_PAUSE;
+        let is_fast = line.bytes_per_s.is_some_and(|it| it >= limits::FAST_BYTES_PER_S);
+        let has_given_up = failed.len() >= limits::RELAY_ATTEMPTS as usize;
+        if is_isolated || is_fast || has_given_up || self.is_plain(now, origin) {
+            return None;
+        }
+        let avoided = self.lines.iter().filter(|(_, line)| now < line.avoided_until);
+        let avoid = failed.iter().chain(avoided.map(|(peer, _)| peer)).copied();
+        let is_far = line.round_trip.is_some() && !line.is_near();
+        Some(Role::Origin {
+            avoid: avoid.take(limits::RELAYS_AVOIDED).collect(),
+            bytes_per_s: line.bytes_per_s.or(is_far.then_some(FAR_BYTES_PER_S)),
+        })
+    }
+
+    /// Returns true if the asker should fetch a piece from the origin before it accepts a referral:
+    /// a near origin may be faster than any relay.
+    pub fn needs_sample(&self, origin: PeerId) -> bool {
+        let line = self.line(origin);
+        line.is_near() && line.bytes_per_s.is_none()
+    }
+
+    /// Returns the time that a relay may take for `bytes` that the origin could send too.
+    pub fn patience(&self, origin: PeerId, bytes: u64) -> Span {
+        let line = self.line(origin);
+        let least = if line.is_near() { NEAR_PATIENCE } else { limits::TRANSFER_BRIEF };
+        let speed = line.bytes_per_s.unwrap_or(FAR_BYTES_PER_S).max(1);
+        let direct = Span::from_us(bytes.saturating_mul(1_000_000) / speed);
+        direct.saturating_mul(RELAY_SLACK).clamp(least, limits::TRANSFER_ANSWER)
+    }
+
+    fn line(&self, peer: PeerId) -> Line {
+        self.lines.get(&peer).copied().unwrap_or_default()
+    }
+
+    fn line_mut(&mut self, peer: PeerId) -> &mut Line {
+        if self.lines.len() >= limits::SCORES_KEPT && !self.lines.contains_key(&peer) {
+            self.lines.pop_first();
+        }
+        self.lines.entry(peer).or_default()
+    }
+}
