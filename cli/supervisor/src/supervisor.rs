@@ -477,6 +477,7 @@ impl Build<'_> {
         let jobserver = Jobserver::create(&pipe, slots).map_err(BuildError::io(&pipe))?;
         let shared = jobserver.shared().try_clone().map_err(BuildError::io(&pipe))?;
         let driver = Pass::driver(&self.context, self.home, self.options.resources).await;
+        driver.0.set_output_policy(mode.output_policy()).await;
         let jobs = if driver.0.has_leasing() { command.jobs } else { 0 };
         let slots = Slots::new(slots, command.client != Client::No).with_jobs(jobs);
         let slot_manager = SlotManager::start(driver.0.clone(), jobserver, slots);

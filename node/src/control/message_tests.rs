@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::sched::burst::Backlog;
+use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::failover::{Group, Vote};
 use mesh_protocol::sched::force::FailureClass;
 use mesh_protocol::sched::level::Level;
@@ -74,6 +75,8 @@ fn requests() -> [Request; 19] {
         | Request::RemoveSubmission(_)
         | Request::Dismiss(_)
         | Request::Answer(_) => {}
+        // Added since; see `additions`.
+        Request::BuildKeeping => {}
     }
     [
         Request::Peers,
@@ -252,6 +255,8 @@ fn to_node() -> [ToNode; 7] {
         | ToNode::LookUp(_)
         | ToNode::Prefer(_)
         | ToNode::Backlog(_) => {}
+        // Added since; see `additions`.
+        ToNode::Outputs(_) | ToNode::Bring(_) => {}
     }
     let level = Level { thunks: 2, run_time: Span::from_us(3) };
     [
@@ -273,6 +278,8 @@ fn to_build() -> Vec<ToBuild> {
         | ToBuild::Update(_)
         | ToBuild::Load(..)
         | ToBuild::Learned(..) => {}
+        // Added since; see `additions`.
+        ToBuild::Kept(_) | ToBuild::Arrived(_) | ToBuild::Lost(_) => {}
     }
     let excesses = [Excess::Bytes { bytes: 2, bytes_max: 1 }, Excess::Files { files_max: 1 }];
     let ends = [Exit::Code(1), Exit::Signal(2), Exit::TimedOut, Exit::OutOfMemory];
@@ -322,6 +329,18 @@ fn list<T: Serialize>(format: Format, messages: impl IntoIterator<Item = T>) -> 
         lines.push('\n');
     }
     lines
+}
+
+/// Messages that are sent only after [`Request::BuildKeeping`] has succeeded.
+#[test]
+fn additions() {
+    let policies = [OutputPolicy::Fetch, OutputPolicy::Copy, OutputPolicy::Keep];
+    let to_node = policies.map(ToNode::Outputs).into_iter().chain([ToNode::Bring(vec![])]);
+    let to_build = [ToBuild::Kept([].into()), ToBuild::Arrived(vec![]), ToBuild::Lost(vec![])];
+    let all =
+        [list(REQUEST, [Request::BuildKeeping]), list(TO_NODE, to_node), list(TO_BUILD, to_build)];
+    let bytes: Vec<&str> = all.iter().flat_map(|list| list.lines().skip(1)).collect();
+    assert_eq!(bytes, ["12", "0700", "0701", "0702", "0800", "0600", "0700", "0800"]);
 }
 
 #[test]

@@ -119,6 +119,8 @@ pub enum Request {
     Dismiss(PeerId),
     /// Forward the queries of a thunk. The connection continues as an [`Answerer`].
     Answer(ThunkName),
+    /// Like [`Request::Build`], for a build that may leave outputs on workers. A node of release 0.1.0 refuses it.
+    BuildKeeping,
 }
 
 /// Reply of a node.

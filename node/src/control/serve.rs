@@ -373,11 +373,11 @@ async fn serve_connection(
     let patience = request.patience();
     let is_last = request == Request::Stop;
     let session = match request {
-        Request::Build => sessions.try_acquire_owned().ok(),
+        Request::Build | Request::BuildKeeping => sessions.try_acquire_owned().ok(),
         _ => None,
     };
     let reply = match (&request, &session) {
-        (Request::Build, None) => {
+        (Request::Build | Request::BuildKeeping, None) => {
             Reply::Failed("this node serves as many builds as it can".to_owned())
         }
         _ => within(patience, async { Ok(reply(request, node, metrics).await) }).await?,
@@ -449,7 +449,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             handle.dismiss(peer).await;
             Reply::Done
         }
-        Request::Answer(_) | Request::Build | Request::Stop => Reply::Done,
+        Request::Answer(_) | Request::Build | Request::BuildKeeping | Request::Stop => Reply::Done,
     }
 }
 

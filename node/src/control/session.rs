@@ -20,13 +20,15 @@ use std::sync::{Arc, OnceLock};
 
 use mesh_protocol::codec::{self, CodecError, Format, Message};
 use mesh_protocol::limits;
-use mesh_protocol::name::{Tag, ThunkName};
+use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
+use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::force::{Failure, FailureClass, RunId};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::{OutputObject, Thunk};
 use mesh_protocol::time::Span;
+use mesh_protocol::wire::claim::KeptOutputs;
 use serde::{Deserialize, Serialize};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -53,13 +55,21 @@ const BURST: usize = 64;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum ToNode {
-    Ready { run: u64, name: ThunkName, thunk: Vec<u8>, level: Level },
+    Ready {
+        run: u64,
+        name: ThunkName,
+        thunk: Vec<u8>,
+        level: Level,
+    },
     Levels(Vec<(u64, Level)>),
     Stop(u64),
     Slots(u32),
     LookUp(ThunkName),
     Prefer(PeerId),
     Backlog(Backlog),
+    /// Only after [`Request::BuildKeeping`].
+    Outputs(OutputPolicy),
+    Bring(Vec<ValueName>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -71,6 +81,10 @@ pub(super) enum ToBuild {
     /// Number of thunks of own builds that run here, and of those that wait for a slot.
     Load(u32, u32),
     Learned(ThunkName, BTreeMap<Tag, OutputObject>, Option<PeerId>),
+    /// Only after [`ToNode::Outputs`], like the next two.
+    Kept(KeptOutputs),
+    Arrived(Vec<ValueName>),
+    Lost(Vec<ValueName>),
 }
 
 /// A build's end of a session. The node drops the build when this, or the driver that received it,
@@ -83,7 +97,13 @@ impl BuildSession {
     /// Opens a session with the node of a home; `None` if none is running. Must be called in a
     /// tokio runtime.
     pub async fn open(home: &Path) -> Result<Option<Self>, AskError> {
-        Ok(connect(home, &Request::Build).await?.map(Self::over))
+        match connect(home, &Request::BuildKeeping).await {
+            Ok(stream) => Ok(stream.map(|stream| Self::over(stream, true))),
+            Err(AskError::Io(error)) if error.kind() == io::ErrorKind::Other => {
+                Ok(connect(home, &Request::Build).await?.map(|stream| Self::over(stream, false)))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Leases the thunks to this member first, whenever it has a free slot.
@@ -108,7 +128,7 @@ impl BuildSession {
         }
     }
 
-    fn over(stream: UnixStream) -> Self {
+    fn over(stream: UnixStream, can_keep: bool) -> Self {
         let (read, write) = stream.into_split();
         let (event_sender, events) = mpsc::channel(BURST);
         let (request_sender, requests) = mpsc::channel(BURST);
@@ -122,7 +142,7 @@ impl BuildSession {
         let _ = request_sender.try_send(LeasingRequest::Levels(Vec::new()));
         tokio::spawn(send_to_node(write, requests));
         let requests = LeasingSender::Remote(request_sender);
-        Self { client: Client { events, requests, load } }
+        Self { client: Client { events, requests, load, can_keep } }
     }
 }
 
@@ -167,6 +187,9 @@ async fn receive_from_node(
                     .map_err(|(class, reason)| Failure { class, reason: reason.into() }),
             ),
             ToBuild::Update(update) => LeasingEvent::Update(update),
+            ToBuild::Kept(kept) => LeasingEvent::Kept(kept),
+            ToBuild::Arrived(names) => LeasingEvent::Arrived(names),
+            ToBuild::Lost(names) => LeasingEvent::Lost(names),
             ToBuild::Learned(name, outputs, by) => {
                 LeasingEvent::Learned(name, Arc::new(outputs), by)
             }
@@ -212,6 +235,8 @@ fn encode_for_node(request: LeasingRequest) -> Result<Vec<u8>, CodecError> {
         LeasingRequest::LookUp(name, _) => ToNode::LookUp(name),
         LeasingRequest::Prefer(peer) => ToNode::Prefer(peer),
         LeasingRequest::Backlog(backlog) => ToNode::Backlog(backlog),
+        LeasingRequest::Outputs(policy) => ToNode::Outputs(policy),
+        LeasingRequest::Bring(names) => ToNode::Bring(names),
         // Closing the socket has the same effect.
         LeasingRequest::Leave => ToNode::Slots(0),
     };
@@ -220,7 +245,7 @@ fn encode_for_node(request: LeasingRequest) -> Result<Vec<u8>, CodecError> {
 
 /// Serves the node's end of a session, until the build ends.
 pub(super) async fn serve(stream: UnixStream, leasing: &Leasing) -> io::Result<()> {
-    let Client { events, requests, load } = leasing.client();
+    let Client { events, requests, load, .. } = leasing.client();
     let (read, write) = stream.into_split();
     // A build of release 0.1.0 cannot decode the receivers of leases. Later ones begin with an empty list of levels.
     let wants_receivers = OnceLock::new();
@@ -254,6 +279,8 @@ async fn receive_from_build(
             ToNode::LookUp(name) => LeasingRequest::LookUp(name, None),
             ToNode::Prefer(peer) => LeasingRequest::Prefer(peer),
             ToNode::Backlog(backlog) => LeasingRequest::Backlog(backlog),
+            ToNode::Outputs(policy) => LeasingRequest::Outputs(policy),
+            ToNode::Bring(names) => LeasingRequest::Bring(names),
         };
         let Some(permit) = requests.reserve().await else { return Ok(()) };
         permit.send(request);
@@ -325,6 +352,9 @@ impl From<LeasingEvent> for ToBuild {
                     .map_err(|Failure { class, reason }| (class, reason.to_string())),
             ),
             LeasingEvent::Update(update) => Self::Update(update),
+            LeasingEvent::Kept(kept) => Self::Kept(kept),
+            LeasingEvent::Arrived(names) => Self::Arrived(names),
+            LeasingEvent::Lost(names) => Self::Lost(names),
             LeasingEvent::Learned(name, outputs, by) => Self::Learned(name, (*outputs).clone(), by),
         }
     }

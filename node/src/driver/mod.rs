@@ -5,6 +5,7 @@
 //! applies it to the machine, and performs the effects one by one. The driver does not decide what
 //! runs when.
 
+mod kept;
 mod remote;
 mod restore;
 mod run_failures;
@@ -18,6 +19,8 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::relocation::Relocation;
+use mesh_protocol::sched::custody::Custody;
+pub use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::force::{
     DemandId, Effect, Failure, FailureClass, Force, ForceError, ForcePolicy, Input, RunId,
     ThunkEvent,
@@ -30,7 +33,8 @@ pub use self::restore::{find_result, restore_outputs};
 pub use self::run_failures::RunFailures;
 
 use self::remote::LocalFallback;
-use self::restore::restore;
+pub(crate) use self::restore::contains_common_root;
+use self::restore::{find_available, restore};
 use self::runner::{Runner, RunnerEvent};
 use crate::control::BuildSession;
 use crate::in_place::in_place;
@@ -96,6 +100,7 @@ enum DriverRequest {
     AskFirst(PeerId),
     Prefetch(ThunkName),
     Slots(u32),
+    Outputs(OutputPolicy),
     Withdraw(ThunkName),
     Cancel(Arc<str>),
 }
@@ -227,6 +232,12 @@ impl Driver {
         self.send(DriverRequest::Slots(slots)).await;
     }
 
+    /// Sets the way in which the outputs of other members reach this machine. Call it before the first thunk is added.
+    /// Whatever it is, a demand is answered when all outputs of its thunk are in the store.
+    pub async fn set_output_policy(&self, policy: OutputPolicy) {
+        self.send(DriverRequest::Outputs(policy)).await;
+    }
+
     /// Stops the run of a thunk that waits for another member. Its demands fail. A thunk that runs is not affected.
     pub async fn withdraw(&self, thunk: ThunkName) {
         self.send(DriverRequest::Withdraw(thunk)).await;
@@ -243,10 +254,22 @@ impl Driver {
     }
 }
 
+/// A demand whose caller waits.
+struct Demand {
+    output: OutputRef,
+    sender: oneshot::Sender<Answer>,
+    /// The force machine's answer, while its objects are on their way.
+    answer: Option<Answer>,
+}
+
 struct DriverLoop {
     store: Store,
     force: Force,
-    demands: BTreeMap<DemandId, oneshot::Sender<Answer>>,
+    demands: BTreeMap<DemandId, Demand>,
+    custody: Custody,
+    outputs: OutputPolicy,
+    /// Thunks that are not in the store, and may have to run again.
+    retained: BTreeMap<ThunkName, Arc<Thunk>>,
     next_demand: u64,
     runner: Runner,
     watcher: Watcher,
@@ -265,6 +288,9 @@ impl DriverLoop {
             store,
             force: Force::new(policy),
             demands: BTreeMap::new(),
+            custody: Custody::default(),
+            outputs: OutputPolicy::Fetch,
+            retained: BTreeMap::new(),
             next_demand: 0,
             runner,
             watcher,
@@ -298,6 +324,7 @@ impl DriverLoop {
         }
         // Nothing can run any more. Current and later demands fail instead of waiting forever.
         self.apply(Input::Cancel("this node has left the mesh".into()));
+        self.on_lost(self.custody.absent().collect());
         while let Some(request) = inbox.recv().await {
             self.on_request(request);
         }
@@ -309,8 +336,11 @@ impl DriverLoop {
         let Some(engine) = self.runner.take_engine() else { return false };
         self.runner = Runner::Engine(engine);
         (self.watcher)(Progress::Alone);
-        self.apply(Input::Slots(self.slots));
+        // Nothing may start before the thunks that read kept outputs wait for these again.
+        self.apply(Input::Slots(0));
         self.apply(Input::ExecutorLost);
+        self.on_lost(self.custody.absent().collect());
+        self.apply(Input::Slots(self.slots));
         true
     }
 
@@ -322,6 +352,14 @@ impl DriverLoop {
             }
             RunnerEvent::Sent(name, thunk, to) => (self.watcher)(Progress::Sent(name, thunk, to)),
             RunnerEvent::Tried(name, end) => (self.watcher)(Progress::Ended(name, end)),
+            RunnerEvent::Kept(kept) => self.custody.record_kept(kept),
+            RunnerEvent::Arrived(names) => self.on_arrived(&names),
+            RunnerEvent::Lost(names) => self.on_lost(names),
+            RunnerEvent::Ended(run, Ok(outputs)) if self.has_lost_output(&outputs) => {
+                let failure = Failure::of_machine("its outputs were lost with their worker");
+                self.apply(Input::Ended(run, Err(failure)));
+            }
+            RunnerEvent::Learned(_, outputs, _) if self.has_lost_output(&outputs) => {}
             RunnerEvent::Ended(run, end) => self.apply(Input::Ended(run, end)),
             RunnerEvent::Learned(name, outputs, by) => {
                 (self.watcher)(Progress::Learned(name, by));
@@ -333,7 +371,10 @@ impl DriverLoop {
                 }
                 (self.watcher)(Progress::News(update));
             }
-            RunnerEvent::FellBack(name, why) => (self.watcher)(Progress::FellBack(name, why)),
+            RunnerEvent::FellBack(run, name, thunk, why) => {
+                (self.watcher)(Progress::FellBack(name, why));
+                self.fall_back(run, &thunk);
+            }
             RunnerEvent::Load(load) => self.publish_load(load),
             RunnerEvent::LeasingEnded => {}
         }
@@ -353,7 +394,14 @@ impl DriverLoop {
 
     fn on_request(&mut self, request: DriverRequest) {
         match request {
-            DriverRequest::Add(name, thunk) => self.apply(Input::Thunk(name, thunk)),
+            DriverRequest::Add(name, thunk) => {
+                self.retain(name, &thunk);
+                self.apply(Input::Thunk(name, thunk));
+            }
+            DriverRequest::Outputs(policy) => {
+                self.outputs = policy;
+                self.runner.set_output_policy(policy);
+            }
             DriverRequest::Relocate(name, it) => self.apply(Input::Relocatable(name, it)),
             DriverRequest::Reopen(name) => self.apply(Input::Reopen(name)),
             DriverRequest::AskFirst(member) => self.first = Some(member),
@@ -370,7 +418,8 @@ impl DriverLoop {
             DriverRequest::Demand(output, sender) => {
                 let demand = DemandId(self.next_demand);
                 self.next_demand += 1;
-                self.demands.insert(demand, sender);
+                self.demands
+                    .insert(demand, Demand { output: output.clone(), sender, answer: None });
                 self.apply(Input::Demand(demand, output));
             }
         }
@@ -413,7 +462,7 @@ impl DriverLoop {
             Effect::QueryMemo(name) => return Some(Input::MemoAnswer(name, self.query_memo(name))),
             Effect::Fetch(name) => {
                 return Some(match self.fetch(name) {
-                    Some(thunk) => Input::Thunk(name, Arc::new(thunk)),
+                    Some(thunk) => Input::Thunk(name, thunk),
                     None => Input::Missing(name),
                 });
             }
@@ -431,7 +480,8 @@ impl DriverLoop {
                 }
             }
             Effect::Restore { thunk, relocated, relocation } => {
-                let restored = in_place(|| restore(&self.store, &relocation, thunk, relocated));
+                let restored =
+                    in_place(|| restore(&self.store, &self.custody, &relocation, thunk, relocated));
                 let outputs = restored.unwrap_or_else(|error| {
                     // The thunk then runs at its own path.
                     tracing::warn!(%thunk, %error, "cannot convert the result of a relocated thunk");
@@ -440,12 +490,7 @@ impl DriverLoop {
                 let outputs = outputs.map(|reduction| Arc::new(reduction.outputs.clone()));
                 return Some(Input::Restored(thunk, outputs));
             }
-            Effect::Answer(demand, answer) => {
-                if let Some(sender) = self.demands.remove(&demand) {
-                    // The caller may have stopped waiting.
-                    let _ = sender.send(answer);
-                }
-            }
+            Effect::Answer(demand, answer) => self.answer(demand, answer),
             Effect::Event(event) => {
                 if let ThunkEvent::Substituted(name, by) = &event {
                     self.forget_variant(*name, *by);
@@ -496,12 +541,13 @@ impl DriverLoop {
         }
     }
 
-    fn fetch(&self, name: ThunkName) -> Option<Thunk> {
-        in_place(|| self.store.read_thunk(name)).ok()
+    fn fetch(&self, name: ThunkName) -> Option<Arc<Thunk>> {
+        let stored = || in_place(|| self.store.read_thunk(name)).ok().map(Arc::new);
+        self.retained.get(&name).cloned().or_else(stored)
     }
 
     fn alias(&self, thunk: ThunkName, same_as: ThunkName) -> Result<(), StoreError> {
-        in_place(|| match self.store.find_reduction(same_as)? {
+        in_place(|| match find_available(&self.store, &self.custody, same_as)? {
             Some(known) => self.store.record(&Reduction { thunk, ..(*known).clone() }),
             None => Ok(()),
         })

@@ -8,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use mesh_protocol::limits;
-use mesh_protocol::name::ThunkName;
+use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::force::{FailureClass, RunId};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::{Isolation, Thunk};
@@ -50,6 +51,8 @@ pub(super) struct LeasingRunner {
 struct LocalRuns {
     engine: EngineRunner,
     offload: Offload,
+    /// Runs whose inputs may not be in the store.
+    blocked: BTreeSet<RunId>,
     waiting: VecDeque<RunId>,
     running: BTreeSet<RunId>,
 }
@@ -68,6 +71,7 @@ impl LeasingRunner {
         let local = fallback.map(|LocalFallback { engine, offload }| LocalRuns {
             engine: EngineRunner::new(engine),
             offload,
+            blocked: BTreeSet::new(),
             waiting: VecDeque::new(),
             running: BTreeSet::new(),
         });
@@ -100,6 +104,26 @@ impl LeasingRunner {
 
     pub(super) fn look_up(&mut self, name: ThunkName, first: Option<PeerId>) {
         self.outbox.push_back(LeasingRequest::LookUp(name, first));
+    }
+
+    pub(super) fn set_output_policy(&mut self, policy: OutputPolicy) {
+        if self.client.can_keep {
+            self.outbox.push_back(LeasingRequest::Outputs(policy));
+        }
+    }
+
+    pub(super) fn bring(&mut self, names: &[ValueName]) {
+        let chunks = names.chunks(limits::CUSTODY_NAMES);
+        self.outbox.extend(chunks.map(|names| LeasingRequest::Bring(names.to_vec())));
+    }
+
+    pub(super) fn release(&mut self, run: RunId) {
+        if let Some(local) = &mut self.local
+            && local.blocked.remove(&run)
+        {
+            local.waiting.push_back(run);
+            self.start_local();
+        }
     }
 
     pub(super) fn stop(&mut self, run: RunId) {
@@ -143,7 +167,7 @@ impl LeasingRunner {
 
     async fn select(&mut self) -> RemoteEvent {
         let claim_timeout = self.claim_timeout();
-        let Client { events, requests, load } = &mut self.client;
+        let Client { events, requests, load, .. } = &mut self.client;
         let (outbox, local) = (&mut self.outbox, &mut self.local);
         tokio::select! {
             event = events.recv() => RemoteEvent::Leasing(event),
@@ -237,6 +261,9 @@ impl LeasingRunner {
                 }
                 Some(RunnerEvent::Update(update))
             }
+            LeasingEvent::Kept(kept) => Some(RunnerEvent::Kept(kept)),
+            LeasingEvent::Arrived(names) => Some(RunnerEvent::Arrived(names)),
+            LeasingEvent::Lost(names) => Some(RunnerEvent::Lost(names)),
             LeasingEvent::Learned(name, outputs, by) => {
                 Some(RunnerEvent::Learned(name, outputs, by))
             }
@@ -270,11 +297,9 @@ impl LeasingRunner {
     }
 
     fn run_locally(&mut self, run: RunId, reason: &str) -> Option<RunnerEvent> {
-        let (name, _) = self.runs.get(&run)?;
-        let event = RunnerEvent::FellBack(*name, reason.into());
-        self.local.as_mut()?.waiting.push_back(run);
-        self.start_local();
-        Some(event)
+        let (name, thunk) = self.runs.get(&run)?;
+        self.local.as_mut()?.blocked.insert(run);
+        Some(RunnerEvent::FellBack(run, *name, Arc::clone(thunk), reason.into()))
     }
 
     fn start_local(&mut self) {
@@ -318,15 +343,16 @@ impl LocalRuns {
     }
 
     fn count(&self) -> usize {
-        self.waiting.len() + self.running.len()
+        self.blocked.len() + self.waiting.len() + self.running.len()
     }
 
     fn has(&self, run: RunId) -> bool {
-        self.running.contains(&run) || self.waiting.contains(&run)
+        self.running.contains(&run) || self.blocked.contains(&run) || self.waiting.contains(&run)
     }
 
     fn stop(&mut self, run: RunId) -> bool {
         let was_here = self.has(run);
+        self.blocked.remove(&run);
         self.waiting.retain(|waiting| *waiting != run);
         if self.running.remove(&run) {
             self.engine.stop(run);

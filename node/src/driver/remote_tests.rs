@@ -71,6 +71,7 @@ impl World {
             events: event_receiver,
             requests: LeasingSender::Remote(request_sender),
             load: load_seen,
+            can_keep: false,
         };
         let progress = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&progress);

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::relocation::{COMMON_ROOT, Relocation, find_common_root};
+use mesh_protocol::sched::custody::Custody;
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk, is_cut};
 use mesh_store::{Store, StoreError};
 
@@ -31,20 +32,39 @@ pub fn find_result(
     let relocated = relocation.and_then(|relocation| Some((relocation, relocation.thunk(thunk)?)));
     let Some((relocation, relocated)) = relocated else { return Ok(None) };
     let Ok((relocated, _)) = relocated.encode() else { return Ok(None) };
-    restore(store, relocation, name, relocated)
+    restore(store, &Custody::default(), relocation, name, relocated)
+}
+
+/// Finds the result of a thunk whose values are in the store, or kept by workers for this build.
+pub(super) fn find_available(
+    store: &Store,
+    custody: &Custody,
+    thunk: ThunkName,
+) -> Result<Option<Arc<Reduction>>, StoreError> {
+    let complete = store.find_reduction(thunk)?;
+    if complete.is_some() || custody.absent().next().is_none() {
+        return Ok(complete);
+    }
+    let is_kept = |name| custody.has_common_root(name).is_some();
+    let is_available = |it: &Reduction| {
+        it.values().any(is_kept)
+            && it.values().all(|name| is_kept(name) || store.contains(name.digest()))
+    };
+    Ok(store.find_recorded(thunk)?.filter(is_available).map(Arc::new))
 }
 
 /// Converts the result of a relocated thunk to that of the original one, and records it. Returns `None` if there
 /// is no result, or if it cannot be converted because the path of the project matters.
 pub(super) fn restore(
     store: &Store,
+    custody: &Custody,
     relocation: &Relocation,
     name: ThunkName,
     relocated: ThunkName,
 ) -> Result<Option<Arc<Reduction>>, StoreError> {
-    let Some(known) = store.find_reduction(relocated)? else { return Ok(None) };
+    let Some(known) = find_available(store, custody, relocated)? else { return Ok(None) };
     let Reduction { mut outputs, mut stdout, mut stderr, .. } = (*known).clone();
-    if !restore_outputs(store, relocation, &mut outputs, [&mut stdout, &mut stderr])? {
+    if !restore_available(store, custody, relocation, &mut outputs, [&mut stdout, &mut stderr])? {
         return Ok(None);
     }
     let restored = Reduction { thunk: name, outputs, stdout, stderr, ..(*known).clone() };
@@ -60,11 +80,26 @@ pub fn restore_outputs(
     outputs: &mut BTreeMap<Tag, OutputObject>,
     streams: [&mut ValueName; 2],
 ) -> Result<bool, StoreError> {
+    restore_available(store, &Custody::default(), relocation, outputs, streams)
+}
+
+fn restore_available(
+    store: &Store,
+    custody: &Custody,
+    relocation: &Relocation,
+    outputs: &mut BTreeMap<Tag, OutputObject>,
+    streams: [&mut ValueName; 2],
+) -> Result<bool, StoreError> {
     for (tag, output) in outputs {
         // Only frontends of compilers and binutils allow the relocation. Their outputs are files.
         let OutputObject::File { name, .. } = output else { return Ok(false) };
-        if relocation.accepts(tag) || !contains_common_root(store, *name)? {
-            continue;
+        match custody.has_common_root(*name) {
+            _ if relocation.accepts(tag) => continue,
+            Some(false) => continue,
+            // Workers do not keep the files that could be converted.
+            Some(true) => return Ok(false),
+            None if !contains_common_root(store, *name)? => continue,
+            None => {}
         }
         match restore_dependencies(store, relocation, tag, *name)? {
             Some(converted) => *name = converted,
@@ -109,7 +144,8 @@ fn restore_stream(
     }
 }
 
-fn contains_common_root(store: &Store, name: ValueName) -> Result<bool, StoreError> {
+/// Returns true if an object contains [`COMMON_ROOT`].
+pub(crate) fn contains_common_root(store: &Store, name: ValueName) -> Result<bool, StoreError> {
     /// Number of bytes that are searched at once.
     const PIECE: u64 = 256 * 1024;
     let mut reader = store.open_checked(name.digest())?;

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mesh_protocol::graph::Outputs;
-use mesh_protocol::name::ThunkName;
+use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::force::{Failure, RunId};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::Thunk;
+use mesh_protocol::wire::claim::KeptOutputs;
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::Load;
@@ -33,8 +35,15 @@ pub(super) enum RunnerEvent {
     Update(LeaseUpdate),
     /// Another member knew the result, which is now in the store; the member that ran the thunk.
     Learned(ThunkName, Outputs, Option<PeerId>),
-    /// The mesh returned no result, for this reason, and the thunk runs in this process.
-    FellBack(ThunkName, Arc<str>),
+    /// The mesh returned no result, for this reason, and the thunk runs in this process after
+    /// [`Runner::release`].
+    FellBack(RunId, ThunkName, Arc<Thunk>, Arc<str>),
+    /// The next result lacks these outputs, which a worker keeps.
+    Kept(KeptOutputs),
+    /// Kept outputs are in the store now.
+    Arrived(Vec<ValueName>),
+    /// Kept outputs are on no machine any more.
+    Lost(Vec<ValueName>),
     /// The load of this machine changed.
     Load(Load),
     /// The leasing task ended.
@@ -80,6 +89,26 @@ impl Runner {
     pub(super) fn look_up(&mut self, name: ThunkName, first: Option<PeerId>) {
         if let Self::Leasing(leasing) = self {
             leasing.look_up(name, first);
+        }
+    }
+
+    pub(super) fn set_output_policy(&mut self, policy: OutputPolicy) {
+        if let Self::Leasing(leasing) = self {
+            leasing.set_output_policy(policy);
+        }
+    }
+
+    /// Requests outputs that workers keep.
+    pub(super) fn bring(&mut self, names: &[ValueName]) {
+        if let Self::Leasing(leasing) = self {
+            leasing.bring(names);
+        }
+    }
+
+    /// Allows a run that fell back to this process to start.
+    pub(super) fn release(&mut self, run: RunId) {
+        if let Self::Leasing(leasing) = self {
+            leasing.release(run);
         }
     }
 

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use mesh_protocol::graph::Outputs;
-use mesh_protocol::name::ThunkName;
+use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
+use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::force::{Failure, RunId};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::{Span, Time};
-use mesh_protocol::wire::claim::Timeline;
+use mesh_protocol::wire::claim::{KeptOutputs, Timeline};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
@@ -42,6 +43,10 @@ pub(crate) enum LeasingRequest {
     LookUp(ThunkName, Option<PeerId>),
     /// Sets the work that will become thunks when there are workers, and the slots that run it meanwhile.
     Backlog(Backlog),
+    /// Sets the way in which outputs reach this machine. From now on, the driver receives events about kept ones.
+    Outputs(OutputPolicy),
+    /// Fetches kept outputs.
+    Bring(Vec<ValueName>),
     /// The driver ended.
     Leave,
 }
@@ -58,6 +63,12 @@ pub(crate) enum LeasingEvent {
     Update(LeaseUpdate),
     /// Another member knew the result, which is now in the store; the member that ran the thunk.
     Learned(ThunkName, Outputs, Option<PeerId>),
+    /// The next result lacks these outputs, which a worker keeps.
+    Kept(KeptOutputs),
+    /// Kept outputs, perhaps of another driver, are in the store now.
+    Arrived(Vec<ValueName>),
+    /// Kept outputs, perhaps of another driver, are on no machine any more.
+    Lost(Vec<ValueName>),
 }
 
 /// Events of a build's thunks in the mesh, for reports.
@@ -109,6 +120,12 @@ pub struct LeaseTimes {
 }
 
 impl LeaseTimes {
+    /// Returns the time that the lease spent in transfers: on its way, fetching its inputs, and
+    /// returning its receipt and outputs.
+    pub fn transfer_time(&self) -> Span {
+        (self.settled - self.granted) - (self.timeline.ended - self.timeline.fetched)
+    }
+
     /// Clamps the times that a worker reports to the period between lease and receipt, because a
     /// worker may report anything.
     pub(super) fn new([granted, received, settled]: [Time; 3], reported: Timeline) -> Self {
@@ -126,6 +143,8 @@ pub(crate) struct Client {
     pub(crate) requests: LeasingSender,
     /// Load of this machine by own builds.
     pub(crate) load: watch::Receiver<Load>,
+    /// False if the task does not know [`LeasingRequest::Outputs`].
+    pub(crate) can_keep: bool,
 }
 
 /// Channel from a driver to a leasing task.
@@ -159,7 +178,7 @@ impl Client {
         let (event_sender, events) = mpsc::channel(EVENTS_MAX);
         let event_sender = Some(event_sender);
         let requests = LeasingSender::Local(LocalSender { id, inbox, event_sender });
-        Self { events, requests, load }
+        Self { events, requests, load, can_keep: true }
     }
 }
 

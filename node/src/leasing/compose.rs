@@ -8,7 +8,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::{InputMode, OutputObject, Reduction, Source, Thunk};
-use mesh_protocol::wire::claim::{InlineObject, Lease, LeaseId};
+use mesh_protocol::wire::claim::{InlineObject, Lease, LeaseId, Terms};
 use mesh_store::Store;
 
 use crate::transfer::Transfers;
@@ -27,11 +27,18 @@ pub(super) struct Composer {
     transfers: Transfers,
     worker: PeerId,
     sent: BTreeSet<ValueName>,
+    /// Inputs of the next lease that the worker gets from other workers.
+    placed: BTreeSet<ValueName>,
 }
 
 impl Composer {
     pub(super) fn new(store: Store, transfers: Transfers, worker: PeerId) -> Self {
-        Self { store, transfers, worker, sent: BTreeSet::new() }
+        Self { store, transfers, worker, sent: BTreeSet::new(), placed: BTreeSet::new() }
+    }
+
+    /// Sets the terms of the next lease.
+    pub(super) fn set_terms(&mut self, terms: &Terms) {
+        self.placed = terms.places.values().flatten().copied().collect();
     }
 
     /// Returns the complete lease. Fails if the thunk cannot be encoded or stored, or if the node
@@ -57,7 +64,9 @@ impl Composer {
         if self.sent.len() > limits::CLAIMANT_HOLDS {
             self.sent.clear();
         }
-        let new = files(&thunk).into_iter().filter(|name| !self.sent.contains(name));
+        let placed = std::mem::take(&mut self.placed);
+        let new =
+            files(&thunk).into_iter().filter(|it| !self.sent.contains(it) && !placed.contains(it));
         let small = fitting(new, limits::LEASE_INLINE_BYTES);
         self.sent.extend(&small);
         let carried = self.transfers.to_inline(self.worker, small);

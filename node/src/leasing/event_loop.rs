@@ -15,6 +15,7 @@ use mesh_protocol::sched::lease::Leases;
 use mesh_protocol::sched::member::{self, CoreLimits, Effect, Member, Settings};
 use mesh_protocol::sched::{claim, lease};
 use mesh_protocol::time::{Span, Time};
+use mesh_protocol::wire::claim::FromRequester;
 use mesh_protocol::wire::offer::Offer;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -160,6 +161,9 @@ impl LeasingLoop {
             LeasingMessage::FromWorker(stream, message) => self.on_worker(stream, message),
             LeasingMessage::ServedClosed(stream) => self.on_served_closed(stream),
             LeasingMessage::FromRequester(stream, message) => {
+                if let FromRequester::Terms(terms) = message {
+                    return self.worker.set_terms(stream, terms);
+                }
                 self.claim(claim::Input::Received(stream, message));
             }
             LeasingMessage::ClaimClosed(stream) => self.on_claim_closed(stream),
@@ -195,6 +199,7 @@ impl LeasingLoop {
             NetworkEvent::Disconnected(peer) => {
                 self.members.remove(&peer);
                 self.executor.transfers.forget(peer);
+                self.lease(lease::Input::Left(peer));
                 self.lease(lease::Input::Others(self.has_others()));
                 self.update_preferred();
             }
@@ -261,6 +266,8 @@ impl LeasingLoop {
             }
             LeasingRequest::Backlog(backlog) => drop(self.backlogs.insert(client, backlog)),
             LeasingRequest::LookUp(name, first) => self.look_up(client, name, first),
+            LeasingRequest::Outputs(it) => self.requester.runs.set_output_policy(client, it),
+            LeasingRequest::Bring(names) => self.lease(lease::Input::Bring(names)),
             LeasingRequest::Leave => self.on_leave(client),
         }
     }
@@ -362,6 +369,10 @@ impl LeasingLoop {
                 self.on_leave(client);
             }
         }
+    }
+
+    pub(super) fn is_connected(&self, peer: PeerId) -> bool {
+        self.members.contains(&peer)
     }
 
     /// Returns true if any other member is connected.

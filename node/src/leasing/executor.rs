@@ -1,6 +1,6 @@
 //! Slow steps: fetching a lease's inputs, running its thunk, and fetching a receipt's outputs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesh_protocol::codec::Message;
@@ -9,11 +9,12 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::Failure;
 use mesh_protocol::thunk::{Reduction, Thunk};
-use mesh_protocol::wire::claim::{InlineObject, Lease, SignedReduction};
+use mesh_protocol::wire::claim::{InlineObject, KeptOutputs, Lease, SignedReduction};
 use mesh_store::{Store, StoreError};
 use parking_lot::Mutex;
 
-use super::compose::{inline, results};
+use super::compose::{inline, results, values};
+use super::kept;
 use super::queries::{JobPipes, Queries};
 use super::sign::{self, Signer};
 use crate::in_place::in_place;
@@ -65,8 +66,22 @@ impl Reruns {
     }
 }
 
-/// Result of running another member's thunk, with small outputs to inline.
-pub(super) type JobResult = (Result<SignedReduction, Failure>, Vec<InlineObject>);
+/// Result of running another member's thunk.
+pub(super) struct JobResult {
+    pub(super) end: Result<SignedReduction, Failure>,
+    /// Small outputs to inline.
+    pub(super) objects: Vec<InlineObject>,
+    pub(super) kept: KeptOutputs,
+}
+
+impl JobResult {
+    pub(super) fn failed(failure: Failure) -> Self {
+        Self { end: Err(failure), objects: Vec::new(), kept: KeptOutputs::new() }
+    }
+}
+
+/// Inputs of a lease by the workers that have them.
+type InputPlaces = BTreeMap<PeerId, BTreeSet<ValueName>>;
 
 /// Result of running an own thunk: the outcome for people, and the reduction for the state
 /// machines.
@@ -78,13 +93,19 @@ impl ThunkExecutor {
         self,
         requester: PeerId,
         lease: Lease,
+        places: InputPlaces,
     ) -> Result<Arc<Thunk>, Failure> {
-        let fetch = self.fetch_inputs(requester, lease);
+        let fetch = self.fetch_inputs(requester, lease, places);
         let fetched = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await;
         fetched.map_err(|_| Failure::of_machine("its inputs did not arrive in time"))?
     }
 
-    async fn fetch_inputs(&self, origin: PeerId, lease: Lease) -> Result<Arc<Thunk>, Failure> {
+    async fn fetch_inputs(
+        &self,
+        origin: PeerId,
+        lease: Lease,
+        mut places: InputPlaces,
+    ) -> Result<Arc<Thunk>, Failure> {
         let own = self.own;
         let hints = lease.sources.into_iter().filter(|peer| *peer != own).collect();
         let sources = Sources { origin: Some(origin), hints };
@@ -104,6 +125,12 @@ impl ThunkExecutor {
         let new_toolchain = thunk
             .toolchain()
             .filter(|toolchain| !in_place(|| self.store.contains(toolchain.digest())));
+        if !places.is_empty() {
+            // Terms must not make this node fetch anything else.
+            let (files, _) = values(&thunk);
+            places.values_mut().for_each(|names| names.retain(|name| files.contains(name)));
+            self.transfers.fetch_from_holders(places).await;
+        }
         let fetched = self.transfers.fetch_inputs(&thunk, &sources).await;
         fetched.map_err(|error| outcome::failure(&error))?;
         if let (Some(records), Some(toolchain)) = (&self.records, new_toolchain) {
@@ -128,13 +155,15 @@ impl ThunkExecutor {
         read.await.map_err(|_| broken())?.map_err(|error| outcome::failure(&error))
     }
 
-    /// Fetches the outputs in a worker's receipt.
+    /// Fetches the outputs in a worker's receipt, except those that it keeps.
     pub(super) async fn fetch_outputs(
         self,
         worker: PeerId,
         reduction: Reduction,
+        kept: KeptOutputs,
     ) -> Result<(), String> {
-        let (files, trees) = results(&reduction);
+        let (mut files, trees) = results(&reduction);
+        files.retain(|name| !kept.contains_key(name));
         let sources = Sources::only(worker);
         let fetch = tokio::time::timeout(
             limits::FETCH_TIMEOUT.into(),
@@ -154,6 +183,7 @@ impl ThunkExecutor {
         name: ThunkName,
         thunk: Arc<Thunk>,
         gate: Option<StartGate>,
+        keep_above: Option<u64>,
     ) -> JobResult {
         let executor = sign::executor(self.own);
         let known = in_place(|| self.store.find_reduction(name)).ok().flatten();
@@ -169,22 +199,22 @@ impl ThunkExecutor {
                 Ok((*known).clone())
             }
         };
-        match reduction.and_then(|reduction| in_place(|| self.sign(reduction, remembered))) {
-            Ok((signed, objects)) => (Ok(signed), objects),
-            Err(failure) => (Err(failure), Vec::new()),
-        }
+        let sign = |reduction| in_place(|| self.sign(reduction, remembered, keep_above));
+        reduction.and_then(sign).unwrap_or_else(JobResult::failed)
     }
 
     fn sign(
         &self,
         reduction: Reduction,
         remembered: bool,
-    ) -> Result<(SignedReduction, Vec<InlineObject>), Failure> {
-        let (files, _) = results(&reduction);
+        keep_above: Option<u64>,
+    ) -> Result<JobResult, Failure> {
+        let kept = keep_above.map(|bytes| kept::choose(&self.store, &reduction, bytes));
+        let (kept, (mut files, _)) = (kept.unwrap_or_default(), results(&reduction));
+        files.retain(|name| !kept.contains_key(name));
         let objects = inline(&self.store, files, limits::CLAIM_INLINE_BYTES as u64);
         let signed = sign::signed(&*self.signer, reduction, remembered);
-        let signed = signed.map_err(Failure::of_machine)?;
-        Ok((signed, objects))
+        Ok(JobResult { end: Ok(signed.map_err(Failure::of_machine)?), objects, kept })
     }
 
     /// Runs a thunk, once the gate opens if there is one. Does not record the result.
@@ -243,7 +273,9 @@ impl ThunkExecutor {
     /// writes to the log.
     fn record(&self, reduction: &Reduction) -> Result<(), StoreError> {
         self.store.record(reduction)?;
-        if let Some(records) = &self.records {
+        // A record promises the outputs, which a worker may have kept.
+        let is_complete = || reduction.values().all(|name| self.store.contains(name.digest()));
+        if let Some(records) = self.records.as_ref().filter(|_| is_complete()) {
             records.publish_reduction(reduction);
         }
         Ok(())

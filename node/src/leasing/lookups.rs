@@ -5,6 +5,8 @@
 //! A ready thunk therefore waits for its look-up, for at most [`limits::RECALL_WAIT`], and for at most
 //! [`limits::RECALL_FETCH_WAIT`] more while the outputs are fetched. After a look-up that was
 //! late, or too many that found nothing ([`Patience`]), those of that build do not wait until one succeeds again.
+//! Behind a slow line, neither does a thunk that reads a new output. A build whose outputs stay on workers does not
+//! fetch a result that a worker has, but leases the thunk to that worker.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,8 +15,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::lease::Input;
+use mesh_protocol::sched::lease::{Input, Leases};
 use mesh_protocol::thunk::Reduction;
+use mesh_protocol::time::Time;
 
 use super::client::{ClientId, LeasingEvent};
 use super::event_loop::LeasingLoop;
@@ -59,6 +62,15 @@ pub struct RecallCounts {
     pub dropped: u64,
 }
 
+/// Result of a look-up.
+pub(super) enum Found {
+    Nothing,
+    /// The result is in the memo now.
+    Adopted(Arc<Reduction>),
+    /// This worker has the result, and keeps its outputs.
+    At(PeerId),
+}
+
 /// A look-up that has not ended.
 #[derive(Default)]
 struct Lookup {
@@ -68,6 +80,8 @@ struct Lookup {
     ready: Option<Input>,
     /// Set by its task when only the outputs are missing.
     is_found: Arc<AtomicBool>,
+    /// Time when its task began.
+    since: Option<Time>,
 }
 
 /// Running and waiting look-ups.
@@ -78,6 +92,8 @@ pub(super) struct ResultLookups {
     held: BTreeMap<(ClientId, ThunkName), Lookup>,
     patience: BTreeMap<ClientId, Patience>,
     dropped: u64,
+    /// True if the last look-up that found nothing took as long as on a slow line.
+    is_slow: bool,
 }
 
 impl ResultLookups {
@@ -121,7 +137,7 @@ impl ResultLookups {
 
 impl LeasingLoop {
     pub(super) fn look_up(&mut self, client: ClientId, name: ThunkName, first: Option<PeerId>) {
-        if self.has_others() {
+        if self.has_others() && self.keeper_of(client, name).is_none() {
             self.lookups.push(client, name, first);
             self.start_next();
         }
@@ -130,9 +146,13 @@ impl LeasingLoop {
     /// Passes a ready thunk on to the lease machine, now or after its look-up.
     pub(super) fn on_ready(&mut self, client: ClientId, name: ThunkName, ready: Input) {
         let is_promising = self.lookups.patience.get(&client).is_none_or(Patience::is_left);
+        let is_new = |(leases, thunk)| Leases::reads_new_output(leases, self.now(), thunk);
+        let thunk = if let Input::Ready { thunk, .. } = &ready { Some(&**thunk) } else { None };
+        let is_promising = is_promising
+            && !(self.lookups.is_slow && self.member.leases().zip(thunk).is_some_and(is_new));
         let may_wait = |it: &&mut Lookup| it.ready.is_none() && is_promising;
         let Some(lookup) = self.lookups.held.get_mut(&(client, name)).filter(may_wait) else {
-            return self.lease(ready);
+            return self.lease_ready(client, ready, None);
         };
         lookup.ready = Some(ready);
         let is_found = Arc::clone(&lookup.is_found);
@@ -147,17 +167,23 @@ impl LeasingLoop {
 
     /// Ends the wait of a thunk whose look-up is late.
     pub(super) fn on_waited(&mut self, client: ClientId, name: ThunkName) {
-        self.release(client, name, Patience::LATE);
+        self.release(client, name, Patience::LATE, None);
     }
 
     /// Ends the wait of a thunk, which runs unless its driver has stopped it. That counts as this number of misses.
-    fn release(&mut self, client: ClientId, name: ThunkName, misses: u32) {
+    fn release(
+        &mut self,
+        client: ClientId,
+        name: ThunkName,
+        misses: u32,
+        known_at: Option<PeerId>,
+    ) {
         if let Some(ready @ Input::Ready { run, .. }) =
             self.lookups.held.remove(&(client, name)).and_then(|lookup| lookup.ready)
             && self.requester.runs.name(run).is_some()
         {
             self.lookups.patience.entry(client).or_default().miss(misses);
-            self.lease(ready);
+            self.lease_ready(client, ready, known_at);
         }
     }
 
@@ -167,40 +193,54 @@ impl LeasingLoop {
             let records = records.clone();
             // If results are audited, only those of proven peers are accepted without a run.
             let from = self.audits.is_on().then(|| self.audits.proven());
+            let (keepers, now) = (self.keepers_for(client), self.now());
+            self.lookups.held.entry((client, name)).and_modify(|it| it.since = Some(now));
             let held = self.lookups.held.get(&(client, name));
             let first = held.and_then(|lookup| lookup.first);
             let is_found = held.map(|lookup| Arc::clone(&lookup.is_found)).unwrap_or_default();
-            self.tasks.spawn(TaskResult::LookedUp(client, name, None), async move {
+            self.tasks.spawn(TaskResult::LookedUp(client, name, Found::Nothing), async move {
                 let Some((reduction, publisher)) =
                     records.find_reduction(name, first, from.as_ref()).await
                 else {
-                    return TaskResult::LookedUp(client, name, None);
+                    return TaskResult::LookedUp(client, name, Found::Nothing);
                 };
+                if keepers.contains(&publisher)
+                    && sign::peer_of(&reduction.executor) == Some(publisher)
+                {
+                    return TaskResult::LookedUp(client, name, Found::At(publisher));
+                }
                 is_found.store(true, Ordering::Relaxed);
                 let known = records.adopt_reduction(reduction, publisher).await;
-                TaskResult::LookedUp(client, name, known.map(|known| known.reduction))
+                let found = known.map_or(Found::Nothing, |known| Found::Adopted(known.reduction));
+                TaskResult::LookedUp(client, name, found)
             });
         }
     }
 
-    pub(super) fn on_looked_up(
-        &mut self,
-        client: ClientId,
-        name: ThunkName,
-        known: Option<Arc<Reduction>>,
-    ) {
+    pub(super) fn on_looked_up(&mut self, client: ClientId, name: ThunkName, found: Found) {
         self.lookups.finished();
-        if let Some(reduction) = known {
-            let by = sign::peer_of(&reduction.executor);
-            let outputs = Arc::new(reduction.outputs.clone());
-            self.requester.runs.send_event(client, LeasingEvent::Learned(name, outputs, by));
+        if !matches!(found, Found::Nothing) {
             self.lookups.patience.get_mut(&client).into_iter().for_each(Patience::hit);
-            // The driver stops a run that waits.
-            if let Some(Lookup { ready: None, .. }) = self.lookups.held.get(&(client, name)) {
-                self.release(client, name, 0);
+        }
+        let lookup = self.lookups.held.get(&(client, name));
+        match found {
+            Found::Adopted(reduction) => {
+                let by = sign::peer_of(&reduction.executor);
+                let outputs = Arc::new(reduction.outputs.clone());
+                self.requester.runs.send_event(client, LeasingEvent::Learned(name, outputs, by));
+                // The driver stops a run that waits.
+                if let Some(Lookup { ready: None, .. }) = lookup {
+                    self.release(client, name, 0, None);
+                }
             }
-        } else {
-            self.release(client, name, 1);
+            Found::At(worker) => self.release(client, name, 0, Some(worker)),
+            Found::Nothing => {
+                if let Some(since) = lookup.and_then(|lookup| lookup.since) {
+                    self.lookups.is_slow =
+                        self.now() - since >= limits::NEAR_ROUND_TRIP.saturating_mul(2);
+                }
+                self.release(client, name, 1, None);
+            }
         }
         self.start_next();
     }

@@ -23,6 +23,7 @@ pub mod client;
 mod compose;
 mod event_loop;
 mod executor;
+mod kept;
 mod lookups;
 mod queries;
 mod requester;

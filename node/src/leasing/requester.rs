@@ -16,11 +16,11 @@ use mesh_protocol::wire::claim::{FromWorker, LeaseId, SignedReduction, Timeline}
 use tokio::task::AbortHandle;
 
 use super::checks::{Audit, AuditOutcome, ReceiptResult};
-use super::client::{LeaseTimes, LeaseUpdate};
+use super::client::{ClientId, LeaseTimes, LeaseUpdate, LeasingEvent};
 use super::compose::{self, LeaseDraft};
 use super::event_loop::LeasingLoop;
 use super::executor::{self, LocalResult};
-use super::runs::{self, Runs};
+use super::runs::{self, Remembered, Runs};
 use super::sign;
 use super::streams::{Outgoing, ToWorker};
 use super::worker::TaskResult;
@@ -55,8 +55,9 @@ struct Recording {
     /// Number of pending writes.
     writes: u32,
     runs: Vec<(RunId, Outputs)>,
-    /// Outputs that a worker had from an earlier run, and the member that made them.
-    remembered: Option<(Outputs, Option<PeerId>)>,
+    remembered: Option<Remembered>,
+    /// Drivers that know which outputs of the next reduction its worker keeps.
+    kept_for: Option<BTreeSet<ClientId>>,
 }
 
 #[derive(Clone, Copy)]
@@ -119,7 +120,8 @@ impl LeasingLoop {
         let times = ReceiptTimes { granted, received: self.now(), timeline };
         self.requester.receipt_times.insert(lease, times);
         let (name, reported) = (reduction.thunk, Arc::new(reduction.outputs.clone()));
-        let fetch = self.executor.clone().fetch_outputs(peer, reduction);
+        let kept = self.member.leases().and_then(|leases| leases.kept_outputs(lease)).cloned();
+        let fetch = self.executor.clone().fetch_outputs(peer, reduction, kept.unwrap_or_default());
         let (executor, permits) = (self.executor.clone(), Arc::clone(&self.audit_permits));
         // The outputs of a job with queries describe its sandbox, so that no two runs agree.
         let is_audited = !mesh_sandbox::query::has_queries(&thunk) && self.audits.wants(peer);
@@ -194,6 +196,13 @@ impl LeasingLoop {
             Effect::Record(lease, signed) => self.record(lease, &signed),
             Effect::Ended(run, end) => self.end_run(run, end),
             Effect::Event(event) => self.on_event(event),
+            Effect::Kept(thunk, kept) => {
+                let clients = self.requester.runs.record_kept(thunk, &kept);
+                self.requester.recording.entry(thunk).or_default().kept_for = Some(clients);
+            }
+            Effect::Copy(copy) => self.copy_outputs(copy),
+            Effect::Arrived(names) => self.requester.runs.broadcast(&names, LeasingEvent::Arrived),
+            Effect::Lost(names) => self.requester.runs.broadcast(&names, LeasingEvent::Lost),
         }
     }
 
@@ -226,6 +235,13 @@ impl LeasingLoop {
             let turn = lease.0 as usize % sources.len();
             sources.rotate_left(turn);
         }
+        // A worker of release 0.1.0 receives no terms, and finds kept inputs only through these.
+        let absent = leases.map(|leases| leases.absent_among(files.iter().copied()));
+        let mut keepers: BTreeSet<PeerId> =
+            absent.into_iter().flatten().flat_map(|it| it.0).collect();
+        keepers.remove(&worker);
+        sources.retain(|peer| !keepers.contains(peer));
+        sources.splice(..0, keepers);
         sources.truncate(limits::LEASE_SOURCES);
         sources
     }
@@ -235,7 +251,15 @@ impl LeasingLoop {
         let executor = self.executor.clone();
         let broken = (Err(executor::BROKEN.to_owned()), Err(executor::broken()));
         let broken = TaskResult::Own(lease, name, Box::new(broken));
+        let absent = self.member.leases().map(|it| it.absent_among(compose::values(&thunk).0));
         let run = self.tasks.spawn(broken, async move {
+            for (holders, names) in absent.into_iter().flatten() {
+                if let Some(lost) = executor.fetch_kept(holders, names).await.first() {
+                    let reason = format!("its input {lost} was lost with the worker that had it");
+                    let end = (Err(reason.clone()), Err(Failure::of_machine(reason)));
+                    return TaskResult::Own(lease, name, Box::new(end));
+                }
+            }
             let end = executor.reduce(name, thunk, None).await;
             TaskResult::Own(lease, name, Box::new(end))
         });
@@ -248,8 +272,10 @@ impl LeasingLoop {
         let runs = &mut self.requester.runs;
         let recording = self.requester.recording.entry(reduction.thunk).or_default();
         recording.writes += 1;
+        let kept_for = recording.kept_for.take();
         if signed.remembered {
-            recording.remembered = Some((Arc::new(reduction.outputs.clone()), at));
+            let outputs = Arc::new(reduction.outputs.clone());
+            recording.remembered = Some(Remembered { outputs, by: at, kept_for });
         } else {
             let times = self.requester.receipt_times.get(&lease);
             let trip = times.map(|it| LeaseTimes::new([it.granted, it.received, now], it.timeline));
@@ -280,7 +306,7 @@ impl LeasingLoop {
     }
 
     /// Ends the runs of a thunk after its reduction was recorded: the force machine receives only
-    /// outputs that are in the store.
+    /// outputs that are in the store, or that it knows to be kept.
     fn on_recorded_one(&mut self, thunk: ThunkName, recorded: Result<(), Failure>) {
         let Some(recording) = self.requester.recording.get_mut(&thunk) else { return };
         recording.writes -= 1;
@@ -288,8 +314,8 @@ impl LeasingLoop {
         if recorded.is_err() && recording.writes > 0 {
             return;
         }
-        if let (Some((outputs, by)), Ok(())) = (recording.remembered.take(), &recorded) {
-            self.requester.runs.record_reuse(thunk, &outputs, by);
+        if let (Some(remembered), Ok(())) = (recording.remembered.take(), &recorded) {
+            self.requester.runs.record_reuse(thunk, &remembered);
         }
         let runs = std::mem::take(&mut recording.runs);
         if recording.writes == 0 {

@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesh_protocol::graph::Outputs;
-use mesh_protocol::name::ThunkName;
+use mesh_protocol::limits;
+use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::force::{Failure, RunId};
 use mesh_protocol::thunk::Reduction;
+use mesh_protocol::wire::claim::KeptOutputs;
 
 use super::client::{ClientId, LeaseUpdate, LeasingEvent};
 use mesh_sandbox::{Exit, Outcome};
@@ -21,6 +24,17 @@ pub(super) struct Runs {
     by_client: BTreeMap<(ClientId, RunId), RunId>,
     by_name: BTreeMap<ThunkName, BTreeSet<RunId>>,
     events: Vec<(ClientId, LeasingEvent)>,
+    /// Drivers that know about kept outputs.
+    policies: BTreeMap<ClientId, OutputPolicy>,
+}
+
+/// Result that a worker had from an earlier run.
+pub(super) struct Remembered {
+    pub(super) outputs: Outputs,
+    /// Member that made the outputs.
+    pub(super) by: Option<PeerId>,
+    /// Drivers that know which outputs the worker keeps; `None` if all are in the store.
+    pub(super) kept_for: Option<BTreeSet<ClientId>>,
 }
 
 struct DriverRun {
@@ -56,6 +70,7 @@ impl Runs {
 
     /// Removes all runs of a driver that ended, and returns their numbers.
     pub(super) fn leave(&mut self, client: ClientId) -> Vec<RunId> {
+        self.policies.remove(&client);
         let range = (client, RunId(0))..=(client, RunId(u64::MAX));
         let runs: Vec<RunId> = self.by_client.range(range).map(|(_, id)| *id).collect();
         for id in &runs {
@@ -81,16 +96,58 @@ impl Runs {
         self.send_to_all(thunk, || LeasingEvent::Update(update.clone()));
     }
 
-    /// Queues a result from an earlier run, for all drivers that want the thunk.
-    pub(super) fn record_reuse(&mut self, thunk: ThunkName, outputs: &Outputs, by: Option<PeerId>) {
-        self.send_to_all(thunk, || LeasingEvent::Learned(thunk, Arc::clone(outputs), by));
+    /// Queues a result from an earlier run, for all drivers that want the thunk and can use it.
+    pub(super) fn record_reuse(&mut self, thunk: ThunkName, result: &Remembered) {
+        for client in self.clients_of(thunk) {
+            if result.kept_for.as_ref().is_none_or(|clients| clients.contains(&client)) {
+                let learned = LeasingEvent::Learned(thunk, Arc::clone(&result.outputs), result.by);
+                self.events.push((client, learned));
+            }
+        }
+    }
+
+    pub(super) fn set_output_policy(&mut self, client: ClientId, policy: OutputPolicy) {
+        self.policies.insert(client, policy);
+    }
+
+    pub(super) fn output_policy(&self, client: ClientId) -> Option<OutputPolicy> {
+        self.policies.get(&client).copied()
+    }
+
+    /// Queues the outputs of a thunk that a worker keeps, for the drivers that want the thunk and
+    /// know about kept outputs. Returns those drivers.
+    pub(super) fn record_kept(
+        &mut self,
+        thunk: ThunkName,
+        kept: &KeptOutputs,
+    ) -> BTreeSet<ClientId> {
+        let mut clients = self.clients_of(thunk);
+        clients.retain(|client| self.policies.contains_key(client));
+        self.events
+            .extend(clients.iter().map(|client| (*client, LeasingEvent::Kept(kept.clone()))));
+        clients
+    }
+
+    /// Queues the arrival or the loss of kept outputs, for all drivers that know about those.
+    pub(super) fn broadcast(
+        &mut self,
+        names: &[ValueName],
+        event: fn(Vec<ValueName>) -> LeasingEvent,
+    ) {
+        for client in self.policies.keys() {
+            let chunks = names.chunks(limits::CUSTODY_NAMES);
+            self.events.extend(chunks.map(|names| (*client, event(names.to_vec()))));
+        }
     }
 
     fn send_to_all(&mut self, thunk: ThunkName, event: impl Fn() -> LeasingEvent) {
-        let runs = self.by_name.get(&thunk).into_iter().flatten();
-        let clients: BTreeSet<ClientId> =
-            runs.filter_map(|id| self.runs.get(id)).map(|driver_run| driver_run.client).collect();
+        let clients = self.clients_of(thunk);
         self.events.extend(clients.into_iter().map(|id| (id, event())));
+    }
+
+    fn clients_of(&self, thunk: ThunkName) -> BTreeSet<ClientId> {
+        let runs = self.by_name.get(&thunk).into_iter().flatten();
+        runs.filter_map(|id| self.runs.get(id)).map(|driver_run| driver_run.client).collect()
     }
 
     /// Queues the end of an attempt, for all drivers that received its start.

@@ -11,7 +11,7 @@ use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::force::FailureClass;
 use mesh_protocol::wire::claim::{
-    FromRequester, FromWorker, InlineObject, LeaseFailure, LeaseId, Open,
+    FromRequester, FromWorker, InlineObject, LeaseFailure, LeaseId, Open, keeper_mark,
 };
 use mesh_store::Store;
 use parking_lot::Mutex;
@@ -24,9 +24,9 @@ use crate::frame;
 use crate::net::{BoxStream, Network, Service};
 use crate::transfer::Transfers;
 
-/// Maximum number of queued messages: granting and cancelling all leases at once, and a reserve. A
+/// Maximum number of queued messages: granting, with terms, and cancelling all leases at once, and a reserve. A
 /// queued message is small, because leases are composed when they are sent.
-pub(super) const QUEUE_MAX: usize = 2 * limits::CLAIM_LEASES + 64;
+pub(super) const QUEUE_MAX: usize = 3 * limits::CLAIM_LEASES + 64;
 
 /// Approximate maximum size of a worker's messages that are written together, in bytes.
 const TOGETHER_BYTES: usize = 64 << 10;
@@ -94,7 +94,7 @@ impl ClaimStreams {
         &self,
         id: StreamId,
         peer: PeerId,
-        open: Open,
+        mut open: Open,
         queue: mpsc::Receiver<FromWorker>,
     ) -> io::Result<()> {
         let opening = tokio::time::timeout(
@@ -103,6 +103,10 @@ impl ClaimStreams {
         );
         let stream = opening.await?.map_err(io::Error::other)?;
         let (read, mut write) = tokio::io::split(stream);
+        if open.holds.len() == limits::CLAIM_HOLDS {
+            open.holds.pop_last();
+        }
+        open.holds.insert(keeper_mark());
         send(&mut write, FromWorker::Open(open).encode()).await?;
         tokio::select! {
             ended = self.read_requester(id, peer, read) => ended,
@@ -227,8 +231,10 @@ impl ClaimStreams {
         while let Some(outgoing) = queue.recv().await {
             let message = match outgoing {
                 Outgoing::Message(message) => {
-                    if let FromRequester::Cancel(leases) = &message {
-                        open_leases.end(leases);
+                    match &message {
+                        FromRequester::Cancel(leases) => drop(open_leases.end(leases)),
+                        FromRequester::Terms(terms) => composer.set_terms(terms),
+                        _ => {}
                     }
                     message
                 }

@@ -9,8 +9,9 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::claim::{Effect, Input, JobKey};
 use mesh_protocol::sched::force::Failure;
-use mesh_protocol::thunk::{Reduction, Thunk};
-use mesh_protocol::wire::claim::{FromWorker, Lease, LeaseId};
+use mesh_protocol::sched::lease::{self, OutputCopy};
+use mesh_protocol::thunk::Thunk;
+use mesh_protocol::wire::claim::{FromWorker, Lease, LeaseId, Terms};
 use mesh_protocol::wire::offer::Offer;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -21,6 +22,7 @@ use super::checks::ReceiptResult;
 use super::client::ClientId;
 use super::event_loop::LeasingLoop;
 use super::executor::{self, JobResult, LocalResult};
+use super::lookups::Found;
 use super::streams::ToRequester;
 use super::{JobCounts, JobEvent, compose};
 use mesh_sandbox::StartGate;
@@ -30,8 +32,10 @@ use mesh_sandbox::StartGate;
 pub(super) struct Worker {
     requesters: BTreeMap<StreamId, (PeerId, ToRequester)>,
     jobs: BTreeMap<JobKey, AbortHandle>,
-    /// Arrival times of unfinished leases, whose inputs must stay in the store.
-    held_since: BTreeMap<JobKey, Instant>,
+    /// Unfinished leases, whose inputs must stay in the store.
+    held: BTreeMap<JobKey, HeldLease>,
+    /// Terms of the next lease of each stream.
+    terms: BTreeMap<StreamId, Terms>,
     /// Signals that start the prepared jobs.
     start_signals: BTreeMap<JobKey, oneshot::Sender<()>>,
     holds: BTreeSet<ValueName>,
@@ -46,6 +50,12 @@ pub(super) struct Worker {
     pub(super) counts: JobCounts,
 }
 
+struct HeldLease {
+    since: Instant,
+    /// See [`Terms::keep_above`].
+    keep_above: Option<u64>,
+}
+
 /// Result of a task.
 pub(super) enum TaskResult {
     /// The trees of an offer that this machine has.
@@ -57,7 +67,9 @@ pub(super) enum TaskResult {
     /// Results of recording the reductions of workers.
     Recorded(Vec<(ThunkName, Result<(), Failure>)>),
     /// The result of a thunk of a build, if another member knows it.
-    LookedUp(ClientId, ThunkName, Option<Arc<Reduction>>),
+    LookedUp(ClientId, ThunkName, Found),
+    /// The outputs of a copy that did not arrive.
+    Copied(OutputCopy, BTreeSet<ValueName>),
     /// A thunk has waited long enough for its look-up.
     Waited(ClientId, ThunkName),
 }
@@ -65,7 +77,12 @@ pub(super) enum TaskResult {
 impl Worker {
     /// Returns the age of the oldest lease.
     pub(super) fn oldest_job(&self) -> Option<Duration> {
-        self.held_since.values().min().map(Instant::elapsed)
+        self.held.values().map(|held| held.since.elapsed()).max()
+    }
+
+    pub(super) fn set_terms(&mut self, stream: StreamId, terms: Terms) {
+        self.terms.retain(|stream, _| self.requesters.contains_key(stream));
+        self.terms.insert(stream, terms);
     }
 
     fn send_event(&mut self, event: &JobEvent) {
@@ -134,14 +151,18 @@ impl LeasingLoop {
             TaskResult::Ran(job, _) if self.worker.start_signals.contains_key(&job) => {}
             TaskResult::Ran(job, end) => {
                 self.worker.jobs.remove(&job);
-                self.worker.held_since.remove(&job);
-                let (end, objects) = *end;
+                self.worker.held.remove(&job);
+                let JobResult { end, objects, kept } = *end;
+                if !kept.is_empty() {
+                    self.send_message(job.stream, FromWorker::Kept(job.lease, kept));
+                }
                 let failure = end.as_ref().err().map(|failure| Arc::clone(&failure.reason));
                 self.worker.record_end(job, failure);
                 self.claim(Input::Ended(job, end, objects));
             }
             TaskResult::Own(lease, name, end) => self.on_own_ended(lease, name, *end),
             TaskResult::Waited(client, name) => self.on_waited(client, name),
+            TaskResult::Copied(copy, missing) => self.lease(lease::Input::Copied(copy, missing)),
             TaskResult::Recorded(all) => self.on_recorded(all),
             TaskResult::LookedUp(client, name, known) => self.on_looked_up(client, name, known),
             TaskResult::OutputsFetched(lease, result) => self.on_outputs_fetched(lease, result),
@@ -155,7 +176,7 @@ impl LeasingLoop {
 
     pub(super) fn on_claim_closed(&mut self, stream: StreamId) {
         self.worker.requesters.remove(&stream);
-        self.worker.held_since.retain(|job, _| job.stream != stream);
+        self.worker.held.retain(|job, _| job.stream != stream);
         self.claim(Input::Closed(stream));
     }
 
@@ -163,7 +184,7 @@ impl LeasingLoop {
         self.worker.jobs.remove(&job);
         match &fetched {
             Ok(thunk) => self.hold(compose::values(thunk).1),
-            Err(_) => drop(self.worker.held_since.remove(&job)),
+            Err(_) => drop(self.worker.held.remove(&job)),
         }
         self.claim(Input::Fetched(job, fetched));
     }
@@ -183,7 +204,7 @@ impl LeasingLoop {
             Effect::Send(stream, message) => self.send_message(stream, message),
             Effect::Close(stream) => {
                 self.worker.requesters.remove(&stream);
-                self.worker.held_since.retain(|job, _| job.stream != stream);
+                self.worker.held.retain(|job, _| job.stream != stream);
             }
             Effect::Fetch(job, lease) => self.fetch(job, lease),
             Effect::Prepare(job, name, thunk) => {
@@ -201,7 +222,7 @@ impl LeasingLoop {
             }
             Effect::Stop(job) => {
                 self.worker.start_signals.remove(&job);
-                self.worker.held_since.remove(&job);
+                self.worker.held.remove(&job);
                 if let Some(task) = self.worker.jobs.remove(&job) {
                     task.abort();
                 }
@@ -214,8 +235,10 @@ impl LeasingLoop {
     fn fetch(&mut self, job: JobKey, lease: Lease) {
         let Some((requester, _)) = self.worker.requesters.get(&job.stream) else { return };
         tracing::debug!(peer = %requester, thunk = %lease.thunk, "a lease arrived");
-        self.worker.held_since.insert(job, Instant::now());
-        let fetch = self.executor.clone().fetch(*requester, lease);
+        let terms = self.worker.terms.remove(&job.stream).filter(|it| it.lease == job.lease);
+        let (keep_above, places) = terms.map(|it| (it.keep_above, it.places)).unwrap_or_default();
+        self.worker.held.insert(job, HeldLease { since: Instant::now(), keep_above });
+        let fetch = self.executor.clone().fetch(*requester, lease, places);
         let broken = TaskResult::Fetched(job, Err(executor::broken()));
         self.spawn(job, broken, async move { TaskResult::Fetched(job, fetch.await) });
     }
@@ -223,9 +246,10 @@ impl LeasingLoop {
     fn run(&mut self, job: JobKey, name: ThunkName, thunk: Arc<Thunk>, gate: Option<StartGate>) {
         let mut executor = self.executor.clone();
         executor.requester = self.worker.requesters.get(&job.stream).map(|(peer, _)| *peer);
-        let broken = TaskResult::Ran(job, Box::new((Err(executor::broken()), Vec::new())));
+        let broken = TaskResult::Ran(job, Box::new(JobResult::failed(executor::broken())));
+        let keep_above = self.worker.held.get(&job).and_then(|held| held.keep_above);
         self.spawn(job, broken, async move {
-            TaskResult::Ran(job, Box::new(executor.run(name, thunk, gate).await))
+            TaskResult::Ran(job, Box::new(executor.run(name, thunk, gate, keep_above).await))
         });
     }
 

@@ -36,6 +36,8 @@ mod installed;
 mod large;
 mod outboards;
 mod peer_futures;
+#[cfg(test)]
+mod relay_tests;
 mod relayed;
 mod serve;
 mod suspects;
@@ -44,7 +46,7 @@ mod tests;
 mod traffic;
 mod tree;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -255,6 +257,24 @@ impl Transfers {
         let trees = self.fetch_lingering(trees, of_trees, sources);
         tokio::try_join!(self.fetch_relayed(files, sources), trees)?;
         Ok(())
+    }
+
+    /// Fetches objects from the workers that have them, from all at once. The caller asks the
+    /// requester for those that do not arrive.
+    pub(crate) async fn fetch_from_holders(&self, places: BTreeMap<PeerId, BTreeSet<ValueName>>) {
+        let mut fetches = peer_futures::PeerFutures::default();
+        for (holder, names) in places {
+            if holder != self.0.client.own() && self.0.suspects.is_good(holder) {
+                let fetch =
+                    async move { (holder, self.fetch(names, &Sources::only(holder)).await) };
+                fetches.push(Box::pin(fetch));
+            }
+        }
+        while let Some((holder, fetched)) = fetches.next().await {
+            if let Err(error) = fetched {
+                tracing::debug!(peer = %holder, %error, "cannot fetch an input from its worker");
+            }
+        }
     }
 
     /// Fetches trees in a task that outlives this future by [`limits::TREES_LINGER`].

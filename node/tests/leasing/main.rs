@@ -6,4 +6,5 @@ mod faults;
 mod hostile;
 mod memo;
 mod shares;
+mod short_ways;
 mod world;

@@ -21,6 +21,12 @@ pub const CLAIM_INLINE_BYTES: usize = 1024 * 1024;
 /// Maximum number of objects inlined in one lease or receipt.
 pub const CLAIM_INLINE_OBJECTS: usize = 256;
 
+/// Maximum number of inputs whose places the terms of a lease name: about 2.5 MiB.
+pub const TERMS_PLACES: usize = 32 * 1024;
+
+/// Maximum number of outputs of one lease that a worker keeps.
+pub const KEPT_OUTPUTS: usize = 4096;
+
 /// Maximum number of cores that a worker may report, and so the number of cores that one claim can
 /// lease.
 pub const CLAIM_CORES: u32 = 1024;

@@ -77,6 +77,32 @@ pub const LEASED_FALLBACK: Span = Span::from_s(120);
 /// take a few round trips; a member that takes longer is busy.
 pub const PREFERRED_WAIT: Span = Span::from_s(1);
 
+/// Time for which a thunk waits for a worker that has its inputs or its result. A worker answers an
+/// offer within a few round trips.
+pub const HOLDER_WAIT: Span = Span::from_s(2);
+
+/// Maximum number of outputs whose places a requester remembers: about 40 MiB of memory.
+pub const PLACES_KEPT: usize = 256 * 1024;
+
+/// Size up to which an output travels in its receipt although the line is slow.
+pub const KEPT_BYTES_MIN: u64 = 32 * 1024;
+
+/// Total size of the outputs that may follow their runs in the background. Beyond it, runs wait for
+/// their outputs, so that workers make no more than the line carries.
+pub const COPY_BACKLOG_BYTES: u64 = 8 * 1024 * 1024;
+
+/// Maximum expected time for outputs to follow their run, if this machine could run it too.
+pub const COPY_TIME: Span = Span::from_s(2);
+
+/// Time for which an output counts as new.
+pub const OUTPUT_NEW: Span = Span::from_s(10);
+
+/// Number of losses of kept outputs after which a build fetches all outputs.
+pub const CUSTODY_LOSSES: u32 = 8;
+
+/// Maximum number of values in one message about kept outputs, between a node and a build.
+pub const CUSTODY_NAMES: usize = 4096;
+
 /// Backoff after the first failure of a peer. Each further failure doubles it.
 pub const BACKOFF_MIN: Span = Span::from_s(1);
 

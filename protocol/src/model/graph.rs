@@ -207,6 +207,13 @@ impl Graph {
         }
     }
 
+    /// Makes `id` idle, whatever its progress, and returns its waiters, which the caller must notify.
+    pub(crate) fn reset(&mut self, id: GraphNodeId) -> Vec<Waiter> {
+        let node = self.get_mut(id);
+        node.progress = Progress::Idle;
+        std::mem::take(&mut node.waiters)
+    }
+
     /// Follows an output through finished thunks to a value, an unfinished thunk, or a failure.
     pub fn resolve(&mut self, output: &OutputRef) -> Resolution {
         let mut id = self.node(output.thunk);

@@ -18,6 +18,7 @@
 pub mod audit;
 pub mod burst;
 pub mod claim;
+pub mod custody;
 pub mod estimate;
 pub mod failover;
 pub mod force;

@@ -71,6 +71,13 @@ pub trait Speculation: Send {
     /// duration, such as the time by which the run is overdue.
     fn urgency(&self, run: &RunProgress, all: &Overview) -> Option<Span>;
 
+    /// Returns the time for which a run that has started stays late, or not late, if nothing
+    /// happens. The lease machine does not examine it again before.
+    fn steady_for(&self, run: &RunProgress) -> Span {
+        let _ = run;
+        Span::ZERO
+    }
+
     /// Returns the maximum number of thunks with copies at the same time.
     fn copies_max(&self, all: &Overview) -> u32 {
         let _ = all;
@@ -104,6 +111,10 @@ impl Speculation for NoSpeculation {
     fn urgency(&self, _: &RunProgress, _: &Overview) -> Option<Span> {
         None
     }
+
+    fn steady_for(&self, _: &RunProgress) -> Span {
+        Span::MAX
+    }
 }
 
 /// A run is late when it takes longer than the mean plus four mean deviations, and longer than one
@@ -129,6 +140,11 @@ impl Stragglers {
 impl Speculation for Stragglers {
     fn urgency(&self, run: &RunProgress, _: &Overview) -> Option<Span> {
         run.ran?.checked_sub(Self::late_after(&run.run_times))
+    }
+
+    fn steady_for(&self, run: &RunProgress) -> Span {
+        let late_after = Self::late_after(&run.run_times);
+        late_after.checked_sub(run.ran.unwrap_or_default()).unwrap_or(Span::MAX)
     }
 
     fn copies_of_one(&self) -> usize {

@@ -15,8 +15,11 @@
 //!    | Window: more or fewer from now on  -->  |
 //!    | <--  Cancel, Alive, Dry, Refuse         |
 //! ```
+//!
+//! Release 0.1.0 does not know [`Terms`] and [`FromWorker::Kept`]. A requester sends the first only
+//! to a worker that lists [`keeper_mark`] among its trees, and a worker the second only in reply.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -51,6 +54,28 @@ pub enum FromWorker {
     /// The worker will not run these leases, although nothing is wrong with them. It receives no
     /// more until its next [`FromWorker::Window`], so that thunks do not bounce back and forth.
     HandBack(BTreeSet<LeaseId>),
+    /// The next receipt, of this lease, does not carry these outputs.
+    Kept(LeaseId, KeptOutputs),
+}
+
+/// Files that a worker keeps, each with true if it contains the
+/// [common root](crate::relocation::COMMON_ROOT).
+pub type KeptOutputs = BTreeMap<ValueName, bool>;
+
+/// Returns the name with which a worker shows, in [`Open::holds`], that it accepts [`Terms`].
+pub fn keeper_mark() -> ValueName {
+    ValueName::of(b"mesh claim: this worker accepts terms")
+}
+
+/// Additions to the next lease.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Terms {
+    /// Identifies the lease.
+    pub lease: LeaseId,
+    /// Length above which the worker keeps output files; `None` if it keeps none.
+    pub keep_above: Option<u64>,
+    /// Inputs to fetch from other workers, which the requester may lack.
+    pub places: BTreeMap<PeerId, BTreeSet<ValueName>>,
 }
 
 /// Introduction of a worker.
@@ -178,6 +203,8 @@ pub enum FromRequester {
     /// The requester will have no work for the worker for this many milliseconds, and closes the
     /// stream.
     Refuse(u32),
+    /// The next lease has these terms.
+    Terms(Terms),
 }
 
 /// A thunk to run.
@@ -210,6 +237,7 @@ impl Message for FromWorker {
             }
             Self::Window(window) => window.keeps_rules(),
             Self::Started(_) => true,
+            Self::Kept(_, kept) => kept.len() <= limits::KEPT_OUTPUTS,
             Self::Heartbeat(leases) | Self::HandBack(leases) => {
                 leases.len() <= limits::CLAIM_LEASES
             }
@@ -233,6 +261,10 @@ impl Message for FromRequester {
                 inline && lease.sources.len() <= limits::LEASE_SOURCES
             }
             Self::Cancel(leases) => leases.len() <= limits::CLAIM_LEASES,
+            Self::Terms(Terms { places, .. }) => {
+                let counts = places.values().map(|names| names.len().max(1));
+                counts.sum::<usize>() <= limits::TERMS_PLACES
+            }
             Self::Alive | Self::Dry | Self::Refuse(_) => true,
         };
         codec::require(are_kept, BROKEN)

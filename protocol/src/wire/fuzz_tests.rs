@@ -17,6 +17,7 @@ use super::claim::{FromRequester, FromWorker};
 use super::offer::Offer;
 use super::records::tests::{records, requests, responses};
 use super::records::{Record, RecordRequest, RecordResponse};
+use super::relay::{self, Ask, Notice, Referral};
 use super::roster::{Profile, Roster, RosterMember, RosterNote};
 use super::submission::{
     Destination, KeeperMessage, KeeperNote, Submission, SubmissionId, ThunkCounts,
@@ -40,12 +41,14 @@ const fn kind<M: Message>(name: &'static str) -> Kind {
 
 /// All kinds: messages on streams and in gossip, and objects that are decoded on arrival. New
 /// messages must be added here.
-const KINDS: [Kind; 18] = [
+const KINDS: [Kind; 20] = [
     kind::<Offer>("offer"),
     kind::<FromWorker>("from worker"),
     kind::<FromRequester>("from requester"),
     kind::<Want>("want"),
     kind::<Answer>("answer"),
+    kind::<Ask>("ask"),
+    kind::<Notice>("notice"),
     kind::<FromListener>("from listener"),
     kind::<FromDialer>("from dialer"),
     kind::<Certificate>("certificate"),
@@ -164,6 +167,25 @@ fn answers() -> impl Strategy<Value = Answer> {
     prop_oneof![piece, (0..limits::TRANSFER_WANTS as u32).prop_map(|item| Answer::Missing { item })]
 }
 
+fn asks() -> impl Strategy<Value = Ask> {
+    let origin = any::<([u8; 32], Option<u64>)>().prop_map(|(peer, bytes_per_s)| {
+        relay::Role::Origin { avoid: [PeerId(peer)].into(), bytes_per_s }
+    });
+    let relay = any::<bool>().prop_map(|is_announced| relay::Role::Relay { is_announced });
+    (wants(), prop_oneof![origin, relay]).prop_map(|(want, role)| Ask { want, role })
+}
+
+fn notices() -> impl Strategy<Value = Notice> {
+    let referred = any::<(u32, [u8; 32], bool, Option<[u8; 32]>)>().prop_map(
+        |(item, peer, is_announced, root)| Notice::Referred {
+            item,
+            referral: Referral { relay: PeerId(peer), is_announced },
+            root,
+        },
+    );
+    prop_oneof![referred, Just(Notice::Waiting)]
+}
+
 fn keeper_messages() -> impl Strategy<Value = KeeperMessage> {
     let status = (any::<u64>(), values()).prop_map(|(term, result)| {
         let vote = Vote { term, accepted: Some((term, result)), committed: None };
@@ -216,6 +238,8 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         from_requesters().prop_map(encoded),
         wants().prop_map(encoded),
         answers().prop_map(encoded),
+        asks().prop_map(encoded),
+        notices().prop_map(encoded),
         listeners().prop_map(encoded),
         dialers().prop_map(encoded),
         certificates().prop_map(encoded),

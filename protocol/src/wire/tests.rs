@@ -112,6 +112,8 @@ pub(super) fn from_workers() -> impl Strategy<Value = FromWorker> {
         leases().prop_map(FromWorker::Heartbeat),
         receipts().prop_map(|receipt| FromWorker::Receipt(Box::new(receipt))),
         leases().prop_map(FromWorker::HandBack),
+        (any::<u64>(), proptest::collection::btree_map(values(), any::<bool>(), 0..4))
+            .prop_map(|(lease, kept)| FromWorker::Kept(LeaseId(lease), kept)),
     ]
 }
 
@@ -134,6 +136,12 @@ pub(super) fn from_requesters() -> impl Strategy<Value = FromRequester> {
         Just(FromRequester::Alive),
         Just(FromRequester::Dry),
         any::<u32>().prop_map(FromRequester::Refuse),
+        any::<(u64, Option<u64>, [u8; 32])>().prop_flat_map(|(lease, keep_above, peer)| {
+            btree_set(values(), 0..4).prop_map(move |names| {
+                let (lease, places) = (LeaseId(lease), [(PeerId(peer), names)].into());
+                FromRequester::Terms(super::claim::Terms { lease, keep_above, places })
+            })
+        }),
     ]
 }
 

@@ -348,6 +348,10 @@ impl Node {
             }
             lease::Effect::FetchOutputs(result) => self.fetch_outputs(&result, world),
             lease::Effect::Event(_) => {}
+            lease::Effect::Kept(..)
+            | lease::Effect::Copy(_)
+            | lease::Effect::Arrived(_)
+            | lease::Effect::Lost(_) => panic!("no run wishes for kept outputs: {effect:?}"),
         }
     }
 

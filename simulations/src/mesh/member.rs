@@ -175,6 +175,11 @@ fn action_of_lease(effect: lease::Effect) -> Option<Action> {
         lease::Effect::Event(lease::LeaseEvent::Wasted(_, ran)) => Action::Wasted(ran),
         lease::Effect::Event(lease::LeaseEvent::Speculated(..)) => Action::Speculated,
         lease::Effect::Record(..) | lease::Effect::Event(_) => return None,
+        // Simulated jobs fetch all their outputs.
+        lease::Effect::Kept(..)
+        | lease::Effect::Copy(_)
+        | lease::Effect::Arrived(_)
+        | lease::Effect::Lost(_) => return None,
     })
 }
 

@@ -239,6 +239,11 @@ impl Store {
         Ok(found.filter(|reduction| self.is_complete(reduction)).map(Arc::new))
     }
 
+    /// Returns the reduction of a thunk, even if some of its values are not in the store.
+    pub fn find_recorded(&self, thunk: ThunkName) -> Result<Option<Reduction>, StoreError> {
+        self.0.memo.reduction(thunk)
+    }
+
     /// Returns all thunks with known reductions, whether or not their values are in the store.
     pub fn reduced_thunks(&self) -> Result<Vec<ThunkName>, StoreError> {
         let mut thunks = Vec::new();

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use mesh_node::driver::OutputPolicy;
 use mesh_protocol::name::{ObjectName, OutputRef, Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Thunk};
 use mesh_store::{Store, StoreError};
@@ -144,6 +145,9 @@ pub(super) async fn run(
     }
     let targets = words.iter().map(|text| ForceTarget::read(&context.store, text));
     let targets = targets.collect::<Result<Vec<_>, _>>()?;
+    if targets.iter().any(|target| matches!(target, ForceTarget::Placeholder(..))) {
+        context.driver.set_output_policy(OutputPolicy::Keep).await;
+    }
     let placeholders = targets.iter().filter_map(|target| match target {
         ForceTarget::Placeholder(path, _) => path.canonicalize().ok(),
         _ => None,

@@ -33,7 +33,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use mesh_frontend::{Inode, PlannedOutput};
-use mesh_node::driver::{Driver, Progress};
+use mesh_node::driver::{Driver, OutputPolicy, Progress};
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{Digest, OutputRef, ThunkName};
 use mesh_protocol::sched::force::{ForceError, ForcePolicy};
@@ -71,6 +71,18 @@ pub enum ExecutionMode {
     Eager,
     /// On the first use of one of its outputs.
     OnUse,
+}
+
+impl ExecutionMode {
+    /// Returns the way in which outputs reach this machine. Only steps that are answered early have dependents that
+    /// could start without them.
+    pub(crate) fn output_policy(self) -> OutputPolicy {
+        match self {
+            Self::Lazy => OutputPolicy::Copy,
+            Self::Eager => OutputPolicy::Fetch,
+            Self::OnUse => OutputPolicy::Keep,
+        }
+    }
 }
 
 /// Beginning of the reason for a call that runs locally because its thunk failed. What the tool printed follows.

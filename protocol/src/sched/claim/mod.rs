@@ -262,7 +262,8 @@ impl Claims {
         let Some(stream) = self.streams.get_mut(&id) else { return };
         (stream.last_received, stream.is_answered) = (now, true);
         match message {
-            FromRequester::Alive => {}
+            // Terms concern only the transfers of the driver.
+            FromRequester::Alive | FromRequester::Terms(_) => {}
             FromRequester::Dry => {
                 if stream.leases.is_empty() {
                     stream.dry_since.get_or_insert(now);

@@ -18,9 +18,10 @@
 //! be relocated is not ready at once: see [`relocate`].
 
 mod failure;
+mod recompute;
 mod relocate;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::graph::{
@@ -28,7 +29,7 @@ use crate::graph::{
     Waiter,
 };
 use crate::limits;
-use crate::name::{OutputRef, ThunkName};
+use crate::name::{OutputRef, ThunkName, ValueName};
 use crate::relocation::Relocation;
 use crate::sched::estimate::{Estimates, Kind};
 use crate::sched::level::{Level, Levels};
@@ -81,6 +82,8 @@ pub enum Input {
     ExecutorLost,
     /// Start no more thunks, stop the running ones, and fail everything that is not done.
     Cancel(Arc<str>),
+    /// No machine has these outputs any more. Their thunks run again if they are still needed.
+    Lost(BTreeSet<ValueName>),
 }
 
 /// Effect for the driver to perform.
@@ -240,6 +243,7 @@ impl Force {
             Input::Ended(run_id, end) => self.on_ended(run_id, end, effects),
             Input::RunTime(name, took) => return self.on_run_time(name, took, effects),
             Input::ExecutorLost => self.requeue_runs(),
+            Input::Lost(lost) => self.on_lost(&lost, effects),
             Input::Cancel(reason) => self.on_cancel(reason, effects),
         }
         self.notify_waiters(effects);

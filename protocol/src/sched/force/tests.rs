@@ -1,5 +1,7 @@
 //! Tests of the force machine with a driver that answers at once, in an order drawn from a seed.
 
+mod losses;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

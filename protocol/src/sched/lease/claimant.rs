@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use super::line::Line;
 use crate::limits;
 use crate::name::ValueName;
 use crate::peer::{PeerId, StreamId};
@@ -37,6 +38,9 @@ pub(super) struct Claimant {
     /// True if the claimant was notified that there is no work.
     pub(super) is_notified: bool,
     pub(super) holds: Holds,
+    /// Time of its last lease.
+    pub(super) last_granted: Time,
+    pub(super) line: Line,
 }
 
 impl Claimant {
@@ -57,6 +61,8 @@ impl Claimant {
             last_sent: now,
             is_notified: false,
             holds: Holds::default(),
+            last_granted: now,
+            line: Line::default(),
         }
     }
 

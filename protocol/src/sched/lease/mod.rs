@@ -21,7 +21,8 @@
 //!
 //! The result of a lease is *pending* while the outputs in its receipt are fetched, and audited if
 //! necessary. The worker has done its part, and may leave or stop responding. The lease still
-//! counts in the worker's window, so that no worker gets more than can be fetched.
+//! counts in the worker's window, so that no worker gets more than can be fetched. A run may also
+//! end while its worker keeps the outputs: see [`OutputPolicy`](super::custody::OutputPolicy).
 //!
 //! A claimant: `Opened` -> leases within its window -> `Closed`, silent for
 //! [`limits::CLAIM_TIMEOUT`], replaced by a newer stream of its peer, or breaking the protocol.
@@ -29,6 +30,10 @@
 mod claimant;
 mod claimants;
 mod grant;
+mod idle_slots;
+mod line;
+mod outputs;
+mod places;
 mod preference;
 mod ready_queues;
 mod receive;
@@ -36,6 +41,7 @@ mod revoke;
 mod run_statistics;
 #[cfg(test)]
 mod tests;
+mod transfer_time;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,9 +49,13 @@ use std::sync::Arc;
 use self::claimant::Claimant;
 pub use self::claimant::ClaimantId;
 use self::claimants::Claimants;
+pub use self::outputs::OutputCopy;
+use self::places::Places;
 use self::preference::Preference;
 use self::ready_queues::{QueuePosition, ReadyQueues, SharedInputs};
 use self::run_statistics::ThunkBatch;
+use self::transfer_time::InputPlaces;
+pub use self::transfer_time::Wish;
 use crate::graph::Outputs;
 use crate::limits;
 use crate::name::{ThunkName, ValueName};
@@ -59,8 +69,8 @@ use crate::sched::speculation::{Speculation, Stragglers};
 use crate::thunk::{Isolation, OutputObject, Reduction, Thunk};
 use crate::time::{Span, Time};
 use crate::wire::claim::{
-    Capabilities, FromRequester, FromWorker, LeaseFailure, LeaseId, Open, Receipt, SignedReduction,
-    Timeline, Window,
+    Capabilities, FromRequester, FromWorker, KeptOutputs, LeaseFailure, LeaseId, Open, Receipt,
+    SignedReduction, Timeline, Window,
 };
 use crate::wire::offer::ResourceClass;
 
@@ -101,6 +111,14 @@ pub enum Input {
     OutputsFetched(LeaseId, Result<(), String>),
     /// A peer returned false results. It gets no more work.
     FalseResult(PeerId),
+    /// Wishes for the run of the next [`Input::Ready`].
+    Wish(RunId, Wish),
+    /// A build needs these [kept](Effect::Kept) outputs on this machine.
+    Bring(Vec<ValueName>),
+    /// The answer to [`Effect::Copy`], with the outputs that did not arrive.
+    Copied(OutputCopy, BTreeSet<ValueName>),
+    /// A member disconnected, with the outputs that it kept.
+    Left(PeerId),
 }
 
 /// Effect for the driver to perform.
@@ -125,7 +143,7 @@ pub enum Effect {
     /// Fetch the outputs of this reduction, and audit them if necessary. Answer with
     /// [`Input::OutputsFetched`], in bounded time.
     FetchOutputs(Box<PendingResult>),
-    /// Run a thunk on this machine. Answer with [`Input::OwnEnded`].
+    /// Run a thunk on this machine, once its [absent](Leases::absent_among) inputs have arrived. Answer with [`Input::OwnEnded`].
     Run {
         /// Identifies the lease.
         lease: LeaseId,
@@ -144,6 +162,14 @@ pub enum Effect {
     Ended(RunId, Result<Outputs, Failure>),
     /// Progress to report to people.
     Event(LeaseEvent),
+    /// Report that a worker keeps these outputs of a thunk, before its [`Effect::Record`].
+    Kept(ThunkName, KeptOutputs),
+    /// Fetch kept outputs. Answer with [`Input::Copied`], in bounded time.
+    Copy(OutputCopy),
+    /// Report that kept outputs are on this machine now.
+    Arrived(Vec<ValueName>),
+    /// Report that no machine has these kept outputs any more.
+    Lost(Vec<ValueName>),
 }
 
 /// A lease whose result is being fetched.
@@ -209,6 +235,9 @@ struct Task {
     class: ResourceClass,
     heavy: Vec<ValueName>,
     input_bytes: u64,
+    inputs: InputPlaces,
+    wish: Wish,
+    ready_at: Time,
     leases: Vec<LeaseId>,
     failures: u32,
     losses: u32,
@@ -225,6 +254,10 @@ struct ActiveLease {
     listed: Time,
     /// Worker and reduction, while the result is pending.
     pending: Option<(PeerId, SignedReduction)>,
+    /// Time at which the receipt would have arrived without a round trip and without outputs.
+    ended: Option<Time>,
+    /// Outputs that the worker keeps.
+    kept: KeptOutputs,
 }
 
 /// The policies of a requester.
@@ -273,6 +306,14 @@ pub struct Leases {
     next_check: Option<Time>,
     /// Time when the next claimant may be probed after its backoff, or its queue opens, if there is a thunk for it.
     next_grant: Option<Time>,
+    /// Time until which a check for uses of idle slots would find nothing new.
+    steady_until: Time,
+    places: Places,
+    /// Connected members that accept terms.
+    keepers: Arc<BTreeSet<PeerId>>,
+    /// Moving averages of the size of outputs.
+    output_bytes: BTreeMap<Kind, u64>,
+    next_wish: Option<(RunId, Wish)>,
     counts: LeaseCounters,
 }
 
@@ -301,6 +342,11 @@ impl Leases {
             overdue: BTreeMap::new(),
             next_check: None,
             next_grant: None,
+            steady_until: Time::ZERO,
+            places: Places::default(),
+            keepers: Arc::default(),
+            output_bytes: BTreeMap::new(),
+            next_wish: None,
             counts: LeaseCounters::default(),
         }
     }
@@ -361,11 +407,19 @@ impl Leases {
 
     /// Applies one input and appends its effects.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) {
+        if !matches!(input, Input::Received(_, FromWorker::Heartbeat(_))) {
+            self.steady_until = Time::ZERO;
+        }
         match input {
+            Input::Wish(run, wish) => return self.next_wish = Some((run, wish)),
             Input::Ready { run, name, thunk, level } => {
                 self.count_thunk(now);
-                self.on_ready(run, name, thunk, level);
+                self.on_ready(now, run, name, thunk, level);
+                self.grant_near_inputs(now, run, effects);
             }
+            Input::Bring(names) => self.copy(now, names, None, effects),
+            Input::Copied(copy, missing) => self.on_copied(now, copy, &missing, effects),
+            Input::Left(peer) => self.on_left(peer, effects),
             // Another order frees no slots.
             Input::Levels(levels) => return self.on_levels(levels),
             Input::Stop(run) => self.on_stop(now, run, effects),
@@ -428,14 +482,21 @@ impl Leases {
         if self.next_check.is_some_and(|check| check <= now) {
             self.next_check = (!self.granted.is_empty()).then_some(now + grant::CHECK_INTERVAL);
             // While thunks are ready, idle slots cannot run anything else.
-            if self.ready_queues.is_empty() {
+            if self.ready_queues.is_empty() && self.steady_until <= now {
                 self.fill_idle_slots(now, effects);
             }
         }
         self.check_invariants();
     }
 
-    fn on_ready(&mut self, run: RunId, name: ThunkName, thunk: Arc<Thunk>, level: Level) {
+    fn on_ready(
+        &mut self,
+        now: Time,
+        run: RunId,
+        name: ThunkName,
+        thunk: Arc<Thunk>,
+        level: Level,
+    ) {
         let order = self.next_order;
         self.next_order += 1;
         let mut class = ResourceClass::of(&thunk.spec().limits);
@@ -445,6 +506,8 @@ impl Leases {
         let heavy = ready_queues::heavy_inputs(&thunk);
         self.shared_inputs.add_uses(&heavy);
         let (leases, failures, losses) = (Vec::new(), 0, 0);
+        let inputs = self.input_places(&thunk);
+        let wish = self.next_wish.take().filter(|(of, _)| *of == run).map(|(_, wish)| wish);
         let task = Task {
             name,
             thunk,
@@ -453,6 +516,9 @@ impl Leases {
             class,
             heavy,
             input_bytes,
+            inputs,
+            wish: wish.unwrap_or_default(),
+            ready_at: now,
             leases,
             failures,
             losses,
@@ -505,6 +571,7 @@ impl Leases {
                 let usual = self.run_times.get(kind);
                 self.reputations.record_success(now, None, now - granted.at, usual.mean);
                 self.blame(now, task.name, None);
+                self.record_own_outputs(now, kind, outputs.values());
                 self.count_overtaken(now, &granted);
                 self.finish(now, granted.run, Ok(outputs), effects);
             }

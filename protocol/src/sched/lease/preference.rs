@@ -27,6 +27,11 @@ impl Preference {
         }
     }
 
+    /// Returns true if no member is preferred.
+    pub(super) fn is_empty(&self) -> bool {
+        self.peers.is_empty()
+    }
+
     /// Returns true if this claimant is preferred; `None` is this machine.
     pub(super) fn includes(&self, peer: Option<PeerId>) -> bool {
         peer.is_some_and(|peer| self.peers.contains(&peer))

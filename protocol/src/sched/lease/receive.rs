@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::*;
+use crate::wire::claim::keeper_mark;
 
 impl Leases {
     pub(super) fn on_opened(
@@ -23,6 +24,9 @@ impl Leases {
             _ if self.claimants.len() > limits::CLAIMANTS => limits::OFFER_LIFE,
             _ => {
                 let mut claimant = Claimant::new(now, Some(peer), open.capabilities, open.window);
+                if open.holds.contains(&keeper_mark()) && !self.keepers.contains(&peer) {
+                    Arc::make_mut(&mut self.keepers).insert(peer);
+                }
                 open.holds.into_iter().for_each(|name| claimant.holds.insert(name));
                 self.claimants.insert(stream, claimant);
                 return;
@@ -61,6 +65,7 @@ impl Leases {
             }
             FromWorker::Heartbeat(leases) => self.on_heartbeat(now, claimant_id, &leases, effects),
             FromWorker::Receipt(receipt) => self.on_receipt(now, claimant_id, *receipt, effects),
+            FromWorker::Kept(lease, kept) => self.on_kept(claimant_id, lease, kept),
             FromWorker::HandBack(leases) => self.on_hand_back(now, claimant_id, &leases, effects),
         }
     }
@@ -164,10 +169,12 @@ impl Leases {
         timeline: Timeline,
         effects: &mut Vec<Effect>,
     ) {
+        let Some(granted) = self.granted.get(&lease) else { return };
+        let kept = self.accept_kept(granted, &signed.reduction);
         let Some(granted) = self.granted.get_mut(&lease) else { return };
         let Some(task) = self.tasks.get(&granted.run) else { return };
-        let claimant = self.claimants.get(&granted.claimant);
-        let Some(peer) = claimant.and_then(|claimant| claimant.peer) else { return };
+        let Some(claimant) = self.claimants.get_mut(&granted.claimant) else { return };
+        let Some(peer) = claimant.peer else { return };
         if !is_answer(task, &signed) {
             let what = "its receipt is for another thunk";
             effects.push(Effect::Event(LeaseEvent::Misbehaved(peer, what)));
@@ -179,6 +186,14 @@ impl Leases {
         let pending_result =
             PendingResult { lease, peer, thunk, reduction, granted: granted.at, timeline };
         granted.pending = Some((peer, signed));
+        granted.kept = kept;
+        let is_timed = timeline.ended > Span::ZERO;
+        let ended = if is_timed { (granted.at + timeline.ended).min(now) } else { now };
+        granted.ended = Some(ended);
+        if is_timed {
+            claimant.line.record_round_trip(now - ended);
+            claimant.line.record_upload(task.inputs.upload_bytes, timeline.fetched);
+        }
         effects.push(Effect::FetchOutputs(Box::new(pending_result)));
     }
 
@@ -245,6 +260,7 @@ impl Leases {
             signed.reduction.values().for_each(|name| claimant.holds.insert(name));
         }
         self.count_overtaken(now, &granted);
+        self.record_outputs(now, (peer, &granted), (&signed.reduction, signed.remembered), effects);
         let outputs = Arc::new(signed.reduction.outputs.clone());
         effects.push(Effect::Record(lease, signed));
         self.finish(now, granted.run, Ok(outputs), effects);
@@ -267,7 +283,15 @@ impl Leases {
         failure: LeaseFailure,
         effects: &mut Vec<Effect>,
     ) {
+        // The worker may have failed because an input is gone, or because it cannot reach its holder.
+        let lacks_inputs = failure.class == FailureClass::Machine
+            && peer.is_some()
+            && self.copy_inputs(now, granted.run, effects);
         let Some(task) = self.tasks.get_mut(&granted.run) else { return };
+        if lacks_inputs && task.failures == 0 {
+            task.failures += 1;
+            return self.requeue(granted.run, peer, &failure.reason, effects);
+        }
         let is_weak = |it: &Claimant| it.capabilities.isolation < Isolation::Sandbox;
         if failure.class == FailureClass::NeedsSandbox
             && self.claimants.get(&granted.claimant).is_some_and(is_weak)

@@ -13,6 +13,9 @@ impl Leases {
             self.check_leases();
             self.check_tasks();
         }
+        if cfg!(debug_assertions) && self.places.len() <= CHECKED_MAX {
+            self.places.check_invariants();
+        }
     }
 
     /// Checks that each lease belongs to its claimant (unless it outlives it) and to its task, and
@@ -112,6 +115,7 @@ impl Leases {
             return None;
         }
         let granted = self.granted.remove(&lease)?;
+        self.steady_until = Time::ZERO;
         if let Some(claimant) = self.claimants.get_mut(&claimant_id) {
             claimant.leases.remove(&lease);
             claimant.cores -= granted.cores;

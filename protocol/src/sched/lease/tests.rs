@@ -2,6 +2,7 @@
 //! together.
 
 mod stragglers;
+mod transfers;
 
 use std::collections::VecDeque;
 

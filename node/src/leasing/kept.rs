@@ -1,0 +1,122 @@
+//! Outputs that stay on workers: which ones a worker keeps, and how a requester fetches them later.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use mesh_protocol::limits;
+use mesh_protocol::name::{Tag, ThunkName, ValueName};
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES, RUST_DEPENDENCIES};
+use mesh_protocol::sched::custody::OutputPolicy;
+use mesh_protocol::sched::lease::{Input, Leases, OutputCopy, Wish};
+use mesh_protocol::thunk::{OutputObject, Reduction};
+use mesh_protocol::wire::claim::KeptOutputs;
+use mesh_store::Store;
+
+use super::client::ClientId;
+use super::event_loop::LeasingLoop;
+use super::executor::ThunkExecutor;
+use super::sign;
+use super::worker::TaskResult;
+use crate::driver::contains_common_root;
+use crate::in_place::in_place;
+use crate::transfer::Sources;
+
+/// Returns the outputs of a reduction that are longer than `bytes`, and that the requester can
+/// record without reading them. Blocks.
+pub(super) fn choose(store: &Store, reduction: &Reduction, bytes: u64) -> KeptOutputs {
+    let mut kept = KeptOutputs::new();
+    let mut needed = vec![reduction.stdout, reduction.stderr];
+    for (tag, output) in &reduction.outputs {
+        // The thunks and trees of a result may name its files.
+        let OutputObject::File { name, .. } = output else { return KeptOutputs::new() };
+        let is_long = name.digest().length > bytes;
+        match is_long.then(|| contains_common_root(store, *name).ok()).flatten() {
+            Some(has_root) if !(has_root && is_converted(tag)) => {
+                kept.insert(*name, has_root);
+            }
+            _ => needed.push(*name),
+        }
+    }
+    kept.retain(|name, _| !needed.contains(name));
+    kept.into_iter().take(limits::KEPT_OUTPUTS).collect()
+}
+
+/// Returns true if a requester replaces the common root in this output.
+fn is_converted(tag: &Tag) -> bool {
+    let kind = tag.as_str().split('.').next().unwrap_or_default();
+    [DEPENDENCIES, CLANG_DEPENDENCIES, RUST_DEPENDENCIES].contains(&kind)
+}
+
+impl ThunkExecutor {
+    /// Fetches outputs from the workers that keep them. Returns those that are still missing.
+    pub(super) async fn fetch_kept(
+        &self,
+        holders: Vec<PeerId>,
+        mut names: BTreeSet<ValueName>,
+    ) -> BTreeSet<ValueName> {
+        let sources = Sources { origin: None, hints: holders };
+        let fetch = self.transfers.fetch(names.clone(), &sources);
+        if let Ok(Err(error)) = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await {
+            tracing::info!(%error, "cannot fetch an output that a worker has kept");
+        }
+        in_place(|| names.retain(|name| !self.store.contains(name.digest())));
+        names
+    }
+
+    /// Publishes the result of a thunk, if it is recorded and complete.
+    fn publish_complete(&self, thunk: ThunkName) {
+        if let (Some(records), Ok(Some(known))) = (&self.records, self.store.find_reduction(thunk))
+        {
+            records.publish_reduction(&known);
+        }
+    }
+}
+
+impl LeasingLoop {
+    pub(super) fn copy_outputs(&mut self, copy: OutputCopy) {
+        let names: BTreeSet<ValueName> = copy.names.iter().copied().collect();
+        let executor = self.executor.clone();
+        let broken = TaskResult::Copied(copy.clone(), names.clone());
+        self.tasks.spawn(broken, async move {
+            let missing = executor.fetch_kept(copy.holders.clone(), names).await;
+            if let Some(thunk) = copy.thunk {
+                in_place(|| executor.publish_complete(thunk));
+            }
+            TaskResult::Copied(copy, missing)
+        });
+    }
+
+    /// Returns the policy for a driver's outputs. An audit needs the inputs of its thunk here.
+    pub(super) fn output_policy(&self, client: ClientId) -> OutputPolicy {
+        let wanted = self.requester.runs.output_policy(client);
+        wanted.filter(|_| !self.audits.is_on()).unwrap_or_default()
+    }
+
+    /// Returns the connected worker that has kept the outputs of a thunk for an earlier build, if
+    /// the driver wants them to stay there.
+    pub(super) fn keeper_of(&self, client: ClientId, name: ThunkName) -> Option<PeerId> {
+        if self.output_policy(client) != OutputPolicy::Keep {
+            return None;
+        }
+        let recorded = in_place(|| self.executor.store.find_recorded(name)).ok()??;
+        sign::peer_of(&recorded.executor).filter(|peer| self.is_connected(*peer))
+    }
+
+    /// Passes a ready thunk to the lease machine.
+    pub(super) fn lease_ready(&mut self, client: ClientId, ready: Input, known_at: Option<PeerId>) {
+        if let Input::Ready { run, name, .. } = &ready {
+            let known_at = known_at.or_else(|| self.keeper_of(client, *name));
+            let wish = Wish { outputs: self.output_policy(client), known_at };
+            self.lease(Input::Wish(*run, wish));
+        }
+        self.lease(ready);
+    }
+
+    /// Returns the workers whose results a driver leases again instead of fetching them.
+    pub(super) fn keepers_for(&self, client: ClientId) -> Arc<BTreeSet<PeerId>> {
+        let leases =
+            self.member.leases().filter(|_| self.output_policy(client) == OutputPolicy::Keep);
+        leases.map(Leases::keepers).unwrap_or_default()
+    }
+}

@@ -1,0 +1,58 @@
+//! The line between the requester and one worker, as the times of leases show it.
+
+use crate::limits;
+use crate::time::Span;
+
+/// Time per KiB from which a line counts as slow: 2.5 MB/s for one of its transfers.
+const SLOW_PER_KIB: Span = Span::from_us(400);
+
+/// Measured costs of transfers. They include the time lost to other transfers on the same line.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Line {
+    /// Shortest time that a lease and its receipt were on their way.
+    round_trip: Option<Span>,
+    up_per_kib: Option<Span>,
+    down_per_kib: Option<Span>,
+}
+
+impl Line {
+    pub(super) fn is_known(&self) -> bool {
+        self.round_trip.is_some()
+    }
+
+    pub(super) fn is_slow(&self) -> bool {
+        let is_narrow = self.up_per_kib.max(self.down_per_kib).is_some_and(|it| it >= SLOW_PER_KIB);
+        is_narrow || self.round_trip.is_some_and(|it| it >= limits::NEAR_ROUND_TRIP)
+    }
+
+    pub(super) fn record_round_trip(&mut self, took: Span) {
+        self.round_trip = Some(self.round_trip.map_or(took, |known| known.min(took)));
+    }
+
+    /// Records the time in which the worker fetched inputs from the requester.
+    pub(super) fn record_upload(&mut self, bytes: u64, took: Span) {
+        self.up_per_kib = self.average(self.up_per_kib, bytes, took);
+    }
+
+    /// Records the time in which the requester fetched outputs.
+    pub(super) fn record_download(&mut self, bytes: u64, took: Span) {
+        self.down_per_kib = self.average(self.down_per_kib, bytes, took);
+    }
+
+    fn average(&self, known: Option<Span>, bytes: u64, took: Span) -> Option<Span> {
+        if bytes < limits::LINE_SAMPLE_BYTES {
+            return known;
+        }
+        let sample = (took - self.round_trip.unwrap_or_default()) / (bytes >> 10);
+        Some(known.map_or(sample, |known| known - known / 4 + sample / 4))
+    }
+
+    /// Returns the time that transfers add to a run. A direction that was not measured counts like
+    /// the other one, or else as just slow.
+    pub(super) fn cost(&self, up_bytes: u64, down_bytes: u64) -> Span {
+        let either = self.up_per_kib.or(self.down_per_kib).unwrap_or(SLOW_PER_KIB);
+        let up = self.up_per_kib.unwrap_or(either).saturating_mul(up_bytes >> 10);
+        let down = self.down_per_kib.unwrap_or(either).saturating_mul(down_bytes >> 10);
+        self.round_trip.unwrap_or_default() + up + down
+    }
+}
