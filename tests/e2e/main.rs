@@ -49,6 +49,7 @@ mod on_demand;
 mod outside;
 mod parallel;
 mod pipes;
+mod priority;
 mod python;
 mod quota;
 mod random_builds;

@@ -27,6 +27,11 @@ const EVENTS_MAX: usize = 1024;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ClientId(pub(super) u64);
 
+impl ClientId {
+    /// First id of the drivers of jobs that this node leads for other members.
+    pub(super) const FIRST_GUEST: Self = Self(1 << 63);
+}
+
 /// Message from a driver, which numbers its own runs.
 pub(crate) enum LeasingRequest {
     /// Runs a thunk.

@@ -335,6 +335,11 @@ impl LeasingLoop {
     }
 
     pub(super) fn lease(&mut self, input: lease::Input) {
+        if let lease::Input::Ready { run, .. } = &input
+            && self.requester.runs.is_of_guest(*run)
+        {
+            self.handle_input(member::Input::Lease(lease::Input::Guest(*run)));
+        }
         self.handle_input(member::Input::Lease(input));
     }
 

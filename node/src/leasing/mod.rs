@@ -6,8 +6,8 @@
 //! events ([`Leasing::deliver`]).
 //!
 //! Goals: before a force machine receives outputs, they are in the store and verified against their
-//! names, and the reduction has its executor's valid signature; own builds and others' work never
-//! use more cores than the owner allows; every wait has a deadline; a peer costs bounded memory,
+//! names, and the reduction has its executor's valid signature; others' work uses no more cores than
+//! the owner allows, and own builds never wait for it; every wait has a deadline; a peer costs bounded memory,
 //! whatever it sends. Non-goals: proving that a reduction is correct (only running the thunk can),
 //! and more than one claim stream per pair of peers.
 //!
@@ -176,6 +176,8 @@ pub struct Leasing {
     inbox: mpsc::Sender<LeasingMessage>,
     load: watch::Receiver<Load>,
     next_client: Arc<AtomicU64>,
+    /// Lowest id of the drivers that this handle creates.
+    first_client: ClientId,
     pub(crate) queries: Queries,
 }
 
@@ -207,7 +209,12 @@ impl Leasing {
         let event_loop =
             event_loop::LeasingLoop::new(parts, queries.clone(), inbox.downgrade(), load_sender);
         tokio::spawn(event_loop.serve(messages));
-        Self { inbox, load, next_client: Arc::default(), queries }
+        Self { inbox, load, next_client: Arc::default(), first_client: ClientId(0), queries }
+    }
+
+    /// Returns a handle for a job of another member, whose thunks give way to those of this machine's owner.
+    pub(crate) fn for_guest(&self) -> Self {
+        Self { first_client: ClientId::FIRST_GUEST, ..self.clone() }
     }
 
     /// Processes a network event. Returns events that other components may need, too.
@@ -268,7 +275,7 @@ impl Leasing {
 
     /// Returns the channels for one more build.
     pub(crate) fn client(&self) -> Client {
-        let id = ClientId(self.next_client.fetch_add(1, Ordering::Relaxed));
+        let id = ClientId(self.first_client.0 + self.next_client.fetch_add(1, Ordering::Relaxed));
         Client::new(id, self.inbox.clone(), self.load.clone())
     }
 

@@ -177,6 +177,11 @@ impl Runs {
         self.by_name.contains_key(&name)
     }
 
+    /// Returns true if a run belongs to a job that this node leads for another member.
+    pub(super) fn is_of_guest(&self, id: RunId) -> bool {
+        self.runs.get(&id).is_some_and(|driver_run| driver_run.client >= ClientId::FIRST_GUEST)
+    }
+
     pub(super) fn name(&self, id: RunId) -> Option<ThunkName> {
         self.runs.get(&id).map(|driver_run| driver_run.name)
     }

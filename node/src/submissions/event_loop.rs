@@ -301,6 +301,10 @@ impl<'a> JobLoop<'a> {
         let parts = &self.submissions.parts;
         // Nobody is there to repair a failure, so the job gets as far as it can.
         let policy = ForcePolicy { keep_going: true, ..ForcePolicy::default() };
-        Driver::start_in_mesh(parts.store.clone(), &parts.leasing, policy, self.slots(), watcher)
+        let leasing = match self.saved.group.owner == self.own {
+            true => parts.leasing.clone(),
+            false => parts.leasing.for_guest(),
+        };
+        Driver::start_in_mesh(parts.store.clone(), &leasing, policy, self.slots(), watcher)
     }
 }

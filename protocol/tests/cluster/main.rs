@@ -2,10 +2,10 @@
 //! reorders messages; machines that crash, freeze, fail and are partitioned. Everything is derived
 //! from a seed, so every failure can be replayed.
 //!
-//! Invariants at any time: no machine runs more than its slots, no run has two results, no
-//! requester reduces a thunk twice, queues stay within their limits, nothing loops. Invariants in
-//! the end, after faults have stopped and while one worker lives: every demand has the result of a
-//! direct evaluation, and no leases are left.
+//! Invariants at any time: no machine runs more own work than its slots, or starts others' work
+//! beyond them, no run has two results, no requester reduces a thunk twice, queues stay within their
+//! limits, nothing loops. Invariants in the end, after faults have stopped and while one worker
+//! lives: every demand has the result of a direct evaluation, and no leases are left.
 //!
 //! `MESH_SEEDS=10000` runs that many seeds (better in release mode). `MESH_SEED=17` replays one and
 //! prints its log.

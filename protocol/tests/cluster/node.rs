@@ -414,7 +414,10 @@ impl Node {
     fn run(&mut self, run: Run, what: (ThunkName, Arc<Thunk>, u32), world: &mut Vec<Output>) {
         let took = took(&what.1).saturating_mul(self.slowness_permille) / 1000;
         assert!(self.running.insert(run, what).is_none(), "a lease runs once");
-        let busy: u32 = self.running.values().map(|(_, _, cores)| cores).sum();
+        // Own work does not wait for others' work.
+        let is_own = |run: &Run| matches!(run, Run::Own(_));
+        let counted = self.running.iter().filter(|(other, _)| is_own(other) || !is_own(&run));
+        let busy: u32 = counted.map(|(_, (_, _, cores))| cores).sum();
         assert!(busy <= self.slots, "{busy} cores are busy on {} slots", self.slots);
         world.push(Output::After(took, Input::Ran(run)));
     }

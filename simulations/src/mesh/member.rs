@@ -93,7 +93,7 @@ impl SimMember {
         let machine = match is_home {
             true => {
                 let seed = RandomStream::new(seed, Purpose::Policy, 0).next_u64();
-                Member::new(&settings, policies.names.make(seed), now.us())
+                Member::new(&settings, policies.names.make(seed), now.us()).with_exclusive_cores()
             }
             false => Member::worker(&settings),
         };

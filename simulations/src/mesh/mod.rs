@@ -10,7 +10,8 @@
 //!
 //! Not modelled: admission, provider records, transfers between workers (leases name no other
 //! sources), and the CPU time of the state machines, unless hosts share a machine (`cpu`). Fetches
-//! of one worker do not share its link ([`crate::network::Model::Constant`]).
+//! of one worker do not share its link ([`crate::network::Model::Constant`]). Tasks never share a
+//! core, so that a user's task waits for those of others, beside which a real node would start it.
 //!
 //! [`ClaimProtocol`] selects how offers travel and who receives them. The state machines decide
 //! what follows.

@@ -29,6 +29,7 @@ type ClaimantRank = ((bool, bool), u64, u64, ClaimantId);
 impl Leases {
     /// Grants leases until no claimant takes more.
     pub(super) fn assign(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        self.update_own_window();
         if !self.ready_queues.is_empty() {
             self.claimants.update_free();
         }
@@ -170,6 +171,7 @@ impl Leases {
                 && self.has_devices(claimant, class)
                 && !self.is_avoided(now, run, claimant_id)
                 && !is_withheld(run)
+                && !self.yields(run, claimant_id)
         };
         let positions = self.ready_queues.first_for(&claimant.capabilities, suits);
         let tasks = positions.iter().filter_map(|(_, _, run)| self.tasks.get(run));

@@ -33,6 +33,7 @@ mod grant;
 mod idle_slots;
 mod line;
 mod outputs;
+mod own_slots;
 mod places;
 mod preference;
 mod ready_queues;
@@ -50,6 +51,7 @@ use self::claimant::Claimant;
 pub use self::claimant::ClaimantId;
 use self::claimants::Claimants;
 pub use self::outputs::OutputCopy;
+use self::own_slots::OwnSlots;
 use self::places::Places;
 use self::preference::Preference;
 use self::ready_queues::{QueuePosition, ReadyQueues, SharedInputs};
@@ -98,6 +100,10 @@ pub enum Input {
     Prefer(BTreeSet<PeerId>),
     /// Sets the number of cores of this machine that may be busy.
     OwnSlots(u32),
+    /// Sets the number of cores that thunks claimed from other members keep busy. Only runs of guests wait for them.
+    Claimed(u32),
+    /// The run of the next input, an [`Input::Ready`], belongs to a job that this node leads for another member.
+    Guest(RunId),
     /// A run on this machine ended.
     OwnEnded(LeaseId, Result<Outputs, Failure>),
     /// A member opened a claim stream with this first message.
@@ -294,6 +300,7 @@ pub struct Leases {
     /// Peers where a thunk failed. It runs elsewhere, if possible.
     avoid: BTreeMap<ThunkName, BTreeSet<Option<PeerId>>>,
     has_others: bool,
+    own: OwnSlots,
     preference: Preference,
     /// Time until which ready thunks wait for a preferred member.
     preference_deadline: Option<Time>,
@@ -334,6 +341,7 @@ impl Leases {
             run_times: RunTimeTable::default(),
             avoid: BTreeMap::new(),
             has_others: false,
+            own: OwnSlots::default(),
             preference: Preference::default(),
             preference_deadline: None,
             batch: ThunkBatch::default(),
@@ -423,10 +431,11 @@ impl Leases {
             // Another order frees no slots.
             Input::Levels(levels) => return self.on_levels(levels),
             Input::Stop(run) => self.on_stop(now, run, effects),
-            Input::OwnSlots(slots) => {
-                if let Some(own) = self.claimants.get_mut(&ClaimantId::Own) {
-                    own.window = Window { slots, prefetch: 0 };
-                }
+            Input::OwnSlots(slots) => self.own.limit = slots,
+            Input::Claimed(cores) => self.own.claimed = cores,
+            Input::Guest(run) => {
+                self.own.guests.insert(run);
+                return;
             }
             Input::Others(others) => self.has_others = others,
             Input::Prefer(peers) => self.preference.set(peers),
@@ -546,6 +555,7 @@ impl Leases {
 
     fn on_stop(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) {
         self.cancel_copies(now, run, effects);
+        self.own.guests.remove(&run);
         if let Some(task) = self.tasks.remove(&run) {
             self.shared_inputs.remove_uses(&task.heavy);
             self.ready_queues.remove(task.class, task.queue_position);

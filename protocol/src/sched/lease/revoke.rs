@@ -67,6 +67,7 @@ impl Leases {
         effects: &mut Vec<Effect>,
     ) {
         self.cancel_copies(now, run, effects);
+        self.own.guests.remove(&run);
         if let Some(task) = self.tasks.remove(&run) {
             self.shared_inputs.remove_uses(&task.heavy);
             self.batch.empty = now;

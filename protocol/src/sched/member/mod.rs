@@ -1,9 +1,10 @@
 //! Member: a node's part in the mesh, as one state machine. It leases its own work to others
 //! (leases, offers), and runs theirs (claims).
 //!
-//! Goals: own and foreign work together never use more cores than there are slots; the node's own
-//! work has priority; no member gets slots that the owner withholds. The driver - the node, the
-//! simulator or the test cluster - decides nothing.
+//! Goals: the owner's work never waits for others' work; others' work starts only on cores that are
+//! free, and is never stopped for the owner, so that both share the processors until it ends; no
+//! member gets slots that the owner withholds. The driver - the node, the simulator or the test
+//! cluster - decides nothing.
 //!
 //! ```text
 //!   force --Ready--> +--------+ --Unleased--> +---------+ --Publish--> others
@@ -33,7 +34,7 @@ use crate::wire::offer::{Offer, ResourceClass};
 /// Division of a machine's cores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CoreLimits {
-    /// Maximum number of busy cores.
+    /// Number of cores. Only the owner's work starts when all of them are busy, and it alone never exceeds them.
     pub slots: u32,
     /// Maximum number of those that run others' work.
     pub guest: u32,
@@ -111,6 +112,10 @@ pub struct Member {
     /// Slots that the two halves received last.
     own_slots: u32,
     claim_slots: u32,
+    /// Cores of others' work that the leases received last.
+    claimed: u32,
+    /// True if a core can run only one job at a time.
+    has_exclusive_cores: bool,
 }
 
 impl Member {
@@ -134,7 +139,15 @@ impl Member {
             core_limits: CoreLimits::of(0),
             own_slots: 0,
             claim_slots: 0,
+            claimed: 0,
+            has_exclusive_cores: false,
         }
+    }
+
+    /// Makes the own work wait for free cores too. For a simulated host, on which further jobs
+    /// would slow no job down.
+    pub fn with_exclusive_cores(self) -> Self {
+        Self { has_exclusive_cores: true, ..self }
     }
 
     /// Returns the leases of the node's own work; `None` if it never has any.
@@ -242,12 +255,22 @@ impl Member {
         let mut inner = Vec::new();
         self.claims.handle(now, input, &mut inner);
         effects.extend(inner.into_iter().map(Effect::Claim));
-        // Likewise, cores that others' work uses are taken from the own work.
-        let slots = self.slots_of_leases();
-        if slots < self.own_slots {
-            self.own_slots = slots;
-            self.lease(now, lease::Input::OwnSlots(slots), effects);
+        // Likewise, before the other half can start anything on the cores that this one has taken.
+        if self.claims.running_cores() > self.claimed {
+            self.update_claimed(now, effects);
         }
+    }
+
+    fn update_claimed(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        self.claimed = self.claims.running_cores();
+        let input = match self.has_exclusive_cores {
+            true => {
+                self.own_slots = self.slots_of_leases();
+                lease::Input::OwnSlots(self.own_slots)
+            }
+            false => lease::Input::Claimed(self.claimed),
+        };
+        self.lease(now, input, effects);
     }
 
     fn offer(&mut self, now: Time, input: offer::Input, effects: &mut Vec<Effect>) {
@@ -257,13 +280,17 @@ impl Member {
         publish(inner, effects);
     }
 
-    /// Gives each half the slots that the other one does not use. The own work has priority.
+    /// Assigns all slots to the own work, and to others' work those that the own work does not use.
     fn balance(&mut self, now: Time, effects: &mut Vec<Effect>) {
         loop {
             let slots = self.slots_of_leases();
             if slots != self.own_slots && self.requester.is_some() {
                 self.own_slots = slots;
                 self.lease(now, lease::Input::OwnSlots(slots), effects);
+                continue;
+            }
+            if self.claimed != self.claims.running_cores() {
+                self.update_claimed(now, effects);
                 continue;
             }
             let slots = self.slots_of_claims();
@@ -276,24 +303,24 @@ impl Member {
     }
 
     fn slots_of_leases(&self) -> u32 {
-        self.core_limits.slots.saturating_sub(self.claims.running_cores()).min(self.core_limits.own)
+        let taken = if self.has_exclusive_cores { self.claims.running_cores() } else { 0 };
+        self.core_limits.slots.saturating_sub(taken).min(self.core_limits.own)
     }
 
     fn slots_of_claims(&self) -> u32 {
         self.core_limits.slots.saturating_sub(self.busy().0).min(self.core_limits.guest)
     }
 
-    /// Checks that no job started beyond the slots. Jobs that ran when the slots were reduced
+    /// Checks that no job started beyond its slots. Jobs that ran when the slots were reduced
     /// continue.
     fn check_invariants(&self, (own, others): (u32, u32)) {
-        let (own_now, others_now) = self.busy();
-        let (before, now) =
-            (u64::from(own) + u64::from(others), u64::from(own_now) + u64::from(others_now));
-        debug_assert!(now <= before.max(u64::from(self.core_limits.slots)), "{now} cores are busy");
+        let ((own_now, others_now), limits) = (self.busy(), self.core_limits);
         debug_assert!(
-            others_now <= others.max(self.core_limits.guest),
-            "{others_now} cores are busy"
+            own_now - self.leases().map_or(0, Leases::guest_cores) <= own.max(limits.slots),
+            "{own_now} cores are busy for the owner"
         );
+        let free = limits.slots.saturating_sub(own.min(own_now)).min(limits.guest);
+        debug_assert!(others_now <= others.max(free), "{others_now} cores are busy for others");
     }
 }
 

@@ -102,6 +102,30 @@ impl Bench {
         self.handle(Input::Lease(lease::Input::Ready { run, name, thunk, level }));
     }
 
+    /// Adds a thunk of a job that this member leads for another one.
+    fn ready_for_guest(&mut self) {
+        let mut effects = Vec::new();
+        let guest = lease::Input::Guest(RunId(self.next + 1));
+        self.member.handle(self.now, Input::Lease(guest), &mut effects);
+        assert_eq!(effects, []);
+        self.ready(1);
+    }
+
+    /// Claims thunks of another member until they keep this many cores busy.
+    fn fill_with_claims(&mut self, cores: u32) {
+        self.offered();
+        self.pass(limits::CLAIM_SPREAD);
+        while self.member.busy().1 < cores {
+            self.leased(*self.streams.first().unwrap());
+            let (job, _) = self.fetching.pop_first().unwrap();
+            self.handle(Input::Claim(claim::Input::Fetched(job, Ok(thunk(self.next, 1).1))));
+        }
+    }
+
+    fn guest_cores(&self) -> u32 {
+        self.member.leases().unwrap().guest_cores()
+    }
+
     fn offered(&mut self) {
         self.next += 1;
         let class = ResourceClass::of(&thunk(0, 1).1.spec().limits);
@@ -158,6 +182,7 @@ fn slots_are_never_exceeded_by_random_events() {
         let mut bench = Bench::new(CoreLimits::of(4));
         for _ in 0..300 {
             match random.below(9) {
+                0 if seed % 2 == 0 => bench.ready_for_guest(),
                 0 | 1 => bench.ready(1 + random.below(3) as u16),
                 2 => bench.offered(),
                 3 | 4 => {
@@ -195,6 +220,49 @@ fn own_work_has_priority_and_withheld_slots_stay_free() {
     assert_eq!(bench.member.busy(), (3, 0), "running jobs continue");
     bench.end_own();
     assert_eq!(bench.member.busy(), (2, 0), "and no other one starts");
+}
+
+#[test]
+fn own_work_starts_at_once_beside_claimed_thunks_which_continue() {
+    let mut bench = Bench::new(CoreLimits::of(2));
+    bench.fill_with_claims(2);
+    (0..3).for_each(|_| bench.ready(1));
+    assert_eq!((bench.member.busy(), bench.jobs.len()), ((2, 2), 2));
+    bench.end_job();
+    bench.leased(*bench.streams.first().unwrap());
+    bench.fetched();
+    assert_eq!(bench.member.busy(), (2, 1), "no further thunk of the other member starts");
+}
+
+#[test]
+fn own_work_starts_at_once_beside_the_job_of_a_guest() {
+    let mut bench = Bench::new(CoreLimits::of(2));
+    (0..5).for_each(|_| bench.ready_for_guest());
+    assert_eq!((bench.member.busy().0, bench.guest_cores()), (2, 2));
+    (0..3).for_each(|_| bench.ready(1));
+    assert_eq!((bench.member.busy().0, bench.guest_cores()), (4, 2));
+    (0..2).for_each(|_| bench.end_own());
+    assert_eq!(
+        (bench.member.busy().0, bench.guest_cores()),
+        (2, 0),
+        "the guest's next thunks wait"
+    );
+    (0..3).for_each(|_| bench.end_own());
+    assert_eq!(
+        (bench.member.busy().0, bench.guest_cores()),
+        (2, 2),
+        "until the owner has finished"
+    );
+}
+
+#[test]
+fn the_job_of_a_guest_waits_for_claimed_thunks() {
+    let mut bench = Bench::new(CoreLimits::of(2));
+    bench.fill_with_claims(2);
+    bench.ready_for_guest();
+    assert_eq!(bench.member.busy(), (0, 2));
+    bench.end_job();
+    assert_eq!(bench.member.busy(), (1, 1));
 }
 
 #[test]

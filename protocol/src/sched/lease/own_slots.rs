@@ -1,0 +1,55 @@
+//! Division of this machine's slots between its owner's thunks, and those of jobs that it leads for other members.
+//!
+//! While the owner has a thunk, no thunk of such a guest starts here, and those that run do not count against the
+//! owner's slots. They continue, so that no work is lost.
+
+use std::collections::BTreeSet;
+
+use super::{ClaimantId, Leases};
+use crate::sched::force::RunId;
+use crate::wire::claim::Window;
+
+/// Limits of the thunks that run on this machine.
+#[derive(Default)]
+pub(super) struct OwnSlots {
+    /// Number of cores that the owner's thunks may keep busy.
+    pub(super) limit: u32,
+    /// Number of cores that thunks claimed from other members keep busy.
+    pub(super) claimed: u32,
+    /// Unfinished runs of guests.
+    pub(super) guests: BTreeSet<RunId>,
+}
+
+impl Leases {
+    /// Returns the number of this machine's cores that thunks of guests' jobs keep busy.
+    pub fn guest_cores(&self) -> u32 {
+        let own = self.claimants.get(&ClaimantId::Own).filter(|_| !self.own.guests.is_empty());
+        let leases = own.into_iter().flat_map(|own| &own.leases);
+        let granted = leases.filter_map(|lease| self.granted.get(lease));
+        granted.filter(|it| self.own.guests.contains(&it.run)).map(|it| it.cores).sum()
+    }
+
+    /// Returns true if a run must not start on this claimant, because the owner needs the machine.
+    pub(super) fn yields(&self, run: RunId, claimant_id: ClaimantId) -> bool {
+        claimant_id == ClaimantId::Own && self.own.guests.contains(&run) && !self.has_only_guests()
+    }
+
+    /// Sets the window of this machine to the cores that may be busy now.
+    pub(super) fn update_own_window(&mut self) {
+        let slots = match self.has_only_guests() {
+            true => self.own.limit.saturating_sub(self.own.claimed),
+            false => self.own.limit.saturating_add(self.guest_cores()),
+        };
+        let window = Window { slots, prefetch: 0 };
+        // A claimant that is borrowed for a change is looked at again.
+        if self.claimants.get(&ClaimantId::Own).is_some_and(|own| own.window != window)
+            && let Some(own) = self.claimants.get_mut(&ClaimantId::Own)
+        {
+            own.window = window;
+        }
+    }
+
+    fn has_only_guests(&self) -> bool {
+        !self.own.guests.is_empty() && self.own.guests.len() >= self.tasks.len()
+    }
+}
