@@ -76,6 +76,8 @@ pub struct NodeOptions {
     pub min_isolation: Isolation,
     /// False to tell no other member what the store had before the node started.
     pub announces_store: bool,
+    /// True to give the compilers of build steps [huge pages](mesh_sandbox::huge_pages).
+    pub huge_pages: bool,
 }
 
 impl Default for NodeOptions {
@@ -93,6 +95,7 @@ impl Default for NodeOptions {
             only_works: false,
             min_isolation: Isolation::Container,
             announces_store: true,
+            huge_pages: false,
         }
     }
 }
@@ -106,6 +109,7 @@ impl NodeOptions {
             nice: if self.only_when_idle { IDLE_NICENESS } else { 0 },
             ready: self.slots,
             engine: self.engine,
+            huge_pages: self.huge_pages,
             ..SandboxOptions::default()
         }
     }

@@ -178,3 +178,36 @@ fn keep_going_builds_what_does_not_depend_on_a_failure() {
         assert_eq!(good.starts_with(b"\x7fELF"), continues, "{setting} {flags:?}: {built:?}");
     }
 }
+
+#[test]
+fn compilers_get_the_library_for_huge_pages_only_on_request() {
+    let modes = fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    if !modes.is_ok_and(|modes| !modes.contains("[never]")) {
+        return mesh_tests::skip::unable("this kernel gives no transparent huge pages");
+    }
+    // A step of a build whose program has the name of a compiler, and looks for the library.
+    let project = mesh_tests::Project::made([("in", "")]);
+    let script = r#"
+        cp /bin/dash cc
+        ran=$("$0" run --json --local -i in -- ./cc -c 'test -e /etc/ld.so.preload; echo $? >&2')
+        "$0" thunk show "$(echo "$ran" | jq -r .thunk)" | jq -c '.limits.only_outputs = true' >step
+        "$0" force --contents 1K - <step | jq -r '.contents[.stderr]' | base64 -d"#;
+    for (setting, has_node, expected) in [
+        ("", false, "1"),
+        ("", true, "1"),
+        ("huge-pages = true", false, "0"),
+        ("huge-pages = true", true, "0"),
+    ] {
+        let mesh = MeshHome::new();
+        fs::write(mesh.home().join("config.toml"), setting).unwrap();
+        let _node = has_node.then(|| {
+            mesh.ok(["init"]);
+            let mut node = NodeProcess::join(&mesh, &[]);
+            node.wait_for_line("listening on");
+            node
+        });
+        let mut shell = project.command("sh");
+        shell.env("MESH_HOME", mesh.home()).args(["-ec", script]).arg(mesh_tests::binary());
+        assert_eq!(mesh_tests::finished(shell.output().unwrap()).ok(), expected, "{setting}");
+    }
+}

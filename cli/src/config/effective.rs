@@ -9,7 +9,7 @@ use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::speculation::SpeculationName;
 use mesh_protocol::thunk::Isolation;
-use mesh_sandbox::{EngineChoice, SandboxOptions};
+use mesh_sandbox::{EngineChoice, SandboxOptions, huge_pages};
 use mesh_supervisor::ExecutionResources;
 use serde_json::{Value, json};
 
@@ -65,6 +65,11 @@ pub(crate) fn log_filter(config: &Config) -> Setting<String> {
     }
 }
 
+/// Returns true if GCC gets huge pages in the sandboxes of this machine, where its kernel has them.
+fn wants_huge_pages(config: &Config) -> Setting<bool> {
+    Setting::pick(None, &config.huge_pages, || false)
+}
+
 /// Returns the maximum size of all objects, in bytes.
 pub(crate) fn quota(config: &Config, flag: Option<u64>) -> Setting<u64> {
     Setting::pick(flag, &config.quota_bytes, || QUOTA_BYTES)
@@ -98,6 +103,7 @@ pub(crate) struct JoinSettings {
     pub(crate) placement: Setting<PlacementName>,
     pub(crate) speculation: Setting<SpeculationName>,
     engine: Setting<EngineChoice>,
+    huge_pages: Setting<bool>,
     min_isolation: Setting<Isolation>,
     is_local: bool,
 }
@@ -111,6 +117,7 @@ impl JoinSettings {
         Self {
             is_local: SendSettings::of(config).local.value,
             engine: Setting::pick(args.engine, &config.engine, || default.engine),
+            huge_pages: wants_huge_pages(config),
             min_isolation: Setting::pick(args.min_isolation, &keys.min_isolation, || {
                 default.min_isolation
             }),
@@ -147,6 +154,7 @@ impl JoinSettings {
             only_when_idle: self.only_when_idle.value,
             check_permille: 10 * self.check_percent.value,
             engine: self.engine.value,
+            huge_pages: self.huge_pages.value && huge_pages::are_available(),
             only_works: false,
             announces_store: !self.is_local,
             min_isolation: self.min_isolation.value,
@@ -166,6 +174,7 @@ impl JoinSettings {
             self.engine.row("engine", |engine| {
                 json!(ENGINES.iter().find(|(_, it)| it == engine).map(|(name, _)| name))
             }),
+            self.huge_pages.row("huge-pages", plain),
             self.listen.row("join.listen", |listen| json!(listen)),
             self.mdns.row("join.mdns", plain),
             self.slots.row("join.slots", |slots| json!(slots)),
@@ -248,6 +257,7 @@ pub(crate) struct BuildSettings {
     pub(crate) quiet: Setting<bool>,
     pub(crate) send: SendSettings,
     engine: Setting<EngineChoice>,
+    huge_pages: Setting<bool>,
 }
 
 impl BuildSettings {
@@ -281,6 +291,7 @@ impl BuildSettings {
             },
             quiet: Setting::pick(flags.quiet, &keys.quiet, || false),
             engine: Setting::pick(None, &config.engine, || SandboxOptions::default().engine),
+            huge_pages: wants_huge_pages(config),
         }
     }
 
@@ -304,6 +315,7 @@ impl BuildSettings {
         SandboxOptions {
             files_bytes: self.files_bytes.value,
             engine: self.engine.value,
+            huge_pages: self.huge_pages.value && huge_pages::are_available(),
             ..SandboxOptions::default()
         }
     }

@@ -45,6 +45,7 @@ pub(crate) struct Config {
     pub(super) log: Key<String>,
     /// From the variable, if that is set.
     pub(super) engine: Key<EngineChoice>,
+    pub(super) huge_pages: Key<bool>,
     pub(super) join: JoinKeys,
     pub(super) build: BuildKeys,
     pub(super) send: SendKeys,
@@ -140,6 +141,7 @@ impl Config {
                 logging::filter(filter).is_some()
             })?,
             engine: keep(&root, "engine", root.choice("engine", &ENGINES)?),
+            huge_pages: flag(&root, "huge-pages")?,
             join: root.section("join")?.map_or_else(|| Ok(JoinKeys::default()), JoinKeys::read)?,
             build: root
                 .section("build")?

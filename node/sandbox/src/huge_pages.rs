@@ -1,7 +1,7 @@
 //! Files that make the loader of glibc add the library `preload/huge_pages.rs` to the programs of a build step.
 //!
 //! They change only the speed of a compiler, and are therefore no part of a thunk. The environment stays that of the
-//! thunk, and other loaders ignore them.
+//! thunk, and other loaders ignore them. Because no name covers this code, only a machine's owner can turn it on.
 
 use std::sync::LazyLock;
 
@@ -38,10 +38,10 @@ pub(crate) fn content(digest: Digest) -> Option<&'static [u8]> {
     DIGESTS.iter().zip(CONTENTS).find_map(|(it, content)| (*it == digest).then_some(content))
 }
 
-/// True if this machine gives transparent huge pages of 2 MiB to a program that asks for them.
-pub(crate) static ARE_AVAILABLE: LazyLock<bool> = LazyLock::new(|| {
+/// Returns true if this machine gives transparent huge pages of 2 MiB to a program that asks for them.
+pub fn are_available() -> bool {
     let read =
         |name| std::fs::read_to_string(format!("/sys/kernel/mm/transparent_hugepage/{name}"));
     read("enabled").is_ok_and(|modes| !modes.contains("[never]"))
         && read("hpage_pmd_size").is_ok_and(|bytes| bytes.trim() == "2097152")
-});
+}

@@ -86,7 +86,7 @@ impl Default for SandboxOptions {
             ready: 0,
             engine: EngineChoice::Auto,
             device_directories: devices::directories(),
-            huge_pages: *crate::huge_pages::ARE_AVAILABLE,
+            huge_pages: false,
         }
     }
 }
