@@ -23,6 +23,7 @@ mod examples;
 mod explain;
 mod faults;
 mod force;
+mod gain;
 mod generators;
 mod habits;
 mod harness;

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_node::control::PeerStatus;
+use mesh_node::control::{MemberInfo, PeerStatus};
 use mesh_node::driver::Offload;
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
@@ -17,6 +17,7 @@ use super::{members, node_status, runtime, stats};
 use crate::args::{BuildArgs, InferArgs, MakeArgs, PoolArgs, ServeCallsArgs, VariableArgs};
 use crate::config::{self, BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
+use crate::ui::idle::{self, Circumstances, IdleCause};
 use crate::ui::report::{Ahead, Peer, Report};
 use crate::ui::{BuildConsole, Summary, Verbosity};
 use crate::{exit, history, tool_call};
@@ -227,6 +228,12 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
         Err(_) => Ok(()),
     };
     let mut ended = ended?;
+    let is_shown = verbosity == Verbosity::Normal || records.report.is_some();
+    let idle = is_shown.then(|| idle_cause(options, &summary, &ended)).flatten();
+    // Scripts read the closing line from the end of the output.
+    if let Some(cause) = &idle {
+        console.note(format_args!("hint: {cause}"));
+    }
     console.note(&summary);
     if options.mode == ExecutionMode::OnUse
         && summary.unfinished > 0
@@ -252,6 +259,7 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
             Ahead { taken_back: ended.rolled_back, ended_because: ended.early_commit_reason };
         Report::new(&summary, peers, ended.infer, ended.bytes, ahead)
             .with_sent(sent)
+            .with_idle(idle.as_ref())
             .write(path)?;
     }
     if let (Some(path), Some(trace)) = (records.trace, trace) {
@@ -278,6 +286,34 @@ fn supervise(
         Err(error) => mesh_supervisor::run_plain(options, console, error, &runtime),
     };
     Ok(ended?)
+}
+
+/// Returns the reason why a successful build left slots of the mesh idle.
+fn idle_cause(options: &BuildOptions, summary: &Summary, ended: &BuildEnd) -> Option<IdleCause> {
+    let is_complete = ended.code == Some(exit::SUCCESS) && summary.unfinished == 0;
+    if !options.resources.mesh || !is_complete || summary.elapsed < idle::ELAPSED_MIN.into() {
+        return None;
+    }
+    let statuses = peer_statuses(options);
+    // A worker tells its slots only while it claims thunks. Otherwise, this machine's cores are the best guess.
+    let slots_of = |worker: &MemberInfo| {
+        let status = statuses.iter().find(|it| it.peer == Some(worker.peer) && it.slots > 0);
+        status.map_or_else(mesh_node::node::cores, |it| it.slots)
+    };
+    let workers = members::connected_workers().ok()?;
+    let makeflags = std::env::var_os("MAKEFLAGS");
+    let facts = Circumstances {
+        own_slots: if options.resources.elsewhere == Offload::Rest {
+            options.resources.slots
+        } else {
+            0
+        },
+        other_slots: workers.iter().map(slots_of).fold(0, u32::saturating_add),
+        has_engine: members::has_isolating_worker(),
+        jobs: mesh_supervisor::jobs_limit(&options.command, makeflags.as_deref()),
+        ended_because: ended.early_commit_reason.clone(),
+    };
+    idle::cause(summary, &facts)
 }
 
 /// Returns the node's figures for each peer, or none if no node answers.

@@ -80,6 +80,8 @@ pub(super) struct BuildProgress {
     finished: Option<Instant>,
     /// Time of the last line of progress.
     said: Instant,
+    /// Time up to which the activity is counted.
+    advanced: Instant,
     /// Start of the first run, from which the rate is computed.
     first_run: Option<Instant>,
     entries: HashMap<ThunkName, Entry>,
@@ -101,6 +103,7 @@ impl BuildProgress {
             started: now,
             finished: None,
             said: now,
+            advanced: now,
             first_run: None,
             entries: HashMap::new(),
             running: Vec::new(),
@@ -124,6 +127,13 @@ impl BuildProgress {
         let summary = self.finish(now);
         *self = Self { members: std::mem::take(&mut self.members), ..Self::new(now) };
         summary
+    }
+
+    /// Counts the time since the last event. Call it before each event.
+    pub(super) fn advance(&mut self, now: Instant) {
+        let period = now.saturating_duration_since(self.advanced);
+        self.advanced += period;
+        self.summary.activity.pass(period.into(), self.total.saturating_sub(self.summary.thunks));
     }
 
     /// Starts recording a trace.
@@ -234,6 +244,9 @@ impl BuildProgress {
                 }
                 if let Ok(outcome) = outcome {
                     self.summary.cpu_time += outcome.usage.cpu_time;
+                    if outcome.is_success() {
+                        self.summary.activity.add_run(outcome.usage.wall_time);
+                    }
                 }
                 if let Some(trace) = &mut self.trace {
                     trace.ended(now, *name, outcome.as_ref().map_err(String::as_str));
@@ -247,7 +260,7 @@ impl BuildProgress {
                 }
             }
             Progress::FellBack(_, reason) => self.retry(reason),
-            Progress::Sent(..) => {}
+            Progress::Sent(..) => self.summary.activity.has_leased = true,
             Progress::Alone => {
                 self.news.push(
                     "mesh: this machine's node ended; continuing without the mesh\n".to_owned(),
@@ -260,6 +273,9 @@ impl BuildProgress {
         match update {
             LeaseUpdate::Ran { thunk, at, busy, trip } => {
                 self.note_elsewhere(*thunk, *at, *trip);
+                if let Some(times) = trip {
+                    self.summary.activity.add_lease(times);
+                }
                 let share = self.summary.shares.entry(*at).or_default();
                 share.executed += 1;
                 share.busy += *busy;
@@ -299,6 +315,7 @@ impl BuildProgress {
     /// Sets the elapsed time, at the first call, and returns the summary.
     pub(super) fn finish(&mut self, now: Instant) -> Summary {
         let end = *self.finished.get_or_insert(now);
+        self.advance(end);
         self.summary.elapsed = end.saturating_duration_since(self.started);
         self.summary.unfinished = self.total.saturating_sub(self.summary.thunks);
         let reused = self.entries.keys().filter(|name| self.is_reused(**name));

@@ -5,6 +5,8 @@
 //! `progress_text` formats the counts with pure functions, and `screen` writes to the terminal.
 
 mod build_progress;
+mod gain;
+pub(crate) mod idle;
 mod job_line;
 mod lease_times;
 pub(crate) mod logging;
@@ -232,6 +234,7 @@ impl BuildConsole {
         let plain = !shown && self.0.mode.verbosity == Verbosity::Normal;
         let due: Vec<String> = {
             let mut state = self.0.state.lock();
+            state.advance(now);
             what(&mut state, now);
             if plain {
                 let news = state.take_news();

@@ -8,6 +8,7 @@ use mesh_protocol::peer::PeerId;
 use serde::Serialize;
 
 use super::Summary;
+use super::idle::IdleCause;
 use super::sent::Sent;
 use super::summary::{LocalCall, Retry, WatchedCall};
 use crate::commands::output_file;
@@ -37,6 +38,16 @@ pub(crate) struct Report {
     ahead: Ahead,
     /// Runs by member; empty without a mesh.
     peers: Vec<Peer>,
+    /// Number of machines that ran thunks.
+    machines: usize,
+    /// Mean number of thunks that ran at once.
+    parallelism: f64,
+    /// Run time of the thunks that succeeded.
+    work_ms: u64,
+    /// Lower bound of the time that this machine alone would have needed in addition.
+    saved_ms: u64,
+    /// Cause of idle slots, if there were many.
+    idle: Option<Idle>,
     /// Files and variables that each other member received.
     sent: Vec<Sent>,
     /// Thunks that ran and whose results other copies of the project cannot use, by reason.
@@ -71,6 +82,14 @@ pub(crate) struct Ahead {
     pub(crate) taken_back: bool,
     /// Reason why later calls had to wait for their tools.
     pub(crate) ended_because: Option<String>,
+}
+
+/// Cause of idle slots.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+struct Idle {
+    cause: &'static str,
+    /// Text for people.
+    hint: String,
 }
 
 /// Results that a member had computed before the build.
@@ -111,6 +130,7 @@ impl Report {
         (bytes_in, bytes_out): (u64, u64),
         ahead: Ahead,
     ) -> Self {
+        let gain = summary.gain();
         Self {
             thunks: summary.thunks,
             executed: summary.executed,
@@ -124,6 +144,11 @@ impl Report {
             wasted_ms: summary.wasted.ms(),
             ahead,
             peers,
+            machines: gain.machines,
+            parallelism: (gain.parallelism * 100.0).round() / 100.0,
+            work_ms: summary.activity.work.ms(),
+            saved_ms: gain.saved.ms(),
+            idle: None,
             sent: Vec::new(),
             path_bound: summary.path_bound.clone(),
             watched: summary.watched,
@@ -144,6 +169,11 @@ impl Report {
     /// Adds the lists of what other members received.
     pub(crate) fn with_sent(self, sent: Vec<Sent>) -> Self {
         Self { sent, ..self }
+    }
+
+    /// Adds the cause of idle slots.
+    pub(crate) fn with_idle(self, cause: Option<&IdleCause>) -> Self {
+        Self { idle: cause.map(|it| Idle { cause: it.word(), hint: it.to_string() }), ..self }
     }
 
     /// Writes the report as one line of JSON; `-` is standard output.

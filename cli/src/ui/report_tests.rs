@@ -6,6 +6,7 @@ use mesh_protocol::time::Span;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::ui::gain::Activity;
 
 fn report() -> Report {
     let summary = Summary {
@@ -29,6 +30,7 @@ fn report() -> Report {
         watched_reused: 3,
         local: 1,
         elapsed: Duration::from_micros(38_200_900),
+        activity: Activity { work: Span::from_s(50), ..Activity::default() },
         cpu_time: Span::from_us(1_999),
         calls: vec![LocalCall { argv: vec!["sed".into(), "s/a/b/".into()], reason: "why".into() }],
     };
@@ -43,7 +45,7 @@ fn report() -> Report {
     let ahead = Ahead { taken_back: true, ended_because: None };
     let report = Report::new(&summary, vec![peer], Duration::from_millis(7), (11, 13), ahead);
     assert!(report.memory_peak_bytes > 1 << 20);
-    Report { memory_peak_bytes: 17, own_cpu_ms: 19, ..report }
+    Report { memory_peak_bytes: 17, own_cpu_ms: 19, ..report.with_idle(Some(&IdleCause::Jobs(4))) }
 }
 
 fn expected() -> Value {
@@ -54,6 +56,8 @@ fn expected() -> Value {
         "speculated": 1, "checked": 3, "wasted_ms": 2,
         "ahead": {"taken_back": true, "ended_because": null},
         "peers": [{"peer": "ab", "name": null, "executed": 2, "busy_ms": 4, "bytes_in": 5, "bytes_out": 6}],
+        "machines": 1, "parallelism": 1.31, "work_ms": 50_000, "saved_ms": 0,
+        "idle": {"cause": "jobs", "hint": "slots idled because the build command ran only 4 jobs; raise its -j"},
         "sent": [],
         "path_bound": {"-g": 2}, "local_count": 1, "local": [{"argv": ["sed", "s/a/b/"], "reason": "why"}],
         "wall_ms": 38_200, "cpu_ms": 1, "infer_ms": 7, "bytes_in": 11, "bytes_out": 13,

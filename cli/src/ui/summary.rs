@@ -12,6 +12,8 @@ use mesh_protocol::time::Span;
 use mesh_supervisor::{BESIDE_ROOT, SANDBOX_FAILED};
 use serde::{Deserialize, Serialize};
 
+use super::gain::{Activity, Gain};
+
 /// Advice for path-bound steps with the reasons that it removes.
 const HINTS: &[(&str, &[&str])] = &[
     ("see --root", &[BESIDE_ROOT, CROSSES_ROOT]),
@@ -132,6 +134,7 @@ pub(crate) struct Summary {
     pub(crate) elapsed: Duration,
     /// User and system time of all completed runs.
     pub(crate) cpu_time: Span,
+    pub(crate) activity: Activity,
     /// First local calls, up to a limit.
     pub(crate) calls: Vec<LocalCall>,
     /// The first watched calls, with the reasons why they are no thunks.
@@ -143,6 +146,11 @@ impl Summary {
     pub(crate) fn elsewhere(&self) -> (u64, usize) {
         let others = || self.shares.iter().filter(|(at, _)| at.is_some());
         (others().map(|(_, share)| share.executed).sum(), others().count())
+    }
+
+    /// Returns the gain from the mesh.
+    pub(crate) fn gain(&self) -> Gain {
+        Gain::of(self, mesh_node::node::cores())
     }
 
     /// Returns the reasons for local calls, each on a line that fits into a terminal: the most frequent ones with
@@ -175,7 +183,8 @@ impl Summary {
     }
 }
 
-/// Formats the closing line: `352 thunks, 340 run, 300 on 5 peers, 12 reused, 0 local, 38.2 s`.
+/// Formats the closing line: `352 thunks, 340 run, 12 reused, 0 local, 38.2 s`. Scripts rely on its first and its last
+/// two figures, so that further ones stand between them.
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let plural = if self.thunks == 1 { "" } else { "s" };
@@ -215,6 +224,9 @@ impl fmt::Display for Summary {
         if self.watched > 0 {
             write!(f, "{} watched ({} reused), ", self.watched, self.watched_reused)?;
         }
+        if peers > 0 {
+            write!(f, "{}, ", self.gain())?;
+        }
         write!(f, "{} local, {:.1} s", self.local, self.elapsed.as_secs_f64())
     }
 }
@@ -240,13 +252,14 @@ mod tests {
         let share = Share { executed: 100, busy: Span::from_us(1) };
         let peer = |number: u8| Some(PeerId([number; 32]));
         summary.shares = [peer(1), peer(2), peer(3), None].map(|at| (at, share)).into();
-        let line = "352 thunks, 340 run, 300 on 3 peers, 12 reused, 3 retried, 9 checked, 2 speculated, 0 local, 38.2 s";
+        let line = "352 thunks, 340 run, 300 on 3 peers, 12 reused, 3 retried, 9 checked, 2 speculated, \
+                    4 machines, parallelism 0.0, saved 0s, 0 local, 38.2 s";
         assert_eq!(summary.to_string(), line);
         summary.learned = [(peer(1), 3), (None, 1)].into();
         let line = line.replace("12 reused", "12 reused, 4 of them known to the mesh");
         assert_eq!(summary.to_string(), line);
         summary.path_bound = BTreeMap::from([("-g".to_owned(), 5), (BESIDE_ROOT.to_owned(), 2)]);
-        let line = line.replace("0 local", "7 path-bound (see --map-paths), 0 local");
+        let line = line.replace("4 machines", "7 path-bound (see --map-paths), 4 machines");
         assert_eq!(summary.to_string(), line);
         summary.path_bound = BTreeMap::from([("a run path".to_owned(), 7)]);
         let line = line.replace("see --map-paths", "use $ORIGIN in run paths");

@@ -50,6 +50,7 @@ pub use recorder::{
     RecordedEnd, Recorder, RemoteCommand, RemotePlanner, RemoteResult, SECTION_MARK, SectionInputs,
     Use, command_of, names_chance, occurrence_of,
 };
+pub use slots::build_command::jobs_limit;
 pub use step::driver::{DriverOptions, ExecutionResources};
 pub use supervisor::{
     BuildEnd, BuildOptions, CallService, FinishedStep, check_limits, run, run_plain,

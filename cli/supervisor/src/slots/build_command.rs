@@ -72,6 +72,21 @@ impl BuildCommand {
     }
 }
 
+/// Returns the number of jobs to which the user has limited a build command; one for a `make` without `-j`.
+pub fn jobs_limit(words: &[OsString], makeflags: Option<&OsStr>) -> Option<u32> {
+    let (program, arguments) = words.split_first()?;
+    let mut found = Arguments::default();
+    if Path::new(program).file_name().is_some_and(|name| name == "make" || name == "gmake") {
+        found.asked("1");
+        found.flags(makeflags.and_then(OsStr::to_str).unwrap_or_default());
+    }
+    // CMake has its own name for the option, and passes the words after `--` on.
+    let arguments = arguments.iter().filter(|word| *word != "--");
+    let usual = |word: &OsString| if word == "--parallel" { "-j".into() } else { word.clone() };
+    found.take_jobs(arguments.map(usual).collect());
+    found.number?.parse().ok().filter(|jobs| *jobs > 0)
+}
+
 /// Compares the major and minor number in what make or ninja prints about its version.
 fn is_at_least(version: &str, wanted: (u32, u32)) -> bool {
     let numbers = version.trim_start_matches("GNU Make ").split(['.', '\n']);
@@ -210,6 +225,23 @@ mod tests {
         ] {
             let found = read(line, None);
             assert_eq!((found.0.as_str(), found.1), (left, client), "{line}");
+        }
+    }
+
+    #[test]
+    fn the_limit_of_jobs_is_that_of_the_user() {
+        for (line, makeflags, limit) in [
+            ("make all", "", Some(1)),
+            ("make", "-j6", Some(6)),
+            ("make -sj", "-j6", None),
+            ("ninja", "-j6", None),
+            ("ninja -j 0", "", None),
+            ("cargo build --jobs 3", "", Some(3)),
+            ("cmake --build . --parallel 5", "", Some(5)),
+            ("cmake --build . -- -j7", "", Some(7)),
+        ] {
+            let words: Vec<_> = line.split(' ').map(OsString::from).collect();
+            assert_eq!(jobs_limit(&words, Some(OsStr::new(makeflags))), limit, "{line}");
         }
     }
 
