@@ -67,6 +67,7 @@ mod service;
 mod sharing;
 mod sim;
 mod single_calls;
+mod speedup;
 mod store;
 mod submitted;
 mod suite_reports;
