@@ -15,6 +15,7 @@
 //! A node is both ends at once: [`member`] combines them, and divides the cores between the node's
 //! own work and others'. Read [`force`] first, then [`lease`] and [`claim`].
 
+pub mod ahead;
 pub mod audit;
 pub mod burst;
 pub mod claim;
