@@ -76,7 +76,7 @@ fn requests() -> [Request; 19] {
         | Request::Dismiss(_)
         | Request::Answer(_) => {}
         // Added since; see `additions`.
-        Request::BuildKeeping => {}
+        Request::BuildKeeping | Request::Width => {}
     }
     [
         Request::Peers,
@@ -113,6 +113,8 @@ fn replies() -> [Reply; 10] {
         | Reply::Full(_)
         | Reply::Submitted(_)
         | Reply::Submissions(_) => {}
+        // Added since; see `width`.
+        Reply::Width(_) => {}
     }
     [
         Reply::Peers(peers()),
@@ -341,6 +343,13 @@ fn additions() {
         [list(REQUEST, [Request::BuildKeeping]), list(TO_NODE, to_node), list(TO_BUILD, to_build)];
     let bytes: Vec<&str> = all.iter().flat_map(|list| list.lines().skip(1)).collect();
     assert_eq!(bytes, ["12", "0700", "0701", "0702", "0800", "0600", "0700", "0800"]);
+}
+
+#[test]
+fn width() {
+    let all = [list(REQUEST, [Request::Width]), list(REPLY, [Reply::Width(64)])];
+    let bytes: Vec<&str> = all.iter().flat_map(|list| list.lines().skip(1)).collect();
+    assert_eq!(bytes, ["13", "0a40"]);
 }
 
 #[test]

@@ -121,6 +121,8 @@ pub enum Request {
     Answer(ThunkName),
     /// Like [`Request::Build`], for a build that may leave outputs on workers. A node of release 0.1.0 refuses it.
     BuildKeeping,
+    /// Return the number of slots of the connected workers. A node of release 0.1.0 does not answer.
+    Width,
 }
 
 /// Reply of a node.
@@ -146,6 +148,8 @@ pub enum Reply {
     Submitted(Vec<String>),
     /// The jobs that the node owns or keeps.
     Submissions(Vec<SubmissionInfo>),
+    /// Number of slots of the connected workers.
+    Width(u32),
 }
 
 /// Locations of an object, and its reduction if it is a thunk.

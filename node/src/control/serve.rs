@@ -412,6 +412,10 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
     let handle = node.swarm();
     match request {
         Request::Peers => Reply::Peers(peers(handle).await),
+        Request::Width => {
+            let known = node.leasing().status().await.worker_cores;
+            Reply::Width(peers(handle).await.width(&known))
+        }
         Request::Pause(paused) => {
             node.owner().pause(paused).await;
             Reply::Done

@@ -8,13 +8,18 @@ use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
+use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::roster::Profile;
 use serde::{Deserialize, Serialize};
 
+use super::Peers;
 use crate::leasing;
 use crate::net::swarm::RevokedBy;
 use crate::node::Node;
 use crate::transfer::Suspicion;
+
+/// Number of slots that a worker is assumed to have. Too many cost a few waiting processes, too few leave it idle.
+const UNKNOWN_WORKER_SLOTS: u32 = 16;
 
 /// Status of a running node.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -200,5 +205,15 @@ fn text(suspicion: &Suspicion) -> String {
         Suspicion::Failing(1) => "it failed to send an object".to_owned(),
         Suspicion::Failing(times) => format!("it failed to send objects {times} times in a row"),
         Suspicion::Lied(what) => format!("it lied: {what}"),
+    }
+}
+
+impl Peers {
+    /// Returns the number of slots of the connected workers. A worker tells its number with its first claim.
+    pub fn width(&self, known: &BTreeMap<PeerId, u32>) -> u32 {
+        let workers =
+            self.members.iter().filter(|it| it.is_connected && it.roles.include(Roles::WORKER));
+        let slots = workers.map(|it| known.get(&it.peer).copied().unwrap_or(UNKNOWN_WORKER_SLOTS));
+        slots.fold(0, u32::saturating_add)
     }
 }

@@ -200,6 +200,7 @@ impl LeasingLoop {
                 self.members.remove(&peer);
                 self.executor.transfers.forget(peer);
                 self.lease(lease::Input::Left(peer));
+                self.requester.worker_cores.remove(&peer);
                 self.lease(lease::Input::Others(self.has_others()));
                 self.update_preferred();
             }
@@ -400,6 +401,7 @@ impl LeasingLoop {
             builds: self.clients.len(),
             serving: claims.serving().collect(),
             workers: leases.into_iter().flat_map(Leases::claimants).collect(),
+            worker_cores: self.requester.worker_cores.clone(),
             ended: self.worker.counts,
             scores: leases
                 .into_iter()

@@ -35,6 +35,8 @@ const STREAMS_PER_PEER: usize = 4;
 pub(super) struct Requester {
     pub(super) runs: Runs,
     workers: BTreeMap<StreamId, (PeerId, ToWorker)>,
+    /// Number of cores that each connected member has reported in a claim.
+    pub(super) worker_cores: BTreeMap<PeerId, u32>,
     next_stream: u64,
     /// Times of the receipts whose outputs are being fetched.
     receipt_times: BTreeMap<LeaseId, ReceiptTimes>,
@@ -109,6 +111,11 @@ impl LeasingLoop {
         {
             let at = self.requester.workers.get(&stream).map(|(peer, _)| *peer);
             self.requester.runs.record_start(name, at);
+        }
+        if let (FromWorker::Open(open), Some((peer, _))) =
+            (&message, self.requester.workers.get(&stream))
+        {
+            self.requester.worker_cores.insert(*peer, open.capabilities.cores);
         }
         self.lease(Input::Received(stream, message));
     }
