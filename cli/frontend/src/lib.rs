@@ -113,6 +113,17 @@ impl Frontends {
         !prober.succeeds_without(program, &arguments, |line| search.matches(line))
     }
 
+    /// Returns the dependency file that a compile of GCC or clang will probably write. Runs the preprocessor.
+    pub fn predict_dependencies(
+        &self,
+        call: &Call,
+        is_clang: bool,
+        files: &dyn Files,
+    ) -> Option<String> {
+        let context = Context::new(&self.settings, &self.caches, call, files).ok()?;
+        model::gcc::dependencies::predict(&context, is_clang)
+    }
+
     /// Plans any command, with or without a model.
     pub fn plan_command(
         &self,

@@ -5,6 +5,7 @@
 //! dependency files and diagnostics are the same.
 
 mod configuration;
+pub(crate) mod dependencies;
 mod fortran;
 mod headers;
 mod linking;

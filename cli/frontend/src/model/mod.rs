@@ -3,7 +3,7 @@
 mod ar;
 mod r#as;
 mod configure_probe;
-mod gcc;
+pub(crate) mod gcc;
 mod ld;
 mod nasm;
 mod nm;
