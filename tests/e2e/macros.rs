@@ -33,7 +33,7 @@ fn package(name: &str, more: &str) -> String {
     format!("[package]\nname = \"{name}\"\nedition = \"2021\"\n{more}")
 }
 
-fn with_cargo(mut project: Project) -> Project {
+pub(crate) fn with_cargo(mut project: Project) -> Project {
     crates::variables().into_iter().for_each(|(name, value)| project.set(name, value));
     project.mesh_option("--root=.");
     project.ignore("target");

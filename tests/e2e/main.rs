@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, missing_docs)] // a failed step fails the test
 
 mod absolute;
+mod ahead;
 mod alike;
 mod beginning;
 mod bench;
@@ -83,5 +84,6 @@ mod undisturbed;
 mod variables;
 mod versions;
 mod watched;
+mod width;
 mod xargs;
 mod xargs_meaning;

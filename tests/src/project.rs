@@ -149,6 +149,15 @@ impl Project {
         copy_tree(&self.pristine, &directory);
     }
 
+    /// Runs a line of shell in the sources. [`Project::reset`] restores its result from now on.
+    #[must_use]
+    pub fn configured(mut self, line: &str) -> Self {
+        self.reset();
+        self.pristine = self.place.path().join("configured");
+        self.edit(&format!("{line}\ncp -a . '{}'", self.pristine.display()));
+        self
+    }
+
     /// Returns a snapshot of the directory.
     pub fn snapshot(&self) -> Snapshot {
         Snapshot::take(&self.directory(), &self.ignored)

@@ -142,6 +142,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         service: None,
         sandbox: settings.sandbox(),
         has_workers: members::has_isolating_worker,
+        remote_slots: members::remote_slots,
     })
 }
 

@@ -40,6 +40,14 @@ pub(super) fn has_isolating_worker() -> bool {
     connected_workers().is_ok_and(|workers| workers.iter().any(isolates))
 }
 
+/// Returns the number of slots of the connected workers.
+pub(super) fn remote_slots() -> u32 {
+    match request_node(&Request::Width) {
+        Ok(Reply::Width(slots)) => slots,
+        _ => peers().map_or(0, |peers| peers.width(&BTreeMap::new())),
+    }
+}
+
 /// Returns the member that `--prefer` names, or `None` for this machine, which is first anyway.
 pub(super) fn preferred(meant: &str) -> Result<Option<PeerId>, CliError> {
     match find(meant) {

@@ -1,7 +1,8 @@
 //! The supervisor: runs the user's build command with its tools interposed, pass by pass.
 
+mod pass_run;
+
 use std::ffi::{OsStr, OsString};
-use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
@@ -10,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh_interposer::frame::SOCKET_VARIABLE;
+use mesh_node::driver::Driver;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::relocation::Relocation;
 use mesh_sandbox::{BestEngine, SandboxOptions};
@@ -33,24 +35,20 @@ use crate::pass::transaction::Transaction;
 use crate::pass::{ExecutionMode, Parts, Pass, syscall_handler};
 use crate::placeholder::Placeholders;
 use crate::process::child::{RunningCommand, Signals, code_of, run_to_end, signal_of};
-use crate::slots::Slots;
-use crate::slots::build_command::{BuildCommand, Client};
+use crate::slots::build_command::{BuildCommand, Client, Surroundings};
 use crate::slots::jobserver::Jobserver;
 use crate::slots::slot_manager::SlotManager;
+use crate::slots::{Jobs, Slots, jobs_for};
 use crate::step::driver::ExecutionResources;
 use crate::tree_lock::TreeLock;
 use crate::undo::cleanup_process::CleanupProcess;
 use crate::undo::journal::{self, Journal};
-use crate::undo::{self, Conflict, Guard, UndoLog};
+use crate::undo::{self, Guard, UndoLog};
 use crate::watch::{self, SpawnOptions, WatchedCalls};
+use pass_run::{PassEnd, PassRun, complain};
 
 /// Program whose calls of rustc need a variable.
 const CARGO: &str = "cargo";
-
-/// Time that the build command gets to end after a signal. `GRACE` starts when all its processes
-/// have received the signal.
-const FIRST_GRACE: Duration = Duration::from_millis(100);
-const GRACE: Duration = Duration::from_millis(250);
 
 /// Variables that turn ccache off and on (ccache manual, `disable`). If it is off, it only executes
 /// the compiler, so that the call becomes a thunk.
@@ -108,6 +106,8 @@ pub struct BuildOptions {
     pub sandbox: SandboxOptions,
     /// Returns true if a member that runs thunks is connected. Called only on a machine that cannot isolate.
     pub has_workers: fn() -> bool,
+    /// Returns the number of slots of the connected workers. Called only if a node runs.
+    pub remote_slots: fn() -> u32,
 }
 
 /// Service for single calls of tools, without a build command.
@@ -349,10 +349,12 @@ impl Build<'_> {
                     }
                     PassEnd::Interrupted(signal) => (None, Some(signal), None),
                     PassEnd::RolledBack(lines, guard) => {
+                        // A guard protects its files from one further run.
+                        let stays_lazy = self.context.pace.roll_back() && guard.is_empty();
                         guards.push(guard);
                         (printed, rolled_back) = (*lines, true);
                         input.rewind();
-                        if mode == ExecutionMode::Lazy {
+                        if mode == ExecutionMode::Lazy && !stays_lazy {
                             mode = ExecutionMode::Eager;
                         }
                         continue;
@@ -460,12 +462,9 @@ impl Build<'_> {
     async fn prepare(
         &self,
         mode: ExecutionMode,
-        printed: PrintedLines,
+        mut printed: PrintedLines,
         guards: &[Arc<Guard>],
     ) -> Result<PassRun, BuildError> {
-        let makeflags = std::env::var_os("MAKEFLAGS");
-        let words = self.options.command.clone();
-        let command = BuildCommand::new(words, makeflags.as_deref(), version_of);
         let (journal, cleanup, place) = self.create_journal()?;
         let is_watched = watch::is_available();
         let mode = if is_watched { mode } else { ExecutionMode::Eager };
@@ -478,9 +477,11 @@ impl Build<'_> {
         let shared = jobserver.shared().try_clone().map_err(BuildError::io(&pipe))?;
         let driver = Pass::driver(&self.context, self.home, self.options.resources).await;
         driver.0.set_output_policy(mode.output_policy()).await;
-        let jobs = if driver.0.has_leasing() { command.jobs } else { 0 };
-        let slots = Slots::new(slots, command.client != Client::No).with_jobs(jobs);
-        let slot_manager = SlotManager::start(driver.0.clone(), jobserver, slots);
+        let (command, slot_manager) = self.share_slots(&driver.0, jobserver);
+        let variable = command.variable(&pipe, &shared);
+        if let Some(notice) = variable.as_ref().and_then(|(_, value)| command.notice(value)) {
+            printed.hide(&notice);
+        }
         let socket = place.path().join(SOCKET);
         let listener = UnixListener::bind(&socket).map_err(BuildError::io(&socket))?;
         let undo = (mode != ExecutionMode::Eager).then(|| {
@@ -509,6 +510,7 @@ impl Build<'_> {
         let server = CallServer::start(listener, Arc::clone(&pass));
         Ok(PassRun {
             command,
+            variable,
             mode,
             is_watched,
             pass,
@@ -517,8 +519,27 @@ impl Build<'_> {
             server: server.map_err(BuildError::io("starting a thread"))?,
             journal,
             _cleanup: cleanup,
-            place,
+            _place: place,
         })
+    }
+
+    /// Gives the build command the jobs that the mesh can use, and starts the task that shares the slots.
+    fn share_slots(&self, driver: &Driver, jobserver: Jobserver) -> (BuildCommand, SlotManager) {
+        let (own, has_node) = (self.options.resources.slots, driver.has_leasing());
+        let follow = has_node.then_some(self.options.remote_slots);
+        let remote = follow.map_or(0, |remote_slots| remote_slots());
+        let around = Surroundings {
+            variable: &|name| std::env::var_os(name),
+            version: &version_of,
+            has_node,
+            width: (remote > 0).then(|| jobs_for(own, remote)),
+        };
+        let command = BuildCommand::new(self.options.command.clone(), around);
+        let jobs = if has_node { command.jobs } else { Jobs::Limited(0) };
+        let mut slots = Slots::new(own, command.client != Client::No).with_jobs(jobs);
+        slots.set_remote(remote);
+        let pace = self.context.pace.clone();
+        (command, SlotManager::start(driver.clone(), jobserver, slots, pace, follow))
     }
 
     /// Returns the build command with its environment.
@@ -550,13 +571,7 @@ impl Build<'_> {
             process.envs(libraries.map(|libraries| (preload::VARIABLE, libraries)));
         }
         run.pass.output.redirect(&mut process);
-        let flags = match run.command.client {
-            Client::No => None,
-            Client::Descriptors => Some(Jobserver::flags_by_descriptor(&run.shared)),
-            Client::Path => Some(Jobserver::flags_by_path(&run.pipe())),
-        };
-        let flags = flags.map(|flags| format!("{flags} {}", run.command.makeflags));
-        process.envs(flags.map(|flags| ("MAKEFLAGS", flags)));
+        process.envs(run.variable.clone());
         Ok(process)
     }
 
@@ -609,129 +624,6 @@ impl Build<'_> {
     }
 }
 
-/// Everything that a pass has around its command.
-struct PassRun {
-    command: BuildCommand,
-    mode: ExecutionMode,
-    /// The kernel reports opens and executions.
-    is_watched: bool,
-    pass: Arc<Pass>,
-    /// The jobserver's pipe.
-    shared: File,
-    socket: PathBuf,
-    server: CallServer,
-    journal: Arc<Journal>,
-    _cleanup: CleanupProcess,
-    /// Contains the socket and the pipe.
-    place: TempDir,
-}
-
-impl PassRun {
-    /// Returns the path of the jobserver's pipe.
-    fn pipe(&self) -> PathBuf {
-        self.place.path().join(PIPE)
-    }
-
-    /// Ends a pass in which everything was done. Remaining placeholders stay.
-    async fn succeed(self, status: Result<ExitStatus, BuildError>) -> Result<PassEnd, BuildError> {
-        // Calls of programs that outlive the build run their real tools.
-        self.pass.cancel("the build has ended").await;
-        self.pass.forbid_writes();
-        let kept = match &self.pass.transaction {
-            Some(transaction) => transaction.undo.commit(),
-            None => Ok(()),
-        };
-        self.pass.hand_over().await;
-        self.pass.output.finish();
-        self.close()?;
-        kept.map_err(BuildError::io("the undo log"))?;
-        let transaction = self.pass.transaction.as_ref();
-        Ok(PassEnd::Ended(status?, transaction.and_then(Transaction::stop_reason)))
-    }
-
-    /// Ends the build because of a signal. Finished steps stay. Unfinished ones are undone, with
-    /// everything that came after them.
-    async fn interrupt(
-        self,
-        signal: Signal,
-        mut running: RunningCommand,
-    ) -> Result<PassEnd, BuildError> {
-        // Read first, because the shells of the recipes die by the signal, too.
-        let recipes = self.pass.recipes.running();
-        self.pass.cancel("interrupted").await;
-        running.signal(signal);
-        let mut ended = tokio::time::timeout(FIRST_GRACE, running.ended()).await;
-        if ended.is_err() || *self.pass.calls.borrow() > 0 {
-            // Like a terminal: a command that received the signal alone may wait for its children. Those that wait for
-            // a step would start their real tools.
-            self.pass.signal_all(signal);
-        }
-        if ended.is_err() {
-            ended = tokio::time::timeout(GRACE, running.ended()).await;
-        }
-        let is_pending =
-            self.pass.transaction.as_ref().is_some_and(|transaction| transaction.is_pending());
-        if ended.is_err() || is_pending {
-            self.kill(&mut running).await?;
-        }
-        self.pass.forbid_writes();
-        if let Some(transaction) = &self.pass.transaction {
-            self.pass.files.placeholders.close_all();
-            let undone = transaction.undo.undo_unfinished(&recipes);
-            complain(&*self.pass.context.console, undone.map_err(BuildError::io("the undo log"))?);
-        }
-        if is_pending {
-            self.pass.output.discard();
-        } else {
-            self.pass.hand_over().await;
-            self.pass.output.finish();
-        }
-        self.close()?;
-        // A command that handled the signal itself determines the outcome.
-        match ended {
-            Ok(Ok(status)) if !is_pending && status.success() => Ok(PassEnd::Ended(status, None)),
-            _ => Ok(PassEnd::Interrupted(signal)),
-        }
-    }
-
-    /// Rolls the build back to its start, because a step that was answered early has failed.
-    async fn roll_back(
-        self,
-        console: &dyn Console,
-        mut running: RunningCommand,
-    ) -> Result<PassEnd, BuildError> {
-        self.pass.cancel("another step failed").await;
-        self.kill(&mut running).await?;
-        self.pass.forbid_writes();
-        self.pass.files.placeholders.close_all();
-        let undone = self.pass.transaction.as_ref().map(|transaction| transaction.undo.undo());
-        let undone = undone.transpose().map_err(BuildError::io("the undo log"))?;
-        let (conflicts, guard) = undone.unwrap_or_default();
-        complain(console, conflicts);
-        let printed = self.pass.output.discard();
-        self.close()?;
-        Ok(PassEnd::RolledBack(Box::new(printed), Arc::new(guard)))
-    }
-
-    async fn kill(&self, running: &mut RunningCommand) -> Result<(), BuildError> {
-        let (pass, pid) = (Arc::clone(&self.pass), running.pid());
-        let killed = tokio::task::spawn_blocking(move || pass.kill_all(pid)).await;
-        killed.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
-        running.ended().await.map(drop)
-    }
-
-    fn close(&self) -> Result<(), BuildError> {
-        self.server.stop();
-        // Remaining processes of the build find no socket, and run the real tools.
-        self.journal.finish().map_err(BuildError::io(self.journal.path()))
-    }
-}
-
-/// Reports the files that were not restored.
-fn complain(console: &dyn Console, conflicts: Vec<Conflict>) {
-    conflicts.iter().for_each(|conflict| console.warn(conflict));
-}
-
 fn canonical(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
 }
@@ -767,14 +659,4 @@ enum PassEvent {
     Ended(Result<ExitStatus, BuildError>),
     Signal(Signal),
     Failed,
-}
-
-/// Outcome of a pass.
-enum PassEnd {
-    /// The command ended with this status. The text is [`BuildEnd::early_commit_reason`].
-    Ended(ExitStatus, Option<String>),
-    /// This signal ended the pass.
-    Interrupted(Signal),
-    /// The pass was rolled back. Only its printed output remains, and the command has to run again.
-    RolledBack(Box<PrintedLines>, Arc<Guard>),
 }

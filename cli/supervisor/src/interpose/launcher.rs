@@ -47,7 +47,7 @@ fn is_cache(program: &OsStr) -> bool {
 
 /// Returns the contents of Cargo's configuration files for this directory (The Cargo Book,
 /// "Hierarchical structure").
-fn configurations(directory: &Path) -> Vec<String> {
+pub(crate) fn configurations(directory: &Path) -> Vec<String> {
     let home = std::env::var_os("CARGO_HOME").map(PathBuf::from);
     let home = home.or_else(|| Some(PathBuf::from(std::env::var_os("HOME")?).join(".cargo")));
     let places = directory.ancestors().map(|ancestor| ancestor.join(".cargo")).chain(home);

@@ -5,8 +5,11 @@ use std::hash::{BuildHasher, RandomState};
 
 use super::Stream;
 
-/// Maximum number of bytes that are remembered.
-const REMEMBERED_BYTES_MAX: usize = 1 << 20;
+/// Maximum number of different lines of a stream that are remembered, each by its hash.
+const LINES_MAX: usize = 400_000;
+
+/// Maximum length of a line that is remembered, in bytes.
+const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// Remembers printed lines, and leaves out as many when they appear again.
 ///
@@ -14,14 +17,12 @@ const REMEMBERED_BYTES_MAX: usize = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct PrintedLines {
     streams: [Lines; 2],
-    /// Number of bytes that were printed in this pass.
-    remembered: usize,
     hasher: RandomState,
 }
 
 #[derive(Debug, Default)]
 struct Lines {
-    /// By the hash of a line: how often it was printed in this pass.
+    /// By the hash of a line: how often it was printed in all passes.
     shown: HashMap<u64, u64>,
     /// The beginning of a line whose end was not printed yet.
     open: Vec<u8>,
@@ -38,11 +39,16 @@ impl PrintedLines {
     pub(super) fn filter_new(&mut self, stream: Stream, bytes: &[u8]) -> Vec<u8> {
         let lines = &mut self.streams[stream as usize];
         let new = lines.leave_out(bytes, &self.hasher);
-        if self.remembered <= REMEMBERED_BYTES_MAX {
-            self.remembered += new.len();
+        if !lines.is_full() {
             lines.remember(&new, &self.hasher);
         }
         new
+    }
+
+    /// Leaves out a line of standard output once, although it was not printed before.
+    pub(crate) fn hide(&mut self, line: &str) {
+        let hash = self.hasher.hash_one(without_temporary_names(line.as_bytes()));
+        *self.streams[Stream::Out as usize].skip.entry(hash).or_default() += 1;
     }
 
     /// Returns the beginnings of lines whose rest has not arrived for a while, such as prompts.
@@ -61,7 +67,7 @@ impl PrintedLines {
 
     /// Returns true if more was printed than is remembered.
     pub(super) fn is_full(&self) -> bool {
-        self.remembered > REMEMBERED_BYTES_MAX
+        self.streams.iter().any(Lines::is_full)
     }
 
     /// Returns true if nothing has to be left out.
@@ -71,17 +77,20 @@ impl PrintedLines {
 
     /// Returns the value for the next pass, which leaves out everything that was printed.
     pub(super) fn shown(mut self) -> Self {
-        self.remembered = 0;
         for lines in &mut self.streams {
-            let shown = std::mem::take(&mut lines.shown);
-            let open = std::mem::take(&mut lines.open);
-            *lines = Lines { skip: shown, skip_open: open, ..Lines::default() };
+            let (shown, open) = (std::mem::take(&mut lines.shown), std::mem::take(&mut lines.open));
+            let (skip, skip_open) = (shown.clone(), open.clone());
+            *lines = Lines { shown, open, skip, skip_open, pending: Vec::new() };
         }
         self
     }
 }
 
 impl Lines {
+    fn is_full(&self) -> bool {
+        self.shown.len() > LINES_MAX || self.open.len() > LINE_BYTES_MAX
+    }
+
     fn leave_out(&mut self, bytes: &[u8], hasher: &RandomState) -> Vec<u8> {
         let mut new = Vec::new();
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use mesh_frontend::manual_links::{self, Links};
 use mesh_frontend::{
@@ -18,6 +18,7 @@ use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::thunk::{Reduction, is_cut};
 use mesh_store::{ObjectReader, Store};
 
+use super::dependencies::Prediction;
 use super::saving::this_thread;
 use super::transaction::Transaction;
 use super::{ExecutionMode, Pass, Reduced, file_of, stdin};
@@ -25,31 +26,19 @@ use crate::error::{BuildError, ErrorKind};
 use crate::interpose::interposer;
 use crate::interpose::protocol::{Done, Request, Streams};
 use crate::placeholder::materialise::{self, OutputFile};
-use crate::process::ancestors::{is_timed, launcher_above};
+use crate::process::ancestors::launcher_above;
 use crate::process::state::{ResourceLimits, has_ended};
 use crate::project;
 use crate::slots::Pid;
 use crate::step::streams::{CallerStreams, Destination, OutputRules, with_plain_quotes};
 use crate::step::{CallKey, Step, StepEnd};
 use crate::supervisor::FinishedStep;
+use crate::undo::Intent;
 use crate::undo::journal::StepNumber;
-use crate::undo::{CannotUndo, Intent};
 
 /// Maximum number of attempts to plan one call. Each may find that it needs the content of more
 /// placeholders.
 const PLANS_MAX: usize = 64;
-
-/// Maximum time that unmodelled commands may have run before calls wait for their tools. A rollback
-/// would repeat that work.
-const LOSS_MAX: Duration = Duration::from_millis(200);
-
-/// Time after the first call during which calls wait for their tools. If an edited file fails to
-/// compile within this time, there is nothing to roll back.
-const CAUTIOUS_TIME: Duration = Duration::from_millis(100);
-
-/// The same as a multiple of the time that the build took to its first call. A rollback repeats that
-/// part, which is long in projects where `make` reads many files.
-const CAUTIOUS_STARTS: u32 = 3;
 
 /// Permissions without which the parts of a compiler cannot read each other's files, unless root
 /// runs them.
@@ -244,10 +233,13 @@ impl Pass {
         way: fn(&Frontends, &Call, &dyn Files) -> Plan,
     ) -> Result<PlannedThunk, Refusal> {
         for _ in 0..PLANS_MAX {
-            let started = Instant::now();
-            match way(&self.context.frontends, call, &self.files) {
+            let (plan, took) = self.on_own_core(|| {
+                let started = Instant::now();
+                (way(&self.context.frontends, call, &self.files), started.elapsed())
+            });
+            match plan {
                 Plan::Thunk(planned) => {
-                    self.context.planned(&planned.thunk, started.elapsed());
+                    self.context.planned(&planned.thunk, took);
                     // The tool writes into these files, so that they must not be filled at the same
                     // time.
                     for output in planned.outputs.iter().filter(|it| self.keeps_file(it)) {
@@ -279,6 +271,12 @@ impl Pass {
             StepEnd::Done => Ok(()),
             StepEnd::Failed => Err(Refusal::Doomed),
         }
+    }
+
+    /// Does work that may run a preprocessor. A wide build has more calls at once than this machine has cores.
+    pub(super) fn on_own_core<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _core = self.runtime.block_on(self.cores.acquire());
+        work()
     }
 
     /// Blocks until `what` completes. Thunks may use the caller's slot meanwhile.
@@ -340,7 +338,7 @@ impl Pass {
             }
         }
         self.context.store.put_bytes(&bytes)?;
-        let path_bound = self.context.path_dependence(call, &planned);
+        let path_bound = self.on_own_core(|| self.context.path_dependence(call, &planned));
         relocation.take_if(|_| path_bound.is_some());
         let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
         if let Some(reason) = &path_bound {
@@ -366,23 +364,19 @@ impl Pass {
             ExecutionMode::OnUse => Destination::OWN,
             _ => streams.destination,
         };
-        let mut step = Step::new(name, key, description, outputs, rules, destination);
+        let unfinished = self.context.pace.step();
+        let mut step = Step::new(name, key, description, outputs, rules, destination, unfinished);
         step.printer = thunk.primary_output().map(|tag| step.output(tag));
         let step = Arc::new(step);
         self.state.lock().names.insert(name);
-        // A step without files prints what its caller wants to know.
-        let may_be_early = !step.outputs.is_empty()
-            && match self.mode {
-                ExecutionMode::Eager => false,
-                ExecutionMode::OnUse => true,
-                ExecutionMode::Lazy => {
-                    !streams.must_wait && !is_timed(pid) && self.has_little_to_lose()
-                }
-            }
-            && !step.outputs.iter().any(|output| self.keeps_file(output) || may_stay(output));
-        if may_be_early {
+        if self.may_be_early(&step, &origin) {
             if let Some(reduced) = self.reduce_cautiously(&step, pid) {
                 return self.answer_reduced(call, &step, &origin, reduced);
+            }
+            if let Some(prediction) =
+                Prediction::of(&step.outputs, call).filter(|_| self.mode == ExecutionMode::Lazy)
+            {
+                let _ = step.prediction.set(prediction);
             }
             if self.answer_early(&step, umask, pid)? {
                 return Ok(CallReply::Done(Done { stdout: vec![], stderr: vec![], status: 0 }));
@@ -390,84 +384,6 @@ impl Pass {
         }
         let reduced = self.waiting(pid, self.reduce(&step));
         self.answer_reduced(call, &step, &origin, reduced)
-    }
-
-    /// Runs a step as long as calls wait for their tools. Returns `None` if it takes longer: it
-    /// then continues to run.
-    fn reduce_cautiously(&self, step: &Step, pid: Pid) -> Option<Reduced> {
-        if self.mode != ExecutionMode::Lazy {
-            return None;
-        }
-        let end = self.caution_end.get_or_init(|| {
-            let start = self.started.elapsed();
-            Instant::now() + CAUTIOUS_TIME.max(start * CAUTIOUS_STARTS)
-        });
-        let left = end.checked_duration_since(Instant::now())?;
-        self.waiting(pid, async { tokio::time::timeout(left, self.reduce(step)).await }).ok()
-    }
-
-    /// Returns true if a rollback would repeat only little work that is not in the memo. Otherwise,
-    /// no further call is answered early.
-    fn has_little_to_lose(&self) -> bool {
-        if self.slot_manager.busy() > LOSS_MAX {
-            self.stop_early_answers("commands without a model have run for too long");
-            return false;
-        }
-        if self.output.is_full() {
-            self.stop_early_answers("the build has printed more than mesh can remember");
-            return false;
-        }
-        true
-    }
-
-    /// Writes placeholders for the outputs, and returns true, if this step may be answered early.
-    fn answer_early(
-        self: &Arc<Self>,
-        step: &Arc<Step>,
-        umask: u32,
-        pid: Pid,
-    ) -> Result<bool, BuildError> {
-        let _writing = self.writing()?;
-        let Some(transaction) = &self.transaction else { return Ok(false) };
-        let open = |number| self.recipes.step(pid, number);
-        let Some(number) = transaction.begin(step, open) else { return Ok(false) };
-        let saved = step.outputs.iter().try_for_each(|output| {
-            let undo = &transaction.undo;
-            let save = || undo.save_entry(&output.path, Some(number));
-            undo.change(this_thread(), (&output.path, false), Intent::Output, save)
-        });
-        if let Err(CannotUndo(reason)) = saved {
-            transaction.undo.settle(this_thread());
-            transaction.stop(&reason);
-            transaction.finished(number);
-            return Ok(false);
-        }
-        let _ = step.number.set(number);
-        if let Err(error) = self.lay_placeholders(step, umask) {
-            // In eager mode, the build sees the error itself.
-            transaction.failed();
-            return Err(error);
-        }
-        if self.mode == ExecutionMode::Lazy {
-            // Everything that the build has written so far comes before the output of this step.
-            self.output.mark(number);
-            self.begin(step);
-        }
-        Ok(true)
-    }
-
-    fn lay_placeholders(&self, step: &Arc<Step>, umask: u32) -> Result<(), BuildError> {
-        for output in &step.outputs {
-            let mode = materialise::mode_for(output, output.executable, umask);
-            let inode = self
-                .files
-                .placeholders
-                .create(&output.path, step.output(&output.tag), mode)
-                .map_err(BuildError::io(&output.path))?;
-            step.add_placeholder(output.tag.clone(), inode);
-            self.state.lock().by_placeholder.insert(inode, Arc::clone(step));
-        }
-        Ok(())
     }
 
     /// Answers a call whose tool has ended.
@@ -605,7 +521,7 @@ impl Pass {
 
     /// Returns true if an output is written into a file that a placeholder cannot replace, or that
     /// another process has open and may continue to read or write.
-    fn keeps_file(&self, output: &PlannedOutput) -> bool {
+    pub(super) fn keeps_file(&self, output: &PlannedOutput) -> bool {
         let is_open = || {
             materialise::is_written_into(&output.path, output.overwrite)
                 && !self.is_placeholder(&output.path)
@@ -682,7 +598,7 @@ fn check_faked_outputs(call: &Call, planned: PlannedThunk) -> Result<PlannedThun
 }
 
 /// Returns true if the tool may leave an existing file as it is. No placeholder can stand for that.
-fn may_stay(output: &PlannedOutput) -> bool {
+pub(super) fn may_stay(output: &PlannedOutput) -> bool {
     output.overwrite == OverwriteMode::ReplaceIfChanged
 }
 

@@ -22,6 +22,7 @@ use crate::interpose::tools::InterposedTools;
 use crate::output::console::Console;
 use crate::pass::failures::FoundErrors;
 use crate::project;
+use crate::slots::pace::Pace;
 use crate::step::CallKey;
 use crate::supervisor::{BuildOptions, FinishedStep};
 
@@ -51,6 +52,9 @@ pub(crate) struct BuildContext {
     /// Calls whose sandbox failed in an earlier pass, with the reason. They run locally, unless the
     /// failure is proven.
     failed_calls: Mutex<BTreeMap<CallKey, String>>,
+    /// Calls whose early answer was wrong in an earlier pass.
+    waiting_calls: Mutex<BTreeSet<CallKey>>,
+    pub(crate) pace: Pace,
     /// Values that thunks have as inputs.
     inputs: Mutex<BTreeSet<ValueName>>,
     /// Kinds of errors that were reported already.
@@ -100,6 +104,8 @@ impl BuildContext {
             is_service: options.service.is_some(),
             failures: FoundErrors::default(),
             failed_calls: Mutex::default(),
+            waiting_calls: Mutex::default(),
+            pace: Pace::new(),
             inputs: Mutex::default(),
             reported: Mutex::default(),
             steps: Mutex::default(),
@@ -128,6 +134,16 @@ impl BuildContext {
     /// Returns the reason why this call's sandbox failed.
     pub(crate) fn failure_reason(&self, call: &CallKey) -> Option<String> {
         self.failed_calls.lock().get(call).cloned()
+    }
+
+    /// Records that an early answer to this call was wrong, although its tool has not failed.
+    pub(super) fn let_wait(&self, call: CallKey) {
+        self.waiting_calls.lock().insert(call);
+    }
+
+    /// Returns true if this call must not be answered early again.
+    pub(super) fn must_wait(&self, call: &CallKey) -> bool {
+        self.waiting_calls.lock().contains(call)
     }
 
     /// Returns the tool's own path and true, if the build uses `path` to bypass the interposer.

@@ -15,12 +15,15 @@
 mod answer;
 pub(crate) mod build_context;
 pub(crate) mod call_server;
+pub(crate) mod dependencies;
+mod early;
 mod failures;
 mod links;
 mod proof;
 mod real_tool;
 pub(crate) mod recipes;
 mod saving;
+mod siblings;
 pub(crate) mod stdin;
 pub(crate) mod syscall_handler;
 pub(crate) mod transaction;
@@ -30,7 +33,7 @@ mod workers;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mesh_frontend::{Inode, PlannedOutput};
 use mesh_node::driver::{Driver, OutputPolicy, Progress};
@@ -41,7 +44,7 @@ use mesh_protocol::thunk::OutputObject;
 use mesh_store::Store;
 use parking_lot::{Mutex, RwLock};
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::error::{BuildError, ErrorKind};
 use crate::output::OutputCapture;
@@ -122,9 +125,8 @@ pub(crate) struct Pass {
     reaches_out: Notify,
     /// Resource limits of mesh, which the build's processes inherit.
     pub(super) limits: Option<ResourceLimits>,
-    pub(super) started: Instant,
-    /// Time until which calls wait for their tools, once there was a call.
-    pub(super) caution_end: OnceLock<Instant>,
+    /// Permits for the planning of calls.
+    cores: Semaphore,
     pub(super) recipes: Recipes,
     pub(super) output: OutputCapture,
     /// Socket to which the interposers connect.
@@ -195,8 +197,7 @@ impl Pass {
             guards: parts.guards,
             reaches_out: Notify::new(),
             limits: ResourceLimits::own(),
-            started: Instant::now(),
-            caution_end: OnceLock::new(),
+            cores: Semaphore::new(mesh_node::node::cores() as usize + 1),
             recipes: Recipes::default(),
             output: parts.output,
             socket: parts.socket,
@@ -223,7 +224,7 @@ impl Pass {
         match step {
             Some(step) => {
                 self.begin(&step);
-                step.ended().await
+                self.wait_for_output(&step, &output.tag).await
             }
             None => self.fill_foreign(path, inode, output).await,
         }
@@ -285,16 +286,37 @@ impl Pass {
     async fn run(self: &Arc<Self>, step: &Arc<Step>) -> StepEnd {
         let end = match self.reduce(step).await {
             Ok(reduced) => {
+                if let Some((transaction, number)) =
+                    self.transaction.as_ref().zip(step.number.get())
+                    && step.prediction.get().is_some_and(|it| !it.agrees_with(&reduced))
+                {
+                    // The readers of its object continue, so that the build finds further steps.
+                    let (pass, finished) = (Arc::clone(self), Arc::clone(step));
+                    let filled =
+                        tokio::task::spawn_blocking(move || pass.fill_all(&finished, &reduced))
+                            .await;
+                    transaction.mispredicted(*number);
+                    return if matches!(filled, Ok(Ok(()))) {
+                        StepEnd::Done
+                    } else {
+                        StepEnd::Failed
+                    };
+                }
                 let (pass, finished) = (Arc::clone(self), Arc::clone(step));
                 let delivered =
                     tokio::task::spawn_blocking(move || pass.deliver_outputs(&finished, &reduced))
                         .await;
-                delivered.unwrap_or_else(|error| Err(BuildError::new(ErrorKind::Internal, error)))
+                let delivered = delivered
+                    .unwrap_or_else(|error| Err(BuildError::new(ErrorKind::Internal, error)));
+                // Whatever the error is, a call that waits will see it.
+                delivered.inspect_err(|_| self.context.let_wait(step.call))
             }
             Err(error) => {
                 if self.is_own_failure(step, &error) {
                     let reason = self.failed_reason(&error);
                     self.context.record_failure(step.call, reason);
+                } else if error.cause != FailureCause::Stopped {
+                    self.context.let_wait(step.call);
                 }
                 Err(BuildError::new(ErrorKind::FoundWrong, error))
             }
@@ -307,7 +329,6 @@ impl Pass {
             }
             (Ok(()), None) => StepEnd::Done,
             (Err(_), _) => {
-                // Whatever the error is, the build will see it in eager mode.
                 if let Some(transaction) = transaction {
                     transaction.failed();
                 }
@@ -369,6 +390,22 @@ impl Pass {
         step: &Step,
         reduced: &[(PlannedOutput, OutputObject)],
     ) -> Result<(), BuildError> {
+        self.fill_all(step, reduced)?;
+        let reduction = self.reduction(step)?;
+        let (stdout, stderr) = self.tool_output(&reduction, step.output_rules)?;
+        let output = step.destination.address(stdout, stderr);
+        match step.number.get().filter(|_| self.mode == ExecutionMode::Lazy) {
+            Some(number) => self.output.finished(*number, output),
+            None => self.output.print(output),
+        }
+        Ok(())
+    }
+
+    fn fill_all(
+        &self,
+        step: &Step,
+        reduced: &[(PlannedOutput, OutputObject)],
+    ) -> Result<(), BuildError> {
         for output in &step.outputs {
             let object = reduced.iter().find(|(known, _)| known.tag == output.tag);
             for inode in step.placeholders(&output.tag) {
@@ -385,13 +422,6 @@ impl Pass {
                 }
                 self.state.lock().by_placeholder.remove(&inode);
             }
-        }
-        let reduction = self.reduction(step)?;
-        let (stdout, stderr) = self.tool_output(&reduction, step.output_rules)?;
-        let output = step.destination.address(stdout, stderr);
-        match step.number.get().filter(|_| self.mode == ExecutionMode::Lazy) {
-            Some(number) => self.output.finished(*number, output),
-            None => self.output.print(output),
         }
         Ok(())
     }

@@ -4,7 +4,7 @@
 //! state of everything that changes is saved, and actions that cannot be undone wait until the
 //! steps have finished.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{File, Metadata};
 use std::io;
@@ -18,27 +18,20 @@ use mesh_frontend::Inode;
 use mesh_interposer::frame::SOCKET_QUESTION;
 use mesh_protocol::name::OutputRef;
 use mesh_sandbox::notify::metadata::Original;
-use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use super::saving::{self, Save};
+use super::siblings::Siblings;
 use super::{ExecutionMode, Pass};
 use crate::interpose::binding::Binding;
 use crate::interpose::by_path::ToolFiles;
 use crate::interpose::interposer;
 use crate::process::ancestors::{RUN_RECIPES, parent_of, process_of, program_of};
-use crate::process::interpreter;
+use crate::process::{interpreter, programs};
 use crate::slots::Pid;
 use crate::step::StepEnd;
 use crate::watch::{
     Change, Listener, MetadataChange, Notification, Peer, SystemCall, read_arguments,
 };
-
-/// Programs that mostly wait for others, and therefore need no slot.
-const COORDINATORS: &[&str] = &[
-    "sh", "bash", "dash", "ash", "ksh", "zsh", "make", "gmake", "ninja", "samu", "env", "libtool",
-    "xargs", "nice", "time", "timeout", "mesh",
-];
 
 /// Maximum number of words in a command that may name programs.
 const NAMES_MAX: usize = 4096;
@@ -103,6 +96,7 @@ struct Requirements {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Program {
     Command,
+    /// A program that needs no slot.
     Coordinator,
 }
 
@@ -126,7 +120,9 @@ impl SyscallHandler {
                 ));
             }
             SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
-            SystemCall::Stat(path) if self.recipe_runners.contains(&pid) => {
+            SystemCall::Stat(path)
+                if self.recipe_runners.contains(&pid) || self.only_renames(pid, path) =>
+            {
                 return drop(self.shared.reply_with_time(&notification, path));
             }
             call if self.shared.pass.refuses(call) => {
@@ -151,6 +147,12 @@ impl SyscallHandler {
             requirements.materialise.extend(self.shared.rules().stat(path).materialise);
         }
         self.meet(requirements, notification);
+    }
+
+    /// Returns true if a program looks at a placeholder to move, link or remove it.
+    fn only_renames(&self, pid: Pid, path: &Path) -> bool {
+        !self.shared.rules().stat(path).materialise.is_empty()
+            && program_of(pid).is_some_and(|name| programs::ignores_sizes(&name))
     }
 
     /// Lets the call continue, at once if it need not wait.
@@ -189,10 +191,9 @@ impl SyscallHandler {
             || interposer::is_any(&path, &metadata);
         let mut requirements = Requirements::default();
         requirements.materialise.extend(self.shared.rules().placeholder(&path, &metadata));
-        let is_coordinator = COORDINATORS.contains(&name)
-            || name == "cmake"
-                && read_arguments(pid, arguments).iter().any(|word| word == "--build");
-        requirements.starts = Some(match is_interposer || is_coordinator {
+        let is_free =
+            is_interposer || programs::needs_no_slot(name, || read_arguments(pid, arguments));
+        requirements.starts = Some(match is_free {
             true => Program::Coordinator,
             false => Program::Command,
         });
@@ -613,61 +614,6 @@ fn tests_terminal(pid: Pid, flags: u64, found: &Metadata) -> bool {
         && (major, minor) == OWN_TERMINAL
         && flags & kind as u64 == (libc::O_RDWR | libc::O_NONBLOCK) as u64
         && program_of(pid).is_some_and(|program| program == "bash")
-}
-
-/// Commands of a recipe that wait for a placeholder. Other commands of the same shell wait with
-/// them, because the shell may have started them to run in parallel.
-#[derive(Debug, Default)]
-struct Siblings {
-    /// Number of waiting children, by parent.
-    waiting: Mutex<BTreeMap<Pid, u32>>,
-    changed: Notify,
-}
-
-impl Siblings {
-    /// Returns the parent of this process, if another of its children waits.
-    fn waiting_parent_of(&self, pid: Pid) -> Option<Pid> {
-        if self.waiting.lock().is_empty() {
-            return None;
-        }
-        parent_of(pid).filter(|parent| self.waiting.lock().contains_key(parent))
-    }
-
-    fn waits(&self, parent: Pid) -> Waiting<'_> {
-        *self.waiting.lock().entry(parent).or_default() += 1;
-        Waiting { siblings: self, parent }
-    }
-
-    async fn wait(&self, parent: Pid) {
-        loop {
-            let changed = self.changed.notified();
-            tokio::pin!(changed);
-            changed.as_mut().enable();
-            if !self.waiting.lock().contains_key(&parent) {
-                return;
-            }
-            changed.await;
-        }
-    }
-}
-
-struct Waiting<'a> {
-    siblings: &'a Siblings,
-    parent: Pid,
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        let mut waiting = self.siblings.waiting.lock();
-        if let Some(count) = waiting.get_mut(&self.parent) {
-            *count -= 1;
-            if *count == 0 {
-                waiting.remove(&self.parent);
-            }
-        }
-        drop(waiting);
-        self.siblings.changed.notify_waiters();
-    }
 }
 
 impl Pass {

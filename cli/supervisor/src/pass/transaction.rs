@@ -8,8 +8,8 @@
 //!          a call is answered early          all have finished
 //!   open ───────────────────────▶ pending ─────────────────────▶ open
 //!    │                              │  │
-//!    │ an action that cannot be     │  └── one fails ──▶ failed: roll back, run in eager mode
-//!    │ undone, or too much to lose  │
+//!    │ an action that cannot be     │  └── one fails ──▶ failed: roll back, and run the build again
+//!    │ undone                       │
 //!    ▼                              ▼
 //!   closed, nothing pending ◀──── closed: no further call is answered early
 //!   = committed: changes are no longer saved
@@ -42,6 +42,8 @@ struct TransactionState {
     /// Reason why no further call is answered early.
     closed: Option<String>,
     failed: bool,
+    /// A step has finished with another result than the build has seen.
+    is_mispredicted: bool,
 }
 
 /// Phase of a pass.
@@ -83,7 +85,16 @@ impl Transaction {
         let _ = self.undo.finished(number);
         let mut state = self.state.lock();
         state.pending.remove(&number);
-        self.commit_if_done(&state);
+        self.end_if_done(&mut state);
+    }
+
+    /// Records that a pending step has succeeded, but not as predicted. The pass fails when no other step is pending, so
+    /// that the next one finds their results in the memo.
+    pub(crate) fn mispredicted(&self, number: StepNumber) {
+        let mut state = self.state.lock();
+        state.pending.remove(&number);
+        state.is_mispredicted = true;
+        self.end_if_done(&mut state);
     }
 
     /// Records that a pending step has failed, or that its early answer was not possible.
@@ -96,10 +107,14 @@ impl Transaction {
     pub(crate) fn stop(&self, reason: &str) {
         let mut state = self.state.lock();
         state.closed.get_or_insert_with(|| reason.to_owned());
-        self.commit_if_done(&state);
+        self.end_if_done(&mut state);
     }
 
-    fn commit_if_done(&self, state: &TransactionState) {
+    fn end_if_done(&self, state: &mut TransactionState) {
+        if state.is_mispredicted && state.pending.is_empty() {
+            state.failed = true;
+            self.phase.send_replace(Phase::Failed);
+        }
         if state.closed.is_some() && state.pending.is_empty() && !state.failed {
             // The next build removes what cannot be removed now.
             let _ = self.undo.commit();
@@ -137,7 +152,13 @@ impl Transaction {
 
     /// Returns true if a step is pending.
     pub(crate) fn is_pending(&self) -> bool {
-        !self.state.lock().pending.is_empty()
+        let state = self.state.lock();
+        !state.pending.is_empty() || state.is_mispredicted
+    }
+
+    /// Returns true if a step with this description is pending.
+    pub(crate) fn has_pending(&self, description: &str) -> bool {
+        self.state.lock().pending.values().any(|step| step.description == description)
     }
 
     /// Returns the reason why the build stopped answering calls early, if it did so before its

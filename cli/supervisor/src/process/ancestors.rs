@@ -38,6 +38,19 @@ pub(crate) fn shell_of_recipe(caller: Pid) -> Option<Pid> {
     None
 }
 
+/// Returns the job to which a process belongs: itself or the ancestor that the nearest build tool has started.
+pub(crate) fn job_of(pid: Pid) -> Option<Pid> {
+    let mut job = pid;
+    for ancestor in ancestors(pid).take_while(|it| *it != std::process::id()) {
+        let program = program_of(ancestor)?;
+        if RUN_RECIPES.contains(&program.as_str()) || program == "cargo" {
+            return Some(job);
+        }
+        job = ancestor;
+    }
+    None
+}
+
 /// Returns the parent of a process (proc(5), `stat`).
 pub(crate) fn parent_of(pid: Pid) -> Option<Pid> {
     let status = super::read_proc(pid, "stat")?;

@@ -6,6 +6,7 @@ pub(crate) mod exits;
 pub(crate) mod interpreter;
 pub mod own_program;
 pub(crate) mod processes;
+pub(crate) mod programs;
 pub(crate) mod remaining;
 pub(crate) mod signal;
 pub(crate) mod sockets;

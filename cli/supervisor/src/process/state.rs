@@ -18,6 +18,21 @@ pub fn own_cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
+/// Returns the CPU time of a process and of its finished children (proc_pid_stat(5)); zero if it has ended.
+pub(crate) fn cpu_time_of(pid: Pid) -> Duration {
+    let status = super::read_proc(pid, "stat").unwrap_or_default();
+    let fields = status.rsplit(')').next().unwrap_or_default().split_whitespace();
+    let ticks: u64 = fields.skip(11).take(4).filter_map(|it| it.parse::<u64>().ok()).sum();
+    Duration::from_millis(ticks.saturating_mul(1000) / rustix::param::clock_ticks_per_second())
+}
+
+/// Returns true if less than a tenth of this machine's memory is available (proc_meminfo(5)).
+pub(crate) fn is_memory_scarce() -> bool {
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let field = |name| text.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
+    field("MemAvailable:").zip(field("MemTotal:")).is_some_and(|(free, all)| free < all / 10)
+}
+
 /// Limits that stop a compiler: those of `ulimit -t`, `-f`, `-d` and `-v`.
 const LIMITS: &[&str] = &["Max cpu time", "Max file size", "Max data size", "Max address space"];
 

@@ -2,22 +2,27 @@
 //!
 //! A `make` with several jobs shares our slots through the jobserver. Any other `make` stays
 //! serial, and so do the effects of its recipes. `-jN` is removed from the arguments, because
-//! `make` would open a jobserver of its own for it.
+//! `make` would open a jobserver of its own for it. Other tools: [`super::parallel_tools`].
 
 use std::ffi::{OsStr, OsString};
+use std::fs::File;
 use std::path::Path;
+
+use super::Jobs;
+use super::jobserver::Jobserver;
+use super::parallel_tools::ParallelTool;
 
 /// A build command that is ready to start.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct BuildCommand {
-    /// Program and arguments, without `-jN` if it is a `make` with several jobs.
+    /// Program and arguments: without `-jN` for a `make` with several jobs, and with it for an old ninja in a mesh.
     pub(crate) words: Vec<OsString>,
-    /// `MAKEFLAGS` for a client, after the address of the jobserver. Makefiles and `gcc -flto` read its `-jN`.
-    pub(crate) makeflags: String,
+    /// `MAKEFLAGS` for a client, without the address of the jobserver. Makefiles and `gcc -flto` read its `-jN`.
+    makeflags: String,
     /// The command's access to the jobserver.
     pub(crate) client: Client,
     /// Number of jobs that it may run through the jobserver.
-    pub(crate) jobs: u32,
+    pub(crate) jobs: Jobs,
 }
 
 /// Access of a command to the jobserver.
@@ -27,29 +32,95 @@ pub(crate) enum Client {
     No,
     /// By inherited descriptors: GNU make before 4.4.
     Descriptors,
-    /// By the pipe's path: newer versions of make, and ninja from 1.13 on, unless its arguments set the number of jobs.
+    /// By the pipe's path: newer versions of make.
     Path,
+    /// By the pipe's path, in a way that `make` ignores: ninja from 1.13 on.
+    Ninja,
+    /// By the pipe's path, in a variable of its own.
+    Cargo,
 }
 
-/// Number of jobs of a command that sets no limit. Each call that waits is a process and a thread.
-const JOBS_MAX: u32 = 256;
+/// The surroundings of a build command.
+#[derive(Clone, Copy)]
+pub(crate) struct Surroundings<'a> {
+    /// Returns a variable of the environment.
+    pub(crate) variable: &'a dyn Fn(&str) -> Option<OsString>,
+    /// Returns the line that a program prints about its version.
+    pub(crate) version: &'a dyn Fn(&OsStr) -> Option<String>,
+    /// A node runs, to which workers may connect at any time.
+    pub(crate) has_node: bool,
+    /// Number of jobs that keep the mesh busy, if workers are connected.
+    pub(crate) width: Option<u32>,
+}
+
+/// Variables from which make and ninja, and Cargo before that one, read the address of a jobserver.
+const MAKEFLAGS: &str = "MAKEFLAGS";
+const CARGO_MAKEFLAGS: &str = "CARGO_MAKEFLAGS";
 
 impl BuildCommand {
-    /// Reads a command. `makeflags` is the variable of that name, and `version` returns the line
-    /// that a program prints about its version.
-    pub(crate) fn new(
+    /// Reads a command.
+    pub(crate) fn new(words: Vec<OsString>, around: Surroundings<'_>) -> Self {
+        let name = words.first().map(Path::new).and_then(Path::file_name);
+        match name.is_some_and(|name| name == "make" || name == "gmake") {
+            true => Self::of_make(words, (around.variable)(MAKEFLAGS).as_deref(), around.version),
+            false => Self::of_other(words, around),
+        }
+    }
+
+    fn alone(words: Vec<OsString>) -> Self {
+        Self { words, makeflags: String::new(), client: Client::No, jobs: Jobs::Limited(0) }
+    }
+
+    fn of_other(mut words: Vec<OsString>, around: Surroundings<'_>) -> Self {
+        let text =
+            |name| (around.variable)(name).unwrap_or_default().to_string_lossy().into_owned();
+        let makeflags = text(MAKEFLAGS);
+        // The user's `-j` for an outer make applies to this build, too.
+        let has_server =
+            [&makeflags, &text(CARGO_MAKEFLAGS)].iter().any(|it| it.contains("--jobserver-"));
+        let (client, jobs) = match ParallelTool::of(&words, around.variable).filter(|_| !has_server)
+        {
+            Some(ParallelTool::Ninja { program, place }) => {
+                if !(around.version)(&program).is_some_and(|line| is_at_least(&line, (1, 13))) {
+                    around.width.into_iter().for_each(|jobs| place.insert(&mut words, jobs));
+                    return Self::alone(words);
+                }
+                (Client::Ninja, Jobs::OfMeshInAdvance)
+            }
+            Some(ParallelTool::Cargo) if around.has_node => (Client::Cargo, Jobs::OfMesh),
+            _ => return Self::alone(words),
+        };
+        Self { words, makeflags, client, jobs }
+    }
+
+    /// Returns the variable that leads a client to the jobserver with this pipe.
+    pub(crate) fn variable(&self, path: &Path, shared: &File) -> Option<(&'static str, String)> {
+        let (flags, by_path) = (&self.makeflags, Jobserver::flags_by_path(path));
+        Some(match self.client {
+            Client::No => return None,
+            Client::Descriptors => {
+                (MAKEFLAGS, format!("{} {flags}", Jobserver::flags_by_descriptor(shared)))
+            }
+            Client::Path => (MAKEFLAGS, format!("{by_path} {flags}")),
+            // After `--`, make reads definitions of variables, so that one in a recipe stays serial.
+            Client::Ninja if flags.split(' ').any(|word| word == "--") => {
+                (MAKEFLAGS, format!("{flags} {by_path}"))
+            }
+            Client::Ninja => (MAKEFLAGS, format!("{flags} -- {by_path}")),
+            Client::Cargo => (CARGO_MAKEFLAGS, by_path),
+        })
+    }
+
+    /// Returns the line that the command prints only because of this value of its variable.
+    pub(crate) fn notice(&self, value: &str) -> Option<String> {
+        (self.client == Client::Ninja).then(|| format!("ninja: Jobserver mode detected: {value}\n"))
+    }
+
+    fn of_make(
         words: Vec<OsString>,
         makeflags: Option<&OsStr>,
-        version: impl Fn(&OsStr) -> Option<String>,
+        version: &dyn Fn(&OsStr) -> Option<String>,
     ) -> Self {
-        let name = words.first().map(Path::new).and_then(Path::file_name);
-        if !name.is_some_and(|name| name == "make" || name == "gmake") {
-            let is_ninja = name.is_some_and(|name| name == "ninja");
-            let knows = || version(&words[0]).is_some_and(|line| is_at_least(&line, (1, 13)));
-            let (client, jobs) =
-                if is_ninja && knows() { (Client::Path, JOBS_MAX) } else { (Client::No, 0) };
-            return Self { words, makeflags: "-j".to_owned(), client, jobs };
-        }
         let inherited = makeflags.and_then(OsStr::to_str).unwrap_or_default();
         let mut found = Arguments::default();
         let makeflags = found.flags(inherited);
@@ -57,9 +128,9 @@ impl BuildCommand {
         let has_server = inherited.contains("--jobserver-auth");
         let kept = [vec![words[0].clone()], found.take_jobs(words[1..].to_vec())].concat();
         let number = found.number.as_deref().unwrap_or("1");
-        let jobs = number.parse().unwrap_or(JOBS_MAX);
-        if has_server || jobs <= 1 {
-            return Self { words, makeflags: String::new(), client: Client::No, jobs: 0 };
+        let jobs = number.parse().map_or(Jobs::Unlimited, Jobs::Limited);
+        if has_server || matches!(jobs, Jobs::Limited(0 | 1)) {
+            return Self::alone(words);
         }
         // Its recipes may start a ninja, which takes no descriptors.
         let uses_path = !kept.iter().any(|word| word == "--jobserver-style=pipe")
@@ -196,10 +267,18 @@ fn takes_next(letters: &str) -> bool {
 mod tests {
     use super::*;
 
+    fn command(line: &str, makeflags: Option<&str>, version: &str) -> BuildCommand {
+        let around = Surroundings {
+            variable: &|name| makeflags.filter(|_| name == MAKEFLAGS).map(OsString::from),
+            version: &|_| Some(version.to_owned()),
+            has_node: true,
+            width: Some(82),
+        };
+        BuildCommand::new(line.split_whitespace().map(OsString::from).collect(), around)
+    }
+
     fn read(line: &str, makeflags: Option<&str>) -> (String, Client) {
-        let words = line.split_whitespace().map(OsString::from).collect();
-        let version = |_: &OsStr| Some("1.11.1".to_owned());
-        let command = BuildCommand::new(words, makeflags.map(OsStr::new), version);
+        let command = command(line, makeflags, "1.11.1");
         let words: Vec<&str> = command.words.iter().filter_map(|word| word.to_str()).collect();
         (words.join(" "), command.client)
     }
@@ -222,6 +301,7 @@ mod tests {
             ("make -f j8.mk -j2", "make -f j8.mk", Client::Descriptors),
             ("make -- -j2", "make -- -j2", Client::No),
             ("ninja -j8", "ninja -j8", Client::No),
+            ("ninja all", "ninja -j82 all", Client::No),
         ] {
             let found = read(line, None);
             assert_eq!((found.0.as_str(), found.1), (left, client), "{line}");
@@ -247,17 +327,16 @@ mod tests {
 
     #[test]
     fn programs_that_know_its_path_get_it() {
-        let read = |program: &str, version: Option<&str>| {
-            let version = |_: &OsStr| version.map(str::to_owned);
-            BuildCommand::new(vec![program.into(), "-j2".into()], None, version).client
-        };
-        assert_eq!(read("/usr/bin/ninja", Some("1.13.0.git\n")), Client::Path);
-        assert_eq!(read("ninja", Some("2.0")), Client::Path);
-        assert_eq!(read("ninja", Some("1.11.1\n")), Client::No);
-        assert_eq!(read("ninja", None), Client::No);
-        assert_eq!(read("sh", Some("9.9")), Client::No);
-        assert_eq!(read("make", Some("GNU Make 4.4\nBuilt for")), Client::Path);
-        assert_eq!(read("make", Some("GNU Make 4.3\nBuilt for")), Client::Descriptors);
+        let read = |line: &str, version: &str| command(line, None, version).client;
+        assert_eq!(read("/usr/bin/ninja", "1.13.0.git\n"), Client::Ninja);
+        assert_eq!(read("ninja", "2.0"), Client::Ninja);
+        assert_eq!(read("ninja -j2", "2.0"), Client::No);
+        assert_eq!(read("ninja", "1.11.1\n"), Client::No);
+        assert_eq!(read("ninja", ""), Client::No);
+        assert_eq!(read("sh", "9.9"), Client::No);
+        assert_eq!(read("make -j2", "GNU Make 4.4\nBuilt for"), Client::Path);
+        assert_eq!(read("make -j2", "GNU Make 4.3\nBuilt for"), Client::Descriptors);
+        assert_eq!(read("cargo build -j2", ""), Client::No);
     }
 
     #[test]
@@ -265,9 +344,7 @@ mod tests {
         assert_eq!(read("make", Some("-j8")).1, Client::Descriptors);
         assert_eq!(read("make", Some("kj8")).1, Client::Descriptors);
         assert_eq!(read("make -j1", Some("-j8")), ("make -j1".to_owned(), Client::No));
-        let words = vec!["make".into(), "-j4".into()];
-        let command = BuildCommand::new(words, Some(OsStr::new("kj8 -- A=b")), |_| None);
-        assert_eq!(command.makeflags, "-j4 -k -- A=b");
+        assert_eq!(command("make -j4", Some("kj8 -- A=b"), "").makeflags, "-j4 -k -- A=b");
         let inside = read("make -j4", Some(" -j4 --jobserver-auth=3,4"));
         assert_eq!(inside, ("make -j4".to_owned(), Client::No));
     }

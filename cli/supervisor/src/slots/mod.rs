@@ -8,11 +8,13 @@
 //! program may start the tools: `cargo`, a script in Python, or `cmake -E cmake_link_script`.
 //!
 //! In a mesh, the thunk of a waiting call may run elsewhere. The build then gets a further token for
-//! each such call, a *loan*, so that it keeps more cores busy than this machine has.
+//! each such call, a *loan*, so that it keeps more cores busy than this machine has. It then has more
+//! *jobs* (recipes) than slots, and its commands take turns by their jobs. They no longer wait for
+//! thunks, because other members would wait, too, for the calls that follow them.
 //!
-//! Non-goals: shells, `make` and similar programs are not counted, because they mostly wait.
-//! Commands that start while another runs do not wait for a slot. They may be parts of one
-//! pipeline, in which the other would wait for them forever.
+//! Non-goals: shells, `make`, `mkdir` and similar programs are not counted, because they mostly wait
+//! or end at once. Commands of one job do not wait for each other. They may be parts of one
+//! pipeline, in which one would wait for the other forever.
 //!
 //! The machine receives events. It returns the number of slots for thunks, the number of jobserver
 //! tokens to take, and the commands that may start. It never waits itself.
@@ -23,7 +25,10 @@
 //! ```
 
 pub(crate) mod build_command;
+mod idle_jobs;
 pub(crate) mod jobserver;
+pub(crate) mod pace;
+mod parallel_tools;
 pub(crate) mod slot_manager;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,22 +40,58 @@ pub(crate) type Pid = u32;
 /// by reading a pipe. No command waits for a slot unless more are running.
 const THUNK_SLOTS_MIN: u32 = 1;
 
+/// Number of jobs of a command that sets no limit, unless the mesh can use more.
+const UNLIMITED_JOBS: u32 = 256;
+
+/// Maximum number of jobs that mesh chooses. Each call that waits is a process and a thread.
+const JOBS_MAX: u32 = 1024;
+
+/// Number of jobs that a build command may run through the jobserver.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Jobs {
+    /// At most this number.
+    Limited(u32),
+    /// Any number, as with `make -j`.
+    Unlimited,
+    /// As many as the mesh can use.
+    OfMesh,
+    /// The same for a client that looks for tokens only when one of its jobs ends.
+    OfMeshInAdvance,
+}
+
+/// Returns the number of jobs that keep all slots busy. Workers fetch the inputs of a few further thunks in advance.
+pub(crate) fn jobs_for(own_slots: u32, remote_slots: u32) -> u32 {
+    own_slots.saturating_add(remote_slots.saturating_add(remote_slots.div_ceil(4)).min(JOBS_MAX))
+}
+
+/// An unmodelled command that has not ended.
+#[derive(Clone, Copy, Debug)]
+struct Command {
+    /// The nearest command among its ancestors.
+    parent: Option<Pid>,
+    /// Its job, if it takes turns with others.
+    job: Option<Pid>,
+}
+
 /// The state machine of one build's slots.
 #[derive(Debug)]
 pub(crate) struct Slots {
     total: u32,
     /// The build takes a token for each command beside the first.
     has_clients: bool,
-    /// Unmodelled commands that have not ended, each with the nearest command among its ancestors.
-    commands: BTreeMap<Pid, Option<Pid>>,
+    commands: BTreeMap<Pid, Command>,
     /// Processes whose calls and opens wait for thunks, each with the nearest command among itself and its ancestors.
     waits: Vec<(Pid, Option<Pid>)>,
     /// Number of tokens that this process has taken.
     tokens: u32,
     /// Number of tokens in the pipe.
     free_tokens: u32,
-    /// Maximum number of loans.
-    loans_max: u32,
+    jobs: Jobs,
+    /// Number of slots of other members.
+    remote: u32,
+    /// The build may have more jobs than slots.
+    is_wide: bool,
+    is_memory_scarce: bool,
     running: u32,
     wanted: u32,
     held: VecDeque<Pid>,
@@ -68,7 +109,10 @@ impl Slots {
             waits: Vec::new(),
             tokens: 0,
             free_tokens: total.max(1) - 1,
-            loans_max: 0,
+            jobs: Jobs::Limited(0),
+            remote: 0,
+            is_wide: false,
+            is_memory_scarce: false,
             running: 0,
             wanted: 0,
             held: VecDeque::new(),
@@ -77,13 +121,50 @@ impl Slots {
     }
 
     /// Allows loans until the build runs this number of jobs.
-    pub(crate) fn with_jobs(self, jobs: u32) -> Self {
-        Self { loans_max: jobs.saturating_sub(self.total), ..self }
+    pub(crate) fn with_jobs(self, jobs: Jobs) -> Self {
+        let slots = Self { jobs, ..self };
+        Self { is_wide: slots.loans_max() > 0, ..slots }
+    }
+
+    /// Updates the number of slots of other members.
+    pub(crate) fn set_remote(&mut self, slots: u32) {
+        self.remote = slots;
+        // Jobs that were started for a worker remain when it leaves.
+        self.is_wide |= slots > 0;
+    }
+
+    /// Returns true if commands take turns by their jobs.
+    pub(crate) fn is_wide(&self) -> bool {
+        self.is_wide
+    }
+
+    /// Returns the number of thunks that keep all machines busy, and the number of them that the build starts by itself.
+    pub(crate) fn parallelism(&self) -> (u32, u32) {
+        (jobs_for(self.total, self.remote), if self.has_clients { self.total } else { 1 })
+    }
+
+    /// Records whether the memory suffices for further commands.
+    pub(crate) fn set_memory_scarce(&mut self, is_scarce: bool) {
+        self.is_memory_scarce = is_scarce;
+    }
+
+    fn loans_max(&self) -> u32 {
+        let of_mesh = jobs_for(self.total, self.remote);
+        let jobs = match self.jobs {
+            Jobs::Limited(jobs) => jobs,
+            Jobs::OfMesh | Jobs::OfMeshInAdvance if self.remote > 0 => of_mesh,
+            // Without workers, waiting thunks let `mesh burst` start some.
+            _ => of_mesh.max(UNLIMITED_JOBS),
+        };
+        jobs.saturating_sub(self.total)
     }
 
     /// Returns the number of tokens that should exist in addition to those of the slots.
     pub(crate) fn loans_wanted(&self) -> u32 {
-        self.waiting().min(self.loans_max)
+        match self.jobs == Jobs::OfMeshInAdvance && self.remote > 0 {
+            true => self.loans_max(),
+            false => self.waiting().min(self.loans_max()),
+        }
     }
 
     /// Returns true if thunks get their slots by tokens.
@@ -98,9 +179,35 @@ impl Slots {
 
     /// Adds an unmodelled command that is about to start. It may start when [`Slots::release`]
     /// returns it. Its `ancestors` begin with its parent.
-    pub(crate) fn command(&mut self, pid: Pid, ancestors: impl IntoIterator<Item = Pid>) {
-        self.commands.insert(pid, self.first_command(ancestors));
-        self.held.push_back(pid);
+    pub(crate) fn command(
+        &mut self,
+        pid: Pid,
+        job: Option<Pid>,
+        ancestors: impl IntoIterator<Item = Pid>,
+    ) {
+        // A command that becomes another one keeps its turn.
+        let job = job.filter(|_| self.commands.get(&pid).is_none_or(|known| known.job.is_some()));
+        let has_started = self
+            .commands
+            .insert(pid, Command { parent: self.first_command(ancestors), job })
+            .is_some();
+        if has_started { self.held.push_front(pid) } else { self.held.push_back(pid) }
+    }
+
+    /// Returns the commands that occupy slots, each after its job.
+    pub(crate) fn working(&self) -> impl Iterator<Item = (Pid, Pid)> {
+        let started = self.active_commands().filter(|pid| !self.held.contains(pid));
+        started.filter_map(|pid| Some((self.commands[&pid].job?, pid)))
+    }
+
+    /// Lets other jobs use the slot of this one, because its commands do not.
+    pub(crate) fn excuse(&mut self, job: Pid) {
+        self.commands.values_mut().filter(|it| it.job == Some(job)).for_each(|it| it.job = None);
+    }
+
+    /// Returns true if a command waits for its turn.
+    pub(crate) fn has_held(&self) -> bool {
+        !self.held.is_empty()
     }
 
     /// Removes a command that has ended, or that became a program that is not counted.
@@ -155,14 +262,30 @@ impl Slots {
 
     /// Returns the next command that may start.
     pub(crate) fn release(&mut self) -> Option<Pid> {
-        let others = self.commands.len() - self.held.len();
-        // Other members would wait, too, for the calls that follow the command.
-        let has_room = self.running <= self.thunk_slots() || self.loans_wanted() > 0;
-        if others > 0 || has_room { self.held.pop_front() } else { None }
+        if self.held.is_empty() {
+            return None;
+        }
+        if !self.is_wide {
+            let has_others = self.commands.len() > self.held.len();
+            let has_room = self.running <= self.thunk_slots();
+            return if has_others || has_room { self.held.pop_front() } else { None };
+        }
+        let working: BTreeSet<Pid> = self.working().map(|(job, _)| job).collect();
+        let room = if self.is_memory_scarce { 1 } else { self.total as usize };
+        let may_start = |pid: &Pid| {
+            let job = self.commands[pid].job;
+            working.len() < room || job.is_none_or(|job| working.contains(&job))
+        };
+        self.held.remove(self.held.iter().position(may_start)?)
+    }
+
+    /// Returns true if the build does more than wait for thunks.
+    pub(crate) fn is_working(&self) -> bool {
+        self.waits.is_empty() || self.is_busy()
     }
 
     /// Returns true if an unmodelled command runs and does not wait for a thunk.
-    pub(crate) fn is_busy(&self) -> bool {
+    fn is_busy(&self) -> bool {
         self.active_commands().any(|pid| !self.held.contains(&pid))
     }
 
@@ -178,7 +301,8 @@ impl Slots {
     /// Returns the commands that wait neither for a thunk nor for another command.
     fn active_commands(&self) -> impl Iterator<Item = Pid> {
         let for_thunks = self.waits.iter().map(|(_, command)| command);
-        let idle: BTreeSet<&Pid> = for_thunks.chain(self.commands.values()).flatten().collect();
+        let for_commands = self.commands.values().map(|command| &command.parent);
+        let idle: BTreeSet<&Pid> = for_thunks.chain(for_commands).flatten().collect();
         self.commands.keys().copied().filter(move |pid| !idle.contains(pid))
     }
 
@@ -200,107 +324,4 @@ impl Slots {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_serial_build_leaves_all_slots_to_thunks_until_it_runs_a_command() {
-        let mut slots = Slots::new(2, false);
-        slots.load(2, 5);
-        assert_eq!(slots.thunk_slots(), 2);
-        slots.command(10, []);
-        assert_eq!(slots.thunk_slots(), 1);
-        assert_eq!(slots.release(), None, "two thunks still run");
-        assert!(!slots.is_busy());
-        slots.load(1, 5);
-        assert_eq!(slots.release(), Some(10));
-        assert!(slots.is_busy());
-        slots.command(11, []);
-        assert_eq!(slots.release(), Some(11), "it may be the other end of a pipe");
-        assert_eq!(slots.thunk_slots(), 1, "a command may wait for a thunk unseen");
-        slots.begin_wait(10, []);
-        slots.begin_wait(11, []);
-        assert_eq!(slots.thunk_slots(), 2);
-        slots.end_wait(10);
-        assert_eq!(slots.thunk_slots(), 1);
-        slots.remove_command(10);
-        slots.remove_command(11);
-        assert_eq!(slots.thunk_slots(), 2);
-    }
-
-    #[test]
-    fn a_command_lends_its_slot_to_its_descendants() {
-        let mut slots = Slots::new(4, false);
-        slots.command(10, [1]);
-        assert_eq!((slots.release(), slots.thunk_slots()), (Some(10), 3));
-        slots.command(12, [11, 10, 1]);
-        assert_eq!((slots.release(), slots.thunk_slots()), (Some(12), 3), "only the second works");
-        slots.begin_wait(13, [12, 11, 10, 1]);
-        slots.begin_wait(14, [12, 11, 10, 1]);
-        assert_eq!((slots.thunk_slots(), slots.is_busy()), (4, false));
-        slots.end_wait(13);
-        assert_eq!(slots.thunk_slots(), 4);
-        slots.end_wait(14);
-        slots.begin_wait(20, [1]);
-        assert_eq!((slots.thunk_slots(), slots.is_busy()), (3, true), "the call is of another job");
-        slots.remove_command(12);
-        assert_eq!(slots.thunk_slots(), 3);
-    }
-
-    #[test]
-    fn a_parallel_build_shares_its_tokens() {
-        let mut slots = Slots::new(4, true);
-        assert_eq!((slots.thunk_slots(), slots.tokens_wanted()), (1, 0));
-        slots.load(1, 9);
-        assert_eq!(slots.tokens_wanted(), 3);
-        slots.tokens(2, 0);
-        assert_eq!(slots.thunk_slots(), 3, "make has one");
-        slots.begin_wait(7, []);
-        assert_eq!(slots.thunk_slots(), 4, "and waits for a thunk with it");
-        slots.end_wait(7);
-        slots.tokens(2, 1);
-        slots.load(1, 0);
-        assert_eq!(slots.tokens_wanted(), 0, "what is not used goes back");
-    }
-
-    #[test]
-    fn a_command_that_reads_from_a_waiting_call_does_not_keep_its_slot() {
-        let mut slots = Slots::new(2, true);
-        slots.tokens(0, 0);
-        slots.begin_wait(1, []);
-        slots.command(2, []);
-        assert_eq!(slots.thunk_slots(), 1, "one job compiles, and the other runs a command");
-        slots.begin_wait(3, []);
-        assert_eq!(slots.thunk_slots(), 2);
-    }
-
-    #[test]
-    fn waiting_calls_get_loans_up_to_the_number_of_jobs() {
-        let mut slots = Slots::new(2, true).with_jobs(5);
-        slots.load(2, 3);
-        for (pid, loans) in (1..).zip([1, 2, 3, 3, 3]) {
-            slots.begin_wait(pid, []);
-            assert_eq!(
-                (slots.loans_wanted(), slots.tokens_wanted(), slots.thunk_slots()),
-                (loans, 0, 2)
-            );
-        }
-        slots.command(9, []);
-        assert_eq!((slots.release(), slots.thunk_slots()), (Some(9), 1));
-        (1..=5).for_each(|pid| slots.end_wait(pid));
-        assert_eq!(slots.loans_wanted(), 0);
-    }
-
-    #[test]
-    fn one_slot_serves_a_waiting_command() {
-        let mut slots = Slots::new(1, true);
-        slots.command(3, []);
-        assert_eq!(slots.release(), Some(3));
-        assert_eq!(slots.thunk_slots(), 1);
-        slots.begin_wait(3, []);
-        assert_eq!(slots.thunk_slots(), 1);
-        slots.end_wait(3);
-        slots.end();
-        assert_eq!(slots.thunk_slots(), 1);
-    }
-}
+mod tests;

@@ -1,19 +1,23 @@
 //! Carries out the decisions of [`crate::slots`] about tokens, slots of the driver, and commands.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use mesh_node::driver::{Driver, Load};
-use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::idle_jobs::IdleJobs;
 use super::jobserver::{Jobserver, Slot};
+use super::pace::Pace;
 use super::{Pid, Slots, THUNK_SLOTS_MIN};
-use crate::process::ancestors::ancestors;
+use crate::process::ancestors::{ancestors, job_of};
+use crate::process::state::{cpu_time_of, is_memory_scarce};
 
 /// Maximum number of queued events. Senders of more have to wait.
 const EVENTS_MAX: usize = 1024;
+
+/// Time between two looks at the workers, and at the commands for which others wait.
+const INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 enum SlotEvent {
@@ -21,6 +25,7 @@ enum SlotEvent {
     Gone(Pid),
     Waits(Pid),
     Waited(Pid),
+    Remote(u32),
     Ended,
 }
 
@@ -29,33 +34,24 @@ enum SlotEvent {
 pub(crate) struct SlotManager {
     events: mpsc::Sender<SlotEvent>,
     load: watch::Receiver<Load>,
-    busy: Arc<Mutex<Busy>>,
-}
-
-/// Time during which unmodelled commands were running.
-#[derive(Debug, Default)]
-struct Busy {
-    before: Duration,
-    since: Option<Instant>,
-}
-
-impl Busy {
-    fn total(&self) -> Duration {
-        self.before + self.since.map_or(Duration::ZERO, |since| since.elapsed())
-    }
-
-    fn update(&mut self, is_busy: bool) {
-        if is_busy != self.since.is_some() {
-            self.before = self.total();
-            self.since = is_busy.then(Instant::now);
-        }
-    }
+    /// No node runs, so that commands never take turns.
+    is_alone: bool,
 }
 
 impl SlotManager {
-    /// Starts the task on the current tokio runtime. It ends with its last handle.
-    pub(crate) fn start(driver: Driver, jobserver: Jobserver, slots: Slots) -> Self {
+    /// Starts the task on the current tokio runtime. It ends with its last handle. `remote` returns the number of slots
+    /// of other members, and may block.
+    pub(crate) fn start(
+        driver: Driver,
+        jobserver: Jobserver,
+        slots: Slots,
+        pace: Pace,
+        remote: Option<fn() -> u32>,
+    ) -> Self {
         let (events, inbox) = mpsc::channel(EVENTS_MAX);
+        if let Some(remote) = remote {
+            tokio::spawn(follow_workers(remote, events.downgrade()));
+        }
         let task = SlotTask {
             load: driver.load(),
             driver,
@@ -64,16 +60,12 @@ impl SlotManager {
             slots,
             held: BTreeMap::new(),
             given: None,
-            busy: Arc::default(),
+            idle_jobs: IdleJobs::default(),
+            pace,
         };
-        let (load, busy) = (task.load.clone(), Arc::clone(&task.busy));
+        let load = task.load.clone();
         tokio::spawn(task.serve(inbox));
-        Self { events, load, busy }
-    }
-
-    /// Returns the time during which unmodelled commands ran and did not wait for a thunk.
-    pub(crate) fn busy(&self) -> Duration {
-        self.busy.lock().total()
+        Self { events, load, is_alone: remote.is_none() }
     }
 
     /// Reports that an unmodelled command is about to start. It counts from now on, until
@@ -86,7 +78,7 @@ impl SlotManager {
 
     /// Does the same if the command may certainly start now. Returns false otherwise, and has no effect then.
     pub(crate) fn try_start(&self, pid: Pid) -> bool {
-        let has_room = self.load.borrow().running <= THUNK_SLOTS_MIN;
+        let has_room = self.is_alone && self.load.borrow().running <= THUNK_SLOTS_MIN;
         has_room && self.events.try_send(SlotEvent::Command(pid, oneshot::channel().0)).is_ok()
     }
 
@@ -116,6 +108,16 @@ impl SlotManager {
     }
 }
 
+/// Reports the slots of other members until the build has ended.
+async fn follow_workers(remote: fn() -> u32, events: mpsc::WeakSender<SlotEvent>) {
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Ok(slots) = tokio::task::spawn_blocking(remote).await else { return };
+        let Some(events) = events.upgrade() else { return };
+        let _ = events.send(SlotEvent::Remote(slots)).await;
+    }
+}
+
 struct SlotTask {
     driver: Driver,
     load: watch::Receiver<Load>,
@@ -125,7 +127,8 @@ struct SlotTask {
     held: BTreeMap<Pid, oneshot::Sender<()>>,
     /// Number of slots that the driver received last.
     given: Option<u32>,
-    busy: Arc<Mutex<Busy>>,
+    idle_jobs: IdleJobs,
+    pace: Pace,
 }
 
 impl SlotTask {
@@ -163,7 +166,9 @@ impl SlotTask {
         match event {
             SlotEvent::Command(pid, go) => {
                 self.held.insert(pid, go);
-                self.slots.command(pid, ancestors(pid));
+                let job = self.slots.is_wide().then(|| job_of(pid)).flatten();
+                self.slots.set_memory_scarce(job.is_some() && is_memory_scarce());
+                self.slots.command(pid, job, ancestors(pid));
             }
             SlotEvent::Gone(pid) => {
                 self.held.remove(&pid);
@@ -171,7 +176,25 @@ impl SlotTask {
             }
             SlotEvent::Waits(pid) => self.slots.begin_wait(pid, ancestors(pid)),
             SlotEvent::Waited(pid) => self.slots.end_wait(pid),
+            SlotEvent::Remote(slots) => {
+                self.slots.set_remote(slots);
+                self.review_jobs();
+            }
             SlotEvent::Ended => self.slots.end(),
+        }
+    }
+
+    /// Finds room for commands that wait for their turn. The jobs that have the slots may be waiting for them.
+    fn review_jobs(&mut self) {
+        let mut used = BTreeMap::<Pid, Duration>::new();
+        if self.slots.has_held() {
+            self.slots.set_memory_scarce(is_memory_scarce());
+            for (job, command) in self.slots.working() {
+                *used.entry(job).or_default() += cpu_time_of(command);
+            }
+        }
+        for job in self.idle_jobs.observe(Instant::now(), used) {
+            self.slots.excuse(job);
         }
     }
 
@@ -192,7 +215,9 @@ impl SlotTask {
                 let _ = go.send(());
             }
         }
-        let is_busy = self.slots.is_busy();
-        self.busy.lock().update(is_busy);
+        self.pace.change(|activity| {
+            activity.is_working = self.slots.is_working();
+            (activity.slots, activity.jobs) = self.slots.parallelism();
+        });
     }
 }

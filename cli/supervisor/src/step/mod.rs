@@ -10,6 +10,8 @@ use mesh_protocol::name::{Digest, OutputRef, Tag, ThunkName};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::pass::dependencies::Prediction;
+use crate::slots::pace::Unfinished;
 use crate::undo::journal::StepNumber;
 use streams::{Destination, OutputRules};
 
@@ -46,6 +48,9 @@ pub(crate) struct Step {
     pub(crate) destination: Destination,
     /// Its number, if it was answered early.
     pub(crate) number: OnceLock<StepNumber>,
+    /// Its dependency file, if the build may see that before the step has finished.
+    pub(crate) prediction: OnceLock<Prediction>,
+    unfinished: Mutex<Option<Unfinished>>,
     placeholders: Mutex<Vec<(Tag, Inode)>>,
     started: watch::Sender<bool>,
     end: watch::Sender<Option<StepEnd>>,
@@ -59,6 +64,7 @@ impl Step {
         outputs: Vec<PlannedOutput>,
         output_rules: OutputRules,
         destination: Destination,
+        unfinished: Unfinished,
     ) -> Self {
         Self {
             name,
@@ -69,6 +75,8 @@ impl Step {
             output_rules,
             destination,
             number: OnceLock::new(),
+            prediction: OnceLock::new(),
+            unfinished: Mutex::new(Some(unfinished)),
             placeholders: Mutex::default(),
             started: watch::Sender::new(false),
             end: watch::Sender::new(None),
@@ -100,6 +108,7 @@ impl Step {
     /// Records the end of the step, and wakes everything that waits for it.
     pub(crate) fn finish(&self, end: StepEnd) {
         self.end.send_replace(Some(end));
+        self.unfinished.lock().take();
     }
 
     /// Waits for the end of the step.

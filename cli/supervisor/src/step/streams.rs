@@ -42,9 +42,16 @@ pub(crate) struct CallerStreams {
     pub(crate) is_terminal: bool,
     /// Width of the terminal on standard input, which is where compilers look for it.
     pub(crate) columns: Option<u16>,
-    /// Another program may wait for the output, which then has to be complete when the call
-    /// returns.
-    pub(crate) must_wait: bool,
+    pub(crate) listener: Listener,
+}
+
+/// The part of a result that another program may need when the call returns.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Listener {
+    None,
+    /// The exit status, because the caller discards the errors.
+    Status,
+    Output,
 }
 
 /// Destination of a stream.
@@ -80,8 +87,11 @@ impl CallerStreams {
             is_merged: out != Kind::Null && inode(stdout) == inode(stderr),
             is_terminal: stderr.is_terminal(),
             columns: tcgetwinsize(stdin).ok().map(|size| size.ws_col).filter(|width| *width > 0),
-            // A caller that discards the errors asks for the exit status.
-            must_wait: out == Kind::Other || !matches!(err, Kind::Own(_)),
+            listener: match (out, err) {
+                (Kind::Other, _) | (_, Kind::Other) => Listener::Output,
+                (_, Kind::Null) => Listener::Status,
+                (_, Kind::Own(_)) => Listener::None,
+            },
         }
     }
 }

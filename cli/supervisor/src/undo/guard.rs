@@ -43,6 +43,11 @@ impl Guard {
         Self { closed, refused: Mutex::default(), copies, kept: Some(kept) }
     }
 
+    /// Returns true if no other program has changed a file of the build.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.closed.is_empty() && self.copies.is_empty()
+    }
+
     /// Returns true if some changes have to be refused.
     pub(crate) fn is_active(&self) -> bool {
         !self.closed.is_empty()

@@ -1,0 +1,95 @@
+//! Dependency files that a recipe reads before their compile has finished, as those of Kbuild do.
+//!
+//! The preprocessor predicts the file, so that the build can continue. The compile has the last word: if it writes other
+//! bytes, the pass is rolled back.
+
+use std::sync::Arc;
+
+use mesh_frontend::{Call, PlannedOutput};
+use mesh_protocol::name::{Tag, ValueName};
+use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES};
+use mesh_protocol::thunk::OutputObject;
+use parking_lot::Mutex;
+
+use super::Pass;
+use crate::step::{Step, StepEnd};
+
+/// The dependency file of a compile that was answered early.
+#[derive(Debug)]
+pub(crate) struct Prediction {
+    pub(super) tag: Tag,
+    /// The call, until the first reader takes it. Further readers wait for this lock.
+    call: tokio::sync::Mutex<Option<Call>>,
+    state: Mutex<State>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum State {
+    Open,
+    /// The placeholder has received this content.
+    Written(ValueName),
+    /// The step has finished.
+    Closed,
+}
+
+impl Prediction {
+    /// Returns the prediction for a step that writes only an object and a dependency file.
+    pub(super) fn of(outputs: &[PlannedOutput], call: &Call) -> Option<Self> {
+        let is_rule =
+            |it: &&PlannedOutput| [DEPENDENCIES, CLANG_DEPENDENCIES].contains(&it.tag.as_str());
+        let tag = outputs.iter().find(is_rule).filter(|_| outputs.len() == 2)?.tag.clone();
+        Some(Self { tag, call: Some(call.clone()).into(), state: Mutex::new(State::Open) })
+    }
+
+    /// Ends the time for predictions. Returns false if the build has seen another file than the compiler's.
+    pub(super) fn agrees_with(&self, outputs: &[(PlannedOutput, OutputObject)]) -> bool {
+        let mut state = self.state.lock();
+        let State::Written(predicted) = std::mem::replace(&mut *state, State::Closed) else {
+            return true;
+        };
+        outputs.iter().any(|(output, object)| {
+            output.tag == self.tag
+                && matches!(object, OutputObject::File { name, .. } if *name == predicted)
+        })
+    }
+}
+
+impl Pass {
+    /// Waits until the placeholders of this output of a step are files.
+    pub(super) async fn wait_for_output(self: &Arc<Self>, step: &Arc<Step>, tag: &Tag) -> StepEnd {
+        let Some(prediction) = step.prediction.get().filter(|it| it.tag == *tag) else {
+            return step.ended().await;
+        };
+        let mut call = prediction.call.lock().await;
+        // The preprocessor runs on this machine, which is worth it only if the next step need not wait for a slot.
+        tokio::select! {
+            biased;
+            end = step.ended() => return end,
+            () = self.context.pace.has_free_slot(), if call.is_some() => {}
+            () = std::future::ready(()), if call.is_none() => {}
+        }
+        if let Some(call) = call.take() {
+            let (pass, step) = (Arc::clone(self), Arc::clone(step));
+            let _ = tokio::task::spawn_blocking(move || pass.predict(&step, &call)).await;
+        }
+        let is_written = matches!(*prediction.state.lock(), State::Written(_));
+        if is_written { StepEnd::Done } else { step.ended().await }
+    }
+
+    /// Fills the placeholder of the dependency file, unless the preprocessor fails or the step is faster.
+    fn predict(&self, step: &Step, call: &Call) -> Option<()> {
+        let prediction = step.prediction.get()?;
+        let is_clang = prediction.tag.as_str() == CLANG_DEPENDENCIES;
+        let predict = || self.context.frontends.predict_dependencies(call, is_clang, &self.files);
+        let text = self.on_own_core(predict)?;
+        let name = mesh_frontend::Files::put(&self.files, text.as_bytes()).ok()?;
+        let mut state = prediction.state.lock();
+        if *state == State::Open {
+            let object = OutputObject::File { name, executable: false };
+            let fill = |inode| self.fill(inode, &object).ok();
+            step.placeholders(&prediction.tag).into_iter().try_for_each(fill)?;
+            *state = State::Written(name);
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,118 @@
+//! Answers a call before its step has run, with placeholders for the outputs.
+
+use std::sync::Arc;
+
+use super::answer::{CallerInfo, may_stay};
+use super::saving::this_thread;
+use super::{ExecutionMode, Pass, Reduced};
+use crate::error::BuildError;
+use crate::placeholder::materialise;
+use crate::process::ancestors::is_timed;
+use crate::slots::Pid;
+use crate::step::Step;
+use crate::step::streams::Listener;
+use crate::undo::{CannotUndo, Intent};
+
+impl Pass {
+    /// Returns true if the caller can do without the result of this step for now.
+    pub(super) fn may_be_early(&self, step: &Step, origin: &CallerInfo) -> bool {
+        let allows = match self.mode {
+            ExecutionMode::Eager => false,
+            ExecutionMode::OnUse => true,
+            ExecutionMode::Lazy => {
+                let is_needed = match origin.streams.listener {
+                    Listener::None => false,
+                    // libtool compiles each source again for the static library, and hides the repeated messages.
+                    Listener::Status => !self.is_pending(&step.description),
+                    Listener::Output => true,
+                };
+                !is_needed
+                    && !self.context.must_wait(&step.call)
+                    && !is_timed(origin.pid)
+                    && self.can_repeat_output()
+            }
+        };
+        // A step without files prints what its caller wants to know.
+        allows
+            && !step.outputs.is_empty()
+            && !step.outputs.iter().any(|output| self.keeps_file(output) || may_stay(output))
+    }
+
+    fn is_pending(&self, description: &str) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.has_pending(description))
+    }
+
+    /// Returns true if a rollback could leave out all that was printed. Otherwise, no further call is answered early.
+    fn can_repeat_output(&self) -> bool {
+        let is_full = self.output.is_full();
+        if is_full {
+            self.stop_early_answers("the build has printed more than mesh can remember");
+        }
+        !is_full
+    }
+
+    /// Runs a step while an early answer would not pay. Returns `None` if it takes longer: it then continues to run.
+    pub(super) fn reduce_cautiously(&self, step: &Step, pid: Pid) -> Option<Reduced> {
+        let pace = &self.context.pace;
+        if self.mode != ExecutionMode::Lazy || pace.patience().is_none() {
+            return None;
+        }
+        self.waiting(pid, async {
+            tokio::select! {
+                reduced = self.reduce(step) => Some(reduced),
+                () = pace.allows_early_answer() => None,
+            }
+        })
+    }
+
+    /// Writes placeholders for the outputs, and returns true, if this step may be answered early.
+    pub(super) fn answer_early(
+        self: &Arc<Self>,
+        step: &Arc<Step>,
+        umask: u32,
+        pid: Pid,
+    ) -> Result<bool, BuildError> {
+        let _writing = self.writing()?;
+        let Some(transaction) = &self.transaction else { return Ok(false) };
+        let open = |number| self.recipes.step(pid, number);
+        let Some(number) = transaction.begin(step, open) else { return Ok(false) };
+        let saved = step.outputs.iter().try_for_each(|output| {
+            let undo = &transaction.undo;
+            let save = || undo.save_entry(&output.path, Some(number));
+            undo.change(this_thread(), (&output.path, false), Intent::Output, save)
+        });
+        if let Err(CannotUndo(reason)) = saved {
+            transaction.undo.settle(this_thread());
+            transaction.stop(&reason);
+            transaction.finished(number);
+            return Ok(false);
+        }
+        let _ = step.number.set(number);
+        if let Err(error) = self.lay_placeholders(step, umask) {
+            // A call that waits sees the error itself.
+            self.context.let_wait(step.call);
+            transaction.failed();
+            return Err(error);
+        }
+        if self.mode == ExecutionMode::Lazy {
+            // Everything that the build has written so far comes before the output of this step.
+            self.output.mark(number);
+            self.begin(step);
+        }
+        Ok(true)
+    }
+
+    fn lay_placeholders(&self, step: &Arc<Step>, umask: u32) -> Result<(), BuildError> {
+        for output in &step.outputs {
+            let mode = materialise::mode_for(output, output.executable, umask);
+            let inode = self
+                .files
+                .placeholders
+                .create(&output.path, step.output(&output.tag), mode)
+                .map_err(BuildError::io(&output.path))?;
+            step.add_placeholder(output.tag.clone(), inode);
+            self.state.lock().by_placeholder.insert(inode, Arc::clone(step));
+        }
+        Ok(())
+    }
+}

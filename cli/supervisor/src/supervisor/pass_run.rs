@@ -1,0 +1,160 @@
+//! The three ends of a pass: success, a signal, and a rollback.
+
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::ExitStatus;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::process::Signal;
+use tempfile::TempDir;
+
+use crate::error::{BuildError, ErrorKind};
+use crate::output::PrintedLines;
+use crate::output::console::Console;
+use crate::pass::call_server::CallServer;
+use crate::pass::transaction::Transaction;
+use crate::pass::{ExecutionMode, Pass};
+use crate::process::child::RunningCommand;
+use crate::slots::build_command::BuildCommand;
+use crate::undo::cleanup_process::CleanupProcess;
+use crate::undo::journal::Journal;
+use crate::undo::{Conflict, Guard};
+
+/// Time that the build command gets to end after a signal. `GRACE` starts when all its processes
+/// have received the signal.
+const FIRST_GRACE: Duration = Duration::from_millis(100);
+const GRACE: Duration = Duration::from_millis(250);
+
+/// Outcome of a pass.
+pub(super) enum PassEnd {
+    /// The command ended with this status. The text is [`super::BuildEnd::early_commit_reason`].
+    Ended(ExitStatus, Option<String>),
+    /// This signal ended the pass.
+    Interrupted(Signal),
+    /// The pass was rolled back. Only its printed output remains, and the command has to run again.
+    RolledBack(Box<PrintedLines>, Arc<Guard>),
+}
+
+/// Everything that a pass has around its command.
+pub(super) struct PassRun {
+    pub(super) command: BuildCommand,
+    /// Variable that leads the command to the jobserver.
+    pub(super) variable: Option<(&'static str, String)>,
+    pub(super) mode: ExecutionMode,
+    /// The kernel reports opens and executions.
+    pub(super) is_watched: bool,
+    pub(super) pass: Arc<Pass>,
+    /// The jobserver's pipe.
+    pub(super) shared: File,
+    pub(super) socket: PathBuf,
+    pub(super) server: CallServer,
+    pub(super) journal: Arc<Journal>,
+    pub(super) _cleanup: CleanupProcess,
+    /// Contains the socket and the pipe.
+    pub(super) _place: TempDir,
+}
+
+impl PassRun {
+    /// Ends a pass in which everything was done. Remaining placeholders stay.
+    pub(super) async fn succeed(
+        self,
+        status: Result<ExitStatus, BuildError>,
+    ) -> Result<PassEnd, BuildError> {
+        // Calls of programs that outlive the build run their real tools.
+        self.pass.cancel("the build has ended").await;
+        self.pass.forbid_writes();
+        let kept = match &self.pass.transaction {
+            Some(transaction) => transaction.undo.commit(),
+            None => Ok(()),
+        };
+        self.pass.hand_over().await;
+        self.pass.output.finish();
+        self.close()?;
+        kept.map_err(BuildError::io("the undo log"))?;
+        let transaction = self.pass.transaction.as_ref();
+        Ok(PassEnd::Ended(status?, transaction.and_then(Transaction::stop_reason)))
+    }
+
+    /// Ends the build because of a signal. Finished steps stay. Unfinished ones are undone, with
+    /// everything that came after them.
+    pub(super) async fn interrupt(
+        self,
+        signal: Signal,
+        mut running: RunningCommand,
+    ) -> Result<PassEnd, BuildError> {
+        // Read first, because the shells of the recipes die by the signal, too.
+        let recipes = self.pass.recipes.running();
+        self.pass.cancel("interrupted").await;
+        running.signal(signal);
+        let mut ended = tokio::time::timeout(FIRST_GRACE, running.ended()).await;
+        if ended.is_err() || *self.pass.calls.borrow() > 0 {
+            // Like a terminal: a command that received the signal alone may wait for its children. Those that wait for
+            // a step would start their real tools.
+            self.pass.signal_all(signal);
+        }
+        if ended.is_err() {
+            ended = tokio::time::timeout(GRACE, running.ended()).await;
+        }
+        let is_pending =
+            self.pass.transaction.as_ref().is_some_and(|transaction| transaction.is_pending());
+        if ended.is_err() || is_pending {
+            self.kill(&mut running).await?;
+        }
+        self.pass.forbid_writes();
+        if let Some(transaction) = &self.pass.transaction {
+            self.pass.files.placeholders.close_all();
+            let undone = transaction.undo.undo_unfinished(&recipes);
+            complain(&*self.pass.context.console, undone.map_err(BuildError::io("the undo log"))?);
+        }
+        if is_pending {
+            self.pass.output.discard();
+        } else {
+            self.pass.hand_over().await;
+            self.pass.output.finish();
+        }
+        self.close()?;
+        // A command that handled the signal itself determines the outcome.
+        match ended {
+            Ok(Ok(status)) if !is_pending && status.success() => Ok(PassEnd::Ended(status, None)),
+            _ => Ok(PassEnd::Interrupted(signal)),
+        }
+    }
+
+    /// Rolls the build back to its start, because a step that was answered early has failed.
+    pub(super) async fn roll_back(
+        self,
+        console: &dyn Console,
+        mut running: RunningCommand,
+    ) -> Result<PassEnd, BuildError> {
+        self.pass.cancel("another step failed").await;
+        self.kill(&mut running).await?;
+        self.pass.forbid_writes();
+        self.pass.files.placeholders.close_all();
+        let undone = self.pass.transaction.as_ref().map(|transaction| transaction.undo.undo());
+        let undone = undone.transpose().map_err(BuildError::io("the undo log"))?;
+        let (conflicts, guard) = undone.unwrap_or_default();
+        complain(console, conflicts);
+        let printed = self.pass.output.discard();
+        self.close()?;
+        Ok(PassEnd::RolledBack(Box::new(printed), Arc::new(guard)))
+    }
+
+    async fn kill(&self, running: &mut RunningCommand) -> Result<(), BuildError> {
+        let (pass, pid) = (Arc::clone(&self.pass), running.pid());
+        let killed = tokio::task::spawn_blocking(move || pass.kill_all(pid)).await;
+        killed.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
+        running.ended().await.map(drop)
+    }
+
+    pub(super) fn close(&self) -> Result<(), BuildError> {
+        self.server.stop();
+        // Remaining processes of the build find no socket, and run the real tools.
+        self.journal.finish().map_err(BuildError::io(self.journal.path()))
+    }
+}
+
+/// Reports the files that were not restored.
+pub(super) fn complain(console: &dyn Console, conflicts: Vec<Conflict>) {
+    conflicts.iter().for_each(|conflict| console.warn(conflict));
+}
