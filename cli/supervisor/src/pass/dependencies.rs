@@ -88,6 +88,10 @@ impl Pass {
             let object = OutputObject::File { name, executable: false };
             let fill = |inode| self.fill(inode, &object).ok();
             step.placeholders(&prediction.tag).into_iter().try_for_each(fill)?;
+            // The build may remove the file, and another placeholder may then get its inode.
+            for inode in step.take_placeholders(&prediction.tag) {
+                self.state.lock().by_placeholder.remove(&inode);
+            }
             *state = State::Written(name);
         }
         Some(())

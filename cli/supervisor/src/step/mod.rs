@@ -100,6 +100,12 @@ impl Step {
         placeholders.iter().filter(|(own, _)| own == tag).map(|(_, inode)| *inode).collect()
     }
 
+    /// Returns the same, and forgets them.
+    pub(crate) fn take_placeholders(&self, tag: &Tag) -> Vec<Inode> {
+        let mut placeholders = self.placeholders.lock();
+        placeholders.extract_if(.., |(own, _)| own == tag).map(|(_, inode)| inode).collect()
+    }
+
     /// Returns true for the first caller, which then has to run the step.
     pub(crate) fn begin(&self) -> bool {
         self.started.send_if_modified(|started| !std::mem::replace(started, true))

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::preprocessing;
+use super::headers::preprocessing;
 use crate::call::options::{self, Mode};
 use crate::call::table::{self, Form};
 use crate::context::Context;
