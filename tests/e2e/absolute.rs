@@ -349,7 +349,7 @@ fn options_in_files_that_appear_during_a_build_apply_to_later_thunks() {
     user.start_over();
     let (_, report) = user.build(&[], script);
     wanted.differences(&user.snapshot(), &[]).assert_none(report.reasons());
-    assert_eq!(report.executed, 7, "six compiles and -dumpspecs: {}", report.json);
+    assert_eq!(report.executed, 8, "six compiles and two questions: {}", report.json);
 }
 
 #[test]

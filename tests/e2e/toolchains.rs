@@ -241,3 +241,19 @@ fn a_dependency_does_not_depend_on_the_terminal_or_on_modules_that_are_off() {
         assert_eq!(build_program(&project, &mesh).0, executed);
     }
 }
+
+#[test]
+fn the_messages_of_a_dependency_have_the_width_of_the_terminal() {
+    let source = format!("{PRINTS_PLACE}{}fn unused() {{}}", " /* long */ ".repeat(20));
+    let (mut project, mesh) = (with_registry(&source), MeshHome::new());
+    project.set("RUSTFLAGS", "--force-warn=dead-code");
+    project.set("__CARGO_TEST_TTY_WIDTH_DO_NOT_USE_THIS", "60");
+    let [plain, found] = [With::Plain, With::Lazy(&mesh)].map(|with| {
+        project.edit("rm -rf target");
+        let built = project.build(with, "cargo build -q --offline").ok();
+        let lines = built.finished.stderr.lines().filter(|line| line.contains("fn unused"));
+        (Vec::from_iter(lines.map(str::to_owned)), built.report.map(|report| report.executed))
+    });
+    assert!(plain.0.iter().any(|line| line.len() <= 60), "{plain:?}");
+    assert_eq!(found, (plain.0, Some(3)));
+}

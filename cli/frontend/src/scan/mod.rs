@@ -352,7 +352,12 @@ impl<'s, 'a> Scan<'s, 'a> {
         self.context.has_typographic_quotes |= directives.has_typographic_quotes;
         let (uses, relocation) = (&mut self.context.file_name_uses, self.context.view.relocation());
         match &**real {
-            "/usr/include/assert.h" => uses.has_assert = true,
+            // A toolchain may have it in its sysroot.
+            real if real.ends_with("/usr/include/assert.h")
+                && relocation.is_none_or(|it| !it.is_in(real)) =>
+            {
+                uses.has_assert = true;
+            }
             // Its own headers use `__FILE__` only in their own functions.
             real if directives.names_file || directives.names_function => {
                 let is_foreign = relocation.is_some_and(|it| !belongs_to_compiler(real, it));
