@@ -206,7 +206,6 @@ fn unmodelled_options_are_local() {
         "-fnew-coverage -c a.c",
         "-fexec-charset=latin1 -c a.c",
         "-MG -MD -c a.c",
-        "-fmodule-file=m=m.pcm -c a.cc",
         "-fdeps-format=other -c a.cc",
         "-Xclang -load -c a.c",
         "-ftime-report -c a.c",

@@ -73,7 +73,8 @@ impl Pass {
         let thunk = Thunk::try_from(spec).ok()?;
         let (name, bytes) = thunk.encode().ok()?;
         if store.find_reduction(name).ok()?.is_none() {
-            let output = OutputRef { thunk: name, tag: thunk.primary_output()?.clone() };
+            let tag = thunk.primary_output().or_else(|| thunk.spec().outputs.keys().next())?;
+            let output = OutputRef { thunk: name, tag: tag.clone() };
             store.put_bytes(&bytes).ok()?;
             self.context.console.planned(name, description);
             self.runtime.block_on(async {

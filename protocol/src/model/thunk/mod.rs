@@ -33,6 +33,7 @@ use crate::codec::{CodecError, Format, Message};
 use crate::limits;
 use crate::name::{Digest, OutputRef, Tag, ThunkName, ValueName};
 use crate::path::AbsPath;
+use crate::relocation::PREPROCESSED;
 
 /// One valid step of work. [`Thunk::spec`] returns its parts.
 #[derive(Clone, PartialEq, Eq, Debug, Deserialize)]
@@ -89,12 +90,12 @@ impl Thunk {
     }
 
     /// Returns the tag of the primary output, which represents the whole thunk where no tag is
-    /// given: the only output, or the one tagged `out`.
+    /// given: the only output, or the one tagged `out` or [`PREPROCESSED`].
     pub fn primary_output(&self) -> Option<&Tag> {
         let outputs = &self.0.outputs;
         match outputs.len() {
             1 => outputs.keys().next(),
-            _ => outputs.keys().find(|tag| tag.as_str() == "out"),
+            _ => outputs.keys().find(|tag| ["out", PREPROCESSED].contains(&tag.as_str())),
         }
     }
 
