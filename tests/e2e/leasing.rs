@@ -37,7 +37,7 @@ impl Cluster {
     }
 
     /// Adds a worker.
-    fn grow(&mut self) {
+    pub(crate) fn grow(&mut self) {
         let mesh = MeshHome::new();
         let name = format!("worker{}", self.workers.len());
         let mut joined = NodeProcess::join(&mesh, &[&self.ticket, "--name", &name, "--slots", "2"]);

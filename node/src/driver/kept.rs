@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use mesh_protocol::graph::{Outputs, Progress};
+use mesh_protocol::graph::{FailureCause, Outputs, Progress};
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::sched::custody::{OutputPolicy, Waiter};
-use mesh_protocol::sched::force::{DemandId, Input, RunId};
+use mesh_protocol::sched::force::{DemandId, ForceError, Input, RunId};
 use mesh_protocol::thunk::{OutputObject, Thunk};
 
 use super::{Answer, DriverLoop};
@@ -33,6 +33,16 @@ impl DriverLoop {
         }
         demand.answer = Some(answer);
         self.wait(Waiter::Demand(id), names);
+    }
+
+    /// Fails the demands whose objects are on their way.
+    pub(super) fn fail_waiting(&mut self, reason: &Arc<str>) {
+        for (_, demand) in self.demands.extract_if(.., |_, demand| demand.answer.is_some()) {
+            let (reason, path) = (Arc::clone(reason), vec![demand.output.thunk]);
+            // The caller may have stopped waiting.
+            let _ =
+                demand.sender.send(Err(ForceError { reason, path, cause: FailureCause::Stopped }));
+        }
     }
 
     /// Starts a run in this process when its inputs are in the store.
@@ -88,9 +98,11 @@ impl DriverLoop {
         self.apply(Input::Lost(lost));
         for waiter in waiters {
             if let Waiter::Demand(id) = waiter
-                && let Some(demand) = self.demands.get(&id)
+                && let Some(demand) = self.demands.get_mut(&id)
             {
-                self.apply(Input::Demand(id, demand.output.clone()));
+                demand.answer = None;
+                let output = demand.output.clone();
+                self.apply(Input::Demand(id, output));
             }
         }
     }

@@ -414,7 +414,10 @@ impl DriverLoop {
                     self.apply(Input::Ended(run, Err(failure)));
                 }
             }
-            DriverRequest::Cancel(reason) => self.apply(Input::Cancel(reason)),
+            DriverRequest::Cancel(reason) => {
+                self.apply(Input::Cancel(Arc::clone(&reason)));
+                self.fail_waiting(&reason);
+            }
             DriverRequest::Demand(output, sender) => {
                 let demand = DemandId(self.next_demand);
                 self.next_demand += 1;

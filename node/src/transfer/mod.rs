@@ -263,7 +263,7 @@ impl Transfers {
     /// requester for those that do not arrive.
     pub(crate) async fn fetch_from_holders(&self, places: BTreeMap<PeerId, BTreeSet<ValueName>>) {
         let mut fetches = peer_futures::PeerFutures::default();
-        for (holder, names) in places {
+        for (holder, names) in places.into_iter().take(limits::CLAIMANTS) {
             if holder != self.0.client.own() && self.0.suspects.is_good(holder) {
                 let fetch =
                     async move { (holder, self.fetch(names, &Sources::only(holder)).await) };

@@ -84,7 +84,7 @@ impl Custody {
         self.lost.contains(&name)
     }
 
-    /// Returns true after so many losses that the build should fetch every output at once.
+    /// Returns true after [`limits::CUSTODY_LOSSES`] losses: the build should then fetch every output.
     pub fn has_lost_often(&self) -> bool {
         self.losses >= limits::CUSTODY_LOSSES
     }

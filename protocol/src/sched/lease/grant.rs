@@ -59,6 +59,7 @@ impl Leases {
         }
         if self.granted.is_empty() {
             self.overdue.clear();
+            self.in_transfer = 0;
         } else if self.ready_queues.is_empty() {
             let is_eager = self.policy.speculation.is_eager(self.batch.thunks);
             let check = now + if is_eager { Span::ZERO } else { CHECK_INTERVAL };

@@ -69,7 +69,8 @@ impl Leases {
 
     /// Fills the idle slots of this machine with leases that wait for transfers.
     fn take_over_transfers(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        if self.free_cores(now, ClaimantId::Own, FillTarget::Slots).is_none() {
+        self.in_transfer = 0;
+        if self.own_slots() == 0 {
             return;
         }
         let [mut fetching, mut returning] = self.leases_in_transfer(now);
@@ -79,6 +80,7 @@ impl Leases {
         while let Some(run) = self.pop_first_for(now, &mut returning, ClaimantId::Own) {
             self.speculate(now, run, ClaimantId::Own, effects);
         }
+        self.in_transfer = u32::try_from(fetching.len() + returning.len()).unwrap_or(u32::MAX);
     }
 
     fn speculate(&mut self, now: Time, run: RunId, to: ClaimantId, effects: &mut Vec<Effect>) {

@@ -309,6 +309,8 @@ pub struct Leases {
     next_order: u64,
     /// Late leases by class for which no claimant had a slot at the last check.
     overdue: BTreeMap<ResourceClass, u32>,
+    /// Number of leases that waited for transfers at the last check, and had no slot of this machine.
+    in_transfer: u32,
     /// Time of the next check for uses of idle slots.
     next_check: Option<Time>,
     /// Time when the next claimant may be probed after its backoff, or its queue opens, if there is a thunk for it.
@@ -348,6 +350,7 @@ impl Leases {
             next_lease: 0,
             next_order: 0,
             overdue: BTreeMap::new(),
+            in_transfer: 0,
             next_check: None,
             next_grant: None,
             steady_until: Time::ZERO,
@@ -369,6 +372,11 @@ impl Leases {
         let heads = self.ready_queues.heads().filter_map(|run| self.tasks.get(&run));
         let trees = heads.flat_map(|task| ready_queues::trees(&task.thunk));
         (counts, trees.take(limits::OFFER_TREES).collect())
+    }
+
+    /// Returns the number of leases that further slots of this machine would take over.
+    pub(crate) fn in_transfer(&self) -> u32 {
+        self.in_transfer
     }
 
     /// Returns the thunk of a lease that a worker has.

@@ -88,7 +88,12 @@ impl Leases {
 
     pub(super) fn on_kept(&mut self, claimant_id: ClaimantId, lease: LeaseId, kept: KeptOutputs) {
         let is_open = |it: &&mut ActiveLease| it.claimant == claimant_id && it.pending.is_none();
-        if let Some(granted) = self.granted.get_mut(&lease).filter(is_open) {
+        if let Some(granted) = self.granted.get_mut(&lease).filter(is_open)
+            && self
+                .tasks
+                .get(&granted.run)
+                .is_some_and(|it| kept.len() <= it.thunk.spec().outputs.len())
+        {
             granted.kept = kept;
         }
     }

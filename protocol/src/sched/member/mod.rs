@@ -186,7 +186,7 @@ impl Member {
     }
 
     /// Completes the processing of earlier inputs: assigns slots that became free, and offers
-    /// thunks that nobody has leased. Returns the number of those thunks.
+    /// thunks that nobody has leased. Returns the number of thunks that further own slots would run.
     pub fn process_pending(&mut self, now: Time, effects: &mut Vec<Effect>) -> u32 {
         let before = self.busy();
         self.balance(now, effects);
@@ -194,11 +194,12 @@ impl Member {
         let Some(requester) = &self.requester else { return 0 };
         let (mut ready, trees) = requester.leases.unleased_thunks();
         let unleased = ready.values().fold(0, |sum: u32, count| sum.saturating_add(*count));
+        let wanted = unleased.max(requester.leases.in_transfer());
         if let Some(class) = requester.expected {
             ready.entry(class).or_insert(1);
         }
         self.offer(now, offer::Input::UnleasedThunks(ready, trees), effects);
-        unleased
+        wanted
     }
 
     /// Returns the time when [`Member::handle_timeout`] must be called.

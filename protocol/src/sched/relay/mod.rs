@@ -59,7 +59,8 @@ pub struct Referrals {
 
 impl Referrals {
     /// Returns for each range the member that `asker` should ask, or `None` if the origin sends it.
-    /// Records `asker` as a receiver of all ranges.
+    /// Records `asker` as a receiver of all ranges. A lease does not carry a range again: `asker` is
+    /// then referred to itself, and asks if it has lost the range.
     pub fn route(
         &mut self,
         now: Time,
@@ -69,13 +70,16 @@ impl Referrals {
         delivery: Delivery,
     ) -> Vec<Option<Referral>> {
         self.turn = self.turn.wrapping_add(1);
-        let mut referrals: Vec<_> =
-            ranges.iter().map(|range| self.choose(now, asker, key(range), avoid)).collect();
+        let mut referrals: Vec<_> = ranges
+            .iter()
+            .map(|range| self.choose(now, asker, key(range), avoid, delivery))
+            .collect();
         let referred = ranges.iter().zip(&referrals).filter(|(_, referral)| referral.is_some());
         if referred.map(|(range, _)| range.length).sum::<u64>() < limits::RELAY_BYTES_MIN {
             referrals.fill(None);
         }
-        for (range, referral) in ranges.iter().zip(&referrals) {
+        let is_new = |referral: &Option<Referral>| referral.is_none_or(|it| it.relay != asker);
+        for (range, referral) in ranges.iter().zip(&referrals).filter(|(_, it)| is_new(it)) {
             let delivery = referral.is_none().then_some(delivery);
             self.record(key(range), Receiver { peer: asker, since: now, delivery });
         }
@@ -95,8 +99,12 @@ impl Referrals {
         asker: PeerId,
         key: PartKey,
         avoid: &BTreeSet<PeerId>,
+        delivery: Delivery,
     ) -> Option<Referral> {
         let receivers = self.receivers.get(&key)?;
+        if delivery == Delivery::Inlined && receivers.iter().any(|it| it.peer == asker) {
+            return Some(Referral { relay: asker, is_announced: false });
+        }
         // Others may be waiting for this asker, so it must not wait for them.
         let is_awaited = |it: &Receiver| {
             it.peer == asker && it.delivery.is_some() && now < it.since + limits::RELAY_SETTLED

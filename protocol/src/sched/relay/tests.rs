@@ -88,6 +88,7 @@ fn few_bytes_are_sent_again_and_inlined_ones_are_announced() {
         routes[0].map(|referral| referral.is_announced)
     };
     assert_eq!(route(Time::ZERO, 0, &ranges), None);
+    assert_eq!(route(Time::ZERO, 0, &ranges), Some(false), "the next build does not carry them");
     assert_eq!(route(Time::ZERO, 1, &ranges[..1]), None);
     assert_eq!(route(Time::ZERO, 2, &ranges), Some(true));
     assert_eq!(route(Time::ZERO + limits::RELAY_ANNOUNCED, 3, &ranges), Some(false));
