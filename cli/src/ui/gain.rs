@@ -41,7 +41,7 @@ impl Activity {
 
     /// Adds the transfers of a lease.
     pub(super) fn add_lease(&mut self, times: &LeaseTimes) {
-        self.transfers += times.timeline.fetched + (times.settled - times.received);
+        self.transfers += times.transfer_time();
     }
 }
 
