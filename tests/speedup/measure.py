@@ -63,6 +63,7 @@ def prepare(tool: Tool, shape: Shape, size: Size) -> Path:
     # Probes that run their programs need the real assembler, which only the requester has.
     here = {"CC": tool.compiler, "DISTCC_HOSTS": "localhost", "DISTCC_FALLBACK": "1", "ICECC": "no"}
     tool.lab.run([*tool.network.requester.enter, "sh", "-c", shape.configure], {**tool.variables, **here}, tree)
+    shape.finish(tree, size)
     return tree
 
 

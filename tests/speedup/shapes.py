@@ -32,6 +32,8 @@ class Shape:
     programs: tuple[str, ...] = ()
     # Name of the package that tests/sources has to fetch.
     package: str | None = None
+    # Changes the project after its configuration, which may read the sources.
+    finish: Callable[[Path, Size], None] = lambda tree, size: None
 
     @property
     def is_make(self) -> bool:

@@ -25,9 +25,13 @@ def recorded_times(package: str) -> dict[str, list[float]]:
     return times
 
 
-def replay(package: str, tree: Path, size: Size) -> None:
-    """Copies a package, and replaces each source that the recorded build has compiled by an emulated one."""
+def copy(package: str, tree: Path, _: Size) -> None:
+    """Copies the sources of a package."""
     shutil.copytree(TARGET / "sources" / package, tree, symlinks=True, dirs_exist_ok=True)
+
+
+def emulate(package: str, tree: Path, size: Size) -> None:
+    """Replaces each source that the recorded build has compiled by an emulated one."""
     times = recorded_times(package)
     # A recursive make names sources relative to its directory. Of files with one name, the larger took longer.
     for source in sorted(tree.rglob("*.c"), key=lambda path: path.stat().st_size, reverse=True):
@@ -38,9 +42,16 @@ def replay(package: str, tree: Path, size: Size) -> None:
             source.write_text(c_source(size.stretch * (known.pop() if len(known) > 1 else known[0])))
 
 
+def replayed(title: str, package: str, build: str, configure: str = "true") -> Shape:
+    """Returns the project of a package."""
+    write, finish = functools.partial(copy, package), functools.partial(emulate, package)
+    return Shape(title, write, build, configure, package=package, finish=finish)
+
+
+# The options of the recorded build.
 FFMPEG = './configure --cc="$CC" --disable-x86asm --disable-doc --disable-autodetect'
 
 TREES = {
-    "redis": Shape("redis", functools.partial(replay, "redis"), "make MALLOC=libc USE_SYSTEMD=no", package="redis"),
-    "ffmpeg": Shape("FFmpeg", functools.partial(replay, "ffmpeg"), "make ffmpeg_g", FFMPEG, package="ffmpeg"),
+    "redis": replayed("redis", "redis", "make MALLOC=libc USE_SYSTEMD=no"),
+    "ffmpeg": replayed("FFmpeg", "ffmpeg", "make ffmpeg_g", FFMPEG),
 }
