@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_node::control::{MemberInfo, PeerStatus};
+use mesh_node::control::PeerStatus;
 use mesh_node::driver::Offload;
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
@@ -295,13 +295,6 @@ fn idle_cause(options: &BuildOptions, summary: &Summary, ended: &BuildEnd) -> Op
     if !options.resources.mesh || !is_complete || summary.elapsed < idle::ELAPSED_MIN.into() {
         return None;
     }
-    let statuses = peer_statuses(options);
-    // A worker tells its slots only while it claims thunks. Otherwise, this machine's cores are the best guess.
-    let slots_of = |worker: &MemberInfo| {
-        let status = statuses.iter().find(|it| it.peer == Some(worker.peer) && it.slots > 0);
-        status.map_or_else(mesh_node::node::cores, |it| it.slots)
-    };
-    let workers = members::connected_workers().ok()?;
     let makeflags = std::env::var_os("MAKEFLAGS");
     let facts = Circumstances {
         own_slots: if options.resources.elsewhere == Offload::Rest {
@@ -309,7 +302,7 @@ fn idle_cause(options: &BuildOptions, summary: &Summary, ended: &BuildEnd) -> Op
         } else {
             0
         },
-        other_slots: workers.iter().map(slots_of).fold(0, u32::saturating_add),
+        other_slots: members::remote_slots(),
         has_engine: members::has_isolating_worker(),
         jobs: mesh_supervisor::jobs_limit(&options.command, makeflags.as_deref()),
         ended_because: ended.early_commit_reason.clone(),

@@ -148,6 +148,7 @@ impl Leases {
             && claimant.has_room(claimant.cores_of(task.class.cores), bound)
             && self.has_devices(claimant, task.class)
             && !self.is_avoided(now, run, claimant_id)
+            && !self.yields(run, claimant_id)
             && !self.is_withheld(now, task, claimant)
     }
 
