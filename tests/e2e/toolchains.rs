@@ -38,8 +38,9 @@ fn counts(report: &Report) -> (u64, u64) {
     (report.executed, report.reused)
 }
 
+/// The preprocessed source is as large as the outputs that workers keep.
 const SOURCES: &[(&str, &str)] = &[
-    ("a.cc", "#include <new>\n#include \"a.h\"\nint a() { return A; }\n"),
+    ("a.cc", "#include <vector>\n#include \"a.h\"\nint a() { return A; }\n"),
     ("include/a.h", "#define A 1\n"),
     ("a.o.modmap", "$root .\n"),
     ("empty.modmap", ""),

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh_protocol::limits;
-use mesh_protocol::name::{Tag, ThunkName, ValueName};
+use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES, RUST_DEPENDENCIES};
+use mesh_protocol::relocation::is_converted;
 use mesh_protocol::sched::custody::OutputPolicy;
 use mesh_protocol::sched::lease::{Input, Leases, OutputCopy, Wish};
 use mesh_protocol::thunk::{OutputObject, Reduction};
@@ -40,12 +40,6 @@ pub(super) fn choose(store: &Store, reduction: &Reduction, bytes: u64) -> KeptOu
     }
     kept.retain(|name, _| !needed.contains(name));
     kept.into_iter().take(limits::KEPT_OUTPUTS).collect()
-}
-
-/// Returns true if a requester replaces the common root in this output.
-fn is_converted(tag: &Tag) -> bool {
-    let kind = tag.as_str().split('.').next().unwrap_or_default();
-    [DEPENDENCIES, CLANG_DEPENDENCIES, RUST_DEPENDENCIES].contains(&kind)
 }
 
 impl ThunkExecutor {

@@ -200,6 +200,13 @@ impl Relocation {
     }
 }
 
+/// Returns true if [`Relocation::restore_dependencies`] converts the output with this tag.
+pub fn is_converted(tag: &Tag) -> bool {
+    let kind = tag.as_str().split('.').next().unwrap_or_default();
+    [DEPENDENCIES, CLANG_DEPENDENCIES, RUST_DEPENDENCIES, PREPROCESSED, MODULE_DEPENDENCIES]
+        .contains(&kind)
+}
+
 /// Returns the position of [`COMMON_ROOT`] in these bytes.
 pub fn find_common_root(bytes: &[u8]) -> Option<usize> {
     memchr::memmem::find(bytes, COMMON_ROOT.as_bytes())
