@@ -128,12 +128,14 @@ pub fn wait_env_processes(variable: &str) {
 
 /// Ends all processes that were started with this in their environment, and waits until they are gone.
 pub fn end_env_processes(variable: &str) {
-    for pid in with_env(variable) {
-        let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
-        // It may have ended meanwhile.
-        let _ = pid.map(|pid| kill_process(pid, Signal::TERM));
+    // One of them may start another before its signal arrives.
+    while let found @ [_, ..] = with_env(variable).as_slice() {
+        for pid in found.iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())) {
+            // It may have ended meanwhile.
+            let _ = kill_process(pid, Signal::TERM);
+        }
+        std::thread::yield_now();
     }
-    wait_env_processes(variable);
 }
 
 /// Returns the first arguments of the processes that were started with this in their environment.
