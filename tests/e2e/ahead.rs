@@ -2,7 +2,9 @@
 
 use std::fs;
 
-use mesh_tests::{MeshHome, ProcessCounter, Project, Report, With, skip, wait_until};
+use mesh_tests::{
+    BuildMode, MeshHome, ProcessCounter, Project, Report, Trial, With, skip, wait_until,
+};
 
 use crate::leasing::{Cluster, end, plain, start};
 
@@ -86,6 +88,31 @@ fn recipes_that_move_or_read_the_dependency_file_do_not_wait() {
         let report = runs_ahead(&cluster, &project_of("a.o", recipe), "make");
         assert!(!report.is_rolled_back, "{recipe}");
     }
+}
+
+#[test]
+fn copies_of_a_program_do_not_wait_for_it() {
+    let rules = "app: tool a.o\n\tcc -o $@ main.o a.o\n\
+        tool: main.o b.o\n\tcc -o $@ $^\n\
+        \tmkdir bin; echo old > kept; chmod 600 kept; echo old > replaced\n\
+        \techo copying; install $@ replaced\n\
+        \tinstall -c -m 644 $@ bin\n\
+        \tumask 27; cp $@ new && cp -f new kept\n\
+        \tinstall b.o bin/object; cp bin/object again\n\
+        \tcc -shared -o b.so b.o; cp b.so c.so\n";
+    if cfg!(target_arch = "x86_64") {
+        runs_ahead(&Cluster::with(1, "worker"), &project_with("Makefile", rules), "make");
+    }
+}
+
+#[test]
+fn copies_give_the_files_of_a_plain_build_also_after_a_failure() {
+    let recipe = "echo old > linked; ln -f linked other; ln -sf other soft
+        cc -c ok.c; sleep 0.2; cc -c bad.c
+        install bad.o installed; cp ok.o copied
+        -cp bad.o bad.o; cp bad.o missing/; install bad.o missing/file
+        cp bad.o soft; cp ok.o linked; touch out";
+    Trial::recipe(recipe).check(BuildMode::Lazy);
 }
 
 #[test]

@@ -22,9 +22,9 @@ pub(crate) struct PrintedLines {
 
 #[derive(Debug, Default)]
 struct Lines {
-    /// By the hash of a line: how often it was printed in all passes.
-    shown: HashMap<u64, u64>,
-    /// The beginning of a line whose end was not printed yet.
+    /// By the hash of a line: how often the build has written it in this pass.
+    written: HashMap<u64, u64>,
+    /// The beginning of a line whose end it has not written yet.
     open: Vec<u8>,
     /// By the hash of a line: how often it is left out in this pass.
     skip: HashMap<u64, u64>,
@@ -40,7 +40,7 @@ impl PrintedLines {
         let lines = &mut self.streams[stream as usize];
         let new = lines.leave_out(bytes, &self.hasher);
         if !lines.is_full() {
-            lines.remember(&new, &self.hasher);
+            lines.remember(bytes, &self.hasher);
         }
         new
     }
@@ -58,7 +58,6 @@ impl PrintedLines {
             let lines = &mut self.streams[stream as usize];
             let bytes = std::mem::take(&mut lines.pending);
             if !bytes.is_empty() {
-                lines.remember(&bytes, &self.hasher);
                 given.push((stream, bytes));
             }
         }
@@ -78,9 +77,15 @@ impl PrintedLines {
     /// Returns the value for the next pass, which leaves out everything that was printed.
     pub(super) fn shown(mut self) -> Self {
         for lines in &mut self.streams {
-            let (shown, open) = (std::mem::take(&mut lines.shown), std::mem::take(&mut lines.open));
-            let (skip, skip_open) = (shown.clone(), open.clone());
-            *lines = Lines { shown, open, skip, skip_open, pending: Vec::new() };
+            // Lines of earlier passes that this one has not reached remain.
+            for (hash, count) in lines.written.drain() {
+                *lines.skip.entry(hash).or_default() += count;
+            }
+            let mut open = std::mem::take(&mut lines.open);
+            open.truncate(open.len().saturating_sub(std::mem::take(&mut lines.pending).len()));
+            if !open.is_empty() {
+                lines.skip_open = open;
+            }
         }
         self
     }
@@ -88,7 +93,7 @@ impl PrintedLines {
 
 impl Lines {
     fn is_full(&self) -> bool {
-        self.shown.len() > LINES_MAX || self.open.len() > LINE_BYTES_MAX
+        self.written.len() > LINES_MAX || self.open.len() > LINE_BYTES_MAX
     }
 
     fn leave_out(&mut self, bytes: &[u8], hasher: &RandomState) -> Vec<u8> {
@@ -129,7 +134,7 @@ impl Lines {
             self.open.extend_from_slice(piece);
             if piece.ends_with(b"\n") {
                 let line = without_temporary_names(&self.open);
-                *self.shown.entry(hasher.hash_one(line)).or_default() += 1;
+                *self.written.entry(hasher.hash_one(line)).or_default() += 1;
                 self.open.clear();
             }
         }
@@ -174,6 +179,18 @@ mod tests {
         let mut printed = printed.shown();
         let again = "ld: /tmp/ccXYZ987.o: in f\n/src/ccXYZ987x.o\n";
         assert_eq!(filter(&mut printed, again), "/src/ccXYZ987x.o\n");
+    }
+
+    #[test]
+    fn lines_of_all_earlier_passes_are_left_out() {
+        let mut printed = PrintedLines::default();
+        printed.hide("notice\n");
+        for (written, new) in
+            [("notice\na\nb\nc\n", "a\nb\nc\n"), ("a\n", ""), ("a\nb\nc\nc\n", "c\n")]
+        {
+            assert_eq!(filter(&mut printed, written), new);
+            printed = printed.shown();
+        }
     }
 
     #[test]

@@ -18,7 +18,6 @@ use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::thunk::{Reduction, is_cut};
 use mesh_store::{ObjectReader, Store};
 
-use super::dependencies::Prediction;
 use super::saving::this_thread;
 use super::transaction::Transaction;
 use super::{ExecutionMode, Pass, Reduced, file_of, stdin};
@@ -373,11 +372,7 @@ impl Pass {
             if let Some(reduced) = self.reduce_cautiously(&step, pid) {
                 return self.answer_reduced(call, &step, &origin, reduced);
             }
-            if let Some(prediction) =
-                Prediction::of(&step.outputs, call).filter(|_| self.mode == ExecutionMode::Lazy)
-            {
-                let _ = step.prediction.set(prediction);
-            }
+            self.allow_prediction(&step, call);
             if self.answer_early(&step, umask, pid)? {
                 return Ok(CallReply::Done(Done { stdout: vec![], stderr: vec![], status: 0 }));
             }

@@ -11,7 +11,7 @@ use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES};
 use mesh_protocol::thunk::OutputObject;
 use parking_lot::Mutex;
 
-use super::Pass;
+use super::{ExecutionMode, Pass};
 use crate::step::{Step, StepEnd};
 
 /// The dependency file of a compile that was answered early.
@@ -34,7 +34,7 @@ enum State {
 
 impl Prediction {
     /// Returns the prediction for a step that writes only an object and a dependency file.
-    pub(super) fn of(outputs: &[PlannedOutput], call: &Call) -> Option<Self> {
+    fn of(outputs: &[PlannedOutput], call: &Call) -> Option<Self> {
         let is_rule =
             |it: &&PlannedOutput| [DEPENDENCIES, CLANG_DEPENDENCIES].contains(&it.tag.as_str());
         let tag = outputs.iter().find(is_rule).filter(|_| outputs.len() == 2)?.tag.clone();
@@ -55,6 +55,16 @@ impl Prediction {
 }
 
 impl Pass {
+    /// Keeps what a prediction needs, unless the build finds enough steps without one.
+    pub(super) fn allow_prediction(&self, step: &Step, call: &Call) {
+        if self.mode == ExecutionMode::Lazy
+            && !self.slot_manager.fills_mesh
+            && let Some(prediction) = Prediction::of(&step.outputs, call)
+        {
+            let _ = step.prediction.set(prediction);
+        }
+    }
+
     /// Waits until the placeholders of this output of a step are files.
     pub(super) async fn wait_for_output(self: &Arc<Self>, step: &Arc<Step>, tag: &Tag) -> StepEnd {
         let Some(prediction) = step.prediction.get().filter(|it| it.tag == *tag) else {

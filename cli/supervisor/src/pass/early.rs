@@ -6,7 +6,7 @@ use super::answer::{CallerInfo, may_stay};
 use super::saving::this_thread;
 use super::{ExecutionMode, Pass, Reduced};
 use crate::error::BuildError;
-use crate::placeholder::materialise;
+use crate::placeholder::{Permissions, materialise};
 use crate::process::ancestors::is_timed;
 use crate::slots::Pid;
 use crate::step::Step;
@@ -108,7 +108,7 @@ impl Pass {
             let inode = self
                 .files
                 .placeholders
-                .create(&output.path, step.output(&output.tag), mode)
+                .create(&output.path, step.output(&output.tag), Permissions::Predicted(mode))
                 .map_err(BuildError::io(&output.path))?;
             step.add_placeholder(output.tag.clone(), inode);
             self.state.lock().by_placeholder.insert(inode, Arc::clone(step));

@@ -15,6 +15,7 @@
 mod answer;
 pub(crate) mod build_context;
 pub(crate) mod call_server;
+mod copies;
 pub(crate) mod dependencies;
 mod early;
 mod failures;
@@ -408,7 +409,7 @@ impl Pass {
     ) -> Result<(), BuildError> {
         for output in &step.outputs {
             let object = reduced.iter().find(|(known, _)| known.tag == output.tag);
-            for inode in step.placeholders(&output.tag) {
+            for inode in step.take_placeholders(&output.tag) {
                 match object {
                     Some((_, object)) => self.fill(inode, object)?,
                     None if self.mode == ExecutionMode::OnUse => {

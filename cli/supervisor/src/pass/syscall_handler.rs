@@ -19,6 +19,7 @@ use mesh_interposer::frame::SOCKET_QUESTION;
 use mesh_protocol::name::OutputRef;
 use mesh_sandbox::notify::metadata::Original;
 
+use super::copies::{self, FileCopy};
 use super::saving::{self, Save};
 use super::siblings::Siblings;
 use super::{ExecutionMode, Pass};
@@ -91,6 +92,8 @@ struct Requirements {
     sibling: Option<Pid>,
     /// Tool that the call starts, although the interposer should take its place.
     tool: Option<PathBuf>,
+    /// Copy of a placeholder that the call starts.
+    copy: Option<FileCopy>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -180,7 +183,12 @@ impl SyscallHandler {
         if !metadata.is_file() {
             return Requirements::default();
         }
-        let name = path.file_name().and_then(OsStr::to_str).unwrap_or_default();
+        // A redirected process executes a descriptor.
+        let is_descriptor =
+            path.starts_with("/proc") && path.parent().is_some_and(|it| it.ends_with("fd"));
+        let file = is_descriptor.then(|| std::fs::read_link(&path).ok()).flatten();
+        let name =
+            file.as_ref().unwrap_or(&path).file_name().and_then(OsStr::to_str).unwrap_or_default();
         match RUN_RECIPES.contains(&name) {
             true => self.recipe_runners.insert(pid),
             false => self.recipe_runners.remove(&pid),
@@ -197,10 +205,15 @@ impl SyscallHandler {
             true => Program::Coordinator,
             false => Program::Command,
         });
+        if !pass.files.placeholders.is_empty() {
+            let copy = FileCopy::of(&path, || read_arguments(pid, arguments));
+            requirements.copy = copy.filter(|copy| pass.may_defer(copy, pid));
+        }
         if pass.files.placeholders.has_programs() && !is_interposer {
             requirements.materialise.extend(self.shared.rules().interpreter(pid, &path));
             // Inference runs only what is used. `strip program` in a recipe would run the whole build.
-            if !RUN_RECIPES.contains(&name) && pass.mode != ExecutionMode::OnUse {
+            let may_start_others = !RUN_RECIPES.contains(&name) && !programs::starts_nothing(name);
+            if may_start_others && pass.mode != ExecutionMode::OnUse {
                 requirements.materialise.extend(self.shared.rules().named(pid, arguments));
             }
         }
@@ -421,9 +434,14 @@ impl Rules<'_> {
         const SEPARATORS: &[u8] = b" \t\n;&|<>()`${}\"'=,:";
         let directory = PathBuf::from(format!("/proc/{pid}/cwd"));
         let words = read_arguments(pid, arguments);
-        let names = words.iter().skip(1).flat_map(|word| {
-            word.as_bytes().split(|byte| SEPARATORS.contains(byte)).filter(|name| !name.is_empty())
-        });
+        let commands = words
+            .iter()
+            .skip(1)
+            .flat_map(|word| word.as_bytes().split(|byte| b"\n;&|(`".contains(byte)));
+        let names =
+            commands.filter(|command| !programs::only_handles_files(command)).flat_map(|command| {
+                command.split(|byte| SEPARATORS.contains(byte)).filter(|name| !name.is_empty())
+            });
         let names: BTreeSet<&[u8]> = names.take(NAMES_MAX).collect();
         let placeholders = &self.pass.files.placeholders;
         names
@@ -532,6 +550,18 @@ impl HandlerContext {
         false
     }
 
+    /// Makes the caller execute nothing instead of a copy. Returns false if the real program has to run, which then
+    /// replaces any placeholder.
+    async fn defer(self: &Arc<Self>, copy: FileCopy, notification: &Notification) -> bool {
+        let (shared, call) = (Arc::clone(self), notification.raw);
+        let defer = move || {
+            let nothing = copies::no_operation()?;
+            shared.pass.defer(&copy, call.pid)?;
+            shared.listener.redirect(&call, &nothing).ok()
+        };
+        matches!(tokio::task::spawn_blocking(defer).await, Ok(Some(())))
+    }
+
     async fn wait(self: Arc<Self>, requirements: Requirements, notification: &Notification) {
         let (pass, pid) = (&self.pass, notification.pid);
         if let Some(tool) = requirements.tool
@@ -541,6 +571,11 @@ impl HandlerContext {
         }
         if let Some(parent) = requirements.sibling {
             self.siblings.wait(parent).await;
+        }
+        if let Some(copy) = requirements.copy
+            && self.defer(copy, notification).await
+        {
+            return;
         }
         let waiting = requirements.shell.map(|shell| self.siblings.waits(shell));
         if !self.rules().materialise(requirements.materialise, pid).await {
@@ -580,6 +615,7 @@ impl Requirements {
             && self.quiesce.is_none()
             && self.sibling.is_none()
             && self.tool.is_none()
+            && self.copy.is_none()
     }
 }
 

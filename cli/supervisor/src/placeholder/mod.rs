@@ -43,6 +43,14 @@ pub const BYTES_MAX: u64 = mesh_interposer::mark::PLACEHOLDER_BYTES_MAX;
 /// read while they are written.
 const READ_FIRST_BYTES: u64 = 4 << 20;
 
+/// Permissions of a new placeholder.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Permissions {
+    /// The output decides about the execute bits.
+    Predicted(u32),
+    Final(u32),
+}
+
 /// A placeholder that has not become a file yet.
 #[derive(Debug)]
 struct Placeholder {
@@ -52,6 +60,7 @@ struct Placeholder {
     path: PathBuf,
     /// Its permissions when it was created.
     mode: u32,
+    is_mode_final: bool,
     /// Its modification time on the disk when it was created.
     modified: SystemTime,
     /// Another build created it.
@@ -63,6 +72,11 @@ struct Placeholder {
 impl Placeholder {
     fn is_program(&self) -> bool {
         self.mode & 0o111 != 0
+    }
+
+    /// Returns true if the permissions stay as they are. That includes those which the build has changed.
+    fn keeps_mode(&self, found: &Metadata) -> bool {
+        self.is_mode_final || found.mode() & PERMISSIONS != self.mode
     }
 
     /// Returns the modification time for the build, given that on the disk.
@@ -132,6 +146,11 @@ impl Placeholders {
         Some(placeholder.time_for_build(placeholder.modified))
     }
 
+    /// Returns true if the file will keep the permissions of this placeholder.
+    pub(crate) fn has_final_mode(&self, found: &Metadata) -> bool {
+        self.table.lock().get(&Inode::of(found)).is_none_or(|it| it.keeps_mode(found))
+    }
+
     fn insert(&self, inode: Inode, placeholder: Placeholder) {
         let mut table = self.table.lock();
         if let Entry::Vacant(place) = table.entry(inode) {
@@ -168,7 +187,14 @@ impl Placeholders {
 
     /// Creates a placeholder at `path` with exactly these permissions. An existing file is unlinked
     /// and not written to, as assemblers and linkers do.
-    pub(crate) fn create(&self, path: &Path, output: OutputRef, mode: u32) -> io::Result<Inode> {
+    pub(crate) fn create(
+        &self,
+        path: &Path,
+        output: OutputRef,
+        permissions: Permissions,
+    ) -> io::Result<Inode> {
+        let (Permissions::Predicted(mode) | Permissions::Final(mode)) = permissions;
+        let is_mode_final = permissions == Permissions::Final(mode);
         // Complete from the beginning: `make` would take an empty file for a finished one.
         let text = format!("{MAGIC}{output}\n");
         let file = materialise::place(path, mode, |file| {
@@ -182,7 +208,8 @@ impl Placeholders {
         }
         let (inode, modified) = (Inode::of(&found), found.modified()?);
         let (path, file) = (path.to_owned(), Mutex::new(file));
-        let placeholder = Placeholder { output, path, mode, modified, is_foreign: false, file };
+        let placeholder =
+            Placeholder { output, path, mode, is_mode_final, modified, is_foreign: false, file };
         self.insert(inode, placeholder);
         Ok(inode)
     }
@@ -206,7 +233,15 @@ impl Placeholders {
         let path = path.to_owned();
         // If another file is there by now, `fill` will not find the placeholder in it.
         let file = Mutex::new(file);
-        let placeholder = Placeholder { output, path, mode, modified, is_foreign: true, file };
+        let placeholder = Placeholder {
+            output,
+            path,
+            mode,
+            is_mode_final: false,
+            modified,
+            is_foreign: true,
+            file,
+        };
         self.insert(inode, placeholder);
         Ok(())
     }
@@ -232,9 +267,7 @@ impl Placeholders {
             if let Some(journal) = journal {
                 journal.filling(inode, &placeholder.path)?;
             }
-            // Permissions that the build has changed meanwhile stay.
-            let executable =
-                (before.mode() & PERMISSIONS == placeholder.mode).then_some(executable);
+            let executable = (!placeholder.keeps_mode(&before)).then_some(executable);
             let modified = placeholder.time_for_build(before.modified()?);
             let mut write = || write_all(&file, before.mode(), modified, bytes, executable);
             match &self.undo {
@@ -373,7 +406,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let [made, moved, linked] = ["a.Tpo", "a.Po", "b"].map(|name| directory.path().join(name));
         let table = Placeholders::new(None);
-        let inode = table.create(&made, output(), 0o644).unwrap();
+        let inode = table.create(&made, output(), Permissions::Predicted(0o644)).unwrap();
         let past = std::time::SystemTime::UNIX_EPOCH + std::time::Duration::from_secs(1_000_000);
         File::options().write(true).open(&made).unwrap().set_modified(past).unwrap();
         fs::rename(&made, &moved).unwrap();
@@ -394,7 +427,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("a");
         let table = Placeholders::new(None);
-        let inode = table.create(&path, output(), 0o644).unwrap();
+        let inode = table.create(&path, output(), Permissions::Predicted(0o644)).unwrap();
         let (old, new) = (fs::metadata(&path).unwrap().len(), 32 << 20);
         let mut content = bytes(&vec![7; new as usize]);
         let is_filled = std::sync::atomic::AtomicBool::new(false);
@@ -418,8 +451,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let [first, second] = ["a", "b"].map(|name| directory.path().join(name));
         let table = Placeholders::new(None);
-        let overwritten = table.create(&first, output(), 0o644).unwrap();
-        let deleted = table.create(&second, output(), 0o644).unwrap();
+        let overwritten = table.create(&first, output(), Permissions::Predicted(0o644)).unwrap();
+        let deleted = table.create(&second, output(), Permissions::Predicted(0o644)).unwrap();
         fs::write(&first, "mine").unwrap();
         fs::remove_file(&second).unwrap();
         let fill = |inode| table.fill(inode, (&mut bytes(b"real"), Digest::of(b"real")), false);
@@ -434,7 +467,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let [made, moved] = ["a.Tpo", "a.Po"].map(|name| directory.path().join(name));
         let table = Placeholders::new(None);
-        let inode = table.create(&made, output(), 0o644).unwrap();
+        let inode = table.create(&made, output(), Permissions::Predicted(0o644)).unwrap();
         fs::rename(&made, &moved).unwrap();
         assert_eq!(read(&moved).unwrap(), Some(output()));
         table.remove(inode).unwrap();

@@ -11,12 +11,16 @@ const COORDINATORS: &[&str] = &[
 /// Programs that usually end within milliseconds.
 const CHEAP: &[&str] = &[
     "basename", "cat", "chmod", "cmp", "cp", "cut", "date", "dirname", "echo", "expr", "false",
-    "fixdep", "grep", "head", "ln", "ls", "mkdir", "mktemp", "mv", "printf", "pwd", "readlink",
-    "realpath", "rm", "rmdir", "sed", "test", "touch", "tr", "true", "uname", "wc", "which",
+    "fixdep", "grep", "head", "install", "ln", "ls", "mkdir", "mktemp", "mv", "printf", "pwd",
+    "readlink", "realpath", "rm", "rmdir", "sed", "test", "touch", "tr", "true", "uname", "wc",
+    "which",
 ];
 
 /// Programs that look at a file only to change its name.
 const RENAMERS: &[&str] = &["ln", "mv", "rm"];
+
+/// Programs that write a file from a placeholder without waiting for it.
+const COPIERS: &[&str] = &["cp", "install", "objcopy", "strip"];
 
 /// Returns true for a program that needs no slot, because it mostly waits or ends at once.
 pub(crate) fn needs_no_slot(
@@ -39,6 +43,20 @@ pub(crate) fn needs_no_slot(
 /// Returns true for a program that never uses the size of a file without opening it.
 pub(crate) fn ignores_sizes(name: &str) -> bool {
     RENAMERS.contains(&name)
+}
+
+/// Returns true for a program that takes other programs only as files. `true` stands for a copy that mesh has made.
+pub(crate) fn starts_nothing(name: &str) -> bool {
+    name == "true" || RENAMERS.contains(&name) || COPIERS.contains(&name)
+}
+
+/// Returns true for the text of a simple command that takes programs as files, and does not start them.
+pub(crate) fn only_handles_files(command: &[u8]) -> bool {
+    let mut words = command.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+    let name = words.next().and_then(|path| path.rsplit(|byte| *byte == b'/').next());
+    // A single word may be the name of a program of the build.
+    words.next().is_some()
+        && name.and_then(|it| str::from_utf8(it).ok()).is_some_and(starts_nothing)
 }
 
 #[cfg(test)]

@@ -26,6 +26,12 @@ pub(crate) fn cpu_time_of(pid: Pid) -> Duration {
     Duration::from_millis(ticks.saturating_mul(1000) / rustix::param::clock_ticks_per_second())
 }
 
+/// Returns true if a process was started with this variable, or if that is unknown.
+pub(crate) fn has_variable(pid: Pid, name: &str) -> bool {
+    let is_named = |entry: &str| entry.split('=').next() == Some(name);
+    super::read_proc(pid, "environ").is_none_or(|all| all.split('\0').any(is_named))
+}
+
 /// Returns true if less than a tenth of this machine's memory is available (proc_meminfo(5)).
 pub(crate) fn is_memory_scarce() -> bool {
     let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();

@@ -143,6 +143,11 @@ impl Slots {
         (jobs_for(self.total, self.remote), if self.has_clients { self.total } else { 1 })
     }
 
+    /// Returns true if loans keep the workers busy even if every job waits for its thunk.
+    pub(crate) fn fills_mesh(&self) -> bool {
+        self.loans_max() > 0 && self.loans_max().saturating_add(self.total) >= self.remote
+    }
+
     /// Records whether the memory suffices for further commands.
     pub(crate) fn set_memory_scarce(&mut self, is_scarce: bool) {
         self.is_memory_scarce = is_scarce;

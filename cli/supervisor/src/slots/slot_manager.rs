@@ -36,6 +36,8 @@ pub(crate) struct SlotManager {
     load: watch::Receiver<Load>,
     /// No node runs, so that commands never take turns.
     is_alone: bool,
+    /// Value of [`Slots::fills_mesh`] at the start.
+    pub(crate) fills_mesh: bool,
 }
 
 impl SlotManager {
@@ -63,9 +65,9 @@ impl SlotManager {
             idle_jobs: IdleJobs::default(),
             pace,
         };
-        let load = task.load.clone();
+        let (load, fills_mesh) = (task.load.clone(), task.slots.fills_mesh());
         tokio::spawn(task.serve(inbox));
-        Self { events, load, is_alone: remote.is_none() }
+        Self { events, load, is_alone: remote.is_none(), fills_mesh }
     }
 
     /// Reports that an unmodelled command is about to start. It counts from now on, until

@@ -119,6 +119,20 @@ fn loans_follow_the_workers() {
 }
 
 #[test]
+fn only_enough_jobs_fill_the_mesh() {
+    for (jobs, fills) in [
+        (Jobs::Limited(0), false),
+        (Jobs::Limited(8), false),
+        (Jobs::Limited(64), true),
+        (Jobs::Unlimited, true),
+    ] {
+        let mut slots = Slots::new(2, true).with_jobs(jobs);
+        slots.set_remote(64);
+        assert_eq!(slots.fills_mesh(), fills, "{jobs:?}");
+    }
+}
+
+#[test]
 fn in_a_mesh_commands_wait_for_other_jobs_and_not_for_thunks() {
     let mut slots = Slots::new(2, false);
     slots.set_remote(64);

@@ -106,6 +106,18 @@ impl Step {
         placeholders.extract_if(.., |(own, _)| own == tag).map(|(_, inode)| inode).collect()
     }
 
+    /// Adds the placeholder that `create` writes for the output of `source`, unless that one is being filled.
+    pub(crate) fn add_copy(
+        &self,
+        source: Inode,
+        create: impl FnOnce() -> Option<Inode>,
+    ) -> Option<()> {
+        let mut placeholders = self.placeholders.lock();
+        let (tag, _) = placeholders.iter().find(|(_, inode)| *inode == source)?.clone();
+        placeholders.push((tag, create()?));
+        Some(())
+    }
+
     /// Returns true for the first caller, which then has to run the step.
     pub(crate) fn begin(&self) -> bool {
         self.started.send_if_modified(|started| !std::mem::replace(started, true))
