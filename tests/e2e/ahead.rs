@@ -145,3 +145,21 @@ fn a_build_runs_ahead_again_after_a_failure_that_it_ignores() {
     assert!(Report::read(&project.report_path()).is_rolled_back);
     assert_eq!(most, 2);
 }
+
+#[test]
+fn a_target_that_cannot_be_made_has_the_messages_and_the_status_of_a_plain_build() {
+    for source in
+        ["int main(void) { return 1 }\n", "int f(void);\nint main(void) { return f(); }\n"]
+    {
+        let mut project =
+            Project::made([("main.c", source), ("Makefile", "app: main.o\n\tcc -o $@ $^\n")]);
+        project.mesh_option("--quiet");
+        project.mesh_option("--targets-only=app");
+        let [plain, lazy] = [With::Plain, With::Lazy(&MeshHome::new())].map(|with| {
+            project.reset();
+            let finished = project.build(with, "make").finished;
+            (finished.code, finished.stdout, finished.stderr)
+        });
+        assert_eq!(lazy, plain);
+    }
+}

@@ -65,6 +65,9 @@ const SAVED_AFTER: Duration = Duration::from_millis(100);
 /// Exit code of a build in which mesh has refused a change, and whose command has succeeded.
 const INCOMPLETE: u8 = 1;
 
+/// Maximum number of passes that look for the reason why a target is missing. Calls with random arguments would need ever more.
+const EXPLAINING_PASSES_MAX: usize = 8;
+
 /// Name of the jobserver's pipe.
 const PIPE: &str = "slots";
 
@@ -433,7 +436,11 @@ impl Build<'_> {
         let event = {
             let whole = async {
                 let status = running.ended().await?;
-                run.pass.drain(targets).await?;
+                // A command that has failed has said why a target is missing.
+                let is_wanted = |target: &&PathBuf| status.success() || target.exists();
+                let targets =
+                    targets.map(|all| Vec::from_iter(all.iter().filter(is_wanted).cloned()));
+                run.pass.drain(targets.as_deref()).await?;
                 Ok::<_, BuildError>(status)
             };
             // A server, or a command that starts a build through one (ssh, docker), must not keep other builds waiting.
@@ -452,6 +459,12 @@ impl Build<'_> {
         };
         drop(sharing);
         match event {
+            // A target is missing because its step has failed. The next pass shows the messages of the tool.
+            PassEvent::Ended(Err(_))
+                if run.pass.has_failed() && guards.len() < EXPLAINING_PASSES_MAX =>
+            {
+                run.roll_back(&*self.context.console, running).await
+            }
             PassEvent::Ended(status) => run.succeed(status).await,
             PassEvent::Signal(signal) => run.interrupt(signal, running).await,
             PassEvent::Failed => run.roll_back(&*self.context.console, running).await,
@@ -488,7 +501,7 @@ impl Build<'_> {
             let excluded = [self.home, place.path()].map(canonical);
             Arc::new(UndoLog::new(Arc::clone(&journal), excluded.into()))
         });
-        let cover = if mode == ExecutionMode::Lazy || !printed.is_empty() {
+        let cover = if mode != ExecutionMode::Eager || !printed.is_empty() {
             Cover::All
         } else {
             Cover::LiveTerminal

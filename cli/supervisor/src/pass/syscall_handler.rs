@@ -694,7 +694,8 @@ impl Pass {
         self.guards.iter().any(|guard| saving::is_refused(guard, call))
     }
 
-    fn has_failed(&self) -> bool {
+    /// Returns true if a step has failed that was answered early.
+    pub(crate) fn has_failed(&self) -> bool {
         self.transaction.as_ref().is_some_and(|transaction| transaction.has_failed())
     }
 

@@ -10,6 +10,7 @@ use rustix::fs::FlockOperation;
 use super::conflicts::Cause;
 use super::tests::{Action, Build, NAMES, THREAD, action, look, start};
 use super::*;
+use crate::placeholder::Permissions;
 
 #[derive(Clone, Debug)]
 enum Edit {
@@ -243,7 +244,9 @@ fn without_notes_only_placeholders_are_replaced() {
         build.undo.save_entry(&object, Some(step)).unwrap();
         let thunk = mesh_protocol::name::ThunkName::of(b"thunk");
         let output = mesh_protocol::name::OutputRef { thunk, tag: "object".parse().unwrap() };
-        crate::placeholder::Placeholders::new(None).create(&object, output, 0o644).unwrap();
+        crate::placeholder::Placeholders::new(None)
+            .create(&object, output, Permissions::Predicted(0o644))
+            .unwrap();
         for path in [path, &new] {
             build.undo.save_content(path).unwrap();
             append(path, "u").unwrap();
