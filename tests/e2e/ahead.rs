@@ -147,7 +147,7 @@ fn a_build_runs_ahead_again_after_a_failure_that_it_ignores() {
 }
 
 #[test]
-fn a_target_that_cannot_be_made_has_the_messages_and_the_status_of_a_plain_build() {
+fn a_target_that_cannot_be_made_has_the_errors_and_the_status_of_a_plain_build() {
     for source in
         ["int main(void) { return 1 }\n", "int f(void);\nint main(void) { return f(); }\n"]
     {
@@ -158,8 +158,33 @@ fn a_target_that_cannot_be_made_has_the_messages_and_the_status_of_a_plain_build
         let [plain, lazy] = [With::Plain, With::Lazy(&MeshHome::new())].map(|with| {
             project.reset();
             let finished = project.build(with, "make").finished;
-            (finished.code, finished.stdout, finished.stderr)
+            // All recipes have been printed before the first step runs.
+            assert_eq!(finished.stdout.matches("main.c").count(), 1);
+            (finished.code, finished.stderr)
         });
         assert_eq!(lazy, plain);
     }
+}
+
+#[test]
+fn ninja_leaves_the_objects_of_a_target_as_placeholders_and_shows_their_warnings() {
+    let rules = "rule cc\n  command = gcc -Wall -MD -MF $out.d -c $in\n  deps = gcc\n  depfile = $out.d\n\
+        rule link\n  command = gcc -o $out $in\n\
+        build main.o: cc main.c\nbuild app: link main.o\n";
+    if !skip::has_program("ninja") {
+        return;
+    }
+    let source = "int main(void) { int unused; return 0; }\n";
+    let mut project = Project::made([("build.ninja", rules), ("main.c", source)]);
+    project.mesh_option("--targets-only=app");
+    project.reset();
+    let built = project.build(With::Elsewhere(Cluster::with(1, "worker").home()), "ninja").ok();
+    assert!(built.snapshot.file("main.o").starts_with(b"mesh placeholder"));
+    assert!(built.snapshot.file("app").starts_with(b"\x7fELF"));
+    assert_eq!(
+        built.finished.stderr.matches("-Wunused-variable").count(),
+        1,
+        "{:#?}",
+        built.finished
+    );
 }

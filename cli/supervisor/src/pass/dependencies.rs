@@ -5,8 +5,8 @@
 
 use std::sync::Arc;
 
-use mesh_frontend::{Call, PlannedOutput};
-use mesh_protocol::name::{Tag, ValueName};
+use mesh_frontend::{Call, Inode, PlannedOutput};
+use mesh_protocol::name::{OutputRef, Tag, ValueName};
 use mesh_protocol::relocation::{CLANG_DEPENDENCIES, DEPENDENCIES};
 use mesh_protocol::thunk::OutputObject;
 use parking_lot::Mutex;
@@ -35,9 +35,8 @@ enum State {
 impl Prediction {
     /// Returns the prediction for a step that writes only an object and a dependency file.
     fn of(outputs: &[PlannedOutput], call: &Call) -> Option<Self> {
-        let is_rule =
-            |it: &&PlannedOutput| [DEPENDENCIES, CLANG_DEPENDENCIES].contains(&it.tag.as_str());
-        let tag = outputs.iter().find(is_rule).filter(|_| outputs.len() == 2)?.tag.clone();
+        let tag =
+            outputs.iter().find(|it| is_rule(&it.tag)).filter(|_| outputs.len() == 2)?.tag.clone();
         Some(Self { tag, call: Some(call.clone()).into(), state: Mutex::new(State::Open) })
     }
 
@@ -54,7 +53,27 @@ impl Prediction {
     }
 }
 
+fn is_rule(tag: &Tag) -> bool {
+    [DEPENDENCIES, CLANG_DEPENDENCIES].contains(&tag.as_str())
+}
+
 impl Pass {
+    /// Fills only the dependency file of a step that runs on use, so that its object may stay on a worker. ninja reads
+    /// that file after each compile. Returns false if the whole step has to be delivered.
+    pub(super) async fn fill_dependencies_alone(
+        self: &Arc<Self>,
+        step: &Arc<Step>,
+        output: &OutputRef,
+    ) -> bool {
+        if self.mode != ExecutionMode::OnUse || !is_rule(&output.tag) || step.outputs.len() < 2 {
+            return false;
+        }
+        let Ok(object) = self.driver.demand(output.clone()).await else { return false };
+        let (pass, step, tag) = (Arc::clone(self), Arc::clone(step), output.tag.clone());
+        let fill = move || step.fill_with(&tag, |inode| pass.fill_early(inode, &object));
+        matches!(tokio::task::spawn_blocking(fill).await, Ok(Some(())))
+    }
+
     /// Keeps what a prediction needs, unless the build finds enough steps without one.
     pub(super) fn allow_prediction(&self, step: &Step, call: &Call) {
         if self.mode == ExecutionMode::Lazy
@@ -96,14 +115,15 @@ impl Pass {
         let mut state = prediction.state.lock();
         if *state == State::Open {
             let object = OutputObject::File { name, executable: false };
-            let fill = |inode| self.fill(inode, &object).ok();
-            step.placeholders(&prediction.tag).into_iter().try_for_each(fill)?;
-            // The build may remove the file, and another placeholder may then get its inode.
-            for inode in step.take_placeholders(&prediction.tag) {
-                self.state.lock().by_placeholder.remove(&inode);
-            }
+            step.fill_with(&prediction.tag, |inode| self.fill_early(inode, &object))?;
             *state = State::Written(name);
         }
+        Some(())
+    }
+
+    fn fill_early(&self, inode: Inode, object: &OutputObject) -> Option<()> {
+        self.fill(inode, object).ok()?;
+        self.state.lock().by_placeholder.remove(&inode);
         Some(())
     }
 }

@@ -223,6 +223,7 @@ impl Pass {
     ) -> StepEnd {
         let step = self.state.lock().by_placeholder.get(&inode).cloned();
         match step {
+            Some(step) if self.fill_dependencies_alone(&step, &output).await => StepEnd::Done,
             Some(step) => {
                 self.begin(&step);
                 self.wait_for_output(&step, &output.tag).await
@@ -549,10 +550,29 @@ impl Pass {
             for path in paths {
                 self.materialise_target(path).await?;
             }
+            if !paths.is_empty() {
+                self.print_undelivered();
+            }
             return Ok(());
         }
         self.quiesce(COMMAND_ENDED).await;
         Ok(())
+    }
+
+    /// Prints the messages of steps that have run, but whose files stay placeholders.
+    fn print_undelivered(&self) {
+        let numbered = |step: &Arc<Step>| Some((*step.number.get()?, Arc::clone(step)));
+        let steps =
+            BTreeMap::from_iter(self.state.lock().by_placeholder.values().filter_map(numbered));
+        for step in steps.values() {
+            let Ok(Some(reduction)) = self.context.store.find_recorded(step.name) else { continue };
+            match self.tool_output(&reduction, step.output_rules) {
+                Ok((stdout, stderr)) => self.output.print(step.destination.address(stdout, stderr)),
+                Err(error) => {
+                    self.context.console.note(&format_args!("{}: {error}", step.description))
+                }
+            }
+        }
     }
 
     async fn materialise_target(self: &Arc<Self>, path: &Path) -> Result<(), BuildError> {

@@ -94,13 +94,21 @@ impl Step {
         placeholders.push((tag, inode));
     }
 
-    /// Returns the placeholders for the output with this tag.
-    pub(crate) fn placeholders(&self, tag: &Tag) -> Vec<Inode> {
-        let placeholders = self.placeholders.lock();
-        placeholders.iter().filter(|(own, _)| own == tag).map(|(_, inode)| *inode).collect()
+    /// Fills the placeholder for one output before the others, and forgets it: the build may remove the file, and another
+    /// placeholder may then get its inode. Returns `None` if there is none any more.
+    pub(crate) fn fill_with(
+        &self,
+        tag: &Tag,
+        fill: impl FnOnce(Inode) -> Option<()>,
+    ) -> Option<()> {
+        let mut placeholders = self.placeholders.lock();
+        let index = placeholders.iter().position(|(own, _)| own == tag)?;
+        fill(placeholders[index].1)?;
+        placeholders.remove(index);
+        Some(())
     }
 
-    /// Returns the same, and forgets them.
+    /// Returns the placeholders for the output with this tag, and forgets them.
     pub(crate) fn take_placeholders(&self, tag: &Tag) -> Vec<Inode> {
         let mut placeholders = self.placeholders.lock();
         placeholders.extract_if(.., |(own, _)| own == tag).map(|(_, inode)| inode).collect()
