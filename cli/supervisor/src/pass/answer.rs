@@ -291,6 +291,8 @@ impl Pass {
     fn step(self: &Arc<Self>, call: &Call, asked: Asked) -> CallReply {
         match self.try_step(call, asked) {
             Ok(reply) => reply,
+            // The pass has ended while the call was planned.
+            Err(_) if self.has_failed() => DOOMED,
             Err(error) => {
                 // The store or the disk has failed. The real tool may still work, and reports the
                 // error if not.

@@ -101,7 +101,7 @@ impl Pass {
             umask,
             PlannedOutput { path: path.clone(), ..planned.clone() },
         )?;
-        let transaction = self.transaction.as_ref()?;
+        let transaction = self.transaction.as_ref().filter(|it| it.undo.covers(&path))?;
         let _writing = self.writing().ok()?;
         step.add_copy(Inode::of(&source), || {
             let undo = &transaction.undo;

@@ -26,7 +26,10 @@ impl Pass {
                     Listener::Status => !self.is_pending(&step.description),
                     Listener::Output => true,
                 };
-                !is_needed && !is_timed(origin.pid) && self.can_repeat_output()
+                !is_needed
+                    && self.can_undo(step)
+                    && !is_timed(origin.pid)
+                    && self.can_repeat_output()
             }
         };
         // A step without files prints what its caller wants to know.
@@ -34,6 +37,12 @@ impl Pass {
             && !self.context.must_wait(&step.call)
             && !step.outputs.is_empty()
             && !step.outputs.iter().any(|output| self.keeps_file(output) || may_stay(output))
+    }
+
+    /// Returns true if a rollback would remove the placeholders of a step. `make` would otherwise take them for its files.
+    fn can_undo(&self, step: &Step) -> bool {
+        let undo = self.transaction.as_ref().map(|transaction| &transaction.undo);
+        undo.is_some_and(|undo| step.outputs.iter().all(|output| undo.covers(&output.path)))
     }
 
     fn is_pending(&self, description: &str) -> bool {

@@ -367,6 +367,11 @@ impl UndoLog {
         Ok(())
     }
 
+    /// Returns true if changes at this path are saved.
+    pub(crate) fn covers(&self, path: &Path) -> bool {
+        self.place_of(path, false).is_some()
+    }
+
     /// Returns true if nothing existed at this path when the build began.
     pub(crate) fn is_born(&self, path: &Path) -> bool {
         self.place_of(path, false).is_some_and(|path| self.state.lock().born.contains(&path))
