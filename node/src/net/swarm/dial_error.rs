@@ -6,7 +6,7 @@ use mesh_protocol::wire::admission::Refusal;
 
 use super::super::transport::ConnectError;
 use super::JoinState;
-use super::handlers::strip;
+use super::addresses::strip;
 use crate::outcome::chain;
 
 /// Returns the reason why one of the ends refused the connection.

@@ -3,11 +3,17 @@
 //! One task owns the swarm. It waits for the next event, and handles it. Everything else has a
 //! [`SwarmHandle`] or a [`Network`], and sends commands to the task through a bounded channel.
 
+mod absences;
+mod addresses;
 mod behaviour;
 mod dial_error;
+mod dialling;
 mod event_loop;
+mod gossip;
 mod handlers;
 mod links;
+mod removals;
+mod rosters;
 mod routing;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,128 @@
+//! Revocations and farewells: announces them, and disconnects the former members.
+
+use std::time::Duration;
+
+use libp2p::gossipsub::MessageAcceptance;
+use mesh_protocol::codec::Message as _;
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::wire::admission::{Farewell, Revocation};
+use mesh_protocol::wire::roster::Roster;
+use tokio::sync::oneshot;
+
+use super::super::Topic;
+use super::super::identity::Ed25519;
+use super::super::membership::now_s;
+use super::event_loop::{RosterResult, SwarmLoop};
+
+/// Maximum time for a former member to receive its revocation. Its connection is closed afterwards.
+const EXCLUSION_PATIENCE: Duration = Duration::from_secs(1);
+
+impl SwarmLoop {
+    pub(super) fn on_revocation(&mut self, bytes: &[u8]) -> MessageAcceptance {
+        let Ok(revocation) = Revocation::decode(bytes) else { return MessageAcceptance::Reject };
+        if revocation.verify(self.parts.mesh, now_s(), &Ed25519).is_err() {
+            return MessageAcceptance::Reject;
+        }
+        if self.parts.membership.lock().learn_revocation(&revocation) {
+            self.on_revoked(&[revocation]);
+        }
+        MessageAcceptance::Accept
+    }
+
+    /// Announces new revocations and farewells, and disconnects the former members. Revocations are
+    /// gossiped, and both are sent directly to connected members, because gossip may be lost. A
+    /// former member receives its own before it is disconnected.
+    pub(super) fn announce_removals(
+        &mut self,
+        revocations: Vec<Revocation>,
+        farewells: Vec<Farewell>,
+    ) {
+        if revocations.is_empty() && farewells.is_empty() {
+            return;
+        }
+        for revocation in &revocations {
+            if let Ok(bytes) = revocation.encode() {
+                self.publish(Topic::Revocations, bytes);
+            }
+        }
+        self.on_revoked(&revocations);
+        let roster = Roster { revocations, farewells, ..Roster::default() };
+        let connected: Vec<PeerId> = self.connected.keys().copied().collect();
+        connected.into_iter().for_each(|peer| self.send_roster(peer, roster.clone()));
+        for Farewell { peer, .. } in &roster.farewells {
+            tracing::info!("{peer} has left the mesh");
+            self.remove_member(*peer);
+        }
+    }
+
+    /// Disconnects revoked members and the machines that they admitted. For the node they are gone at once, but their
+    /// connections last until they have the revocations: a machine that had not would keep working with its admin.
+    fn on_revoked(&mut self, revocations: &[Revocation]) {
+        if revocations.is_empty() {
+            return;
+        }
+        self.report_own_revocation();
+        for Revocation { peer, .. } in revocations {
+            tracing::info!("{peer} was revoked");
+            self.stop_dialling(*peer);
+        }
+        for peer in self.connected_without_roles() {
+            let roster = Roster { revocations: revocations.to_vec(), ..Roster::default() };
+            let delivery = self.deliver_roster(peer, roster);
+            self.roster_tasks.spawn(async move {
+                // A machine that misses it is refused as revoked when it dials again.
+                let _ = tokio::time::timeout(EXCLUSION_PATIENCE, delivery).await;
+                RosterResult::Excluded(peer)
+            });
+            self.stop_dialling(peer);
+            self.on_disconnected(peer);
+        }
+    }
+
+    /// Handles a member's claim that this node was revoked: disconnects those that may be revoked with it.
+    pub(super) fn on_refused_as_revoked(&mut self, by: PeerId) {
+        if self.parts.membership.lock().record_refusal(by) {
+            self.save_in_background();
+            self.report_own_revocation();
+            self.connected_without_roles().into_iter().for_each(|peer| self.remove_member(peer));
+        }
+    }
+
+    /// Reports to the owner if this node was revoked.
+    fn report_own_revocation(&self) {
+        let by = self.parts.membership.lock().revoked_by();
+        self.parts.revoked_by.send_if_modified(|known| std::mem::replace(known, by) != by);
+    }
+
+    fn connected_without_roles(&self) -> Vec<PeerId> {
+        let (membership, now_s) = (self.parts.membership.lock(), now_s());
+        let connected = self.connected.keys().copied();
+        connected.filter(|peer| membership.roles(*peer, now_s).is_none()).collect()
+    }
+
+    /// Disconnects a member, and does not dial it again.
+    pub(super) fn remove_member(&mut self, peer: PeerId) {
+        self.stop_dialling(peer);
+        self.disconnect(peer);
+    }
+
+    fn stop_dialling(&mut self, peer: PeerId) {
+        self.incompatible.remove(&peer);
+        self.reconnect.forget(peer);
+        self.remove_route(peer);
+    }
+
+    /// Announces to all connected members that this node leaves, and replies with the number of
+    /// members that received it.
+    pub(super) fn part(&mut self, farewell: Farewell, reply: oneshot::Sender<usize>) {
+        let roster = Roster { farewells: vec![farewell], ..Roster::default() };
+        let connected: Vec<PeerId> = self.connected.keys().copied().collect();
+        let deliveries: Vec<_> =
+            connected.into_iter().map(|peer| self.deliver_roster(peer, roster.clone())).collect();
+        tokio::spawn(async move {
+            let delivered = libp2p::futures::future::join_all(deliveries).await;
+            // The caller may have stopped waiting.
+            let _ = reply.send(delivered.into_iter().filter(|delivered| *delivered).count());
+        });
+    }
+}
