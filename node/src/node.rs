@@ -155,6 +155,8 @@ pub enum NodeEvent {
     Disconnected(PeerId),
     /// A member requested a service that its roles, or those of this node, do not allow.
     Declined(PeerId, Service),
+    /// The way to a connected member changed; its name, and true if it passes through a relay.
+    Route(PeerId, String, bool),
 }
 
 /// A handle on a running node; clones share it.
@@ -380,6 +382,11 @@ impl Node {
                 let name = self.swarm.name_of(peer).unwrap_or_else(|| "unnamed".to_owned());
                 tracing::info!(%peer, ?name, "a member connected");
                 Some(NodeEvent::Connected(peer, name))
+            }
+            NetworkEvent::Route { peer, is_relayed } => {
+                self.leasing.deliver(event).await;
+                let name = self.swarm.name_of(peer).unwrap_or_else(|| "unnamed".to_owned());
+                Some(NodeEvent::Route(peer, name, is_relayed))
             }
             NetworkEvent::Disconnected(peer) => {
                 self.connected.fetch_sub(1, Ordering::Relaxed);

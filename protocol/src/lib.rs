@@ -18,6 +18,7 @@ pub mod limits;
 pub mod link_probe;
 mod model;
 pub mod random;
+pub mod reach;
 pub mod records;
 pub mod sched;
 pub mod time;

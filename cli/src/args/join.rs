@@ -15,6 +15,7 @@ use mesh_protocol::time::Span;
 use mesh_protocol::typed::units::UnitError;
 use mesh_sandbox::EngineChoice;
 
+use super::ReachArgs;
 use super::values::{PERCENT_MAX, parse_size, parse_span, slots};
 
 #[derive(Args, Default, Debug)]
@@ -24,9 +25,11 @@ pub(crate) struct JoinArgs {
     /// It may be wrapped, quoted or split into several words, as a mail or a chat delivers it.
     #[arg(env = "MESH_TICKET", hide_env_values = true)]
     pub(crate) ticket: Vec<String>,
-    /// Address to listen on, as a multiaddress [default: /ip4/0.0.0.0/tcp/6374]
+    /// Address to listen on, as a multiaddress [default: /ip4/0.0.0.0/tcp/6374 and /ip6/::/tcp/6374]
     #[arg(long, value_name = "MULTIADDR")]
     pub(crate) listen: Vec<String>,
+    #[command(flatten)]
+    pub(crate) reach: ReachArgs,
     /// Name of this machine in the mesh (default: its host name)
     #[arg(long)]
     pub(crate) name: Option<String>,

@@ -18,7 +18,7 @@ use tracing_subscriber::filter::Targets;
 use super::detach::{self, Starter};
 use super::ephemeral::{LifeReport, TemporaryHome};
 use super::{input, one_line, print_line, runtime};
-use crate::args::{IdleExit, JoinArgs, Metrics};
+use crate::args::{ANNOUNCED, IdleExit, JoinArgs, Metrics};
 use crate::config::{self, Config, JoinSettings, home};
 use crate::error::CliError;
 use crate::exit;
@@ -35,6 +35,10 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     if args.ephemeral && ticket.is_none() {
         return Err(CliError::new(exit::USAGE, "an ephemeral node needs a ticket")
             .hint("mesh join --ephemeral TICKET, or set MESH_TICKET"));
+    }
+    if args.reach.announce.len() > ANNOUNCED {
+        let message = format_args!("a node announces at most {ANNOUNCED} addresses");
+        return Err(CliError::new(exit::USAGE, message).hint("use --announce less often"));
     }
     let config = Config::of_home()?;
     let settings = JoinSettings::of(&config, args);
@@ -191,6 +195,10 @@ fn text(notice: &NodeNotice, is_detached: bool) -> Option<String> {
         }
         NodeNotice::Node(NodeEvent::Connected(peer, name)) => format!("{name} connected ({peer})"),
         NodeNotice::Node(NodeEvent::Disconnected(peer)) => format!("{peer} disconnected"),
+        NodeNotice::Node(NodeEvent::Route(_, name, true)) => {
+            format!("{name} is reached through a relay")
+        }
+        NodeNotice::Node(NodeEvent::Route(_, name, false)) => format!("{name} is reached directly"),
         NodeNotice::Node(NodeEvent::Declined(peer, service)) => {
             format!("{peer} requested {service:?}, which this node does not provide")
         }

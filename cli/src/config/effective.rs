@@ -14,6 +14,7 @@ use mesh_supervisor::ExecutionResources;
 use serde_json::{Value, json};
 
 use super::file::Config;
+use super::reach::ReachSettings;
 use super::send::SendSettings;
 use super::setting::{Origin, Row, Setting};
 use crate::args::{
@@ -37,11 +38,11 @@ const RECACHE_VARIABLE: &str = "MESH_RECACHE";
 pub(crate) const CALL_VARIABLES: [&str; 3] =
     [RECACHE_VARIABLE, REMOTE_ONLY_VARIABLE, PREFER_VARIABLE];
 
-/// Default address to listen on.
-const LISTEN: &str = "/ip4/0.0.0.0/tcp/6374";
+/// Default addresses to listen on.
+const LISTEN: [&str; 2] = ["/ip4/0.0.0.0/tcp/6374", "/ip6/::/tcp/6374"];
 
 /// The same for ephemeral nodes, of which a machine may have several.
-const LISTEN_ANYWHERE: &str = "/ip4/0.0.0.0/tcp/0";
+const LISTEN_ANYWHERE: [&str; 2] = ["/ip4/0.0.0.0/tcp/0", "/ip6/::/tcp/0"];
 
 /// Default quota of the store.
 const QUOTA_BYTES: u64 = 20 << 30;
@@ -92,6 +93,7 @@ pub(crate) fn warn_of_tiny_sizes<'a>(rows: impl IntoIterator<Item = &'a Row>) {
 #[derive(Clone, Debug)]
 pub(crate) struct JoinSettings {
     pub(crate) listen: Setting<Vec<String>>,
+    reach: ReachSettings,
     pub(crate) mdns: Setting<bool>,
     pub(crate) slots: Setting<u32>,
     pub(crate) memory_bytes: Setting<u64>,
@@ -113,7 +115,7 @@ impl JoinSettings {
         let (keys, default) = (&config.join, NodeOptions::default());
         let listen = Some(args.listen.clone()).filter(|listen| !listen.is_empty());
         let mdns = args.no_mdns.map(|no_mdns| !no_mdns);
-        let address = if args.ephemeral { LISTEN_ANYWHERE } else { LISTEN };
+        let addresses = if args.ephemeral { LISTEN_ANYWHERE } else { LISTEN };
         Self {
             is_local: SendSettings::of(config).local.value,
             engine: Setting::pick(args.engine, &config.engine, || default.engine),
@@ -121,7 +123,8 @@ impl JoinSettings {
             min_isolation: Setting::pick(args.min_isolation, &keys.min_isolation, || {
                 default.min_isolation
             }),
-            listen: Setting::pick(listen, &keys.listen, || vec![address.to_owned()]),
+            listen: Setting::pick(listen, &keys.listen, || addresses.map(str::to_owned).into()),
+            reach: ReachSettings::of(&keys.reach, &args.reach),
             mdns: Setting::pick(mdns, &keys.mdns, || !args.ephemeral),
             slots: Setting::pick(args.slots, &keys.slots, || default.slots),
             memory_bytes: Setting::pick(args.memory, &keys.memory_bytes, || default.memory_bytes),
@@ -143,6 +146,10 @@ impl JoinSettings {
     pub(crate) fn node(&self) -> NodeOptions {
         let network = SwarmConfig {
             listen: self.listen.value.clone(),
+            // Also if the file repeats the default, as `mesh config check` shows it.
+            is_ipv6_optional: self.listen.origin == Origin::Default || self.listen.value == LISTEN,
+            external: self.reach.announce.value.clone(),
+            relay: self.reach.relay(),
             mdns: self.mdns.value,
             ..SwarmConfig::default()
         };
@@ -170,7 +177,7 @@ impl JoinSettings {
             IdleExit::Never => json!("never"),
             IdleExit::After(time) => json!(format!("{}s", time.as_secs())),
         };
-        vec![
+        let mut rows = vec![
             self.engine.row("engine", |engine| {
                 json!(ENGINES.iter().find(|(_, it)| it == engine).map(|(name, _)| name))
             }),
@@ -187,7 +194,9 @@ impl JoinSettings {
             self.placement.row("join.placement", |placement| json!(placement.name())),
             self.speculation.row("join.speculation", |speculation| json!(speculation.name())),
             self.min_isolation.row("join.min-isolation", |level| json!(level)),
-        ]
+        ];
+        rows.extend(self.reach.rows());
+        rows
     }
 }
 

@@ -14,6 +14,7 @@ use mesh_sandbox::EngineChoice;
 use mesh_simulations::config::{ConfigError, Document, Section};
 use mesh_store::files;
 
+use super::reach::ReachKeys;
 use super::send::SendKeys;
 use super::setting::{Origin, Setting};
 use crate::args::{ENGINES, IdleExit, Metrics, PERCENT_MAX, SLOTS, parse_idle_exit, parse_size};
@@ -56,6 +57,7 @@ pub(crate) struct Config {
 #[derive(Clone, Default, Debug)]
 pub(super) struct JoinKeys {
     pub(super) listen: Key<Vec<String>>,
+    pub(super) reach: ReachKeys,
     pub(super) mdns: Key<bool>,
     pub(super) slots: Key<u32>,
     pub(super) memory_bytes: Key<u64>,
@@ -165,6 +167,7 @@ impl JoinKeys {
     fn read(table: Section<'_>) -> Result<Self, ConfigError> {
         let keys = Self {
             listen: listen(&table)?,
+            reach: ReachKeys::read(&table)?,
             mdns: flag(&table, "mdns")?,
             slots: number(&table, "slots", SLOTS)?,
             memory_bytes: keep(&table, "memory", table.quantity("memory", SIZE, parse_size)?),
@@ -268,7 +271,7 @@ fn prefer(table: &Section<'_>) -> Result<Key<Option<String>>, ConfigError> {
     }))
 }
 
-fn number(
+pub(super) fn number(
     table: &Section<'_>,
     key: &'static str,
     allowed: RangeInclusive<u64>,

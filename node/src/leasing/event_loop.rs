@@ -204,6 +204,9 @@ impl LeasingLoop {
                 self.lease(lease::Input::Others(self.has_others()));
                 self.update_preferred();
             }
+            NetworkEvent::Route { peer, is_relayed } => {
+                self.lease(lease::Input::Relayed(peer, is_relayed));
+            }
             NetworkEvent::Incoming { .. } | NetworkEvent::Gossip { .. } => {}
         }
     }

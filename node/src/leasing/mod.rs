@@ -225,6 +225,7 @@ impl Leasing {
         use crate::net::Topic;
         match event {
             NetworkEvent::Incoming { service: Service::Claim, .. }
+            | NetworkEvent::Route { .. }
             | NetworkEvent::Gossip { topic: Topic::Offers, .. } => {
                 self.send(LeasingMessage::Network(event)).await;
                 None

@@ -10,6 +10,9 @@ use libp2p::multiaddr::Protocol;
 use mesh_protocol::limits;
 use tokio::sync::{oneshot, watch};
 
+use super::identity::from_libp2p;
+use super::refusals::RefusedPeer;
+
 /// Connections in admission.
 #[derive(Clone)]
 pub(super) struct AdmissionSlots(watch::Sender<SlotTable>);
@@ -23,7 +26,7 @@ pub(super) struct SlotTable {
 
 #[derive(Debug)]
 struct OccupiedSlot {
-    from: IpAddr,
+    from: RefusedPeer,
     /// Dropped when a newer connection gets the slot.
     _keep: oneshot::Sender<()>,
 }
@@ -44,7 +47,7 @@ impl Default for AdmissionSlots {
 impl AdmissionSlots {
     /// Returns a slot. If all are occupied, or all that one address may have, the oldest connection
     /// from the address with the most slots is evicted. So it is silent peers that are evicted.
-    pub(super) fn acquire(&self, from: IpAddr) -> AdmissionSlot {
+    pub(super) fn acquire(&self, from: RefusedPeer) -> AdmissionSlot {
         let (keep, eviction) = oneshot::channel();
         let mut number = 0;
         self.0.send_modify(|table| {
@@ -69,8 +72,8 @@ impl AdmissionSlots {
 }
 
 impl SlotTable {
-    fn make_room(&mut self, from: IpAddr) {
-        let mut origins: BTreeMap<IpAddr, usize> = BTreeMap::new();
+    fn make_room(&mut self, from: RefusedPeer) {
+        let mut origins: BTreeMap<RefusedPeer, usize> = BTreeMap::new();
         for slot in self.occupied.values() {
             *origins.entry(slot.from).or_default() += 1;
         }
@@ -105,18 +108,20 @@ impl Drop for AdmissionSlot {
     }
 }
 
-/// Returns the address by which the origin of a connection is counted. For IPv6 that is its /64
-/// network, because one machine has more addresses there than there are slots.
-pub(super) fn origin(address: &Multiaddr) -> IpAddr {
-    let ip = address.iter().find_map(|part| match part {
-        Protocol::Ip4(ip) => Some(IpAddr::V4(ip)),
-        Protocol::Ip6(ip) => Some(match ip.to_ipv4_mapped() {
+/// Returns the origin by which a connection is counted. For IPv6 that is its /64 network, because one
+/// machine has more addresses there than there are slots. For a circuit, it is the peer that the
+/// relay names.
+pub(super) fn origin(address: &Multiaddr) -> RefusedPeer {
+    let origin = address.iter().find_map(|part| match part {
+        Protocol::Ip4(ip) => Some(RefusedPeer::Origin(IpAddr::V4(ip))),
+        Protocol::Ip6(ip) => Some(RefusedPeer::Origin(match ip.to_ipv4_mapped() {
             Some(ip) => IpAddr::V4(ip),
             None => IpAddr::V6(Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64)),
-        }),
+        })),
+        Protocol::P2p(peer) => from_libp2p(&peer).map(RefusedPeer::Peer),
         _ => None,
     });
-    ip.unwrap_or(IpAddr::V6(Ipv6Addr::UNSPECIFIED))
+    origin.unwrap_or(RefusedPeer::Origin(IpAddr::V6(Ipv6Addr::UNSPECIFIED)))
 }
 
 #[cfg(test)]
@@ -126,7 +131,7 @@ mod tests {
     #[test]
     fn silent_connections_lose_their_slots_to_new_ones() {
         let slots = AdmissionSlots::default();
-        let ip = |last: u8| IpAddr::from([10, 0, 0, last]);
+        let ip = |last: u8| RefusedPeer::Origin(IpAddr::from([10, 0, 0, last]));
         let is_evicted = |slot: &mut AdmissionSlot| {
             !matches!(slot.eviction.try_recv(), Err(oneshot::error::TryRecvError::Empty))
         };
@@ -160,5 +165,12 @@ mod tests {
         assert_eq!(of("/ip6/2001:db8::1/tcp/1"), of("/ip6/2001:db8::2:3/tcp/9"));
         assert_ne!(of("/ip6/2001:db8::1/tcp/1"), of("/ip6/2001:db8:0:1::1/tcp/1"));
         assert_eq!(of("/ip6/::ffff:10.0.0.1/tcp/1"), of("/ip4/10.0.0.1/tcp/2"));
+    }
+
+    #[test]
+    fn each_member_behind_a_relay_is_an_origin() {
+        let key = libp2p::identity::Keypair::generate_ed25519;
+        let [one, two] = [key(), key()].map(|key| Protocol::P2p(key.public().to_peer_id()).into());
+        assert_ne!(origin(&one), origin(&two));
     }
 }

@@ -5,21 +5,27 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use libp2p::Stream;
 use libp2p::futures::{AsyncRead as _, AsyncWrite as _};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::routes::RoutedStream;
 
 /// A stream to or from a member.
 #[derive(Debug)]
 pub(super) struct MemberStream {
-    stream: Stream,
+    stream: RoutedStream,
     _user: Option<UsageGuard>,
 }
 
 impl MemberStream {
     /// Returns a stream. `user` marks the connection as used until the stream is dropped.
-    pub(super) fn new(stream: Stream, user: Option<UsageGuard>) -> Self {
+    pub(super) fn new(stream: RoutedStream, user: Option<UsageGuard>) -> Self {
         Self { stream, _user: user }
+    }
+
+    /// Returns the stream for a protocol of the network itself.
+    pub(super) fn into_routed(self) -> RoutedStream {
+        self.stream
     }
 }
 

@@ -5,14 +5,18 @@
 //! [`PeerId`] here is a member.
 
 mod admission_slots;
+mod connector;
 pub mod identity;
+mod interfaces;
 mod member_stream;
 pub mod membership;
 pub mod memory;
+mod multiaddrs;
 mod probing;
 mod reconnect;
 mod refusals;
 mod roster_exchange;
+mod routes;
 pub(crate) mod served_streams;
 mod streams;
 pub mod swarm;
@@ -112,6 +116,13 @@ pub enum NetworkEvent {
     Connected(PeerId),
     /// The last connection to a member was closed.
     Disconnected(PeerId),
+    /// The way to a connected member changed. Without this event, it is direct.
+    Route {
+        /// The member.
+        peer: PeerId,
+        /// True if all connections to it pass through relays.
+        is_relayed: bool,
+    },
 }
 
 /// Error of opening a stream.

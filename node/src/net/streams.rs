@@ -27,6 +27,7 @@ use tokio::sync::oneshot;
 
 use super::Service;
 use super::member_stream::{MemberStream, UsageGuard};
+use super::routes::{RoutedStream, Routes, Tenancy, Tenant};
 
 /// Purpose of a stream, including those that are internal to the network.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +38,10 @@ pub(super) enum Channel {
     Roster,
     /// [`super::probing`].
     Probe,
+    /// Checks of [`mesh_protocol::wire::reach`].
+    Reach,
+    /// Introductions of [`mesh_protocol::wire::reach`].
+    Introduction,
 }
 
 impl Channel {
@@ -44,9 +49,18 @@ impl Channel {
     pub(super) fn is_use(self) -> bool {
         matches!(self, Self::Service(_))
     }
+
+    /// Returns the way in which the end that opened such a stream uses its connection.
+    fn tenancy(self) -> Tenancy {
+        match self {
+            Self::Service(Service::Transfer | Service::Relay | Service::Records) => Tenancy::Pooled,
+            Self::Probe => Tenancy::Watching,
+            _ => Tenancy::Lasting,
+        }
+    }
 }
 
-const CHANNELS: [(Channel, &str); 9] = [
+const CHANNELS: [(Channel, &str); 11] = [
     (Channel::Service(Service::Claim), "claim"),
     (Channel::Service(Service::Transfer), "transfer"),
     (Channel::Service(Service::Records), "records"),
@@ -56,6 +70,8 @@ const CHANNELS: [(Channel, &str); 9] = [
     (Channel::Service(Service::Relay), "relay"),
     (Channel::Roster, "roster"),
     (Channel::Probe, "probe"),
+    (Channel::Reach, "reach"),
+    (Channel::Introduction, "introduction"),
 ];
 
 /// A channel with its protocol name.
@@ -134,8 +150,12 @@ pub(super) struct OpenRequest {
     pub(super) reply: Reply,
 }
 
+/// A request, with its share of the connection that was chosen for it.
+type RoutedRequest = (OpenRequest, Option<Tenant>);
+
 /// Caller that waits for a stream.
 pub(super) struct PendingOpen {
+    tenant: Option<Tenant>,
     user: Option<UsageGuard>,
     reply: Reply,
 }
@@ -152,22 +172,23 @@ pub(super) struct IncomingStream {
     pub(super) peer: PeerId,
     pub(super) connection: ConnectionId,
     pub(super) channel: Channel,
-    pub(super) stream: Stream,
+    pub(super) stream: RoutedStream,
 }
 
 /// Behaviour that passes on requests for streams, and incoming streams.
 pub(super) struct Streams {
     names: Names,
     patience: Span,
-    queue: VecDeque<ToSwarm<IncomingStream, OpenRequest>>,
+    pub(super) routes: Routes,
+    queue: VecDeque<ToSwarm<IncomingStream, RoutedRequest>>,
 }
 
 impl Streams {
     pub(super) fn new(mesh: MeshId, patience: Span) -> Self {
-        Self { names: names(mesh), patience, queue: VecDeque::new() }
+        Self { names: names(mesh), patience, routes: Routes::default(), queue: VecDeque::new() }
     }
 
-    /// Opens a stream to a connected peer, over the given connection or any. The caller must poll
+    /// Opens a stream to a connected peer, over the given connection or the best one. The caller must poll
     /// the swarm afterwards.
     pub(super) fn open(
         &mut self,
@@ -175,8 +196,11 @@ impl Streams {
         over: Option<ConnectionId>,
         request: OpenRequest,
     ) {
+        let over = over.or_else(|| self.routes.best(peer_id));
+        let tenancy = request.channel.tenancy();
+        let tenant = over.and_then(|over| self.routes.tenant(peer_id, over, tenancy));
         let handler = over.map_or(NotifyHandler::Any, NotifyHandler::One);
-        self.queue.push_back(ToSwarm::NotifyHandler { peer_id, handler, event: request });
+        self.queue.push_back(ToSwarm::NotifyHandler { peer_id, handler, event: (request, tenant) });
     }
 
     fn handler(&self) -> Handler {
@@ -216,7 +240,15 @@ impl NetworkBehaviour for Streams {
         Ok(self.handler())
     }
 
-    fn on_swarm_event(&mut self, _: FromSwarm<'_>) {}
+    fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
+        match event {
+            FromSwarm::ConnectionEstablished(it) => {
+                self.routes.add(it.peer_id, it.connection_id, it.endpoint.is_relayed());
+            }
+            FromSwarm::ConnectionClosed(it) => self.routes.remove(it.peer_id, it.connection_id),
+            _ => (),
+        }
+    }
 
     fn on_connection_handler_event(
         &mut self,
@@ -224,11 +256,17 @@ impl NetworkBehaviour for Streams {
         connection: ConnectionId,
         (channel, stream): (Channel, Stream),
     ) {
+        let tenancy = match channel.tenancy() {
+            // The end that serves a stream drops it when it has been idle.
+            Tenancy::Pooled => Tenancy::Lasting,
+            other => other,
+        };
+        let stream = RoutedStream::new(stream, self.routes.tenant(peer, connection, tenancy));
         let incoming = IncomingStream { peer, connection, channel, stream };
         self.queue.push_back(ToSwarm::GenerateEvent(incoming));
     }
 
-    fn poll(&mut self, _: &mut Context<'_>) -> Poll<ToSwarm<IncomingStream, OpenRequest>> {
+    fn poll(&mut self, _: &mut Context<'_>) -> Poll<ToSwarm<IncomingStream, RoutedRequest>> {
         self.queue.pop_front().map_or(Poll::Pending, Poll::Ready)
     }
 }
@@ -237,7 +275,7 @@ impl NetworkBehaviour for Streams {
 pub(super) struct Handler {
     names: Names,
     patience: Span,
-    requests: VecDeque<OpenRequest>,
+    requests: VecDeque<RoutedRequest>,
     incoming: VecDeque<(Channel, Stream)>,
     waker: Option<Waker>,
 }
@@ -251,7 +289,7 @@ impl Handler {
 }
 
 impl ConnectionHandler for Handler {
-    type FromBehaviour = OpenRequest;
+    type FromBehaviour = RoutedRequest;
     type ToBehaviour = (Channel, Stream);
     type InboundProtocol = Upgrade;
     type OutboundProtocol = Upgrade;
@@ -274,15 +312,15 @@ impl ConnectionHandler for Handler {
         if let Some(incoming) = self.incoming.pop_front() {
             return Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(incoming));
         }
-        if let Some(OpenRequest { channel, user, reply }) = self.requests.pop_front() {
+        if let Some((OpenRequest { channel, user, reply }, tenant)) = self.requests.pop_front() {
             let named = self.names.iter().filter(|named| named.channel == channel).cloned();
             let upgrade = Upgrade(named.collect());
             let patience = match channel {
                 // Equal to the time after which an unanswered probe closes the connection.
                 Channel::Probe => limits::LINK_PATIENCE,
-                Channel::Service(_) | Channel::Roster => self.patience,
+                _ => self.patience,
             };
-            let pending = PendingOpen { user, reply };
+            let pending = PendingOpen { tenant, user, reply };
             let protocol = SubstreamProtocol::new(upgrade, pending).with_timeout(patience.into());
             return Poll::Ready(ConnectionHandlerEvent::OutboundSubstreamRequest { protocol });
         }
@@ -290,7 +328,7 @@ impl ConnectionHandler for Handler {
         Poll::Pending
     }
 
-    fn on_behaviour_event(&mut self, request: OpenRequest) {
+    fn on_behaviour_event(&mut self, request: RoutedRequest) {
         self.requests.push_back(request);
         self.wake();
     }
@@ -308,10 +346,10 @@ impl ConnectionHandler for Handler {
             }
             ConnectionEvent::FullyNegotiatedOutbound(FullyNegotiatedOutbound {
                 protocol: (_, stream),
-                info: PendingOpen { user, reply },
+                info: PendingOpen { tenant, user, reply },
             }) => {
                 // The caller may have stopped waiting.
-                let _ = reply.send(Ok(MemberStream::new(stream, user)));
+                let _ = reply.send(Ok(MemberStream::new(RoutedStream::new(stream, tenant), user)));
             }
             ConnectionEvent::DialUpgradeError(failed) => {
                 let error = match failed.error {

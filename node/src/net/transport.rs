@@ -8,10 +8,9 @@ use std::sync::Arc;
 
 use libp2p::core::ConnectedPoint;
 use libp2p::core::muxing::StreamMuxerBox;
-use libp2p::core::transport::{Boxed, Transport};
 use libp2p::core::upgrade::{InboundConnectionUpgrade, OutboundConnectionUpgrade};
 use libp2p::futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use libp2p::{dns, noise, tcp, yamux};
+use libp2p::{noise, yamux};
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::{Span, Time};
@@ -20,8 +19,10 @@ use mesh_protocol::wire::admission::{
     is_preamble, preamble,
 };
 use thiserror::Error;
+use tokio::sync::mpsc;
 
 use super::admission_slots::{AdmissionSlots, origin};
+use super::connector::openings::{self, InviterRequest};
 use super::identity::{from_libp2p, random};
 use super::membership::{Membership, MembershipError, SharedMembership, Unsaved, now_s};
 use super::refusals::{Refusals, RefusedPeer};
@@ -39,6 +40,9 @@ pub(super) enum ConnectError {
     /// This node is not a member, so it cannot admit peers, and its ticket is not valid here.
     #[error("this node is not a member yet")]
     NoCredentials,
+    /// The connection was a knock or an introduction, which has ended.
+    #[error("the other end did not ask for admission")]
+    Served,
     /// This node was admitted, but could not save its certificate.
     #[error(transparent)]
     Unsaved(Unsaved),
@@ -56,40 +60,14 @@ pub(super) struct ConnectionAdmission {
     pub(super) refusals: Refusals,
     /// Maximum time from the first byte to admission.
     pub(super) patience: Span,
+    /// Requests streams for the newcomers that this node introduces to their inviters.
+    pub(super) inviters: mpsc::Sender<InviterRequest>,
 }
 
-type Connection = (libp2p::PeerId, StreamMuxerBox);
+pub(super) type Connection = (libp2p::PeerId, StreamMuxerBox);
 
-/// Returns the transport: TCP, with host names if this machine can look them up.
-pub(super) fn transport(admission: ConnectionAdmission) -> Boxed<Connection> {
-    let tcp = || tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
-    match dns::tokio::Transport::system(tcp()) {
-        Ok(dns) => with_admission(dns, admission),
-        Err(error) => {
-            tracing::warn!("cannot look up host names: {error}");
-            with_admission(tcp(), admission)
-        }
-    }
-}
-
-fn with_admission<T, S>(transport: T, admission: ConnectionAdmission) -> Boxed<Connection>
-where
-    T: Transport<Output = S> + Send + Unpin + 'static,
-    T::Dial: Send + 'static,
-    T::ListenerUpgrade: Send + 'static,
-    T::Error: Send + Sync + 'static,
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let admission = Arc::new(admission);
-    transport
-        .and_then(move |socket, point| admit_in_time(admission, socket, point))
-        .map_err(|error| {
-            error.either(|below| ConnectError::Io(io::Error::other(below)), |ours| ours)
-        })
-        .boxed()
-}
-
-async fn admit_in_time<S>(
+/// Performs everything from the preamble to Yamux on a new socket or circuit.
+pub(super) async fn admit_in_time<S>(
     admission: Arc<ConnectionAdmission>,
     socket: S,
     point: ConnectedPoint,
@@ -108,7 +86,7 @@ where
             None => std::future::pending().await,
         }
     };
-    let mut who = from.map(RefusedPeer::Origin);
+    let mut who = from;
     let admitted = tokio::select! {
         admitted = tokio::time::timeout(admission.patience.into(), admission.admit(socket, point, &mut who)) => {
             admitted.unwrap_or(Err(Refusal::TimedOut.into()))
@@ -144,7 +122,7 @@ fn reason(error: &ConnectError) -> Option<Refusal> {
             }
         }
         ConnectError::Noise(_) => Some(Refusal::Malformed),
-        ConnectError::NoCredentials | ConnectError::Unsaved(_) => None,
+        ConnectError::NoCredentials | ConnectError::Served | ConnectError::Unsaved(_) => None,
     }
 }
 
@@ -165,7 +143,8 @@ impl ConnectionAdmission {
             config.set_max_num_streams(STREAMS);
             config
         };
-        let dials = point.is_dialer();
+        // In a punch, both ends dial, and one of them acts as the listener.
+        let dials = matches!(point, ConnectedPoint::Dialer { role_override, .. } if role_override.is_dialer());
         if dials {
             socket.write_all(&preamble(mesh, random()?)).await?;
             let (peer, mut io) = noise.upgrade_outbound(socket, "").await?;
@@ -176,7 +155,8 @@ impl ConnectionAdmission {
         let mut bytes = [0; PREAMBLE_BYTES];
         socket.read_exact(&mut bytes).await?;
         if !is_preamble(mesh, &bytes) {
-            return Err(Refusal::WrongMesh.into());
+            openings::serve(self, Box::new(socket), &bytes).await?;
+            return Err(ConnectError::Served);
         }
         let (peer, mut io) = noise.upgrade_inbound(socket, "").await?;
         self.run_handshake(&mut io, peer, dials, who).await?;
@@ -256,7 +236,7 @@ impl ConnectionAdmission {
     }
 
     /// Returns this node's credentials for a listener. Only the issuer of the ticket may see it.
-    fn credentials(&self, other: PeerId) -> Result<Credentials, ConnectError> {
+    pub(super) fn credentials(&self, other: PeerId) -> Result<Credentials, ConnectError> {
         let membership = self.membership.lock();
         if let Some(own) = membership.certificate() {
             return Ok(Credentials::Certificate(Box::new(own.clone())));
@@ -296,13 +276,16 @@ impl ConnectionAdmission {
     }
 }
 
-async fn send(io: &mut (impl AsyncWrite + Unpin), message: &[u8]) -> Result<(), ConnectError> {
+pub(super) async fn send(
+    io: &mut (impl AsyncWrite + Unpin),
+    message: &[u8],
+) -> Result<(), ConnectError> {
     let length = u16::try_from(message.len()).map_err(|_| Refusal::Oversized)?;
     io.write_all(&[&length.to_le_bytes(), message].concat()).await?;
     Ok(io.flush().await?)
 }
 
-async fn receive(io: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, ConnectError> {
+pub(super) async fn receive(io: &mut (impl AsyncRead + Unpin)) -> Result<Vec<u8>, ConnectError> {
     let mut length = [0; 2];
     io.read_exact(&mut length).await?;
     let length = u16::from_le_bytes(length);

@@ -15,6 +15,7 @@ use super::admission::{
 };
 use super::claim::{FromRequester, FromWorker};
 use super::offer::Offer;
+use super::reach::{Introduction, ReachMessage, Sighting};
 use super::records::tests::{records, requests, responses};
 use super::records::{Record, RecordRequest, RecordResponse};
 use super::relay::{self, Ask, Notice, Referral};
@@ -41,7 +42,7 @@ const fn kind<M: Message>(name: &'static str) -> Kind {
 
 /// All kinds: messages on streams and in gossip, and objects that are decoded on arrival. New
 /// messages must be added here.
-const KINDS: [Kind; 20] = [
+const KINDS: [Kind; 21] = [
     kind::<Offer>("offer"),
     kind::<FromWorker>("from worker"),
     kind::<FromRequester>("from requester"),
@@ -49,6 +50,7 @@ const KINDS: [Kind; 20] = [
     kind::<Answer>("answer"),
     kind::<Ask>("ask"),
     kind::<Notice>("notice"),
+    kind::<ReachMessage>("reach message"),
     kind::<FromListener>("from listener"),
     kind::<FromDialer>("from dialer"),
     kind::<Certificate>("certificate"),
@@ -186,6 +188,20 @@ fn notices() -> impl Strategy<Value = Notice> {
     prop_oneof![referred, Just(Notice::Waiting)]
 }
 
+fn reach_messages() -> impl Strategy<Value = ReachMessage> {
+    const ADDRESS: &str = "/ip4/10\\.0\\.0\\.[1-9]/tcp/[1-9]{1,4}";
+    let sighting = (ADDRESS, any::<[bool; 2]>()).prop_map(|(address, [relays, is_hidden])| {
+        ReachMessage::Sighting(Sighting { address, relays, is_hidden })
+    });
+    let check = (any::<[u8; 32]>(), vec(ADDRESS, 0..3))
+        .prop_map(|(peer, addresses)| ReachMessage::Check { peer: PeerId(peer), addresses });
+    let introduction = any::<([[u8; 32]; 3], [u8; 16])>().prop_map(|([from, to, proof], id)| {
+        let (holder, inviter, ticket) = (PeerId(from), PeerId(to), TicketId(id));
+        ReachMessage::Introduction(Introduction { holder, inviter, ticket, proof })
+    });
+    prop_oneof![sighting, check, introduction, any::<bool>().prop_map(ReachMessage::Answer)]
+}
+
 fn keeper_messages() -> impl Strategy<Value = KeeperMessage> {
     let status = (any::<u64>(), values()).prop_map(|(term, result)| {
         let vote = Vote { term, accepted: Some((term, result)), committed: None };
@@ -240,6 +256,7 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         answers().prop_map(encoded),
         asks().prop_map(encoded),
         notices().prop_map(encoded),
+        reach_messages().prop_map(encoded),
         listeners().prop_map(encoded),
         dialers().prop_map(encoded),
         certificates().prop_map(encoded),

@@ -8,6 +8,7 @@ pub mod admission;
 pub mod claim;
 pub mod offer;
 pub mod outboard;
+pub mod reach;
 pub mod records;
 pub mod relay;
 pub mod roster;

@@ -1,12 +1,13 @@
 //! Addresses of this node, and of its neighbours on the local network.
 
 use libp2p::Multiaddr;
-use libp2p::multiaddr::Protocol;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::reach::addresses::choose;
 use mesh_protocol::wire::admission::PeerRegistry as _;
 
 use super::super::identity::from_libp2p;
+use super::super::multiaddrs::{is_circuit, strip};
 use super::event_loop::SwarmLoop;
 
 impl SwarmLoop {
@@ -48,32 +49,25 @@ impl SwarmLoop {
         connected.into_iter().for_each(|peer| self.send_full_roster(peer));
     }
 
-    /// Returns the addresses of this node that others can reach: loopback only if there are no
-    /// others.
+    /// Returns the addresses of this node that others can reach, best first.
     pub(super) fn own_addresses(&self) -> Vec<String> {
-        let listeners = self.parts.swarm.listeners().cloned().map(strip);
-        let (near, far): (Vec<Multiaddr>, Vec<Multiaddr>) = listeners.partition(is_loopback);
-        let listeners = if far.is_empty() { near } else { far };
-        let listeners = listeners.iter().map(Multiaddr::to_string);
-        let all = self.external.iter().cloned().chain(listeners);
-        all.take(limits::ADDRESSES).collect()
+        self.addresses_with(&self.circuit_addresses())
     }
-}
 
-/// Returns an address without the id of its peer.
-pub(super) fn strip(address: Multiaddr) -> Multiaddr {
-    address.into_iter().filter(|part| !matches!(part, Protocol::P2p(_))).collect()
+    /// Returns the addresses of this node that need no relay.
+    pub(super) fn direct_addresses(&self) -> Vec<String> {
+        self.addresses_with(&[])
+    }
+
+    fn addresses_with(&self, circuits: &[String]) -> Vec<String> {
+        let interfaces = self.reach.shared.interfaces.current();
+        let listeners = self.parts.swarm.listeners().filter(|address| !is_circuit(address));
+        let local = listeners.filter_map(|address| interfaces.describe(address)).collect();
+        choose(&self.external, local, circuits)
+    }
 }
 
 pub(super) fn bare(address: Multiaddr) -> Option<String> {
     let text = strip(address).to_string();
     (text.len() <= limits::ADDRESS_BYTES).then_some(text)
-}
-
-fn is_loopback(address: &Multiaddr) -> bool {
-    address.iter().any(|part| match part {
-        Protocol::Ip4(ip) => ip.is_loopback(),
-        Protocol::Ip6(ip) => ip.is_loopback(),
-        _ => false,
-    })
 }

@@ -18,6 +18,7 @@ use mesh_protocol::wire::admission::MeshId;
 
 use super::super::Topic;
 use super::super::streams::Streams;
+use super::reach::Circuits;
 use super::{StartError, SwarmConfig};
 
 /// Gossipsub, restricted to our topics.
@@ -38,8 +39,8 @@ const QUERY_PATIENCE: Duration = Duration::from_secs(5);
 const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 /// Maximum number of connections to one peer. Two nodes that dial each other at the same time have
-/// two; a third is a mistake.
-const CONNECTIONS_PER_PEER: u32 = 3;
+/// two, and as many again when circuits become direct connections.
+const CONNECTIONS_PER_PEER: u32 = 6;
 
 const TOPICS: [Topic; 2] = [Topic::Offers, Topic::Revocations];
 
@@ -49,6 +50,7 @@ pub(super) struct Behaviour {
     pub(super) streams: Streams,
     pub(super) gossip: Gossip,
     pub(super) kad: Routing,
+    pub(super) circuits: Circuits,
     mdns: Toggle<mdns::tokio::Behaviour>,
 }
 
@@ -57,6 +59,7 @@ impl Behaviour {
         keypair: &Keypair,
         mesh: MeshId,
         config: &SwarmConfig,
+        circuits: Circuits,
     ) -> Result<Self, StartError> {
         let limits = ConnectionLimits::default()
             .with_max_pending_incoming(Some(2 * limits::ADMISSIONS as u32))
@@ -71,6 +74,7 @@ impl Behaviour {
             streams: Streams::new(mesh, config.patience),
             gossip: gossip(keypair, mesh, config)?,
             kad: kad(keypair.public().to_peer_id(), mesh)?,
+            circuits,
             mdns: mdns.into(),
         })
     }

@@ -4,9 +4,9 @@ use libp2p::TransportError;
 use libp2p::swarm::DialError;
 use mesh_protocol::wire::admission::Refusal;
 
+use super::super::multiaddrs::strip;
 use super::super::transport::ConnectError;
 use super::JoinState;
-use super::addresses::strip;
 use crate::outcome::chain;
 
 /// Returns the reason why one of the ends refused the connection.

@@ -5,23 +5,55 @@ use libp2p::swarm::DialError;
 use libp2p::swarm::dial_opts::{DialOpts, PeerCondition};
 use mesh_protocol::peer::PeerId;
 
-use super::super::identity::to_libp2p;
+use super::super::identity::{from_libp2p, to_libp2p};
+use super::super::multiaddrs::{is_circuit, peer_of, relay_of};
 use super::event_loop::SwarmLoop;
 
 impl SwarmLoop {
+    /// Dials a member that is not connected. The connector chooses the ports.
     pub(super) fn dial(&mut self, peer: PeerId) -> Result<(), DialError> {
-        let addresses = self.addresses_of(peer);
+        let addresses = self.addresses_to_dial(peer);
         let name = to_libp2p(peer).filter(|_| !addresses.is_empty());
         let Some(name) = name else { return Err(DialError::NoAddresses) };
         let options = DialOpts::peer_id(name)
             .condition(PeerCondition::DisconnectedAndNotDialing)
             .addresses(addresses)
-            // If two nodes dialled each other from the ports on which they listen, TCP would make
-            // one connection of both (simultaneous open, RFC 9293, 3.5), and both ends would act as
-            // the dialer.
-            .allocate_new_port()
             .build();
         self.parts.swarm.dial(options)
+    }
+
+    /// Dials a member that has only relayed connections: directly, and perhaps through a new circuit.
+    pub(super) fn dial_again(&mut self, peer: PeerId, with_circuits: bool) {
+        let Some(name) = to_libp2p(peer) else { return };
+        let mut addresses = self.addresses_to_dial(peer);
+        addresses.retain(|address| with_circuits || !is_circuit(address));
+        let options = DialOpts::peer_id(name)
+            .condition(PeerCondition::Always)
+            .addresses(addresses)
+            // A punch may need the listening port at the same time.
+            .allocate_new_port()
+            .build();
+        // The relayed connection remains.
+        let _ = self.parts.swarm.dial(options);
+    }
+
+    /// Returns the direct addresses first. One circuit for each relay is enough for a member, which
+    /// knows all addresses of the relay.
+    fn addresses_to_dial(&self, peer: PeerId) -> Vec<Multiaddr> {
+        let mut addresses = self.addresses_of(peer);
+        addresses.sort_by_key(is_circuit);
+        let relay =
+            |address: &Multiaddr| peer_of(&relay_of(address)).filter(|_| is_circuit(address));
+        let membership = self.parts.membership.lock();
+        let is_known = |relay: &libp2p::PeerId| {
+            from_libp2p(relay).is_some_and(|relay| membership.member(relay).is_some())
+        };
+        if membership.ticket().is_none_or(|ticket| ticket.issuer != peer) {
+            addresses.dedup_by(|one, two| {
+                relay(one).filter(is_known).is_some_and(|it| relay(two) == Some(it))
+            });
+        }
+        addresses
     }
 
     pub(super) fn addresses_of(&self, peer: PeerId) -> Vec<Multiaddr> {

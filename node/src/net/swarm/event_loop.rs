@@ -25,6 +25,7 @@ use super::super::streams::{OpenRequest, Reply};
 use super::super::{NetworkEvent, Service, Topic};
 use super::behaviour::{Behaviour, BehaviourEvent};
 use super::links::{Links, Probed};
+use super::reach::{ReachEvent, ReachState};
 use super::{JoinState, MemberInfo, RevokedBy, SwarmConfig};
 use crate::deadline::sleep_until;
 
@@ -88,6 +89,7 @@ pub(super) struct SwarmLoop {
     pub(super) parts: Parts,
     pub(super) connected: BTreeMap<PeerId, Connected>,
     pub(super) links: Links,
+    pub(super) reach: ReachState,
     pub(super) reconnect: Reconnect,
     /// Requests for streams to peers that are not connected yet.
     pub(super) waiting: BTreeMap<PeerId, Vec<OpenRequest>>,
@@ -136,17 +138,19 @@ enum LoopEvent {
     ReceiverClosed,
     RosterTaskEnded(Option<RosterResult>),
     Probed(Probed),
+    Reach(ReachEvent),
     Due,
     Housekeeping,
 }
 
 impl SwarmLoop {
-    pub(super) fn new(parts: Parts, config: &SwarmConfig) -> Self {
+    pub(super) fn new(parts: Parts, reach: ReachState, config: &SwarmConfig) -> Self {
         let backoff = Backoff { min: config.backoff_min, max: config.backoff_max };
         let (roster_changes_sender, roster_changes) = mpsc::channel(limits::DIALS);
         Self {
             connected: BTreeMap::new(),
             links: Links::new(parts.seed),
+            reach,
             reconnect: Reconnect::new(backoff, parts.seed),
             waiting: BTreeMap::new(),
             neighbours: BTreeMap::new(),
@@ -178,13 +182,14 @@ impl SwarmLoop {
             }
             self.dial_due();
             self.probe_due();
+            self.reach_due();
         }
         self.save();
     }
 
     async fn wait(&mut self, housekeeping: &mut tokio::time::Interval) -> LoopEvent {
         let due = [self.reconnect.next_deadline(), self.links.next_deadline()];
-        let due = due.into_iter().flatten().min();
+        let due = due.into_iter().flatten().chain(self.reach.next_deadline()).min();
         let due = due.map(|due| self.started + (due - Time::ZERO).into());
         let has_room = self.outbox.len() < OUTBOX;
         let parts = &mut self.parts;
@@ -205,6 +210,7 @@ impl SwarmLoop {
                 LoopEvent::RosterTaskEnded(result.ok())
             }
             Some(probed) = self.links.next() => LoopEvent::Probed(probed),
+            Some(event) = self.reach.next() => LoopEvent::Reach(event),
             () = sleep_until(due) => LoopEvent::Due,
             _ = housekeeping.tick() => LoopEvent::Housekeeping,
         }
@@ -231,6 +237,7 @@ impl SwarmLoop {
             LoopEvent::RosterTaskEnded(Some(RosterResult::Excluded(peer))) => self.disconnect(peer),
             LoopEvent::RosterTaskEnded(Some(RosterResult::Sent) | None) => (),
             LoopEvent::Probed(probed) => self.on_probed(probed),
+            LoopEvent::Reach(event) => self.on_reach(event),
             LoopEvent::Housekeeping => self.on_housekeeping(),
             LoopEvent::EventSent | LoopEvent::Due => (),
         }
@@ -263,6 +270,7 @@ impl SwarmLoop {
                 self.send_full_roster(peer);
             }
         }
+        self.watch_relays();
         self.ticks += 1;
         if self.ticks.is_multiple_of(TICKS_PER_ROSTER) && !self.connected.is_empty() {
             // Each member in turn.

@@ -14,7 +14,6 @@ use super::super::membership::now_s;
 use super::super::streams::{Channel, IncomingStream, OpenError, OpenRequest};
 use super::super::{NetworkEvent, Service};
 use super::JoinState;
-use super::addresses::bare;
 use super::behaviour::BehaviourEvent;
 use super::event_loop::{Command, Connected, SwarmLoop};
 
@@ -58,6 +57,7 @@ impl SwarmLoop {
                 );
             }
             SwarmEvent::Behaviour(BehaviourEvent::Kad(event)) => self.on_routing(event),
+            SwarmEvent::Behaviour(BehaviourEvent::Circuits(event)) => self.on_circuits(event),
             SwarmEvent::Behaviour(BehaviourEvent::Mdns(mdns::Event::Discovered(found))) => {
                 found.into_iter().for_each(|(peer, address)| self.on_neighbour(&peer, address));
             }
@@ -78,14 +78,25 @@ impl SwarmLoop {
                 if let Some(peer) = from_libp2p(&peer_id).filter(|_| num_established == 0) {
                     self.on_disconnected(peer);
                 }
+                self.on_route_down(connection_id);
             }
             SwarmEvent::OutgoingConnectionError { peer_id, error, .. } => {
-                if let Some(peer) = peer_id.and_then(|peer| from_libp2p(&peer)) {
+                if let Some(peer) = peer_id.and_then(|peer| from_libp2p(&peer))
+                    && !self.on_missed(peer, &error)
+                {
                     self.on_dial_failed(peer, &error);
                 }
             }
-            SwarmEvent::NewListenAddr { .. } | SwarmEvent::ExpiredListenAddr { .. } => {
-                self.on_addresses();
+            SwarmEvent::NewListenAddr { listener_id, address } => {
+                self.on_listen_address(listener_id, &address, true);
+            }
+            SwarmEvent::ExpiredListenAddr { listener_id, address } => {
+                self.on_listen_address(listener_id, &address, false);
+            }
+            SwarmEvent::ListenerClosed { listener_id, .. }
+                if self.reach.is_reservation(listener_id) =>
+            {
+                self.on_reservation_closed(listener_id);
             }
             SwarmEvent::ListenerClosed { reason: Err(error), .. }
             | SwarmEvent::ListenerError { error, .. } => tracing::error!("cannot listen: {error}"),
@@ -100,10 +111,7 @@ impl SwarmLoop {
         endpoint: &ConnectedPoint,
         is_first: bool,
     ) {
-        let address = match endpoint {
-            ConnectedPoint::Dialer { address, .. } => bare(address.clone()),
-            ConnectedPoint::Listener { .. } => None,
-        };
+        let address = self.dialled_address(peer, endpoint);
         let is_member = {
             let mut membership = self.parts.membership.lock();
             membership.record_connection(peer, address, now_s());
@@ -124,6 +132,7 @@ impl SwarmLoop {
             self.connected.insert(peer, Connected::default());
             self.outbox.push_back(NetworkEvent::Connected(peer));
         }
+        self.on_route_up(peer, connection, endpoint);
         self.on_link_up(connection, peer);
         for request in self.waiting.remove(&peer).unwrap_or_default() {
             self.open(peer, request);
@@ -191,6 +200,8 @@ impl SwarmLoop {
         match channel {
             Channel::Roster => self.receive_roster(peer, MemberStream::new(stream, None)),
             Channel::Probe => self.on_probe_stream(connection, stream),
+            Channel::Reach => self.on_check_stream(connection, stream),
+            Channel::Introduction => self.on_introduction(peer, stream),
             Channel::Service(service) => {
                 let roles = self.parts.membership.lock().roles(peer, now_s());
                 // Only workers may claim. A dropped stream is reset.

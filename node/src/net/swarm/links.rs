@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use libp2p::Stream;
 use libp2p::swarm::ConnectionId;
 use mesh_protocol::limits;
 use mesh_protocol::link_probe::{Effect, Input, Probes};
@@ -16,6 +15,7 @@ use tokio::task::JoinSet;
 use super::super::identity::to_libp2p;
 use super::super::member_stream::MemberStream;
 use super::super::probing;
+use super::super::routes::RoutedStream;
 use super::super::streams::{Channel, OpenRequest};
 use super::event_loop::SwarmLoop;
 
@@ -96,7 +96,7 @@ impl SwarmLoop {
     }
 
     /// Answers probes on a stream that the other end opened.
-    pub(super) fn on_probe_stream(&mut self, over: ConnectionId, stream: Stream) {
+    pub(super) fn on_probe_stream(&mut self, over: ConnectionId, stream: RoutedStream) {
         let Some(link) = self.links.links.get_mut(&over) else { return };
         // A dropped stream is reset.
         if link.askers < limits::LINK_ASKERS {

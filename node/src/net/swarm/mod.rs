@@ -12,18 +12,19 @@ mod event_loop;
 mod gossip;
 mod handlers;
 mod links;
+mod listeners;
+mod reach;
 mod removals;
 mod rosters;
 mod routing;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, TcpListener};
+use std::num::NonZeroU8;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use libp2p::multiaddr::Protocol;
-use libp2p::{Multiaddr, Swarm};
+use libp2p::{Swarm, Transport as _};
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::{Closest, Target};
@@ -39,6 +40,9 @@ use tokio::task::JoinHandle;
 
 use self::behaviour::Behaviour;
 use self::event_loop::{Command, Parts, SwarmLoop};
+pub use self::listeners::{can_announce, check_address};
+use self::reach::ReachState;
+pub use self::reach::{ReachReport, RelayLimits};
 use super::admission_slots::AdmissionSlots;
 use super::identity::{IdentityError, random};
 pub use super::membership::RevokedBy;
@@ -47,7 +51,7 @@ use super::membership::{
 };
 use super::refusals::Refusals;
 use super::streams::OpenError;
-use super::transport::{ConnectionAdmission, transport};
+use super::transport::ConnectionAdmission;
 use super::{BoxStream, Network, NetworkError, NetworkEvent, OpenFuture, Service, Topic};
 
 /// Maximum time for connected members to receive this node's farewell.
@@ -56,11 +60,22 @@ const FAREWELL_PATIENCE: Duration = Duration::from_secs(2);
 /// Maximum time that a leaving node tries to connect to a member.
 const CONNECT_PATIENCE: Duration = Duration::from_secs(3);
 
+/// Maximum time that a new ticket waits for this node's first relay.
+const RELAY_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Number of a member's addresses that are dialled at the same time. A silent one must not delay
+/// the others.
+const ADDRESSES_DIALLED: NonZeroU8 = NonZeroU8::new(32).expect("it is not zero");
+
 /// Configuration of a node's network.
 #[derive(Clone, Debug)]
 pub struct SwarmConfig {
     /// Addresses to listen on: multiaddresses, TCP over IPv4 or IPv6.
     pub listen: Vec<String>,
+    /// True to start even if an IPv6 address in `listen` is not available.
+    pub is_ipv6_optional: bool,
+    /// Limits of this node as a relay; `None` if it does not relay.
+    pub relay: Option<RelayLimits>,
     /// Further addresses of this node, such as a forwarded port: multiaddresses.
     pub external: Vec<String>,
     /// True to find members on the local network, and be found there. Reveals the node's public key
@@ -85,6 +100,8 @@ impl Default for SwarmConfig {
     fn default() -> Self {
         Self {
             listen: vec!["/ip4/0.0.0.0/tcp/0".to_owned()],
+            is_ipv6_optional: false,
+            relay: Some(RelayLimits::default()),
             external: vec![],
             mdns: true,
             patience: limits::ADMISSION_TIMEOUT,
@@ -212,6 +229,7 @@ pub struct SwarmHandle {
     refusals: Refusals,
     commands: mpsc::Sender<Command>,
     addresses: watch::Receiver<Vec<String>>,
+    reach: watch::Receiver<ReachReport>,
     joined: watch::Receiver<JoinState>,
     revoked_by: watch::Receiver<Option<RevokedBy>>,
     dismissed: watch::Receiver<bool>,
@@ -236,24 +254,26 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
     let is_member = membership.certificate().is_some();
     let membership = SharedMembership::new(membership);
     let (admission_slots, refusals) = (AdmissionSlots::default(), Refusals::default());
+    let (inviters, inviter_requests) = mpsc::channel(limits::ADMISSIONS);
     let admission = ConnectionAdmission {
+        inviters,
         membership: membership.clone(),
         slots: admission_slots.clone(),
         refusals: refusals.clone(),
         patience: config.patience,
     };
-    let behaviour = Behaviour::new(&keypair, mesh, &config)?;
+    let peer = keypair.public().to_peer_id();
+    let seed = u64::from_le_bytes(random().map_err(StartError::Random)?);
+    let (reach, connector, circuits) =
+        ReachState::new((peer, seed), admission, inviter_requests, &config);
+    let reach_seen = reach.report.subscribe();
+    let behaviour = Behaviour::new(&keypair, mesh, &config, circuits)?;
     let settings = libp2p::swarm::Config::with_tokio_executor()
         .with_idle_connection_timeout(Duration::from_secs(60 * 60))
+        .with_dial_concurrency_factor(ADDRESSES_DIALLED)
         .with_max_negotiating_inbound_streams(limits::OPENS_WAITING);
-    let peer = keypair.public().to_peer_id();
-    let mut swarm = Swarm::new(transport(admission), behaviour, peer, settings);
-    for address in &config.listen {
-        listen(&mut swarm, address)?;
-    }
-    for address in &config.external {
-        parse(address)?;
-    }
+    let mut swarm = Swarm::new(connector.boxed(), behaviour, peer, settings);
+    listeners::listen(&mut swarm, &config)?;
     let (command_sender, commands) = mpsc::channel(limits::NETWORK_COMMANDS);
     let (event_sender, events) = mpsc::channel(limits::NETWORK_EVENTS);
     let state = if is_member { JoinState::Joined } else { JoinState::Waiting };
@@ -261,7 +281,6 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
     let (addresses, addresses_seen) = watch::channel(config.external.clone());
     let (revoked_by, revoked_seen) = watch::channel(membership.lock().revoked_by());
     let (dismissed, dismissed_seen) = watch::channel(false);
-    let seed = u64::from_le_bytes(random().map_err(StartError::Random)?);
     let shared_membership = membership.clone();
     let parts = Parts {
         swarm,
@@ -275,13 +294,14 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
         seed,
         mesh,
     };
-    let task = tokio::spawn(SwarmLoop::new(parts, &config).run());
+    let task = tokio::spawn(SwarmLoop::new(parts, reach, &config).run());
     let handle = SwarmHandle {
         membership: shared_membership,
         admission_slots,
         refusals,
         commands: command_sender.clone(),
         addresses: addresses_seen,
+        reach: reach_seen,
         joined: joined_seen,
         revoked_by: revoked_seen,
         dismissed: dismissed_seen,
@@ -313,52 +333,6 @@ pub async fn say_farewell(membership: Membership) -> Result<usize, StartError> {
     // The task ends by itself. If it panicked, nothing more can be announced.
     let _ = task.await;
     Ok(informed)
-}
-
-fn parse(address: &str) -> Result<Multiaddr, StartError> {
-    address.parse().map_err(|error: libp2p::multiaddr::Error| StartError::Address {
-        address: address.to_owned(),
-        reason: error.to_string(),
-    })
-}
-
-/// Checks the syntax of an address to listen on.
-pub fn check_address(address: &str) -> Result<(), StartError> {
-    parse(address).map(|_| ())
-}
-
-fn listen(swarm: &mut Swarm<Behaviour>, address: &str) -> Result<(), StartError> {
-    let multiaddr = parse(address)?;
-    if let Some(reason) = in_use(&multiaddr) {
-        return Err(StartError::Listen { address: address.to_owned(), reason });
-    }
-    let listened = swarm.listen_on(multiaddr);
-    let failed = |error| StartError::Listen {
-        address: address.to_owned(),
-        reason: dial_error::transport_reason(&error),
-    };
-    listened.map(|_| ()).map_err(failed)
-}
-
-/// Returns an error text if another program listens on the address. libp2p shares ports
-/// (`SO_REUSEPORT`, socket(7)), so each of two nodes of one user would get some of the other's
-/// connections.
-fn in_use(address: &Multiaddr) -> Option<String> {
-    let mut parts = address.iter();
-    let ip: IpAddr = match parts.next()? {
-        Protocol::Ip4(ip) => ip.into(),
-        Protocol::Ip6(ip) => ip.into(),
-        _ => return None,
-    };
-    match parts.next()? {
-        Protocol::Tcp(port) if port != 0 => match TcpListener::bind((ip, port)) {
-            Err(error) if error.kind() == std::io::ErrorKind::AddrInUse => {
-                Some("another program listens there".to_owned())
-            }
-            _ => None,
-        },
-        _ => None,
-    }
 }
 
 impl SwarmHandle {
@@ -422,6 +396,11 @@ impl SwarmHandle {
         self.addresses.borrow().clone()
     }
 
+    /// Returns the ways in which this node and the members reach each other.
+    pub fn reach(&self) -> ReachReport {
+        self.reach.borrow().clone()
+    }
+
     /// Returns the display name of this node.
     pub fn name(&self) -> String {
         self.membership.lock().name().to_owned()
@@ -434,6 +413,10 @@ impl SwarmHandle {
         uses: u32,
         life: Span,
     ) -> Result<Ticket, MembershipError> {
+        // Behind NAT, a ticket without a relay would be useless.
+        let mut reach = self.reach.clone();
+        let decided = async { reach.wait_for(|it| !it.is_undecided).await.is_ok() };
+        let _ = tokio::time::timeout(RELAY_PATIENCE, decided).await;
         let addresses = self.addresses.borrow().clone();
         let random = IdentityError::io("read", Path::new("/dev/random"));
         let secret = Secret(super::identity::random().map_err(random)?);

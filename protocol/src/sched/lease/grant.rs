@@ -23,8 +23,8 @@ pub(super) enum FillTarget {
     Queues,
 }
 
-/// Preferred and own claimants first, then the share of free slots, the speed and the id.
-type ClaimantRank = ((bool, bool), u64, u64, ClaimantId);
+/// Preferred, own and directly connected claimants first, then the share of free slots, the speed and the id.
+type ClaimantRank = ((bool, bool, bool), u64, u64, ClaimantId);
 
 impl Leases {
     /// Grants leases until no claimant takes more.
@@ -67,8 +67,8 @@ impl Leases {
         }
     }
 
-    /// Returns the claimant to serve next: a preferred member, then this machine, then the one with
-    /// the largest share of free slots, then the fastest.
+    /// Returns the claimant to serve next: a preferred member, then this machine, then one with a
+    /// direct connection, then the one with the largest share of free slots, then the fastest.
     pub(super) fn next_claimant(
         &self,
         now: Time,
@@ -81,8 +81,11 @@ impl Leases {
                 return None;
             }
             let speed = self.speed_permille(claimant.peer);
-            let is_first =
-                (self.preference.includes(claimant.peer), *claimant_id == ClaimantId::Own);
+            let is_first = (
+                self.preference.includes(claimant.peer),
+                *claimant_id == ClaimantId::Own,
+                !claimant.line.is_relayed,
+            );
             Some((is_first, u64::from(room) * 1000 / u64::from(bound), speed, *claimant_id))
         });
         let first = |a: &ClaimantRank, b: &ClaimantRank| {

@@ -13,6 +13,8 @@ pub(super) struct Line {
     round_trip: Option<Span>,
     up_per_kib: Option<Span>,
     down_per_kib: Option<Span>,
+    /// True if the connection passes through a relay, whose owner pays for every byte twice.
+    pub(super) is_relayed: bool,
 }
 
 impl Line {
@@ -22,7 +24,9 @@ impl Line {
 
     pub(super) fn is_slow(&self) -> bool {
         let is_narrow = self.up_per_kib.max(self.down_per_kib).is_some_and(|it| it >= SLOW_PER_KIB);
-        is_narrow || self.round_trip.is_some_and(|it| it >= limits::NEAR_ROUND_TRIP)
+        self.is_relayed
+            || is_narrow
+            || self.round_trip.is_some_and(|it| it >= limits::NEAR_ROUND_TRIP)
     }
 
     pub(super) fn record_round_trip(&mut self, took: Span) {

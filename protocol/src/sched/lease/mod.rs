@@ -125,6 +125,8 @@ pub enum Input {
     Copied(OutputCopy, BTreeSet<ValueName>),
     /// A member disconnected, with the outputs that it kept.
     Left(PeerId),
+    /// Sets whether the connection to a member passes through a relay.
+    Relayed(PeerId, bool),
 }
 
 /// Effect for the driver to perform.
@@ -320,6 +322,8 @@ pub struct Leases {
     places: Places,
     /// Connected members that accept terms.
     keepers: Arc<BTreeSet<PeerId>>,
+    /// Connected members that are reached through a relay.
+    relayed: BTreeSet<PeerId>,
     /// Moving averages of the size of outputs.
     output_bytes: BTreeMap<Kind, u64>,
     next_wish: Option<(RunId, Wish)>,
@@ -356,6 +360,7 @@ impl Leases {
             steady_until: Time::ZERO,
             places: Places::default(),
             keepers: Arc::default(),
+            relayed: BTreeSet::new(),
             output_bytes: BTreeMap::new(),
             next_wish: None,
             counts: LeaseCounters::default(),
@@ -436,6 +441,7 @@ impl Leases {
             Input::Bring(names) => self.copy(now, names, None, effects),
             Input::Copied(copy, missing) => self.on_copied(now, copy, &missing, effects),
             Input::Left(peer) => self.on_left(peer, effects),
+            Input::Relayed(peer, is_relayed) => self.on_relayed(peer, is_relayed),
             // Another order frees no slots.
             Input::Levels(levels) => return self.on_levels(levels),
             Input::Stop(run) => self.on_stop(now, run, effects),

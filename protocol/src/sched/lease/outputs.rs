@@ -242,6 +242,7 @@ impl Leases {
 
     pub(super) fn on_left(&mut self, peer: PeerId, effects: &mut Vec<Effect>) {
         Arc::make_mut(&mut self.keepers).remove(&peer);
+        self.relayed.remove(&peer);
         let lost = self.places.remove_holder(peer);
         if !lost.is_empty() {
             effects.push(Effect::Lost(lost));

@@ -24,6 +24,7 @@ impl Leases {
             _ if self.claimants.len() > limits::CLAIMANTS => limits::OFFER_LIFE,
             _ => {
                 let mut claimant = Claimant::new(now, Some(peer), open.capabilities, open.window);
+                claimant.line.is_relayed = self.relayed.contains(&peer);
                 if open.holds.contains(&keeper_mark()) && !self.keepers.contains(&peer) {
                     Arc::make_mut(&mut self.keepers).insert(peer);
                 }

@@ -5,6 +5,7 @@
 //!   this machine is free and moves fewer bytes.
 //! - A worker behind a slow line gets no thunk whose transfers take longer than this machine needs
 //!   for all ready thunks.
+//! - A line through a relay counts as slow, and free slots behind direct lines are filled first.
 //! - An idle slot of this machine takes over a lease that waits for a transfer.
 //!
 //! Each rule that withholds a thunk from a free slot does so for a bounded time.
@@ -69,6 +70,17 @@ impl Leases {
             }
         }
         inputs
+    }
+
+    pub(super) fn on_relayed(&mut self, peer: PeerId, is_relayed: bool) {
+        match is_relayed {
+            true => self.relayed.insert(peer),
+            false => self.relayed.remove(&peer),
+        };
+        let claimant = self.claimants.of_peer(peer).and_then(|id| self.claimants.get_mut(&id));
+        if let Some(claimant) = claimant {
+            claimant.line.is_relayed = is_relayed;
+        }
     }
 
     pub(super) fn own_slots(&self) -> u32 {

@@ -210,3 +210,22 @@ fn a_slow_line_never_makes_a_build_slower_than_alone() {
     }
     assert!(wins > 20, "workers still help: {wins}");
 }
+
+#[test]
+fn workers_behind_a_relay_get_thunks_last_until_they_connect_directly() {
+    let claimants = |bench: &mut Bench, names: &[&str]| -> Vec<ClaimantId> {
+        for name in names {
+            bench.ready(name);
+        }
+        bench.granted_leases().into_iter().map(|(claimant, _, _)| claimant).collect()
+    };
+    let [first, second] = [1, 2].map(|number| ClaimantId::Stream(StreamId(number)));
+    let mut bench = Bench::new();
+    bench.send(Input::OwnSlots(0)).send(Input::Relayed(peer(1), true));
+    bench.open(1, 4, 0).open(2, 4, 0);
+    assert_eq!(claimants(&mut bench, &["a.o", "b.o", "c.o"]), [second; 3]);
+    bench.send(Input::Relayed(peer(1), false));
+    assert_eq!(claimants(&mut bench, &["d.o"]), [first]);
+    bench.send(Input::Relayed(peer(1), true));
+    assert_eq!(claimants(&mut bench, &["e.o", "f.o"]), [second, first]);
+}

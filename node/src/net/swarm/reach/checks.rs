@@ -1,0 +1,128 @@
+//! Both ends of a check of reachability: see [`mesh_protocol::wire::reach`].
+
+use libp2p::Multiaddr;
+use libp2p::swarm::ConnectionId;
+use mesh_protocol::limits;
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::reach::{Input, Verdict};
+use mesh_protocol::wire::reach::{ReachMessage, Sighting};
+use tokio::sync::oneshot;
+
+use super::super::event_loop::SwarmLoop;
+use super::ReachEvent;
+use crate::net::connector::openings::{knock, read, receive_newcomer, write};
+use crate::net::identity::to_libp2p;
+use crate::net::multiaddrs::{ip_of, is_circuit, parse_all};
+use crate::net::routes::RoutedStream;
+use crate::net::streams::{Channel, OpenRequest};
+
+impl SwarmLoop {
+    /// Asks a member at which address it sees this node, and if it can dial this node.
+    pub(super) fn check(&mut self, peer: PeerId) {
+        let (own, opening) = (self.own(), self.open_check(peer));
+        let addresses = self.direct_addresses();
+        let (interfaces, has_named) =
+            (self.reach.shared.interfaces.current(), !self.external.is_empty());
+        let check = async move {
+            let (mut stream, Sighting { address, relays, is_hidden }) = opening.await?;
+            let ip = ip_of(&address.parse().ok()?)?;
+            let seen_at = (!interfaces.has(ip)).then_some(ip).and(address.parse().ok());
+            // Behind NAT, a knock would only wait for its time limit.
+            let needs_relay = (seen_at.is_some() && !has_named)
+                || !ask_to_knock(&mut stream, own, addresses).await?;
+            Some((Verdict { needs_relay, relays, is_hidden }, seen_at))
+        };
+        let patience = self.reach.task_patience();
+        self.reach.tasks.spawn(async move {
+            let (verdict, seen_at) =
+                tokio::time::timeout(patience, check).await.ok().flatten().unzip();
+            ReachEvent::Checked { peer, verdict, seen_at: seen_at.flatten() }
+        });
+    }
+
+    /// Asks a witness to knock at a member that this node could not dial.
+    pub(super) fn inquire(&mut self, witness: PeerId, missed: PeerId) {
+        let direct = self.addresses_of(missed).into_iter().filter(|it| !is_circuit(it));
+        let addresses: Vec<Multiaddr> = direct.take(limits::ADDRESSES).collect();
+        let (opening, mesh) = (self.open_check(witness), self.parts.mesh);
+        let sockets = self.reach.shared.sockets.clone();
+        let inquiry = async move {
+            let (mut stream, sighting) = opening.await?;
+            let texts = addresses.iter().map(Multiaddr::to_string).collect();
+            // The member may have started since the dial.
+            let bridges = sighting.relays
+                && !sighting.is_hidden
+                && ask_to_knock(&mut stream, missed, texts).await?
+                && !knock(&sockets, (mesh, missed), addresses).await;
+            bridges.then_some(ReachEvent::Input(Input::Bridges(witness)))
+        };
+        let inquiry = tokio::time::timeout(self.reach.task_patience(), inquiry);
+        self.reach.tasks.spawn(async { inquiry.await.ok().flatten().unwrap_or(ReachEvent::Done) });
+    }
+
+    fn open_check(
+        &mut self,
+        peer: PeerId,
+    ) -> impl Future<Output = Option<(RoutedStream, Sighting)>> + use<> {
+        let (reply, answer) = oneshot::channel();
+        let over = self.reach.direct_link(peer).map(|(connection, _)| connection);
+        if let Some(name) = to_libp2p(peer).filter(|_| over.is_some()) {
+            let request = OpenRequest { channel: Channel::Reach, user: None, reply };
+            self.parts.swarm.behaviour_mut().streams.open(name, over, request);
+        }
+        async move {
+            let mut stream = answer.await.ok()?.ok()?.into_routed();
+            match read(&mut stream).await.ok()? {
+                ReachMessage::Sighting(sighting) => Some((stream, sighting)),
+                _ => None,
+            }
+        }
+    }
+
+    /// Answers the check of another member.
+    pub(in crate::net::swarm) fn on_check_stream(
+        &mut self,
+        over: ConnectionId,
+        mut stream: RoutedStream,
+    ) {
+        let Some(link) = self.reach.links.get(&over).filter(|it| !it.is_relayed) else { return };
+        let sighting = Sighting {
+            address: link.address.to_string(),
+            relays: self.reach.limits.is_some(),
+            is_hidden: self.reach.machine.is_hidden(),
+        };
+        let (sockets, mesh) = (self.reach.shared.sockets.clone(), self.parts.mesh);
+        self.reach.serve(async move {
+            write(&mut stream, ReachMessage::Sighting(sighting)).await.ok()?;
+            let ReachMessage::Check { peer, addresses } = read(&mut stream).await.ok()? else {
+                return None;
+            };
+            let addresses = parse_all(&addresses).filter(|it| !is_circuit(it)).collect();
+            let answers = knock(&sockets, (mesh, peer), addresses).await;
+            write(&mut stream, ReachMessage::Answer(answers)).await.ok()?;
+            // Dropping the stream before the asker does would reset it.
+            read(&mut stream).await.ok().map(drop)
+        });
+    }
+
+    /// Admits a newcomer that a relay introduces.
+    pub(in crate::net::swarm) fn on_introduction(&mut self, relay: PeerId, stream: RoutedStream) {
+        let admission = self.reach.shared.admission.clone();
+        self.reach.serve(async move {
+            let received = receive_newcomer(admission, relay, Box::new(stream)).await;
+            received.inspect_err(|error| tracing::debug!("an introduction failed: {error}")).ok()
+        });
+    }
+}
+
+async fn ask_to_knock(
+    stream: &mut RoutedStream,
+    peer: PeerId,
+    addresses: Vec<String>,
+) -> Option<bool> {
+    write(stream, ReachMessage::Check { peer, addresses }).await.ok()?;
+    match read(stream).await.ok()? {
+        ReachMessage::Answer(answers) => Some(answers),
+        _ => None,
+    }
+}

@@ -1,0 +1,374 @@
+//! Reaches members that accept no connections, and lets this node be reached if it is one of them.
+//! [`mesh_protocol::reach`] decides; this module performs its effects.
+
+mod checks;
+mod relaying;
+mod upgrades;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use libp2p::core::transport::ListenerId;
+use libp2p::swarm::{ConnectionId, DialError};
+use libp2p::{Multiaddr, relay};
+use mesh_protocol::limits;
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::random::Random;
+use mesh_protocol::reach::{Effect, Input, Reach, Verdict};
+use mesh_protocol::time::{Span, Time};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::task::JoinSet;
+
+use self::relaying::Ledger;
+pub use self::relaying::RelayLimits;
+pub(super) use self::relaying::{Circuits, CircuitsEvent};
+use self::upgrades::{Link, Upgrade};
+use super::SwarmConfig;
+use super::event_loop::SwarmLoop;
+use crate::net::connector::openings::InviterRequest;
+use crate::net::connector::{Connector, Shared};
+use crate::net::identity::to_libp2p;
+use crate::net::membership::{Member, now_s};
+use crate::net::multiaddrs::{circuit, ip_of, is_circuit, parse_all};
+use crate::net::streams::{Channel, OpenRequest};
+use crate::net::transport::ConnectionAdmission;
+
+/// Time after its start in which a node without connections expects to meet its relays again.
+const STARTING: Span = Span::from_s(2);
+
+/// The ways in which this node and the members reach each other.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ReachReport {
+    /// True if some members cannot dial this node; `None` if no other machine has tried.
+    pub is_hidden: Option<bool>,
+    /// IP address at which members see this node, if a router translates its own.
+    pub seen_at: Option<String>,
+    /// Relays at which this node has a reservation.
+    pub relays: Vec<PeerId>,
+    /// Members that are connected only through a relay.
+    pub relayed: BTreeSet<PeerId>,
+    /// Numbers of the reservations and circuits at this node; `None` if it does not relay.
+    pub relaying: Option<(usize, usize)>,
+    /// True while this node may be about to get its first relay.
+    pub is_undecided: bool,
+}
+
+/// State of reachability in the event loop.
+pub(super) struct ReachState {
+    machine: Reach,
+    pub(super) shared: Shared,
+    limits: Option<RelayLimits>,
+    ledger: Arc<Mutex<Ledger>>,
+    links: BTreeMap<ConnectionId, Link>,
+    /// Members that have only relayed connections.
+    upgrades: BTreeMap<PeerId, Upgrade>,
+    /// Time of the next check of relayed connections.
+    tick: Option<Time>,
+    /// Listener of each reservation that is requested or held.
+    reservations: BTreeMap<PeerId, ListenerId>,
+    /// Direct addresses of this node at their last change.
+    known_addresses: Vec<String>,
+    seen_at: Option<Multiaddr>,
+    tasks: JoinSet<ReachEvent>,
+    served: Arc<Semaphore>,
+    inviters: mpsc::Receiver<InviterRequest>,
+    pub(super) report: watch::Sender<ReachReport>,
+    random: Random,
+}
+
+/// Result of a task, or request of a connection.
+pub(super) enum ReachEvent {
+    Checked { peer: PeerId, verdict: Option<Verdict>, seen_at: Option<Multiaddr> },
+    Input(Input),
+    Inviter(InviterRequest),
+    Done,
+}
+
+impl ReachState {
+    /// Returns the state, with the transport and the behaviour that belong to it.
+    pub(super) fn new(
+        (own, seed): (libp2p::PeerId, u64),
+        admission: ConnectionAdmission,
+        inviters: mpsc::Receiver<InviterRequest>,
+        config: &SwarmConfig,
+    ) -> (Self, Connector, Circuits) {
+        let (transport, client) = relay::client::new(own);
+        let (limits, ledger) = (config.relay, Arc::default());
+        let circuits = Circuits::new((own, &admission.membership), client, limits, &ledger);
+        let connector = Connector::new(admission, transport, limits.and_then(|it| it.bytes_per_s));
+        let mut random = Random::new(seed);
+        let state = Self {
+            machine: Reach::new(random.bits()),
+            shared: connector.shared.clone(),
+            limits,
+            ledger,
+            links: BTreeMap::new(),
+            upgrades: BTreeMap::new(),
+            tick: None,
+            reservations: BTreeMap::new(),
+            known_addresses: Vec::new(),
+            seen_at: None,
+            tasks: JoinSet::new(),
+            served: Arc::new(Semaphore::new(limits::REACH_SERVED)),
+            inviters,
+            report: watch::Sender::default(),
+            random,
+        };
+        (state, connector, circuits)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Time> {
+        self.machine.next_deadline().into_iter().chain(self.tick).min()
+    }
+
+    /// Returns the next event. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Option<ReachEvent> {
+        tokio::select! {
+            Some(ended) = self.tasks.join_next() => Some(ended.unwrap_or(ReachEvent::Done)),
+            request = self.inviters.recv() => request.map(ReachEvent::Inviter),
+        }
+    }
+
+    fn task_patience(&self) -> Duration {
+        (self.shared.admission.patience.saturating_mul(2) + limits::KNOCK_PATIENCE).into()
+    }
+
+    /// Runs a task for another member, unless there are too many. A dropped stream is reset.
+    fn serve(&mut self, task: impl Future<Output = Option<()>> + Send + 'static) {
+        let Ok(permit) = Arc::clone(&self.served).try_acquire_owned() else { return };
+        let task = tokio::time::timeout(self.task_patience(), task);
+        self.tasks.spawn(async move {
+            // The other member handles a missing answer.
+            let _ = task.await;
+            drop(permit);
+            ReachEvent::Done
+        });
+    }
+
+    fn links_of(&self, peer: PeerId) -> impl Iterator<Item = (ConnectionId, &Link)> {
+        self.links.iter().filter(move |(_, it)| it.peer == peer).map(|(id, link)| (*id, link))
+    }
+
+    /// Returns a direct connection to a member; one that this node dialled if there is one.
+    fn direct_link(&self, peer: PeerId) -> Option<(ConnectionId, &Link)> {
+        self.links_of(peer).filter(|(_, it)| !it.is_relayed).max_by_key(|(_, it)| it.is_dialled)
+    }
+
+    pub(super) fn is_reservation(&self, listener: ListenerId) -> bool {
+        self.relay_of(listener).is_some()
+    }
+
+    fn relay_of(&self, listener: ListenerId) -> Option<PeerId> {
+        self.reservations.iter().find(|(_, it)| **it == listener).map(|(relay, _)| *relay)
+    }
+}
+
+impl SwarmLoop {
+    /// Returns true while a reservation or a circuit needs the connection to a member.
+    pub(super) fn is_pinned(&self, peer: PeerId) -> bool {
+        self.reach.machine.needs(peer)
+            || self.reach.links.values().any(|it| it.relay == Some(peer))
+            || to_libp2p(peer).is_some_and(|name| self.reach.ledger.lock().serves(name))
+    }
+
+    pub(super) fn on_reach(&mut self, event: ReachEvent) {
+        match event {
+            ReachEvent::Checked { peer, verdict, seen_at } => {
+                if seen_at.is_some() {
+                    self.offer_for_punches(seen_at.as_ref());
+                    self.reach.seen_at = seen_at;
+                }
+                self.handle_reach(Input::Checked(peer, verdict));
+            }
+            ReachEvent::Input(input) => self.handle_reach(input),
+            ReachEvent::Inviter(InviterRequest { inviter, reply }) => {
+                let ledger = &self.reach.ledger;
+                if to_libp2p(inviter).is_some_and(|name| ledger.lock().has_reservation(name)) {
+                    let channel = Channel::Introduction;
+                    self.open(inviter, OpenRequest { channel, user: None, reply });
+                }
+            }
+            ReachEvent::Done => (),
+        }
+    }
+
+    pub(super) fn on_circuits(&mut self, event: CircuitsEvent) {
+        match event {
+            CircuitsEvent::Server(event) => {
+                self.reach.ledger.lock().apply(&event);
+                self.publish_reach();
+            }
+            CircuitsEvent::Punching(event) => tracing::debug!(?event, "a punch has ended"),
+            CircuitsEvent::Client(_) => (),
+            CircuitsEvent::Book(never) => match never {},
+        }
+    }
+
+    /// Handles an address that a listener has gained or lost.
+    pub(super) fn on_listen_address(
+        &mut self,
+        listener: ListenerId,
+        address: &Multiaddr,
+        is_new: bool,
+    ) {
+        match self.reach.relay_of(listener) {
+            Some(relay) if is_new => self.handle_reach(Input::Reserved(relay)),
+            Some(_) => (),
+            // The request outlived its connection, and libp2p has dialled the relay again.
+            None if is_circuit(address) => drop(self.parts.swarm.remove_listener(listener)),
+            None => self.on_interfaces_changed(),
+        }
+    }
+
+    fn on_interfaces_changed(&mut self) {
+        self.reach.shared.interfaces.forget();
+        let addresses = self.direct_addresses();
+        if addresses != self.reach.known_addresses {
+            self.reach.known_addresses = addresses;
+            self.reach.seen_at = None;
+            self.offer_for_punches(None);
+            self.handle_reach(Input::Moved);
+            self.on_addresses();
+        }
+    }
+
+    pub(super) fn on_reservation_closed(&mut self, listener: ListenerId) {
+        if let Some(relay) = self.reach.relay_of(listener) {
+            self.forget_reservation(relay);
+            self.handle_reach(Input::Lost(relay));
+        }
+    }
+
+    /// Forgets a listener that libp2p closes by itself. Removing one whose request is under way
+    /// would make libp2p panic when the answer arrives.
+    fn forget_reservation(&mut self, relay: PeerId) {
+        self.reach.reservations.remove(&relay);
+    }
+
+    /// Returns true if the failed dial was one for a better connection, and shows nothing about the
+    /// member. Otherwise asks if the member is on another network.
+    pub(super) fn on_missed(&mut self, peer: PeerId, error: &DialError) -> bool {
+        if self.connected.contains_key(&peer) {
+            return true;
+        }
+        let is_far = self.parts.membership.lock().member(peer).is_some_and(|it| self.is_far(it));
+        if is_far && matches!(error, DialError::Transport(_)) {
+            self.handle_reach(Input::Missed(peer));
+        }
+        false
+    }
+
+    fn is_far(&self, member: &Member) -> bool {
+        let best = parse_all(&member.addresses).next();
+        best.is_some_and(|best| !self.reach.shared.interfaces.current().is_near(&best))
+    }
+
+    /// Performs the checks and closes the connections that are due.
+    pub(super) fn reach_due(&mut self) {
+        let now = self.now();
+        if self.reach.tick.is_some_and(|due| due <= now) {
+            self.on_route_tick();
+        }
+        if self.reach.machine.next_deadline().is_some_and(|due| due <= now) {
+            self.step_reach(|machine, effects| machine.handle_timeout(now, effects));
+        }
+    }
+
+    /// Keeps the connections to this node's relays probed. That also keeps their NAT mappings.
+    pub(super) fn watch_relays(&mut self) {
+        let relays: Vec<PeerId> = self.reach.reservations.keys().copied().collect();
+        relays.into_iter().for_each(|relay| self.on_used(relay));
+    }
+
+    fn handle_reach(&mut self, input: Input) {
+        let now = self.now();
+        self.step_reach(|machine, effects| machine.handle(now, input, effects));
+    }
+
+    fn step_reach(&mut self, step: impl FnOnce(&mut Reach, &mut Vec<Effect>)) {
+        let (before, mut effects) = (Vec::from_iter(self.reach.machine.relays()), Vec::new());
+        step(&mut self.reach.machine, &mut effects);
+        if !self.reach.machine.relays().eq(before) {
+            self.on_addresses();
+        }
+        for effect in effects {
+            match effect {
+                Effect::Check(peer) => self.check(peer),
+                Effect::Inquire { witness, missed } => self.inquire(witness, missed),
+                Effect::Reserve(relay) => self.reserve(relay),
+                Effect::Release(relay) => {
+                    if let Some(listener) = self.reach.reservations.remove(&relay) {
+                        self.parts.swarm.remove_listener(listener);
+                    }
+                }
+                Effect::Search { is_far_only } => self.search(is_far_only),
+            }
+        }
+        self.publish_reach();
+    }
+
+    fn reserve(&mut self, relay: PeerId) {
+        let address = self.circuits_through(relay).into_iter().next();
+        match address.and_then(|address| self.parts.swarm.listen_on(address).ok()) {
+            Some(listener) => drop(self.reach.reservations.insert(relay, listener)),
+            None => self.handle_reach(Input::Lost(relay)),
+        }
+    }
+
+    /// Returns the addresses of circuits to this node.
+    pub(super) fn circuit_addresses(&self) -> Vec<String> {
+        let circuits = self.reach.machine.relays().flat_map(|relay| self.circuits_through(relay));
+        circuits.map(|address| address.to_string()).collect()
+    }
+
+    /// Returns the circuit at the address by which this node reached a relay, and one of the other
+    /// IP family. Members know the relay's other addresses, but holders of tickets do not.
+    fn circuits_through(&self, relay: PeerId) -> Vec<Multiaddr> {
+        let Some(name) = to_libp2p(relay) else { return Vec::new() };
+        let dialled = self.reach.direct_link(relay).filter(|(_, it)| it.is_dialled);
+        let dialled = dialled.map(|(_, link)| link.address.clone());
+        let mut known = dialled.into_iter().chain(self.addresses_of(relay));
+        let Some(first) = known.find(|it| !is_circuit(it)) else { return Vec::new() };
+        let family = |address: &Multiaddr| ip_of(address).map(|ip| ip.is_ipv4());
+        let second = known.find(|it| !is_circuit(it) && family(it) != family(&first));
+        [first].into_iter().chain(second).map(|address| circuit(address, name)).collect()
+    }
+
+    /// Dials a member that announces no circuits, and so may accept connections.
+    fn search(&mut self, is_far_only: bool) {
+        let candidates: Vec<PeerId> = {
+            let (membership, now_s) = (self.parts.membership.lock(), now_s());
+            let candidates = membership.members().filter(|(peer, member)| {
+                !self.connected.contains_key(peer)
+                    && !member.is_guest()
+                    && !member.addresses.iter().any(|it| it.ends_with("/p2p-circuit"))
+                    && (!is_far_only || self.is_far(member))
+                    && membership.roles(*peer, now_s).is_some()
+            });
+            candidates.map(|(peer, _)| peer).collect()
+        };
+        for _ in 0..candidates.len().min(limits::RESERVATIONS) {
+            let drawn = self.reach.random.below(candidates.len() as u64) as usize;
+            // The next search draws another member.
+            let _ = self.dial(candidates[drawn]);
+        }
+    }
+
+    fn publish_reach(&self) {
+        let ReachState { machine, upgrades, limits, ledger, seen_at, .. } = &self.reach;
+        let is_starting = self.now() < Time::ZERO + STARTING
+            && self.reach.links.is_empty()
+            && self.parts.membership.lock().members().any(|(_, it)| self.is_far(it));
+        self.reach.report.send_replace(ReachReport {
+            is_hidden: machine.is_known().then(|| machine.is_hidden()),
+            seen_at: seen_at.as_ref().and_then(ip_of).map(|ip| ip.to_string()),
+            relays: machine.relays().collect(),
+            relayed: upgrades.keys().copied().collect(),
+            relaying: limits.map(|_| ledger.lock().load()),
+            is_undecided: is_starting || machine.is_undecided(),
+        });
+    }
+}
