@@ -178,7 +178,9 @@ impl From<MembershipError> for CliError {
             MembershipError::WrongKey(_) => Self::new(exit::DATA, error)
                 .hint("restore it, or move its directory away and run `mesh join TICKET`"),
             MembershipError::Identity(_) => Self::new(exit::DATA, error),
-            MembershipError::Already(_) | MembershipError::Uses => Self::new(exit::USAGE, error),
+            MembershipError::Already(_) | MembershipError::OtherMesh(_) | MembershipError::Uses => {
+                Self::new(exit::USAGE, error)
+            }
             _ => Self::new(exit::FOUND_WRONG, error),
         }
     }

@@ -16,6 +16,7 @@ pub mod codec;
 pub mod disclosure;
 pub mod limits;
 pub mod link_probe;
+pub mod membership;
 mod model;
 pub mod random;
 pub mod reach;

@@ -22,6 +22,7 @@
 //! | [`platform`], [`network`], [`workload`] | hosts and outages; links and transfers; tasks, objects and jobs |
 //! | [`oracle`] | engine in which a [`policy`] knows the whole state |
 //! | [`mesh`] | engine that runs the protocol's own state machines |
+//! | [`membership`] | years of joins, renewals and revocations, apart from scheduling |
 //! | [`simulation`] | input and output of both engines |
 //! | [`experiment`], [`report`] | many seeds, sweeps, comparisons; HTML and traces |
 //! | [`kernel`], [`limits`] | virtual time, event queue, random streams; all bounds |
@@ -93,6 +94,7 @@ pub mod experiment;
 mod input;
 pub mod kernel;
 pub mod limits;
+pub mod membership;
 pub mod mesh;
 pub mod network;
 pub mod oracle;

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 pub(crate) enum ServiceCommand {
     /// Write a systemd user unit that runs `mesh join` with the settings of the configuration file
     ///
-    /// The unit is ~/.config/systemd/user/mesh.service. This command does not start it, but prints how to.
+    /// The unit is ~/.config/systemd/user/mesh.service, or has a suffix if another home has that one. This command does not start it, but prints how to.
     Install(ServiceInstallArgs),
     /// Stop the service and remove its unit
     Uninstall,

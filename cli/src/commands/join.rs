@@ -4,10 +4,12 @@ use std::io::{self, BufRead, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use mesh_node::control::{EndReason, Lifetime, NodeNotice, RevokedBy, ServeOptions, serve};
+use mesh_node::control::{
+    EndReason, Lifetime, NodeNotice, Reply, Request, RevokedBy, ServeOptions, ask, serve,
+};
 use mesh_node::leasing::JobEvent;
-use mesh_node::net::membership::{Membership, MembershipError};
-use mesh_node::net::swarm::JoinState;
+use mesh_node::net::membership::{Membership, MembershipError, Standing, now_s};
+use mesh_node::net::swarm::{JoinState, certificate_warning};
 use mesh_node::node::{NodeEvent, NodeOptions};
 use mesh_protocol::limits;
 use mesh_protocol::sched::sharing::SharingLimit;
@@ -24,7 +26,7 @@ use crate::error::CliError;
 use crate::exit;
 use crate::ui::logging::{self, Log};
 use crate::ui::node_log::NodeLog;
-use crate::ui::{NodeConsole, describe};
+use crate::ui::{NodeConsole, describe, stderr};
 
 /// Default grace of an ephemeral node. Docker and podman kill a container 10 s after SIGTERM.
 const EPHEMERAL_GRACE: Span = Span::from_s(5);
@@ -47,6 +49,11 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         let quota = config::quota(&config, None).row("store.quota", |bytes| (*bytes).into());
         config::warn_of_tiny_sizes(settings.rows().iter().chain([&quota]));
     }
+    if let Some(ticket) = ticket.as_ref().filter(|_| !args.ephemeral && !args.detached)
+        && redeem_in_running_node(ticket, args.name.clone())?
+    {
+        return Ok(());
+    }
     if args.detach {
         return detach::start(&home::directory()?, args.ephemeral);
     }
@@ -58,7 +65,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let quota_bytes = config::quota(&config, None).value;
     let runtime = runtime::start()?;
     let lifetime = args.ephemeral.then(|| args.max_lifetime.unwrap_or(limits::EPHEMERAL_LIFE));
-    let prepare = |home: &Path| membership(home, ticket, (&name, lifetime));
+    let prepare = |home: &Path| membership(home, ticket, (&name, lifetime), args.name.as_deref());
     let console = console(args.detached)?;
     let log = start_log(&filter, &console);
     let (mut is_joined, mut listens) = (false, false);
@@ -158,22 +165,44 @@ fn options(
     ServeOptions { home, quota_bytes, node, lifetime, metrics }
 }
 
-/// Returns the existing membership, or a new one from the ticket. Ignores a ticket of the mesh that this
-/// machine is already a member of, so that a container can be restarted with the same ticket.
+/// Passes a ticket to this machine's node. Returns false if none runs, or if it has no use for the ticket.
+fn redeem_in_running_node(ticket: &Ticket, name: Option<String>) -> Result<bool, CliError> {
+    let request = Request::Redeem(Box::new(ticket.clone()), name);
+    let Ok(Some(Reply::Redeemed(redeemed))) = ask(&home::directory()?, &request) else {
+        return Ok(false);
+    };
+    let is_new = redeemed.map_err(|why| CliError::new(exit::FOUND_WRONG, why))?;
+    if is_new {
+        stderr::write_line(
+            "mesh: the running node has used the ticket; it keeps its other options",
+        );
+    }
+    Ok(is_new)
+}
+
+/// Returns the existing membership, which will redeem the ticket, or a new one from the ticket. A member keeps its name
+/// unless the command line has a `new_name`.
 fn membership(
     home: &Path,
     ticket: Option<Ticket>,
     (name, lifetime): (&str, Option<Span>),
+    new_name: Option<&str>,
 ) -> Result<Option<Membership>, MembershipError> {
-    let known = Membership::open(home)?;
-    match (known, ticket) {
-        (known, None) => Ok(known),
-        (Some(known), Some(ticket))
-            if known.certificate().is_some() && known.mesh() == ticket.mesh =>
-        {
-            Ok(Some(known))
+    let now_s = now_s();
+    let mut known = match (Membership::open(home)?, &ticket) {
+        (Some(known), _) if known.certificate().is_some() => known,
+        (known, None) => return Ok(known),
+        (_, Some(ticket)) => {
+            return Membership::invited(home, ticket.clone(), name, lifetime).map(Some);
         }
-        (_, Some(ticket)) => Membership::invited(home, ticket, name, lifetime).map(Some),
+    };
+    let is_repaired = ticket.map_or(Ok(false), |ticket| known.repair(ticket, new_name, now_s))?;
+    known.renew_own(now_s);
+    match known.standing(now_s) {
+        standing @ Standing::Expired(_) if !is_repaired => Err(MembershipError::Expired(
+            certificate_warning(standing, None, now_s).unwrap_or_default(),
+        )),
+        _ => Ok(Some(known)),
     }
 }
 
@@ -208,6 +237,7 @@ fn text(notice: &NodeNotice, is_detached: bool) -> Option<String> {
         NodeNotice::Revoked(RevokedBy::Word(peer)) => {
             format!("this node was revoked, according to {peer}; `mesh status` shows how to rejoin")
         }
+        NodeNotice::Warning(warning) => format!("warning: {warning}"),
         // The notes of the start have the cause.
         NodeNotice::Held(Some(SharingLimit::NoIsolation)) => return None,
         NodeNotice::Held(Some(reason)) => format!("accepts no thunks from others: {reason}"),

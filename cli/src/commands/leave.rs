@@ -22,13 +22,24 @@ pub(crate) fn run(args: &LeaveArgs) -> Result<(), CliError> {
     }
     super::stop::end(&home)?;
     let mesh = membership.mesh();
-    let notified = with_home_locked(&home, || {
+    let (notified, is_shared) = with_home_locked(&home, || {
         // Read again, because the node may have saved changes before it ended.
-        let notified = Membership::open(&home)?.map_or(0, notify_members);
-        Membership::leave(&home).map(|_| notified)
+        let last = Membership::open(&home)?;
+        let is_shared = last.as_ref().is_some_and(|it| it.may_be_shared(it.place()));
+        // A farewell would end the membership of the other machine too.
+        let notified = last.filter(|_| !is_shared).map_or(0, notify_members);
+        Membership::leave(&home)?;
+        if is_shared {
+            Membership::discard_key(&home)?;
+        }
+        Ok((notified, is_shared))
     })?;
     stderr::write_line(format_args!("mesh: left {mesh}"));
-    if notified == 0 && membership.members().next().is_some() {
+    if is_shared {
+        stderr::write_line(
+            "mesh: this home was cloned or moved, so its key is discarded; a machine with the same key stays a member",
+        );
+    } else if notified == 0 && membership.members().next().is_some() {
         stderr::write_line(
             "mesh: no member could be notified; they list this machine as away for 30 days",
         );

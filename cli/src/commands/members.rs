@@ -2,12 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use mesh_node::control::{MemberInfo, Peers, Reply, Request};
+use mesh_node::control::{Details, MemberInfo, Peers, Reply, Request, ask};
+use mesh_node::net::membership::Membership;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Isolation;
 use mesh_protocol::wire::admission::Roles;
 
 use super::{request_node, unexpected_reply};
+use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
 
@@ -19,6 +21,22 @@ pub(super) fn peers() -> Result<Peers, CliError> {
     match request_node(&Request::Peers)? {
         Reply::Peers(peers) => Ok(peers),
         _ => Err(unexpected_reply()),
+    }
+}
+
+/// Returns the details of this machine's membership; `None` if it has none.
+pub(super) fn details() -> Result<Option<Details>, CliError> {
+    let home = home::directory()?;
+    match ask(&home, &Request::Details) {
+        Ok(Some(Reply::Details(json))) => {
+            serde_json::from_str(&json).map_err(|_| unexpected_reply())
+        }
+        Ok(None) => Ok(Membership::open(&home)?.as_ref().map(Details::at_rest)),
+        // A node of another version knows no reasons, and renews nothing.
+        _ => {
+            let Some(membership) = Membership::open(&home)? else { return Ok(None) };
+            Ok(Some(Details::of_other_version(&membership, &peers()?.members)))
+        }
     }
 }
 
@@ -64,6 +82,21 @@ fn is_meant(meant: &str, peer: PeerId, name: &str) -> bool {
 pub(super) fn find(meant: &str) -> Result<MemberInfo, CliError> {
     let mut all = peers()?.members;
     all.retain(|member| is_meant(meant, member.peer, &member.name));
+    only(all, meant)
+}
+
+/// Returns the id and the name of the one member with this name or id. An absent member counts if no listed one matches.
+pub(super) fn find_known(meant: &str) -> Result<(PeerId, String), CliError> {
+    let mut all: Vec<_> =
+        names()?.into_iter().filter(|(peer, name)| is_meant(meant, *peer, name)).collect();
+    if all.is_empty() {
+        let known = details()?.unwrap_or_default().members.into_iter().map(|it| (it.peer, it.name));
+        all.extend(known.filter(|(peer, name)| is_meant(meant, *peer, name)));
+    }
+    only(all, meant)
+}
+
+fn only<T>(mut all: Vec<T>, meant: &str) -> Result<T, CliError> {
     match (all.pop(), all.len()) {
         (Some(member), 0) => Ok(member),
         (found, others) => {

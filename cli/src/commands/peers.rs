@@ -2,14 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use mesh_node::control::{MemberInfo, Peers, Reply, Request, ServeError};
-use mesh_node::net::membership::Membership;
+use mesh_node::control::{
+    Details, MemberDetails, MemberInfo, Peers, Presence, Reply, Request, ServeError,
+};
+use mesh_node::net::membership::{Membership, now_s};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::roster::Profile;
 
-use super::{node_status, print_line, short, try_node};
+use super::{counted, members, node_status, print_line, short, try_node};
 use crate::args::JsonArgs;
 use crate::config::home;
 use crate::error::CliError;
@@ -25,8 +27,10 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         }
     };
     let suspicions = suspicions()?;
+    let details = members::details()?.unwrap_or_default();
+    let by_peer: ByPeer = details.members.iter().map(|member| (member.peer, member)).collect();
     if args.json {
-        return print_line(json(&peers, &suspicions));
+        return print_line(json(&peers, &details, &by_peer, &suspicions));
     }
     if peers.listening.is_empty() {
         stderr::write_line(
@@ -34,7 +38,37 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         );
     }
     print_line(format_args!("self       {}  {}", short(peers.own), peers.name))?;
-    peers.members.iter().try_for_each(|member| print_line(line(member, &suspicions)))
+    for member in &peers.members {
+        print_line(line(member, by_peer.get(&member.peer).copied(), &suspicions))?;
+    }
+    let absent = absent(&details).count();
+    if absent > 0 {
+        let absent = counted(absent, "absent member");
+        stderr::write_line(format_args!("mesh: the list omits {absent}; --json has the reasons"));
+    }
+    details.warnings.iter().for_each(|it| stderr::write_line(format_args!("mesh: warning: {it}")));
+    Ok(())
+}
+
+type ByPeer<'a> = BTreeMap<PeerId, &'a MemberDetails>;
+
+fn absent(details: &Details) -> impl Iterator<Item = &MemberDetails> {
+    details.members.iter().filter(|member| member.presence == Presence::Absent)
+}
+
+/// Returns the state of a member, and the reason if it is away. The details may be a moment younger than the list.
+fn state<'a>(
+    member: &MemberInfo,
+    details: Option<&'a MemberDetails>,
+) -> (&'static str, Option<&'a str>) {
+    match details {
+        _ if member.is_connected => ("connected", None),
+        Some(details) if details.presence == Presence::Idle => ("idle", None),
+        _ => (
+            "away",
+            details.and_then(|it| it.reason.as_deref()).or(Some("this node is still dialling it")),
+        ),
+    }
 }
 
 type Suspicions = BTreeMap<PeerId, String>;
@@ -45,8 +79,8 @@ fn suspicions() -> Result<Suspicions, CliError> {
     Ok(known.into_iter().filter_map(|peer| Some((peer.peer?, peer.suspicion?))).collect())
 }
 
-fn line(member: &MemberInfo, suspicions: &Suspicions) -> String {
-    let state = if member.is_connected { "connected" } else { "away" };
+fn line(member: &MemberInfo, details: Option<&MemberDetails>, suspicions: &Suspicions) -> String {
+    let (state, reason) = state(member, details);
     let round_trip = member.round_trip.filter(|_| member.is_connected);
     let round_trip =
         round_trip.map_or(String::new(), |span| format!("  {:.1} ms", span.us() as f64 / 1000.0));
@@ -55,9 +89,11 @@ fn line(member: &MemberInfo, suspicions: &Suspicions) -> String {
     let suspicion = suspicion.map_or(String::new(), |what| format!("  suspect: {what}"));
     let ephemeral = if member.is_ephemeral { "  ephemeral" } else { "" };
     let profile = member.profile.as_ref().map(peculiarities).unwrap_or_default();
-    let incompatibility = member.incompatibility.map(|why| format!("  {why}")).unwrap_or_default();
+    let remarks = details.map(|it| it.remarks(now_s())).unwrap_or_default();
+    let remarks = reason.into_iter().chain(remarks.iter().map(String::as_str));
+    let remarks: String = remarks.flat_map(|remark| ["  ", remark]).collect();
     format!(
-        "{state:9}  {peer}  {name}  {roles}{round_trip}{ephemeral}{profile}{incompatibility}{suspicion}"
+        "{state:9}  {peer}  {name}  {roles}{round_trip}{ephemeral}{profile}{remarks}{suspicion}"
     )
 }
 
@@ -69,13 +105,26 @@ pub(super) fn peculiarities(Profile { version, isolation, devices }: &Profile) -
     version.into_iter().chain(isolation).chain(devices).collect()
 }
 
-fn json(peers: &Peers, suspicions: &Suspicions) -> serde_json::Value {
+fn json(
+    peers: &Peers,
+    all: &Details,
+    by_peer: &ByPeer,
+    suspicions: &Suspicions,
+) -> serde_json::Value {
+    let gone = |it: &MemberDetails| serde_json::json!({ "peer": it.peer.to_string(), "name": it.name, "reason": it.reason });
     let member = |member: &MemberInfo| {
+        let details = by_peer.get(&member.peer).copied();
+        let (state, reason) = state(member, details);
         serde_json::json!({
             "peer": member.peer.to_string(),
             "name": member.name,
             "role": member.roles.to_string(),
             "connected": member.is_connected,
+            "state": state,
+            "reason": reason,
+            "expires_s": details.map(|it| it.expires_s),
+            "clock_offset_s": details.and_then(|it| it.clock_offset_s),
+            "cloned": details.is_some_and(|it| it.is_cloned),
             "addresses": member.addresses,
             "round_trip_us": member.round_trip.map(Span::us),
             "met_s": member.met_s,
@@ -91,6 +140,9 @@ fn json(peers: &Peers, suspicions: &Suspicions) -> serde_json::Value {
         "peer": peers.own.to_string(),
         "name": peers.name,
         "listening": peers.listening,
+        "expires_s": all.expires_s,
+        "warnings": all.warnings,
+        "absent": absent(all).map(gone).collect::<Vec<_>>(),
         "members": peers.members.iter().map(member).collect::<Vec<_>>(),
     })
 }

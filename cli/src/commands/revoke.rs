@@ -1,34 +1,47 @@
 //! `mesh revoke`
 
-use mesh_node::control::Request;
+use mesh_node::control::{MemberInfo, Request};
+use mesh_node::net::membership::Membership;
 use mesh_protocol::wire::admission::Roles;
 
 use super::{members, request_node};
 use crate::args::RevokeArgs;
+use crate::config::home;
 use crate::error::CliError;
 use crate::ui::stderr;
 
 pub(crate) fn run(args: &RevokeArgs) -> Result<(), CliError> {
-    let member = members::find(&args.peer)?;
-    let before = members::names()?;
-    request_node(&Request::Revoke(member.peer))?;
-    stderr::write_line(format_args!("mesh: revoked {} ({})", member.name, member.peer));
-    if !member.roles.include(Roles::ADMIN) {
+    let (revoked, admin) = members::find_known(&args.peer)?;
+    let is_admin =
+        members::find(&revoked.to_string()).is_ok_and(|it| it.roles.include(Roles::ADMIN));
+    let before = members::peers()?.members;
+    request_node(&Request::Revoke(revoked))?;
+    stderr::write_line(format_args!("mesh: revoked {admin} ({revoked})"));
+    if !is_admin {
         return Ok(());
     }
-    // The node has removed exactly those whose certificates the admin had signed.
+    // The node has removed exactly those that the admin had admitted or last renewed.
     let after = members::names()?;
+    let membership = Membership::open(&home::directory()?)?;
     let mut excluded = before;
-    excluded.retain(|peer, _| *peer != member.peer && !after.contains_key(peer));
-    for (peer, name) in &excluded {
+    excluded.retain(|it| it.peer != revoked && !after.contains_key(&it.peer));
+    excluded.retain(|MemberInfo { peer, name, is_ephemeral, .. }| {
+        let is_admitted = *is_ephemeral || membership.as_ref().is_none_or(|it| it.has_sponsor(*peer, revoked));
+        if !is_admitted {
+            stderr::write_line(format_args!(
+                "mesh: {name} ({peer}) is away until it meets an admin, because {admin} had renewed its certificate"
+            ));
+        }
+        is_admitted
+    });
+    for MemberInfo { peer, name, .. } in &excluded {
         stderr::write_line(format_args!(
-            "mesh: also excluded {name} ({peer}), which {} had admitted",
-            member.name
+            "mesh: also excluded {name} ({peer}), which {admin} had admitted"
         ));
     }
     if !excluded.is_empty() {
         stderr::write_line(format_args!(
-            "hint: to admit such a machine again, run `mesh leave` there, and join with a new ticket"
+            "hint: to admit such a machine again, follow the advice of `mesh status` there"
         ));
     }
     Ok(())

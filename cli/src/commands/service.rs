@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use mesh_node::net::membership::Membership;
+use mesh_protocol::name::Digest;
 use mesh_store::files;
 
 use self::unit::{MARK, Unit};
@@ -20,7 +21,8 @@ use crate::error::CliError;
 use crate::exit;
 use crate::ui::stderr;
 
-const NAME: &str = "mesh.service";
+/// Name of the unit of a user's first home.
+const FIRST: &str = "mesh";
 
 /// Variables that select the directories of state and settings. The unit sets them to their current values.
 const VARIABLES: [&str; 3] = ["MESH_HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME"];
@@ -30,10 +32,16 @@ pub(crate) fn install(args: &ServiceInstallArgs) -> Result<(), CliError> {
     if args.print {
         return print_bytes(text.as_bytes());
     }
-    let path = path()?;
+    let name = name()?;
+    let path = path(&name)?;
     is_there_and_ours(&path)?;
     write(&path, &text)?;
     stderr::write_line(format_args!("mesh: wrote {}", path.display()));
+    if name != FIRST {
+        stderr::write_line(
+            "hint: mesh.service runs the node of another home; this one needs its own port (`listen` in its settings)",
+        );
+    }
     if Membership::open(&home::directory()?)?.is_none() {
         stderr::write_line(
             "hint: this machine is not a member of a mesh yet; run `mesh join TICKET` once by hand",
@@ -41,28 +49,32 @@ pub(crate) fn install(args: &ServiceInstallArgs) -> Result<(), CliError> {
     }
     match systemctl(&["daemon-reload"]) {
         Some(_) => {
-            stderr::write_line(
-                "hint: to start it now and at each login: systemctl --user enable --now mesh",
-            );
+            stderr::write_line(format_args!(
+                "hint: to start it now and at each login: systemctl --user enable --now {name}"
+            ));
             stderr::write_line(
                 "hint: to keep it running while you are not logged in: loginctl enable-linger",
             );
         }
-        None => stderr::write_line(
-            "hint: systemctl was not found; where systemd runs: systemctl --user enable --now mesh",
-        ),
+        None => stderr::write_line(format_args!(
+            "hint: systemctl was not found; where systemd runs: systemctl --user enable --now {name}"
+        )),
     }
     Ok(())
 }
 
 pub(crate) fn uninstall() -> Result<(), CliError> {
-    let path = path()?;
+    let name = name()?;
+    let path = path(&name)?;
     if !is_there_and_ours(&path)? {
-        let text = format!("the service is not installed: {} does not exist", path.display());
+        let text = format!(
+            "the service is not installed for this home: {} does not exist",
+            path.display()
+        );
         return Err(CliError::new(exit::NOT_FOUND, text));
     }
     // systemctl cannot disable a unit whose file is missing.
-    let ended = systemctl(&["disable", "--now", NAME]);
+    let ended = systemctl(&["disable", "--now", &format!("{name}.service")]);
     fs::remove_file(&path).map_err(CliError::io(&path))?;
     stderr::write_line(format_args!("mesh: removed {}", path.display()));
     match ended {
@@ -95,8 +107,28 @@ fn text() -> Result<String, CliError> {
     )
 }
 
-fn path() -> Result<PathBuf, CliError> {
-    Ok(home::config_directory()?.join("systemd/user").join(NAME))
+/// Returns the name of this home's unit: [`FIRST`], unless another home has that one.
+fn name() -> Result<String, CliError> {
+    let home = resolved(&home::directory()?);
+    let own = format!("{FIRST}-{}", &Digest::of(home.as_os_str().as_encoded_bytes()).hex()[..8]);
+    let first = files::read_followed(&path(FIRST)?, UNIT_BYTES_MAX).unwrap_or_default();
+    let first = String::from_utf8_lossy(&first);
+    let its_home = home::directory_with(|name| match VARIABLES.contains(&name) {
+        true => unit::variable(&first, name).map(Into::into),
+        false => std::env::var_os(name).map(Into::into),
+    });
+    let is_taken = first.starts_with(MARK) && its_home.is_ok_and(|it| resolved(&it) != home);
+    Ok(if is_taken || path(&own)?.exists() { own } else { FIRST.to_owned() })
+}
+
+/// Returns one spelling for all paths of a directory, which need not exist.
+fn resolved(directory: &Path) -> PathBuf {
+    let resolved = directory.canonicalize().or_else(|_| std::path::absolute(directory));
+    resolved.unwrap_or_else(|_| directory.to_owned()).components().collect()
+}
+
+fn path(name: &str) -> Result<PathBuf, CliError> {
+    Ok(home::config_directory()?.join(format!("systemd/user/{name}.service")))
 }
 
 /// Maximum size of a unit file; `mesh service install` writes less.

@@ -18,10 +18,15 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         }
         return Err(no_node_error());
     };
+    let details = super::members::details()?.unwrap_or_default();
     if args.json {
-        return print_line(json(&status));
+        let mut json = json(&status);
+        json["expires_s"] = json!(details.expires_s);
+        json["warnings"] = json!(details.warnings);
+        return print_line(json);
     }
-    lines(&status).iter().try_for_each(print_line)
+    let warnings = details.warnings.iter().map(|warning| format!("warning: {warning}"));
+    lines(&status).into_iter().chain(warnings).try_for_each(print_line)
 }
 
 fn lines(status: &NodeStatus) -> Vec<String> {
@@ -69,7 +74,7 @@ fn saved_membership() -> Option<Membership> {
 /// Returns the line that reports this machine's revocation, and how it can rejoin.
 fn revocation_line(by: RevokedBy, membership: Option<&Membership>) -> String {
     let admin = membership.filter(|it| !it.is_revoked(it.own()));
-    let admin = admin.and_then(Membership::admitted_by);
+    let admin = admin.and_then(|it| it.admitted_by());
     let admin = admin.map(|it| format!("{}, the admin that admitted this machine", it.name));
     let cause = match (by, admin) {
         (RevokedBy::Signed, None) => "by an admin".to_owned(),

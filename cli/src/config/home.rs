@@ -11,9 +11,16 @@ use crate::ui::stderr;
 
 /// Returns the directory that contains all state.
 pub(crate) fn directory() -> Result<PathBuf, CliError> {
+    directory_with(variable)
+}
+
+/// Returns the directory that contains all state for a process with these variables.
+pub(crate) fn directory_with(
+    variable: impl Fn(&str) -> Option<PathBuf>,
+) -> Result<PathBuf, CliError> {
     match variable("MESH_HOME") {
         Some(home) => Ok(home),
-        None => Ok(xdg("XDG_DATA_HOME", ".local/share")?.join("mesh")),
+        None => Ok(xdg(variable, "XDG_DATA_HOME", ".local/share")?.join("mesh")),
     }
 }
 
@@ -32,11 +39,15 @@ pub(crate) fn config_file() -> Result<PathBuf, CliError> {
 
 /// Returns the directory for settings of the user's programs.
 pub(crate) fn config_directory() -> Result<PathBuf, CliError> {
-    xdg("XDG_CONFIG_HOME", ".config")
+    xdg(variable, "XDG_CONFIG_HOME", ".config")
 }
 
 /// Returns a directory of the XDG Base Directory Specification, which ignores relative paths.
-fn xdg(name: &str, below_home: &str) -> Result<PathBuf, CliError> {
+fn xdg(
+    variable: impl Fn(&str) -> Option<PathBuf>,
+    name: &str,
+    below_home: &str,
+) -> Result<PathBuf, CliError> {
     if let Some(directory) = variable(name).filter(|directory| directory.is_absolute()) {
         return Ok(directory);
     }

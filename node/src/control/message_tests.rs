@@ -76,7 +76,7 @@ fn requests() -> [Request; 19] {
         | Request::Dismiss(_)
         | Request::Answer(_) => {}
         // Added since; see `additions`.
-        Request::BuildKeeping | Request::Width => {}
+        Request::BuildKeeping | Request::Width | Request::Details | Request::Redeem(..) => {}
     }
     [
         Request::Peers,
@@ -113,8 +113,8 @@ fn replies() -> [Reply; 10] {
         | Reply::Full(_)
         | Reply::Submitted(_)
         | Reply::Submissions(_) => {}
-        // Added since; see `width`.
-        Reply::Width(_) => {}
+        // Added since; see `width` and `membership`.
+        Reply::Width(_) | Reply::Details(_) | Reply::Redeemed(_) => {}
     }
     [
         Reply::Peers(peers()),
@@ -350,6 +350,16 @@ fn width() {
     let all = [list(REQUEST, [Request::Width]), list(REPLY, [Reply::Width(64)])];
     let bytes: Vec<&str> = all.iter().flat_map(|list| list.lines().skip(1)).collect();
     assert_eq!(bytes, ["13", "0a40"]);
+}
+
+#[test]
+fn membership() {
+    let replies = [Reply::Details("{}".to_owned()), Reply::Redeemed(Ok(true))];
+    let all = [list(REQUEST, [Request::Details]), list(REPLY, replies)];
+    let bytes: Vec<&str> = all.iter().flat_map(|list| list.lines().skip(1)).collect();
+    assert_eq!(bytes, ["14", "0b027b7d", "0c0001"]);
+    let later: Details = serde_json::from_str(r#"{"a_later_field": 1}"#).unwrap();
+    assert_eq!(later, Details::default());
 }
 
 #[test]

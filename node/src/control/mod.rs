@@ -29,7 +29,7 @@ use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::admission::{MeshId, Roles, TicketId};
+use mesh_protocol::wire::admission::{MeshId, Roles, Ticket, TicketId};
 use mesh_protocol::wire::records::RecordKey;
 use mesh_protocol::wire::submission::SubmissionId;
 use mesh_store::files;
@@ -42,7 +42,7 @@ use thiserror::Error;
 
 use crate::net::membership::Membership;
 pub use crate::net::membership::TicketInfo;
-pub use crate::net::swarm::{MemberInfo, RevokedBy};
+pub use crate::net::swarm::{Details, MemberDetails, MemberInfo, Presence, RevokedBy};
 use crate::submissions::SubmissionInfo;
 
 pub use answerer::Answerer;
@@ -123,6 +123,10 @@ pub enum Request {
     BuildKeeping,
     /// Return the number of slots of the connected workers. A node of release 0.1.0 does not answer.
     Width,
+    /// Return the [`Details`] of the node and its members. A node of release 0.1.0 refuses it.
+    Details,
+    /// Redeem another ticket of the node's mesh, under a new name if there is one. A node of release 0.1.0 refuses it.
+    Redeem(Box<Ticket>, Option<String>),
 }
 
 /// Reply of a node.
@@ -150,6 +154,10 @@ pub enum Reply {
     Submissions(Vec<SubmissionInfo>),
     /// Number of slots of the connected workers.
     Width(u32),
+    /// The [`Details`], as JSON.
+    Details(String),
+    /// True if the ticket was redeemed, false if it had nothing new; or the reason for the failure.
+    Redeemed(Result<bool, String>),
 }
 
 /// Locations of an object, and its reduction if it is a thunk.
@@ -176,6 +184,7 @@ impl Request {
         match self {
             Self::Bring(_) => limits::FETCH_TIMEOUT,
             Self::Submit(_) => limits::FETCH_TIMEOUT.saturating_mul(2 + limits::KEEPERS as u64),
+            Self::Redeem(..) => PATIENCE.saturating_mul(3),
             _ => PATIENCE,
         }
     }

@@ -73,6 +73,8 @@ pub enum NodeNotice {
     Revoked(RevokedBy),
     /// The node can run thunks. The texts describe devices that it ignores.
     Started(Profile, Vec<String>),
+    /// The membership has a problem.
+    Warning(String),
     /// The node has a reason to end.
     Ending(EndReason),
     /// The node finishes its running thunks from others before it ends.
@@ -214,6 +216,7 @@ enum Next {
     Job(JobEvent),
     Held(Option<SharingLimit>),
     Revoked(RevokedBy),
+    Warnings,
     End(EndReason),
 }
 
@@ -229,6 +232,7 @@ async fn watch(
     let (mut listening, mut join) = (None::<Vec<String>>, None::<JoinState>);
     let (mut held, mut is_revoked) = (None, false);
     let mut ended = Ok(());
+    let (mut warnings, mut warned) = (node.swarm().warnings(), Vec::new());
     loop {
         let (known_listening, known_join) = (listening.clone(), join.clone());
         let swarm = node.swarm();
@@ -239,9 +243,18 @@ async fn watch(
             Some(job) = jobs.recv() => Next::Job(job),
             reason = node.owner().reason_other_than(held) => Next::Held(reason),
             by = swarm.wait_for_revocation(), if !is_revoked => Next::Revoked(by),
+            Ok(()) = warnings.changed() => Next::Warnings,
             reason = shutdown.wait(&node) => Next::End(reason),
         };
+        // Before the event, because `mesh join --detach` prints nothing once the node has joined.
+        let current = warnings.borrow_and_update().clone();
+        current
+            .iter()
+            .filter(|it| !warned.contains(*it))
+            .for_each(|it| notify(NodeNotice::Warning(it.clone())));
+        warned = current;
         match next {
+            Next::Warnings => (),
             Next::Event(None) | Next::Join(None) => break,
             Next::End(reason) => {
                 if let Some(why) = why_not_joined(join).filter(|_| reason != EndReason::Stopped) {
@@ -416,6 +429,11 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             let known = node.leasing().status().await.worker_cores;
             Reply::Width(peers(handle).await.width(&known))
         }
+        Request::Details => match serde_json::to_string(&handle.details().await) {
+            Ok(details) => Reply::Details(details),
+            Err(error) => Reply::Failed(error.to_string()),
+        },
+        Request::Redeem(ticket, name) => Reply::Redeemed(handle.redeem(*ticket, name).await),
         Request::Pause(paused) => {
             node.owner().pause(paused).await;
             Reply::Done

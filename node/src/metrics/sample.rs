@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::leasing::LeasingStatus;
+use crate::net::swarm::Presence;
 use crate::node::Node;
 use crate::transfer::Traffic;
 
@@ -22,6 +23,10 @@ pub(super) struct Sample {
     pub(super) members: f64,
     pub(super) connected: f64,
     pub(super) suspected: f64,
+    /// Expiry of the node's certificate; `None` before it has one.
+    pub(super) expires_s: Option<f64>,
+    pub(super) expiring: f64,
+    pub(super) warnings: f64,
     pub(super) held: Option<SharingLimit>,
     pub(super) status: LeasingStatus,
     pub(super) received_bytes: f64,
@@ -55,6 +60,9 @@ impl Sampler {
     pub(super) async fn sample(&self) -> Sample {
         let node = &self.node;
         let members = node.swarm().peers().await;
+        let details = node.swarm().details().await;
+        let expiring =
+            details.members.iter().filter(|it| it.is_expiring && it.presence != Presence::Absent);
         let traffic = node.transfers().traffic();
         let sum = |count: fn(&Traffic) -> u64| -> u64 {
             traffic.iter().map(|(_, traffic)| count(traffic)).sum()
@@ -66,6 +74,9 @@ impl Sampler {
             members: members.len() as f64,
             connected: members.iter().filter(|member| member.is_connected).count() as f64,
             suspected: node.transfers().suspicions().len() as f64,
+            expires_s: details.expires_s.map(|at_s| at_s as f64),
+            expiring: (expiring.count() + usize::from(details.is_expiring)) as f64,
+            warnings: details.warnings.len() as f64,
             held: node.owner().reason(),
             status: node.leasing().status().await,
             received_bytes: (sum(|of| of.received_bytes) + inline_received) as f64,

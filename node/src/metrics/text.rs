@@ -30,6 +30,13 @@ fn members(page: &mut Page, sample: &Sample) {
         "Peers that are avoided for a while because of failures or false data.",
         sample.suspected,
     );
+    if let Some(expires_s) = sample.expires_s {
+        let help = "Expiry of the node's certificate, in seconds since 1970.";
+        page.gauge("mesh_certificate_expiry_seconds", help, expires_s);
+    }
+    let help = "Certificates of this node and of others whose renewal is long overdue.";
+    page.gauge("mesh_certificates_expiring", help, sample.expiring);
+    page.gauge("mesh_membership_warnings", "Warnings of mesh status.", sample.warnings);
 }
 
 fn cores(page: &mut Page, sample: &Sample) {
@@ -168,6 +175,9 @@ mod tests {
             members: 5.0,
             connected: 2.0,
             suspected: 0.0,
+            expires_s: Some(1_730_000_000.0),
+            expiring: 1.0,
+            warnings: 2.0,
             held: Some(SharingLimit::InUse),
             status,
             received_bytes: 2048.0,

@@ -9,6 +9,7 @@ use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use libp2p::identity::{Keypair, PublicKey, ed25519};
+use mesh_protocol::membership::SigningKey;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::admission::{Signature, Verifier};
 use mesh_store::files;
@@ -134,6 +135,22 @@ impl Key {
         let malformed = |_| IdentityError::Malformed { path: PathBuf::new() };
         let secret = ed25519::SecretKey::try_from_bytes(secret).map_err(malformed)?;
         Ok(Self(secret.into()))
+    }
+}
+
+impl Verifier for Key {
+    fn verify(&self, key: &[u8; 32], message: &[u8], signature: &Signature) -> bool {
+        Ed25519.verify(key, message, signature)
+    }
+}
+
+impl SigningKey for Key {
+    fn public(&self) -> [u8; 32] {
+        Key::public(self)
+    }
+
+    fn sign(&self, message: &[u8]) -> Signature {
+        Key::sign(self, message)
     }
 }
 

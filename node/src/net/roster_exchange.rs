@@ -5,7 +5,7 @@ use std::io;
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::admission::{Farewell, PeerRegistry, Revocation};
+use mesh_protocol::wire::admission::{Farewell, Revocation};
 use mesh_protocol::wire::roster::{Roster, RosterMember, RosterNote};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
@@ -80,7 +80,7 @@ fn apply_roster(from: PeerId, roster: Roster, membership: &SharedMembership) -> 
         RosterChanges { note: roster.note.map(|note| (from, note)), ..RosterChanges::default() };
     for revocation in roster.revocations {
         // Most are known, and a look-up costs less than checking a signature.
-        let is_known = membership.lock().is_revoked(revocation.peer);
+        let is_known = membership.lock().has_revocation(revocation.peer);
         if !is_known
             && revocation.verify(mesh, now_s, &Ed25519).is_ok()
             && membership.lock().learn_revocation(&revocation)

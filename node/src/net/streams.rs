@@ -42,6 +42,8 @@ pub(super) enum Channel {
     Reach,
     /// Introductions of [`mesh_protocol::wire::reach`].
     Introduction,
+    /// [`mesh_protocol::wire::upkeep`]. Release 0.1.0 does not have it.
+    Upkeep,
 }
 
 impl Channel {
@@ -60,7 +62,7 @@ impl Channel {
     }
 }
 
-const CHANNELS: [(Channel, &str); 11] = [
+const CHANNELS: [(Channel, &str); 12] = [
     (Channel::Service(Service::Claim), "claim"),
     (Channel::Service(Service::Transfer), "transfer"),
     (Channel::Service(Service::Records), "records"),
@@ -72,6 +74,7 @@ const CHANNELS: [(Channel, &str); 11] = [
     (Channel::Probe, "probe"),
     (Channel::Reach, "reach"),
     (Channel::Introduction, "introduction"),
+    (Channel::Upkeep, "upkeep"),
 ];
 
 /// A channel with its protocol name.

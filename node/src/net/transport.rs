@@ -15,8 +15,8 @@ use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::admission::{
-    Admission, AdmissionContext, Certificate, Credentials, Input, Output, PREAMBLE_BYTES, Refusal,
-    is_preamble, preamble,
+    Admission, AdmissionContext, Certificate, Input, Output, PREAMBLE_BYTES, Refusal, is_preamble,
+    preamble,
 };
 use thiserror::Error;
 use tokio::sync::mpsc;
@@ -184,9 +184,22 @@ impl ConnectionAdmission {
         let context = self.context(other);
         let mut out = Vec::new();
         let mut machine = match dials {
-            true => Admission::dial(Time::ZERO, context, self.credentials(other)?),
+            true => {
+                let credentials = self.membership.lock().credentials(other, context.now_s);
+                Admission::dial(
+                    Time::ZERO,
+                    context,
+                    credentials.ok_or(ConnectError::NoCredentials)?,
+                )
+            }
             false => {
-                let own = self.membership.lock().certificate().cloned();
+                let own = {
+                    let membership = self.membership.lock();
+                    // Only a dialer can show a ticket, and this connection would keep it from dialling.
+                    let must_dial =
+                        membership.issuer() == Some(other) && !membership.has_mesh_key();
+                    membership.certificate().filter(|_| !must_dial).cloned()
+                };
                 let own = Box::new(own.ok_or(ConnectError::NoCredentials)?);
                 Admission::listen(Time::ZERO, context, own, random()?, &mut out)
             }
@@ -201,6 +214,12 @@ impl ConnectionAdmission {
                             membership.redeem(ticket, other, (&name, lifetime), context.now_s)
                         };
                         let granted = self.membership.commit(redeem).await.map(Box::new);
+                        self.step(&mut machine, Input::Granted(granted), &mut out);
+                    }
+                    Output::Renew(request) => {
+                        let answer = self.membership.lock().readmit(other, &request, context.now_s);
+                        let granted = self.membership.after_saving(&request, answer).await;
+                        let granted = granted.map(Box::new).map_err(Refusal::from);
                         self.step(&mut machine, Input::Granted(granted), &mut out);
                     }
                     Output::Refused(refusal) => {
@@ -235,20 +254,6 @@ impl ConnectionAdmission {
         AdmissionContext { mesh, own, other, now_s: now_s(), timeout: limits::ADMISSION_TIMEOUT }
     }
 
-    /// Returns this node's credentials for a listener. Only the issuer of the ticket may see it.
-    pub(super) fn credentials(&self, other: PeerId) -> Result<Credentials, ConnectError> {
-        let membership = self.membership.lock();
-        if let Some(own) = membership.certificate() {
-            return Ok(Credentials::Certificate(Box::new(own.clone())));
-        }
-        let ticket = membership.ticket().filter(|ticket| ticket.issuer == other);
-        let name = membership.name().to_owned();
-        ticket.map_or(Err(ConnectError::NoCredentials), |ticket| {
-            let lifetime = membership.lifetime();
-            Ok(Credentials::Ticket { secret: ticket.secret, name, lifetime })
-        })
-    }
-
     fn step(&self, machine: &mut Admission, input: Input<'_>, out: &mut Vec<Output>) {
         machine.handle(Time::ZERO, input, &*self.membership.lock(), out);
     }
@@ -268,7 +273,7 @@ impl ConnectionAdmission {
         let join = move |membership: &mut Membership| {
             // After a crash, this node reconnects to the member that admitted it.
             membership.add_connected(certificate.clone(), now_s);
-            membership.join_granted(granted.clone());
+            membership.accept_grant(certificate.peer(), granted.clone(), now_s);
             Ok::<_, MembershipError>(())
         };
         let joined = self.membership.commit(join).await;

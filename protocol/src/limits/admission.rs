@@ -65,8 +65,8 @@ pub const ROSTER_MESSAGES: usize =
 /// Maximum number of members that a node remembers. Those that it has never met are evicted first.
 pub const MEMBERS_KEPT: usize = 4096;
 
-/// Maximum number of revocations that a node keeps. They are never evicted; a new one is ignored
-/// when there is no space.
+/// Maximum number of revocations that one admin may sign. Nodes keep all of them, and any number that the key of the
+/// mesh signs.
 pub const REVOCATIONS_KEPT: usize = 4096;
 
 /// Maximum number of farewells that a node keeps. The oldest are evicted first.

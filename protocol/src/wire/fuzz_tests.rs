@@ -25,6 +25,7 @@ use super::submission::{
 };
 use super::tests::{from_requesters, from_workers, offers, reductions, values};
 use super::transfer::{Answer, Encoding, Want, WantedRange};
+use super::upkeep::{Declined, Greeting, RenewalRequest, UpkeepReply, UpkeepRequest};
 use crate::codec::{CodecError, Message};
 use crate::limits;
 use crate::name::{OutputRef, ThunkName};
@@ -42,7 +43,7 @@ const fn kind<M: Message>(name: &'static str) -> Kind {
 
 /// All kinds: messages on streams and in gossip, and objects that are decoded on arrival. New
 /// messages must be added here.
-const KINDS: [Kind; 21] = [
+const KINDS: [Kind; 23] = [
     kind::<Offer>("offer"),
     kind::<FromWorker>("from worker"),
     kind::<FromRequester>("from requester"),
@@ -53,6 +54,8 @@ const KINDS: [Kind; 21] = [
     kind::<ReachMessage>("reach message"),
     kind::<FromListener>("from listener"),
     kind::<FromDialer>("from dialer"),
+    kind::<UpkeepRequest>("upkeep request"),
+    kind::<UpkeepReply>("upkeep reply"),
     kind::<Certificate>("certificate"),
     kind::<Revocation>("revocation"),
     kind::<RecordRequest>("record request"),
@@ -119,7 +122,29 @@ fn dialers() -> impl Strategy<Value = FromDialer> {
             lifetime: lifetime.map(crate::time::Span::from_us),
         });
     let certificate = certificates().prop_map(|one| FromDialer::Certificate(Box::new(one)));
-    prop_oneof![ticket, certificate]
+    prop_oneof![ticket, certificate, renewals().prop_map(FromDialer::Renewal)]
+}
+
+fn renewals() -> impl Strategy<Value = Box<RenewalRequest>> {
+    (certificates(), certificates(), any::<u64>()).prop_map(|(certificate, origin, now_s)| {
+        Box::new(RenewalRequest { certificate, origin, now_s })
+    })
+}
+
+fn greetings() -> impl Strategy<Value = Greeting> {
+    any::<(u64, u64)>().prop_map(|(instance, now_s)| Greeting { instance, now_s })
+}
+
+fn upkeep_requests() -> impl Strategy<Value = UpkeepRequest> {
+    let (greet, renew) =
+        (greetings().prop_map(UpkeepRequest::Greet), renewals().prop_map(UpkeepRequest::Renew));
+    prop_oneof![greet, renew, Just(UpkeepRequest::Cloned)]
+}
+
+fn upkeep_replies() -> impl Strategy<Value = UpkeepReply> {
+    let renewed = certificates().prop_map(|it| UpkeepReply::Renewed(Box::new(it)));
+    let declined = Just(UpkeepReply::Declined(Declined::Clock));
+    prop_oneof![greetings().prop_map(UpkeepReply::Greeting), renewed, declined]
 }
 
 fn rosters() -> impl Strategy<Value = Roster> {
@@ -259,6 +284,8 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         reach_messages().prop_map(encoded),
         listeners().prop_map(encoded),
         dialers().prop_map(encoded),
+        upkeep_requests().prop_map(encoded),
+        upkeep_replies().prop_map(encoded),
         certificates().prop_map(encoded),
         revocations().prop_map(encoded),
         rosters().prop_map(encoded),

@@ -14,6 +14,7 @@ pub mod relay;
 pub mod roster;
 pub mod submission;
 pub mod transfer;
+pub mod upkeep;
 
 #[cfg(test)]
 mod fuzz_tests;

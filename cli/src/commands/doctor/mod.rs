@@ -1,5 +1,6 @@
 //! `mesh doctor`
 
+mod membership;
 mod trials;
 
 use std::path::PathBuf;
@@ -49,6 +50,7 @@ fn checks() -> Vec<Check> {
         broken.for_each(|check| check.status = Status::Limited);
     }
     checks.extend(trials);
+    checks.extend(membership::checks());
     checks
 }
 

@@ -77,6 +77,17 @@ fn quoted(before: &str, path: &Path) -> Result<String, Unwritable> {
     Ok(format!("\"{before}{escaped}\""))
 }
 
+/// Returns the value of a variable in the text of a unit that [`Unit::text`] wrote.
+pub(super) fn variable(text: &str, name: &str) -> Option<String> {
+    let before = format!("Environment=\"{name}=");
+    let escaped = text.lines().find_map(|line| line.strip_prefix(&before)?.strip_suffix('"'))?;
+    let (mut value, mut rest) = (String::new(), escaped.chars());
+    while let Some(next) = rest.next() {
+        value.push(if matches!(next, '\\' | '%') { rest.next()? } else { next });
+    }
+    Some(value)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,6 +117,8 @@ mod tests {
         let text = unit("/opt/100% \"m\\esh\"/$mesh", "/a b").unwrap();
         assert!(text.contains("ExecStart=:\"/opt/100%% \\\"m\\\\esh\\\"/$mesh\" join\n"), "{text}");
         assert!(text.contains("Environment=\"MESH_HOME=/a b\"\n"), "{text}");
+        let odd = "/100% \"m\\esh\"";
+        assert_eq!(variable(&unit("/mesh", odd).unwrap(), "MESH_HOME").as_deref(), Some(odd));
         assert_eq!(unit("/a\nExecStart=/b", "/c"), Err(Unwritable("/a\nExecStart=/b".into())));
     }
 }

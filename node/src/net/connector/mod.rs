@@ -34,6 +34,7 @@ use self::sockets::{CrossingWatch, PLAIN};
 pub(super) use self::sockets::{Socket, Sockets};
 use super::identity::{from_libp2p, random, to_libp2p};
 use super::interfaces::Interfaces;
+use super::membership::now_s;
 use super::multiaddrs::{is_circuit, peer_of, relay_of};
 use super::transport::{ConnectError, Connection, ConnectionAdmission, admit_in_time};
 
@@ -277,7 +278,7 @@ impl Shared {
     /// Returns the issuer and the secret of the ticket that this node would show at the address.
     fn ticket_for(&self, address: &Multiaddr) -> Option<(mesh_protocol::peer::PeerId, Secret)> {
         let peer = from_libp2p(&peer_of(address)?)?;
-        match self.admission.credentials(peer).ok()? {
+        match self.admission.membership.lock().credentials(peer, now_s())? {
             Credentials::Ticket { secret, .. } => Some((peer, secret)),
             _ => None,
         }

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_protocol::codec::CodecError;
 use mesh_protocol::limits;
+use mesh_protocol::membership::Denied;
 use mesh_protocol::wire::admission::{MeshId, Refusal};
 use thiserror::Error;
 
@@ -44,9 +45,19 @@ pub enum MembershipError {
     /// This node does not know the member.
     #[error("this node does not know that member; `mesh peers` lists the members")]
     UnknownMember,
-    /// The node keeps its maximum number of revocations.
-    #[error("this mesh has revoked its maximum number of members; create a new mesh")]
+    /// This admin has signed its maximum number of revocations.
+    #[error(
+        "this admin has revoked its maximum number of members; run the command on another admin"
+    )]
     Revocations,
+    /// The ticket is for this other mesh.
+    #[error(
+        "the ticket is for mesh {0:?}, but this node is already a member of another mesh; run `mesh leave` first"
+    )]
+    OtherMesh(MeshId),
+    /// The certificate of this node has expired, as the text describes.
+    #[error("{0}")]
+    Expired(String),
     /// The node stopped meanwhile.
     #[error("the node stopped before the change was complete")]
     Interrupted,
@@ -57,6 +68,20 @@ impl MembershipError {
     pub fn is_full(&self) -> bool {
         let Self::Identity(IdentityError::Io { source, .. }) = self else { return false };
         mesh_store::is_disk_full(source)
+    }
+
+    /// Returns the error for a decision about the membership in this file.
+    pub(super) fn denied(path: &Path) -> impl Fn(Denied) -> Self {
+        move |denied| match denied {
+            Denied::NotAdmin => Self::NotAdmin,
+            Denied::Uses => Self::Uses,
+            Denied::Tickets => Self::Tickets,
+            Denied::UnknownTicket => Self::UnknownTicket,
+            Denied::UnknownMember => Self::UnknownMember,
+            Denied::Revocations => Self::Revocations,
+            Denied::OtherMesh(mesh) => Self::OtherMesh(mesh),
+            Denied::Codec(source) => Self::damaged(path)(source),
+        }
     }
 
     /// Returns the error for a file that cannot be encoded or decoded.

@@ -17,8 +17,8 @@ const STEPS: [&str; 5] = ["found", "invite", "redeem", "revoke", "withdraw"];
 /// Performs a step. Returns true if it is confirmed.
 fn step(name: &str, founder: &mut Membership) -> bool {
     let ticket =
-        |it: &Membership| it.file.issued.keys().next().copied().unwrap_or(TicketId([0; 16]));
-    let before = founder.file.encode().unwrap();
+        |it: &Membership| it.state().issued.keys().next().copied().unwrap_or(TicketId([0; 16]));
+    let before = file::seal(file::FILE_FORMAT, founder.state()).unwrap();
     let done = match name {
         "invite" => {
             let secret = Secret(random().unwrap());
@@ -38,7 +38,11 @@ fn step(name: &str, founder: &mut Membership) -> bool {
     };
     if let Err(error) = &done {
         assert!(!error.to_string().is_empty());
-        assert_eq!(founder.file.encode().unwrap(), before, "{name}: changed nothing");
+        assert_eq!(
+            file::seal(file::FILE_FORMAT, founder.state()).unwrap(),
+            before,
+            "{name}: changed nothing"
+        );
     }
     done.is_ok()
 }
@@ -58,7 +62,7 @@ fn child() {
 
 /// Returns true if the file contains the result of this step.
 fn is_done(name: &str, founder: &Membership) -> bool {
-    let issued = founder.file.issued.values().next();
+    let issued = founder.state().issued.values().next();
     match name {
         "invite" => issued.is_some(),
         "redeem" => issued.is_some_and(|issued| issued.redeemed.contains_key(&PEER)),

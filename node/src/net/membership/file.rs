@@ -1,26 +1,23 @@
-//! The file of a membership. It ends in the SHA-256 of what precedes it, because a damaged file could readmit
-//! a revoked member.
+//! The files of a membership. The two with revocations and sponsors end in the SHA-256 of what precedes it, because a
+//! damaged file could readmit a revoked member. All functions take the path of the main file.
 
-use std::collections::BTreeMap;
-use std::io;
+use std::collections::BTreeSet;
+use std::io::{self, Read as _};
 use std::path::Path;
 
 use mesh_protocol::codec::{self, CodecError, Format};
 use mesh_protocol::limits;
+use mesh_protocol::membership::{Annex, State};
 use mesh_protocol::name::Digest;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::admission::{
-    Certificate, Farewell, MeshId, Revocation, Ticket, TicketId, clean_name,
-};
 use mesh_store::files;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::super::identity::{IdentityError, Replace, write_private};
-use super::members::Member;
-use super::tickets::IssuedTicket;
 use super::{MembershipError, version_1};
 
-/// Format of the file. Its maximum size follows from that of its content, mostly members.
+/// Format of the main file. Its maximum size follows from that of its content, mostly members.
 pub(super) const FILE_FORMAT: Format = Format {
     magic: *b"\x89MBOOK\0\x03",
     bytes_max: 2 * limits::ROSTER_BYTES * limits::ROSTER_MESSAGES as u64,
@@ -29,79 +26,108 @@ pub(super) const FILE_FORMAT: Format = Format {
 /// Format of the previous version, which had no checksum.
 const UNSEALED_FORMAT: Format = Format { magic: *b"\x89MBOOK\0\x02", ..FILE_FORMAT };
 
+const ANNEX: &str = "annex";
+const ANNEX_FORMAT: Format = Format { magic: *b"\x89MANNEX\x01", ..FILE_FORMAT };
+
+const REFUSERS: &str = "refusers";
+const REFUSERS_FORMAT: Format =
+    Format { magic: *b"\x89MREFUS\x01", bytes_max: 64 * (limits::MEMBERS_KEPT as u64 + 1) };
+
 /// Length of the checksum, in bytes.
 const SEAL_BYTES: usize = 32;
 
-/// Content of the file.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct MembershipFile {
-    pub(super) mesh: MeshId,
-    /// `None` until the ticket is redeemed.
-    pub(super) own: Option<Certificate>,
-    /// Ticket by which this node joined, or will join.
-    pub(super) ticket: Option<Ticket>,
-    pub(super) name: String,
-    /// True if this node will leave soon for good.
-    pub(super) is_ephemeral: bool,
-    pub(super) members: BTreeMap<PeerId, Member>,
-    pub(super) revocations: BTreeMap<PeerId, Revocation>,
-    pub(super) farewells: BTreeMap<PeerId, Farewell>,
-    /// Members that the owner removed from the list until they return, with the time of the
-    /// removal.
-    pub(super) forgotten: BTreeMap<PeerId, u64>,
-    pub(super) issued: BTreeMap<TicketId, IssuedTicket>,
+/// Reads the main file; `None` if there is none.
+pub(super) fn read_state(path: &Path) -> Result<Option<State>, MembershipError> {
+    read(path, FILE_FORMAT, |bytes| {
+        version_1::decode(bytes).unwrap_or_else(|| match codec::decode(UNSEALED_FORMAT, bytes) {
+            Err(CodecError::Version(version)) if FILE_FORMAT.magic.ends_with(&[version]) => {
+                unseal(FILE_FORMAT, bytes)
+            }
+            other => other,
+        })
+    })
 }
 
-impl MembershipFile {
-    /// Returns the content for a node that is not yet a member of the mesh.
-    pub(super) fn new(mesh: MeshId, name: &str) -> Self {
-        Self {
-            mesh,
-            own: None,
-            ticket: None,
-            name: clean_name(name),
-            is_ephemeral: false,
-            members: BTreeMap::new(),
-            revocations: BTreeMap::new(),
-            farewells: BTreeMap::new(),
-            forgotten: BTreeMap::new(),
-            issued: BTreeMap::new(),
-        }
+/// Replaces the main file. One of an earlier format is copied first.
+pub(super) fn write_state(path: &Path, state: &State) -> Result<(), MembershipError> {
+    let mut magic = [0; 8];
+    let file = files::open(path, std::fs::File::options().read(true));
+    if file.and_then(|mut file| file.read_exact(&mut magic)).is_ok()
+        && magic[..7] == FILE_FORMAT.magic[..7]
+        && magic != FILE_FORMAT.magic
+    {
+        let old = read(path, FILE_FORMAT, |bytes| Ok(bytes.to_vec()))?.unwrap_or_default();
+        write(&path.with_extension(format!("v{}", magic[7])), Ok(old))?;
     }
+    write(path, seal(FILE_FORMAT, state))
+}
 
-    /// Reads a file; `None` if there is none.
-    pub(super) fn read(path: &Path) -> Result<Option<Self>, MembershipError> {
-        let bytes = match files::read(path, FILE_FORMAT.bytes_max + SEAL_BYTES as u64) {
-            Ok(bytes) => bytes,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(IdentityError::io("read", path)(error).into()),
-        };
-        let file = version_1::decode(&bytes).unwrap_or_else(|| Self::decode(&bytes));
-        file.map(Some).map_err(MembershipError::damaged(path))
-    }
+pub(super) fn read_annex(path: &Path) -> Result<Option<Annex>, MembershipError> {
+    read(&path.with_file_name(ANNEX), ANNEX_FORMAT, |bytes| unseal(ANNEX_FORMAT, bytes))
+}
 
-    /// Replaces a file.
-    pub(super) fn write(&self, path: &Path) -> Result<(), MembershipError> {
-        let bytes = self.encode().map_err(MembershipError::damaged(path))?;
-        let written = write_private(path, &bytes, Replace::Always);
-        Ok(written.map_err(IdentityError::io("write", path))?)
-    }
+pub(super) fn write_annex(path: &Path, annex: &Annex) -> Result<(), MembershipError> {
+    write(&path.with_file_name(ANNEX), seal(ANNEX_FORMAT, annex))
+}
 
-    pub(super) fn encode(&self) -> Result<Vec<u8>, CodecError> {
-        let mut bytes = codec::encode(FILE_FORMAT, self)?;
-        bytes.extend(Digest::of(&bytes).sha256);
-        Ok(bytes)
-    }
+/// Reads the members that refuse this node.
+pub(super) fn read_refusers(path: &Path) -> Result<BTreeSet<PeerId>, MembershipError> {
+    let decode = |bytes: &[u8]| codec::decode(REFUSERS_FORMAT, bytes);
+    Ok(read(&path.with_file_name(REFUSERS), REFUSERS_FORMAT, decode)?.unwrap_or_default())
+}
 
-    fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        match codec::decode(UNSEALED_FORMAT, bytes) {
-            Err(CodecError::Version(version)) if FILE_FORMAT.magic.ends_with(&[version]) => {}
-            other => return other,
-        }
-        let (content, seal) = bytes.split_at(bytes.len().saturating_sub(SEAL_BYTES));
-        if Digest::of(content).sha256 != seal {
-            return Err(CodecError::Malformed("wrong checksum".to_owned()));
-        }
-        codec::decode(FILE_FORMAT, content)
+/// Writes the members that refuse this node. Without any, there is no file.
+pub(super) fn write_refusers(
+    path: &Path,
+    refusers: &BTreeSet<PeerId>,
+) -> Result<(), MembershipError> {
+    let path = path.with_file_name(REFUSERS);
+    match refusers.is_empty() {
+        true => remove(&path),
+        false => write(&path, codec::encode(REFUSERS_FORMAT, refusers)),
     }
+}
+
+/// Removes the files beside the main one.
+pub(super) fn remove_companions(path: &Path) -> Result<(), MembershipError> {
+    [ANNEX, REFUSERS].into_iter().try_for_each(|name| remove(&path.with_file_name(name)))
+}
+
+/// Removes the file with this very path, if it exists.
+pub(super) fn remove(path: &Path) -> Result<(), MembershipError> {
+    match std::fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => Ok(removed.map_err(IdentityError::io("remove", path))?),
+    }
+}
+
+fn read<T>(
+    path: &Path,
+    format: Format,
+    decode: impl FnOnce(&[u8]) -> Result<T, CodecError>,
+) -> Result<Option<T>, MembershipError> {
+    match files::read(path, format.bytes_max + SEAL_BYTES as u64) {
+        Ok(bytes) => decode(&bytes).map(Some).map_err(MembershipError::damaged(path)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(IdentityError::io("read", path)(error).into()),
+    }
+}
+
+fn write(path: &Path, encoded: Result<Vec<u8>, CodecError>) -> Result<(), MembershipError> {
+    let bytes = encoded.map_err(MembershipError::damaged(path))?;
+    Ok(write_private(path, &bytes, Replace::Always).map_err(IdentityError::io("write", path))?)
+}
+
+pub(super) fn seal<T: Serialize>(format: Format, content: &T) -> Result<Vec<u8>, CodecError> {
+    let mut bytes = codec::encode(format, content)?;
+    bytes.extend(Digest::of(&bytes).sha256);
+    Ok(bytes)
+}
+
+fn unseal<T: Serialize + DeserializeOwned>(format: Format, bytes: &[u8]) -> Result<T, CodecError> {
+    let (content, seal) = bytes.split_at(bytes.len().saturating_sub(SEAL_BYTES));
+    if Digest::of(content).sha256 != seal {
+        return Err(CodecError::Malformed("wrong checksum".to_owned()));
+    }
+    codec::decode(format, content)
 }

@@ -1,66 +1,46 @@
-//! Membership: a node's certificate, the other members, revocations and farewells, and the tickets
-//! that the node issued. All of it is in one file, which is replaced as a whole.
-//!
-//! All nodes forget a member that nobody has met for a month. If it returns, it shows its
-//! certificate and is known again.
+//! The membership of this node on the disk. [`mesh_protocol::membership`] makes the decisions.
 //!
 //! ```text
-//! MESH_HOME/identity/node.key     key of this node
-//! MESH_HOME/identity/mesh.key     key of the mesh, on the machine that created it
-//! MESH_HOME/identity/refusers     members that refuse this node as revoked, if there are any
-//! MESH_HOME/identity/membership   everything else
+//! MESH_HOME/identity/node.key       key of this node
+//! MESH_HOME/identity/mesh.key       key of the mesh, on the machine that created it
+//! MESH_HOME/identity/membership     certificate, members, revocations, farewells and tickets
+//! MESH_HOME/identity/annex          facts that release 0.1.0 does not know: sponsors, absent members
+//! MESH_HOME/identity/refusers       members that refuse this node as revoked, if there are any
+//! MESH_HOME/identity/membership.vN  copy of a membership of the earlier format N
 //! ```
 
 mod error;
-mod exclusion;
-mod farewells;
 mod file;
-mod members;
-mod revocations;
 mod shared;
-mod tickets;
 mod version_1;
 
-use std::collections::BTreeSet;
 use std::io;
+use std::ops::{Deref, DerefMut};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use mesh_protocol::membership::Registry;
+pub use mesh_protocol::membership::{Member, RevokedBy, Standing, TicketInfo};
+use mesh_protocol::name::Digest;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{
-    Certificate, Grant, MeshId, PeerRegistry, Roles, Secret, Signature, SignedGrant, Ticket,
-    TicketId, Verifier, clean_name,
+    Certificate, Farewell, PeerRegistry, Revocation, Roles, Secret, Signature, Ticket, TicketId,
+    Verifier,
 };
 
 pub use self::error::{MembershipError, Unsaved};
-pub use self::exclusion::RevokedBy;
-use self::file::MembershipFile;
-pub use self::members::Member;
 pub(super) use self::shared::SharedMembership;
-pub use self::tickets::TicketInfo;
-use super::identity::{Ed25519, IdentityError, Key};
+use super::identity::{IdentityError, Key};
 use crate::fault::{self, FaultPoint};
 
-/// Validity of a certificate: a year.
-const CERTIFICATE_LIFE: Span = Span::from_s(365 * 24 * 60 * 60);
-
-/// Validity of the certificate of a mesh's founder: practically unlimited.
-const FOUNDER_CERTIFICATE_LIFE: Span = CERTIFICATE_LIFE.saturating_mul(100);
-
-/// Membership of a node in one mesh. Methods change it in memory only; [`Membership::commit`]
-/// writes a change to the disk first.
+/// Membership of a node in one mesh: a [`Registry`] and its files. Methods change it in memory only;
+/// [`Membership::commit`] writes a change to the disk first.
 #[derive(Clone, Debug)]
 pub struct Membership {
     path: PathBuf,
-    node: Key,
-    mesh_key: Option<Key>,
-    file: MembershipFile,
-    /// Members that have refused this node as revoked.
-    refusers: BTreeSet<PeerId>,
-    is_dirty: bool,
-    /// Maximum life of an ephemeral node, which is never restarted.
-    lifetime: Option<Span>,
+    registry: Registry<Key>,
 }
 
 /// Returns the time of this machine's clock, in seconds since 1970.
@@ -74,22 +54,17 @@ fn paths(home: &Path) -> [PathBuf; 3] {
 }
 
 impl Membership {
-    /// Creates a mesh, with this node as its first member and admin.
+    /// Creates a mesh, with this node as its first member and admin. If the home has the key of a mesh, the node
+    /// becomes a founder of that mesh.
     pub fn found(home: &Path, name: &str, now_s: u64) -> Result<Self, MembershipError> {
         Self::refuse_second(home)?;
         let [node, mesh, path] = paths(home);
         let (node, mesh_key) = (Key::load_or_create(&node)?, Key::load_or_create(&mesh)?);
-        let mesh = MeshId(mesh_key.public());
-        let mut membership = Self::new(path, node, Some(mesh_key), mesh, name);
-        let own = membership.own();
-        let grant = membership.grant(own, Roles::ADMIN, name, now_s, FOUNDER_CERTIFICATE_LIFE);
-        membership.file.own = Some(membership.certify(grant, now_s)?);
-        membership.write_refusers()?;
-        membership.write()?;
-        Ok(membership)
+        let registry = Registry::found(node, mesh_key, name, now_s);
+        Self::create(registry.map_err(MembershipError::denied(&path))?, path)
     }
 
-    /// Prepares to join by a ticket. [`Membership::join_granted`] completes it. A node with a `lifetime` is
+    /// Prepares to join by a ticket. [`Registry::join_granted`] completes it. A node with a `lifetime` is
     /// ephemeral.
     pub fn invited(
         home: &Path,
@@ -99,36 +74,33 @@ impl Membership {
     ) -> Result<Self, MembershipError> {
         Self::refuse_second(home)?;
         let [node, _, path] = paths(home);
-        let mut membership = Self::new(path, Key::load_or_create(&node)?, None, ticket.mesh, name);
-        membership.file.ticket = Some(ticket);
-        membership.file.is_ephemeral = lifetime.is_some();
-        membership.lifetime = lifetime;
+        Self::create(Registry::invited(Key::load_or_create(&node)?, ticket, name, lifetime), path)
+    }
+
+    fn create(registry: Registry<Key>, path: PathBuf) -> Result<Self, MembershipError> {
         // Those of an earlier membership say nothing about this one.
-        membership.write_refusers()?;
+        file::remove_companions(&path)?;
+        let membership = Self { path, registry };
         membership.write()?;
         Ok(membership)
     }
 
     /// Reads the membership of this node; `None` if there is none.
     pub fn open(home: &Path) -> Result<Option<Self>, MembershipError> {
-        let [node, mesh_key, path] = paths(home);
-        let Some(file) = MembershipFile::read(&path)? else { return Ok(None) };
-        let key = Key::load(&mesh_key)?.filter(|key| key.public() == file.mesh.0);
-        let certified = file.own.as_ref().map(|own| own.member.grant.peer);
-        let (node_path, node) = (node.clone(), Key::load_or_create(&node)?);
-        if certified.is_some_and(|peer| peer.0 != node.public()) {
+        let [node_path, mesh_key, path] = paths(home);
+        let Some(state) = file::read_state(&path)? else { return Ok(None) };
+        let (mesh_key, node) = (Key::load(&mesh_key)?, Key::load_or_create(&node_path)?);
+        if state.own.as_ref().is_some_and(|own| own.peer().0 != node.public()) {
             return Err(MembershipError::WrongKey(node_path));
         }
-        let refusers = exclusion::read_refusers(&path)?;
-        Ok(Some(Self {
-            path,
-            node,
-            mesh_key: key,
-            file,
-            refusers,
-            is_dirty: false,
-            lifetime: None,
-        }))
+        let (annex, refusers) = (file::read_annex(&path)?, file::read_refusers(&path)?);
+        Ok(Some(Self { registry: Registry::restore(node, mesh_key, state, annex, refusers), path }))
+    }
+
+    /// Returns true if a home has the key of a mesh.
+    pub fn has_key_file(home: &Path) -> bool {
+        let [_, mesh_key, _] = paths(home);
+        mesh_key.exists()
     }
 
     /// Removes the membership permanently, and the key of the mesh if it is here. The node keeps
@@ -149,85 +121,20 @@ impl Membership {
         Ok(was_there)
     }
 
+    /// Removes the key of a node that has left, so that it joins as another machine.
+    pub fn discard_key(home: &Path) -> Result<(), MembershipError> {
+        let [node, ..] = paths(home);
+        file::remove(&node)
+    }
+
     /// Returns an error if this node is a member. A ticket that was never redeemed may be replaced.
     fn refuse_second(home: &Path) -> Result<(), MembershipError> {
         match Self::open(home)? {
-            Some(there) if there.file.own.is_some() => {
-                Err(MembershipError::Already(there.file.mesh))
+            Some(there) if there.certificate().is_some() => {
+                Err(MembershipError::Already(there.mesh()))
             }
             _ => Ok(()),
         }
-    }
-
-    fn new(path: PathBuf, node: Key, mesh_key: Option<Key>, mesh: MeshId, name: &str) -> Self {
-        let file = MembershipFile::new(mesh, name);
-        Self {
-            path,
-            node,
-            mesh_key,
-            file,
-            refusers: BTreeSet::new(),
-            is_dirty: false,
-            lifetime: None,
-        }
-    }
-
-    /// Returns the id of this node.
-    pub fn own(&self) -> PeerId {
-        PeerId(self.node.public())
-    }
-
-    /// Returns the key of this node.
-    pub fn key(&self) -> &Key {
-        &self.node
-    }
-
-    /// Returns the id of the mesh.
-    pub fn mesh(&self) -> MeshId {
-        self.file.mesh
-    }
-
-    /// Returns true if the key of the mesh is on this machine.
-    pub fn has_mesh_key(&self) -> bool {
-        self.mesh_key.is_some()
-    }
-
-    /// Returns the display name of this node.
-    pub fn name(&self) -> &str {
-        match &self.file.own {
-            Some(own) => &own.member.grant.name,
-            None => &self.file.name,
-        }
-    }
-
-    /// Returns the certificate of this node; `None` until its ticket is redeemed.
-    pub fn certificate(&self) -> Option<&Certificate> {
-        self.file.own.as_ref()
-    }
-
-    /// Returns the ticket by which this node joined, or will join.
-    pub fn ticket(&self) -> Option<&Ticket> {
-        self.file.ticket.as_ref()
-    }
-
-    /// Returns true if this node will leave soon for good.
-    pub fn is_ephemeral(&self) -> bool {
-        self.file.is_ephemeral
-    }
-
-    /// Returns the maximum life of an ephemeral node.
-    pub(super) fn lifetime(&self) -> Option<Span> {
-        self.lifetime
-    }
-
-    /// Returns the current roles of a member; `None` if the peer is not a member, or if this node avoids it.
-    pub fn roles(&self, peer: PeerId, now_s: u64) -> Option<Roles> {
-        let grant = match peer == self.own() {
-            true => &self.file.own.as_ref()?.member.grant,
-            false => &self.file.members.get(&peer)?.certificate.member.grant,
-        };
-        (grant.expires_s > now_s && !self.is_revoked(peer) && !self.avoids(peer))
-            .then_some(grant.roles)
     }
 
     /// Applies a change that others will rely on: first on the disk, then in memory. If writing
@@ -243,57 +150,96 @@ impl Membership {
         Ok(made)
     }
 
-    /// Stores the certificate that this node received for its ticket.
-    pub fn join_granted(&mut self, certificate: Certificate) {
-        self.file.own = Some(certificate);
+    /// Performs [`Registry::invite`].
+    pub fn invite(
+        &mut self,
+        secret: Secret,
+        terms: (Roles, u32, Span),
+        addresses: Vec<String>,
+        now_s: u64,
+    ) -> Result<Ticket, MembershipError> {
+        self.registry
+            .invite(secret, terms, addresses, now_s)
+            .map_err(MembershipError::denied(&self.path))
+    }
+
+    /// Performs [`Registry::withdraw`].
+    pub fn withdraw(&mut self, ticket: TicketId) -> Result<(), MembershipError> {
+        self.registry.withdraw(ticket).map_err(MembershipError::denied(&self.path))
+    }
+
+    /// Performs [`Registry::revoke`].
+    pub fn revoke(&mut self, peer: PeerId, now_s: u64) -> Result<Revocation, MembershipError> {
+        self.registry.revoke(peer, now_s).map_err(MembershipError::denied(&self.path))
+    }
+
+    /// Performs [`Registry::forget`].
+    pub fn forget(&mut self, peer: PeerId, now_s: u64) -> Result<(), MembershipError> {
+        self.registry.forget(peer, now_s).map_err(MembershipError::denied(&self.path))
+    }
+
+    /// Performs [`Registry::farewell`].
+    pub fn farewell(&self, now_s: u64) -> Result<Farewell, MembershipError> {
+        self.registry.farewell(now_s).map_err(MembershipError::denied(&self.path))
+    }
+
+    /// Performs [`Registry::repair`].
+    pub fn repair(
+        &mut self,
+        ticket: Ticket,
+        name: Option<&str>,
+        now_s: u64,
+    ) -> Result<bool, MembershipError> {
+        self.registry.repair(ticket, name, now_s).map_err(MembershipError::denied(&self.path))
+    }
+
+    /// Returns a fingerprint of the machine and of the file with the node's key. A copy of the home has another one.
+    pub fn place(&self) -> [u8; 32] {
+        let machine = std::fs::read("/etc/machine-id").unwrap_or_default();
+        let inode =
+            std::fs::metadata(self.path.with_file_name("node.key")).map_or(0, |it| it.ino());
+        Digest::of(&[&machine[..], &inode.to_le_bytes()].concat()).sha256
     }
 
     fn write(&self) -> Result<(), MembershipError> {
-        self.file.write(&self.path)
-    }
-
-    fn is_admin(&self, now_s: u64) -> bool {
-        let own = self.roles(self.own(), now_s);
-        self.mesh_key.is_some() || own.is_some_and(|own| own.include(Roles::ADMIN))
-    }
-
-    /// Returns true if this node may grant these roles. Only the key of the mesh makes admins.
-    fn may_sign(&self, roles: Roles, now_s: u64) -> bool {
-        self.mesh_key.is_some() || (self.is_admin(now_s) && !roles.include(Roles::ADMIN))
-    }
-
-    fn grant(&self, peer: PeerId, roles: Roles, name: &str, now_s: u64, life: Span) -> Grant {
-        let expires_s = now_s.saturating_add(life.s());
-        let name = clean_name(name);
-        Grant { mesh: self.file.mesh, peer, roles, name, issued_s: now_s, expires_s }
-    }
-
-    fn certify(&self, grant: Grant, now_s: u64) -> Result<Certificate, MembershipError> {
-        if !self.may_sign(grant.roles, now_s) {
-            return Err(MembershipError::NotAdmin);
+        if self.changes().annex {
+            file::write_annex(&self.path, self.annex())?;
         }
-        let bytes = grant.signed_bytes().map_err(MembershipError::damaged(&self.path))?;
-        let (signer, admin) = match &self.mesh_key {
-            Some(key) => (key, None),
-            None => (&self.node, self.file.own.as_ref().map(|own| own.member.clone())),
-        };
-        Ok(Certificate { member: SignedGrant { grant, signature: signer.sign(&bytes) }, admin })
+        file::write_state(&self.path, self.state())
+    }
+}
+
+impl Deref for Membership {
+    type Target = Registry<Key>;
+
+    fn deref(&self) -> &Registry<Key> {
+        &self.registry
+    }
+}
+
+impl DerefMut for Membership {
+    fn deref_mut(&mut self) -> &mut Registry<Key> {
+        &mut self.registry
     }
 }
 
 impl Verifier for Membership {
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &Signature) -> bool {
-        Ed25519.verify(key, message, signature)
+        self.registry.verify(key, message, signature)
     }
 }
 
 impl PeerRegistry for Membership {
     fn is_revoked(&self, peer: PeerId) -> bool {
-        self.file.revocations.contains_key(&peer)
+        self.registry.is_revoked(peer)
+    }
+
+    fn excludes(&self, certificate: &Certificate) -> bool {
+        self.registry.excludes(certificate)
     }
 
     fn secret(&self, ticket: TicketId) -> Option<Secret> {
-        self.file.issued.get(&ticket).map(|issued| issued.secret)
+        self.registry.secret(ticket)
     }
 }
 

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
+use mesh_protocol::membership::Changes;
+use mesh_protocol::wire::admission::Certificate;
+use mesh_protocol::wire::upkeep::{Declined, RenewalRequest};
 use parking_lot::{Mutex, MutexGuard};
 
-use super::{Membership, MembershipError};
+use super::{Membership, MembershipError, file};
 
 /// Membership shared by the connections and the event loop of one node. The lock is never held
 /// while waiting for a peer or the disk.
@@ -48,15 +51,38 @@ impl SharedMembership {
     /// Writes the changes since the last call. Waits for the disk.
     pub(in crate::net) fn save(&self) -> Result<(), MembershipError> {
         let _writing = self.writing.lock();
-        let learned = {
+        let (changes, learned) = {
             let mut membership = self.lock();
-            std::mem::take(&mut membership.is_dirty).then(|| membership.clone())
+            if membership.changes() == Changes::default() {
+                return Ok(());
+            }
+            let learned = membership.clone();
+            (membership.take_changes(), learned)
         };
-        let Some(learned) = learned else { return Ok(()) };
         // The next call tries again.
         learned
             .write()
-            .and_then(|()| learned.write_refusers())
-            .inspect_err(|_| self.lock().is_dirty = true)
+            .and_then(|()| file::write_refusers(&learned.path, learned.refusers()))
+            .inspect_err(|_| self.lock().return_changes(changes))
+    }
+
+    /// Performs [`SharedMembership::save`] on a thread that may wait for the disk.
+    pub(in crate::net) async fn flush(&self) -> Result<(), MembershipError> {
+        let shared = self.clone();
+        let saved = tokio::task::spawn_blocking(move || shared.save()).await;
+        saved.unwrap_or(Err(MembershipError::Interrupted))
+    }
+
+    /// Returns the answer to a request for a renewal, once the disk has the sponsor that its signer would hide.
+    pub(in crate::net) async fn after_saving(
+        &self,
+        request: &RenewalRequest,
+        answer: Result<Certificate, Declined>,
+    ) -> Result<Certificate, Declined> {
+        let renewed = answer?;
+        if request.origin.signer().is_some_and(|sponsor| renewed.signer() != Some(sponsor)) {
+            self.flush().await.map_err(|_| Declined::NotSaved)?;
+        }
+        Ok(renewed)
     }
 }

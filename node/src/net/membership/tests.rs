@@ -1,11 +1,11 @@
 //! Tests of a membership: its state after crashes, and invalid statements.
 
 use mesh_protocol::codec::CodecError;
-use mesh_protocol::limits;
-use mesh_protocol::wire::admission::{Farewell, Refusal};
+use mesh_protocol::limits::{self, ADMIN_LIFE, CERTIFICATE_LIFE, FORGOTTEN_AFTER};
+use mesh_protocol::wire::admission::{MeshId, Refusal};
 
-use super::members::FORGOTTEN_AFTER;
 use super::*;
+use crate::net::identity::Ed25519;
 
 const NOW_S: u64 = 1_800_000_000;
 const PEER: PeerId = PeerId([1; 32]);
@@ -67,12 +67,12 @@ fn only_a_current_admin_can_admit_members() {
     let own = redeem(&mut founder, ticket.secret.id(), admin.own(), "admin", NOW_S).unwrap();
     admin.join_granted(own.clone());
     founder.learn_member(own, &[], (NOW_S, NOW_S));
-    let ticket = invite(&mut admin, (Roles::MEMBER, 9, 2 * CERTIFICATE_LIFE.s()), NOW_S).unwrap();
+    let ticket = invite(&mut admin, (Roles::MEMBER, 9, 2 * ADMIN_LIFE.s()), NOW_S).unwrap();
     let member = redeem(&mut admin, ticket.secret.id(), PEER, "member", NOW_S).unwrap();
     member.verify(founder.mesh(), PEER, NOW_S, &Ed25519).unwrap();
     assert!(founder.learn_member(member.clone(), &[], (NOW_S, NOW_S)));
     // The admin's certificate expires before the ticket.
-    let late = redeem(&mut admin, ticket.secret.id(), OTHER, "late", NOW_S + CERTIFICATE_LIFE.s());
+    let late = redeem(&mut admin, ticket.secret.id(), OTHER, "late", NOW_S + ADMIN_LIFE.s());
     assert_eq!(late, Err(Refusal::NotGranted));
     // Revoking an admin also revokes the members that it admitted.
     let revocation = founder.commit(|founder| founder.revoke(admin.own(), NOW_S)).unwrap();
@@ -317,7 +317,13 @@ fn a_file_of_the_first_version_can_be_read() {
     let home = tempfile::tempdir().unwrap();
     let founder = Membership::found(home.path(), "founder", NOW_S).unwrap();
     let path = home.path().join("identity/membership");
-    std::fs::write(&path, version_1::encode(&founder.file)).unwrap();
+    let old = version_1::encode(founder.state());
+    std::fs::write(&path, &old).unwrap();
+    let mut read = reopen(home.path());
+    for peer in [PEER, OTHER] {
+        read.commit(|read| read.revoke(peer, NOW_S)).unwrap();
+    }
+    assert_eq!(std::fs::read(path.with_extension("v1")).unwrap(), old, "a copy is kept");
     let read = reopen(home.path());
     assert_eq!((read.mesh(), read.certificate()), (founder.mesh(), founder.certificate()));
     std::fs::write(&path, b"\x89MBOOK\0\x09").unwrap();
@@ -357,7 +363,7 @@ fn an_expired_admin_cannot_revoke() {
     let mut admin = Membership::invited(homes[1].path(), ticket.clone(), "admin", None).unwrap();
     let own = redeem(&mut founder, ticket.secret.id(), admin.own(), "admin", NOW_S).unwrap();
     admin.join_granted(own);
-    let late = admin.commit(|admin| admin.revoke(PEER, NOW_S + CERTIFICATE_LIFE.s()));
+    let late = admin.commit(|admin| admin.revoke(PEER, NOW_S + ADMIN_LIFE.s()));
     assert!(matches!(late, Err(MembershipError::NotAdmin)));
     admin.commit(|admin| admin.revoke(PEER, NOW_S)).unwrap();
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use mesh_protocol::codec::{self, CodecError, Format};
+use mesh_protocol::membership::{self, IssuedTicket, State};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::admission::{Certificate, MeshId, Revocation, Ticket, TicketId};
 use serde::{Deserialize, Serialize};
 
-use super::tickets::IssuedTicket;
-use super::{file, members, now_s};
+use super::{file, now_s};
 
 const FILE_FORMAT: Format = Format { magic: *b"\x89MBOOK\0\x01", ..file::FILE_FORMAT };
 
@@ -31,7 +31,7 @@ struct Member {
 }
 
 /// Decodes a file of this version; `None` if it has another one.
-pub(super) fn decode(bytes: &[u8]) -> Option<Result<file::MembershipFile, CodecError>> {
+pub(super) fn decode(bytes: &[u8]) -> Option<Result<State, CodecError>> {
     match codec::decode::<MembershipFile>(FILE_FORMAT, bytes) {
         Err(CodecError::Version(_)) => None,
         other => Some(other.map(MembershipFile::into_now)),
@@ -39,15 +39,15 @@ pub(super) fn decode(bytes: &[u8]) -> Option<Result<file::MembershipFile, CodecE
 }
 
 impl MembershipFile {
-    fn into_now(self) -> file::MembershipFile {
+    fn into_now(self) -> State {
         let Self { mesh, own, ticket, name, members, revocations, issued } = self;
         // This version has no such times: members count as seen now.
         let seen_s = now_s();
         let members = members.into_iter().map(|(peer, member)| {
             let Member { certificate, addresses, met_s } = member;
-            (peer, members::Member { certificate, addresses, met_s, seen_s })
+            (peer, membership::Member { certificate, addresses, met_s, seen_s })
         });
-        file::MembershipFile {
+        State {
             mesh,
             own,
             ticket,
@@ -64,11 +64,10 @@ impl MembershipFile {
 
 /// Encodes a file of this version.
 #[cfg(test)]
-pub(super) fn encode(file: &file::MembershipFile) -> Vec<u8> {
-    let file::MembershipFile { mesh, own, ticket, name, members, revocations, issued, .. } =
-        file.clone();
+pub(super) fn encode(file: &State) -> Vec<u8> {
+    let State { mesh, own, ticket, name, members, revocations, issued, .. } = file.clone();
     let members = members.into_iter().map(|(peer, member)| {
-        let members::Member { certificate, addresses, met_s, .. } = member;
+        let membership::Member { certificate, addresses, met_s, .. } = member;
         (peer, Member { certificate, addresses, met_s })
     });
     let members = members.collect();

@@ -1,13 +1,41 @@
-//! Failed attempts to reach members, and what they show about them and about this node.
+//! Failed attempts to reach members, what they show, and the search for absent members.
+
+use std::collections::BTreeMap;
 
 use libp2p::swarm::DialError;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::admission::Refusal;
 
+use super::super::identity::from_libp2p;
+use super::super::membership::now_s;
 use super::super::streams::OpenError;
-use super::dial_error::{join_state, refusal};
+use super::MemberInfo;
+use super::addresses::bare;
+use super::dial_error::{away_reason, refusal};
 use super::event_loop::SwarmLoop;
-use super::{JoinState, MemberInfo};
+
+/// Number of absent members that a node without connections dials in each housekeeping interval.
+const DIALS_WHEN_ALONE: usize = 8;
+
+/// Records of the members that could not be reached.
+#[derive(Default)]
+pub(super) struct Absences {
+    /// Time of the last failed dial of each member, in seconds since 1970, and its reason.
+    failures: BTreeMap<PeerId, (u64, String)>,
+    /// Number of dials of absent members so far.
+    turn: usize,
+}
+
+impl Absences {
+    /// Returns the reason of the last failed dial of a member, unless it was before `since_s`.
+    pub(super) fn reason(&self, peer: PeerId, since_s: u64) -> Option<&str> {
+        self.failures.get(&peer).filter(|(at_s, _)| *at_s >= since_s).map(|(_, why)| why.as_str())
+    }
+
+    pub(super) fn clear(&mut self, peer: PeerId) {
+        self.failures.remove(&peer);
+    }
+}
 
 impl SwarmLoop {
     pub(super) fn on_dial_failed(&mut self, peer: PeerId, error: &DialError) {
@@ -16,20 +44,13 @@ impl SwarmLoop {
             let now = self.now();
             return self.reconnect.failed(peer, now);
         }
+        self.record_failure(peer, error);
         let is_known = self.parts.membership.lock().member(peer).is_some();
         let is_issuer = self.issuer() == Some(peer);
         let now = self.now();
         self.reconnect.failed(peer, now);
         if is_issuer {
-            let state = join_state(error);
-            let joined = |known: &JoinState| *known == JoinState::Joined;
-            self.parts.joined.send_if_modified(|known| {
-                let has_changed = !joined(known) && *known != state;
-                if has_changed {
-                    *known = state;
-                }
-                has_changed
-            });
+            self.on_issuer_failed(error);
         } else if is_known && refusal(error) == Some(Refusal::Revoked) {
             self.on_refused_as_revoked(peer);
         } else if !is_known {
@@ -43,11 +64,60 @@ impl SwarmLoop {
         }
     }
 
-    /// Returns the issuer of this node's ticket; `None` if this node is a member.
-    pub(super) fn issuer(&self) -> Option<PeerId> {
-        let membership = self.parts.membership.lock();
-        let ticket = membership.ticket().filter(|_| membership.certificate().is_none());
-        ticket.map(|ticket| ticket.issuer)
+    fn record_failure(&mut self, peer: PeerId, error: &DialError) {
+        let why = self.follow_successor(error).unwrap_or_else(|| away_reason(error));
+        self.on_renewal_failed(peer, &why);
+        let (is_listed, is_known) = {
+            let membership = self.parts.membership.lock();
+            (membership.member(peer).is_some(), membership.contact(peer).is_some())
+        };
+        if is_listed && !self.connected.contains_key(&peer) {
+            self.upkeep.absences.failures.insert(peer, (now_s(), why));
+        } else if is_known && !is_listed && refusal(error) == Some(Refusal::Revoked) {
+            self.on_refused_as_revoked(peer);
+        }
+    }
+
+    /// Dials the member that has answered at the address of another one, such as a founder that was restored with a
+    /// new key. Returns the reason why the other one is away.
+    fn follow_successor(&mut self, error: &DialError) -> Option<String> {
+        let DialError::WrongPeerId { obtained, address } = error else { return None };
+        let successor = from_libp2p(obtained)?;
+        // Its admission has just verified its certificate.
+        let name = self.parts.membership.lock().member(successor)?.name().to_owned();
+        if !self.connected.contains_key(&successor) {
+            self.parts.membership.lock().record_connection(
+                successor,
+                bare(address.clone()),
+                now_s(),
+            );
+            let now = self.now();
+            self.reconnect.schedule_now(successor, now);
+        }
+        Some(format!("another member, {name}, now has its address"))
+    }
+
+    /// Dials absent members in turn: one in each round, or several at once while this node is alone.
+    pub(super) fn seek_absent(&mut self, is_round: bool) {
+        let count =
+            if self.connected.is_empty() { DIALS_WHEN_ALONE } else { usize::from(is_round) };
+        let some: Vec<PeerId> = {
+            let (membership, absences) = (self.parts.membership.lock(), &mut self.upkeep.absences);
+            absences.failures.retain(|peer, _| membership.member(*peer).is_some());
+            let absent = membership.absent().map(|(peer, _)| peer);
+            let (first, count) = (absences.turn % absent.len().max(1), count.min(absent.len()));
+            absences.turn = first + count;
+            absent.cycle().skip(first).take(count).collect()
+        };
+        some.into_iter().for_each(|peer| self.dial_once(peer));
+    }
+
+    /// Dials a listed or absent member, and does not try again.
+    pub(super) fn dial_once(&mut self, peer: PeerId) {
+        match self.dial(peer) {
+            Ok(()) | Err(DialError::DialPeerConditionFalse(_)) => (),
+            Err(error) => self.record_failure(peer, &error),
+        }
     }
 
     pub(super) fn peers(&self) -> Vec<MemberInfo> {

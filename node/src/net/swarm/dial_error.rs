@@ -27,6 +27,26 @@ pub(super) fn join_state(error: &DialError) -> JoinState {
     known.unwrap_or_else(|| JoinState::Unreachable(explain(error)))
 }
 
+/// Returns the reason why a member is away after a failed dial, for people.
+pub(super) fn away_reason(error: &DialError) -> String {
+    let text = match (refusal(error), error) {
+        // Either end may have found that, about the certificate of the other one.
+        (Some(Refusal::Expired), _) => "its certificate has expired, or one of the clocks is ahead",
+        (Some(Refusal::NotYet), _) => {
+            "a certificate is not valid yet, so one of the clocks is behind"
+        }
+        (Some(Refusal::Revoked), _) => "it refuses this machine as revoked",
+        (Some(Refusal::NotGranted), _) => "it cannot renew the certificate of this machine",
+        (Some(refusal), _) => return refusal.to_string(),
+        (None, DialError::NoAddresses) => "no address of it is known",
+        (None, DialError::WrongPeerId { .. } | DialError::LocalPeerId { .. }) => {
+            "another node now has its address"
+        }
+        (None, _) => return format!("cannot reach {}", explain(error)),
+    };
+    text.to_owned()
+}
+
 /// Searches for our own errors among the causes of an error of libp2p.
 fn find_cause<T>(error: &DialError, look: impl Fn(&ConnectError) -> Option<T>) -> Option<T> {
     let DialError::Transport(errors) = error else { return None };

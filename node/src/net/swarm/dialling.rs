@@ -60,7 +60,7 @@ impl SwarmLoop {
         let membership = self.parts.membership.lock();
         let ticket = membership.ticket().filter(|ticket| ticket.issuer == peer);
         let ticket = ticket.into_iter().flat_map(|ticket| &ticket.addresses);
-        let known = membership.member(peer).into_iter().flat_map(|member| &member.addresses);
+        let known = membership.contact(peer).into_iter().flat_map(|member| &member.addresses);
         let known = known.chain(ticket).filter_map(|address| address.parse().ok());
         let mut addresses: Vec<Multiaddr> = Vec::new();
         let neighbour = self.neighbours.get(&peer).into_iter().flatten().cloned();

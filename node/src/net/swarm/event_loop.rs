@@ -26,6 +26,7 @@ use super::super::{NetworkEvent, Service, Topic};
 use super::behaviour::{Behaviour, BehaviourEvent};
 use super::links::{Links, Probed};
 use super::reach::{ReachEvent, ReachState};
+use super::upkeep::{Upkeep, UpkeepCommand, UpkeepResult};
 use super::{JoinState, MemberInfo, RevokedBy, SwarmConfig};
 use crate::deadline::sleep_until;
 
@@ -57,6 +58,7 @@ pub(super) enum Command {
     Dismiss(PeerId),
     Peers(oneshot::Sender<Vec<MemberInfo>>),
     Closest(Target, oneshot::Sender<Closest>),
+    Upkeep(UpkeepCommand),
     Stop,
 }
 
@@ -72,6 +74,8 @@ pub(super) struct Parts {
     pub(super) revoked_by: watch::Sender<Option<RevokedBy>>,
     /// True once the issuer of its ticket has asked this node to end.
     pub(super) dismissed: watch::Sender<bool>,
+    /// Problems of the membership, for people.
+    pub(super) warnings: watch::Sender<Vec<String>>,
     pub(super) seed: u64,
     pub(super) mesh: MeshId,
 }
@@ -90,6 +94,7 @@ pub(super) struct SwarmLoop {
     pub(super) connected: BTreeMap<PeerId, Connected>,
     pub(super) links: Links,
     pub(super) reach: ReachState,
+    pub(super) upkeep: Upkeep,
     pub(super) reconnect: Reconnect,
     /// Requests for streams to peers that are not connected yet.
     pub(super) waiting: BTreeMap<PeerId, Vec<OpenRequest>>,
@@ -139,6 +144,7 @@ enum LoopEvent {
     RosterTaskEnded(Option<RosterResult>),
     Probed(Probed),
     Reach(ReachEvent),
+    Upkeep(UpkeepResult),
     Due,
     Housekeeping,
 }
@@ -151,6 +157,7 @@ impl SwarmLoop {
             connected: BTreeMap::new(),
             links: Links::new(parts.seed),
             reach,
+            upkeep: Upkeep::new(&parts.membership),
             reconnect: Reconnect::new(backoff, parts.seed),
             waiting: BTreeMap::new(),
             neighbours: BTreeMap::new(),
@@ -211,6 +218,7 @@ impl SwarmLoop {
             }
             Some(probed) = self.links.next() => LoopEvent::Probed(probed),
             Some(event) = self.reach.next() => LoopEvent::Reach(event),
+            Some(Ok(result)) = self.upkeep.tasks.join_next() => LoopEvent::Upkeep(result),
             () = sleep_until(due) => LoopEvent::Due,
             _ = housekeeping.tick() => LoopEvent::Housekeeping,
         }
@@ -238,7 +246,11 @@ impl SwarmLoop {
             LoopEvent::RosterTaskEnded(Some(RosterResult::Sent) | None) => (),
             LoopEvent::Probed(probed) => self.on_probed(probed),
             LoopEvent::Reach(event) => self.on_reach(event),
-            LoopEvent::Housekeeping => self.on_housekeeping(),
+            LoopEvent::Upkeep(result) => self.on_upkeep_result(result),
+            LoopEvent::Housekeeping => {
+                self.on_housekeeping();
+                self.on_upkeep_due();
+            }
             LoopEvent::EventSent | LoopEvent::Due => (),
         }
         true
@@ -249,16 +261,13 @@ impl SwarmLoop {
     }
 
     fn on_housekeeping(&mut self) {
-        let (own, now_s) = (self.own(), now_s());
+        let now_s = now_s();
         let (absent, lapsed, members) = {
             let mut membership = self.parts.membership.lock();
             self.connected.keys().for_each(|peer| membership.record_seen(*peer, now_s));
             let absent = membership.forget_absent(now_s);
             let is_no_member = |peer: &PeerId| membership.roles(*peer, now_s).is_none();
             let lapsed: Vec<PeerId> = self.connected.keys().copied().filter(is_no_member).collect();
-            if membership.certificate().is_some() && is_no_member(&own) {
-                tracing::error!("this node was revoked, or its certificate has expired");
-            }
             let members: Vec<PeerId> = membership.members().map(|(peer, _)| peer).collect();
             (absent, lapsed, members)
         };

@@ -13,7 +13,6 @@ use super::super::member_stream::MemberStream;
 use super::super::membership::now_s;
 use super::super::streams::{Channel, IncomingStream, OpenError, OpenRequest};
 use super::super::{NetworkEvent, Service};
-use super::JoinState;
 use super::behaviour::BehaviourEvent;
 use super::event_loop::{Command, Connected, SwarmLoop};
 
@@ -36,6 +35,7 @@ impl SwarmLoop {
             ),
             Command::Peers(reply) => drop(reply.send(self.peers())),
             Command::Closest(target, reply) => self.closest(target, reply),
+            Command::Upkeep(command) => self.on_upkeep_command(command),
             Command::Stop => (),
         }
     }
@@ -123,10 +123,6 @@ impl SwarmLoop {
         }
         self.reconnect.forget(peer);
         self.incompatible.remove(&peer);
-        self.parts.joined.send_if_modified(|state| {
-            let was = std::mem::replace(state, JoinState::Joined);
-            was != JoinState::Joined
-        });
         self.add_route(peer);
         if is_first {
             self.connected.insert(peer, Connected::default());
@@ -134,6 +130,7 @@ impl SwarmLoop {
         }
         self.on_route_up(peer, connection, endpoint);
         self.on_link_up(connection, peer);
+        self.on_upkeep_connected(peer, endpoint.is_dialer());
         for request in self.waiting.remove(&peer).unwrap_or_default() {
             self.open(peer, request);
         }
@@ -199,6 +196,7 @@ impl SwarmLoop {
         let Some(peer) = from_libp2p(&peer) else { return };
         match channel {
             Channel::Roster => self.receive_roster(peer, MemberStream::new(stream, None)),
+            Channel::Upkeep => self.on_upkeep_stream(peer, MemberStream::new(stream, None)),
             Channel::Probe => self.on_probe_stream(connection, stream),
             Channel::Reach => self.on_check_stream(connection, stream),
             Channel::Introduction => self.on_introduction(peer, stream),

@@ -61,7 +61,7 @@ impl Links {
         self.under_way.join_next().await.and_then(Result::ok)
     }
 
-    fn of(&self, peer: PeerId) -> Vec<ConnectionId> {
+    pub(super) fn of(&self, peer: PeerId) -> Vec<ConnectionId> {
         let of = self.links.iter().filter(|(_, link)| link.peer == peer);
         of.map(|(connection, _)| *connection).collect()
     }

@@ -6,6 +6,7 @@
 mod absences;
 mod addresses;
 mod behaviour;
+mod details;
 mod dial_error;
 mod dialling;
 mod event_loop;
@@ -15,8 +16,10 @@ mod links;
 mod listeners;
 mod reach;
 mod removals;
+mod renewals;
 mod rosters;
 mod routing;
+mod upkeep;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU8;
@@ -39,6 +42,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use self::behaviour::Behaviour;
+pub use self::details::{Details, MemberDetails, Presence, certificate_warning};
 use self::event_loop::{Command, Parts, SwarmLoop};
 pub use self::listeners::{can_announce, check_address};
 use self::reach::ReachState;
@@ -233,6 +237,7 @@ pub struct SwarmHandle {
     joined: watch::Receiver<JoinState>,
     revoked_by: watch::Receiver<Option<RevokedBy>>,
     dismissed: watch::Receiver<bool>,
+    warnings: watch::Receiver<Vec<String>>,
 }
 
 /// Result of [`start`].
@@ -251,7 +256,8 @@ pub struct Started {
 pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, StartError> {
     let (own, mesh) = (membership.own(), membership.mesh());
     let keypair = membership.key().keypair();
-    let is_member = membership.certificate().is_some();
+    let is_member = membership.certificate().is_some() && membership.issuer().is_none();
+    let (warnings, warnings_seen) = watch::channel(details::warnings_at_start(&membership));
     let membership = SharedMembership::new(membership);
     let (admission_slots, refusals) = (AdmissionSlots::default(), Refusals::default());
     let (inviters, inviter_requests) = mpsc::channel(limits::ADMISSIONS);
@@ -291,6 +297,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
         addresses,
         revoked_by,
         dismissed,
+        warnings,
         seed,
         mesh,
     };
@@ -305,6 +312,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
         joined: joined_seen,
         revoked_by: revoked_seen,
         dismissed: dismissed_seen,
+        warnings: warnings_seen,
     };
     let patience = config.patience;
     let network = Arc::new(SwarmNetwork { own, commands: command_sender, patience });

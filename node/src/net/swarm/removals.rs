@@ -77,6 +77,13 @@ impl SwarmLoop {
             self.stop_dialling(peer);
             self.on_disconnected(peer);
         }
+        self.follow_revocations();
+    }
+
+    /// Signs and announces the revocations that follow from that of an admin.
+    pub(super) fn follow_revocations(&mut self) {
+        let revocations = self.parts.membership.lock().follow_revocations(now_s());
+        self.announce_removals(revocations, Vec::new());
     }
 
     /// Handles a member's claim that this node was revoked: disconnects those that may be revoked with it.
@@ -89,7 +96,7 @@ impl SwarmLoop {
     }
 
     /// Reports to the owner if this node was revoked.
-    fn report_own_revocation(&self) {
+    pub(super) fn report_own_revocation(&self) {
         let by = self.parts.membership.lock().revoked_by();
         self.parts.revoked_by.send_if_modified(|known| std::mem::replace(known, by) != by);
     }

@@ -287,6 +287,36 @@ impl Certificate {
         self.member.grant.peer
     }
 
+    /// Returns the admin that signed the certificate; `None` for the key of the mesh.
+    pub fn signer(&self) -> Option<PeerId> {
+        self.admin.as_ref().map(|admin| admin.grant.peer)
+    }
+
+    /// Returns the end of the validity of the whole chain, in seconds since 1970.
+    pub fn expires_s(&self) -> u64 {
+        let admin_s = self.admin.as_ref().map_or(u64::MAX, |admin| admin.grant.expires_s);
+        self.member.grant.expires_s.min(admin_s)
+    }
+
+    /// Returns true if the dates of the whole chain include this time.
+    pub fn is_current(&self, now_s: u64) -> bool {
+        let mut chain = self.admin.iter().chain([&self.member]);
+        chain.all(|signed| signed.grant.check(signed.grant.mesh, now_s).is_ok())
+    }
+
+    /// Returns true if the certificate should have been renewed long ago.
+    pub fn is_expiring(&self, now_s: u64) -> bool {
+        !self.member.grant.is_ephemeral()
+            && self.expires_s().saturating_sub(now_s) < limits::EXPIRY_WARNING.s()
+    }
+
+    /// Returns true if this certificate is to be kept instead of another one of the same peer: it is of a later
+    /// admission, or a renewal. One that is not valid now loses, because a wrong clock may have dated it.
+    pub fn replaces(&self, other: &Self, now_s: u64) -> bool {
+        let rank = |it: &Self| (it.is_current(now_s), it.member.grant.issued_s, it.expires_s());
+        rank(self) > rank(other)
+    }
+
     /// Checks that the certificate makes `peer` a member of `mesh` at this time. Signatures are
     /// checked before dates, so that a peer refused as expired was certainly a member. Revocations
     /// are not checked here.
@@ -316,8 +346,7 @@ impl Certificate {
     /// Returns true if the certificate depends on this peer: as its holder, or as the admin that
     /// signed it.
     pub fn rests_on(&self, peer: PeerId) -> bool {
-        let admin = self.admin.as_ref().map(|admin| admin.grant.peer);
-        self.peer() == peer || admin == Some(peer)
+        self.peer() == peer || self.signer() == Some(peer)
     }
 }
 
@@ -328,6 +357,11 @@ impl Message for Revocation {
 }
 
 impl Revocation {
+    /// Returns the admin that signed the revocation; `None` for the key of the mesh.
+    pub fn signer(&self) -> Option<PeerId> {
+        self.admin.as_ref().map(|admin| admin.grant.peer)
+    }
+
     /// Returns the bytes that the signature covers.
     pub fn signed_bytes(&self) -> Result<Vec<u8>, CodecError> {
         codec::encode(REVOKED_FORMAT, &(self.mesh, self.peer, self.at_s, &self.admin))

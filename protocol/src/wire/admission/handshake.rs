@@ -3,7 +3,7 @@
 //! ```text
 //!  dialer:   Challenged? --Challenge--> Answered --Welcome--> done
 //!  listener: Waiting --Certificate--> done
-//!            Waiting --Ticket--> Granting --Granted--> done
+//!            Waiting --Ticket or Renewal--> Granting --Granted--> done
 //! ```
 
 use super::{
@@ -14,11 +14,17 @@ use crate::codec::{CodecError, Message as _};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::time::{Span, Time};
+use crate::wire::upkeep::RenewalRequest;
 
 /// Facts about other nodes that a node bases its decisions on.
 pub trait PeerRegistry: Verifier {
     /// Returns true if the peer was revoked.
     fn is_revoked(&self, peer: PeerId) -> bool;
+
+    /// Returns true if a revocation applies to the holder of this certificate.
+    fn excludes(&self, certificate: &Certificate) -> bool {
+        certificate.signer().into_iter().chain([certificate.peer()]).any(|it| self.is_revoked(it))
+    }
 
     /// Returns the secret of a ticket that this node issued, even if it has expired.
     fn secret(&self, ticket: TicketId) -> Option<Secret>;
@@ -53,6 +59,8 @@ pub enum Credentials {
         /// Time after which an ephemeral member will have left for good; `None` for others.
         lifetime: Option<Span>,
     },
+    /// Request for a certificate of another signer.
+    Renewal(Box<RenewalRequest>),
 }
 
 /// Input of the state machine.
@@ -60,7 +68,7 @@ pub enum Credentials {
 pub enum Input<'a> {
     /// A whole message arrived.
     Message(&'a [u8]),
-    /// The answer to [`Output::Redeem`].
+    /// The answer to [`Output::Redeem`] or [`Output::Renew`].
     Granted(Result<Box<Certificate>, Refusal>),
     /// The other end closed the connection.
     Closed,
@@ -82,6 +90,8 @@ pub enum Output {
         /// Time after which an ephemeral member will have left for good; `None` for others.
         lifetime: Option<Span>,
     },
+    /// Renew the certificate of the other end, which is signed and current. Answer with [`Input::Granted`].
+    Renew(Box<RenewalRequest>),
     /// Admit the other end, after all messages are sent.
     Admitted {
         /// Certificate of the other end.
@@ -96,7 +106,7 @@ pub enum Output {
 enum AdmissionState {
     /// Dialer that waits for the challenge.
     Challenged(Credentials),
-    /// Dialer that has sent its credentials; true for a ticket.
+    /// Dialer that has sent its credentials; true if it expects a certificate.
     Answered(bool),
     /// Listener that waits for the credentials.
     Waiting { nonce: [u8; 32], own: Box<Certificate> },
@@ -176,8 +186,8 @@ impl Admission {
             (AdmissionState::Challenged(credentials), Input::Message(bytes)) => {
                 self.on_challenge(bytes, credentials, out)
             }
-            (AdmissionState::Answered(by_ticket), Input::Message(bytes)) => {
-                self.on_reply(bytes, by_ticket, registry, out)
+            (AdmissionState::Answered(expects_grant), Input::Message(bytes)) => {
+                self.on_reply(bytes, expects_grant, registry, out)
             }
             (AdmissionState::Waiting { nonce, own }, Input::Message(bytes)) => {
                 self.on_credentials(bytes, &nonce, own, registry, out)
@@ -210,9 +220,10 @@ impl Admission {
         if listener_proof(mesh, &nonce, own, other) != proof {
             return Err(Refusal::WrongMesh);
         }
-        let by_ticket = matches!(credentials, Credentials::Ticket { .. });
+        let expects_grant = !matches!(credentials, Credentials::Certificate(_));
         let message = match credentials {
             Credentials::Certificate(certificate) => FromDialer::Certificate(certificate),
+            Credentials::Renewal(request) => FromDialer::Renewal(request),
             Credentials::Ticket { secret, name, lifetime } => {
                 let proof = secret.prove(mesh, &nonce, own, other);
                 FromDialer::Ticket { id: secret.id(), proof, name, lifetime }
@@ -220,14 +231,14 @@ impl Admission {
         };
         let message = message.encode().map_err(|_| Refusal::Malformed)?;
         out.push(Output::Send(message));
-        Ok(AdmissionState::Answered(by_ticket))
+        Ok(AdmissionState::Answered(expects_grant))
     }
 
     /// Checks the listener's certificate, after the listener admitted this node.
     fn on_reply(
         &mut self,
         bytes: &[u8],
-        by_ticket: bool,
+        expects_grant: bool,
         registry: &dyn PeerRegistry,
         out: &mut Vec<Output>,
     ) -> Result<AdmissionState, Refusal> {
@@ -237,7 +248,7 @@ impl Admission {
             FromListener::Refused(refusal) => return Err(refusal),
             FromListener::Challenge { .. } => return Err(Refusal::OutOfTurn),
         };
-        if granted.is_some() != by_ticket {
+        if granted.is_some() != expects_grant {
             return Err(Refusal::OutOfTurn);
         }
         self.verify_certificate(&certificate, registry)?;
@@ -264,6 +275,13 @@ impl Admission {
                 verified.inspect_err(|refusal| send_refusal(*refusal, out))?;
                 self.welcome(certificate, own, None, out)
             }
+            FromDialer::Renewal(request) => {
+                let AdmissionContext { mesh, other, now_s, .. } = self.context;
+                let verified = request.certificate.verify(mesh, other, now_s, registry);
+                verified.inspect_err(|refusal| send_refusal(*refusal, out))?;
+                out.push(Output::Renew(request));
+                Ok(AdmissionState::Granting { own })
+            }
             FromDialer::Ticket { id, proof, name, lifetime } => {
                 let AdmissionContext { mesh, own: listener, other: dialer, .. } = self.context;
                 let secret = registry.secret(id).ok_or(Refusal::UnknownTicket)?;
@@ -288,8 +306,7 @@ impl Admission {
     ) -> Result<(), Refusal> {
         let AdmissionContext { mesh, other, now_s, .. } = self.context;
         certificate.verify(mesh, other, now_s, registry)?;
-        let admin = certificate.admin.as_ref().map(|admin| admin.grant.peer);
-        match registry.is_revoked(other) || admin.is_some_and(|admin| registry.is_revoked(admin)) {
+        match registry.excludes(certificate) {
             true => Err(Refusal::Revoked),
             false => Ok(()),
         }

@@ -36,6 +36,7 @@ pub use handshake::{Admission, AdmissionContext, Credentials, Input, Output, Pee
 pub(crate) use ticket::is_address;
 pub use ticket::{Secret, Ticket, TicketError, TicketId};
 
+use super::upkeep::RenewalRequest;
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
 use crate::peer::PeerId;
@@ -192,6 +193,8 @@ pub enum FromDialer {
         /// Time after which an ephemeral member will have left for good; `None` for others.
         lifetime: Option<Span>,
     },
+    /// Request of a member whose certificate was last renewed by a revoked admin. Release 0.1.0 closes the connection.
+    Renewal(Box<RenewalRequest>),
 }
 
 impl Message for FromListener {
@@ -215,6 +218,7 @@ impl Message for FromDialer {
     fn check(&self) -> Result<(), CodecError> {
         match self {
             Self::Certificate(certificate) => certificate.check(),
+            Self::Renewal(request) => request.check(),
             Self::Ticket { name, .. } => codec::require(clean_name(name) == *name, BROKEN),
         }
     }

@@ -140,7 +140,7 @@ impl Run {
                         );
                         ends.sent_by_dialer.push(bytes);
                     }
-                    Output::Redeem { .. } => panic!("a dialer redeems nothing"),
+                    Output::Redeem { .. } | Output::Renew(_) => panic!("a dialer grants nothing"),
                     end => {
                         if matches!(end, Output::Refused(_)) {
                             listener.handle(now, Input::Closed, &self.node, &mut from_listener);

@@ -1,0 +1,63 @@
+//! Checks of this machine's membership, and of its connections to the other members.
+
+use mesh_node::control::{Details, Presence};
+use mesh_node::doctor::{Check, Status};
+
+use super::super::{counted, members, node_status, status, time_until};
+
+/// Number of members whose reasons a check shows.
+const REASONS_SHOWN: usize = 3;
+
+pub(super) fn checks() -> Vec<Check> {
+    match members::details() {
+        Ok(Some(details)) => vec![membership(&details), network(&details)],
+        Ok(None) => vec![check(
+            "membership",
+            Status::Works,
+            "none; builds run on this machine".to_owned(),
+            "",
+        )],
+        Err(error) => vec![check("membership", Status::Broken, error.to_string(), "")],
+    }
+}
+
+fn check(name: &str, status: Status, detail: String, hint: &'static str) -> Check {
+    Check { name: name.to_owned(), status, detail, hint }
+}
+
+fn membership(details: &Details) -> Check {
+    let problems = status::revocation_warning().into_iter().chain(details.warnings.iter().cloned());
+    let problems = problems.collect::<Vec<_>>().join(". Also, ");
+    let (status, detail) = match details.expires_s {
+        None => {
+            (Status::Limited, "the ticket is not redeemed yet; `mesh join` does that".to_owned())
+        }
+        Some(_) if details.is_cut_off => (Status::Broken, problems),
+        Some(_) if !problems.is_empty() => (Status::Limited, problems),
+        Some(at_s) => (Status::Works, format!("the certificate is valid for {}", time_until(at_s))),
+    };
+    check("membership", status, detail, "")
+}
+
+fn network(details: &Details) -> Check {
+    if !matches!(node_status(), Ok(Some(_))) {
+        let hint = "`mesh join` starts it; until then, builds run on this machine";
+        return check("network", Status::Limited, "no node runs for this home".to_owned(), hint);
+    }
+    let with = |presence| details.members.iter().filter(move |it| it.presence == presence);
+    let (connected, absent) = (with(Presence::Connected).count(), with(Presence::Absent).count());
+    let listed = counted(details.members.len() - absent, "other member");
+    let mut detail = format!("connected to {connected} of {listed}");
+    let is_alone = connected == 0 && !details.members.is_empty();
+    let missing = with(Presence::Away).chain(with(Presence::Absent).filter(|_| is_alone));
+    for member in missing.take(REASONS_SHOWN) {
+        detail += &format!("; {}: {}", member.name, member.reason.as_deref().unwrap_or_default());
+    }
+    match is_alone {
+        true => {
+            let hint = "if the others run at new addresses, `mesh join TICKET` with a new ticket finds them";
+            check("network", Status::Limited, detail, hint)
+        }
+        false => check("network", Status::Works, detail, ""),
+    }
+}

@@ -1,0 +1,322 @@
+//! Details of a membership for people: why members are away, and warnings about certificates, clocks and clones.
+
+use std::collections::BTreeSet;
+
+use mesh_protocol::limits;
+use mesh_protocol::peer::PeerId;
+use serde::{Deserialize, Serialize};
+
+use super::super::membership::{Member, Membership, Standing, now_s};
+use super::MemberInfo;
+use super::event_loop::SwarmLoop;
+
+/// Details of a node and the members that it knows. They travel as JSON, so that a field with a default can be added.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Details {
+    /// Expiry of this node's certificate, in seconds since 1970; `None` before it has one.
+    pub expires_s: Option<u64>,
+    /// True if the members refuse this node's certificate.
+    pub is_cut_off: bool,
+    /// True if the certificate should have been renewed long ago.
+    pub is_expiring: bool,
+    /// Problems of the membership, each with its remedy.
+    pub warnings: Vec<String>,
+    /// The listed members, then the absent ones.
+    pub members: Vec<MemberDetails>,
+}
+
+/// Details of another member.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct MemberDetails {
+    /// Id of the member.
+    pub peer: PeerId,
+    /// Its display name.
+    pub name: String,
+    /// Its state.
+    pub presence: Presence,
+    /// Reason why it is away or absent.
+    pub reason: Option<String>,
+    /// Expiry of its certificate, in seconds since 1970.
+    pub expires_s: u64,
+    /// True if its certificate should have been renewed long ago.
+    pub is_expiring: bool,
+    /// Seconds by which its clock is ahead of this machine's, if that is more than members tolerate.
+    pub clock_offset_s: Option<i64>,
+    /// True if two machines use its key.
+    pub is_cloned: bool,
+}
+
+/// State of a member, as this node sees it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Presence {
+    /// It is connected.
+    Connected,
+    /// It is not connected, because this node has no work with it and enough other connections.
+    Idle,
+    /// It should be connected, and is not.
+    Away,
+    /// It is no longer listed. This node still dials it now and then.
+    Absent,
+}
+
+/// Formats a duration in seconds, rounded to its largest unit.
+fn rough(span_s: u64) -> String {
+    let rounded = |unit_s: u64| span_s.saturating_add(unit_s / 2) / unit_s;
+    match span_s {
+        0..120 => format!("{span_s} s"),
+        120..7200 => format!("{} minutes", rounded(60)),
+        7200..169_200 => format!("{} hours", rounded(3600)),
+        _ => format!("{} days", rounded(86_400)),
+    }
+}
+
+/// Describes the clock of another machine.
+fn offset_text(offset_s: i64) -> String {
+    let direction = if offset_s > 0 { "ahead" } else { "behind" };
+    format!("{} {direction}", rough(offset_s.unsigned_abs()))
+}
+
+/// Returns the problem of this node's certificate, if it has one. `failure` is the reason of the last failed renewal.
+pub fn certificate_warning(
+    standing: Standing,
+    failure: Option<&str>,
+    now_s: u64,
+) -> Option<String> {
+    const TICKET: &str = "run `mesh join TICKET` with a new ticket from `mesh invite`";
+    let failure = failure.map(|why| format!(" ({why})")).unwrap_or_default();
+    Some(match standing {
+        // A revocation has its own report.
+        Standing::Joining | Standing::Valid | Standing::Revoked => return None,
+        Standing::Expiring(at_s) => format!(
+            "the certificate of this machine expires in {} and has not been renewed{failure}; \
+             this node must meet an admin before then",
+            rough(at_s - now_s)
+        ),
+        Standing::Expired(at_s) => format!(
+            "the certificate of this machine expired {} ago; if its clock is right, {TICKET}",
+            rough(now_s - at_s)
+        ),
+        Standing::NotYetValid(from_s) => format!(
+            "the clock of this machine is behind: its certificate begins only in {}; set the \
+             clock, or if it is right, {TICKET}",
+            rough(from_s.saturating_sub(now_s))
+        ),
+        Standing::Void => format!(
+            "the admin that renewed the certificate of this machine was revoked{failure}; members \
+             refuse this node until it meets another admin"
+        ),
+        Standing::Left => format!(
+            "a clone of this machine, with the same key, has left the mesh for both; {TICKET}"
+        ),
+    })
+}
+
+impl MemberDetails {
+    fn new(member: &Member, presence: Presence, reason: Option<String>, now_s: u64) -> Self {
+        let certificate = &member.certificate;
+        Self {
+            peer: certificate.peer(),
+            name: member.name().to_owned(),
+            presence,
+            reason,
+            expires_s: certificate.expires_s(),
+            is_expiring: certificate.is_expiring(now_s),
+            clock_offset_s: None,
+            is_cloned: false,
+        }
+    }
+
+    /// Returns the remarks for the line of this member in a list.
+    pub fn remarks(&self, now_s: u64) -> Vec<String> {
+        let left_s = self.expires_s.checked_sub(now_s).filter(|_| self.is_expiring);
+        let remarks = [
+            left_s.map(|left_s| format!("certificate expires in {}", rough(left_s))),
+            self.clock_offset_s.map(|offset_s| format!("clock {}", offset_text(offset_s))),
+            self.is_cloned.then(|| "cloned: two machines have the same key".to_owned()),
+        ];
+        remarks.into_iter().flatten().collect()
+    }
+}
+
+impl Details {
+    /// Returns the details that a home has while its node is not running.
+    pub fn at_rest(membership: &Membership) -> Self {
+        Self::saved(membership, "the node of this machine is not running")
+    }
+
+    /// Returns the details of a home whose node runs release 0.1.0, and has listed these members.
+    pub fn of_other_version(membership: &Membership, listed: &[MemberInfo]) -> Self {
+        let mut details = Self::saved(
+            membership,
+            "the node of this machine is older and knows no more; restart it",
+        );
+        let connected: BTreeSet<PeerId> =
+            listed.iter().filter(|it| it.is_connected).map(|it| it.peer).collect();
+        for member in details.members.iter_mut().filter(|it| connected.contains(&it.peer)) {
+            (member.presence, member.reason) = (Presence::Connected, None);
+        }
+        details
+    }
+
+    fn saved(membership: &Membership, why: &str) -> Self {
+        let now_s = now_s();
+        let away = |(_, it)| MemberDetails::new(it, Presence::Away, Some(why.to_owned()), now_s);
+        let own = certificate_warning(membership.standing(now_s), Some(why), now_s);
+        let warnings = own.into_iter().chain(expiry_of_others(membership, now_s)).collect();
+        Self::new(membership, membership.members().map(away).collect(), warnings, now_s)
+    }
+
+    fn new(
+        membership: &Membership,
+        mut members: Vec<MemberDetails>,
+        warnings: Vec<String>,
+        now_s: u64,
+    ) -> Self {
+        members.extend(membership.absent().map(|(_, member)| {
+            let reason = match now_s.checked_sub(member.certificate.expires_s()) {
+                Some(since_s) => format!("its certificate expired {} ago", rough(since_s)),
+                None => format!(
+                    "no member has met it for {}",
+                    rough(now_s.saturating_sub(member.seen_s))
+                ),
+            };
+            MemberDetails::new(member, Presence::Absent, Some(reason), now_s)
+        }));
+        let standing = membership.standing(now_s);
+        Self {
+            expires_s: membership.certificate().map(|own| own.expires_s()),
+            is_cut_off: !standing.is_good() || membership.revoked_by().is_some(),
+            is_expiring: matches!(standing, Standing::Expiring(_)),
+            warnings,
+            members,
+        }
+    }
+}
+
+/// Returns the warnings that need no connection, unless a ticket is about to repair their cause.
+pub(super) fn warnings_at_start(membership: &Membership) -> Vec<String> {
+    let now_s = now_s();
+    let standing = membership.standing(now_s);
+    let is_shown = !standing.is_good() && membership.issuer().is_none();
+    Vec::from_iter(certificate_warning(standing, None, now_s).filter(|_| is_shown))
+}
+
+/// Returns a warning if the certificates of other members are not being renewed.
+fn expiry_of_others(membership: &Membership, now_s: u64) -> Option<String> {
+    let members = membership.members().map(|(_, member)| member);
+    let expiring =
+        members.filter(|it| it.certificate.is_expiring(now_s) && it.certificate.is_current(now_s));
+    let expiring: Vec<&Member> = expiring.collect();
+    let first = expiring.iter().min_by_key(|it| it.certificate.expires_s())?;
+    let more = match expiring.len() - 1 {
+        0 => String::new(),
+        others => format!(", and `mesh peers` shows {others} more"),
+    };
+    Some(format!(
+        "the certificate of {} expires in {}{more}; a member renews it when it meets an admin, \
+         unless one of them still runs mesh 0.1.0",
+        first.name(),
+        rough(first.certificate.expires_s() - now_s)
+    ))
+}
+
+impl SwarmLoop {
+    pub(super) fn details(&self) -> Details {
+        let (now_s, warnings) = (now_s(), self.warnings(true));
+        let membership = self.parts.membership.lock();
+        let is_large =
+            membership.members().nth(self.peers_wanted).is_some() && !self.connected.is_empty();
+        let standing = membership.standing(now_s);
+        let members = membership.members().map(|(peer, member)| {
+            // In a large mesh, a failure is not tried again, so that later news of the member outweigh it.
+            let failure =
+                self.upkeep.absences.reason(peer, if is_large { member.seen_s } else { 0 });
+            let (presence, reason) = match (failure, standing) {
+                _ if self.connected.contains_key(&peer) => (Presence::Connected, None),
+                (_, Standing::Expired(_)) => {
+                    (Presence::Away, Some("the certificate of this machine has expired"))
+                }
+                (_, Standing::NotYetValid(_)) => {
+                    (Presence::Away, Some("the clock of this machine is behind its certificate"))
+                }
+                _ if membership.avoids(peer) => {
+                    (Presence::Away, Some("it may be revoked together with this machine"))
+                }
+                (Some(why), _) => (Presence::Away, Some(why)),
+                (None, _) if is_large => (Presence::Idle, None),
+                (None, _) => (Presence::Away, Some("this node is still dialling it")),
+            };
+            MemberDetails {
+                clock_offset_s: self.clock_offset_s(peer),
+                is_cloned: self.upkeep.clones.contains_key(&peer),
+                ..MemberDetails::new(member, presence, reason.map(str::to_owned), now_s)
+            }
+        });
+        Details::new(&membership, members.collect(), warnings, now_s)
+    }
+
+    /// Offers the current warnings to the node's log.
+    pub(super) fn publish_warnings(&mut self) {
+        let mut warnings = self.warnings(false);
+        warnings.extend(self.upkeep.renewals.abandoned.clone());
+        self.parts
+            .warnings
+            .send_if_modified(|known| std::mem::replace(known, warnings.clone()) != warnings);
+    }
+
+    /// Returns the warnings. Unless `is_asked`, an expiry is left out until a renewal has failed.
+    fn warnings(&self, is_asked: bool) -> Vec<String> {
+        let (membership, now_s) = (self.parts.membership.lock(), now_s());
+        let (standing, failure) =
+            (membership.standing(now_s), self.upkeep.renewals.failure.as_deref());
+        let is_shown =
+            is_asked || (failure.is_some() || !standing.is_good()) && membership.issuer().is_none();
+        let mut warnings =
+            Vec::from_iter(certificate_warning(standing, failure, now_s).filter(|_| is_shown));
+        warnings.extend(self.clock_warning(&membership));
+        let remedy = "on the copy, run `mesh leave` and join with a new ticket";
+        if membership.is_cloned(now_s) {
+            warnings.push(format!(
+                "another machine has the same key as this one, so one is a clone; {remedy}"
+            ));
+        }
+        for member in self.upkeep.clones.keys().filter_map(|peer| membership.member(*peer)) {
+            let name = member.name();
+            warnings.push(format!(
+                "two machines run as {name} with the same key, so one is a clone; {remedy}"
+            ));
+        }
+        warnings.extend(expiry_of_others(&membership, now_s));
+        warnings
+    }
+
+    fn clock_offset_s(&self, peer: PeerId) -> Option<i64> {
+        let offset_s = self.upkeep.clock_offsets_s.get(&peer).copied();
+        offset_s.filter(|it| {
+            it.unsigned_abs() > limits::CLOCK_SKEW.s() && self.connected.contains_key(&peer)
+        })
+    }
+
+    /// Returns a warning if the clock of a connected member differs. If most do, it blames this machine.
+    fn clock_warning(&self, membership: &Membership) -> Option<String> {
+        let known = &self.upkeep.clock_offsets_s;
+        let wrong = known
+            .keys()
+            .filter_map(|peer| membership.member(*peer).zip(self.clock_offset_s(*peer)));
+        let wrong: Vec<(&Member, i64)> = wrong.collect();
+        let (member, offset_s) = *wrong.first()?;
+        Some(match wrong.len() {
+            count if count > 1 && 2 * count > known.len() => format!(
+                "the clock of this machine is {}, according to {count} members; set it",
+                offset_text(offset_s.saturating_neg())
+            ),
+            _ => format!(
+                "the clock of {} is {}, compared with this machine; set the one that is wrong",
+                member.name(),
+                offset_text(offset_s)
+            ),
+        })
+    }
+}
