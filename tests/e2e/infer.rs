@@ -101,3 +101,18 @@ fn a_placeholder_whose_step_fails_does_not_block_later_builds() {
         assert!(built.snapshot.files_that(is_placeholder).is_empty(), "{:?}", built.finished);
     }
 }
+
+#[test]
+fn a_compile_error_below_the_home_leaves_no_placeholders_in_any_mode() {
+    let user = MeshHome::new();
+    let project = user.home().join("project");
+    fs::create_dir(&project).unwrap();
+    fs::write(project.join("bad.c"), "int f(void) { return 0 }").unwrap();
+    fs::write(project.join("Makefile"), "program: bad.o\n\tcc -o $@ $^\n").unwrap();
+    for mode in [&["build"][..], &["build", "--targets-only", "program"], &["infer"]] {
+        let mut command = user.command([mode, &["--", "make"]].concat());
+        let built = finished(command.current_dir(&project).output().unwrap());
+        assert!(built.code == Some(2) && built.stderr.contains("bad.c:1:"), "{mode:?}: {built:?}");
+        assert_eq!(project.read_dir().unwrap().count(), 2, "{mode:?}");
+    }
+}

@@ -26,14 +26,12 @@ impl Pass {
                     Listener::Status => !self.is_pending(&step.description),
                     Listener::Output => true,
                 };
-                !is_needed
-                    && self.can_undo(step)
-                    && !is_timed(origin.pid)
-                    && self.can_repeat_output()
+                !is_needed && !is_timed(origin.pid) && self.can_repeat_output()
             }
         };
         // A step without files prints what its caller wants to know.
         allows
+            && self.can_undo(step)
             && !self.context.must_wait(&step.call)
             && !step.outputs.is_empty()
             && !step.outputs.iter().any(|output| self.keeps_file(output) || may_stay(output))
