@@ -18,6 +18,7 @@ fn a_check_prints_each_setting_in_effect_and_its_source() {
     let none = check(&mesh, &[]);
     assert_eq!(none["file"], Value::Null);
     assert_eq!(none["settings"]["join.slots"]["from"], "default");
+    assert_eq!(none["settings"]["engine"], json!({"from": "default", "value": "sandbox"}));
     assert_eq!(none["settings"]["store.quota"], json!({"from": "default", "value": 20_u64 << 30}));
 
     let file = mesh.home().join("config.toml");

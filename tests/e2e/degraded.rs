@@ -195,6 +195,8 @@ fn root_in_a_container_gets_the_container_engine_without_a_setting() {
         assert!(built.stderr.contains(counts), "{built:#?}");
         assert_eq!(built.stderr.matches("isolation `container`").count(), 1, "{built:#?}");
     }
+    let settings = user.run(&format!("{mesh} config check"));
+    assert!(settings.stdout.contains(r#"engine = "container""#), "{settings:#?}");
     // The broker has to read the path, and to write the answer.
     let owner = user.run(&format!("{mesh} run -i one.c -- stat -c %u one.c"));
     assert_eq!(owner.stdout, "1000\n");

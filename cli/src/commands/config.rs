@@ -87,6 +87,13 @@ fn rows(config: &Config, command: Option<Command>) -> Result<Vec<Row>, CliError>
         log.row("log", |log| json!(log)),
     ];
     rows.extend(JoinSettings::of(config, &join).rows());
+    // Like the default number of slots, the default engine depends on the machine. `--ephemeral` stands for "auto".
+    let is_default = |row: &&mut Row| row.key == "engine" && row.origin == Origin::Default;
+    if let Some(row) = rows.iter_mut().find(is_default).filter(|_| !join.ephemeral)
+        && let Some(isolation) = mesh_sandbox::engine::best_isolation()
+    {
+        row.value = json!(isolation);
+    }
     let build = BuildSettings::of(config, build);
     rows.extend(build.rows().into_iter().chain(build.send.rows()));
     rows.push(quota(config, quota_bytes).row("store.quota", |bytes| json!(bytes)));

@@ -22,7 +22,7 @@ mod supervise;
 pub use best::BestEngine;
 pub use cgroup::cgroup_hierarchies;
 pub use cgroup::own::memory_bytes;
-pub use launcher::probe::{ProbeResult, probe};
+pub use launcher::probe::{ProbeResult, best_isolation, probe};
 pub use launcher::run_launcher_if_asked;
 
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};

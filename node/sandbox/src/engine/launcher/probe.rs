@@ -20,6 +20,10 @@ use crate::engine::process::{self, Cloned, SingleThreaded};
 /// Name of the probing process, in `argv[0]`.
 pub(super) const PROBE_NAME: &str = "mesh-probe";
 
+/// Names of the tests of whole engines.
+const SANDBOX: &str = "a whole sandbox";
+const CONTAINER: &str = "the container engine";
+
 /// Result of one test.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ProbeResult {
@@ -58,6 +62,14 @@ pub fn probe() -> std::io::Result<Vec<ProbeResult>> {
             Err(std::io::Error::other("the program does not begin with run_launcher_if_asked()"))
         }
     }
+}
+
+/// Returns the isolation of the best engine that works on this machine, if any does. This needs no store.
+pub fn best_isolation() -> Option<Isolation> {
+    let results = probe().ok()?;
+    let works = |name| results.iter().any(|it| it.name == name && it.errno.is_none());
+    let engines = [(SANDBOX, Isolation::Sandbox), (CONTAINER, Isolation::Container)];
+    engines.into_iter().find_map(|(name, isolation)| works(name).then_some(isolation))
 }
 
 /// Runs all tests and sends the results. Returns the exit status of the probing process.
@@ -102,8 +114,8 @@ pub(super) fn run() -> i32 {
     }
     let sandbox = process::try_in_child(0, &single, || test_sandbox(&single));
     let needs_container = sandbox.is_err();
-    results.push(ProbeResult::of("a whole sandbox", sandbox));
-    results.extend(needs_container.then(|| ProbeResult::of("the container engine", container)));
+    results.push(ProbeResult::of(SANDBOX, sandbox));
+    results.extend(needs_container.then(|| ProbeResult::of(CONTAINER, container)));
     i32::from(ipc::send(&control, &results, &[]).is_err())
 }
 
