@@ -75,3 +75,59 @@ fn a_device_that_may_only_be_read_is_not_offered() {
         assert_eq!(done.code == Some(0), is_offered, "{done:?}");
     }
 }
+
+/// The shape that `nvidia-ctk cdi generate` writes. No loader searches the directory of the library.
+const WITH_LINKS: &str = "
+kind: example.org/gpu
+devices:
+- name: '0'
+  containerEdits:
+    deviceNodes: [{path: /dev/gpu0, hostPath: /dev/zero}]
+    hooks: [{args: [hook, create-symlinks, --link, '../gpu0::/dev/dri/by-path/card']}]
+containerEdits:
+  mounts: [{hostPath: DRIVER, containerPath: /opt/gpu/libgpu.so.570.1}]
+  hooks:
+  - args: [hook, create-symlinks, --link, 'libgpu.so.1::/opt/gpu/libgpu.so']
+  - args: [hook, update-ldcache, --folder, /opt/gpu]
+";
+
+const LOADS_IT: &str = r#"
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <unistd.h>
+void try(const char *what, int works) { if (works) printf("%s ", what); }
+int reads(const char *path) { char byte; return read(open(path, O_RDONLY), &byte, 1) == 1; }
+int main(void) {
+  try("soname", dlopen("libgpu.so.1", RTLD_NOW) != 0);
+  try("alias", dlopen("libgpu.so", RTLD_NOW) != 0);
+  try("beside", reads("/opt/gpu/libgpu.so"));
+  try("thread", write(open("/proc/thread-self/comm", O_WRONLY), "name", 4) == 4);
+  try("drivers", !access("/proc/driver", R_OK) && reads("/proc/devices"));
+  try("host", reads("/proc/cmdline") || reads("/proc/sys/kernel/random/boot_id") || reads("/proc/kallsyms"));
+  try("init", open("/proc/1/mem", O_RDWR) >= 0 || open("/proc/1/oom_score_adj", O_WRONLY) >= 0);
+}
+"#;
+
+#[test]
+fn a_thunk_with_a_device_loads_its_driver_by_name_and_can_name_threads() {
+    let (mesh, directory) = (MeshHome::new(), tempfile::tempdir().unwrap());
+    let driver = directory.path().join("driver");
+    fs::write(
+        directory.path().join("gpu.yaml"),
+        WITH_LINKS.replace("DRIVER", driver.to_str().unwrap()),
+    )
+    .unwrap();
+    fs::write(directory.path().join("user.c"), LOADS_IT).unwrap();
+    let shell = |text| {
+        run(script(&mesh, directory.path(), text).env("MESH_CDI_PATH", directory.path())).ok()
+    };
+    shell(
+        "gcc user.c -o user; echo 'int x;' | gcc -xc - -shared -Wl,-soname,libgpu.so.1 -o driver",
+    );
+    assert_eq!(
+        shell("mesh run --device example.org/gpu -i user -- ./user"),
+        "soname alias beside thread drivers "
+    );
+    assert_eq!(shell("mesh run -i user -- ./user"), "");
+}

@@ -6,7 +6,6 @@ use std::path::Path;
 
 use mesh_protocol::path::AbsPath;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 use crate::BoxError;
 
@@ -35,7 +34,15 @@ pub(super) struct Edits {
     pub(super) env: Vec<String>,
     pub(super) device_nodes: Vec<Bind>,
     pub(super) mounts: Vec<Bind>,
-    pub(super) hooks: Vec<IgnoredAny>,
+    pub(super) hooks: Vec<Hook>,
+}
+
+/// A program that changes a container before it starts.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Hook {
+    /// Its arguments, with the name of the program.
+    pub(super) args: Vec<String>,
 }
 
 /// A device node or a mount.

@@ -1,10 +1,11 @@
 //! Devices that jobs can have, such as GPUs, as files of the Container Device Interface describe them.
 //!
 //! Goals: a job gets the nodes, libraries and variables of the devices that its thunk demands, read-only and for
-//! itself alone; the name of a thunk changes with the driver. Non-goal: hooks, which are programs that change a
+//! itself alone; the name of a thunk changes with the driver. Non-goal: running hooks, which are programs that change a
 //! container as root.
 
 mod cdi;
+mod links;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::FileTypeExt;
@@ -24,6 +25,9 @@ use crate::{BoxError, EngineError};
 /// Variable with other directories than the standard ones, separated by colons.
 pub const PATH_VARIABLE: &str = "MESH_CDI_PATH";
 
+/// Variable with the directories in which the loader searches for libraries.
+const SEARCH_VARIABLE: &str = "LD_LIBRARY_PATH";
+
 /// Maximum number of files of all devices. Each is open while the launcher starts.
 const FILES_MAX: usize = 512;
 
@@ -42,6 +46,8 @@ pub struct DeviceEdits {
     /// Device nodes, by their paths below `/dev`.
     pub(crate) nodes: BTreeMap<String, u32>,
     pub(crate) files: BTreeMap<AbsPath, u32>,
+    /// Symbolic links, with their targets.
+    pub(crate) links: BTreeMap<AbsPath, String>,
     pub(crate) environment: BTreeMap<String, String>,
 }
 
@@ -49,7 +55,22 @@ impl DeviceEdits {
     fn add(&mut self, other: &Self) {
         self.nodes.extend(other.nodes.clone());
         self.files.extend(other.files.clone());
+        self.links.extend(other.links.clone());
         self.environment.extend(other.environment.clone());
+    }
+
+    /// Returns the variables of a job whose thunk has these.
+    pub(crate) fn variables(&self, own: &BTreeMap<String, String>) -> Vec<String> {
+        let both = own.iter().chain(&self.environment);
+        let mut all =
+            BTreeMap::from_iter(both.map(|(name, value)| (name.as_str(), value.as_str())));
+        let search;
+        if self.links.keys().any(|path| path.as_str().starts_with(links::LIBRARY_DIRECTORY)) {
+            let given = all.get(SEARCH_VARIABLE).copied().filter(|it| !it.is_empty());
+            search = Vec::from_iter(given.into_iter().chain([links::LIBRARY_DIRECTORY])).join(":");
+            all.insert(SEARCH_VARIABLE, &search);
+        }
+        all.iter().map(|(name, value)| format!("{name}={value}")).collect()
     }
 }
 
@@ -140,8 +161,8 @@ impl DevicePool {
     }
 
     fn edits(&mut self, kind: &str, given: &cdi::Edits) -> Result<DeviceEdits, BoxError> {
-        if !given.hooks.is_empty() {
-            self.notes.insert(format!("{kind}: hooks are ignored"));
+        if given.hooks.iter().any(|hook| !hook.updates_libraries() && hook.links().is_none()) {
+            self.notes.insert(format!("{kind}: hooks are ignored, except those that create links"));
         }
         if let Some(node) = given.device_nodes.iter().find(|node| node.is_restricted()) {
             return Err(format!("mesh cannot restrict the permissions of {}", node.path).into());
@@ -171,7 +192,31 @@ impl DevicePool {
                 ))),
             }
         }
+        edits.links = self.links(&edits.files, &given.hooks);
         Ok(edits)
+    }
+
+    /// Returns the links that hooks would add to these files.
+    fn links(
+        &self,
+        files: &BTreeMap<AbsPath, u32>,
+        hooks: &[cdi::Hook],
+    ) -> BTreeMap<AbsPath, String> {
+        let mut all = BTreeMap::from_iter(hooks.iter().filter_map(cdi::Hook::links).flatten());
+        if hooks.iter().any(cdi::Hook::updates_libraries) {
+            let of_file =
+                |(at, file): (_, &u32)| links::of_library(at, &self.host_files[*file as usize]);
+            let found = BTreeMap::from_iter(files.iter().flat_map(of_file));
+            // Some programs load `libcuda.so`, a link to the name of a library.
+            let aliases = all.iter().filter_map(|(path, target)| {
+                let is_library = found.contains_key(&links::listed(target)?);
+                is_library.then_some((links::listed(path.file_name()?)?, target.clone()))
+            });
+            all.extend(Vec::from_iter(aliases));
+            all.extend(found);
+        }
+        all.retain(|path, _| !files.contains_key(path));
+        all
     }
 
     fn host_file(&mut self, path: &Path) -> Result<u32, BoxError> {
@@ -204,7 +249,8 @@ impl DevicePool {
             });
         let variables =
             kind.common.environment.iter().map(|(name, value)| format!("{name}={value}\0"));
-        let text = String::from_iter(BTreeSet::from_iter(files.chain(variables)));
+        let links = kind.common.links.iter().map(|(at, target)| format!("{at}\0-> {target}\0"));
+        let text = String::from_iter(BTreeSet::from_iter(files.chain(variables).chain(links)));
         Digest::of(text.as_bytes()).hex()[..DRIVER_DIGITS].to_owned()
     }
 

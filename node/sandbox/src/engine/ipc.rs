@@ -210,6 +210,8 @@ pub(super) enum MountSpec {
     /// The usual devices, and these files of the host by their relative paths.
     Devices(BTreeMap<String, u32>),
     Processes,
+    /// The same for a job with a device, whose driver needs more of `/proc`.
+    ProcessesAndDrivers,
 }
 
 fn invalid<E>(_: E) -> Errno {

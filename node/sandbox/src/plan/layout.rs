@@ -15,6 +15,7 @@ use super::{
     COPY_TWICE_BYTES, Entry, Layer, Lower, Mount, MountKind, PART_ENTRIES_MIN, PARTS_MAX,
     PlanError,
 };
+use crate::devices::DeviceEdits;
 use crate::huge_pages;
 use crate::notify::relay;
 
@@ -55,7 +56,7 @@ struct TreeSize {
 pub(super) fn layout(
     spec: &ThunkSpec,
     resolver: &PathResolver<'_>,
-    host_files: &BTreeMap<AbsPath, u32>,
+    devices: &DeviceEdits,
     huge_pages: bool,
 ) -> Result<(Vec<Layer>, Vec<Mount>), PlanError> {
     let mut planner = LayerPlanner {
@@ -75,7 +76,14 @@ pub(super) fn layout(
     for (path, target) in &spec.symlinks {
         planner.insert_entry(resolver.entry(path)?, Entry::Symlink(target.clone()))?;
     }
-    for (path, file) in host_files {
+    // Before the files: through a linked directory, a link can have the place of one.
+    for (path, target) in &devices.links {
+        let place = resolver.entry(path)?;
+        planner.entries.remove(&place);
+        planner.mounts.remove(&place);
+        planner.insert_entry(place, Entry::Symlink(target.clone()))?;
+    }
+    for (path, file) in &devices.files {
         let place = resolver.entry(path)?;
         planner.entries.remove(&place);
         planner.insert_entry(place.clone(), Entry::Stub)?;

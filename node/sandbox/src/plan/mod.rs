@@ -228,16 +228,14 @@ impl ExecPlan {
     ) -> Result<Self, PlanError> {
         let spec = thunk.spec();
         let resolver = resolve::PathResolver::new(spec, trees)?;
-        let (layers, mounts) = layout::layout(spec, &resolver, &devices.files, huge_pages)?;
+        let (layers, mounts) = layout::layout(spec, &resolver, devices, huge_pages)?;
         let function = &spec.function;
-        let environment =
-            BTreeMap::from_iter(function.environment.iter().chain(&devices.environment));
         Ok(Self {
             layers,
             mounts,
             executable: function.executable.clone(),
             arguments: function.arguments.clone(),
-            environment: environment.iter().map(|(k, v)| format!("{k}={v}")).collect(),
+            environment: devices.variables(&function.environment),
             working_directory: function.working_directory.clone(),
             stdin: spec.stdin.as_ref().map(resolve::value).transpose()?,
             outputs: spec.outputs.values().map(|output| output.path.clone()).collect(),

@@ -163,7 +163,9 @@ impl Merged {
                         merged.insert(at.join(name), link(name))?;
                     }
                 }
-                MountSpec::Host(_) => return Err(Errno::NODEV.into()),
+                MountSpec::Host(_) | MountSpec::ProcessesAndDrivers => {
+                    return Err(Errno::NODEV.into());
+                }
             }
         }
         Ok(merged)

@@ -1,7 +1,7 @@
 //! The memory score of jobs: `oom_score_adj`, see proc(5). When a machine runs out of memory, the kernel
 //! kills the processes with the highest scores first.
 //!
-//! A process sets its score through its own directory in /proc. A job must not have a writable /proc. The
+//! A process sets its score through its own directory in /proc. Only a job with a device has a writable /proc. The
 //! init process of a sandbox therefore keeps its own file open from before. It sets the score of a job, which
 //! its children inherit, while it creates the program's process. Every process may raise its score, and lower
 //! it again to the previous value.

@@ -20,6 +20,10 @@ use crate::engine::launcher::namespaces;
 /// The new root, relative to the working directory of the init process.
 const ROOT: &str = "root";
 
+/// Entries of `/proc` that a job with a device can read, besides its processes. It can learn the last two from
+/// `cpuid` and sysinfo(2) anyway, and programs that find them empty would fail.
+const SHOWN_TO_DRIVERS: [&str; 4] = ["driver", "devices", "cpuinfo", "meminfo"];
+
 /// Mounts and enters the file system in memory for the files of a job. This step does not depend on the job.
 pub(crate) fn begin(files_bytes: u64) -> Result<(), StepError> {
     let inodes = limits::SANDBOX_FILES;
@@ -215,8 +219,41 @@ fn mount_last(at: &str, what: &MountSpec) -> Result<(), StepError> {
             // Only processes: the rest of /proc describes the host.
             rustix::mount::mount("proc", &target, "proc", flags, c"subset=pid").step("mount /proc")
         }
+        MountSpec::ProcessesAndDrivers => mount_proc_for_drivers(at, &target),
         MountSpec::Overlay(_) | MountSpec::Writable => Ok(()),
     }
+}
+
+/// Mounts a `/proc` in which a job can write the files of its processes, and read [`SHOWN_TO_DRIVERS`].
+///
+/// From version 570 on, NVIDIA's library fails unless it can name its threads there. `subset=pid` would hide
+/// `/proc/driver`, so the other entries are covered one by one.
+fn mount_proc_for_drivers(at: &str, target: &str) -> Result<(), StepError> {
+    let flags = MountFlags::NOSUID | MountFlags::NODEV | MountFlags::NOEXEC;
+    let read_only = flags | MountFlags::RDONLY;
+    rustix::mount::mount("proc", target, "proc", flags, c"").step("mount /proc")?;
+    for entry in std::fs::read_dir(fd_path(&open_target(at)?)).step("list /proc")? {
+        let entry = entry.step("list /proc")?;
+        let (name, kind) = (entry.file_name(), entry.file_type().step("list /proc")?);
+        let name = name.to_string_lossy();
+        if kind.is_symlink() || name.parse::<u32>().is_ok() {
+            continue;
+        }
+        let path = format!("{at}/{name}");
+        let opened = open_target(&path)?;
+        let place = fd_path(&opened);
+        let covered = if SHOWN_TO_DRIVERS.contains(&&*name) {
+            rustix::mount::mount_bind(&place, &place).step_at("bind", &path)?;
+            let bound = open_target(&path)?;
+            rustix::mount::mount_remount(fd_path(&bound), MountFlags::BIND | read_only, c"")
+        } else if kind.is_dir() {
+            rustix::mount::mount("tmpfs", &place, "tmpfs", read_only, c"mode=0555,size=4k")
+        } else {
+            rustix::mount::mount_bind(format!("{}/null", namespaces::DEVICES), &place)
+        };
+        covered.step_at("cover", &path)?;
+    }
+    Ok(())
 }
 
 /// Creates a directory with the usual devices and these files of the host, and returns its path.

@@ -132,7 +132,8 @@ impl SpecBuilder<'_> {
             }
             MountKind::Devices => MountSpec::Devices(devices.nodes.clone()),
             MountKind::Host(file) => MountSpec::Host(*file),
-            MountKind::Processes => MountSpec::Processes,
+            MountKind::Processes if devices.nodes.is_empty() => MountSpec::Processes,
+            MountKind::Processes => MountSpec::ProcessesAndDrivers,
         })
     }
 
