@@ -44,7 +44,7 @@ pub(crate) struct ImageBuildArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct ImageImportArgs {
-    /// OCI directory, OCI archive, or archive of `docker save`
+    /// OCI directory, OCI archive, or archive of `docker save`, which may be compressed; - for standard input
     pub(crate) path: PathBuf,
     /// Name for `mesh run --image` (default: that of the file, without its extension)
     #[arg(long)]

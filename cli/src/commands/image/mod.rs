@@ -1,7 +1,9 @@
 //! `mesh image`: writes the image of a worker, and stores images as the roots of thunks (OCI Image Format 1.1).
 
+mod archive;
 mod build;
 mod layers;
+mod select;
 mod source;
 
 use std::collections::BTreeMap;
@@ -31,7 +33,7 @@ const DESCRIPTION: &str = "image.json";
 const JSON_BYTES_MAX: u64 = 4 << 20;
 
 /// This architecture, as Go names it.
-const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
+pub(super) const ARCHITECTURE: &str = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
 
 /// `PATH` of an image that sets none.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -94,9 +96,7 @@ fn read(
         line.draw(format_args!("layer {number} of {}", manifest.layers.len()));
         source.read_layer(path, digest, |layer| files.apply(layer))?;
     }
-    let of_file =
-        || args.path.file_stem().unwrap_or("image".as_ref()).to_string_lossy().into_owned();
-    let name = args.name.clone().unwrap_or_else(of_file);
+    let name = args.name.clone().unwrap_or_else(|| archive::name_of(&args.path));
     Ok(Image {
         name,
         digest: manifest.digest,

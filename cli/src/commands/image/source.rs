@@ -1,15 +1,17 @@
-//! Reads an image layout, in a directory or an archive, or an archive of `docker save`. Nothing is unpacked to the disk.
+//! Reads an image layout, in a directory or an archive, or an archive of `docker save`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom};
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::{Component, Path, PathBuf};
 
 use mesh_protocol::name::{Digest, Hasher};
 use mesh_store::files;
 use serde_json::Value;
 
-use super::{ARCHITECTURE, JSON_BYTES_MAX, blob_path, digest_text, invalid};
+use super::archive::{self, Members};
+use super::select::{Candidate, is_for_here, own_platform, platform_text, select};
+use super::{JSON_BYTES_MAX, blob_path, digest_text, invalid};
 use crate::error::CliError;
 
 /// Maximum depth of indexes.
@@ -20,8 +22,8 @@ const TAG_KEYS: [&str; 2] = ["org.opencontainers.image.ref.name", "io.containerd
 
 pub(super) struct Source {
     path: PathBuf,
-    /// Offsets and lengths of the files of an archive; none for a directory.
-    members: Option<BTreeMap<PathBuf, (u64, u64)>>,
+    /// The uncompressed archive; none for a directory.
+    archive: Option<(File, Members)>,
 }
 
 /// One image for this machine.
@@ -34,31 +36,25 @@ pub(super) struct Manifest {
 
 impl Source {
     pub(super) fn open(path: &Path) -> Result<Self, CliError> {
-        if path.is_dir() {
-            return Ok(Self { path: path.to_owned(), members: None });
-        }
-        let file =
-            files::open_followed(path, File::options().read(true)).map_err(CliError::io(path))?;
-        let members =
-            members(file).map_err(|_| invalid("it is not an uncompressed tar archive"))?;
-        Ok(Self { path: path.to_owned(), members: Some(members) })
+        let archive = if path.is_dir() { None } else { Some(archive::open(path)?) };
+        Ok(Self { path: path.to_owned(), archive })
     }
 
+    /// Opens a file of the image. Those of an archive share a position, so that only the last one can be read.
     fn file(&self, name: &str) -> Result<io::Take<File>, CliError> {
         let missing = || invalid(format_args!("it has no file {name}"));
         let inside = inside(name.as_ref());
-        let (path, (offset, length)) = match &self.members {
-            Some(members) => (self.path.clone(), *members.get(&inside).ok_or_else(missing)?),
-            None => (self.path.join(inside), (0, u64::MAX)),
+        let Some((archive, members)) = &self.archive else {
+            let path = self.path.join(inside);
+            return match files::open_followed(&path, File::options().read(true)) {
+                Ok(file) => Ok(file.take(u64::MAX)),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => Err(missing()),
+                Err(error) => Err(CliError::io(path)(error)),
+            };
         };
-        let mut file =
-            files::open_followed(&path, File::options().read(true)).map_err(|error| match error
-                .kind()
-            {
-                io::ErrorKind::NotFound => missing(),
-                _ => CliError::io(&path)(error),
-            })?;
-        file.seek(SeekFrom::Start(offset)).map_err(CliError::io(path))?;
+        let (offset, length) = *members.get(&inside).ok_or_else(missing)?;
+        let mut file = archive.try_clone().map_err(CliError::io(&self.path))?;
+        file.seek(SeekFrom::Start(offset)).map_err(CliError::io(&self.path))?;
         Ok(file.take(length))
     }
 
@@ -85,17 +81,20 @@ impl Source {
         let (config, layers) =
             if self.file("index.json").is_err() && self.file("manifest.json").is_ok() {
                 let (all, _) = self.json("manifest.json")?;
-                let image = select(items(&all), tag, |image| texts(&image["RepoTags"]))?;
-                (text(&image["Config"]), texts(&image["Layers"]))
+                let images = items(&all).map(|entry| Candidate {
+                    entry,
+                    path: text(&entry["Config"]),
+                    tags: texts(&entry["RepoTags"]),
+                });
+                let image = select(images.collect(), tag)?;
+                (image.path, texts(&image.entry["Layers"]))
             } else {
                 self.oci_manifest(tag)?
             };
         let (config, digest) = self.json(&config)?;
         if !is_for_here(&config) {
-            let platform = format!("{}/{}", text(&config["os"]), text(&config["architecture"]));
-            return Err(invalid(format_args!(
-                "it is for {platform}, and this machine is linux/{ARCHITECTURE}"
-            )));
+            let (platform, own) = (platform_text(&config), own_platform());
+            return Err(invalid(format_args!("it is for {platform}, and this machine is {own}")));
         }
         let digests = texts(&config["rootfs"]["diff_ids"]);
         if digests.len() != layers.len() {
@@ -120,7 +119,13 @@ impl Source {
         for _ in 0..INDEXES_MAX {
             let usable =
                 items(&next["manifests"]).filter(|it| it.get("platform").is_none_or(is_for_here));
-            (next, _) = self.json(&path_of(select(usable, tag.take(), tags)?))?;
+            let images =
+                usable.map(|entry| Candidate { entry, path: path_of(entry), tags: tags(entry) });
+            // `docker save` keeps the whole index, but only the variant that was pulled.
+            let (present, absent): (Vec<_>, Vec<_>) =
+                images.partition(|it| self.file(&it.path).is_ok());
+            let path = select(if present.is_empty() { absent } else { present }, tag.take())?.path;
+            (next, _) = self.json(&path)?;
             if let Some(config) = next.get("config") {
                 return Ok((path_of(config), items(&next["layers"]).map(path_of).collect()));
             }
@@ -135,14 +140,7 @@ impl Source {
         digest: &str,
         read: impl FnOnce(&mut dyn Read) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
-        let mut file = BufReader::new(self.file(name)?);
-        let bytes: Box<dyn Read> = match file.fill_buf().map_err(invalid)? {
-            [0x1f, 0x8b, ..] => Box::new(flate2::bufread::MultiGzDecoder::new(file)),
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => {
-                Box::new(zstd::Decoder::with_buffer(file).map_err(invalid)?)
-            }
-            _ => Box::new(file),
-        };
+        let bytes = archive::decompressed(BufReader::new(self.file(name)?)).map_err(invalid)?;
         let mut hashed = Hashed(bytes, Hasher::new());
         // Some writers omit the padding of the last file.
         read(&mut hashed.by_ref().chain(&[0; 1024][..]))?;
@@ -164,23 +162,6 @@ impl<R: Read> Read for Hashed<R> {
     }
 }
 
-fn members(file: File) -> io::Result<BTreeMap<PathBuf, (u64, u64)>> {
-    let (mut members, mut links) = (BTreeMap::new(), Vec::new());
-    for entry in tar::Archive::new(file).entries_with_seek()? {
-        let entry = entry?;
-        let path = inside(&entry.path()?);
-        match entry.link_name()? {
-            // Docker writes equal layers once.
-            Some(target) => links.push((inside(&path.with_file_name(&*target)), path)),
-            None => drop(members.insert(path, (entry.raw_file_position(), entry.size()))),
-        }
-    }
-    for (target, path) in links {
-        members.extend(members.get(&target).map(|place| (path, *place)));
-    }
-    Ok(members)
-}
-
 /// Returns a path without `.` and `..`, relative to a root that it cannot leave.
 pub(super) fn inside(path: &Path) -> PathBuf {
     let mut clean = PathBuf::new();
@@ -192,28 +173,6 @@ pub(super) fn inside(path: &Path) -> PathBuf {
         }
     }
     clean
-}
-
-/// Returns the image with a tag, or the only one.
-fn select<'a>(
-    images: impl Iterator<Item = &'a Value> + Clone,
-    tag: Option<&str>,
-    tags: impl Fn(&Value) -> Vec<String>,
-) -> Result<&'a Value, CliError> {
-    let mut meant =
-        images.clone().filter(|it| tag.is_none_or(|tag| tags(it).iter().any(|known| known == tag)));
-    let all: Vec<String> = images.flat_map(&tags).filter(|tag| !tag.is_empty()).collect();
-    match (meant.next(), meant.next()) {
-        (Some(image), second) if second.is_none() || all.is_empty() => Ok(image),
-        _ if all.is_empty() => {
-            Err(invalid(format_args!("it has no such image for linux/{ARCHITECTURE}")))
-        }
-        _ => Err(invalid(format_args!("select one of its images with --tag: {}", all.join(", ")))),
-    }
-}
-
-fn is_for_here(platform: &Value) -> bool {
-    platform["os"] == "linux" && platform["architecture"] == ARCHITECTURE
 }
 
 fn items(array: &Value) -> std::slice::Iter<'_, Value> {
