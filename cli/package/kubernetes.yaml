@@ -1,5 +1,7 @@
-# Workers that KEDA scales with the number of thunks that requesters wait for. Each start of a pod uses the ticket once:
-#   kubectl create secret generic mesh --from-literal=ticket="$(mesh invite --role worker --uses 1000)"
+# Workers that KEDA scales with the number of thunks that requesters wait for. Each start of a pod uses the ticket once.
+# This command creates the ticket, and replaces it before it expires or is used up; running pods are not affected:
+#   kubectl create secret generic mesh --from-literal=ticket="$(mesh invite --role worker --uses 4096 --expires 365d)" \
+#     --dry-run=client --output=yaml | kubectl apply -f -
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -13,17 +15,21 @@ spec:
     spec:
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30
+      # The architecture of the image.
+      nodeSelector: {kubernetes.io/os: linux, kubernetes.io/arch: amd64}
       containers:
         - name: worker
           image: registry.example.org/mesh:latest
-          args: [join, --ephemeral, --slots=2, --grace=25s, --max-lifetime=12h]
+          # A container that exceeds its memory loses all processes, so both thunks together must stay below the limit.
+          args: [join, --ephemeral, --slots=2, --memory=1792M, --grace=25s, --max-lifetime=12h]
           env:
             - name: MESH_TICKET
               valueFrom:
                 secretKeyRef: {name: mesh, key: ticket}
           resources:
-            requests: {cpu: "2"}
-            limits: {memory: 4Gi, ephemeral-storage: 20Gi}
+            requests: {cpu: "2", memory: 4Gi}
+            limits: {cpu: "2", memory: 4Gi, ephemeral-storage: 20Gi}
+          terminationMessagePolicy: FallbackToLogsOnError
           securityContext:
             allowPrivilegeEscalation: false
             capabilities:

@@ -5,7 +5,7 @@ use mesh_protocol::limits;
 use mesh_protocol::time::Span;
 
 use super::image::WORKER_IMAGE;
-use super::values::{parse_address, parse_span};
+use super::values::{parse_address, parse_size, parse_span};
 
 #[derive(Args, Debug)]
 pub(crate) struct BurstArgs {
@@ -18,6 +18,9 @@ pub(crate) struct BurstArgs {
     /// Number of cores of each worker
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::CLAIM_CORES)))]
     pub(crate) slots: u32,
+    /// Memory of each worker, such as 8G (default: 2G for each core with k8s and slurm, else no limit)
+    #[arg(long, value_name = "SIZE", value_parser = parse_memory)]
+    pub(crate) memory: Option<u64>,
     /// Maximum cost in total (5USD, 20core-hours), or in each hour (0.10USD/h, 2core-hours/h)
     #[arg(long, value_name = "AMOUNT", value_parser = parse_budget)]
     pub(crate) budget: Option<Budget>,
@@ -100,6 +103,13 @@ fn parse_target(text: &str) -> Result<Target, &'static str> {
         _ => Err(
             "a target is podman, docker, slurm, k8s, lambda:URL, http:URL, ssh:HOST or exec:SCRIPT",
         ),
+    }
+}
+
+fn parse_memory(text: &str) -> Result<u64, String> {
+    match parse_size(text).map_err(|error| error.to_string())? {
+        bytes if (64 << 20..=1 << 50).contains(&bytes) => Ok(bytes),
+        _ => Err("a worker has from 64M to 1P; a size without a unit counts bytes".to_owned()),
     }
 }
 

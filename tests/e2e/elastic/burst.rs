@@ -71,7 +71,7 @@ fn slurm_configuration(at: &str, ports: [u16; 2]) -> String {
          SlurmctldPidFile={at}/controller.pid\nSlurmdPidFile={at}/node.pid\n\
          ProctrackType=proctrack/linuxproc\nSelectType=select/cons_tres\nSelectTypeParameters=CR_CPU\n\
          SlurmdParameters=config_overrides\nSchedulerParameters=batch_sched_delay=0\nReturnToService=2\n\
-         NodeName=one NodeAddr=127.0.0.1 CPUs=4\nPartitionName=short Nodes=one Default=YES\n"
+         NodeName=one NodeAddr=127.0.0.1 CPUs=4 RealMemory=6000\nPartitionName=short Nodes=one Default=YES MaxTime=60\n"
     )
 }
 
@@ -101,6 +101,21 @@ fn a_burst_submits_an_array_to_slurm_and_scancel_drains() {
     wait_for_port(ports[0]);
     let _node = daemon("slurmd -D -N one");
 
+    for (options, reason) in [
+        (&["--program=/absent"][..], "/absent: not found (mesh exited with 127)"),
+        (&["--max-lifetime=2h"], "a worker failed: its task is pending: PartitionTimeLimit"),
+        (&["--memory=1T"], "Memory specification can not be satisfied"),
+        (&["--slots=4", "--", "--hold", "-J", "mine", "-Q"], "waits: its task is pending: JobHeld"),
+    ] {
+        let _demand = desk.demand();
+        let words = [&["slurm", "--max=1", "--start-time=1s"], options].concat();
+        let mut burst = desk.burst(&words, &environment);
+        burst.wait_for_line(reason);
+        burst.ask_to_end();
+        burst.wait();
+        wait_until("an empty queue", || shell("squeue --noheader").is_empty());
+    }
+
     let (project, line) = (Project::units(40), "make ROUND=1");
     let expected = leasing::plain(&project, line);
     let burst = desk.burst(
@@ -111,8 +126,11 @@ fn a_burst_submits_an_array_to_slurm_and_scancel_drains() {
         leasing::end(&project, leasing::start(&project, desk.home(), &["--slots", "0"], line));
     project.snapshot().differences(&expected, &[]).assert_none(&said.stderr);
     assert!(shell("squeue --noheader --array --format %K").lines().any(|index| index == "0"));
-    burst.interrupt();
+    wait_until("both workers", || desk.members().len() == 2);
+    shell("scancel --partition=short");
     wait_until("an empty queue", || shell("squeue --noheader").is_empty());
+    assert!(desk.members().is_empty(), "the script has let them say farewell");
+    burst.interrupt();
 
     let template = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/package/mesh.sbatch");
     let submit = || {

@@ -1,10 +1,14 @@
 //! Workers that come and go: containers, functions and batch systems. docs/elastic.md describes them.
 
+mod archives;
 mod burst;
 mod containers;
 mod devices;
 mod functions;
 mod images;
+mod invocations;
+mod kubernetes;
+mod platforms;
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::{TcpListener, UdpSocket};
@@ -46,6 +50,13 @@ impl Desk {
         let mut burst = NodeProcess::start(command.envs(environment.iter().copied()));
         burst.wait_for_line("waiting for work");
         burst
+    }
+
+    /// Starts more commands for other members than this machine can run during a test.
+    fn demand(&self) -> NodeProcess {
+        let words = ["xargs", "-j2", "--remote-only", "--", "sh", "-c", "sleep 1", ":::"];
+        let mut command = self.home().command_with_parent(words);
+        NodeProcess::start(command.args((0..1000).map(|number| number.to_string())))
     }
 
     /// Starts `count` commands for other members. Each sleeps for this

@@ -1,9 +1,14 @@
 //! `mesh burst`: drives [`mesh_protocol::sched::burst`] with the backlog of this machine's node and real commands.
 
+mod inquiry;
+mod invocation;
+mod kubernetes;
 mod launch;
+mod output;
+mod slurm;
 mod target;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -15,12 +20,12 @@ use mesh_protocol::sched::burst::{
 use mesh_protocol::time::{Span, Time};
 use serde_json::json;
 
-use self::launch::Launch;
+use self::invocation::Credentials;
+use self::launch::{Launch, News};
 use self::target::Order;
-use super::function::TOKEN_VARIABLE;
 use super::runtime::{self, Termination};
 use super::{counted, invite, members, no_node_error, node_status, print_line, request_node};
-use crate::args::{Budget, BurstArgs};
+use crate::args::{Budget, BurstArgs, Target};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::JobLine;
@@ -31,7 +36,14 @@ const HOUR: Span = Span::from_s(60 * 60);
 /// Interval of the lines with the cost so far, for logs.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
+/// Maximum number of reasons that are remembered so as not to repeat them.
+const NOTED_MAX: usize = 256;
+
 pub(crate) fn run(args: &BurstArgs) -> Result<(), CliError> {
+    if args.memory.is_some() && matches!(args.target, Target::Functions(_)) {
+        return Err(CliError::new(exit::USAGE, "--memory does not apply to functions")
+            .hint("set the memory in the configuration of the function"));
+    }
     let burst = Burst::new(policy(args)?);
     if burst.is_budget_spent() {
         return Err(CliError::new(
@@ -56,7 +68,9 @@ pub(crate) fn run(args: &BurstArgs) -> Result<(), CliError> {
         last_work: None,
         peak: 0,
         failure: None,
-        failures: vec![0; args.target.places()],
+        noted: BTreeSet::new(),
+        places: vec![Place { failures: 0, busy_until: Instant::now() }; args.target.places()],
+        requests_memory: true,
     };
     let ended = runtime::start()?.block_on(run.serve());
     run.line.close();
@@ -118,13 +132,22 @@ fn groups(args: &BurstArgs, workers: Range<WorkerId>) -> Vec<Range<WorkerId>> {
 }
 
 fn print_commands(args: &BurstArgs) -> Result<(), CliError> {
-    let token = std::env::var_os(TOKEN_VARIABLE).map(|_| "TOKEN");
+    let (ticket, credentials) = ("TICKET", &Credentials::read().hidden());
     groups(args, 0..args.max.into()).into_iter().try_for_each(|Range { start, end }| {
         let (name, place) = (format!("burst-{start}"), start as usize % args.target.places());
-        print_line(
-            Order { name: &name, count: end - start, place, ticket: "TICKET", token }.command(args),
-        )
+        let count = end - start;
+        let order = Order { name: &name, count, place, ticket, credentials, requests_memory: true };
+        print_line(order.command(args))
     })
+}
+
+/// A URL, a host, or the only platform of a target.
+#[derive(Clone)]
+struct Place {
+    /// Number of its commands in a row that have failed.
+    failures: usize,
+    /// Time before which it does not want to be asked.
+    busy_until: Instant,
 }
 
 struct Run<'a> {
@@ -132,17 +155,20 @@ struct Run<'a> {
     burst: Burst,
     /// Beginning of the names of all workers.
     name: String,
-    launches: Vec<Launch>,
+    launches: Vec<Launch<'a>>,
     line: JobLine,
     began: Instant,
     logged: Instant,
     last_work: Option<Instant>,
     /// Largest number of workers that were connected at the same time.
     peak: usize,
-    /// Reason why the last command failed.
+    /// Reason why the last worker failed.
     failure: Option<String>,
-    /// Number of commands in a row that have failed, for each place.
-    failures: Vec<usize>,
+    /// Reasons that were printed in this period of work.
+    noted: BTreeSet<String>,
+    places: Vec<Place>,
+    /// False once Slurm has refused the usual request for memory.
+    requests_memory: bool,
 }
 
 impl Run<'_> {
@@ -170,8 +196,11 @@ impl Run<'_> {
             members.iter().filter(|it| it.is_ephemeral).map(|it| (it.name.as_str(), it)).collect();
         let peers: BTreeMap<_, _> = status.peers.iter().map(|it| (it.peer, it)).collect();
         let (mut backlog, mut inputs, mut connected, mut all) = (status.backlog, Vec::new(), 0, 0);
+        let mut updates = Vec::new();
         for launch in &mut self.launches {
-            inputs.extend(launch.update(&self.args.target, &members).into_iter().map(Input::Ended));
+            let mut news = Vec::new();
+            let ended = launch.update(&members, &mut news);
+            updates.push((launch.place, ended, news));
             for (id, worker) in &launch.workers {
                 (connected, all) = (connected + usize::from(worker.is_connected), all + 1);
                 let Some(peer) = peers.get(&worker.peer) else { continue };
@@ -183,13 +212,19 @@ impl Run<'_> {
                 }
             }
         }
-        for ended in Vec::from_iter(self.launches.extract_if(.., |it| it.has_ended())) {
-            let (failure, count) = (ended.failure(), &mut self.failures[ended.place]);
-            *count = if failure.is_some() { *count + 1 } else { 0 };
-            if let Some(reason) = failure.filter(|reason| self.failure.as_ref() != Some(reason)) {
-                self.note(format_args!("a worker failed: {reason}"));
-                self.failure = Some(reason);
-            }
+        for (place, ended, news) in updates {
+            let delay = news.into_iter().filter_map(|it| self.on_news(place, it)).max();
+            inputs.extend(ended.into_iter().map(|worker| match delay {
+                Some(delay) => Input::Deferred(worker, delay.into()),
+                None => Input::Ended(worker),
+            }));
+        }
+        for ended in self.launches.extract_if(.., |it| it.has_ended()) {
+            let count = &mut self.places[ended.place].failures;
+            *count = if ended.has_failed { *count + 1 } else { 0 };
+        }
+        if backlog.thunks == 0 && all == 0 {
+            self.noted.clear();
         }
         self.peak = self.peak.max(connected);
         self.last_work = (backlog.thunks > 0).then(Instant::now).or(self.last_work);
@@ -204,6 +239,35 @@ impl Run<'_> {
             self.note(state);
         }
         inputs.into_iter().chain([Input::Backlog(backlog)]).try_for_each(|input| self.handle(input))
+    }
+
+    /// Reports news of a place. Returns the time until some place may be asked again, if its workers were only deferred.
+    fn on_news(&mut self, place: usize, news: News) -> Option<Duration> {
+        let (text, delay) = match news {
+            News::Waiting(reason) => (format!("a worker waits: {reason}"), None),
+            News::Unknown(reason) => (format!("cannot ask for the workers: {reason}"), None),
+            News::Failed(reason) => {
+                (format!("a worker failed: {}", self.failure.insert(reason)), None)
+            }
+            News::Throttled(delay, reason) => {
+                (format!("the platform is busy, and will be asked again: {reason}"), Some(delay))
+            }
+            News::MemoryRefused => {
+                self.requests_memory = false;
+                let text = "Slurm refuses the request for memory; workers get its default instead";
+                (text.to_owned(), Some(Duration::ZERO))
+            }
+        };
+        if self.noted.len() >= NOTED_MAX {
+            self.noted.clear();
+        }
+        if self.noted.insert(text.clone()) {
+            self.note(text);
+        }
+        let now = Instant::now();
+        let busy_until = &mut self.places[place].busy_until;
+        *busy_until = (now + delay?).max(*busy_until);
+        self.places.iter().map(|it| it.busy_until.saturating_duration_since(now)).min()
     }
 
     fn handle(&mut self, input: Input) -> Result<(), CliError> {
@@ -229,10 +293,14 @@ impl Run<'_> {
         ));
         for workers in groups(self.args, workers) {
             let load = |place| self.launches.iter().filter(|it| it.place == place).count();
-            let place =
-                (0..self.failures.len()).min_by_key(|place| self.failures[*place] + load(*place));
+            let now = Instant::now();
+            let places = self.places.iter().enumerate();
+            let best =
+                places.min_by_key(|(at, it)| (it.busy_until.max(now), it.failures + load(*at)));
+            let place = best.map_or(0, |(at, _)| at);
             let name = format!("{}-{}", self.name, workers.start);
-            self.launches.push(Launch::start(self.args, name, workers, place.unwrap_or(0))?);
+            let launch = Launch::start(self.args, name, workers, place, self.requests_memory)?;
+            self.launches.push(launch);
         }
         Ok(())
     }

@@ -3,14 +3,17 @@
 use std::fmt;
 
 use mesh_protocol::time::Span;
-use serde_json::json;
 
+use super::invocation::{self, Credentials};
+use super::{kubernetes, slurm};
 use crate::args::{BurstArgs, Target};
 use crate::commands::ephemeral;
-use crate::commands::function::Event;
 use crate::commands::xargs::line_of;
 
 pub(super) const TICKET_VARIABLE: &str = "MESH_TICKET";
+
+/// Memory that a worker requests from a scheduler for each of its cores, in bytes: enough for most compiles of C++.
+pub(super) const MEMORY_PER_SLOT: u64 = 2 << 30;
 
 /// Workers that one command starts. They are named `NAME-0`, `NAME-1`, …
 pub(super) struct Order<'a> {
@@ -19,7 +22,9 @@ pub(super) struct Order<'a> {
     /// Position of the URL or host.
     pub(super) place: usize,
     pub(super) ticket: &'a str,
-    pub(super) token: Option<&'a str>,
+    pub(super) credentials: &'a Credentials,
+    /// False if Slurm has refused the usual request for memory.
+    pub(super) requests_memory: bool,
 }
 
 /// A command that starts workers.
@@ -27,8 +32,6 @@ pub(super) struct StartCommand {
     pub(super) words: Vec<String>,
     /// Standard input. Without one, the ticket is in [`TICKET_VARIABLE`].
     pub(super) input: Option<String>,
-    /// Command that removes workers which have not started yet.
-    pub(super) cancel: Option<Vec<String>>,
 }
 
 impl Target {
@@ -70,109 +73,59 @@ impl Target {
 
 impl Order<'_> {
     pub(super) fn command(&self, args: &BurstArgs) -> StartCommand {
-        let name = self.name;
-        let words = |first: &[&str], last: &[String]| {
-            first
-                .iter()
-                .map(|word| (*word).to_owned())
-                .chain([&args.options, last].concat())
-                .collect()
-        };
-        let join = join_arguments(args, Some(&format!("{name}-0")));
-        let (words, input, cancel) = match &args.target {
+        let (name, options) = (self.name, &args.options);
+        let around = |first: &[&str], last: &[String]| [&words(first, options), last].concat();
+        let join = join_arguments(args, Some(&format!("{name}-0")), args.memory);
+        let (words, input) = match &args.target {
             Target::Containers(program) => {
-                let first = [program, "run", "--rm", "--name", name, "--env", TICKET_VARIABLE];
-                (words(&first, &[vec![args.image.clone()], join].concat()), None, None)
+                let limit = args.memory.map(|bytes| format!("--memory={}m", mebibytes(bytes)));
+                let mut first =
+                    vec![program, "run", "--rm", "--name", name, "--env", TICKET_VARIABLE];
+                first.extend(limit.as_deref());
+                (around(&first, &[vec![args.image.clone()], join].concat()), None)
             }
-            Target::Script(script) => (words(&[script], &join), None, None),
+            Target::Script(script) => (around(&[script], &join), None),
             Target::Ssh(hosts) => {
                 let remote =
                     format!("{} {} -", args.program.as_deref().unwrap_or("mesh"), line_of(&join));
                 let words =
-                    words(&["ssh", "-o", "BatchMode=yes"], &[hosts[self.place].clone(), remote]);
-                (words, Some(format!("{}\n", self.ticket)), None)
+                    around(&["ssh", "-o", "BatchMode=yes"], &[hosts[self.place].clone(), remote]);
+                (words, Some(format!("{}\n", self.ticket)))
             }
             Target::Functions(urls) => {
                 let first =
                     ["curl", "--silent", "--show-error", "--fail-with-body", "--config", "-"];
-                (words(&first, &urls[self.place..=self.place]), Some(self.invocation(args)), None)
+                let input = invocation::configuration(self, &urls[self.place], args);
+                (around(&first, &urls[self.place..=self.place]), Some(input))
             }
-            Target::Slurm => {
-                let cancel = vec!["scancel".to_owned(), format!("--name={name}")];
-                (words(&["sbatch", "--wait"], &[]), Some(self.batch_script(args)), Some(cancel))
-            }
+            Target::Slurm => (slurm::submit(options), Some(slurm::script(self, args))),
             Target::Kubernetes => {
-                let cancel = words(&["kubectl", "delete", "--wait=false", "job", name], &[]);
-                (words(&["kubectl", "create", "-f", "-"], &[]), Some(self.job(args)), Some(cancel))
+                (around(&["kubectl", "create", "-f", "-"], &[]), Some(kubernetes::job(self, args)))
             }
         };
-        StartCommand { words, input, cancel }
-    }
-
-    /// Returns a configuration of curl, whose strings have the escapes of JSON.
-    fn invocation(&self, args: &BurstArgs) -> String {
-        let event = Event {
-            ticket: Some(self.ticket.to_owned()),
-            name: Some(format!("{}-0", self.name)),
-            slots: Some(args.slots),
-            idle_exit_s: Some(args.idle_exit.s()),
-            max_lifetime_s: Some(args.max_lifetime.s()),
-            ..Event::default()
-        };
-        let mut lines = vec![
-            ("header", "Content-Type: application/json".to_owned()),
-            ("data", json!(event).to_string()),
-        ];
-        lines.extend(self.token.map(|token| ("header", format!("Authorization: Bearer {token}"))));
-        lines.iter().map(|(key, value)| format!("{key} = {}\n", json!(value))).collect()
-    }
-
-    fn batch_script(&self, args: &BurstArgs) -> String {
-        let Self { name, count, ticket, .. } = self;
-        let own =
-            || std::env::current_exe().unwrap_or_else(|_| "mesh".into()).display().to_string();
-        let command = line_of(
-            &[vec![args.program.clone().unwrap_or_else(own)], join_arguments(args, None)].concat(),
-        );
-        let (last, slots, minutes) = (count - 1, args.slots, args.max_lifetime.s() / 60 + 2);
-        format!(
-            "#!/bin/sh\n\
-             #SBATCH --job-name={name} --array=0-{last} --cpus-per-task={slots} --time={minutes}\n\
-             #SBATCH --no-requeue --output=/dev/null\n\
-             export {TICKET_VARIABLE}={ticket}\n\
-             exec {command} --name=\"{name}-$SLURM_ARRAY_TASK_ID\"\n"
-        )
-    }
-
-    fn job(&self, args: &BurstArgs) -> String {
-        let container = json!({
-            "name": "worker",
-            "image": args.image,
-            "imagePullPolicy": "IfNotPresent",
-            "args": join_arguments(args, Some(&format!("{}-$(JOB_COMPLETION_INDEX)", self.name))),
-            "env": [{"name": TICKET_VARIABLE, "value": self.ticket}],
-            "resources": {"requests": {"cpu": args.slots.to_string()}},
-        });
-        let pod = json!({"restartPolicy": "Never", "automountServiceAccountToken": false, "containers": [container]});
-        let job = json!({
-            "apiVersion": "batch/v1",
-            "kind": "Job",
-            "metadata": {"name": self.name},
-            "spec": {
-                "completionMode": "Indexed",
-                "completions": self.count,
-                "parallelism": self.count,
-                "backoffLimitPerIndex": 0,
-                "ttlSecondsAfterFinished": 60,
-                "template": {"spec": pod},
-            },
-        });
-        format!("{job:#}\n")
+        StartCommand { words, input }
     }
 }
 
-fn join_arguments(args: &BurstArgs, name: Option<&str>) -> Vec<String> {
-    ephemeral::join_arguments(name, Some(args.slots), args.idle_exit.s(), args.max_lifetime.s())
+/// Returns a command with the options of the user.
+pub(super) fn words(first: &[&str], options: &[String]) -> Vec<String> {
+    first.iter().map(|word| (*word).to_owned()).chain(options.iter().cloned()).collect()
+}
+
+/// Returns the arguments of mesh for a worker whose thunks may use this many bytes of memory.
+pub(super) fn join_arguments(
+    args: &BurstArgs,
+    name: Option<&str>,
+    memory: Option<u64>,
+) -> Vec<String> {
+    let (idle_s, life_s) = (args.idle_exit.s(), args.max_lifetime.s());
+    let mut words = ephemeral::join_arguments(name, Some(args.slots), idle_s, life_s);
+    words.extend(memory.map(|bytes| format!("--memory={}M", mebibytes(bytes))));
+    words
+}
+
+pub(super) fn mebibytes(bytes: u64) -> u64 {
+    bytes.div_ceil(1 << 20)
 }
 
 /// Formats the command for a shell.

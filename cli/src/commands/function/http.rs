@@ -2,24 +2,29 @@
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 
-use http_body_util::{BodyExt, Full};
-use hyper::body::{Bytes, Incoming};
+use http_body_util::{BodyExt, Either, Full};
+use hyper::body::{Body, Bytes, Frame, Incoming};
 use hyper::header::{self, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use mesh_node::listener::accept_with_retry;
-use mesh_protocol::name::Digest;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 use tokio::task::JoinSet;
+use tokio::time::{Interval, MissedTickBehavior};
 
-use super::{Failure, TOKEN_VARIABLE, invoke, read_event};
+use super::{
+    Answer, Failure, HEARTBEAT_HEADER, TOKEN_VARIABLE, Token, answer, deadline, invoke, read_event,
+    refusal,
+};
 use crate::args::FunctionArgs;
 use crate::commands::runtime::Termination;
 use crate::error::CliError;
@@ -34,9 +39,10 @@ const HEAD_PATIENCE: Duration = Duration::from_secs(5);
 const BODY_PATIENCE: Duration = Duration::from_secs(60);
 
 struct Endpoint {
-    /// Hash of the expected `Authorization`, so that the time of a comparison tells nothing about the token.
-    authorization: Option<Digest>,
-    invocations: Semaphore,
+    token: Option<Token>,
+    /// Time after which the platform ends a request, if the owner has stated it.
+    timeout: Option<Duration>,
+    invocations: Arc<Semaphore>,
     termination: Termination,
 }
 
@@ -45,7 +51,7 @@ pub(super) async fn serve(
     args: &FunctionArgs,
     termination: Termination,
 ) -> Result<(), CliError> {
-    let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty());
+    let token = Token::of_environment();
     if token.is_none() && !args.no_token {
         return Err(CliError::new(
             exit::USAGE,
@@ -61,10 +67,9 @@ pub(super) async fn serve(
         "mesh: listening on http://{}",
         listener.local_addr().map_err(failed)?
     ));
-    let authorization = token.map(|token| Digest::of(format!("Bearer {token}").as_bytes()));
-    let concurrency = args.concurrency as usize;
-    let endpoint =
-        Arc::new(Endpoint { authorization, invocations: Semaphore::new(concurrency), termination });
+    let (concurrency, timeout) = (args.concurrency as usize, args.timeout.map(Duration::from));
+    let invocations = Arc::new(Semaphore::new(concurrency));
+    let endpoint = Arc::new(Endpoint { token, timeout, invocations, termination });
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -77,66 +82,147 @@ pub(super) async fn serve(
     }
     drop(listener);
     connections.join_all().await;
+    // Invocations outlast callers that have hung up. The semaphore is never closed.
+    let _ = endpoint.invocations.acquire_many(args.concurrency).await;
     Ok(())
 }
 
 impl Endpoint {
     async fn serve(self: Arc<Self>, stream: TcpStream) {
-        let respond = |request| async {
-            let (status, body) = self.answer(request).await;
-            let mut response = Response::new(Full::new(Bytes::from(format!("{body}\n"))));
-            *response.status_mut() = status;
-            response
-                .headers_mut()
-                .insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            Ok::<_, Infallible>(response)
-        };
+        let respond = |request| async { Ok::<_, Infallible>(self.respond(request).await) };
         let mut builder = http1::Builder::new();
-        // A caller that hangs up ends its invocation.
         builder.timer(TokioTimer::new()).header_read_timeout(HEAD_PATIENCE).keep_alive(false);
         // The caller sees a connection that fails.
         let _ = builder.serve_connection(TokioIo::new(stream), service_fn(respond)).await;
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> (StatusCode, Value) {
-        let refuse = |status, why: &str| (status, json!(Failure::new("Refused", why)));
+    async fn respond(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+    ) -> Response<Either<Full<Bytes>, Heartbeats>> {
+        let interval = heartbeat_interval(&request);
+        let mut pending = match self.start(request).await {
+            Ok(pending) => pending,
+            Err(answer) => return response(answer.0, Either::Left(Full::new(line(&answer)))),
+        };
+        match tokio::time::timeout(interval.unwrap_or(Duration::MAX), &mut pending).await {
+            Ok(answer) => {
+                let answer = answer.unwrap_or_else(|_| lost());
+                response(answer.0, Either::Left(Full::new(line(&answer))))
+            }
+            Err(_) => {
+                let mut ticks = tokio::time::interval(interval.unwrap_or(BODY_PATIENCE));
+                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+                response(
+                    StatusCode::OK,
+                    Either::Right(Heartbeats { pending: Some(pending), ticks }),
+                )
+            }
+        }
+    }
+
+    /// Starts an invocation, or answers at once. When the receiver is dropped, the invocation hands back its work.
+    async fn start(
+        self: &Arc<Self>,
+        request: Request<Incoming>,
+    ) -> Result<oneshot::Receiver<Answer>, Answer> {
         match (request.method(), request.uri().path()) {
             (&Method::GET | &Method::HEAD, "/healthz" | "/_/health") => {
-                return (StatusCode::OK, json!({ "free": self.invocations.available_permits() }));
+                return Err((
+                    StatusCode::OK,
+                    json!({ "free": self.invocations.available_permits() }),
+                ));
             }
             (&Method::POST, "/") => {}
-            _ => return refuse(StatusCode::NOT_FOUND, "use POST / or GET /healthz"),
+            _ => return Err(refusal(StatusCode::NOT_FOUND, "use POST / or GET /healthz")),
         }
-        let given =
-            request.headers().get(header::AUTHORIZATION).map(|it| Digest::of(it.as_bytes()));
-        if self.authorization.is_some() && given != self.authorization {
-            return refuse(
-                StatusCode::UNAUTHORIZED,
-                &format!("the bearer token is not the function's {TOKEN_VARIABLE}"),
-            );
+        if let Some(token) = &self.token {
+            token.check(request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes))?;
         }
-        let Ok(_permit) = self.invocations.try_acquire() else {
+        let Ok(permit) = Arc::clone(&self.invocations).try_acquire_owned() else {
             // Some clients read no response before they have sent everything.
             let mut body = request.into_body();
             let _ = tokio::time::timeout(HEAD_PATIENCE, async {
                 while let Some(Ok(_)) = body.frame().await {}
             })
             .await;
-            return refuse(
-                StatusCode::TOO_MANY_REQUESTS,
-                "the function runs as many invocations as it may",
-            );
+            let reason = "the function runs as many invocations as it may";
+            return Err(refusal(StatusCode::TOO_MANY_REQUESTS, reason));
         };
-        let invoked = async {
-            let event = tokio::time::timeout(BODY_PATIENCE, read_event(request.into_body())).await;
-            invoke(&event.map_err(Failure::invalid)??, Duration::MAX, &self.termination).await
-        };
-        match invoked.await {
-            Ok(result) => (StatusCode::OK, result),
-            Err(failure) if failure.error_type == Failure::INVALID => {
-                (StatusCode::BAD_REQUEST, json!(failure))
+        let (arrived, allowed) =
+            (Instant::now(), deadline::time_left(self.timeout, request.headers()));
+        let event = tokio::time::timeout(BODY_PATIENCE, read_event(request.into_body())).await;
+        let event = event.map_err(Failure::invalid).and_then(|read| read);
+        let event = event.map_err(|failure| answer(Err(failure)))?;
+        let (endpoint, (mut sender, receiver)) = (Arc::clone(self), oneshot::channel());
+        tokio::spawn(async move {
+            let stop = async {
+                tokio::select! {
+                    () = endpoint.termination.requested() => {}
+                    () = sender.closed() => {}
+                }
+            };
+            let invoked = invoke(&event, allowed.saturating_sub(arrived.elapsed()), stop).await;
+            // The next request of this caller must find the place free.
+            drop(permit);
+            // The caller may have hung up.
+            let _ = sender.send(answer(invoked));
+        });
+        Ok(receiver)
+    }
+}
+
+fn heartbeat_interval(request: &Request<Incoming>) -> Option<Duration> {
+    let seconds: u16 = request.headers().get(HEARTBEAT_HEADER)?.to_str().ok()?.parse().ok()?;
+    (seconds > 0).then(|| Duration::from_secs(seconds.into()))
+}
+
+fn response<B>(status: StatusCode, body: B) -> Response<B> {
+    let mut response = Response::new(body);
+    *response.status_mut() = status;
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    if status == StatusCode::TOO_MANY_REQUESTS {
+        headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    response
+}
+
+fn line((_, body): &Answer) -> Bytes {
+    format!("{body}\n").into()
+}
+
+/// Returns the answer for an invocation whose task has panicked.
+fn lost() -> Answer {
+    answer(Err(Failure::of_worker("the invocation ended without a response")))
+}
+
+/// A body of spaces at intervals, and then of the answer. Proxies close connections that stay silent.
+struct Heartbeats {
+    /// `None` once the answer is sent.
+    pending: Option<oneshot::Receiver<Answer>>,
+    ticks: Interval,
+}
+
+impl Body for Heartbeats {
+    type Data = Bytes;
+    type Error = Infallible;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let Some(pending) = &mut self.pending else { return Poll::Ready(None) };
+        let data = match Pin::new(pending).poll(context) {
+            Poll::Ready(answer) => {
+                self.pending = None;
+                line(&answer.unwrap_or_else(|_| lost()))
             }
-            Err(failure) => (StatusCode::INTERNAL_SERVER_ERROR, json!(failure)),
-        }
+            Poll::Pending => {
+                ready!(self.ticks.poll_tick(context));
+                Bytes::from_static(b" ")
+            }
+        };
+        Poll::Ready(Some(Ok(Frame::data(data))))
     }
 }

@@ -10,7 +10,8 @@ use mesh_sandbox::BoxError;
 use serde_json::json;
 use tokio::net::TcpStream;
 
-use super::{invoke, read_event};
+use super::wrapped::WrappedRequest;
+use super::{Token, invoke, read_event};
 use crate::commands::runtime::Termination;
 use crate::error::CliError;
 use crate::exit;
@@ -28,6 +29,7 @@ pub(super) async fn serve(termination: Termination) -> Result<(), CliError> {
     })?;
     let failed =
         |error| CliError::new(exit::UNAVAILABLE, format_args!("the Runtime API at {api}: {error}"));
+    let token = Token::of_environment();
     loop {
         let next = tokio::select! {
             biased;
@@ -42,8 +44,13 @@ pub(super) async fn serve(termination: Termination) -> Result<(), CliError> {
         };
         let deadline = field("lambda-runtime-deadline-ms").and_then(|it| it.parse().ok());
         let time_left = deadline.map_or(Duration::MAX, time_until);
-        let invoked =
-            async { invoke(&read_event(next.into_body()).await?, time_left, &termination).await };
+        let invoked = async {
+            let (event, stop) = (read_event(next.into_body()).await?, termination.requested());
+            match WrappedRequest::of(&event) {
+                Some(request) => Ok(request.serve(token.as_ref(), time_left, stop).await),
+                None => invoke(&event, time_left, stop).await,
+            }
+        };
         let (path, body) = match invoked.await {
             Ok(result) => (format!("{id}/response"), result),
             Err(failure) => (format!("{id}/error"), json!(failure)),

@@ -4,8 +4,10 @@
 //! earlier one; work is handed back before the deadline; a wrong event gets an error, and the next one is served.
 //! Non-goal: a cache across invocations.
 
+mod deadline;
 mod http;
 mod lambda;
+mod wrapped;
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -15,9 +17,10 @@ use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use http_body_util::{BodyExt, Limited};
+use hyper::StatusCode;
 use hyper::body::{Bytes, Incoming};
 use mesh_protocol::limits;
-use mesh_protocol::name::ValueName;
+use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::typed::text;
 use mesh_protocol::wire::admission::{Ticket, clean_name};
 use mesh_supervisor::own_program;
@@ -36,6 +39,9 @@ use crate::ui::stderr;
 
 /// Variable with the secret that callers of the HTTP endpoint send as a bearer token.
 pub(super) const TOKEN_VARIABLE: &str = "MESH_FUNCTION_TOKEN";
+
+/// Header with which a caller asks for a space in the response whenever this many seconds have passed.
+pub(super) const HEARTBEAT_HEADER: &str = "Mesh-Heartbeat";
 
 /// Maximum size of an event, in bytes.
 const EVENT_BYTES_MAX: usize = 32 << 20;
@@ -71,11 +77,11 @@ pub(super) struct Event {
 }
 
 /// Response to a failed invocation, in the form of Lambda.
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-pub(super) struct Failure {
+struct Failure {
     error_type: String,
-    pub(super) error_message: String,
+    error_message: String,
 }
 
 impl Failure {
@@ -91,6 +97,41 @@ impl Failure {
 
     fn of_worker(message: impl Display) -> Self {
         Self::new("WorkerFailed", message)
+    }
+}
+
+/// The status and the body of a response over HTTP.
+type Answer = (StatusCode, Value);
+
+fn answer(invoked: Result<Value, Failure>) -> Answer {
+    match invoked {
+        Ok(result) => (StatusCode::OK, result),
+        Err(failure) if failure.error_type == Failure::INVALID => {
+            (StatusCode::BAD_REQUEST, json!(failure))
+        }
+        Err(failure) => (StatusCode::INTERNAL_SERVER_ERROR, json!(failure)),
+    }
+}
+
+fn refusal(status: StatusCode, reason: impl Display) -> Answer {
+    (status, json!(Failure::new("Refused", reason)))
+}
+
+/// Hash of the expected `Authorization`, so that the time of a comparison tells nothing about the token.
+struct Token(Digest);
+
+impl Token {
+    fn of_environment() -> Option<Self> {
+        let token = std::env::var(TOKEN_VARIABLE).ok().filter(|token| !token.is_empty())?;
+        Some(Self(Digest::of(format!("Bearer {token}").as_bytes())))
+    }
+
+    fn check(&self, authorization: Option<&[u8]>) -> Result<(), Answer> {
+        if authorization.map(Digest::of) == Some(self.0) {
+            return Ok(());
+        }
+        let reason = format!("the bearer token is not the function's {TOKEN_VARIABLE}");
+        Err(refusal(StatusCode::UNAUTHORIZED, reason))
     }
 }
 
@@ -112,11 +153,11 @@ async fn read_event(body: Incoming) -> Result<Bytes, Failure> {
     Ok(read.map_err(failed)?.to_bytes())
 }
 
-/// Serves one event. The platform ends the invocation after `time_left`.
+/// Serves one event. The platform ends the invocation after `time_left`. With `stop`, it hands back its work early.
 async fn invoke(
     event: &[u8],
     time_left: Duration,
-    termination: &Termination,
+    stop: impl Future<Output = ()>,
 ) -> Result<Value, Failure> {
     let event = text::unmarked(event).map_err(Failure::invalid)?;
     let event: Event = serde_json::from_slice(&event).map_err(Failure::invalid)?;
@@ -147,7 +188,7 @@ async fn invoke(
                 ephemeral::join_arguments(event.name.as_deref(), event.slots, idle_s, life_s);
             words.extend(["--json", "-"].map(str::to_owned));
             let kill = kill.min(life + limits::DRAIN_TIMEOUT.into());
-            let (mut lines, error) = run_mesh(&words, &ticket, kill, termination).await?;
+            let (mut lines, error) = run_mesh(&words, &ticket, kill, stop).await?;
             lines.pop().ok_or_else(|| Failure::of_worker(error))
         }
         (None, Some(thunks)) => {
@@ -156,7 +197,7 @@ async fn invoke(
                 .map(str::to_owned)
                 .to_vec();
             words.extend(event.slots.map(|slots| format!("--slots={slots}")));
-            let (lines, error) = run_mesh(&words, &input, life, termination).await?;
+            let (lines, error) = run_mesh(&words, &input, life, stop).await?;
             Ok(json!({ "results": results(thunks.len(), lines, &error) }))
         }
         _ => Err(Failure::invalid("it needs either `ticket` or `thunks`")),
@@ -202,7 +243,7 @@ async fn run_mesh(
     words: &[String],
     input: &str,
     time: Duration,
-    termination: &Termination,
+    stop: impl Future<Output = ()>,
 ) -> Result<(Vec<Value>, String), Failure> {
     let run = async {
         let home = TemporaryHome::new()?;
@@ -211,7 +252,7 @@ async fn run_mesh(
         let mut command = command(home.path());
         command.args(words).stdin(File::open(stdin)?).stdout(File::create(&stdout)?);
         let mut child = command.stderr(Stdio::piped()).kill_on_drop(true).spawn()?;
-        let error = match tokio::time::timeout(time, follow(&mut child, termination)).await {
+        let error = match tokio::time::timeout(time, follow(&mut child, stop)).await {
             Ok(ended) => ended.map(|(status, last)| {
                 last.filter(|_| status.code().is_some()).unwrap_or(status.to_string())
             })?,
@@ -245,8 +286,9 @@ fn command(home: &Path) -> Command {
 /// Copies the messages of a child to the log until it ends, and returns the last one.
 async fn follow(
     child: &mut tokio::process::Child,
-    termination: &Termination,
+    stop: impl Future<Output = ()>,
 ) -> io::Result<(ExitStatus, Option<String>)> {
+    let mut stop = std::pin::pin!(stop);
     let mut lines =
         BufReader::new(child.stderr.take().ok_or(io::ErrorKind::BrokenPipe)?).split(b'\n');
     let (mut last, mut unsignalled) = (None, child.id().and_then(|pid| Pid::from_raw(pid as i32)));
@@ -258,7 +300,7 @@ async fn follow(
                 last = line.strip_prefix("mesh: ").map(str::to_owned).or(last);
                 stderr::write_line(line);
             }
-            () = termination.requested(), if unsignalled.is_some() => {
+            () = &mut stop, if unsignalled.is_some() => {
                 unsignalled.take().map_or(Ok(()), |pid| kill_process(pid, Signal::TERM))?;
             }
         }

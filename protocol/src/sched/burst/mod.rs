@@ -1,7 +1,8 @@
 //! Bursts: starts temporary workers while a requester has more work than its members can take, and stops them.
 //!
 //! Goals: a worker starts only if work is expected to be left when it arrives; never more workers than allowed; all
-//! stop when the queue is dry or the budget is spent; a target that fails is not asked forever. Non-goals: knowing how
+//! stop when the queue is dry or the budget is spent; a target that fails is not asked forever, and a busy one not
+//! before the time that it names. Non-goals: knowing how
 //! a worker is started, and placing thunks (workers claim like any member).
 //!
 //! ```text
@@ -90,6 +91,8 @@ pub enum Input {
     Delivered(WorkerId),
     /// A worker has ended, or could not be started.
     Ended(WorkerId),
+    /// The target is busy, and has turned a worker away. It asks for no other start during this time.
+    Deferred(WorkerId, Span),
     /// The user ends the burst.
     Interrupt,
 }
@@ -97,7 +100,7 @@ pub enum Input {
 /// Effect for the driver to perform.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// Start these workers. Answer with [`Input::Ended`] for each.
+    /// Start these workers. Answer with [`Input::Ended`] or [`Input::Deferred`] for each.
     Start(std::ops::Range<WorkerId>),
     /// Ask a worker to end, or cancel its start.
     Stop(WorkerId),
@@ -144,7 +147,9 @@ pub struct Burst {
     last_work: Time,
     last_dry: Time,
     failed_attempts: u32,
-    /// Workers before this one belong to attempts that have been counted as failed.
+    /// Number of attempts in a row that the target has deferred.
+    deferred_attempts: u32,
+    /// Workers before this one belong to attempts that have been counted as failed or deferred.
     first_untried: WorkerId,
     backoff_until: Time,
     end: Option<BurstEnd>,
@@ -164,6 +169,7 @@ impl Burst {
             last_work: Time::ZERO,
             last_dry: Time::ZERO,
             failed_attempts: 0,
+            deferred_attempts: 0,
             first_untried: 0,
             backoff_until: Time::ZERO,
             end: None,
@@ -200,6 +206,7 @@ impl Burst {
             Input::Working(worker) => self.on_working(now, worker, false),
             Input::Delivered(worker) => self.on_working(now, worker, true),
             Input::Ended(worker) => self.on_ended(now, worker),
+            Input::Deferred(worker, delay) => self.on_deferred(now, worker, delay),
             Input::Interrupt => drop(self.end.get_or_insert(BurstEnd::Interrupted)),
         }
         if self.end.is_some() {
@@ -221,7 +228,7 @@ impl Burst {
         if backlog.thunks == 0 {
             self.last_dry = now;
             if now - self.last_work >= self.policy.idle_time {
-                self.failed_attempts = 0;
+                (self.failed_attempts, self.deferred_attempts) = (0, 0);
                 self.stop_all(effects);
             }
             return;
@@ -274,7 +281,7 @@ impl Burst {
             self.policy.start_time = (self.policy.start_time + (now - since)) / 2;
         }
         if has_delivered {
-            self.failed_attempts = 0;
+            (self.failed_attempts, self.deferred_attempts) = (0, 0);
         }
     }
 
@@ -284,14 +291,30 @@ impl Burst {
         }
         if worker >= self.first_untried {
             self.first_untried = self.next_worker;
-            let backoff = limits::BACKOFF_MIN.saturating_mul(1 << self.failed_attempts.min(20));
-            self.backoff_until = now + backoff.min(limits::BACKOFF_MAX);
+            self.back_off(now + backoff(self.failed_attempts));
             self.failed_attempts += 1;
         }
         // A target that runs some workers is only at its limit.
         if self.failed_attempts >= ATTEMPTS_MAX && self.workers.is_empty() {
             self.end.get_or_insert(BurstEnd::Failed);
         }
+    }
+
+    /// Waits as after a failure, or longer if the target asks for it. A busy target never ends the burst.
+    fn on_deferred(&mut self, now: Time, worker: WorkerId, delay: Span) {
+        if self.workers.remove(&worker).is_none() {
+            return;
+        }
+        self.back_off(now + delay);
+        if worker >= self.first_untried {
+            self.first_untried = self.next_worker;
+            self.back_off(now + backoff(self.deferred_attempts));
+            self.deferred_attempts = self.deferred_attempts.saturating_add(1);
+        }
+    }
+
+    fn back_off(&mut self, until: Time) {
+        self.backoff_until = self.backoff_until.max(until);
     }
 
     fn stop_all(&mut self, effects: &mut Vec<Effect>) {
@@ -324,4 +347,9 @@ impl Burst {
     fn cores(&self, workers: usize) -> u64 {
         workers as u64 * u64::from(self.policy.slots)
     }
+}
+
+/// Returns the time to wait after an attempt that follows this many like it.
+fn backoff(attempts: u32) -> Span {
+    limits::BACKOFF_MIN.saturating_mul(1 << attempts.min(20)).min(limits::BACKOFF_MAX)
 }

@@ -115,3 +115,23 @@ fn workers_that_end_before_any_thunk_does_are_not_replaced_forever() {
     assert_eq!(burst.end(), Some(BurstEnd::Failed));
     assert!(burst.started() <= 16, "{}", burst.started());
 }
+
+#[test]
+fn a_busy_target_is_asked_again_after_its_delay_and_never_given_up() {
+    for delay in [0, 7, 200].map(Span::from_s) {
+        let (mut burst, mut starts) =
+            (Burst::new(BurstPolicy { workers_max: 4, ..POLICY }), vec![]);
+        for ms in (0..600_000).step_by(100) {
+            for effect in at(&mut burst, ms, backlog(1000, 0)) {
+                let Effect::Start(workers) = effect else { continue };
+                starts.push(ms);
+                workers.for_each(|worker| drop(at(&mut burst, ms, Input::Deferred(worker, delay))));
+            }
+        }
+        assert_eq!(burst.end(), None);
+        assert!(starts.len() >= 3, "{starts:?}");
+        for (attempts, pair) in (0..).zip(starts.windows(2)) {
+            assert_eq!(Span::from_ms(pair[1] - pair[0]), delay.max(backoff(attempts)));
+        }
+    }
+}
