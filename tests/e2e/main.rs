@@ -57,6 +57,7 @@ mod python;
 mod quota;
 mod random_builds;
 mod random_commands;
+mod reach;
 mod real;
 mod real_suites;
 mod released;

@@ -24,7 +24,7 @@ mod trial;
 pub use build_scenario::{BuildMode, BuildScenario};
 pub use faults::{Chaos, Fault};
 pub use fuzz::Fuzz;
-pub use network::{Host, Network};
+pub use network::{Host, Network, Ports};
 pub use node::{NodeProcess, PATIENCE};
 pub use processes::{
     ProcessCounter, ProcessTree, Usage, commands_with_env, control_groups, descendants_named,

@@ -55,6 +55,12 @@ impl Snapshot {
         self.all.iter().any(|it| it.ip() == ip)
     }
 
+    /// Returns true if other machines may reach an address of the same family as this one.
+    pub(super) fn has_outer(&self, family: IpAddr) -> bool {
+        let outer = self.all.iter().filter(|it| !it.is_loopback() && !it.is_link_local());
+        outer.map(Interface::ip).any(|ip| ip.is_ipv4() == family.is_ipv4())
+    }
+
     /// Returns true if the address is on a subnet of this machine. A host name is not.
     pub(super) fn is_near(&self, address: &Multiaddr) -> bool {
         let Some(ip) = ip_of(address) else { return false };

@@ -13,14 +13,17 @@
 //! connections are open. The machine's own network is not affected.
 
 mod namespace;
+mod nat;
 mod rules;
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::net::Ipv4Addr;
 use std::process::{Child, Command, Stdio};
 
 use self::namespace::Namespace;
+pub use self::nat::Ports;
 use self::rules::{LinkFaults, delayed_port, port, render};
 use crate::{program_beside_tests, skip};
 
@@ -31,6 +34,9 @@ const HOSTS_MAX: usize = 250;
 #[derive(Debug)]
 pub struct Network {
     hosts: Vec<Namespace>,
+    addresses: Vec<Ipv4Addr>,
+    /// Routers, by the first host behind them.
+    routers: BTreeMap<usize, Namespace>,
     links: Vec<LinkFaults>,
     delays: Vec<Option<Delay>>,
     switch: Namespace,
@@ -83,14 +89,16 @@ impl Network {
             hosts.push(host);
         }
         let delays = (0..count).map(|_| None).collect();
-        let network = Self { hosts, links: vec![LinkFaults::default(); count], delays, switch };
+        let (addresses, links) =
+            ((0..count).map(address).collect(), vec![LinkFaults::default(); count]);
+        let network = Self { hosts, addresses, routers: BTreeMap::new(), links, delays, switch };
         network.switch.order(NFT, &render(&network.links))?;
         Ok(network)
     }
 
     /// Returns one of the hosts.
     pub fn host(&self, number: usize) -> Host {
-        Host { enter: self.hosts[number].enter_as_user(), address: address(number) }
+        Host { enter: self.hosts[number].enter_as_user(), address: self.addresses[number] }
     }
 
     /// Separates these hosts from the others. Hosts on the same side still reach each other.

@@ -39,17 +39,24 @@ pub fn can_announce(address: &str) -> bool {
         && address.bytes().all(|byte| byte.is_ascii_graphic())
 }
 
-pub(super) fn listen(swarm: &mut Swarm<Behaviour>, config: &SwarmConfig) -> Result<(), StartError> {
+/// Opens all listeners. Returns the addresses of those that listen on all interfaces.
+pub(super) fn listen(
+    swarm: &mut Swarm<Behaviour>,
+    config: &SwarmConfig,
+) -> Result<Vec<IpAddr>, StartError> {
+    let mut wildcards = Vec::new();
     for address in &config.listen {
         let parsed = parse(address)?;
-        let is_optional = config.is_ipv6_optional && ip_of(&parsed).is_some_and(|it| it.is_ipv6());
+        let ip = ip_of(&parsed);
+        let is_optional = config.is_ipv6_optional && ip.is_some_and(|it| it.is_ipv6());
         match listen_on(swarm, parsed) {
-            Ok(()) => (),
+            Ok(()) => wildcards.extend(ip.filter(IpAddr::is_unspecified)),
             Err(reason) if is_optional => tracing::warn!("cannot listen on {address}: {reason}"),
             Err(reason) => return Err(StartError::Listen { address: address.clone(), reason }),
         }
     }
-    config.external.iter().try_for_each(|address| check_address(address))
+    config.external.iter().try_for_each(|address| check_address(address))?;
+    Ok(wildcards)
 }
 
 fn listen_on(swarm: &mut Swarm<Behaviour>, address: Multiaddr) -> Result<(), String> {

@@ -270,7 +270,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
     };
     let peer = keypair.public().to_peer_id();
     let seed = u64::from_le_bytes(random().map_err(StartError::Random)?);
-    let (reach, connector, circuits) =
+    let (mut reach, connector, circuits) =
         ReachState::new((peer, seed), admission, inviter_requests, &config);
     let reach_seen = reach.report.subscribe();
     let behaviour = Behaviour::new(&keypair, mesh, &config, circuits)?;
@@ -279,7 +279,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
         .with_dial_concurrency_factor(ADDRESSES_DIALLED)
         .with_max_negotiating_inbound_streams(limits::OPENS_WAITING);
     let mut swarm = Swarm::new(connector.boxed(), behaviour, peer, settings);
-    listeners::listen(&mut swarm, &config)?;
+    reach.wildcards = listeners::listen(&mut swarm, &config)?;
     let (command_sender, commands) = mpsc::channel(limits::NETWORK_COMMANDS);
     let (event_sender, events) = mpsc::channel(limits::NETWORK_EVENTS);
     let state = if is_member { JoinState::Joined } else { JoinState::Waiting };

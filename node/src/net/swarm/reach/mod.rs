@@ -6,6 +6,7 @@ mod relaying;
 mod upgrades;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -69,6 +70,8 @@ pub(super) struct ReachState {
     tick: Option<Time>,
     /// Listener of each reservation that is requested or held.
     reservations: BTreeMap<PeerId, ListenerId>,
+    /// Addresses of the listeners on all interfaces.
+    pub(super) wildcards: Vec<IpAddr>,
     /// Direct addresses of this node at their last change.
     known_addresses: Vec<String>,
     seen_at: Option<Multiaddr>,
@@ -109,6 +112,7 @@ impl ReachState {
             upgrades: BTreeMap::new(),
             tick: None,
             reservations: BTreeMap::new(),
+            wildcards: Vec::new(),
             known_addresses: Vec::new(),
             seen_at: None,
             tasks: JoinSet::new(),
@@ -219,8 +223,16 @@ impl SwarmLoop {
             Some(_) => (),
             // The request outlived its connection, and libp2p has dialled the relay again.
             None if is_circuit(address) => drop(self.parts.swarm.remove_listener(listener)),
+            None if is_new && self.awaits_interfaces(address) => (),
             None => self.on_interfaces_changed(),
         }
+    }
+
+    /// Returns true for a loopback address that better ones will follow. A ticket must not get it.
+    fn awaits_interfaces(&self, address: &Multiaddr) -> bool {
+        let interfaces = self.reach.shared.interfaces.current();
+        ip_of(address).is_some_and(|ip| ip.is_loopback())
+            && self.reach.wildcards.iter().any(|family| interfaces.has_outer(*family))
     }
 
     fn on_interfaces_changed(&mut self) {
