@@ -53,10 +53,16 @@ fn wait_for_route(members: &mut TestMesh, from: usize, to: usize, route: &str) {
     });
 }
 
+/// Returns a fact about the reachability of a node.
+fn reach(members: &TestMesh, number: usize, key: &str) -> Value {
+    json(members.home(number), "peers")["reach"][key].clone()
+}
+
 /// Returns the line of `mesh doctor` about reachability.
 fn diagnosis(members: &TestMesh, number: usize) -> String {
-    let said = members.home(number).run(["doctor"]).stdout;
-    said.lines().find(|line| line.contains("reach ")).unwrap_or_else(|| panic!("{said}")).to_owned()
+    let said = members.home(number).run(["doctor", "--json"]).stdout;
+    let mut checks = said.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    checks.find(|check| check["name"] == "reach").unwrap()["detail"].to_string()
 }
 
 /// Sends an object that cannot be compressed from member 1 to member 2. Returns the number of
@@ -138,15 +144,17 @@ fn an_inviter_behind_nat_admits_through_its_relay_and_a_stranger_gets_no_circuit
     let mut stranger = NodeProcess::join(&outsider, &[&forged]);
     stranger.wait_for_line("does not know the ticket");
     stranger.kill();
-    assert!(diagnosis(&members, 0).contains("0 circuits"));
+    assert_eq!(reach(&members, 0, "circuits"), 0);
     assert_eq!([members.seen_by(0).len(), members.seen_by(1).len()], [1, 1]);
 
     let mut newcomer = NodeProcess::join(members.home(2), &[&text, "--name", "newcomer"]);
     newcomer.wait_for_line("inviter is reached through a relay");
-    wait_until("the relay to count the circuit", || !diagnosis(&members, 0).contains("0 circuits"));
+    wait_until("the relay to count the circuit", || reach(&members, 0, "circuits") != 0);
 
     members.home(0).ok(["revoke", "newcomer"]);
-    wait_until("the circuit to end", || diagnosis(&members, 0).contains("1 member, 0 circuits"));
+    wait_until("the circuit to end", || reach(&members, 0, "circuits") == 0);
+    inviter.wait_for_line("disconnected");
+    assert_eq!(reach(&members, 0, "relayed_members"), 1);
 }
 
 #[test]
@@ -161,7 +169,7 @@ fn a_lan_needs_relays_only_when_a_member_is_outside() {
     assert_eq!(json(members.home(0), "peers")["listening"], serde_json::json!([forwarded, inside]));
     members.pass(&[]);
     members.admit(1);
-    wait_until("a check", || diagnosis(&members, 1).contains("members can dial this node"));
+    wait_until("a check", || reach(&members, 1, "hidden") == false);
     assert_eq!([0, 1].map(|number| circuits(&members, number)), [0, 0]);
     // The newcomer enters by the forwarded port, which member 1 lacks.
     members.admit(2);
@@ -197,7 +205,8 @@ fn members_behind_nat_meet_a_public_newcomer_and_make_it_their_second_relay() {
 fn a_relay_keeps_the_limits_of_its_owner() {
     let Some(network) = two_homes(3, Ports::Random) else { return };
     let mut members = start_three(network, 3, &["--no-relay"]);
-    wait_until("a check", || diagnosis(&members, 1).contains("no member relays"));
+    wait_until("a check", || reach(&members, 1, "hidden") == true);
+    assert!(diagnosis(&members, 1).contains("behind NAT at 10.77.0.2, and no member relays"));
     assert_eq!(circuits(&members, 1), 0);
     members.take(0).kill();
     members.pass(&["--relay-members", "1", "--relay-rate", "8 MB/s"]);
@@ -212,7 +221,7 @@ fn a_relayed_connection_is_closed_some_time_after_the_punch() {
     let Some(network) = two_homes(3, Ports::Kept) else { return };
     let mut members = start_three(network, 3, &[]);
     wait_for_route(&mut members, 1, 2, "direct");
-    wait_until("the circuit to end", || diagnosis(&members, 0).contains("2 members, 0 circuits"));
+    wait_until("the circuit to end", || reach(&members, 0, "circuits") == 0);
     assert!(bytes_through_relay(&mut members, 1) < OBJECT_BYTES / 4);
 }
 

@@ -39,7 +39,8 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
     }
     print_line(format_args!("self       {}  {}", short(peers.own), peers.name))?;
     for member in &peers.members {
-        print_line(line(member, by_peer.get(&member.peer).copied(), &suspicions))?;
+        let own = by_peer.get(&member.peer).copied();
+        print_line(line(member, own, route(member, own, &details), &suspicions))?;
     }
     let absent = absent(&details).count();
     if absent > 0 {
@@ -71,6 +72,13 @@ fn state<'a>(
     }
 }
 
+/// Returns the way to a connected member.
+fn route(member: &MemberInfo, own: Option<&MemberDetails>, all: &Details) -> Option<&'static str> {
+    own.filter(|it| member.is_connected && it.presence == Presence::Connected)?;
+    let is_relayed = all.reach.as_ref().is_some_and(|it| it.relayed.contains(&member.peer));
+    Some(if is_relayed { "relayed" } else { "direct" })
+}
+
 type Suspicions = BTreeMap<PeerId, String>;
 
 /// Returns the members that this machine's node suspects, with the reasons.
@@ -79,7 +87,13 @@ fn suspicions() -> Result<Suspicions, CliError> {
     Ok(known.into_iter().filter_map(|peer| Some((peer.peer?, peer.suspicion?))).collect())
 }
 
-fn line(member: &MemberInfo, details: Option<&MemberDetails>, suspicions: &Suspicions) -> String {
+fn line(
+    member: &MemberInfo,
+    details: Option<&MemberDetails>,
+    route: Option<&str>,
+    suspicions: &Suspicions,
+) -> String {
+    let route = route.map(|route| format!("  {route}")).unwrap_or_default();
     let (state, reason) = state(member, details);
     let round_trip = member.round_trip.filter(|_| member.is_connected);
     let round_trip =
@@ -93,7 +107,7 @@ fn line(member: &MemberInfo, details: Option<&MemberDetails>, suspicions: &Suspi
     let remarks = reason.into_iter().chain(remarks.iter().map(String::as_str));
     let remarks: String = remarks.flat_map(|remark| ["  ", remark]).collect();
     format!(
-        "{state:9}  {peer}  {name}  {roles}{round_trip}{ephemeral}{profile}{remarks}{suspicion}"
+        "{state:9}  {peer}  {name}  {roles}{round_trip}{route}{ephemeral}{profile}{remarks}{suspicion}"
     )
 }
 
@@ -121,6 +135,7 @@ fn json(
             "role": member.roles.to_string(),
             "connected": member.is_connected,
             "state": state,
+            "route": route(member, details, all),
             "reason": reason,
             "expires_s": details.map(|it| it.expires_s),
             "clock_offset_s": details.and_then(|it| it.clock_offset_s),
@@ -135,11 +150,21 @@ fn json(
             "suspicion": suspicions.get(&member.peer),
         })
     };
+    let reach = all.reach.as_ref().map(|reach| {
+        serde_json::json!({
+            "hidden": reach.is_hidden,
+            "seen_at": reach.seen_at,
+            "relays": reach.relays.iter().map(PeerId::to_string).collect::<Vec<_>>(),
+            "relayed_members": reach.relaying.map(|(members, _)| members),
+            "circuits": reach.relaying.map(|(_, circuits)| circuits),
+        })
+    });
     serde_json::json!({
         "mesh": peers.mesh.to_string(),
         "peer": peers.own.to_string(),
         "name": peers.name,
         "listening": peers.listening,
+        "reach": reach,
         "expires_s": all.expires_s,
         "warnings": all.warnings,
         "absent": absent(all).map(gone).collect::<Vec<_>>(),

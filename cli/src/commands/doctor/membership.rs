@@ -10,7 +10,10 @@ const REASONS_SHOWN: usize = 3;
 
 pub(super) fn checks() -> Vec<Check> {
     match members::details() {
-        Ok(Some(details)) => vec![membership(&details), network(&details)],
+        Ok(Some(details)) => {
+            let reach = super::reach::check(&details);
+            [membership(&details), network(&details)].into_iter().chain(reach).collect()
+        }
         Ok(None) => vec![check(
             "membership",
             Status::Works,

@@ -1,6 +1,7 @@
 //! `mesh doctor`
 
 mod membership;
+mod reach;
 mod trials;
 
 use std::path::PathBuf;

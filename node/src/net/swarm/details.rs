@@ -7,8 +7,8 @@ use mesh_protocol::peer::PeerId;
 use serde::{Deserialize, Serialize};
 
 use super::super::membership::{Member, Membership, Standing, now_s};
-use super::MemberInfo;
 use super::event_loop::SwarmLoop;
+use super::{MemberInfo, ReachReport};
 
 /// Details of a node and the members that it knows. They travel as JSON, so that a field with a default can be added.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -24,6 +24,8 @@ pub struct Details {
     pub warnings: Vec<String>,
     /// The listed members, then the absent ones.
     pub members: Vec<MemberDetails>,
+    /// Relays and routes; `None` unless a node of this version runs.
+    pub reach: Option<ReachReport>,
 }
 
 /// Details of another member.
@@ -191,6 +193,7 @@ impl Details {
             is_expiring: matches!(standing, Standing::Expiring(_)),
             warnings,
             members,
+            reach: None,
         }
     }
 }
@@ -254,7 +257,8 @@ impl SwarmLoop {
                 ..MemberDetails::new(member, presence, reason.map(str::to_owned), now_s)
             }
         });
-        Details::new(&membership, members.collect(), warnings, now_s)
+        let reach = Some(self.reach.report.borrow().clone());
+        Details { reach, ..Details::new(&membership, members.collect(), warnings, now_s) }
     }
 
     /// Offers the current warnings to the node's log.

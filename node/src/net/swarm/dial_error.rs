@@ -4,7 +4,7 @@ use libp2p::TransportError;
 use libp2p::swarm::DialError;
 use mesh_protocol::wire::admission::Refusal;
 
-use super::super::multiaddrs::strip;
+use super::super::multiaddrs::{is_circuit, strip};
 use super::super::transport::ConnectError;
 use super::JoinState;
 use crate::outcome::chain;
@@ -64,10 +64,11 @@ fn find_cause<T>(error: &DialError, look: impl Fn(&ConnectError) -> Option<T>) -
     })
 }
 
-/// Returns the first reason of a failed dial, for people.
+/// Returns the first reason of a failed dial, for people. The direct addresses of a member with a
+/// circuit are expected to fail.
 fn explain(error: &DialError) -> String {
     match error {
-        DialError::Transport(errors) => match errors.first() {
+        DialError::Transport(errors) => match errors.iter().min_by_key(|(it, _)| !is_circuit(it)) {
             Some((address, error)) => {
                 format!("{}: {}", strip(address.clone()), transport_reason(error))
             }

@@ -404,11 +404,6 @@ impl SwarmHandle {
         self.addresses.borrow().clone()
     }
 
-    /// Returns the ways in which this node and the members reach each other.
-    pub fn reach(&self) -> ReachReport {
-        self.reach.borrow().clone()
-    }
-
     /// Returns the display name of this node.
     pub fn name(&self) -> String {
         self.membership.lock().name().to_owned()
