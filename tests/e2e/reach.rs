@@ -279,6 +279,6 @@ fn addresses_that_no_member_could_dial_and_senseless_limits_are_refused() {
         ("--relay-members", "5000"),
     ] {
         let refused = home.run(["join", flag, value]);
-        assert!(refused.code == Some(2) && refused.stderr.contains(flag), "{refused:?}");
+        assert!(refused.code == Some(64) && refused.stderr.contains(flag), "{refused:?}");
     }
 }

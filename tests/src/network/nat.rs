@@ -23,7 +23,7 @@ pub enum Ports {
 /// Drops new connections that arrive at `eth0`.
 const FIREWALL: &str = "table inet wall {
   chain input { type filter hook input priority 0; iifname eth0 meta l4proto tcp ct state != established drop; }
-  chain forward { type filter hook forward priority 0; iifname eth0 ct state new ct status != dnat drop; }
+  chain forward { type filter hook forward priority 0; ct status dnat accept; iifname eth0 ct state new drop; }
 }\n";
 
 impl Network {

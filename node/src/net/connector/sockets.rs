@@ -33,7 +33,7 @@ impl Sockets {
     pub(super) fn new() -> Self {
         let tcp = || tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
         let transport = match dns::tokio::Transport::system(tcp()) {
-            Ok(dns) => dns.map(|socket, _| Box::new(socket) as Socket).boxed(),
+            Ok(dns) => dns.map_err(cause).map(|socket, _| Box::new(socket) as Socket).boxed(),
             Err(error) => {
                 tracing::warn!("cannot look up host names: {error}");
                 tcp().map(|socket, _| Box::new(socket) as Socket).boxed()
@@ -60,6 +60,15 @@ impl Sockets {
         })?;
         let connected = tokio::time::timeout(patience, connecting).await;
         connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    }
+}
+
+/// Returns the error of the last attempt. libp2p lists all of them, in several lines.
+fn cause(error: dns::Error<io::Error>) -> io::Error {
+    match error {
+        dns::Error::Transport(error) => error,
+        dns::Error::Dial(mut errors) => errors.pop().map_or(io::ErrorKind::NotFound.into(), cause),
+        other => io::Error::other(other),
     }
 }
 
