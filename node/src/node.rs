@@ -29,6 +29,7 @@ use mesh_protocol::wire::claim::Capabilities;
 use mesh_protocol::wire::roster::Profile;
 use mesh_store::Store;
 use mesh_store::record_store::RecordStore;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use thiserror::Error;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -208,6 +209,7 @@ impl Node {
             devices: engine.working().map(|it| it.devices().counts(&store)).unwrap_or_default(),
         };
         let (notes, can_isolate) = (notes_on(&engine), engine.working().is_some());
+        raise_open_files();
         let started = swarm::start(
             membership,
             SwarmConfig { profile: Some(profile.clone()), ..options.network },
@@ -438,6 +440,15 @@ impl Node {
             }
         }
     }
+}
+
+/// Raises the limit of open files as far as allowed: systemd's 1,024 would limit the connections.
+/// Returns the previous limit, for programs that work badly with a high one.
+pub fn raise_open_files() -> Rlimit {
+    let limit = getrlimit(Resource::Nofile);
+    // If this fails, large builds reach the limit and report it.
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, maximum: limit.maximum });
+    limit
 }
 
 /// Returns what the owner should know about an engine.

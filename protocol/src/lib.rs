@@ -18,6 +18,7 @@ pub mod limits;
 pub mod link_probe;
 pub mod membership;
 mod model;
+pub mod overlay;
 pub mod random;
 pub mod reach;
 pub mod records;

@@ -23,6 +23,7 @@
 //! | [`oracle`] | engine in which a [`policy`] knows the whole state |
 //! | [`mesh`] | engine that runs the protocol's own state machines |
 //! | [`membership`] | years of joins, renewals and revocations, apart from scheduling |
+//! | [`overlay`] | connections and traffic of idle members |
 //! | [`simulation`] | input and output of both engines |
 //! | [`experiment`], [`report`] | many seeds, sweeps, comparisons; HTML and traces |
 //! | [`kernel`], [`limits`] | virtual time, event queue, random streams; all bounds |
@@ -98,6 +99,7 @@ pub mod membership;
 pub mod mesh;
 pub mod network;
 pub mod oracle;
+pub mod overlay;
 pub mod platform;
 pub mod policy;
 pub mod report;

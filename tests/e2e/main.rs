@@ -85,6 +85,7 @@ mod typed;
 mod undisturbed;
 mod variables;
 mod versions;
+mod views;
 mod watched;
 mod width;
 mod xargs;

@@ -35,12 +35,19 @@ impl TestMesh {
     /// Starts a node on loopback with these arguments for each home, and waits until all are connected.
     #[track_caller]
     pub fn of(homes: Vec<MeshHome>, arguments: &[&str]) -> Self {
+        let mut members = Self::unconnected(homes, arguments);
+        members.wait_until_all_connected();
+        members
+    }
+
+    /// Like [`Self::of`], but only waits until all are admitted.
+    #[track_caller]
+    pub fn unconnected(homes: Vec<MeshHome>, arguments: &[&str]) -> Self {
         let count = homes.len();
         let mut members = Self::empty(homes, None);
         members.pass(arguments);
         members.found();
         (1..count).for_each(|number| members.admit(number));
-        members.wait_until_all_connected();
         members
     }
 

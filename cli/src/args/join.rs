@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use mesh_node::metrics::{Loopback, NotLoopback};
+use mesh_protocol::limits;
 use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::policy_name;
 use mesh_protocol::sched::speculation::SpeculationName;
@@ -36,6 +37,9 @@ pub(crate) struct JoinArgs {
     /// Do not use mDNS to find members on the local network, or to be found by them
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) no_mdns: Option<bool>,
+    /// Number of idle connections to keep; other members are dialled when work needs them [default: 48]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(limits::VIEW_MIN as i64..=limits::VIEW_MAX as i64))]
+    pub(crate) view: Option<u32>,
     /// Number of cores that thunks from other members may use (default: all)
     #[arg(long, value_name = "N", value_parser = slots())]
     pub(crate) slots: Option<u32>,

@@ -45,9 +45,9 @@ pub(crate) fn names() -> Result<BTreeMap<PeerId, String>, CliError> {
     Ok(peers()?.members.into_iter().map(|member| (member.peer, member.name)).collect())
 }
 
-/// Returns the connected members that run thunks for others.
+/// Returns the members that run thunks for others, and are connected or connect on demand.
 pub(super) fn connected_workers() -> Result<Vec<MemberInfo>, CliError> {
-    let is_worker = |it: &MemberInfo| it.is_connected && it.roles.include(Roles::WORKER);
+    let is_worker = |it: &MemberInfo| it.is_available() && it.roles.include(Roles::WORKER);
     Ok(peers()?.members.into_iter().filter(is_worker).collect())
 }
 

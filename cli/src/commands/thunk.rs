@@ -4,13 +4,15 @@ use std::io::{Read, Write};
 use std::path::Path;
 
 use mesh_protocol::limits;
+use mesh_protocol::name::Digest;
+use mesh_protocol::records::marker;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::typed::text;
 use mesh_store::Store;
 
-use super::{devices, input, output_file, print_line, resolve};
+use super::{devices, input, output_file, print_line, put, resolve};
 use crate::args::{ThunkCreateArgs, ThunkShowArgs};
-use crate::config::home;
+use crate::config::{Config, SendSettings, home};
 use crate::error::CliError;
 use crate::exit;
 
@@ -34,14 +36,25 @@ pub(crate) fn create(args: &ThunkCreateArgs) -> Result<(), CliError> {
             let parsed = Thunk::with_contents(&text, &|wanted| devices::add_drivers(store, wanted));
             let (thunk, contents) = parsed.map_err(|error| wrong(&error))?;
             let (name, bytes) = thunk.encode().map_err(|error| wrong(&error))?;
-            contents
-                .iter()
-                .chain([&bytes])
-                .try_for_each(|content| store.put_bytes(content).map(drop))?;
+            let objects = contents.iter().chain([&bytes]).map(|content| store.put_bytes(content));
+            publish_markers(store, &objects.collect::<Result<Vec<_>, _>>()?)?;
             Ok(name)
         })?,
     };
     print_line(name)
+}
+
+/// Lets members that know the names of these objects find them. The names themselves are not
+/// published, because the thunk may yet be forced with `--local`.
+fn publish_markers(store: &Store, objects: &[Digest]) -> Result<(), CliError> {
+    if SendSettings::of(&Config::of_project()?).local.value {
+        return Ok(());
+    }
+    let markers = objects.iter().map(|object| store.put_bytes(&marker(*object)));
+    let markers = markers.collect::<Result<Vec<_>, _>>()?;
+    store.note_puts(&markers)?;
+    put::notify_node(&markers);
+    Ok(())
 }
 
 fn read_text(path: &Path) -> Result<String, CliError> {

@@ -95,6 +95,7 @@ pub(crate) struct JoinSettings {
     pub(crate) listen: Setting<Vec<String>>,
     reach: ReachSettings,
     pub(crate) mdns: Setting<bool>,
+    view: Setting<u32>,
     pub(crate) slots: Setting<u32>,
     pub(crate) memory_bytes: Setting<u64>,
     pub(crate) files_bytes: Setting<u64>,
@@ -126,6 +127,7 @@ impl JoinSettings {
             listen: Setting::pick(listen, &keys.listen, || addresses.map(str::to_owned).into()),
             reach: ReachSettings::of(&keys.reach, &args.reach),
             mdns: Setting::pick(mdns, &keys.mdns, || !args.ephemeral),
+            view: Setting::pick(args.view, &keys.view, || default.network.peers_wanted as u32),
             slots: Setting::pick(args.slots, &keys.slots, || default.slots),
             memory_bytes: Setting::pick(args.memory, &keys.memory_bytes, || default.memory_bytes),
             files_bytes: Setting::pick(args.files, &keys.files_bytes, || default.files_bytes),
@@ -151,6 +153,7 @@ impl JoinSettings {
             external: self.reach.announce.value.clone(),
             relay: self.reach.relay(),
             mdns: self.mdns.value,
+            peers_wanted: self.view.value as usize,
             ..SwarmConfig::default()
         };
         NodeOptions {
@@ -184,6 +187,7 @@ impl JoinSettings {
             self.huge_pages.row("huge-pages", plain),
             self.listen.row("join.listen", |listen| json!(listen)),
             self.mdns.row("join.mdns", plain),
+            self.view.row("join.view", |view| json!(view)),
             self.slots.row("join.slots", |slots| json!(slots)),
             self.memory_bytes.row("join.memory", |bytes| json!(bytes)),
             self.files_bytes.row("join.files", |bytes| json!(bytes)),

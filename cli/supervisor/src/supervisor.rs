@@ -12,11 +12,12 @@ use std::time::Duration;
 
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_node::driver::Driver;
+use mesh_node::node::raise_open_files;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::relocation::Relocation;
 use mesh_sandbox::{BestEngine, SandboxOptions};
 use mesh_store::{Store, files};
-use rustix::process::{Resource, Rlimit, Signal, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, Signal, getrlimit};
 use rustix::rand::GetRandomFlags;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -250,16 +251,6 @@ pub fn check_limits() -> Result<(), BuildError> {
         }
         _ => Ok(()),
     }
-}
-
-/// Raises the limit of open files for the placeholders of large builds. Returns the previous limit
-/// for the build command, because some programs work badly with a high one.
-fn raise_open_files() -> Rlimit {
-    let limit = getrlimit(Resource::Nofile);
-    let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    // If this fails, large builds reach the limit and report it.
-    let _ = setrlimit(Resource::Nofile, raised);
-    limit
 }
 
 async fn plain(

@@ -17,7 +17,7 @@ pub(super) async fn find(node: &Node, key: RecordKey) -> ObjectLocations {
     let digest = key.digest();
     let reduction = async {
         match key {
-            RecordKey::Reduction(thunk) => node.records().reduction(thunk).await,
+            RecordKey::Reduction(thunk) => node.records().search_reduction(thunk).await,
             RecordKey::Provider(_) => None,
         }
     };

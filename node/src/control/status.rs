@@ -209,10 +209,10 @@ fn text(suspicion: &Suspicion) -> String {
 }
 
 impl Peers {
-    /// Returns the number of slots of the connected workers. A worker tells its number with its first claim.
+    /// Returns the number of slots of the available workers. A worker tells its number with its first claim.
     pub fn width(&self, known: &BTreeMap<PeerId, u32>) -> u32 {
         let workers =
-            self.members.iter().filter(|it| it.is_connected && it.roles.include(Roles::WORKER));
+            self.members.iter().filter(|it| it.is_available() && it.roles.include(Roles::WORKER));
         let slots = workers.map(|it| known.get(&it.peer).copied().unwrap_or(UNKNOWN_WORKER_SLOTS));
         slots.fold(0, u32::saturating_add)
     }

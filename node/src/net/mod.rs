@@ -6,15 +6,17 @@
 
 mod admission_slots;
 mod connector;
+mod directory;
 pub mod identity;
 mod interfaces;
+pub(crate) mod kept_streams;
 mod member_stream;
 pub mod membership;
 pub mod memory;
 mod multiaddrs;
 mod probing;
-mod reconnect;
 mod refusals;
+mod roster_dialogues;
 mod roster_exchange;
 mod routes;
 pub(crate) mod served_streams;
@@ -112,9 +114,9 @@ pub enum NetworkEvent {
         /// The message, no longer than its topic allows.
         message: Vec<u8>,
     },
-    /// A member connected.
+    /// A member connected. An idle connection may later be closed and opened again without an event.
     Connected(PeerId),
-    /// The last connection to a member was closed.
+    /// The last connection to a member broke, or could not be opened again.
     Disconnected(PeerId),
     /// The way to a connected member changed. Without this event, it is direct.
     Route {

@@ -1,4 +1,4 @@
-//! Exchange of rosters when two members connect, each on its own stream.
+//! Applies rosters, and exchanges whole ones on version 1 of their stream, as release 0.1.0 does.
 
 use std::io;
 
@@ -8,10 +8,19 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::wire::admission::{Farewell, Revocation};
 use mesh_protocol::wire::roster::{Roster, RosterMember, RosterNote};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use super::identity::Ed25519;
 use super::membership::{SharedMembership, now_s};
+
+/// Message from a roster stream to the event loop.
+pub(super) enum RosterEvent {
+    Changed(RosterChanges),
+    /// Sum of the fingerprints of a member's roster.
+    Total(PeerId, u64),
+    /// A member asks to release its connection. The reply is true to agree.
+    Release(PeerId, oneshot::Sender<bool>),
+}
 
 /// Changes of the membership by one roster.
 #[derive(Debug, Default)]
@@ -50,7 +59,7 @@ pub(super) async fn receive_roster(
     mut stream: impl AsyncRead + Unpin,
     from: PeerId,
     membership: &SharedMembership,
-    changes: &mpsc::Sender<RosterChanges>,
+    changes: &mpsc::Sender<RosterEvent>,
 ) -> io::Result<()> {
     for _ in 0..limits::ROSTER_MESSAGES {
         let mut length = [0; 4];
@@ -67,13 +76,17 @@ pub(super) async fn receive_roster(
         let roster = Roster::decode(&bytes).map_err(io::Error::other)?;
         let applied = apply_roster(from, roster, membership);
         // Fails only when the network is shutting down.
-        let _ = changes.send(applied).await;
+        let _ = changes.send(RosterEvent::Changed(applied)).await;
     }
     Ok(())
 }
 
 /// Applies the signed statements of a roster to the membership, and returns the new ones.
-fn apply_roster(from: PeerId, roster: Roster, membership: &SharedMembership) -> RosterChanges {
+pub(super) fn apply_roster(
+    from: PeerId,
+    roster: Roster,
+    membership: &SharedMembership,
+) -> RosterChanges {
     let mesh = membership.lock().mesh();
     let now_s = now_s();
     let mut changes =

@@ -3,6 +3,10 @@
 //! Goals: all streams opened in parallel arrive (`libp2p-stream` drops some); every request for a
 //! stream is answered; and nothing is kept for a peer that is gone. If incoming streams are not
 //! processed, the connection is no longer read, and TCP slows down the other end.
+//!
+//! The name of a protocol ends in its version. A node proposes the versions that it knows, the
+//! latest first, and the other end takes the first that it knows too. A protocol therefore changes
+//! by a new version, and nodes can be upgraded one at a time.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -52,6 +56,11 @@ impl Channel {
         matches!(self, Self::Service(_))
     }
 
+    /// Returns the latest version of its protocol. This node also knows all earlier ones.
+    fn version(self) -> u8 {
+        if self == Self::Roster { super::roster_dialogues::DIFFERENCES } else { 1 }
+    }
+
     /// Returns the way in which the end that opened such a stream uses its connection.
     fn tenancy(self) -> Tenancy {
         match self {
@@ -81,6 +90,7 @@ const CHANNELS: [(Channel, &str); 12] = [
 #[derive(Clone, Debug)]
 pub(super) struct NamedChannel {
     channel: Channel,
+    version: u8,
     protocol: StreamProtocol,
 }
 
@@ -94,12 +104,17 @@ impl AsRef<str> for NamedChannel {
 type Names = Arc<[NamedChannel]>;
 
 fn names(mesh: MeshId) -> Names {
-    let name = |(channel, name)| {
-        let protocol = StreamProtocol::try_from_owned(format!("/mesh/{mesh}/{name}/1"));
-        protocol.ok().map(|protocol| NamedChannel { channel, protocol })
+    let versions = |(channel, name): (Channel, &'static str)| {
+        (1..=channel.version()).rev().filter_map(move |version| {
+            let protocol = StreamProtocol::try_from_owned(format!("/mesh/{mesh}/{name}/{version}"));
+            protocol.ok().map(|protocol| NamedChannel { channel, version, protocol })
+        })
     };
-    CHANNELS.into_iter().filter_map(name).collect()
+    CHANNELS.into_iter().flat_map(versions).collect()
 }
+
+/// A stream with its channel, and the version of its protocol.
+type Negotiated = (Channel, (Stream, u8));
 
 /// Negotiates one of these names. That is all that a new stream needs.
 #[derive(Clone, Debug)]
@@ -115,22 +130,22 @@ impl UpgradeInfo for Upgrade {
 }
 
 impl InboundUpgrade<Stream> for Upgrade {
-    type Output = (Channel, Stream);
+    type Output = Negotiated;
     type Error = Infallible;
     type Future = Ready<Result<Self::Output, Infallible>>;
 
     fn upgrade_inbound(self, stream: Stream, name: NamedChannel) -> Self::Future {
-        ready(Ok((name.channel, stream)))
+        ready(Ok((name.channel, (stream, name.version))))
     }
 }
 
 impl OutboundUpgrade<Stream> for Upgrade {
-    type Output = (Channel, Stream);
+    type Output = Negotiated;
     type Error = Infallible;
     type Future = Ready<Result<Self::Output, Infallible>>;
 
     fn upgrade_outbound(self, stream: Stream, name: NamedChannel) -> Self::Future {
-        ready(Ok((name.channel, stream)))
+        ready(Ok((name.channel, (stream, name.version))))
     }
 }
 
@@ -257,7 +272,7 @@ impl NetworkBehaviour for Streams {
         &mut self,
         peer: PeerId,
         connection: ConnectionId,
-        (channel, stream): (Channel, Stream),
+        (channel, stream): Negotiated,
     ) {
         let tenancy = match channel.tenancy() {
             // The end that serves a stream drops it when it has been idle.
@@ -279,7 +294,7 @@ pub(super) struct Handler {
     names: Names,
     patience: Span,
     requests: VecDeque<RoutedRequest>,
-    incoming: VecDeque<(Channel, Stream)>,
+    incoming: VecDeque<Negotiated>,
     waker: Option<Waker>,
 }
 
@@ -293,7 +308,7 @@ impl Handler {
 
 impl ConnectionHandler for Handler {
     type FromBehaviour = RoutedRequest;
-    type ToBehaviour = (Channel, Stream);
+    type ToBehaviour = Negotiated;
     type InboundProtocol = Upgrade;
     type OutboundProtocol = Upgrade;
     type InboundOpenInfo = ();
@@ -311,7 +326,7 @@ impl ConnectionHandler for Handler {
     fn poll(
         &mut self,
         context: &mut Context<'_>,
-    ) -> Poll<ConnectionHandlerEvent<Upgrade, PendingOpen, (Channel, Stream)>> {
+    ) -> Poll<ConnectionHandlerEvent<Upgrade, PendingOpen, Negotiated>> {
         if let Some(incoming) = self.incoming.pop_front() {
             return Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(incoming));
         }

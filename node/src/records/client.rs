@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::frame;
+use crate::net::kept_streams::KeptStreams;
 use crate::net::{BoxStream, Network, Service};
 
 /// Maximum number of streams to one peer: half of the number that it serves, because after a
@@ -21,40 +22,24 @@ const STREAMS: usize = limits::RECORDS_SERVED_PER_PEER / 2;
 
 pub(super) struct RecordsClient {
     network: Arc<dyn Network>,
-    peers: Mutex<BTreeMap<PeerId, Arc<PeerStreams>>>,
-}
-
-/// Streams to one peer.
-struct PeerStreams {
-    permits: Semaphore,
-    idle: Mutex<Vec<BoxStream>>,
-}
-
-impl PeerStreams {
-    fn take(&self) -> Option<BoxStream> {
-        self.idle.lock().pop()
-    }
-
-    fn keep(&self, stream: BoxStream) {
-        self.idle.lock().push(stream);
-    }
+    /// Permits for the streams to each peer.
+    permits: Mutex<BTreeMap<PeerId, Arc<Semaphore>>>,
+    idle: KeptStreams<PeerId>,
 }
 
 impl RecordsClient {
     pub(super) fn new(network: Arc<dyn Network>) -> Self {
-        Self { network, peers: Mutex::default() }
+        Self { network, permits: Mutex::default(), idle: KeptStreams::new(STREAMS) }
     }
 
     pub(super) fn forget(&self, peer: PeerId) {
-        self.peers.lock().remove(&peer);
+        self.permits.lock().remove(&peer);
+        self.idle.forget(&peer);
     }
 
-    fn streams_to(&self, peer: PeerId) -> Arc<PeerStreams> {
-        let mut peers = self.peers.lock();
-        let streams = peers.entry(peer).or_insert_with(|| {
-            Arc::new(PeerStreams { permits: Semaphore::new(STREAMS), idle: Mutex::default() })
-        });
-        Arc::clone(streams)
+    fn permits_of(&self, peer: PeerId) -> Arc<Semaphore> {
+        let mut permits = self.permits.lock();
+        Arc::clone(permits.entry(peer).or_insert_with(|| Arc::new(Semaphore::new(STREAMS))))
     }
 
     /// Sends a request, and returns the response. Fails after `patience`.
@@ -78,20 +63,19 @@ impl RecordsClient {
         bytes: &[u8],
         patience: Span,
     ) -> io::Result<RecordResponse> {
-        let streams = self.streams_to(peer);
-        let _permit = streams.permits.acquire().await.map_err(io::Error::other)?;
+        let _permit = self.permits_of(peer).acquire_owned().await.map_err(io::Error::other)?;
         // The peer closes idle streams, so a failure on an old stream does not mean that it is
         // gone.
-        while let Some(mut stream) = streams.take() {
+        while let Some(mut stream) = self.idle.take(&peer) {
             if let Ok(response) = exchange(&mut stream, bytes, patience).await {
-                streams.keep(stream);
+                self.idle.keep(peer, stream);
                 return Ok(response);
             }
         }
         let mut stream =
             self.network.open(peer, Service::Records).await.map_err(io::Error::other)?;
         let response = exchange(&mut stream, bytes, patience).await?;
-        streams.keep(stream);
+        self.idle.keep(peer, stream);
         Ok(response)
     }
 }

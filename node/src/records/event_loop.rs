@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::records::Closest;
 use mesh_protocol::records::lookup::{self, Lookups, QuestionId};
 use mesh_protocol::records::publish::{self, Publisher};
-use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::records::{Record, RecordKey, RecordRequest, RecordResponse};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Neighbours, RecordsState, Request};
+use super::{RecordsState, Request};
 use crate::deadline::sleep_until;
 use crate::net::membership::now_s;
 
@@ -24,7 +24,6 @@ const PUBLISH: Span = Span::from_s(30);
 
 pub(super) struct RecordsLoop {
     shared: Arc<RecordsState>,
-    neighbours: Arc<dyn Neighbours>,
     start: Instant,
     publisher: Publisher,
     lookups: Lookups<Record>,
@@ -43,14 +42,9 @@ enum QueryResult {
 }
 
 impl RecordsLoop {
-    pub(super) fn new(
-        shared: Arc<RecordsState>,
-        neighbours: Arc<dyn Neighbours>,
-        seed: u64,
-    ) -> Self {
+    pub(super) fn new(shared: Arc<RecordsState>, seed: u64) -> Self {
         Self {
             shared,
-            neighbours,
             start: Instant::now(),
             publisher: Publisher::new(seed),
             lookups: Lookups::default(),
@@ -146,7 +140,10 @@ impl RecordsLoop {
         for effect in effects {
             match effect {
                 publish::Effect::FindClosest(target) => {
-                    self.closest(target, QueryResult::PublishTo)
+                    let neighbours = Arc::clone(&self.shared.neighbours);
+                    self.tasks.spawn(async move {
+                        QueryResult::PublishTo(neighbours.closest(target).await)
+                    });
                 }
                 publish::Effect::Send(peer, keys) => {
                     let shared = Arc::clone(&self.shared);
@@ -160,7 +157,11 @@ impl RecordsLoop {
         for effect in effects {
             match effect {
                 lookup::Effect::FindClosest(target) => {
-                    self.closest(target, QueryResult::QueryPeers)
+                    // A build cannot wait for a walk.
+                    let neighbours = Arc::clone(&self.shared.neighbours);
+                    self.tasks.spawn(async move {
+                        QueryResult::QueryPeers(neighbours.closest_known(target).await)
+                    });
                 }
                 lookup::Effect::Ask(question, peer, keys) => {
                     let shared = Arc::clone(&self.shared);
@@ -175,11 +176,6 @@ impl RecordsLoop {
                 }
             }
         }
-    }
-
-    fn closest(&mut self, target: Target, result: fn(Closest) -> QueryResult) {
-        let neighbours = Arc::clone(&self.neighbours);
-        self.tasks.spawn(async move { result(neighbours.closest(target).await) });
     }
 }
 

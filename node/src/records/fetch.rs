@@ -26,8 +26,9 @@ impl Records {
     /// Looks a thunk up, fetches its outputs, and records the reduction in the memo. Returns `None`
     /// if no member knows the thunk, or if its outputs cannot be fetched.
     pub async fn fetch_reduction(&self, thunk: ThunkName) -> Option<FetchedReduction> {
-        let (reduction, publisher) = self.find_reduction(thunk, None, None).await?;
-        self.adopt_reduction(reduction, publisher).await
+        let statement = self.search_reduction(thunk).await?.statement;
+        let Fact::Reduced(reduction) = statement.fact else { return None };
+        self.adopt_reduction(*reduction, statement.publisher).await
     }
 
     /// Looks a thunk up, and returns its reduction with the publisher. With `first`, searches only if that member does

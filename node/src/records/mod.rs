@@ -22,6 +22,7 @@ mod event_loop;
 mod fetch;
 mod neighbours;
 mod own_records;
+mod search;
 mod serve;
 #[cfg(test)]
 mod tests;
@@ -33,12 +34,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use mesh_protocol::limits;
-use mesh_protocol::name::{Digest, ThunkName, ValueName};
+use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::publish::PublishCounters;
 use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::thunk::Reduction;
-use mesh_protocol::wire::records::{Fact, MemberRegistry, Record, RecordKey};
+use mesh_protocol::wire::records::{MemberRegistry, Record, RecordKey};
 use mesh_store::record_store::{RecordLimits, RecordStore};
 use mesh_store::{Store, StoreError};
 use parking_lot::Mutex;
@@ -63,6 +64,11 @@ pub trait Neighbours: Send + Sync {
     /// Returns the closest reachable members except this node, or none if the query fails. Must
     /// have a timeout of its own.
     fn closest(&self, target: Target) -> ClosestFuture<'_>;
+
+    /// Like [`Self::closest`], but without waiting for other members, some of which may be absent.
+    fn closest_known(&self, target: Target) -> ClosestFuture<'_> {
+        self.closest(target)
+    }
 }
 
 /// Components of [`Records`].
@@ -118,6 +124,7 @@ struct RecordsState {
     /// Members that disconnected.
     disconnected: Mutex<BTreeSet<PeerId>>,
     client: client::RecordsClient,
+    neighbours: Arc<dyn Neighbours>,
     served_streams: ServedStreams,
     /// Weak, so that the task ends with the last handle.
     requests: mpsc::WeakSender<Request>,
@@ -146,14 +153,14 @@ impl Records {
             own,
             disconnected: Mutex::default(),
             client: client::RecordsClient::new(parts.network),
+            neighbours: parts.neighbours,
             served_streams: ServedStreams::new(
                 limits::RECORDS_SERVED_PER_PEER,
                 limits::RECORDS_SERVED,
             ),
             requests: request_sender.downgrade(),
         });
-        let event_loop =
-            event_loop::RecordsLoop::new(Arc::clone(&shared), parts.neighbours, parts.seed);
+        let event_loop = event_loop::RecordsLoop::new(Arc::clone(&shared), parts.seed);
         tokio::spawn(event_loop.serve(requests));
         Self { requests: request_sender, shared }
     }
@@ -202,32 +209,6 @@ impl Records {
         if !keys.is_empty() && self.requests.try_send(Request::Publish(keys)).is_err() {
             tracing::debug!("the queue is full: dropping records to publish");
         }
-    }
-
-    /// Returns members that published that they have an object, except those that disconnected from
-    /// this node: at most [`limits::PROVIDERS`]. Takes at most [`limits::LOOKUP_TIMEOUT`].
-    pub async fn providers(&self, object: Digest) -> Vec<PeerId> {
-        let found = self.look_up(RecordKey::Provider(object)).await;
-        let is_connected = |peer: &PeerId| !self.shared.is_disconnected(*peer);
-        let peers = found.iter().map(|record| record.statement.publisher).filter(is_connected);
-        peers.collect::<BTreeSet<PeerId>>().into_iter().collect()
-    }
-
-    /// Returns a member's record of a thunk's result. Its signature has been verified, but not the
-    /// result. Takes at most [`limits::LOOKUP_TIMEOUT`].
-    pub async fn reduction(&self, thunk: ThunkName) -> Option<Record> {
-        let found = self.look_up(RecordKey::Reduction(thunk)).await;
-        found.into_iter().find(|record| match &record.statement.fact {
-            Fact::Reduced(reduction) => reduction.thunk == thunk,
-            Fact::Provides(_) => false,
-        })
-    }
-
-    async fn look_up(&self, key: RecordKey) -> Vec<Record> {
-        let (sender, found) = oneshot::channel();
-        // If the task has ended, nothing is found.
-        let _ = self.requests.send(Request::LookUp(key, sender)).await;
-        found.await.unwrap_or_default()
     }
 
     /// Serves a member's stream: stores its records and answers its queries. Closes streams in

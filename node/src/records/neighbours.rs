@@ -16,6 +16,10 @@ impl Neighbours for MembersAndKademlia {
     fn closest(&self, target: Target) -> ClosestFuture<'_> {
         Box::pin(self.0.closest(target))
     }
+
+    fn closest_known(&self, target: Target) -> ClosestFuture<'_> {
+        Box::pin(self.0.closest_known(target))
+    }
 }
 
 /// Verifies members by their certificates, and signatures by their keys.

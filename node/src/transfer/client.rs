@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use super::compression;
 use super::traffic::Ledger;
 use crate::frame;
+use crate::net::kept_streams::KeptStreams;
 use crate::net::{BoxStream, Network, NetworkError, Service};
 
 /// Reason why there is no complete answer.
@@ -80,7 +81,7 @@ impl TimeLimit {
 pub(super) struct TransferClient {
     network: Arc<dyn Network>,
     traffic: Arc<Ledger>,
-    idle: Mutex<BTreeMap<Target, Vec<(BoxStream, Instant)>>>,
+    idle: KeptStreams<Target>,
     lines: Mutex<Lines>,
     start: Instant,
     permits: Semaphore,
@@ -111,7 +112,8 @@ pub(super) struct PendingAnswer<'a> {
 impl TransferClient {
     pub(super) fn new(network: Arc<dyn Network>, traffic: Arc<Ledger>) -> Self {
         let permits = Semaphore::new(limits::TRANSFER_STREAMS);
-        let (idle, lines, of_peers) = Default::default();
+        let idle = KeptStreams::new(limits::TRANSFER_KEPT);
+        let (lines, of_peers) = Default::default();
         Self { network, traffic, idle, lines, start: Instant::now(), permits, of_peers }
     }
 
@@ -192,7 +194,7 @@ impl TransferClient {
             received_bytes: 0,
             permit,
         };
-        if let Some(stream) = self.take(target) {
+        if let Some(stream) = self.idle.take(&target) {
             // The peer may have closed the stream, or reconnected.
             match pending(stream, permit).begin(&request).await {
                 Err((AskError::Broken(_), returned)) => permit = returned,
@@ -219,29 +221,6 @@ impl TransferClient {
         let of_peer = of_peer.acquire_owned().await.map_err(|_| NetworkError::Closed)?;
         let of_all = self.permits.acquire().await.map_err(|_| NetworkError::Closed)?;
         Ok((of_peer, of_all))
-    }
-
-    fn take(&self, target: Target) -> Option<BoxStream> {
-        let mut idle = self.idle.lock();
-        let streams = idle.get_mut(&target)?;
-        let (stream, since) = streams.pop()?;
-        // The peer closes streams that idle for too long. The other streams are older.
-        if since.elapsed() < (limits::TRANSFER_IDLE / 2).into() {
-            return Some(stream);
-        }
-        idle.remove(&target);
-        None
-    }
-
-    fn keep(&self, target: Target, stream: BoxStream) {
-        let mut idle = self.idle.lock();
-        if idle.len() >= limits::SCORES_KEPT {
-            idle.clear();
-        }
-        let streams = idle.entry(target).or_default();
-        if streams.len() < limits::TRANSFER_KEPT {
-            streams.push((stream, Instant::now()));
-        }
     }
 }
 
@@ -276,7 +255,7 @@ impl<'a> PendingAnswer<'a> {
         if let (true, (asked, Some(first))) = (self.expected.is_complete(), self.times) {
             let (peer, whole) = (self.target.0, asked.elapsed().into());
             self.client.lines.lock().record_answer(peer, self.received_bytes, first, whole);
-            self.client.keep(self.target, self.stream);
+            self.client.idle.keep(self.target, self.stream);
         }
     }
 

@@ -11,7 +11,7 @@ pub const LEASE_SOURCES: usize = 16;
 pub const LEASE_INLINE_BYTES: u64 = LOCALITY_BYTES_MIN;
 
 /// Maximum number of claim streams that a requester serves at the same time.
-pub const CLAIMANTS: usize = 1024;
+pub const CLAIMANTS: usize = 4096;
 
 /// Maximum number of values that a requester remembers as present at one claimant.
 pub const CLAIMANT_HOLDS: usize = 8192;

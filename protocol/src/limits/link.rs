@@ -2,14 +2,19 @@
 
 use crate::time::Span;
 
-/// Maximum number of connections of a node. Each takes 74 KiB.
-pub const CONNECTIONS: u32 = 1024;
+/// Maximum number of connections of a node: one for each claimant, and as many others. Each takes
+/// 74 KiB.
+pub const CONNECTIONS: u32 = 8192;
 
-/// Number of members to which a node connects on its own. It connects to others on demand.
-pub const PEERS_WANTED: usize = 64;
+/// Default size of a node's view: the number of idle connections that it keeps. It connects to other
+/// members on demand.
+pub const PEERS_WANTED: usize = 48;
 
 /// Maximum number of peers that a node dials at the same time.
 pub const DIALS: usize = 16;
+
+/// Maximum number of further peers that a node dials because streams wait for them.
+pub const DIALS_NEEDED: usize = 64;
 
 /// Quiet time after which a link in use is probed. A line that is slow or loses a packet answers
 /// before it matters.
@@ -23,8 +28,8 @@ pub const LINK_PATIENCE: Span = Span::from_s(10);
 /// then stay monitored.
 pub const LINK_USED: Span = Span::from_s(10);
 
-/// Interval at which one of the links not in use is probed, however many there are. With 64
-/// members, all connected, each link has its turn every minute and a half.
+/// Interval at which one of the links not in use is probed, however many there are. In a full
+/// view, each link has its turn about once a minute.
 pub const LINK_TURN: Span = Span::from_s(3);
 
 /// Maximum number of probe streams that one connection may open to this node: one, and its

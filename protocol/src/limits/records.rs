@@ -22,6 +22,10 @@ pub const RECORDS_ASKED: usize = 512;
 /// two rounds of republication.
 pub const RECORD_REPLICAS: usize = 3;
 
+/// Number of members that store a record in a mesh that exceeds the view, where no node can ask all
+/// others. If a third of the members fail at once, one record in 59,000 loses all its copies.
+pub const RECORD_REPLICAS_LARGE: usize = 10;
+
 /// Lifetime of a record that is not published again.
 pub const RECORD_LIFE: Span = Span::from_s(24 * 60 * 60);
 
@@ -38,8 +42,8 @@ pub const RECORDS_PUBLISHED: usize = 100_000;
 /// Maximum number of records in one sweep. It bounds the memory for their destinations.
 pub const RECORDS_SWEEP: usize = 1024;
 
-/// Maximum number of records that a node sends per second, to all peers together: about 25 kB of
-/// ordinary ones.
+/// Maximum number of records that a node sends per second, to all peers together, with
+/// [`RECORD_REPLICAS`] copies of each. The rate grows with the number of copies.
 pub const RECORDS_PER_SECOND: u64 = 500;
 
 /// Minimum time between two messages of records, however few they carry, so that a round for many
@@ -114,6 +118,10 @@ pub const RECORDS_IDLE: Span = Span::from_s(30);
 
 /// Number of peers in the answer to a query for the closest ones: Kademlia's K.
 pub const CLOSEST: usize = 20;
+
+/// Number of closest peers that a node takes from its roster. One answer then places the keys of a
+/// whole neighbourhood.
+pub const CLOSEST_KNOWN: usize = 4 * RECORD_REPLICAS_LARGE;
 
 /// Maximum time for which a ready thunk waits for its look-up: a few round trips between continents.
 pub const RECALL_WAIT: Span = Span::from_ms(500);

@@ -6,7 +6,7 @@ use super::{Denied, Registry, SigningKey};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Span;
-use crate::wire::admission::{Certificate, Grant, PeerRegistry as _, Roles};
+use crate::wire::admission::{Certificate, Grant, PeerRegistry as _};
 use crate::wire::roster::{Roster, RosterMember};
 
 /// Precision of the time when a member was last seen.
@@ -31,11 +31,9 @@ impl Member {
         &self.certificate.member.grant.name
     }
 
-    /// Returns true for an ephemeral worker. It dials the members itself, and stores no records, so that a hundred of
-    /// them need no connections among each other.
+    /// Returns true for an ephemeral worker.
     pub fn is_guest(&self) -> bool {
-        let grant = &self.certificate.member.grant;
-        grant.is_ephemeral() && grant.roles == Roles::WORKER
+        self.certificate.member.grant.is_guest()
     }
 }
 

@@ -175,7 +175,7 @@ impl<T> Lookups<T> {
             placed.extend(rest.into_iter().map(|(_, key)| (key, Vec::new())));
         }
         self.placed += placed.len() as u64;
-        let is_reachable = |peer: &PeerId| closest.peers.contains(peer);
+        let is_reachable = |peer: &PeerId| !closest.are_all || closest.peers.contains(peer);
         let requesters: Vec<PeerId> =
             self.requesters.iter().copied().filter(is_reachable).collect();
         for (key, peers) in placed {

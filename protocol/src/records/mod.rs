@@ -28,8 +28,15 @@ use std::collections::BTreeSet;
 use sha2::{Digest as _, Sha256};
 
 use crate::limits;
+use crate::name::Digest;
 use crate::peer::PeerId;
 use crate::wire::records::RecordKey;
+
+/// Returns the content of an object's *marker*. A node that stores and publishes the marker can be
+/// found by those who know the object's name, and the members that store the record cannot fetch it.
+pub fn marker(object: Digest) -> [u8; 32] {
+    blake3::derive_key("mesh 1 marker", &object.sha256)
+}
 
 /// Key of a Kademlia query: the hash in a record's key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -87,33 +94,46 @@ fn unplaced(key: RecordKey) -> (Position, RecordKey) {
 }
 
 impl Closest {
+    /// Returns the members of a large mesh that are closest to a target, the closest first.
+    pub fn among(target: Target, members: impl Iterator<Item = PeerId>) -> Self {
+        let members: Vec<_> = members.map(|peer| (Position::of_peer(peer), peer)).collect();
+        let peers = nearest(&Position::of_target(target), &members, limits::CLOSEST_KNOWN);
+        Self { target, peers, are_all: false }
+    }
+
+    /// Returns the number of members that store each record.
+    fn replicas(&self) -> usize {
+        if self.are_all { limits::RECORD_REPLICAS } else { limits::RECORD_REPLICAS_LARGE }
+    }
+
     /// Removes the keys from `keys` whose closest peers are certainly among these, and returns them
-    /// with those peers: at most [`limits::RECORD_REPLICAS`], the closest first.
+    /// with those peers: at most [`Self::replicas`], the closest first.
     fn place(&self, keys: &mut Unplaced) -> Vec<(RecordKey, Vec<PeerId>)> {
         let target = Position::of_target(self.target);
         let peers: Vec<(Position, PeerId)> =
             self.peers.iter().map(|peer| (Position::of_peer(*peer), *peer)).collect();
         let reach = peers.iter().map(|(at, _)| bits(&at.distance(&target))).max().unwrap_or(0);
         let within = |at: &Position| bits(&at.distance(&target)) < reach;
-        let is_dense = peers.iter().filter(|(at, _)| within(at)).count() >= limits::RECORD_REPLICAS;
-        let is_placed = |at: &Position| self.are_all || *at == target || (is_dense && within(at));
+        let is_dense = peers.iter().filter(|(at, _)| within(at)).count() >= self.replicas();
+        let are_all = self.are_all || self.peers.len() < limits::CLOSEST;
+        let is_placed = |at: &Position| are_all || *at == target || (is_dense && within(at));
         let placed: Vec<_> = keys.iter().filter(|(at, _)| is_placed(at)).copied().collect();
         let place = |(at, key): (Position, RecordKey)| {
             keys.remove(&(at, key));
-            (key, nearest(&at, &peers))
+            (key, nearest(&at, &peers, self.replicas()))
         };
         placed.into_iter().map(place).collect()
     }
 }
 
-fn nearest(at: &Position, peers: &[(Position, PeerId)]) -> Vec<PeerId> {
-    let mut near: Vec<(Distance, PeerId)> = Vec::with_capacity(limits::RECORD_REPLICAS + 1);
+fn nearest(at: &Position, peers: &[(Position, PeerId)], count: usize) -> Vec<PeerId> {
+    let mut near: Vec<(Distance, PeerId)> = Vec::with_capacity(count + 1);
     for (position, peer) in peers {
         let found = (position.distance(at), *peer);
         let place = near.partition_point(|other| *other < found);
-        if place < limits::RECORD_REPLICAS {
+        if place < count {
             near.insert(place, found);
-            near.truncate(limits::RECORD_REPLICAS);
+            near.truncate(count);
         }
     }
     near.into_iter().map(|(_, peer)| peer).collect()

@@ -75,6 +75,8 @@ struct Sweep {
     keys: BTreeMap<RecordKey, u32>,
     unplaced: Unplaced,
     asked: Option<Target>,
+    /// Number of peers that store each record.
+    replicas: usize,
     outbox: BTreeMap<PeerId, BTreeSet<RecordKey>>,
     sending: BTreeMap<PeerId, Vec<RecordKey>>,
 }
@@ -173,7 +175,7 @@ impl Publisher {
         if sweep.asked != Some(closest.target) {
             return;
         }
-        sweep.asked = None;
+        (sweep.asked, sweep.replicas) = (None, closest.replicas());
         if closest.peers.is_empty() {
             // There are no peers now, so all records are retried later.
             sweep.unplaced.clear();
@@ -231,7 +233,9 @@ impl Publisher {
         {
             self.counts.messages += 1;
             self.counts.sent += keys.len() as u64;
-            let cost = Span::from_s(keys.len() as u64) / limits::RECORDS_PER_SECOND;
+            let rate =
+                limits::RECORDS_PER_SECOND * sweep.replicas as u64 / limits::RECORD_REPLICAS as u64;
+            let cost = Span::from_s(keys.len() as u64) / rate;
             self.send_at = self.send_at.max(now) + cost.max(limits::RECORDS_PAUSE);
             effects.push(Effect::Send(peer, keys));
         }

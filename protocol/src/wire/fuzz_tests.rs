@@ -13,6 +13,7 @@ use super::admission::{
     Certificate, Farewell, FromDialer, FromListener, Grant, MeshId, Refusal, Revocation, Roles,
     SignedGrant, TicketId,
 };
+use super::card::{Announcement, Card, CardFace, RosterMessage};
 use super::claim::{FromRequester, FromWorker};
 use super::offer::Offer;
 use super::reach::{Introduction, ReachMessage, Sighting};
@@ -29,6 +30,7 @@ use super::upkeep::{Declined, Greeting, RenewalRequest, UpkeepReply, UpkeepReque
 use crate::codec::{CodecError, Message};
 use crate::limits;
 use crate::name::{OutputRef, ThunkName};
+use crate::overlay::differences::{Fingerprint, Held};
 use crate::peer::PeerId;
 use crate::sched::failover::{Role, Status, Vote};
 use crate::thunk::{Reduction, Thunk};
@@ -43,7 +45,7 @@ const fn kind<M: Message>(name: &'static str) -> Kind {
 
 /// All kinds: messages on streams and in gossip, and objects that are decoded on arrival. New
 /// messages must be added here.
-const KINDS: [Kind; 23] = [
+const KINDS: &[Kind] = &[
     kind::<Offer>("offer"),
     kind::<FromWorker>("from worker"),
     kind::<FromRequester>("from requester"),
@@ -62,6 +64,8 @@ const KINDS: [Kind; 23] = [
     kind::<RecordResponse>("record response"),
     kind::<Record>("record"),
     kind::<Roster>("roster"),
+    kind::<RosterMessage>("roster message"),
+    kind::<Announcement>("announcement"),
     kind::<KeeperMessage>("keeper message"),
     kind::<Submission>("submission"),
     kind::<Tree>("tree"),
@@ -173,6 +177,31 @@ fn rosters() -> impl Strategy<Value = Roster> {
     (vec(member, 0..3), vec(revocations(), 0..3), vec(farewell, 0..3), note).prop_map(
         |(members, revocations, farewells, note)| Roster { members, revocations, farewells, note },
     )
+}
+
+fn cards() -> impl Strategy<Value = Card> {
+    let addresses = vec("/ip6/fd00::[1-9]/tcp/[1-9]{1,4}", 0..3);
+    (certificates(), addresses, any::<(u64, [[u8; 32]; 2], u64)>()).prop_map(
+        |(certificate, addresses, (number, signature, seen_s))| {
+            let face = CardFace { number, addresses, profile: None, signature };
+            Card { certificate, face, seen_s }
+        },
+    )
+}
+
+fn announcements() -> impl Strategy<Value = Announcement> {
+    (cards(), any::<Option<Vec<u8>>>()).prop_map(|(card, offer)| Announcement { card, offer })
+}
+
+fn roster_messages() -> impl Strategy<Value = RosterMessage> {
+    let held = (vec(any::<u64>().prop_map(Fingerprint), 0..9), vec(any::<u64>(), 1..5));
+    prop_oneof![
+        rosters().prop_map(RosterMessage::Entries),
+        vec(cards(), 0..3).prop_map(RosterMessage::Cards),
+        vec(any::<u64>(), 1..9).prop_map(RosterMessage::Buckets),
+        held.prop_map(|(own, sums)| RosterMessage::Held(Held::new(&own, &sums))),
+        any::<u64>().prop_map(RosterMessage::Total),
+    ]
 }
 
 fn wants() -> impl Strategy<Value = Want> {
@@ -289,6 +318,8 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         certificates().prop_map(encoded),
         revocations().prop_map(encoded),
         rosters().prop_map(encoded),
+        roster_messages().prop_map(encoded),
+        announcements().prop_map(encoded),
         requests().prop_map(encoded),
         responses().prop_map(encoded),
         records(2).prop_map(|records| records[0].encode().unwrap()),

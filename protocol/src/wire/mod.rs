@@ -5,6 +5,7 @@
 //! against its own rules, before any other code sees it.
 
 pub mod admission;
+pub mod card;
 pub mod claim;
 pub mod offer;
 pub mod outboard;

@@ -4,7 +4,7 @@
 //! missed its gossip. Nothing here depends on trust in the sender: certificates, revocations and
 //! farewells are signed. Addresses are not; a wrong one costs a connection attempt. Nor are the
 //! times when members were last seen; a wrong one keeps a member in the list that left long ago.
-//! Non-goal: routing in meshes of more than a few hundred members.
+//! Version 1 of the stream carries whole rosters, and version 2 their differences ([`super::card`]).
 
 use serde::{Deserialize, Serialize};
 
@@ -46,6 +46,17 @@ pub struct Profile {
     pub devices: Devices,
 }
 
+impl Profile {
+    pub(super) fn keeps_rules(&self) -> bool {
+        clean_name(&self.version) == self.version && are_valid_devices(&self.devices)
+    }
+}
+
+/// Returns true if these can be the addresses of one member.
+pub(super) fn are_addresses(addresses: &[String]) -> bool {
+    addresses.len() <= limits::ADDRESSES && addresses.iter().all(|address| is_address(address))
+}
+
 /// A member and its addresses.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RosterMember {
@@ -60,6 +71,11 @@ pub struct RosterMember {
 impl Roster {
     /// Splits the roster into as many messages as needed. Entries beyond the limits are dropped.
     pub fn split(self) -> Vec<Self> {
+        self.parts().take(limits::ROSTER_MESSAGES).collect()
+    }
+
+    /// Returns the messages that carry the whole roster.
+    pub fn parts(&self) -> impl Iterator<Item = Self> {
         let revocations = self.revocations.chunks(limits::ROSTER_ENTRIES);
         let revocations =
             revocations.map(|some| Self { revocations: some.to_vec(), ..Self::default() });
@@ -67,14 +83,9 @@ impl Roster {
         let farewells = farewells.map(|some| Self { farewells: some.to_vec(), ..Self::default() });
         let members = self.members.chunks(limits::ROSTER_ENTRIES);
         let members = members.map(|some| Self { members: some.to_vec(), ..Self::default() });
-        let note = self.note.map(|note| Self { note: Some(note), ..Self::default() });
+        let note = self.note.clone().map(|note| Self { note: Some(note), ..Self::default() });
         // Members last, because they matter least.
-        note.into_iter()
-            .chain(revocations)
-            .chain(farewells)
-            .chain(members)
-            .take(limits::ROSTER_MESSAGES)
-            .collect()
+        note.into_iter().chain(revocations).chain(farewells).chain(members)
     }
 }
 
@@ -82,18 +93,11 @@ impl Message for Roster {
     const FORMAT: Format = Format { magic: *b"\x89MROSTR\x03", bytes_max: limits::ROSTER_BYTES };
 
     fn check(&self) -> Result<(), CodecError> {
-        let rules = |member: &RosterMember| {
-            let addresses = &member.addresses;
-            let few = addresses.len() <= limits::ADDRESSES;
-            few && addresses.iter().all(|address| is_address(address))
-        };
+        let rules = |member: &RosterMember| are_addresses(&member.addresses);
         let entries = self.members.len() + self.revocations.len() + self.farewells.len();
         let few = entries <= limits::ROSTER_ENTRIES;
         let is_note_valid = match &self.note {
-            Some(RosterNote::Introduction(profile, _)) => {
-                clean_name(&profile.version) == profile.version
-                    && are_valid_devices(&profile.devices)
-            }
+            Some(RosterNote::Introduction(profile, _)) => profile.keeps_rules(),
             Some(RosterNote::Dismissal) | None => true,
         };
         let are_kept = few && is_note_valid && self.members.iter().all(rules);

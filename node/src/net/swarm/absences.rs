@@ -59,6 +59,7 @@ impl SwarmLoop {
         } else if let Some(refusal) = refusal(error).filter(|it| it.is_about_version()) {
             self.incompatible.insert(peer, refusal);
         }
+        self.on_unreachable(peer);
         for request in self.waiting.remove(&peer).unwrap_or_default() {
             let _ = request.reply.send(Err(OpenError::Gone));
         }
@@ -127,7 +128,7 @@ impl SwarmLoop {
             MemberInfo {
                 is_connected: connected.is_some(),
                 round_trip: connected.and_then(|connected| connected.round_trip),
-                profile: connected.and_then(|connected| connected.profile.clone()),
+                profile: self.profile_of(peer),
                 incompatibility: self.incompatible.get(&peer).copied(),
                 ..MemberInfo::disconnected(peer, member)
             }

@@ -28,21 +28,31 @@ pub(super) type Gossip =
 /// Kademlia, used only as a routing table. [`crate::records`] keeps the records.
 pub(super) type Routing = kad::Behaviour<MemoryStore>;
 
-/// Maximum overhead of a message, in bytes: a signature, a key, a sequence number and the name of
-/// its topic.
-const ENVELOPE_BYTES: usize = 512;
+/// Maximum number of message ids in one IHAVE or IWANT. A node of release 0.1.0 closes its stream
+/// at a message of more than 4,608 bytes, and an id takes 73.
+const GOSSIP_IDS: usize = 60;
 
 /// Time after which a query for the closest members ends with its results so far.
 const QUERY_PATIENCE: Duration = Duration::from_secs(5);
-
-/// Interval of the queries for members that no other query has found.
-const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(15 * 60);
 
 /// Maximum number of connections to one peer. Two nodes that dial each other at the same time have
 /// two, and as many again when circuits become direct connections.
 const CONNECTIONS_PER_PEER: u32 = 6;
 
-const TOPICS: [Topic; 2] = [Topic::Offers, Topic::Revocations];
+/// A topic of gossipsub.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Subject {
+    /// Messages that only those accept who know their author.
+    Plain(Topic),
+    /// [`mesh_protocol::wire::card::Announcement`]. Release 0.1.0 does not have it.
+    Announcements,
+}
+
+const SUBJECTS: [(Subject, &str); 3] = [
+    (Subject::Plain(Topic::Offers), "offers"),
+    (Subject::Plain(Topic::Revocations), "revocations"),
+    (Subject::Announcements, "announcements"),
+];
 
 #[derive(NetworkBehaviour)]
 pub(super) struct Behaviour {
@@ -94,7 +104,8 @@ fn kad(own: PeerId, mesh: MeshId) -> Result<Routing, StartError> {
         .set_publication_interval(None)
         .set_replication_interval(None)
         .set_provider_publication_interval(None)
-        .set_periodic_bootstrap_interval(Some(BOOTSTRAP_INTERVAL));
+        // Rosters fill the table.
+        .set_periodic_bootstrap_interval(None);
     let mut kad = Routing::with_config(own, MemoryStore::new(own), config);
     // Without this, Kademlia waits until another node confirms that this one is reachable, which
     // never happens on a local network.
@@ -103,17 +114,16 @@ fn kad(own: PeerId, mesh: MeshId) -> Result<Routing, StartError> {
 }
 
 fn gossip(keypair: &Keypair, mesh: MeshId, config: &SwarmConfig) -> Result<Gossip, StartError> {
-    let largest = TOPICS.iter().map(|topic| topic.bytes_max()).max().unwrap_or(0);
     let settings = gossipsub::ConfigBuilder::default()
         .protocol_id_prefix(format!("/mesh/{mesh}/gossip"))
         .validation_mode(ValidationMode::Strict)
         // The event loop decides which messages are accepted: those of known members.
         .validate_messages()
-        .max_transmit_size(largest + ENVELOPE_BYTES)
+        .max_control_messages_sent(GOSSIP_IDS)
         .heartbeat_interval(config.gossip_heartbeat.into())
         .build()
         .map_err(|error| StartError::Gossip(error.to_string()))?;
-    let topics: Vec<IdentTopic> = TOPICS.iter().map(|topic| name(mesh, *topic)).collect();
+    let topics: Vec<IdentTopic> = SUBJECTS.iter().map(|(subject, _)| subject.name(mesh)).collect();
     let allowed: HashSet<TopicHash> = topics.iter().map(|topic| topic.hash()).collect();
     let mut gossip = Gossip::new_with_subscription_filter(
         MessageAuthenticity::Signed(keypair.clone()),
@@ -127,16 +137,14 @@ fn gossip(keypair: &Keypair, mesh: MeshId, config: &SwarmConfig) -> Result<Gossi
     Ok(gossip)
 }
 
-/// Returns the name of a topic in gossip.
-pub(super) fn name(mesh: MeshId, topic: Topic) -> IdentTopic {
-    let name = match topic {
-        Topic::Offers => "offers",
-        Topic::Revocations => "revocations",
-    };
-    IdentTopic::new(format!("/mesh/{mesh}/{name}"))
-}
+impl Subject {
+    pub(super) fn name(self, mesh: MeshId) -> IdentTopic {
+        let name = SUBJECTS.iter().find(|(it, _)| *it == self).map_or("", |(_, name)| name);
+        IdentTopic::new(format!("/mesh/{mesh}/{name}"))
+    }
 
-/// Returns the topic with this name.
-pub(super) fn topic(mesh: MeshId, hash: &TopicHash) -> Option<Topic> {
-    TOPICS.into_iter().find(|topic| name(mesh, *topic).hash() == *hash)
+    /// Returns the subject with this name.
+    pub(super) fn of(mesh: MeshId, hash: &TopicHash) -> Option<Self> {
+        SUBJECTS.into_iter().map(|(subject, _)| subject).find(|it| it.name(mesh).hash() == *hash)
+    }
 }

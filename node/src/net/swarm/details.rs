@@ -229,8 +229,7 @@ impl SwarmLoop {
     pub(super) fn details(&self) -> Details {
         let (now_s, warnings) = (now_s(), self.warnings(true));
         let membership = self.parts.membership.lock();
-        let is_large =
-            membership.members().nth(self.peers_wanted).is_some() && !self.connected.is_empty();
+        let is_large = !self.fits_view && !self.connected.is_empty();
         let standing = membership.standing(now_s);
         let members = membership.members().map(|(peer, member)| {
             // In a large mesh, a failure is not tried again, so that later news of the member outweigh it.

@@ -8,6 +8,8 @@ use libp2p::kad::QueryId;
 use libp2p::swarm::SwarmEvent;
 use libp2p::{Multiaddr, Swarm};
 use mesh_protocol::limits;
+use mesh_protocol::overlay::reconnect::{Backoff, Reconnect};
+use mesh_protocol::overlay::view::View;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::time::{Span, Time};
@@ -17,15 +19,16 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::super::directory::Directory;
 use super::super::member_stream::Usage;
 use super::super::membership::{SharedMembership, now_s};
-use super::super::reconnect::{Backoff, Reconnect};
-use super::super::roster_exchange::RosterChanges;
+use super::super::roster_exchange::RosterEvent;
 use super::super::streams::{OpenRequest, Reply};
 use super::super::{NetworkEvent, Service, Topic};
 use super::behaviour::{Behaviour, BehaviourEvent};
 use super::links::{Links, Probed};
 use super::reach::{ReachEvent, ReachState};
+use super::rosters::Pulls;
 use super::upkeep::{Upkeep, UpkeepCommand, UpkeepResult};
 use super::{JoinState, MemberInfo, RevokedBy, SwarmConfig};
 use crate::deadline::sleep_until;
@@ -33,9 +36,9 @@ use crate::deadline::sleep_until;
 /// Interval at which expired certificates, unsaved changes and missing members are handled.
 const HOUSEKEEPING: Duration = Duration::from_secs(5);
 
-/// Number of those intervals after which one connected member receives the whole roster. Gossip
+/// Number of those intervals after which this node compares its roster with a neighbour's. Gossip
 /// loses messages, and lost ones must arrive eventually.
-const TICKS_PER_ROSTER: usize = 12;
+const TICKS_PER_ROSTER: usize = (limits::VIEW_SHUFFLE.s() / HOUSEKEEPING.as_secs()) as usize;
 
 /// Number of events queued for the node, beyond those in its channel, above which the loop reads no
 /// more from the network.
@@ -59,6 +62,7 @@ pub(super) enum Command {
     Peers(oneshot::Sender<Vec<MemberInfo>>),
     Closest(Target, oneshot::Sender<Closest>),
     Upkeep(UpkeepCommand),
+    ClosestKnown(Target, oneshot::Sender<Closest>),
     Stop,
 }
 
@@ -86,6 +90,8 @@ pub(super) struct Connected {
     pub(super) round_trip: Option<Span>,
     pub(super) usage: Usage,
     pub(super) profile: Option<Profile>,
+    /// False for a node of release 0.1.0, which would dial again at once; `None` before its first roster.
+    pub(super) can_release: Option<bool>,
 }
 
 /// State of the network.
@@ -96,6 +102,15 @@ pub(super) struct SwarmLoop {
     pub(super) reach: ReachState,
     pub(super) upkeep: Upkeep,
     pub(super) reconnect: Reconnect,
+    pub(super) view: View,
+    /// True if this node can stay connected to all members.
+    pub(super) fits_view: bool,
+    pub(super) directory: Directory,
+    /// True if this node has a card that it has not gossiped yet.
+    pub(super) is_unannounced: bool,
+    pub(super) pulls: Pulls,
+    /// True if a roster has brought changes that are not on the disk.
+    pub(super) has_unsaved_news: bool,
     /// Requests for streams to peers that are not connected yet.
     pub(super) waiting: BTreeMap<PeerId, Vec<OpenRequest>>,
     /// Addresses of peers on the local network.
@@ -107,16 +122,15 @@ pub(super) struct SwarmLoop {
     pub(super) incoming_rosters: BTreeMap<PeerId, usize>,
     /// Members that did not receive a roster, and will be sent another one.
     pub(super) roster_retries: BTreeSet<PeerId>,
-    pub(super) roster_changes_sender: mpsc::Sender<RosterChanges>,
+    pub(super) roster_events_sender: mpsc::Sender<RosterEvent>,
     /// Running queries for the closest members, with the callers that wait for them.
     pub(super) queries: HashMap<QueryId, (Target, oneshot::Sender<Closest>)>,
     pub(super) external: Vec<String>,
-    pub(super) peers_wanted: usize,
     pub(super) profile: Option<Profile>,
     pub(super) last_offer: Option<Vec<u8>>,
     /// Members whose last connection failed because of their version.
     pub(super) incompatible: BTreeMap<PeerId, Refusal>,
-    roster_changes: mpsc::Receiver<RosterChanges>,
+    roster_events: mpsc::Receiver<RosterEvent>,
     started: Instant,
     ticks: usize,
 }
@@ -130,13 +144,20 @@ pub(super) enum RosterResult {
     NotSent(PeerId),
     /// This former member has received the revocation that excludes it, or has had time to.
     Excluded(PeerId),
+    /// A pull has ended.
+    Pulled,
+    /// A request to release a connection has ended.
+    Release {
+        peer: PeerId,
+        has_agreed: bool,
+    },
 }
 
 /// Next event of the loop.
 enum LoopEvent {
     Swarm(Box<SwarmEvent<BehaviourEvent>>),
     Command(Option<Command>),
-    RosterChanges(RosterChanges),
+    Roster(RosterEvent),
     /// One event was sent to the node.
     EventSent,
     /// The node no longer receives events.
@@ -152,13 +173,19 @@ enum LoopEvent {
 impl SwarmLoop {
     pub(super) fn new(parts: Parts, reach: ReachState, config: &SwarmConfig) -> Self {
         let backoff = Backoff { min: config.backoff_min, max: config.backoff_max };
-        let (roster_changes_sender, roster_changes) = mpsc::channel(limits::DIALS);
+        let (roster_events_sender, roster_events) = mpsc::channel(limits::DIALS);
         Self {
             connected: BTreeMap::new(),
             links: Links::new(parts.seed),
             reach,
             upkeep: Upkeep::new(&parts.membership),
             reconnect: Reconnect::new(backoff, parts.seed),
+            view: View::new(config.peers_wanted, Time::ZERO, parts.seed),
+            fits_view: true,
+            directory: Directory::new(parts.membership.clone()),
+            is_unannounced: false,
+            pulls: Pulls::default(),
+            has_unsaved_news: false,
             waiting: BTreeMap::new(),
             neighbours: BTreeMap::new(),
             outbox: VecDeque::new(),
@@ -166,10 +193,9 @@ impl SwarmLoop {
             incoming_rosters: BTreeMap::new(),
             roster_retries: BTreeSet::new(),
             queries: HashMap::new(),
-            roster_changes_sender,
-            roster_changes,
+            roster_events_sender,
+            roster_events,
             external: config.external.clone(),
-            peers_wanted: config.peers_wanted,
             profile: config.profile.clone(),
             last_offer: None,
             incompatible: BTreeMap::new(),
@@ -190,12 +216,14 @@ impl SwarmLoop {
             self.dial_due();
             self.probe_due();
             self.reach_due();
+            self.trim_due();
         }
         self.save();
     }
 
     async fn wait(&mut self, housekeeping: &mut tokio::time::Interval) -> LoopEvent {
-        let due = [self.reconnect.next_deadline(), self.links.next_deadline()];
+        let due =
+            [self.reconnect.next_deadline(), self.links.next_deadline(), self.view.next_deadline()];
         let due = due.into_iter().flatten().chain(self.reach.next_deadline()).min();
         let due = due.map(|due| self.started + (due - Time::ZERO).into());
         let has_room = self.outbox.len() < OUTBOX;
@@ -212,7 +240,7 @@ impl SwarmLoop {
             },
             event = parts.swarm.select_next_some(), if has_room => LoopEvent::Swarm(Box::new(event)),
             command = parts.commands.recv() => LoopEvent::Command(command),
-            Some(changes) = self.roster_changes.recv() => LoopEvent::RosterChanges(changes),
+            Some(event) = self.roster_events.recv() => LoopEvent::Roster(event),
             Some(result) = self.roster_tasks.join_next() => {
                 LoopEvent::RosterTaskEnded(result.ok())
             }
@@ -230,20 +258,11 @@ impl SwarmLoop {
             LoopEvent::Swarm(event) => self.on_swarm(*event),
             LoopEvent::Command(None | Some(Command::Stop)) => return false,
             LoopEvent::Command(Some(command)) => self.on_command(command),
-            LoopEvent::RosterChanges(changes) => self.on_roster_changes(changes),
+            LoopEvent::Roster(event) => self.on_roster_event(event),
             LoopEvent::ReceiverClosed => self.outbox.clear(),
-            LoopEvent::RosterTaskEnded(Some(RosterResult::Received(from))) => {
-                if let Some(count) = self.incoming_rosters.get_mut(&from) {
-                    *count -= 1;
-                }
-                self.incoming_rosters.retain(|_, count| *count > 0);
-                self.save_in_background();
+            LoopEvent::RosterTaskEnded(result) => {
+                result.into_iter().for_each(|it| self.on_roster_result(it))
             }
-            LoopEvent::RosterTaskEnded(Some(RosterResult::NotSent(peer))) => {
-                self.roster_retries.insert(peer);
-            }
-            LoopEvent::RosterTaskEnded(Some(RosterResult::Excluded(peer))) => self.disconnect(peer),
-            LoopEvent::RosterTaskEnded(Some(RosterResult::Sent) | None) => (),
             LoopEvent::Probed(probed) => self.on_probed(probed),
             LoopEvent::Reach(event) => self.on_reach(event),
             LoopEvent::Upkeep(result) => self.on_upkeep_result(result),
@@ -256,24 +275,46 @@ impl SwarmLoop {
         true
     }
 
+    fn on_roster_result(&mut self, result: RosterResult) {
+        match result {
+            RosterResult::Received(from) => {
+                if let Some(count) = self.incoming_rosters.get_mut(&from) {
+                    *count -= 1;
+                }
+                self.incoming_rosters.retain(|_, count| *count > 0);
+            }
+            RosterResult::NotSent(peer) => drop(self.roster_retries.insert(peer)),
+            RosterResult::Excluded(peer) => self.disconnect(peer),
+            RosterResult::Pulled => self.on_pulled(),
+            RosterResult::Release { peer, has_agreed } => {
+                self.on_release_answered(peer, has_agreed)
+            }
+            RosterResult::Sent => (),
+        }
+        if std::mem::take(&mut self.has_unsaved_news) {
+            self.save_in_background();
+        }
+    }
+
     pub(super) fn now(&self) -> Time {
         Time::ZERO + self.started.elapsed().into()
     }
 
     fn on_housekeeping(&mut self) {
         let now_s = now_s();
-        let (absent, lapsed, members) = {
+        let (absent, lapsed) = {
             let mut membership = self.parts.membership.lock();
             self.connected.keys().for_each(|peer| membership.record_seen(*peer, now_s));
             let absent = membership.forget_absent(now_s);
             let is_no_member = |peer: &PeerId| membership.roles(*peer, now_s).is_none();
             let lapsed: Vec<PeerId> = self.connected.keys().copied().filter(is_no_member).collect();
-            let members: Vec<PeerId> = membership.members().map(|(peer, _)| peer).collect();
-            (absent, lapsed, members)
+            (absent, lapsed)
         };
         absent.into_iter().for_each(|peer| self.remove_member(peer));
         lapsed.into_iter().for_each(|peer| self.disconnect(peer));
-        self.schedule_dials(members);
+        self.directory.forget_former();
+        self.update_card(false);
+        self.tend_view();
         for peer in std::mem::take(&mut self.roster_retries) {
             if self.connected.contains_key(&peer) {
                 self.send_full_roster(peer);

@@ -26,7 +26,7 @@ impl SwarmLoop {
                 );
             }
             Command::Publish(topic, message) => self.publish(topic, message),
-            Command::Revoked(revocation) => self.announce_removals(vec![*revocation], vec![]),
+            Command::Revoked(revocation) => self.on_own_revocation(*revocation),
             Command::Part(farewell, reply) => self.part(*farewell, reply),
             Command::Forgotten(peer) => self.remove_member(peer),
             Command::Dismiss(peer) => self.send_roster(
@@ -36,6 +36,7 @@ impl SwarmLoop {
             Command::Peers(reply) => drop(reply.send(self.peers())),
             Command::Closest(target, reply) => self.closest(target, reply),
             Command::Upkeep(command) => self.on_upkeep_command(command),
+            Command::ClosestKnown(target, reply) => drop(reply.send(self.closest_known(target))),
             Command::Stop => (),
         }
     }
@@ -55,6 +56,11 @@ impl SwarmLoop {
                     &propagation_source,
                     acceptance,
                 );
+            }
+            SwarmEvent::Behaviour(BehaviourEvent::Gossip(gossipsub::Event::Subscribed {
+                ..
+            })) => {
+                self.announce_card();
             }
             SwarmEvent::Behaviour(BehaviourEvent::Kad(event)) => self.on_routing(event),
             SwarmEvent::Behaviour(BehaviourEvent::Circuits(event)) => self.on_circuits(event),
@@ -76,7 +82,7 @@ impl SwarmLoop {
             SwarmEvent::ConnectionClosed { peer_id, connection_id, num_established, .. } => {
                 self.on_link_down(connection_id);
                 if let Some(peer) = from_libp2p(&peer_id).filter(|_| num_established == 0) {
-                    self.on_disconnected(peer);
+                    self.on_last_closed(peer);
                 }
                 self.on_route_down(connection_id);
             }
@@ -126,23 +132,21 @@ impl SwarmLoop {
         self.add_route(peer);
         if is_first {
             self.connected.insert(peer, Connected::default());
-            self.outbox.push_back(NetworkEvent::Connected(peer));
+            // Members that lost this node learn from a new card that it is back.
+            self.update_card(self.view.is_alone());
+            if self.view.opened(peer, self.now()) {
+                self.outbox.push_back(NetworkEvent::Connected(peer));
+            } else {
+                // The connection that was released may have been a relayed one.
+                self.outbox.push_back(NetworkEvent::Route { peer, is_relayed: false });
+            }
         }
         self.on_route_up(peer, connection, endpoint);
         self.on_link_up(connection, peer);
         self.on_upkeep_connected(peer, endpoint.is_dialer());
-        for request in self.waiting.remove(&peer).unwrap_or_default() {
-            self.open(peer, request);
-        }
+        self.open_waiting(peer);
         // Also if there is another connection, which may be left from before the peer restarted.
         self.send_full_roster(peer);
-    }
-
-    pub(super) fn on_disconnected(&mut self, peer: PeerId) {
-        if self.connected.remove(&peer).is_some() {
-            self.outbox.push_back(NetworkEvent::Disconnected(peer));
-        }
-        self.schedule_dials(vec![peer]);
     }
 
     /// Dials all peers that are due.
@@ -157,24 +161,17 @@ impl SwarmLoop {
         }
     }
 
-    /// Schedules connections to those members that are not connected, until there are enough.
-    pub(super) fn schedule_dials(&mut self, peers: Vec<PeerId>) {
-        let (now, own) = (self.now(), self.own());
-        let mut room = self.peers_wanted.saturating_sub(self.connected.len());
-        let issuer = self.issuer();
-        for peer in peers.into_iter().chain(issuer) {
-            let may =
-                issuer == Some(peer) || self.parts.membership.lock().roles(peer, now_s()).is_some();
-            if room > 0 && may && peer != own && !self.connected.contains_key(&peer) {
-                self.reconnect.schedule(peer, now);
-                room -= 1;
-            }
+    /// Handles the requests for streams to a peer again, after its connection has changed.
+    pub(super) fn open_waiting(&mut self, peer: PeerId) {
+        for request in self.waiting.remove(&peer).unwrap_or_default() {
+            self.open(peer, request);
         }
     }
 
     pub(super) fn open(&mut self, peer: PeerId, mut request: OpenRequest) {
         let connected = to_libp2p(peer).zip(self.connected.get(&peer));
-        if let Some((name, connected)) = connected {
+        let is_held = request.channel.is_use() && self.view.holds_streams(peer);
+        if let Some((name, connected)) = connected.filter(|_| !is_held) {
             if request.channel.is_use() {
                 request.user = Some(connected.usage.user());
                 self.on_used(peer);
@@ -188,8 +185,7 @@ impl SwarmLoop {
             return;
         }
         self.waiting.entry(peer).or_default().push(request);
-        let now = self.now();
-        self.reconnect.schedule_now(peer, now);
+        self.reconnect.schedule_needed(peer, self.now());
     }
 
     fn on_stream(&mut self, IncomingStream { peer, connection, channel, stream }: IncomingStream) {

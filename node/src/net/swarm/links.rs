@@ -90,6 +90,7 @@ impl SwarmLoop {
 
     /// Marks the connections to a peer as used.
     pub(super) fn on_used(&mut self, peer: PeerId) {
+        self.view.used(peer, self.now());
         for connection in self.links.of(peer) {
             self.handle_probe_input(Input::Used(connection));
         }

@@ -20,6 +20,7 @@ mod renewals;
 mod rosters;
 mod routing;
 mod upkeep;
+mod view;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU8;
@@ -91,8 +92,8 @@ pub struct SwarmConfig {
     pub backoff_min: Span,
     /// Maximum backoff.
     pub backoff_max: Span,
-    /// Number of members to which the node connects on its own. In a larger mesh, Kademlia finds
-    /// the members closest to a key.
+    /// Size of the view: the number of idle connections that the node keeps. In a larger mesh, it
+    /// connects to other members on demand.
     pub peers_wanted: usize,
     /// Interval of gossipsub's heartbeat.
     pub gossip_heartbeat: Span,
@@ -187,13 +188,18 @@ pub struct MemberInfo {
     pub seen_s: u64,
     /// True if it will soon leave for good.
     pub is_ephemeral: bool,
-    /// Its description of itself, while it is connected.
+    /// Its description of itself, while it is connected, or outside the view and probably running.
     pub profile: Option<Profile>,
     /// Reason why its version cannot connect to this one.
     pub incompatibility: Option<Refusal>,
 }
 
 impl MemberInfo {
+    /// Returns true if the member is connected, or is outside the view and probably running.
+    pub fn is_available(&self) -> bool {
+        self.is_connected || self.profile.is_some()
+    }
+
     /// Returns the information about a member that is not connected.
     pub(crate) fn disconnected(peer: PeerId, member: &Member) -> Self {
         let grant = &member.certificate.member.grant;
@@ -507,11 +513,24 @@ impl SwarmHandle {
         answer.await.unwrap_or_default()
     }
 
-    /// Returns the reachable members closest to a key: all connected ones if the mesh is that
-    /// small, else the result of Kademlia.
+    /// Returns the reachable members closest to a key: all of them if the mesh fits into the view,
+    /// else the closest after a walk of Kademlia.
     pub async fn closest(&self, target: Target) -> Closest {
+        self.search(target, Command::Closest).await
+    }
+
+    /// Like [`Self::closest`], but answers from the roster at once. Some of the members may be absent.
+    pub async fn closest_known(&self, target: Target) -> Closest {
+        self.search(target, Command::ClosestKnown).await
+    }
+
+    async fn search(
+        &self,
+        target: Target,
+        command: fn(Target, oneshot::Sender<Closest>) -> Command,
+    ) -> Closest {
         let (reply, answer) = oneshot::channel();
-        let _ = self.commands.send(Command::Closest(target, reply)).await;
+        let _ = self.commands.send(command(target, reply)).await;
         answer.await.unwrap_or(Closest { target, peers: Vec::new(), are_all: true })
     }
 

@@ -24,14 +24,22 @@ impl SwarmLoop {
             return MessageAcceptance::Reject;
         }
         if self.parts.membership.lock().learn_revocation(&revocation) {
-            self.on_revoked(&[revocation]);
+            self.announce_removals(vec![revocation], vec![]);
         }
         MessageAcceptance::Accept
     }
 
-    /// Announces new revocations and farewells, and disconnects the former members. Revocations are
-    /// gossiped, and both are sent directly to connected members, because gossip may be lost. A
-    /// former member receives its own before it is disconnected.
+    /// Announces a revocation that this node has signed.
+    pub(super) fn on_own_revocation(&mut self, revocation: Revocation) {
+        // Only its author gossips it: every further message would reach the whole mesh again.
+        if let Ok(bytes) = revocation.encode() {
+            self.publish(Topic::Revocations, bytes);
+        }
+        self.announce_removals(vec![revocation], vec![]);
+    }
+
+    /// Passes new revocations and farewells on to the connected members, and disconnects the former
+    /// members. A former member receives its own before it is disconnected.
     pub(super) fn announce_removals(
         &mut self,
         revocations: Vec<Revocation>,
@@ -39,11 +47,6 @@ impl SwarmLoop {
     ) {
         if revocations.is_empty() && farewells.is_empty() {
             return;
-        }
-        for revocation in &revocations {
-            if let Ok(bytes) = revocation.encode() {
-                self.publish(Topic::Revocations, bytes);
-            }
         }
         self.on_revoked(&revocations);
         let roster = Roster { revocations, farewells, ..Roster::default() };
@@ -117,6 +120,7 @@ impl SwarmLoop {
         self.incompatible.remove(&peer);
         self.reconnect.forget(peer);
         self.remove_route(peer);
+        self.drop_from_view(peer);
     }
 
     /// Announces to all connected members that this node leaves, and replies with the number of

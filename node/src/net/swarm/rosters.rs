@@ -1,42 +1,83 @@
 //! Sends rosters to members, and handles theirs.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::io;
 
+use mesh_protocol::limits;
+use mesh_protocol::overlay::differences;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::wire::card::RosterMessage;
 use mesh_protocol::wire::roster::{Roster, RosterNote};
 use tokio::sync::oneshot;
 
-use super::super::Topic;
 use super::super::member_stream::MemberStream;
 use super::super::membership::now_s;
-use super::super::roster_exchange::{self, RosterChanges};
+use super::super::roster_dialogues::{self, DIFFERENCES, Dialogue};
+use super::super::roster_exchange::{self, RosterChanges, RosterEvent};
 use super::super::streams::{Channel, OpenRequest};
 use super::event_loop::{RosterResult, SwarmLoop};
 
 /// Maximum number of rosters received from one member at the same time.
 const ROSTERS_PER_PEER: usize = 8;
 
-/// Maximum duration of sending or receiving a roster. On a connection that loses a fifth of its
-/// packets, one takes half of it.
-const ROSTER_PATIENCE: Duration = Duration::from_secs(30);
+/// Neighbours whose rosters may have entries that this node lacks.
+#[derive(Default)]
+pub(super) struct Pulls {
+    /// Their totals.
+    waiting: BTreeMap<PeerId, u64>,
+    under_way: usize,
+}
+
+/// Returns the result of an exchange; `None` if it failed or took too long.
+pub(super) async fn in_time<T>(exchange: impl Future<Output = io::Result<T>>) -> Option<T> {
+    tokio::time::timeout(limits::ROSTER_PATIENCE.into(), exchange).await.ok()?.ok()
+}
 
 impl SwarmLoop {
-    /// Sends a member the whole roster.
+    /// Sends a member this node's card and the total of its roster. A node of release 0.1.0 gets
+    /// the whole roster.
     pub(super) fn send_full_roster(&mut self, peer: PeerId) {
-        let addresses = self.own_addresses();
-        let roster = self.parts.membership.lock().roster(addresses, now_s());
+        self.update_card(false);
         let note =
             self.profile.clone().map(|it| RosterNote::Introduction(it, self.last_offer.clone()));
-        self.send_roster(peer, Roster { note, ..roster });
+        let (opened, addresses) = (self.open_dialogue(peer), self.own_addresses());
+        self.track_delivery(peer, async move {
+            let greeting = async {
+                let dialogue = opened.await?;
+                let directory = dialogue.directory.clone();
+                if dialogue.stream.version() < DIFFERENCES {
+                    let roster = directory.membership.lock().roster(addresses, now_s());
+                    return roster_exchange::send_roster(
+                        dialogue.stream,
+                        Roster { note, ..roster },
+                    )
+                    .await;
+                }
+                let (note, card) = (Roster { note, ..Roster::default() }, directory.own_card());
+                let mut messages = roster_dialogues::messages(note, card.as_slice());
+                messages.push(RosterMessage::Total(differences::total(&directory.prints())));
+                dialogue.push(messages).await
+            };
+            in_time(greeting).await.is_some()
+        });
     }
 
     pub(super) fn send_roster(&mut self, peer: PeerId, roster: Roster) {
         let delivery = self.deliver_roster(peer, roster);
+        self.track_delivery(peer, delivery);
+    }
+
+    fn track_delivery(
+        &mut self,
+        peer: PeerId,
+        delivery: impl Future<Output = bool> + Send + 'static,
+    ) {
         self.roster_tasks.spawn(async move {
-            match delivery.await {
-                true => RosterResult::Sent,
-                false => RosterResult::NotSent(peer),
+            if delivery.await {
+                return RosterResult::Sent;
             }
+            tracing::debug!("{peer} did not receive the roster of this node");
+            RosterResult::NotSent(peer)
         });
     }
 
@@ -46,17 +87,29 @@ impl SwarmLoop {
         peer: PeerId,
         roster: Roster,
     ) -> impl Future<Output = bool> + use<> {
+        let opened = self.open_dialogue(peer);
+        let delivery = async move {
+            let dialogue = opened.await?;
+            match dialogue.stream.version() {
+                DIFFERENCES.. => dialogue.push(roster_dialogues::messages(roster, &[])).await,
+                _ => roster_exchange::send_roster(dialogue.stream, roster).await,
+            }
+        };
+        async move { in_time(delivery).await.is_some() }
+    }
+
+    /// Opens a roster stream of the latest version that the member knows.
+    pub(super) fn open_dialogue(
+        &mut self,
+        peer: PeerId,
+    ) -> impl Future<Output = io::Result<Dialogue>> + use<> {
         let (reply, answer) = oneshot::channel();
         self.open(peer, OpenRequest { channel: Channel::Roster, user: None, reply });
+        let (directory, events) = (self.directory.clone(), self.roster_events_sender.clone());
         async move {
-            if let Ok(Ok(stream)) = answer.await {
-                let sent = roster_exchange::send_roster(stream, roster);
-                if matches!(tokio::time::timeout(ROSTER_PATIENCE, sent).await, Ok(Ok(()))) {
-                    return true;
-                }
-            }
-            tracing::debug!("{peer} did not receive the roster of this node");
-            false
+            let stream = answer.await.ok().and_then(Result::ok);
+            let stream = stream.ok_or(io::ErrorKind::NotConnected)?;
+            Ok(Dialogue { stream, peer, directory, events })
         }
     }
 
@@ -66,28 +119,74 @@ impl SwarmLoop {
             return;
         }
         *count += 1;
-        let membership = self.parts.membership.clone();
-        let changes = self.roster_changes_sender.clone();
+        let has_differences = stream.version() >= DIFFERENCES;
+        self.connected.entry(peer).and_modify(|it| it.can_release = Some(has_differences));
+        let (directory, events) = (self.directory.clone(), self.roster_events_sender.clone());
         self.roster_tasks.spawn(async move {
-            let received = roster_exchange::receive_roster(stream, peer, &membership, &changes);
-            if !matches!(tokio::time::timeout(ROSTER_PATIENCE, received).await, Ok(Ok(()))) {
+            let received = if has_differences {
+                in_time(Dialogue { stream, peer, directory, events }.serve()).await
+            } else {
+                in_time(roster_exchange::receive_roster(
+                    stream,
+                    peer,
+                    &directory.membership,
+                    &events,
+                ))
+                .await
+            };
+            if received.is_none() {
                 tracing::debug!("the roster of {peer} was incomplete or malformed");
             }
             RosterResult::Received(peer)
         });
     }
 
-    pub(super) fn on_roster_changes(&mut self, changes: RosterChanges) {
-        changes.note.into_iter().for_each(|(from, note)| self.on_note(from, note));
-        self.announce_removals(changes.revocations, changes.farewells);
-        let now = self.now();
-        for peer in &changes.members {
-            self.add_route(*peer);
-            let is_wanted = self.connected.len() < self.peers_wanted;
-            if is_wanted && !self.connected.contains_key(peer) {
-                self.reconnect.schedule_now(*peer, now);
+    pub(super) fn on_roster_event(&mut self, event: RosterEvent) {
+        match event {
+            RosterEvent::Changed(changes) => self.on_roster_changes(changes),
+            RosterEvent::Total(peer, total) => {
+                self.pulls.waiting.insert(peer, total);
+                self.pull_due();
             }
+            RosterEvent::Release(peer, reply) => drop(reply.send(self.agrees_to_release(peer))),
         }
+    }
+
+    pub(super) fn on_pulled(&mut self) {
+        self.pulls.under_way -= 1;
+        self.pull_due();
+    }
+
+    /// Pulls from the neighbours whose totals still differ from this node's.
+    fn pull_due(&mut self) {
+        if self.pulls.waiting.is_empty() || self.pulls.under_way >= limits::ROSTER_PULLS {
+            return;
+        }
+        let own = differences::total(&self.directory.prints());
+        self.pulls.waiting.retain(|peer, total| *total != own && self.connected.contains_key(peer));
+        while self.pulls.under_way < limits::ROSTER_PULLS
+            && let Some((peer, _)) = self.pulls.waiting.pop_first()
+        {
+            self.pulls.under_way += 1;
+            // Keeps the connection from being released meanwhile.
+            let user = self.connected.get(&peer).map(|it| it.usage.user());
+            let opened = self.open_dialogue(peer);
+            self.roster_tasks.spawn(async move {
+                if in_time(async { opened.await?.pull().await }).await.is_none() {
+                    tracing::debug!("cannot pull the roster of {peer}");
+                }
+                drop(user);
+                RosterResult::Pulled
+            });
+        }
+    }
+
+    fn on_roster_changes(&mut self, changes: RosterChanges) {
+        let RosterChanges { members, revocations, farewells, note } = changes;
+        self.has_unsaved_news |= members.len() + revocations.len() + farewells.len() > 0;
+        note.into_iter().for_each(|(from, note)| self.on_note(from, note));
+        self.announce_removals(revocations, farewells);
+        self.on_news_of(&members, self.now());
     }
 
     fn on_note(&mut self, from: PeerId, note: RosterNote) {
@@ -95,7 +194,7 @@ impl SwarmLoop {
             RosterNote::Introduction(profile, offer) => {
                 self.connected.entry(from).and_modify(|it| it.profile = Some(profile));
                 if let Some(offer) = offer {
-                    self.on_message(from, Topic::Offers, offer);
+                    self.on_offer(from, offer);
                 }
             }
             RosterNote::Dismissal => {

@@ -1,32 +1,36 @@
 //! Kademlia: finds the members closest to a key in a mesh that is too large to connect to all.
+//!
+//! The roster is a complete routing table, but does not show who is running. A walk dials the
+//! closest members, and asks them for closer ones. Afterwards, the absent ones are marked in the
+//! view, and those that the roster lacked are in it.
 
-use libp2p::kad::{self, GetClosestPeersError, QueryResult};
+use libp2p::kad::{self, QueryResult};
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::{Closest, Target};
 use tokio::sync::oneshot;
 
 use super::super::identity::{from_libp2p, to_libp2p};
-use super::super::membership::now_s;
 use super::event_loop::SwarmLoop;
 
-/// Maximum number of simultaneous queries. Further ones return no members, and are repeated later.
+/// Maximum number of simultaneous queries. Further ones are answered from the roster.
 const QUERIES: usize = 64;
 
 impl SwarmLoop {
+    /// Returns the members closest to a key that this node takes to be running.
+    pub(super) fn closest_known(&self, target: Target) -> Closest {
+        let (mut peers, now) = (self.others(), self.now());
+        if self.view.fits(peers.len()) || self.view.is_alone() {
+            peers.retain(|peer| self.view.is_present(*peer));
+            return Closest { target, peers, are_all: true };
+        }
+        Closest::among(target, peers.into_iter().filter(|peer| !self.view.is_down(*peer, now)))
+    }
+
     pub(super) fn closest(&mut self, target: Target, reply: oneshot::Sender<Closest>) {
-        let members: Vec<PeerId> = {
-            let membership = self.parts.membership.lock();
-            membership.members().filter(|(_, it)| !it.is_guest()).map(|(peer, _)| peer).collect()
-        };
-        let are_all = members.len() <= self.peers_wanted;
-        if are_all || self.queries.len() >= QUERIES {
-            let peers = members
-                .into_iter()
-                .filter(|it| are_all && self.connected.contains_key(it))
-                .collect();
+        if self.fits_view || self.view.is_alone() || self.queries.len() >= QUERIES {
             // The caller may have stopped waiting.
-            return drop(reply.send(Closest { target, peers, are_all }));
+            return drop(reply.send(self.closest_known(target)));
         }
         let kad = &mut self.parts.swarm.behaviour_mut().kad;
         let key = kad::KBucketKey::new(target.0.to_vec());
@@ -42,29 +46,16 @@ impl SwarmLoop {
     }
 
     pub(super) fn on_routing(&mut self, event: kad::Event) {
-        let kad::Event::OutboundQueryProgressed {
-            id,
-            result: QueryResult::GetClosestPeers(end),
-            step,
-            ..
-        } = event
-        else {
-            return;
-        };
-        if !step.last {
-            return;
+        let kad::Event::OutboundQueryProgressed { id, result, step, .. } = event else { return };
+        if let QueryResult::Bootstrap(_) = result {
+            // After the walk to its own id, libp2p would walk once per bucket, and dial most members.
+            let query = self.parts.swarm.behaviour_mut().kad.query_mut(&id);
+            query.into_iter().for_each(|mut query| query.finish());
+        } else if step.last
+            && let Some((target, reply)) = self.queries.remove(&id)
+        {
+            let _ = reply.send(self.closest_known(target));
         }
-        let Some((target, reply)) = self.queries.remove(&id) else { return };
-        let found = match end {
-            Ok(end) => end.peers,
-            Err(GetClosestPeersError::Timeout { peers, .. }) => peers,
-        };
-        let own = self.own();
-        let membership = self.parts.membership.lock();
-        let is_member = |peer: &PeerId| *peer != own && membership.roles(*peer, now_s()).is_some();
-        let peers = found.iter().filter_map(|info| from_libp2p(&info.peer_id));
-        let peers = peers.filter(is_member).take(limits::CLOSEST).collect();
-        let _ = reply.send(Closest { target, peers, are_all: false });
     }
 
     pub(super) fn remove_route(&mut self, peer: PeerId) {

@@ -203,6 +203,12 @@ impl Grant {
         self.expires_s.saturating_sub(self.issued_s) <= limits::EPHEMERAL_LIFE.s()
     }
 
+    /// Returns true for an ephemeral worker. It dials the members itself, and stores no records, so
+    /// that a hundred of them need no connections among each other.
+    pub fn is_guest(&self) -> bool {
+        self.is_ephemeral() && self.roles == Roles::WORKER
+    }
+
     /// Checks that the grant is for this mesh and valid now.
     fn check(&self, mesh: MeshId, now_s: u64) -> Result<(), Refusal> {
         if self.mesh != mesh {

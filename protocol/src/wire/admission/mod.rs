@@ -42,8 +42,8 @@ use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Span;
 
-/// Format of the messages of both ends. Its version is that of all protocols between nodes, and must be
-/// raised whenever one of them changes: nodes then refuse each other with a reason.
+/// Format of the messages of both ends. Nodes with different versions of it refuse each other, so it
+/// must not change. The protocols above it negotiate their versions for each stream.
 const ADMISSION_FORMAT: Format =
     Format { magic: *b"\x89MADMIT\x03", bytes_max: limits::ADMISSION_BYTES };
 

@@ -3,18 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use mesh_protocol::limits;
-use mesh_protocol::peer::PeerId;
-use mesh_protocol::random::Random;
-use mesh_protocol::time::{Span, Time};
+use crate::limits;
+use crate::peer::PeerId;
+use crate::random::Random;
+use crate::time::{Span, Time};
 
 /// Range of the waiting time between attempts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Backoff {
+pub struct Backoff {
     /// Waiting time after the first failure.
-    pub(super) min: Span,
+    pub min: Span,
     /// Maximum waiting time.
-    pub(super) max: Span,
+    pub max: Span,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -22,44 +22,59 @@ struct Attempts {
     failures: u32,
     next: Time,
     is_under_way: bool,
+    /// True if a stream waits for this attempt.
+    is_needed: bool,
 }
 
 /// Peers to which this node should be connected and is not.
-pub(super) struct Reconnect {
+pub struct Reconnect {
     backoff: Backoff,
     peers: BTreeMap<PeerId, Attempts>,
     random: Random,
 }
 
 impl Reconnect {
-    pub(super) fn new(backoff: Backoff, seed: u64) -> Self {
+    /// Returns a schedule without peers.
+    pub fn new(backoff: Backoff, seed: u64) -> Self {
         Self { backoff, peers: BTreeMap::new(), random: Random::new(seed) }
     }
 
     /// Schedules a peer: immediately if it is new here, otherwise after its backoff.
-    pub(super) fn schedule(&mut self, peer: PeerId, now: Time) {
+    pub fn schedule(&mut self, peer: PeerId, now: Time) {
         if self.peers.len() < limits::MEMBERS_KEPT {
-            let new = Attempts { failures: 0, next: now, is_under_way: false };
+            let new = Attempts { failures: 0, next: now, is_under_way: false, is_needed: false };
             self.peers.entry(peer).or_insert(new);
         }
     }
 
-    /// Schedules a peer immediately, because it has a new address or is needed.
-    pub(super) fn schedule_now(&mut self, peer: PeerId, now: Time) {
+    /// Schedules a peer regardless of its backoff, because it has a new address.
+    pub fn schedule_now(&mut self, peer: PeerId, now: Time) {
         self.schedule(peer, now);
         if let Some(attempts) = self.peers.get_mut(&peer) {
             attempts.next = attempts.next.min(now);
         }
     }
 
+    /// Schedules a peer for which a stream waits. It need not wait for other attempts, which may all
+    /// be to absent members.
+    pub fn schedule_needed(&mut self, peer: PeerId, now: Time) {
+        self.schedule_now(peer, now);
+        self.peers.entry(peer).and_modify(|attempts| attempts.is_needed = true);
+    }
+
+    /// Returns the number of peers that are scheduled or being dialled.
+    pub fn pending(&self) -> usize {
+        self.peers.len()
+    }
+
     /// Removes a peer that is connected, or should not be.
-    pub(super) fn forget(&mut self, peer: PeerId) {
+    pub fn forget(&mut self, peer: PeerId) {
         self.peers.remove(&peer);
     }
 
     /// Schedules the next attempt after a failure. The waiting time doubles each time, and varies
     /// randomly so that a mesh that lost its network does not reconnect all at once.
-    pub(super) fn failed(&mut self, peer: PeerId, now: Time) {
+    pub fn failed(&mut self, peer: PeerId, now: Time) {
         let Backoff { min, max } = self.backoff;
         let Some(attempts) = self.peers.get_mut(&peer) else { return };
         let doubled = min.saturating_mul(1 << attempts.failures.min(20));
@@ -67,29 +82,40 @@ impl Reconnect {
         let spread = self.random.span_below(wait / 2 + Span::from_us(1));
         attempts.next = now + (wait - wait / 4 + spread);
         attempts.failures = attempts.failures.saturating_add(1);
-        attempts.is_under_way = false;
+        (attempts.is_under_way, attempts.is_needed) = (false, false);
     }
 
     /// Returns the peers to dial now. Each is being dialled until [`Reconnect::failed`] or
     /// [`Reconnect::forget`].
-    pub(super) fn due(&mut self, now: Time) -> Vec<PeerId> {
-        let under_way = self.peers.values().filter(|attempts| attempts.is_under_way).count();
-        let room = limits::DIALS.saturating_sub(under_way);
-        let due = self.peers.iter_mut();
-        let due = due.filter(|(_, attempts)| !attempts.is_under_way && attempts.next <= now);
-        let start = |(peer, attempts): (&PeerId, &mut Attempts)| {
-            attempts.is_under_way = true;
-            *peer
-        };
-        due.take(room).map(start).collect()
+    pub fn due(&mut self, now: Time) -> Vec<PeerId> {
+        let mut room = self.room();
+        let mut due = Vec::new();
+        for (peer, attempts) in &mut self.peers {
+            let room = &mut room[usize::from(attempts.is_needed)];
+            if !attempts.is_under_way && attempts.next <= now && *room > 0 {
+                (attempts.is_under_way, *room) = (true, *room - 1);
+                due.push(*peer);
+            }
+        }
+        due
+    }
+
+    /// Returns the numbers of further attempts that may begin: ordinary ones, and needed ones.
+    fn room(&self) -> [usize; 2] {
+        let mut room = [limits::DIALS, limits::DIALS_NEEDED];
+        for attempts in self.peers.values().filter(|attempts| attempts.is_under_way) {
+            let room = &mut room[usize::from(attempts.is_needed)];
+            *room = room.saturating_sub(1);
+        }
+        room
     }
 
     /// Returns the time when the next peer is due; `None` if no peer waits, or if one of the
     /// current attempts must end first.
-    pub(super) fn next_deadline(&self) -> Option<Time> {
-        let under_way = self.peers.values().filter(|attempts| attempts.is_under_way).count();
-        let waiting = self.peers.values().filter(|attempts| !attempts.is_under_way);
-        waiting.map(|attempts| attempts.next).min().filter(|_| under_way < limits::DIALS)
+    pub fn next_deadline(&self) -> Option<Time> {
+        let room = self.room();
+        let may_begin = |it: &&Attempts| !it.is_under_way && room[usize::from(it.is_needed)] > 0;
+        self.peers.values().filter(may_begin).map(|attempts| attempts.next).min()
     }
 }
 
@@ -142,5 +168,8 @@ mod tests {
         reconnect.forget(first[0]);
         assert_eq!(reconnect.next_deadline(), Some(Time::ZERO));
         assert_eq!(reconnect.due(Time::ZERO).len(), 1);
+        reconnect.schedule_needed(PeerId([99; 32]), Time::ZERO);
+        assert_eq!(reconnect.next_deadline(), Some(Time::ZERO));
+        assert_eq!(reconnect.due(Time::ZERO), [PeerId([99; 32])]);
     }
 }
