@@ -247,7 +247,7 @@ impl SwarmLoop {
                     (Presence::Away, Some("it may be revoked together with this machine"))
                 }
                 (Some(why), _) => (Presence::Away, Some(why)),
-                (None, _) if is_large => (Presence::Idle, None),
+                (None, _) if is_large || self.view.is_present(peer) => (Presence::Idle, None),
                 (None, _) => (Presence::Away, Some("this node is still dialling it")),
             };
             MemberDetails {
