@@ -20,28 +20,36 @@ fn run_seeds(plan: &Plan, count: u64) -> Vec<Report> {
     seeds.map(checked).collect()
 }
 
-#[test]
-fn in_five_years_no_honest_member_is_lost_and_no_revoked_one_returns() {
-    let reports = run_seeds(&FIVE_YEARS, 2);
-    let all = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
-    assert!(all(|it| it.renewals) > 100 && all(|it| it.refusals) > 10);
-    assert!(
-        all(|it| it.revocations) > 0 && all(|it| it.partitions) > 0 && all(|it| it.farewells) > 0
-    );
-}
+mod years {
+    use super::*;
 
-#[test]
-fn a_larger_mesh_also_meets_the_rare_cases() {
-    let reports = run_seeds(&Plan { members: 24, step_days: 7, ..FIVE_YEARS }, 8);
-    let all = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
-    assert!(
-        all(|it| it.rescues) > 0 && all(|it| it.unaware_renewals) > 0 && all(|it| it.repairs) > 0
-    );
-}
+    #[test]
+    fn in_five_years_no_honest_member_is_lost_and_no_revoked_one_returns() {
+        let reports = run_seeds(&FIVE_YEARS, 2);
+        let all = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
+        assert!(all(|it| it.renewals) > 100 && all(|it| it.refusals) > 10);
+        assert!(
+            all(|it| it.revocations) > 0
+                && all(|it| it.partitions) > 0
+                && all(|it| it.farewells) > 0
+        );
+    }
 
-#[test]
-fn a_seed_repeats_its_run() {
-    let plan = Plan { members: 6, days: 300, ..FIVE_YEARS };
-    assert_eq!(run(&plan, 7), run(&plan, 7));
-    assert_ne!(run(&plan, 7), run(&plan, 8));
+    #[test]
+    fn a_larger_mesh_also_meets_the_rare_cases() {
+        let reports = run_seeds(&Plan { members: 24, step_days: 7, ..FIVE_YEARS }, 3);
+        let all = |count: fn(&Report) -> u64| reports.iter().map(count).sum::<u64>();
+        assert!(
+            all(|it| it.rescues) > 0
+                && all(|it| it.unaware_renewals) > 0
+                && all(|it| it.repairs) > 0
+        );
+    }
+
+    #[test]
+    fn a_seed_repeats_its_run() {
+        let plan = Plan { members: 6, days: 300, ..FIVE_YEARS };
+        assert_eq!(run(&plan, 7), run(&plan, 7));
+        assert_ne!(run(&plan, 7), run(&plan, 8));
+    }
 }

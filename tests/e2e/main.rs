@@ -34,6 +34,7 @@ mod interrupted;
 mod kept_outputs;
 mod killed;
 mod kinds;
+mod lasting;
 mod leasing;
 mod leftovers;
 mod lifetime;

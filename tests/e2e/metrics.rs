@@ -18,7 +18,7 @@ fn ask(mesh: &MeshHome, request: &str) -> String {
     reply
 }
 
-fn page(mesh: &MeshHome) -> String {
+pub(super) fn page(mesh: &MeshHome) -> String {
     let reply = ask(mesh, "GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let (head, page) = reply.split_once("\r\n\r\n").unwrap();
     assert!(

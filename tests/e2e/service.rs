@@ -90,3 +90,22 @@ fn service_does_not_change_a_foreign_unit() {
     assert_eq!(fs::read_to_string(user.unit()).unwrap(), foreign);
     assert_eq!(user.asked(), "");
 }
+
+#[test]
+fn each_home_has_its_own_unit() {
+    let mut user = User::new();
+    user.has_systemctl();
+    user.service(&["install"]).ok();
+    let first = fs::read_to_string(user.unit()).unwrap();
+    let _first_home = std::mem::take(&mut user.mesh);
+    assert_eq!(user.service(&["uninstall"]).code, Some(66), "the unit is not of this home");
+    let units = || fs::read_dir(user.unit().parent().unwrap()).unwrap().count();
+    for _ in 0..2 {
+        let installed = user.service(&["install"]);
+        assert!(installed.stderr.contains("enable --now mesh-"), "{installed:?}");
+        assert_eq!(units(), 2);
+    }
+    user.service(&["uninstall"]).ok();
+    assert!(user.asked().contains("disable --now mesh-"));
+    assert_eq!((units(), fs::read_to_string(user.unit()).unwrap()), (1, first));
+}

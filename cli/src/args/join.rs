@@ -21,7 +21,7 @@ use super::values::{PERCENT_MAX, parse_size, parse_span, slots};
 
 #[derive(Args, Default, Debug)]
 pub(crate) struct JoinArgs {
-    /// Ticket from `mesh invite`; needed only to become a member. - reads it from standard input (not with --detach)
+    /// Ticket from `mesh invite`; needed to become a member, or to repair a membership. - reads it from standard input (not with --detach)
     ///
     /// It may be wrapped, quoted or split into several words, as a mail or a chat delivers it.
     #[arg(env = "MESH_TICKET", hide_env_values = true)]

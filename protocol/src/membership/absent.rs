@@ -66,7 +66,10 @@ impl<K: SigningKey> Registry<K> {
         let is_short = |it: &Member| !it.certificate.member.grant.roles.include(Roles::ADMIN);
         if state.members.values().any(is_short) {
             annex.absent.retain(|_, member| is_recent(member.certificate.expires_s()));
-            annex.sponsors.retain(|_, sponsor| is_recent(sponsor.expires_s));
+            // A machine may have had renewals that this node has not seen, so sponsors go only for space.
+            if annex.sponsors.len() > limits::SPONSORS_KEPT / 2 {
+                annex.sponsors.retain(|_, sponsor| is_recent(sponsor.expires_s));
+            }
         }
         if annex.absent.len() > limits::ABSENT_KEPT {
             let worth =

@@ -37,9 +37,9 @@ impl<K: SigningKey> Registry<K> {
     pub fn learn_farewell(&mut self, farewell: &Farewell) -> bool {
         let (peer, at_s) = (farewell.peer, farewell.at_s);
         if peer == self.own() {
-            // This node still runs, so another machine has its key.
-            self.changes.annex |= self.annex.left_s < Some(at_s);
-            self.annex.left_s = self.annex.left_s.max(Some(at_s));
+            // Only an ephemeral node leaves while it runs. Otherwise another machine has this key.
+            let left_s = self.annex.left_s.max(Some(at_s).filter(|_| !self.is_ephemeral()));
+            self.changes.annex |= std::mem::replace(&mut self.annex.left_s, left_s) != left_s;
             return false;
         }
         if self.has_heard(farewell) {

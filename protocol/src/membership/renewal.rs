@@ -97,7 +97,7 @@ impl<K: SigningKey> Registry<K> {
         if request.now_s.abs_diff(now_s) > limits::RENEWAL_SKEW.s() {
             return Err(Declined::Clock);
         }
-        if !self.may_sign(old.roles, now_s) || self.revoked_by().is_some() && !self.has_mesh_key() {
+        if !self.may_sign(old.roles, now_s) {
             return Err(Declined::NotAdmin);
         }
         let own_name = (!self.has_mesh_key()).then_some(self.own);

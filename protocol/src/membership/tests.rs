@@ -1,1 +1,297 @@
-//! Tests of the state machine.
+//! Tests of renewals, sponsors and absences. Tickets and farewells are tested with their files, in the node.
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::name::Digest;
+use crate::wire::admission::{Credentials, Revocation};
+use crate::wire::upkeep::{Declined, RenewalRequest};
+
+const DAY_S: u64 = 24 * 60 * 60;
+
+const fn day(number: u64) -> u64 {
+    1_800_000_000 + number * DAY_S
+}
+
+#[derive(Clone, Debug)]
+struct TestKey(u8);
+
+impl Verifier for TestKey {
+    fn verify(&self, key: &[u8; 32], message: &[u8], signature: &Signature) -> bool {
+        Self(key[0]).sign(message) == *signature
+    }
+}
+
+impl SigningKey for TestKey {
+    fn public(&self) -> [u8; 32] {
+        [self.0; 32]
+    }
+
+    fn sign(&self, message: &[u8]) -> Signature {
+        [Digest::of(message).sha256, self.public()]
+    }
+}
+
+type Node = Registry<TestKey>;
+
+fn founder() -> Node {
+    Registry::found(TestKey(0), TestKey(255), "founder", day(0)).unwrap()
+}
+
+fn own(node: &Node) -> Certificate {
+    node.certificate().unwrap().clone()
+}
+
+fn ticket(issuer: &mut Node, roles: Roles, now_s: u64) -> Ticket {
+    let secret = Secret([issuer.state.issued.len() as u8; 32]);
+    issuer.invite(secret, (roles, 1, Span::MAX), vec!["/new".to_owned()], now_s).unwrap()
+}
+
+fn redeem(node: &mut Node, issuer: &mut Node, now_s: u64) {
+    let Some(Credentials::Ticket { secret, name, lifetime }) = node.credentials(issuer.own, now_s)
+    else {
+        panic!("the node shows its ticket")
+    };
+    let granted = issuer.redeem(secret.id(), node.own, (&name, lifetime), now_s).unwrap();
+    issuer.add_connected(granted.clone(), now_s);
+    node.add_connected(own(issuer), now_s);
+    node.accept_grant(issuer.own, granted, now_s);
+}
+
+fn admit(issuer: &mut Node, key: u8, roles: Roles) -> Node {
+    let mut new = Registry::invited(TestKey(key), ticket(issuer, roles, day(0)), "new", None);
+    redeem(&mut new, issuer, day(0));
+    new
+}
+
+/// Returns the founder and two other admins.
+fn admins() -> [Node; 3] {
+    let mut founder = founder();
+    let [one, two] = [1, 2].map(|key| admit(&mut founder, key, Roles::ADMIN));
+    [founder, one, two]
+}
+
+fn renew(node: &mut Node, admin: &mut Node, now_s: u64) -> Result<(), Declined> {
+    let request = node.renewal_request(now_s).ok_or(Declined::NotDue)?;
+    node.accept_renewal(admin.renew(node.own, &request, now_s)?, now_s)
+}
+
+#[test]
+fn the_signer_renews_after_a_month_and_other_admins_after_three() {
+    let [_, mut sponsor, mut other] = admins();
+    let mut node = admit(&mut sponsor, 3, Roles::WORKER);
+    node.add_connected(own(&other), day(0));
+    assert_eq!(renew(&mut node, &mut sponsor, day(29)), Err(Declined::NotDue));
+    assert_eq!(node.renewers(day(30)), [sponsor.own]);
+    assert_eq!(renew(&mut node, &mut other, day(30)), Err(Declined::NotDue));
+    assert_eq!(renew(&mut node, &mut sponsor, day(30)), Ok(()));
+    assert_eq!(node.renewers(day(120)), [sponsor.own, other.own]);
+    assert_eq!(renew(&mut node, &mut other, day(120)), Ok(()));
+    assert_eq!(
+        (own(&node).expires_s(), node.roles(node.own, day(400))),
+        (day(485), Some(Roles::WORKER))
+    );
+    let standings = [305, 306, 485].map(|number| node.standing(day(number)));
+    assert_eq!(
+        standings,
+        [Standing::Valid, Standing::Expiring(day(485)), Standing::Expired(day(485))]
+    );
+    assert_eq!(node.renewal_request(day(485)), None);
+}
+
+#[test]
+fn the_short_chain_of_a_released_admin_grows_when_it_meets_the_founder() {
+    let [mut founder, mut admin, mut other] = admins();
+    let short = founder.grant(admin.own, Roles::ADMIN, "old", day(0), Span::from_s(200 * DAY_S));
+    admin.join_granted(founder.certify(short, day(0)).unwrap());
+    let mut node = admit(&mut admin, 3, Roles::MEMBER);
+    assert_eq!(own(&node).expires_s(), day(200));
+    assert_eq!(renew(&mut node, &mut admin, day(1)), Err(Declined::NoLonger));
+    assert_eq!(renew(&mut admin, &mut other, day(1)), Err(Declined::NotAdmin));
+    assert_eq!(renew(&mut admin, &mut founder, day(1)), Ok(()));
+    assert_eq!(renew(&mut node, &mut admin, day(1)), Ok(()));
+    assert_eq!((own(&node).expires_s(), own(&admin).expires_s()), (day(366), day(3651)));
+}
+
+#[test]
+fn an_admin_that_has_not_heard_cannot_hide_a_revoked_sponsor() {
+    let [mut founder, mut sponsor, mut unaware] = admins();
+    let [mut known, mut unknown] = [3, 4].map(|key| admit(&mut sponsor, key, Roles::MEMBER));
+    founder.add_connected(own(&known), day(0));
+    let revocation = founder.revoke(sponsor.own, day(1)).unwrap();
+    assert_eq!(founder.follow_revocations(day(1)), [], "their certificates name the sponsor");
+    for node in [&mut known, &mut unknown] {
+        assert_eq!(renew(node, &mut founder, day(100)), Err(Declined::Revoked));
+        assert_eq!(renew(node, &mut unaware, day(100)), Ok(()));
+        assert_eq!(renew(node, &mut founder, day(200)), Err(Declined::Revoked));
+    }
+    assert!(founder.excludes(&own(&known)));
+    // Without its first certificate, a machine gets nothing either.
+    let mut request = unknown.renewal_request(day(200)).unwrap();
+    request.origin = own(&unknown);
+    assert_eq!(founder.renew(unknown.own, &request, day(200)), Err(Declined::Invalid));
+    unaware.learn_revocation(&revocation);
+    let followed: Vec<PeerId> =
+        unaware.follow_revocations(day(200)).iter().map(|it| it.peer).collect();
+    assert_eq!(followed, [known.own, unknown.own]);
+    unknown.learn_revocation(&revocation);
+    assert!(unknown.standing(day(200)) == Standing::Revoked && unknown.avoids(founder.own));
+}
+
+#[test]
+fn a_member_survives_the_revocation_of_the_admin_that_renewed_it() {
+    let [mut founder, mut renewer, mut other] = admins();
+    let mut node = admit(&mut founder, 3, Roles::MEMBER);
+    node.add_connected(own(&other), day(0));
+    renew(&mut node, &mut renewer, day(300)).unwrap();
+    let revocation = founder.revoke(renewer.own, day(500)).unwrap();
+    assert!(node.learn_revocation(&revocation) && other.learn_revocation(&revocation));
+    assert_eq!((node.standing(day(500)), node.revoked_by()), (Standing::Void, None));
+    let Some(Credentials::Renewal(request)) = node.credentials(other.own, day(500)) else {
+        panic!("the node asks for another signer")
+    };
+    node.accept_grant(other.own, other.readmit(node.own, &request, day(500)).unwrap(), day(500));
+    assert!(node.standing(day(500)) == Standing::Valid && !founder.excludes(&own(&node)));
+}
+
+#[test]
+fn a_machine_that_left_or_got_another_role_cannot_renew_its_old_certificate() {
+    let mut founder = founder();
+    let [mut left, mut demoted] = [1, 2].map(|key| admit(&mut founder, key, Roles::ADMIN));
+    founder.learn_farewell(&left.farewell(day(1)).unwrap());
+    let mut old = demoted.clone();
+    assert!(demoted.repair(ticket(&mut founder, Roles::WORKER, day(0)), None, day(0)).unwrap());
+    redeem(&mut demoted, &mut founder, day(0));
+    assert_eq!(founder.roles(demoted.own, day(0)), Some(Roles::WORKER), "even within one second");
+    for node in [&mut left, &mut old] {
+        assert_eq!(renew(node, &mut founder, day(40)), Err(Declined::Invalid));
+    }
+    assert_eq!(renew(&mut demoted, &mut founder, day(40)), Ok(()));
+}
+
+#[test]
+fn an_ephemeral_certificate_is_never_renewed() {
+    let mut founder = founder();
+    let ticket = ticket(&mut founder, Roles::WORKER, day(0));
+    let mut node = Registry::invited(TestKey(1), ticket, "brief", Some(Span::MAX));
+    redeem(&mut node, &mut founder, day(0));
+    assert_eq!((node.renewal_request(day(6)), node.standing(day(6))), (None, Standing::Valid));
+    let request = RenewalRequest { certificate: own(&node), origin: own(&node), now_s: day(6) };
+    assert_eq!(founder.renew(node.own, &request, day(6)), Err(Declined::Invalid));
+}
+
+#[test]
+fn a_renewal_with_a_wrong_clock_is_refused_by_both_ends() {
+    let mut founder = founder();
+    let mut node = admit(&mut founder, 1, Roles::MEMBER);
+    let request = node.renewal_request(day(40)).unwrap();
+    assert_eq!(founder.renew(node.own, &request, day(300)), Err(Declined::Clock));
+    let early =
+        founder.renew(node.own, &node.renewal_request(day(300)).unwrap(), day(300)).unwrap();
+    assert_eq!(node.accept_renewal(early.clone(), day(40)), Err(Declined::Clock));
+    // If both clocks were ahead, the certificate is valid once they are set.
+    node.accept_renewal(early, day(300)).unwrap();
+    assert_eq!(node.standing(day(40)), Standing::Valid);
+}
+
+#[test]
+fn a_founder_whose_clock_was_ahead_can_admit_members() {
+    let mut founder = Registry::found(TestKey(0), TestKey(255), "founder", day(9000)).unwrap();
+    assert_eq!(founder.standing(day(0)), Standing::NotYetValid(day(9000)));
+    admit(&mut founder, 1, Roles::MEMBER);
+    assert_eq!(founder.standing(day(0)), Standing::Valid);
+}
+
+#[test]
+fn a_revocation_outlasts_the_admin_that_signed_it() {
+    let [mut founder, mut admin, mut newcomer] = admins();
+    let victim = PeerId([9; 32]);
+    let first = admin.revoke(victim, day(1)).unwrap();
+    first.verify(founder.mesh(), day(9000), &founder).unwrap();
+    founder.learn_revocation(&first);
+    newcomer.learn_revocation(&founder.revoke(admin.own, day(2)).unwrap());
+    assert!(!newcomer.learn_revocation(&first));
+    assert!(newcomer.learn_revocation(&founder.follow_revocations(day(2))[0]));
+    assert!(newcomer.is_revoked(victim) && founder.follow_revocations(day(2)).is_empty());
+    founder.assert_invariants();
+}
+
+#[test]
+fn an_admin_cannot_fill_the_list_of_revocations_against_the_others() {
+    let [mut founder, mut rogue, mut other] = admins();
+    let sample = rogue.revoke(PeerId([9; 32]), day(1)).unwrap();
+    let learned = (0..=limits::REVOCATIONS_KEPT).filter(|number| {
+        let peer = PeerId(Digest::of(&number.to_le_bytes()).sha256);
+        founder.learn_revocation(&Revocation { peer, ..sample.clone() })
+    });
+    assert_eq!(learned.count(), limits::REVOCATIONS_KEPT);
+    assert!(founder.learn_revocation(&other.revoke(PeerId([8; 32]), day(1)).unwrap()));
+    founder.revoke(rogue.own, day(1)).unwrap();
+    assert!(founder.is_revoked(rogue.own));
+}
+
+#[test]
+fn the_same_ticket_is_redeemed_again_only_after_the_expiry() {
+    let mut founder = founder();
+    let ticket =
+        founder.invite(Secret([1; 32]), (Roles::MEMBER, 2, Span::MAX), vec![], day(0)).unwrap();
+    let mut node = Registry::invited(TestKey(1), ticket.clone(), "node", None);
+    redeem(&mut node, &mut founder, day(0));
+    assert!(!node.repair(ticket.clone(), None, day(1)).unwrap());
+    let foreign = Ticket { mesh: MeshId([7; 32]), ..ticket.clone() };
+    assert!(matches!(node.repair(foreign, None, day(1)), Err(Denied::OtherMesh(_))));
+    assert!(node.repair(ticket, None, day(400)).unwrap());
+    redeem(&mut node, &mut founder, day(400));
+    assert_eq!(
+        (node.standing(day(400)), node.name(), node.issuer()),
+        (Standing::Valid, "node", None)
+    );
+}
+
+#[test]
+fn the_backoff_of_renewals_is_bounded_and_ends_with_a_jump_of_the_clock() {
+    let mut timer = RenewalTimer::default();
+    let attempts = (day(9)..day(10)).filter_map(|now_s| timer.poll(now_s)).count() as u64;
+    assert!(attempts.abs_diff(DAY_S / limits::RENEWAL_BACKOFF_MAX.s()) < 12, "{attempts}");
+    assert!(timer.poll(day(1)).is_some() && timer.poll(day(1)).is_none());
+}
+
+proptest! {
+    #[test]
+    fn no_jumps_of_the_clock_destroy_the_list(days in proptest::collection::vec(0..60_000_u64, 1..8)) {
+        let [mut founder, mut admin, _] = admins();
+        let mut node = admit(&mut admin, 3, Roles::MEMBER);
+        founder.learn_member(own(&node), &["/home".to_owned()], (day(0), day(0)));
+        for node in [&mut founder, &mut node] {
+            let list = |it: &Node| Vec::from_iter(it.members().map(|(peer, it)| (peer, it.addresses.clone())));
+            let before = list(node);
+            for number in &days {
+                node.forget_absent(number * DAY_S);
+                node.assert_invariants();
+            }
+            node.forget_absent(day(1));
+            prop_assert_eq!(list(node), before);
+        }
+        prop_assert!(founder.has_sponsor(node.own, admin.own));
+    }
+
+    #[test]
+    fn renewals_in_any_order_keep_the_sponsor(steps in proptest::collection::vec((0..3_usize, 0..150_u64), 1..12)) {
+        let mut admins = admins();
+        let mut node = admit(&mut admins[1], 3, Roles::MEMBER);
+        let mut witness = admit(&mut admins[0], 4, Roles::ADMIN);
+        witness.add_connected(own(&node), day(0));
+        let mut now_s = day(0);
+        for (admin, days) in steps {
+            now_s += days * DAY_S;
+            let before_s = own(&node).expires_s();
+            let is_renewed = renew(&mut node, &mut admins[admin], now_s).is_ok();
+            prop_assert_eq!(is_renewed, own(&node).expires_s() > before_s);
+            prop_assert!(node.standing(now_s) == Standing::Valid, "it meets an admin often enough");
+        }
+        witness.learn_revocation(&admins[0].clone().revoke(admins[1].own, now_s).unwrap());
+        prop_assert!(witness.excludes(&own(&node)));
+        prop_assert!(!witness.learn_member(own(&node), &[], (now_s, now_s)));
+        witness.assert_invariants();
+    }
+}

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use mesh_protocol::limits;
 use mesh_protocol::time::Time;
-use mesh_protocol::wire::admission::{Admission, AdmissionContext, Input, Output, Refusal};
+use mesh_protocol::wire::admission::{Admission, AdmissionContext, Input, Output, Refusal, Roles};
 
 use super::World;
 
@@ -140,7 +140,8 @@ impl World {
                 registry.member(peer).is_some_and(|known| known.certificate == certificate);
             if is_known || certificate.verify(mesh, peer, now_s, registry).is_ok() {
                 let grant = &certificate.member.grant;
-                let is_first = grant.expires_s - grant.issued_s <= limits::CERTIFICATE_LIFE.s();
+                let is_first = grant.roles == Roles::ADMIN
+                    || grant.expires_s - grant.issued_s <= limits::CERTIFICATE_LIFE.s();
                 registry.learn_member(certificate, &[], (seen_s, now_s));
                 if is_first && registry.member(peer).is_some() {
                     machine.witnessed.insert(self.numbers[&peer]);

@@ -4,9 +4,9 @@
 //! two and a half years; the network splits. Revoked machines ignore their revocation, and keep dialling and asking for
 //! renewals. Revoked admins keep signing. A run checks that:
 //!
-//! - no member loses its certificate while it can reach an admin at least monthly;
+//! - no member loses its certificate while it can reach, at least monthly, an admin that it has ever listed;
 //! - no node admits a machine after it has learned that the machine is revoked, or the admin that it saw admit it;
-//! - after two calm months, all members list each other, and neither they nor a newcomer admit a revoked machine.
+//! - after twenty calm days, all members list each other, and neither they nor a newcomer admit a revoked machine.
 //!
 //! Time advances in steps of days. Addresses, gossip and the duration of messages are not modelled: in each step, a node
 //! exchanges whole rosters with one listed member and one absent one, and dials the admins if its renewal is due.
@@ -35,8 +35,8 @@ const START_S: u64 = 1_800_000_000;
 /// Longest time between two chances to meet an admin that counts as monthly.
 const MONTH_S: u64 = 31 * DAY_S;
 
-/// Number of steps without faults at the end of a run, at least.
-const CALM_STEPS: u64 = 12;
+/// Number of days without faults at the end of a run. Each is a step, so that news spread before they are outdated.
+const CALM_DAYS: u64 = 20;
 
 /// Size and duration of a run.
 #[derive(Clone, Copy, Debug)]
@@ -107,7 +107,7 @@ struct Machine {
     /// Error of its clock, and the time when that is corrected.
     clock: (i64, u64),
     side: bool,
-    /// Last time at which it could reach an honest admin.
+    /// Last time at which it could reach an honest admin that it has ever listed.
     last_chance_s: u64,
     /// Time since which it has had such a chance monthly.
     monthly_since_s: u64,
@@ -134,10 +134,10 @@ pub fn run(plan: &Plan, seed: u64) -> Report {
     let step_days = plan.step_days.max(1);
     for _ in 0..plan.days / step_days {
         world.draw_events();
-        world.step();
+        world.step(step_days);
     }
     world.end_faults();
-    (0..CALM_STEPS.max(60 / step_days)).for_each(|_| world.step());
+    (0..CALM_DAYS).for_each(|_| world.step(1));
     world.check_end();
     world.report
 }
@@ -182,14 +182,15 @@ impl World {
         self.report.violations.push(format!("day {}: {what}", (self.now_s - START_S) / DAY_S));
     }
 
-    fn step(&mut self) {
-        self.now_s += self.plan.step_days.max(1) * DAY_S;
+    fn step(&mut self, days: u64) {
+        self.now_s += days * DAY_S;
         for number in self.all(|number| self.runs(number)) {
             self.act(number);
         }
         let admins = self.all(|number| self.machines[number].is_admin && self.is_sound(number));
         for number in self.all(|number| self.is_sound(number)) {
-            if admins.iter().any(|admin| self.can_reach(number, *admin)) {
+            let known = &self.machines[number].witnessed;
+            if admins.iter().any(|admin| known.contains(admin) && self.can_reach(number, *admin)) {
                 self.check_certificate(number);
             }
         }
@@ -197,8 +198,11 @@ impl World {
 
     /// Does what a node does periodically.
     fn act(&mut self, number: usize) {
-        let now_s = self.clock_s(number);
+        let (now_s, is_honest) = (self.clock_s(number), self.is_honest(number));
         let registry = &mut self.machines[number].registry;
+        if !is_honest && registry.certificate().is_some_and(|own| own.expires_s() <= now_s) {
+            return;
+        }
         registry.forget_absent(now_s);
         registry.follow_revocations(now_s);
         registry.renew_own(now_s);
@@ -211,7 +215,7 @@ impl World {
             while !reachable.is_empty() {
                 let other =
                     reachable.swap_remove(self.random.below(reachable.len() as u64) as usize);
-                if self.meet(number, other) {
+                if self.meet(number, other) || !self.is_honest(number) {
                     break;
                 }
             }

@@ -50,8 +50,8 @@ fn checks() -> Vec<Check> {
         let broken = checks.iter_mut().filter(|check| check.status == Status::Broken);
         broken.for_each(|check| check.status = Status::Limited);
     }
-    checks.extend(trials);
     checks.extend(membership::checks());
+    checks.extend(trials);
     checks
 }
 

@@ -106,11 +106,11 @@ impl Membership {
     /// Removes the membership permanently, and the key of the mesh if it is here. The node keeps
     /// its own key. Returns false if there was no membership.
     pub fn leave(home: &Path) -> Result<bool, MembershipError> {
-        let [_, mesh, path] = paths(home);
+        let [_, mesh, main] = paths(home);
         let mut was_there = false;
         // The key first: if it were left alone, it would recreate the same mesh without its
         // revocations.
-        for path in [mesh, path] {
+        for path in [mesh, main.clone()] {
             fault::at(FaultPoint::Aside).map_err(IdentityError::io("remove", &path))?;
             match std::fs::remove_file(&path) {
                 Ok(()) => was_there = true,
@@ -118,6 +118,7 @@ impl Membership {
                 Err(error) => return Err(IdentityError::io("remove", &path)(error).into()),
             }
         }
+        file::remove_companions(&main)?;
         Ok(was_there)
     }
 

@@ -109,7 +109,7 @@ fn a_refused_node_avoids_its_admin_while_the_refuser_is_credible() {
     for other in [&founder, &refuser, &sibling] {
         node.add_connected(other.certificate().unwrap().clone(), NOW_S);
     }
-    let peers = [&founder, &refuser, &admin, &sibling].map(Membership::own);
+    let peers = [&founder, &refuser, &admin, &sibling].map(|it| it.own());
     let trusted = |node: &Membership| peers.map(|peer| node.roles(peer, NOW_S).is_some());
     assert!(node.record_refusal(refuser.own()));
     SharedMembership::new(node).save().unwrap();

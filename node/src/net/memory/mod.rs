@@ -208,6 +208,7 @@ mod tests {
             NetworkEvent::Disconnected(peer) => format!("-{peer:?}"),
             NetworkEvent::Gossip { from, message, .. } => format!("{from:?} says {message:?}"),
             NetworkEvent::Incoming { peer, service, .. } => format!("{peer:?} {service:?}"),
+            NetworkEvent::Route { .. } => "route".to_owned(),
         };
         std::iter::from_fn(|| events.try_recv().ok()).map(describe).collect()
     }
