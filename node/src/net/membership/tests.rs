@@ -248,6 +248,7 @@ fn the_oldest_farewells_are_evicted_first() {
     let farewell = |n: u32, at_s: u64| {
         let mut peer = [9; 32];
         peer[..4].copy_from_slice(&n.to_le_bytes());
+        let at_s = NOW_S + at_s;
         Farewell { mesh: MeshId([0; 32]), peer: PeerId(peer), at_s, signature: [[0; 32]; 2] }
     };
     let most = limits::FAREWELLS_KEPT as u32;
@@ -255,7 +256,7 @@ fn the_oldest_farewells_are_evicted_first() {
     assert!(!founder.learn_farewell(&farewell(most, 10)), "it is older than all others");
     assert!(founder.learn_farewell(&farewell(most, 5_000)));
     assert!(!founder.has_heard(&farewell(0, 10)) && founder.has_heard(&farewell(1, 11)));
-    founder.forget_absent(5_000 + CERTIFICATE_LIFE.s());
+    founder.forget_absent(NOW_S + 5_000 + CERTIFICATE_LIFE.s());
     assert!(!founder.has_heard(&farewell(most, 5_000)), "it is forgotten");
 }
 

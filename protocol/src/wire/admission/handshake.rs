@@ -251,7 +251,10 @@ impl Admission {
         if granted.is_some() != expects_grant {
             return Err(Refusal::OutOfTurn);
         }
-        self.verify_certificate(&certificate, registry)?;
+        self.verify_certificate(&certificate, registry).map_err(|refusal| match refusal {
+            Refusal::Revoked if !registry.is_revoked(self.context.other) => Refusal::RevokedAdmin,
+            other => other,
+        })?;
         if let Some(granted) = &granted {
             granted.verify(mesh, own, now_s, registry)?;
         }

@@ -139,6 +139,10 @@ pub enum Refusal {
     /// The peer has a later version of the protocols.
     #[error("it runs a newer version of mesh with another protocol; upgrade mesh on this machine")]
     Newer,
+    /// The listener's certificate depends on a revoked admin. Unlike [`Refusal::Revoked`], it says nothing about the
+    /// dialer.
+    #[error("the admin that signed its certificate, or admitted it, was revoked")]
+    RevokedAdmin,
 }
 
 impl Refusal {
