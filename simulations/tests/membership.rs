@@ -46,6 +46,12 @@ mod years {
         );
     }
 
+    /// In this run, members dial machines whose renewer is revoked, and that never come back.
+    #[test]
+    fn a_dialer_does_not_take_its_own_refusal_for_a_revocation() {
+        assert_eq!(run(&FIVE_YEARS, 27).violations, [""; 0]);
+    }
+
     #[test]
     fn a_seed_repeats_its_run() {
         let plan = Plan { members: 6, days: 300, ..FIVE_YEARS };
