@@ -17,9 +17,25 @@ impl SwarmLoop {
         let Some(name) = name else { return Err(DialError::NoAddresses) };
         let options = DialOpts::peer_id(name)
             .condition(PeerCondition::DisconnectedAndNotDialing)
-            .addresses(addresses)
+            .addresses(addresses.clone())
             .build();
-        self.parts.swarm.dial(options)
+        self.parts.swarm.dial(options)?;
+        self.reach.dialled.insert(peer, addresses);
+        Ok(())
+    }
+
+    /// Adds the new addresses of a member to a dial that is under way. The old ones may be behind NAT,
+    /// and stay silent until their time is up.
+    pub(super) fn dial_news(&mut self, peer: PeerId) {
+        let Some(known) = self.reach.dialled.get(&peer) else { return };
+        let mut addresses = self.addresses_to_dial(peer);
+        addresses.retain(|address| !known.contains(address));
+        if let Some(name) = to_libp2p(peer).filter(|_| !addresses.is_empty()) {
+            self.reach.dialled.entry(peer).or_default().extend(addresses.clone());
+            let options = DialOpts::peer_id(name).condition(PeerCondition::Disconnected);
+            // The first dial reports the failure.
+            let _ = self.parts.swarm.dial(options.addresses(addresses).build());
+        }
     }
 
     /// Dials a member that has only relayed connections: directly, and perhaps through a new circuit.
@@ -48,7 +64,7 @@ impl SwarmLoop {
         let is_known = |relay: &libp2p::PeerId| {
             from_libp2p(relay).is_some_and(|relay| membership.member(relay).is_some())
         };
-        if membership.ticket().is_none_or(|ticket| ticket.issuer != peer) {
+        if membership.issuer() != Some(peer) {
             addresses.dedup_by(|one, two| {
                 relay(one).filter(is_known).is_some_and(|it| relay(two) == Some(it))
             });

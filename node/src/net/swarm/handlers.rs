@@ -136,9 +136,7 @@ impl SwarmLoop {
             self.update_card(self.view.is_alone());
             if self.view.opened(peer, self.now()) {
                 self.outbox.push_back(NetworkEvent::Connected(peer));
-            } else {
-                // The connection that was released may have been a relayed one.
-                self.outbox.push_back(NetworkEvent::Route { peer, is_relayed: false });
+                self.reach.reported.remove(&peer);
             }
         }
         self.on_route_up(peer, connection, endpoint);

@@ -37,6 +37,7 @@ impl SwarmLoop {
             // Drops its former addresses.
             self.remove_route(peer);
             self.add_route(peer);
+            self.dial_news(peer);
             let was_lost = self.view.heard_of(peer);
             if (was_lost || self.fits_view) && !self.view.is_present(peer) {
                 self.reconnect.schedule_now(peer, at);

@@ -67,6 +67,10 @@ pub(super) struct ReachState {
     links: BTreeMap<ConnectionId, Link>,
     /// Members that have only relayed connections.
     upgrades: BTreeMap<PeerId, Upgrade>,
+    /// Members that the node takes to be relayed. A connection that rests keeps its state.
+    pub(super) reported: BTreeSet<PeerId>,
+    /// Addresses of the dials that are under way.
+    pub(super) dialled: BTreeMap<PeerId, Vec<Multiaddr>>,
     /// Time of the next check of relayed connections.
     tick: Option<Time>,
     /// Listener of each reservation that is requested or held.
@@ -111,6 +115,8 @@ impl ReachState {
             ledger,
             links: BTreeMap::new(),
             upgrades: BTreeMap::new(),
+            reported: BTreeSet::new(),
+            dialled: BTreeMap::new(),
             tick: None,
             reservations: BTreeMap::new(),
             wildcards: Vec::new(),
@@ -264,6 +270,7 @@ impl SwarmLoop {
     /// Returns true if the failed dial was one for a better connection, and shows nothing about the
     /// member. Otherwise asks if the member is on another network.
     pub(super) fn on_missed(&mut self, peer: PeerId, error: &DialError) -> bool {
+        self.reach.dialled.remove(&peer);
         if self.connected.contains_key(&peer) {
             return true;
         }
@@ -290,8 +297,9 @@ impl SwarmLoop {
         }
     }
 
-    /// Keeps the connections to this node's relays probed. That also keeps their NAT mappings.
+    /// Keeps the connections to this node's relays probed, and with them their NAT mappings.
     pub(super) fn watch_relays(&mut self) {
+        self.reach.reported.retain(|peer| self.view.is_present(*peer));
         let relays: Vec<PeerId> = self.reach.reservations.keys().copied().collect();
         relays.into_iter().for_each(|relay| self.on_used(relay));
     }

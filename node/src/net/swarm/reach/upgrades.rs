@@ -60,6 +60,7 @@ impl SwarmLoop {
         connection: ConnectionId,
         endpoint: &ConnectedPoint,
     ) {
+        self.reach.dialled.remove(&peer);
         let is_relayed = endpoint.is_relayed();
         let address = match endpoint {
             ConnectedPoint::Listener { local_addr, .. } if is_relayed => relay_of(local_addr),
@@ -118,15 +119,18 @@ impl SwarmLoop {
             reach.tick.get_or_insert(now + TICK);
         }
         let is_relayed = has_circuit && !has_direct;
-        if is_relayed == reach.upgrades.contains_key(&peer) {
-            return;
-        }
         let (pause, _) = PUNCH_PAUSE;
-        match is_relayed {
-            true => reach.upgrades.insert(peer, Upgrade { next: now + pause, pause }),
-            false => reach.upgrades.remove(&peer),
+        let is_news = match is_relayed {
+            true => {
+                reach.upgrades.entry(peer).or_insert(Upgrade { next: now + pause, pause });
+                reach.reported.insert(peer)
+            }
+            false => {
+                reach.upgrades.remove(&peer);
+                has_direct && reach.reported.remove(&peer)
+            }
         };
-        if (has_circuit || has_direct) && self.connected.contains_key(&peer) {
+        if is_news && self.connected.contains_key(&peer) {
             self.outbox.push_back(NetworkEvent::Route { peer, is_relayed });
         }
         self.publish_reach();
