@@ -118,7 +118,7 @@ fn a_build_behind_random_ports_is_relayed_and_survives_the_death_of_its_relay() 
     members.admit(3);
     wait_for_circuits(&mut members, 1, 2);
     wait_for_circuits(&mut members, 2, 2);
-    build_on_the_other(&mut members, 24, |members| members.take(0).kill());
+    build_on_the_other(&mut members, 12, |members| members.take(0).kill());
     wait_for_route(&mut members, 1, 2, "relayed");
     wait_for_circuits(&mut members, 2, 1);
     members.start(0);
@@ -175,7 +175,8 @@ fn a_lan_needs_relays_only_when_a_member_is_outside() {
     members.admit(2);
     wait_for_circuits(&mut members, 1, 1);
     wait_for_route(&mut members, 2, 1, "direct");
-    assert_eq!([0, 2].map(|number| circuits(&members, number)), [0, 0]);
+    wait_for_circuits(&mut members, 2, 0);
+    assert_eq!(circuits(&members, 0), 0);
 }
 
 #[test]
@@ -276,7 +277,7 @@ fn addresses_that_no_member_could_dial_and_senseless_limits_are_refused() {
         ("--announce", "/ip4/192.0.2.7/tcp/6374/p2p-circuit"),
         ("--relay-rate", "1 bit/s"),
         ("--relay-rate", "fast"),
-        ("--relay-members", "5000"),
+        ("--relay-members", "1000000"),
     ] {
         let refused = home.run(["join", flag, value]);
         assert!(refused.code == Some(64) && refused.stderr.contains(flag), "{refused:?}");

@@ -6,8 +6,7 @@ use crate::time::Span;
 /// replaces the first without a new address having to spread.
 pub const RESERVATIONS: usize = 2;
 
-/// Default number of members that may have a reservation at one relay: half of its
-/// [`CONNECTIONS`](super::CONNECTIONS).
+/// Default number of members that may have a reservation at one relay. Each needs a connection.
 pub const RELAYED_MEMBERS: u32 = 512;
 
 /// Default number of circuits through one relay. Each has 16 KiB of buffers.

@@ -61,9 +61,13 @@ pub enum Input {
     Checked(PeerId, Option<Verdict>),
     /// A member beyond this node's subnets could not be dialled.
     Missed(PeerId),
-    /// The answer to [`Effect::Inquire`]: this witness relays, and reaches a member that this node
-    /// cannot reach. It is on two networks, such as IPv4 and IPv6.
-    Bridges(PeerId),
+    /// The answer to [`Effect::Inquire`] of a witness that is on two networks, such as IPv4 and IPv6.
+    Bridges {
+        /// Member that relays, and reaches the missed one.
+        witness: PeerId,
+        /// Member that this node cannot reach.
+        missed: PeerId,
+    },
     /// The addresses of this node have changed.
     Moved,
     /// The relay accepted the reservation.
@@ -127,7 +131,8 @@ struct Contact {
     /// Time of the next check; `None` while one runs.
     check_at: Option<Time>,
     verdict: Option<Verdict>,
-    is_bridge: bool,
+    /// Member that this one reaches, and this node does not.
+    bridges_to: Option<PeerId>,
     reservation: Reservation,
     /// Backoff after failed checks and lost reservations.
     retry: Pace,
@@ -135,12 +140,16 @@ struct Contact {
 }
 
 impl Contact {
+    fn is_bridge(&self) -> bool {
+        self.bridges_to.is_some()
+    }
+
     fn shows_need(&self) -> bool {
-        self.is_bridge || self.verdict.is_some_and(|it| it.needs_relay)
+        self.is_bridge() || self.verdict.is_some_and(|it| it.needs_relay)
     }
 
     fn is_candidate(&self) -> bool {
-        self.is_bridge || self.verdict.is_some_and(|it| it.needs_relay && it.relays)
+        self.is_bridge() || self.verdict.is_some_and(|it| it.needs_relay && it.relays)
     }
 }
 
@@ -208,8 +217,9 @@ impl Reach {
             }
             Input::Checked(peer, verdict) => self.on_checked(now, peer, verdict),
             Input::Missed(missed) => self.inquire(now, missed, effects),
-            Input::Bridges(peer) => {
-                self.contacts.entry(peer).and_modify(|it| it.is_bridge = true);
+            Input::Bridges { witness, missed } => {
+                let missed = Some(missed).filter(|it| !self.contacts.contains_key(it));
+                self.contacts.entry(witness).and_modify(|it| it.bridges_to = missed);
             }
             Input::Moved => {
                 for contact in self.contacts.values_mut() {
@@ -260,11 +270,15 @@ impl Reach {
     }
 
     fn on_connected(&mut self, now: Time, peer: PeerId, approach: Approach) {
+        // A member behind NAT is missed too, until it has announced its circuits.
+        for contact in self.contacts.values_mut() {
+            contact.bridges_to.take_if(|missed| *missed == peer);
+        }
         let contact = self.contacts.entry(peer).or_insert(Contact {
             approach,
             check_at: Some(now),
             verdict: None,
-            is_bridge: false,
+            bridges_to: None,
             reservation: Reservation::None,
             retry: Pace::starting(now, limits::BACKOFF_MIN),
             lot: self.random.bits(),
@@ -317,8 +331,14 @@ impl Reach {
         };
         best.retain(|(_, it)| is_usable(it) || it.reservation == Reservation::Held);
         best.sort_by_key(|(_, it)| {
-            let is_hidden = !it.is_bridge && it.verdict.is_some_and(|it| it.is_hidden);
-            (!is_usable(it), is_hidden, !it.is_bridge, it.reservation == Reservation::None, it.lot)
+            let is_hidden = !it.is_bridge() && it.verdict.is_some_and(|it| it.is_hidden);
+            (
+                !is_usable(it),
+                is_hidden,
+                !it.is_bridge(),
+                it.reservation == Reservation::None,
+                it.lot,
+            )
         });
         let count = best.iter().filter(|(_, it)| is_usable(it)).count().min(limits::RESERVATIONS);
         let (chosen, others) = best.split_at_mut(count);
@@ -350,7 +370,7 @@ impl Reach {
 
     /// Asks a few members, drawn by lot, if they reach one that this node missed.
     fn inquire(&mut self, now: Time, missed: PeerId, effects: &mut Vec<Effect>) {
-        let others = self.contacts.iter().filter(|(peer, it)| **peer != missed && !it.is_bridge);
+        let others = self.contacts.iter().filter(|(peer, it)| **peer != missed && !it.is_bridge());
         let mut witnesses: Vec<PeerId> = others.map(|(peer, _)| *peer).collect();
         if now < self.inquiry.next || witnesses.is_empty() {
             return;

@@ -181,7 +181,9 @@ fn a_member_on_two_networks_becomes_the_relay_between_them() {
     world.connect(peer(1), Approach::Accepted, None);
     (0..5).for_each(|_| world.send(Input::Missed(peer(2))));
     assert_eq!(world.log, [Effect::Inquire { witness: peer(1), missed: peer(2) }]);
-    world.send(Input::Bridges(peer(1)));
+    world.send(Input::Bridges { witness: peer(1), missed: peer(2) });
     world.pass(Span::ZERO);
     assert_eq!(world.held, [peer(1)].into());
+    world.connect(peer(2), Approach::Accepted, None);
+    assert!(world.held.is_empty(), "a direct connection shows that no bridge is needed");
 }

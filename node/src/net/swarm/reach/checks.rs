@@ -54,7 +54,7 @@ impl SwarmLoop {
                 && !sighting.is_hidden
                 && ask_to_knock(&mut stream, missed, texts).await?
                 && !knock(&sockets, (mesh, missed), addresses).await;
-            bridges.then_some(ReachEvent::Input(Input::Bridges(witness)))
+            bridges.then_some(ReachEvent::Input(Input::Bridges { witness, missed }))
         };
         let inquiry = tokio::time::timeout(self.reach.task_patience(), inquiry);
         self.reach.tasks.spawn(async { inquiry.await.ok().flatten().unwrap_or(ReachEvent::Done) });
