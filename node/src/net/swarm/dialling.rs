@@ -24,6 +24,14 @@ impl SwarmLoop {
         Ok(())
     }
 
+    /// Records a dial that libp2p has started by itself, and that keeps this node from dialling.
+    pub(super) fn on_dialling(&mut self, name: &libp2p::PeerId) {
+        if let Some(peer) = from_libp2p(name).filter(|it| !self.connected.contains_key(it)) {
+            let addresses = self.addresses_of(peer);
+            self.reach.dialled.entry(peer).or_insert(addresses);
+        }
+    }
+
     /// Adds the new addresses of a member to a dial that is under way. The old ones may be behind NAT,
     /// and stay silent until their time is up.
     pub(super) fn dial_news(&mut self, peer: PeerId) {

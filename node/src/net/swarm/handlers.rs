@@ -86,6 +86,7 @@ impl SwarmLoop {
                 }
                 self.on_route_down(connection_id);
             }
+            SwarmEvent::Dialing { peer_id: Some(name), .. } => self.on_dialling(&name),
             SwarmEvent::OutgoingConnectionError { peer_id, error, .. } => {
                 if let Some(peer) = peer_id.and_then(|peer| from_libp2p(&peer))
                     && !self.on_missed(peer, &error)
