@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use mesh_protocol::codec::Message;
-use mesh_protocol::name::ValueName;
+use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Usage};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Signature, Verifier};
-use mesh_protocol::wire::records::{RecordRequest, RecordResponse, Statement};
+use mesh_protocol::wire::records::{Fact, RecordRequest, RecordResponse, Statement};
 use mesh_store::StoreOptions;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
