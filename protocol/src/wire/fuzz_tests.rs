@@ -372,7 +372,7 @@ fn damaged_messages() {
 fn oversized_messages_are_refused_unread() {
     let mut bytes = vec![0; limits::THUNK_BYTES as usize + 9];
     for (kind, magic, again) in KINDS {
-        bytes[..8].copy_from_slice(&magic);
+        bytes[..8].copy_from_slice(magic);
         assert!(matches!(again(&bytes), Err(CodecError::TooLong { .. })), "{kind}");
     }
 }
