@@ -168,7 +168,6 @@ impl JoinKeys {
     fn read(table: Section<'_>) -> Result<Self, ConfigError> {
         let keys = Self {
             listen: listen(&table)?,
-            reach: ReachKeys::read(&table)?,
             mdns: flag(&table, "mdns")?,
             view: number(&table, "view", limits::VIEW_MIN as u64..=limits::VIEW_MAX as u64)?,
             slots: number(&table, "slots", SLOTS)?,
@@ -205,6 +204,7 @@ impl JoinKeys {
                 "speculation",
                 table.choice("speculation", &SpeculationName::ALL)?,
             ),
+            reach: ReachKeys::read(&table)?,
         };
         table.finish()?;
         Ok(keys)
