@@ -66,7 +66,7 @@ fn each_command_that_reads_a_bad_config_file_names_the_line() {
             "join.slots: 2000 is out of range; allowed: a whole number from 0 to 1024",
         ),
         ("slots = 'all'", "join.slots: text; allowed: a whole number from 0 to 1024"),
-        ("slot = 2", "join.slot: unknown key; allowed: listen, mdns, slots, memory, "),
+        ("slot = 2", "join.slot: unknown key; allowed: listen, mdns, view, slots, memory, "),
         ("memory = '8 XB'", "join.memory: \"8 XB\"; allowed: bytes, or text such as \"8G\""),
         ("metrics = '0.0.0.0:9474'", "join.metrics: \"0.0.0.0:9474\"; allowed: \"off\", or a loop"),
         (
