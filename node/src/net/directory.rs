@@ -143,6 +143,10 @@ impl Directory {
         self.cards.lock().others.retain(|peer| membership.member(peer).is_some());
     }
 
+    pub(super) fn has_card(&self, peer: PeerId) -> bool {
+        self.cards.lock().others.of(peer).is_some()
+    }
+
     /// Returns the description on a member's card.
     pub(super) fn profile(&self, peer: PeerId) -> Option<Profile> {
         self.cards.lock().others.of(peer)?.profile.clone()

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::records::Closest;
 use mesh_protocol::records::lookup::{self, Lookups, QuestionId};
 use mesh_protocol::records::publish::{self, Publisher};
+use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::records::{Record, RecordKey, RecordRequest, RecordResponse};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{RecordsState, Request};
+use super::{Neighbours, RecordsState, Request};
 use crate::deadline::sleep_until;
 use crate::net::membership::now_s;
 
@@ -140,10 +140,8 @@ impl RecordsLoop {
         for effect in effects {
             match effect {
                 publish::Effect::FindClosest(target) => {
-                    let neighbours = Arc::clone(&self.shared.neighbours);
-                    self.tasks.spawn(async move {
-                        QueryResult::PublishTo(neighbours.closest(target).await)
-                    });
+                    // A walk opens twenty connections, so the roster is tried first.
+                    self.closest(target, self.publisher.is_retrying(), QueryResult::PublishTo);
                 }
                 publish::Effect::Send(peer, keys) => {
                     let shared = Arc::clone(&self.shared);
@@ -158,10 +156,7 @@ impl RecordsLoop {
             match effect {
                 lookup::Effect::FindClosest(target) => {
                     // A build cannot wait for a walk.
-                    let neighbours = Arc::clone(&self.shared.neighbours);
-                    self.tasks.spawn(async move {
-                        QueryResult::QueryPeers(neighbours.closest_known(target).await)
-                    });
+                    self.closest(target, false, QueryResult::QueryPeers);
                 }
                 lookup::Effect::Ask(question, peer, keys) => {
                     let shared = Arc::clone(&self.shared);
@@ -176,6 +171,14 @@ impl RecordsLoop {
                 }
             }
         }
+    }
+
+    fn closest(&mut self, target: Target, walks: bool, result: fn(Closest) -> QueryResult) {
+        let neighbours = Arc::clone(&self.shared.neighbours);
+        self.tasks.spawn(async move {
+            let search = if walks { Neighbours::closest } else { Neighbours::closest_known };
+            result(search(&*neighbours, target).await)
+        });
     }
 }
 

@@ -80,7 +80,9 @@ mod tests {
         let faces = [face(1, 9), face(2, 3), face(2, 4)];
         for order in [[0, 1, 2], [2, 1, 0], [1, 2, 0]] {
             let mut cards = Cards::default();
-            order.into_iter().for_each(|at| drop(cards.learn(PEER, &faces[at])));
+            for at in order {
+                cards.learn(PEER, &faces[at]);
+            }
             assert_eq!(cards.of(PEER), Some(&faces[2]));
             assert!(!cards.learn(PEER, &faces[2]));
         }

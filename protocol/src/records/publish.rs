@@ -1,7 +1,7 @@
 //! Publication: which records are sent to which peer, and when.
 //!
 //! Goals: one message to a peer has all new records for it; reductions are sent before provider
-//! records; records per second and concurrent messages are bounded; a record that no peer stored is
+//! records; records per second and concurrent messages are bounded; a record that too few peers stored is
 //! retried with growing delays; a stored record is published again before it expires. Non-goals:
 //! making records (the driver signs them when they are sent), and detecting departures: a peer that
 //! does not answer is skipped until the next round.
@@ -17,6 +17,9 @@ use crate::wire::records::RecordKey;
 
 /// Number of failures after which the delay stops growing: 10 s doubled that often exceed an hour.
 const FAILURES_MAX: u32 = 9;
+
+/// Number of copies of a record that may be missing without another attempt.
+const COPIES_SPARE: usize = 2;
 
 /// Maximum delay after failures.
 const RETRY_MAX: Span = Span::from_s(60 * 60);
@@ -77,6 +80,8 @@ struct Sweep {
     asked: Option<Target>,
     /// Number of peers that store each record.
     replicas: usize,
+    /// True if too few peers have stored one of its records in the last round.
+    is_retry: bool,
     outbox: BTreeMap<PeerId, BTreeSet<RecordKey>>,
     sending: BTreeMap<PeerId, Vec<RecordKey>>,
 }
@@ -122,6 +127,12 @@ impl Publisher {
     /// Returns true if this record is published.
     pub fn has(&self, key: &RecordKey) -> bool {
         self.records.contains_key(key)
+    }
+
+    /// Returns true if the current round repeats records, so that the peers which seem closest
+    /// may be absent.
+    pub fn is_retrying(&self) -> bool {
+        self.sweep.as_ref().is_some_and(|sweep| sweep.is_retry)
     }
 
     /// Applies one input and appends its effects.
@@ -260,6 +271,7 @@ impl Publisher {
         for entry in due.copied().collect::<Vec<_>>() {
             self.due.remove(&entry);
             sweep.keys.insert(entry.2, 0);
+            sweep.is_retry |= self.records.get(&entry.2).is_some_and(|it| it.failures > 0);
             sweep.unplaced.insert(unplaced(entry.2));
         }
         self.sweep = Some(sweep);
@@ -267,11 +279,13 @@ impl Publisher {
     }
 
     fn end_sweep(&mut self, now: Time) {
-        let keys = self.sweep.take().map(|sweep| sweep.keys).unwrap_or_default();
+        let Sweep { keys, replicas, .. } = self.sweep.take().unwrap_or_default();
+        let needed = replicas.saturating_sub(COPIES_SPARE).max(1);
         for (key, stored) in keys {
             let Some(record) = self.records.get_mut(&key) else { continue };
             record.copies = stored;
-            record.failures = if stored > 0 { 0 } else { (record.failures + 1).min(FAILURES_MAX) };
+            record.failures =
+                if stored as usize >= needed { 0 } else { (record.failures + 1).min(FAILURES_MAX) };
             let wait = match record.failures {
                 0 => limits::RECORD_REPUBLISH,
                 failures => {

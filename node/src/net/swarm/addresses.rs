@@ -46,7 +46,7 @@ impl SwarmLoop {
             has_changed
         });
         let connected: Vec<PeerId> = self.connected.keys().copied().collect();
-        connected.into_iter().for_each(|peer| self.send_full_roster(peer));
+        connected.into_iter().for_each(|peer| self.introduce(peer));
     }
 
     /// Returns the addresses of this node that others can reach, best first.

@@ -91,7 +91,7 @@ pub(super) struct Connected {
     pub(super) usage: Usage,
     pub(super) profile: Option<Profile>,
     /// False for a node of release 0.1.0, which would dial again at once; `None` before its first roster.
-    pub(super) can_release: Option<bool>,
+    pub(super) is_upgraded: Option<bool>,
 }
 
 /// State of the network.
@@ -111,6 +111,8 @@ pub(super) struct SwarmLoop {
     pub(super) pulls: Pulls,
     /// True if a roster has brought changes that are not on the disk.
     pub(super) has_unsaved_news: bool,
+    /// True if a roster has brought news of a member without a card.
+    pub(super) has_silent_news: bool,
     /// Requests for streams to peers that are not connected yet.
     pub(super) waiting: BTreeMap<PeerId, Vec<OpenRequest>>,
     /// Addresses of peers on the local network.
@@ -186,6 +188,7 @@ impl SwarmLoop {
             is_unannounced: false,
             pulls: Pulls::default(),
             has_unsaved_news: false,
+            has_silent_news: false,
             waiting: BTreeMap::new(),
             neighbours: BTreeMap::new(),
             outbox: VecDeque::new(),
@@ -315,9 +318,10 @@ impl SwarmLoop {
         self.directory.forget_former();
         self.update_card(false);
         self.tend_view();
+        self.spread_silent_news();
         for peer in std::mem::take(&mut self.roster_retries) {
             if self.connected.contains_key(&peer) {
-                self.send_full_roster(peer);
+                self.introduce(peer);
             }
         }
         self.watch_relays();
@@ -326,7 +330,7 @@ impl SwarmLoop {
             // Each member in turn.
             let turn = self.ticks / TICKS_PER_ROSTER % self.connected.len();
             let peer = self.connected.keys().nth(turn).copied();
-            peer.into_iter().for_each(|peer| self.send_full_roster(peer));
+            peer.into_iter().for_each(|peer| self.introduce(peer));
         }
         self.save_in_background();
     }

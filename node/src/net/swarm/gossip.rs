@@ -26,7 +26,7 @@ impl SwarmLoop {
         if topic == Topic::Offers {
             self.last_offer = Some(message.clone());
             self.announce(Some(message.clone()));
-            let has_old_neighbour = self.connected.values().any(|it| it.can_release != Some(true));
+            let has_old_neighbour = self.connected.values().any(|it| it.is_upgraded != Some(true));
             if !has_old_neighbour && !self.directory.has_cardless_member() {
                 return;
             }

@@ -145,7 +145,7 @@ impl SwarmLoop {
         self.on_upkeep_connected(peer, endpoint.is_dialer());
         self.open_waiting(peer);
         // Also if there is another connection, which may be left from before the peer restarted.
-        self.send_full_roster(peer);
+        self.introduce(peer);
     }
 
     /// Dials all peers that are due.

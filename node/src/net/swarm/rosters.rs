@@ -36,7 +36,7 @@ pub(super) async fn in_time<T>(exchange: impl Future<Output = io::Result<T>>) ->
 impl SwarmLoop {
     /// Sends a member this node's card and the total of its roster. A node of release 0.1.0 gets
     /// the whole roster.
-    pub(super) fn send_full_roster(&mut self, peer: PeerId) {
+    pub(super) fn introduce(&mut self, peer: PeerId) {
         self.update_card(false);
         let note =
             self.profile.clone().map(|it| RosterNote::Introduction(it, self.last_offer.clone()));
@@ -120,7 +120,7 @@ impl SwarmLoop {
         }
         *count += 1;
         let has_differences = stream.version() >= DIFFERENCES;
-        self.connected.entry(peer).and_modify(|it| it.can_release = Some(has_differences));
+        self.connected.entry(peer).and_modify(|it| it.is_upgraded = Some(has_differences));
         let (directory, events) = (self.directory.clone(), self.roster_events_sender.clone());
         self.roster_tasks.spawn(async move {
             let received = if has_differences {
@@ -149,6 +149,15 @@ impl SwarmLoop {
                 self.pull_due();
             }
             RosterEvent::Release(peer, reply) => drop(reply.send(self.agrees_to_release(peer))),
+        }
+    }
+
+    /// Lets the neighbours pull news of members that have no card, and so do not announce themselves.
+    pub(super) fn spread_silent_news(&mut self) {
+        if std::mem::take(&mut self.has_silent_news) {
+            let pulling = self.connected.iter().filter(|(_, it)| it.is_upgraded == Some(true));
+            let pulling: Vec<PeerId> = pulling.map(|(peer, _)| *peer).collect();
+            pulling.into_iter().for_each(|peer| self.introduce(peer));
         }
     }
 
@@ -184,6 +193,7 @@ impl SwarmLoop {
     fn on_roster_changes(&mut self, changes: RosterChanges) {
         let RosterChanges { members, revocations, farewells, note } = changes;
         self.has_unsaved_news |= members.len() + revocations.len() + farewells.len() > 0;
+        self.has_silent_news |= members.iter().any(|peer| !self.directory.has_card(*peer));
         note.into_iter().for_each(|(from, note)| self.on_note(from, note));
         self.announce_removals(revocations, farewells);
         self.on_news_of(&members, self.now());

@@ -147,7 +147,7 @@ impl SwarmLoop {
             membership.is_ephemeral() || theirs.is_some_and(|it| it.is_ephemeral())
         };
         connected.usage.is_used()
-            || connected.can_release != Some(true)
+            || connected.is_upgraded != Some(true)
             || is_ephemeral
             || self.is_pinned(peer)
     }

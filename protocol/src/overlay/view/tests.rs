@@ -115,8 +115,8 @@ proptest! {
                 }
                 3 if links.remove(&peer) && !view.closed(peer) => prop_assert!(present.remove(&peer)),
                 4 if view.failed(peer, now) => prop_assert!(present.remove(&peer)),
-                5 => drop(view.agree(peer, random.permille(500), now)),
-                6 => drop(view.answered(peer, random.permille(500), now)),
+                5 => _ = view.agree(peer, random.permille(500), now),
+                6 => _ = view.answered(peer, random.permille(500), now),
                 _ => view.used(peer, now),
             }
             prop_assert!(view.wanted(&peers(24), 0, now).iter().all(|it| !links.contains(it)));
