@@ -26,6 +26,7 @@ pub mod listener;
 #[path = "../../store/src/fault/mod.rs"]
 mod fault;
 mod frame;
+#[cfg(target_env = "gnu")]
 mod heap;
 mod in_place;
 pub mod metrics;

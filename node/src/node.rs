@@ -283,6 +283,7 @@ impl Node {
             profile: Arc::new(profile),
             connected,
         };
+        #[cfg(target_env = "gnu")]
         tokio::spawn(crate::heap::return_freed_memory());
         if options.announces_store {
             tokio::spawn(publish_store(node.records.clone()));

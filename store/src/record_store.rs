@@ -131,6 +131,7 @@ impl RecordStore {
             self.end = location.at + u64::from(location.length);
             // An expired record replaces earlier ones, too.
             self.remove(key, publisher);
+            self.displace(key, publisher, location.expires_s);
             if location.expires_s > now_s && self.has_room(key, publisher, location.length) {
                 self.insert(key, publisher, location);
             }
@@ -171,6 +172,7 @@ impl RecordStore {
             return Ok(PutResult::Expired);
         }
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
+        self.displace(key, publisher, expires_s);
         if body.len() > self.limits.record_bytes || !self.has_room(key, publisher, length) {
             return Ok(PutResult::Full);
         }
@@ -223,6 +225,23 @@ impl RecordStore {
         let mut body = vec![0; location.length as usize];
         self.file.read_exact_at(&mut body, location.at).with_path("read", &self.path)?;
         Ok(body)
+    }
+
+    /// Returns true if a key has as many publishers as it may.
+    pub fn is_crowded(&self, key: Key) -> bool {
+        self.records.range((key, [0; 32])..=(key, [255; 32])).count() >= self.limits.key_publishers
+    }
+
+    /// Removes the oldest record of a crowded key for a newer one, whose publisher is more likely to run.
+    fn displace(&mut self, key: Key, publisher: Publisher, expires_s: u64) {
+        let of_key = self.records.range((key, [0; 32])..=(key, [255; 32]));
+        let oldest = of_key.map(|((_, publisher), it)| (it.expires_s, *publisher)).min();
+        if let Some((_, oldest)) = oldest.filter(|(oldest_s, _)| *oldest_s < expires_s)
+            && self.is_crowded(key)
+            && !self.records.contains_key(&(key, publisher))
+        {
+            self.remove(key, oldest);
+        }
     }
 
     fn has_room(&self, key: Key, publisher: Publisher, length: u32) -> bool {
@@ -410,6 +429,22 @@ mod tests {
         assert_eq!(put(9, 6, 0), PutResult::Full, "number of all");
         store.forget_publisher(id(5));
         assert_eq!(store.put(0, id(9), id(6), 100, b"").unwrap(), PutResult::Stored);
+    }
+
+    #[test]
+    fn a_new_publisher_replaces_the_oldest_one_of_a_crowded_key() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut store = open(directory.path(), 0);
+        for (publisher, expires_s) in [(1, 102), (2, 101), (3, 103), (4, 104), (4, 105)] {
+            assert_eq!(
+                store.put(0, id(1), id(publisher), expires_s, b"").unwrap(),
+                PutResult::Stored
+            );
+        }
+        for store in [store, open(directory.path(), 0)] {
+            let found = store.get(0, id(1)).unwrap();
+            assert_eq!(found.iter().map(|(it, _)| it[0]).collect::<Vec<_>>(), [1, 3, 4]);
+        }
     }
 
     #[test]

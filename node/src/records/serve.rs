@@ -96,8 +96,10 @@ impl RecordsState {
             }
             let bytes = record.encode().map_err(io::Error::other)?;
             let key = store_key(&statement.key());
-            let put = self.kept.lock().put(now_s, key, peer.0, statement.expires_s, &bytes);
-            if put.map_err(io::Error::other)? != PutResult::Stored {
+            let mut store = self.kept.lock();
+            let put = store.put(now_s, key, peer.0, statement.expires_s, &bytes);
+            // A record that enough others have published is no reason to refuse the following ones.
+            if put.map_err(io::Error::other)? != PutResult::Stored && !store.is_crowded(key) {
                 break;
             }
             kept += 1;

@@ -105,6 +105,7 @@ fn kad(own: PeerId, mesh: MeshId) -> Result<Routing, StartError> {
         .set_replication_interval(None)
         .set_provider_publication_interval(None)
         // Rosters fill the table.
+        .set_kbucket_inserts(kad::BucketInserts::Manual)
         .set_periodic_bootstrap_interval(None);
     let mut kad = Routing::with_config(own, MemoryStore::new(own), config);
     // Without this, Kademlia waits until another node confirms that this one is reachable, which

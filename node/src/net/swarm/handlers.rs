@@ -130,7 +130,10 @@ impl SwarmLoop {
         }
         self.reconnect.forget(peer);
         self.incompatible.remove(&peer);
-        self.add_route(peer);
+        if self.fits_view {
+            // For a connected member in a full bucket, Kademlia would dial another one to test it.
+            self.add_route(peer);
+        }
         if is_first {
             self.connected.insert(peer, Connected::default());
             // Members that lost this node learn from a new card that it is back.
