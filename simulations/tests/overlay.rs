@@ -54,12 +54,16 @@ fn stays_cheap_and_quick(members: usize) {
     assert!(large <= 3.0 * small, "{large} and {small}");
 }
 
-#[test]
-fn five_hundred_members_stay_cheap_and_quick() {
-    stays_cheap_and_quick(500);
-}
+mod sizes {
+    use super::stays_cheap_and_quick;
 
-#[test]
-fn ten_thousand_members_stay_cheap_and_quick() {
-    stays_cheap_and_quick(10_000);
+    #[test]
+    fn five_hundred_members_stay_cheap_and_quick() {
+        stays_cheap_and_quick(500);
+    }
+
+    #[test]
+    fn ten_thousand_members_stay_cheap_and_quick() {
+        stays_cheap_and_quick(10_000);
+    }
 }

@@ -38,6 +38,10 @@ fn by_distance(peers: &BTreeSet<PeerId>, target: Target, count: usize) -> Vec<Pe
     near
 }
 
+fn replicas(small: bool) -> usize {
+    if small { 3 } else { 10 }
+}
+
 enum Happens {
     Publish(publish::Input),
     Look(lookup::Input<PeerId>),
@@ -153,9 +157,10 @@ impl World {
     }
 
     fn closest(&mut self, target: Target) -> Closest {
-        let count = if self.small { usize::MAX } else { limits::CLOSEST };
-        let peers = by_distance(&self.alive, target, count);
-        Closest { target, peers, are_all: self.small }
+        match self.small {
+            true => Closest { target, peers: self.alive.iter().copied().collect(), are_all: true },
+            false => Closest::among(target, self.alive.iter().copied()),
+        }
     }
 
     fn perform_publish(&mut self, effect: publish::Effect) {
@@ -214,11 +219,14 @@ fn records_are_stored_by_the_closest_peers() {
         world.run_until(at(60));
         for number in 0..2_000 {
             let target = Target::of(&key(number));
-            let closest = by_distance(&world.alive, target, limits::RECORD_REPLICAS);
+            let closest = by_distance(&world.alive, target, replicas(small));
             assert_eq!(world.storing_peers(number), closest.into_iter().collect(), "key {number}");
         }
         let counts = world.publisher.counts();
-        assert_eq!((counts.records, counts.sent), (2_000, 2_000 * 3.min(peers)));
+        assert_eq!(
+            (counts.records, counts.sent),
+            (2_000, 2_000 * peers.min(replicas(small) as u64))
+        );
         // Two sweeps of at most 1,024 keys: the number of walks depends on neighbourhoods, not on
         // keys.
         let walks = if small { 2 } else { 2 * 64 };
@@ -290,8 +298,39 @@ fn records_survive_churn() {
             assert!(live >= 1, "key {number} in hour {hour}");
         }
     }
-    let rounds = world.publisher.counts().sent as f64 / (300.0 * 3.0);
+    let rounds = world.publisher.counts().sent as f64 / (300 * replicas(false)) as f64;
     assert!((4.0..8.0).contains(&rounds), "{rounds} rounds in three days");
+}
+
+#[test]
+fn a_large_mesh_loses_no_record_with_a_third_of_its_members() {
+    let mut world = World::new(2, 60, false);
+    world.publish(0..1_000);
+    world.run_until(at(60));
+    world.alive.retain(|it| (0..60).step_by(3).all(|number| peer(number) != *it));
+    world.look(0..1_000);
+    world.run_until(at(70));
+    assert!((0..1_000).all(|number| !world.found[&key(number)].1.is_empty()));
+}
+
+#[test]
+fn a_record_with_too_few_copies_is_published_again_after_a_walk() {
+    let mut world = World::new(2, 60, false);
+    world.publish(0..1);
+    while world.sent.is_empty() {
+        world.run_until(world.now + Span::from_ms(1));
+    }
+    assert!(!world.publisher.is_retrying());
+    for gone in by_distance(&world.alive, Target::of(&key(0)), 3) {
+        world.alive.remove(&gone);
+    }
+    let mut has_walked = false;
+    while world.now < at(60) {
+        world.run_until(world.now + Span::from_ms(10));
+        has_walked |= world.publisher.is_retrying();
+    }
+    assert!(has_walked);
+    assert_eq!(world.storing_peers(0).len(), replicas(false));
 }
 
 #[test]
@@ -354,7 +393,10 @@ fn a_batch_of_keys_is_one_query_per_peer() {
             assert_eq!(found.is_empty(), number >= 600, "key {number}");
             assert!(*at - since <= limits::LOOKUP_TIMEOUT);
             if let RecordKey::Provider(_) = key(number) {
-                assert!(found.is_empty() || found.len() == 3, "all replicas answered");
+                assert!(
+                    found.is_empty() || found.len() == replicas(small).min(limits::PROVIDERS),
+                    "all replicas answered"
+                );
             }
         }
         assert!(world.lookups.is_empty());
