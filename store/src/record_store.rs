@@ -131,8 +131,7 @@ impl RecordStore {
             self.end = location.at + u64::from(location.length);
             // An expired record replaces earlier ones, too.
             self.remove(key, publisher);
-            self.displace(key, publisher, location.expires_s);
-            if location.expires_s > now_s && self.has_room(key, publisher, location.length) {
+            if location.expires_s > now_s && self.make_room(key, publisher, location) {
                 self.insert(key, publisher, location);
             }
         }
@@ -172,11 +171,10 @@ impl RecordStore {
             return Ok(PutResult::Expired);
         }
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
-        self.displace(key, publisher, expires_s);
-        if body.len() > self.limits.record_bytes || !self.has_room(key, publisher, length) {
+        let location = RecordLocation { at: self.end + HEADER_BYTES as u64, length, expires_s };
+        if body.len() > self.limits.record_bytes || !self.make_room(key, publisher, location) {
             return Ok(PutResult::Full);
         }
-        let location = RecordLocation { at: self.end + HEADER_BYTES as u64, length, expires_s };
         let bytes = frame(key, publisher, expires_s, body);
         let written = fault::write_by(FaultPoint::Append, &bytes, |bytes| {
             self.file.write_all_at(bytes, self.end)
@@ -232,16 +230,19 @@ impl RecordStore {
         self.records.range((key, [0; 32])..=(key, [255; 32])).count() >= self.limits.key_publishers
     }
 
-    /// Removes the oldest record of a crowded key for a newer one, whose publisher is more likely to run.
-    fn displace(&mut self, key: Key, publisher: Publisher, expires_s: u64) {
+    /// Returns true if a record may be stored. If its key is crowded, it replaces an older one, whose
+    /// publisher is less likely to run.
+    fn make_room(&mut self, key: Key, publisher: Publisher, new: RecordLocation) -> bool {
+        if !self.has_room(key, publisher, new.length) {
+            return false;
+        }
+        if !self.is_crowded(key) || self.records.contains_key(&(key, publisher)) {
+            return true;
+        }
         let of_key = self.records.range((key, [0; 32])..=(key, [255; 32]));
         let oldest = of_key.map(|((_, publisher), it)| (it.expires_s, *publisher)).min();
-        if let Some((_, oldest)) = oldest.filter(|(oldest_s, _)| *oldest_s < expires_s)
-            && self.is_crowded(key)
-            && !self.records.contains_key(&(key, publisher))
-        {
-            self.remove(key, oldest);
-        }
+        let older = oldest.filter(|(expires_s, _)| *expires_s < new.expires_s);
+        older.inspect(|(_, older)| self.remove(key, *older)).is_some()
     }
 
     fn has_room(&self, key: Key, publisher: Publisher, length: u32) -> bool {
@@ -250,11 +251,9 @@ impl RecordStore {
             Some(location) => (0, u64::from(length).saturating_sub(location.length.into())),
             None => (1, u64::from(length)),
         };
-        let of_key = self.records.range((key, [0; 32])..=(key, [255; 32])).count();
         let usage = self.publishers.get(&publisher).copied().unwrap_or_default();
         let limits = &self.limits;
-        of_key + records <= limits.key_publishers
-            && self.total.records + records <= limits.records
+        self.total.records + records <= limits.records
             && self.total.bytes + bytes <= limits.bytes
             && usage.records + records <= limits.publisher_records
             && usage.bytes + bytes <= limits.publisher_bytes
@@ -499,7 +498,7 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
-        /// As long as no record exceeds a limit, the store behaves like a map whose entries expire.
+        /// The store behaves like a map whose entries expire, and whose crowded keys lose their oldest.
         #[test]
         fn the_store_behaves_like_a_map_with_expiry(actions in vec(prop_oneof![
             8 => (0..4_u8, 0..4_u8, 1..20_u64, 0..80_usize).prop_map(|(k, p, e, n)| Action::Put(k, p, e, n)),
@@ -515,6 +514,11 @@ mod tests {
                         let body = vec![publisher; bytes];
                         if store.put(now, id(key), id(publisher), now + life, &body).unwrap() == PutResult::Stored {
                             model.insert((key, publisher), (now + life, bytes));
+                            let of_key = model.range((key, 0)..=(key, 255)).map(|(id, (ends, _))| (*ends, *id));
+                            if of_key.clone().count() > LIMITS.key_publishers {
+                                let (_, oldest) = of_key.min().unwrap();
+                                model.remove(&oldest);
+                            }
                         }
                     }
                     Action::Wait(seconds) => now += seconds,
