@@ -345,6 +345,38 @@ fn a_member_outlasts_the_founder_and_the_admin_that_renewed_it() {
 }
 
 #[test]
+fn an_admin_that_cannot_be_dialled_renews_what_a_revoked_one_had_renewed() {
+    [true, false].into_iter().for_each(rescue_by_an_admin_that_cannot_be_dialled);
+}
+
+fn rescue_by_an_admin_that_cannot_be_dialled(knows_the_renewal: bool) {
+    let Some([desk, first, second, lab]) = machines_with_clocks(["desk", "first", "second", "lab"])
+    else {
+        return;
+    };
+    let founder = desk.found(ANY_PORT);
+    let (renewer, spare) = (desk.admit(&first, "admin"), desk.admit(&second, "admin"));
+    let (node, address) = (desk.admit(&lab, "member"), lab.address());
+    [&first, &second].into_iter().for_each(|admin| lab.meets(admin));
+    second.meets(&first);
+    [founder, spare, node].into_iter().for_each(NodeProcess::interrupt);
+    let node = lab.renews(lab.up(&address, &[]), 100, &[&first, &second]);
+    [node, renewer].into_iter().for_each(NodeProcess::interrupt);
+    if knows_the_renewal {
+        let (node, spare) = (lab.up(&address, &[]), second.up(ANY_PORT, &[]));
+        second.meets(&lab);
+        [node, spare].into_iter().for_each(NodeProcess::interrupt);
+    }
+
+    // The member knows neither the revocation nor this port.
+    let _spare = second.up(ANY_PORT, &[]);
+    second.run(&["revoke", "first"]).ok();
+    let _node = lab.up(&address, &[]);
+    second.meets(&lab);
+    assert_eq!(lab.json("status")["revoked"], false);
+}
+
+#[test]
 fn an_admin_that_has_not_heard_does_not_bring_back_the_machine_of_a_revoked_one() {
     let Some([desk, former, unaware, lab]) =
         machines_with_clocks(["desk", "former", "unaware", "lab"])

@@ -48,6 +48,7 @@ impl<K: SigningKey> Registry<K> {
         self.changes.annex |= has_returns || before != self.annex.absent.len();
         self.changes.state |= has_returns || !peers.is_empty();
         self.drop_outdated(now_s);
+        self.drop_unstranded(now_s);
         if cfg!(debug_assertions) && !peers.is_empty() {
             self.assert_invariants();
         }

@@ -79,6 +79,12 @@ impl<K: SigningKey> Registry<K> {
             // The founder needs only the address in a ticket.
             self.repair.take_if(|(ticket, _)| ticket.issuer == certificate.peer());
         }
+        // This node may have missed the renewal by the admin that is now revoked.
+        if self.can_rescue(&certificate)
+            && let Some(member) = self.remove(certificate.peer())
+        {
+            return self.strand(Member { certificate, ..member });
+        }
         self.learn_member(certificate, &[], (now_s, now_s));
     }
 

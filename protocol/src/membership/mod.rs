@@ -26,6 +26,7 @@ mod revocations;
 mod sponsors;
 mod standing;
 mod state;
+mod stranded;
 #[cfg(test)]
 mod tests;
 mod tickets;
@@ -304,6 +305,12 @@ impl<K: SigningKey> PeerRegistry for Registry<K> {
     fn excludes(&self, certificate: &Certificate) -> bool {
         let peers = [Some(certificate.peer()), certificate.signer(), self.sponsor(certificate)];
         peers.into_iter().flatten().any(|peer| self.is_revoked(peer))
+    }
+
+    fn awaits_renewal(&self, certificate: &Certificate) -> bool {
+        let peer = certificate.peer();
+        let is_known = self.annex.stranded.contains_key(&peer) || self.contact(peer).is_some();
+        is_known && self.can_rescue(certificate)
     }
 
     fn secret(&self, ticket: TicketId) -> Option<Secret> {

@@ -70,7 +70,9 @@ impl<K: SigningKey> Registry<K> {
         let out =
             all.filter(|(_, it)| self.excludes(&it.certificate) || self.has_left(&it.certificate));
         let out: Vec<PeerId> = out.map(|(peer, _)| peer).collect();
-        out.into_iter().for_each(|peer| drop(self.remove(peer)));
+        for peer in out {
+            self.remove(peer).into_iter().for_each(|member| self.strand(member));
+        }
     }
 
     /// Signs the revocations that follow from that of an admin, if this node is one, and returns them.

@@ -64,6 +64,8 @@ pub struct Annex {
     pub(super) sponsors: BTreeMap<(PeerId, u64), Sponsor>,
     /// Members that are no longer listed, and are still dialled now and then.
     pub(super) absent: BTreeMap<PeerId, Member>,
+    /// Members that wait for this admin to renew what a revoked one had signed.
+    pub(super) stranded: BTreeMap<PeerId, Member>,
     /// Fingerprint of the place where this identity first ran.
     pub(super) place: Option<[u8; 32]>,
     /// Time of the last report that another machine uses this node's key.
@@ -79,6 +81,7 @@ impl Annex {
             origin: None,
             sponsors: BTreeMap::new(),
             absent: BTreeMap::new(),
+            stranded: BTreeMap::new(),
             place: None,
             cloned_s: None,
             left_s: None,

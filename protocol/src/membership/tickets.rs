@@ -49,7 +49,7 @@ impl<K: SigningKey> Registry<K> {
         addresses: Vec<String>,
         now_s: u64,
     ) -> Result<Ticket, Denied> {
-        if !self.may_sign(roles, now_s) {
+        if !self.may_sign(roles, now_s) || self.revoked_by().is_some() && !self.has_mesh_key() {
             return Err(Denied::NotAdmin);
         }
         if !(1..=limits::TICKET_USES).contains(&uses) {

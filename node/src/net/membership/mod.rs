@@ -239,6 +239,10 @@ impl PeerRegistry for Membership {
         self.registry.excludes(certificate)
     }
 
+    fn awaits_renewal(&self, certificate: &Certificate) -> bool {
+        self.registry.awaits_renewal(certificate)
+    }
+
     fn secret(&self, ticket: TicketId) -> Option<Secret> {
         self.registry.secret(ticket)
     }

@@ -24,6 +24,8 @@ pub(super) struct Absences {
     failures: BTreeMap<PeerId, (u64, String)>,
     /// Number of dials of absent members so far.
     turn: usize,
+    /// The same for stranded members.
+    stranded_turn: usize,
 }
 
 impl Absences {
@@ -35,6 +37,17 @@ impl Absences {
     pub(super) fn clear(&mut self, peer: PeerId) {
         self.failures.remove(&peer);
     }
+}
+
+/// Returns the next members of a round, and advances its position.
+fn in_turn(
+    all: impl ExactSizeIterator<Item = PeerId> + Clone,
+    count: usize,
+    turn: &mut usize,
+) -> Vec<PeerId> {
+    let (first, count) = (*turn % all.len().max(1), count.min(all.len()));
+    *turn = first + count;
+    all.cycle().skip(first).take(count).collect()
 }
 
 impl SwarmLoop {
@@ -106,9 +119,10 @@ impl SwarmLoop {
             let (membership, absences) = (self.parts.membership.lock(), &mut self.upkeep.absences);
             absences.failures.retain(|peer, _| membership.member(*peer).is_some());
             let absent = membership.absent().map(|(peer, _)| peer);
-            let (first, count) = (absences.turn % absent.len().max(1), count.min(absent.len()));
-            absences.turn = first + count;
-            absent.cycle().skip(first).take(count).collect()
+            // Stranded members are probably running.
+            let stranded =
+                in_turn(membership.stranded(), count.max(1), &mut absences.stranded_turn);
+            [in_turn(absent, count, &mut absences.turn), stranded].concat()
         };
         some.into_iter().for_each(|peer| self.dial_once(peer));
     }

@@ -84,7 +84,12 @@ impl SwarmLoop {
         let membership = self.parts.membership.lock();
         let ticket = membership.ticket().filter(|ticket| ticket.issuer == peer);
         let ticket = ticket.into_iter().flat_map(|ticket| &ticket.addresses);
-        let known = membership.contact(peer).into_iter().flat_map(|member| &member.addresses);
+        let stranded = || membership.stranded_member(peer).map(|(member, _)| member);
+        let known = membership
+            .contact(peer)
+            .or_else(stranded)
+            .into_iter()
+            .flat_map(|member| &member.addresses);
         let known = known.chain(ticket).filter_map(|address| address.parse().ok());
         let mut addresses: Vec<Multiaddr> = Vec::new();
         let neighbour = self.neighbours.get(&peer).into_iter().flatten().cloned();

@@ -124,9 +124,8 @@ impl SwarmLoop {
             membership.record_connection(peer, address, now_s());
             membership.roles(peer, now_s()).is_some()
         };
-        // The peer was revoked during its admission.
         if !is_member {
-            return self.disconnect(peer);
+            return self.on_excluded_connected(peer);
         }
         self.reconnect.forget(peer);
         self.incompatible.remove(&peer);
@@ -178,6 +177,11 @@ impl SwarmLoop {
                 request.user = Some(connected.usage.user());
                 self.on_used(peer);
             }
+            return self.parts.swarm.behaviour_mut().streams.open(name, None, request);
+        }
+        // A stranded member has a connection, but is not among the connected ones.
+        let stranded = to_libp2p(peer).filter(|name| self.parts.swarm.is_connected(name));
+        if let Some(name) = stranded.filter(|_| request.channel == Channel::Roster) {
             return self.parts.swarm.behaviour_mut().streams.open(name, None, request);
         }
         let waiting: usize = self.waiting.values().map(Vec::len).sum();

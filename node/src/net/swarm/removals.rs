@@ -17,7 +17,26 @@ use super::event_loop::{RosterResult, SwarmLoop};
 /// Maximum time for a former member to receive its revocation. Its connection is closed afterwards.
 const EXCLUSION_PATIENCE: Duration = Duration::from_secs(1);
 
+/// Time for a stranded member to have its certificate renewed. It then needs a new connection.
+const RENEWAL_PATIENCE: Duration = Duration::from_secs(4);
+
 impl SwarmLoop {
+    /// Handles a connection with a stranded member, or with one that was revoked during its admission.
+    pub(super) fn on_excluded_connected(&mut self, peer: PeerId) {
+        let revocation =
+            self.parts.membership.lock().stranded_member(peer).map(|(_, it)| it.clone());
+        let Some(revocation) = revocation else { return self.disconnect(peer) };
+        self.reconnect.forget(peer);
+        let roster = Roster { revocations: vec![revocation], ..Roster::default() };
+        let delivery = self.deliver_roster(peer, roster);
+        self.roster_tasks.spawn(async move {
+            let end = tokio::time::Instant::now() + RENEWAL_PATIENCE;
+            let _ = tokio::time::timeout_at(end, delivery).await;
+            tokio::time::sleep_until(end).await;
+            RosterResult::Excluded(peer)
+        });
+    }
+
     pub(super) fn on_revocation(&mut self, bytes: &[u8]) -> MessageAcceptance {
         let Ok(revocation) = Revocation::decode(bytes) else { return MessageAcceptance::Reject };
         if revocation.verify(self.parts.mesh, now_s(), &Ed25519).is_err() {
@@ -81,6 +100,7 @@ impl SwarmLoop {
             self.on_disconnected(peer);
         }
         self.follow_revocations();
+        self.ask_connected_renewer();
     }
 
     /// Signs and announces the revocations that follow from that of an admin.

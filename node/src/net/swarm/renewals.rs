@@ -195,6 +195,14 @@ impl SwarmLoop {
         }
     }
 
+    /// Asks a connected admin for a renewal at once, if one is due.
+    pub(super) fn ask_connected_renewer(&mut self) {
+        let admins = self.parts.membership.lock().renewers(now_s());
+        if let Some(admin) = admins.into_iter().find(|it| self.connected.contains_key(it)) {
+            self.ask_for_renewal(admin);
+        }
+    }
+
     fn ask_for_renewal(&mut self, admin: PeerId) {
         let request = self.parts.membership.lock().renewal_request(now_s());
         let Some(request) = request.filter(|_| !self.upkeep.renewals.is_asking) else { return };

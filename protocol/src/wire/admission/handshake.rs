@@ -26,6 +26,11 @@ pub trait PeerRegistry: Verifier {
         certificate.signer().into_iter().chain([certificate.peer()]).any(|it| self.is_revoked(it))
     }
 
+    /// Returns true if this node dials the holder of an excluded certificate in order to renew it.
+    fn awaits_renewal(&self, _certificate: &Certificate) -> bool {
+        false
+    }
+
     /// Returns the secret of a ticket that this node issued, even if it has expired.
     fn secret(&self, ticket: TicketId) -> Option<Secret>;
 }
@@ -251,10 +256,14 @@ impl Admission {
         if granted.is_some() != expects_grant {
             return Err(Refusal::OutOfTurn);
         }
-        self.verify_certificate(&certificate, registry).map_err(|refusal| match refusal {
-            Refusal::Revoked if !registry.is_revoked(self.context.other) => Refusal::RevokedAdmin,
-            other => other,
-        })?;
+        match self.verify_certificate(&certificate, registry) {
+            // It gets no role, and can only ask for the renewal.
+            Err(Refusal::Revoked) if registry.awaits_renewal(&certificate) => (),
+            Err(Refusal::Revoked) if !registry.is_revoked(self.context.other) => {
+                return Err(Refusal::RevokedAdmin);
+            }
+            verified => verified?,
+        }
         if let Some(granted) = &granted {
             granted.verify(mesh, own, now_s, registry)?;
         }
