@@ -28,16 +28,6 @@ const PROTOCOL: &str = "fidelity = 'protocol'";
 const BAG: &str = "kind = 'bag'\ntasks = 600\nwork = '2 s'";
 
 #[test]
-fn one_requester_keeps_its_maximum_of_workers_busy() {
-    let workers = mesh_protocol::limits::CLAIMANTS;
-    let hosts = format!("[[platform.hosts]]\nname = 'more'\ncount = {}\ncores = 1", workers - 30);
-    let summary =
-        run(&hosts, &format!("kind = 'bag'\ntasks = {}\nwork = '10 s'", 4 * workers)).summary;
-    assert!(summary.makespan_s < 42.0, "{}", summary.makespan_s);
-    assert_eq!(summary.repeated, 0);
-}
-
-#[test]
 fn the_protocol_takes_at_most_a_tenth_longer_than_the_oracle() {
     let oracle =
         scenario("fidelity = 'fast'", "", BAG, "critical-path").unwrap().run(7).unwrap().summary;
@@ -438,4 +428,19 @@ fn a_user_with_too_little_memory_executes_no_tasks() {
     let root = format!("{PROTOCOL}\nhome = 'user'");
     let outcome = scenario(&root, platform, &bag, "fifo").unwrap().run(7).unwrap();
     assert!(outcome.tasks.iter().all(|task| task.host.0 < 30));
+}
+
+mod sizes {
+    use super::run;
+
+    #[test]
+    fn one_requester_keeps_its_maximum_of_workers_busy() {
+        let workers = mesh_protocol::limits::CLAIMANTS;
+        let hosts =
+            format!("[[platform.hosts]]\nname = 'more'\ncount = {}\ncores = 1", workers - 30);
+        let summary =
+            run(&hosts, &format!("kind = 'bag'\ntasks = {}\nwork = '10 s'", 4 * workers)).summary;
+        assert!(summary.makespan_s < 42.0, "{}", summary.makespan_s);
+        assert_eq!(summary.repeated, 0);
+    }
 }
