@@ -16,7 +16,7 @@ const LARGE_BYTES: libc::c_int = 2 * 1024 * 1024;
 /// Number of heaps that all threads share. Few of them allocate at the same time.
 const HEAPS: libc::c_int = 2;
 
-/// Runs for ever.
+/// Tunes the allocator, and then returns its free pages at intervals until the runtime ends.
 #[allow(unsafe_code)]
 pub(crate) async fn return_freed_memory() {
     // SAFETY: mallopt(3) only sets numbers, under the allocator's lock.
