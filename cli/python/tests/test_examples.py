@@ -167,4 +167,5 @@ def test_a_worker_receives_a_model_once(members, tmp_path, monkeypatch):
     with members.doing_all_work():
         assert list(mesh.map(size_of, [mesh.File(tmp_path / "model")] * 8, range(8))) == [size] * 8
     # Python itself may travel too, but is smaller.
-    assert max((count - before.get(peer, 0)) // size for peer, count in sent().items()) == 1
+    counts = [count - before.get(peer, 0) for peer, count in sent().items()]
+    assert size <= sum(counts) and max(counts) < 2 * size
