@@ -10,8 +10,8 @@ use mesh_node::net::membership::MembershipError;
 use mesh_node::node::NodeError;
 use mesh_node::submissions::SubmissionError;
 use mesh_protocol::name::NameError;
+use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::{StoreError, is_disk_full};
-use mesh_supervisor::{BuildError, ErrorKind};
 
 use crate::exit;
 use crate::ui::stderr;

@@ -12,21 +12,20 @@ mod ui;
 use std::ffi::OsString;
 use std::path::Path;
 
-use clap::Parser;
-use rustix::process::{Signal, set_parent_process_death_signal};
-
 use args::{
     Args, Command, ConfigCommand, ServiceCommand, StoreCommand, ThunkCommand, ToolchainCommand,
 };
+use clap::Parser;
 use commands::submissions;
 use commands::submissions::deferred::Stage;
 use config::home::with_store;
 use error::CliError;
+use rustix::process::{Signal, set_parent_process_death_signal};
 
 fn main() -> std::process::ExitCode {
     // The sandbox engine executes this binary as its launcher.
     mesh_sandbox::run_launcher_if_asked();
-    mesh_supervisor::outlive_file_limit();
+    mesh_watch::process::signal::outlive_file_limit();
     if let Some(code) = mesh_supervisor::run_helper_if_asked() {
         return code;
     }

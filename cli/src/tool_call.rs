@@ -142,7 +142,7 @@ fn service(tool: &OsStr) -> Result<(PathBuf, PathBuf), CliError> {
         false => std::env::current_dir(),
     };
     let start = start.map_err(CliError::io("."))?;
-    let root = mesh_supervisor::root_of(&start);
+    let root = mesh_recorder::root_of(&start);
     let settings = send_settings(&root)?;
     if start != root && send_settings(&start)? != settings {
         return Err(CliError::new(exit::USAGE, "this directory has settings of its own"));
@@ -194,7 +194,7 @@ fn start_service(root: &Path, socket: &Path) -> Result<(), CliError> {
     let mut service = Command::new(&own);
     service.arg0("mesh").arg(SERVE).arg(root).current_dir("/").process_group(0);
     service.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    mesh_supervisor::inherit_only_streams(&mut service).spawn().map_err(CliError::io(&own))?;
+    mesh_watch::inherit_only_streams(&mut service).spawn().map_err(CliError::io(&own))?;
     let begin = Instant::now();
     while UnixStream::connect(socket).is_err() {
         if begin.elapsed() > STARTS_WITHIN {

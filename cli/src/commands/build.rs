@@ -268,7 +268,7 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
     }
     closed?;
     if let Some(signal) = ended.signal {
-        mesh_supervisor::end_by(signal);
+        mesh_watch::process::signal::end_by(signal);
     }
     Ok(ended.code.unwrap_or(exit::INTERNAL))
 }

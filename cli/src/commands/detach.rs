@@ -33,7 +33,7 @@ pub(crate) fn start(home: &Path, ephemeral: bool) -> Result<(), CliError> {
     let before = file.metadata().map_err(CliError::io(&log))?.len();
     let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
     let instead = |word: OsString| if word == "--detach" { "--detached".into() } else { word };
-    let mut child = mesh_supervisor::inherit_only_streams(&mut Command::new(&own))
+    let mut child = mesh_watch::inherit_only_streams(&mut Command::new(&own))
         .args(std::env::args_os().skip(1).map(instead))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())

@@ -92,7 +92,7 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
     let mut environment: BTreeMap<String, String> = variables.collect();
     environment.insert("PATH".to_owned(), path.to_string_lossy().into_owned());
     let settings = BuildSettings::of(&Config::of_home()?, BuildFlags::default());
-    let root = settings.root.value.unwrap_or_else(|| mesh_supervisor::root_of(&directory));
+    let root = settings.root.value.unwrap_or_else(|| mesh_recorder::root_of(&directory));
     let arguments = words.to_vec();
     let call = Call { program, arguments, working_directory: directory, environment, input: None };
     let step = match mesh_supervisor::predict(store, &root, settings.map_paths.value, &call)? {

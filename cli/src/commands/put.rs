@@ -6,8 +6,8 @@ use mesh_node::control::Request;
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
+use mesh_recorder::private_files;
 use mesh_store::Store;
-use mesh_supervisor::private_files;
 
 use super::{input, one_line, print_line, try_node};
 use crate::args::{PutArgs, VariableArgs};

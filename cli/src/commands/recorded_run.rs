@@ -3,8 +3,8 @@
 use std::io;
 use std::time::{Duration, Instant};
 
+use mesh_recorder::{RecordOptions, RecordedCommand, RecordedEnd, Recorder};
 use mesh_store::Store;
-use mesh_supervisor::{RecordOptions, RecordedCommand, RecordedEnd, Recorder};
 
 use super::pool::{Pool, Task};
 use super::{counted, runtime};

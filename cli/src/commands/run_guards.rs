@@ -5,7 +5,7 @@ use std::path::Path;
 
 use mesh_frontend::{CommandLine, PlannedCommand};
 use mesh_protocol::thunk::{Thunk, ThunkSpec};
-use mesh_supervisor::names_chance;
+use mesh_recorder::names_chance;
 
 use crate::error::CliError;
 use crate::exit;

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::PlannedCommand;
 use mesh_protocol::disclosure::{self, Rule, Withheld};
+use mesh_recorder::{private_files, root_of};
 use mesh_store::files;
-use mesh_supervisor::{private_files, root_of};
 use serde_json::json;
 
 use super::print_line;

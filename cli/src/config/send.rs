@@ -99,7 +99,7 @@ fn names(table: &Section<'_>, key: &'static str) -> Result<Key<Vec<String>>, Con
 /// Returns the nearest file of a project. Above the root of version control, ignores that of another user, who may
 /// have put it into `/tmp`.
 fn project_file(directory: &Path) -> Option<PathBuf> {
-    let (root, user) = (mesh_supervisor::root_of(directory), rustix::process::geteuid().as_raw());
+    let (root, user) = (mesh_recorder::root_of(directory), rustix::process::geteuid().as_raw());
     let is_trusted = |file: &PathBuf| {
         let found = file.symlink_metadata();
         found.is_ok_and(|it| file.starts_with(&root) || [0, user].contains(&it.uid()))

@@ -18,7 +18,7 @@ use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::ThunkEvent;
 use mesh_protocol::thunk::Thunk;
-use mesh_supervisor::command_of;
+use mesh_recorder::command_of;
 
 use super::summary::{LocalCall, Retry, Summary, ToolCounts, WatchedCall};
 use super::trace::Trace;

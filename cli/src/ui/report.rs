@@ -161,8 +161,8 @@ impl Report {
             infer_ms: milliseconds(infer),
             bytes_in,
             bytes_out,
-            memory_peak_bytes: mesh_supervisor::memory_peak_bytes(),
-            own_cpu_ms: milliseconds(mesh_supervisor::own_cpu_time()),
+            memory_peak_bytes: mesh_watch::process::state::memory_peak_bytes(),
+            own_cpu_ms: milliseconds(mesh_watch::process::state::own_cpu_time()),
         }
     }
 

@@ -8,8 +8,8 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::relocation::COMMON_ROOT;
 use mesh_protocol::thunk::{InputMode, Source, Thunk};
 use mesh_protocol::tree::TreeEntry;
+use mesh_recorder::RemoteCommand;
 use mesh_store::Store;
-use mesh_supervisor::RemoteCommand;
 use serde::Serialize;
 
 use super::report::write_json;

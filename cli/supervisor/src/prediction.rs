@@ -5,11 +5,10 @@ use std::path::Path;
 use mesh_frontend::{Call, Frontends, Plan, PlannedThunk, Settings, StoreFiles};
 use mesh_node::driver::find_result;
 use mesh_protocol::name::ThunkName;
+use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::Store;
 
-use crate::error::{BuildError, ErrorKind};
-use crate::pass::watched::known;
-use crate::project;
+use crate::{known_tools as known, project};
 
 /// A call that would become a thunk.
 #[derive(Debug)]

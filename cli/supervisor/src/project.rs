@@ -1,13 +1,10 @@
-//! The root directory of a build's project.
+//! Relocation of a build's project to the directory that is the same for everyone.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use mesh_frontend::{Call, Frontends, PathDependence, PlannedThunk};
 use mesh_protocol::relocation::Relocation;
-
-/// Files or directories that version control systems keep in the root of a project.
-const MARKERS: &[&str] = &[".git", ".hg", ".svn", ".jj", "_darcs", ".bzr", ".fslckout"];
 
 /// Reason for a step that runs in the common root, but names a source by a path that other copies do not have.
 pub const BESIDE_ROOT: &str = "a source beside the root";
@@ -51,33 +48,4 @@ pub(crate) fn path_dependence(
 /// Returns the reason why other copies of the project cannot use a result, although [`path_dependence`] has found none.
 pub(crate) fn other_obstacle(planned: &PlannedThunk) -> Option<String> {
     planned.has_source_beside_root.then(|| BESIDE_ROOT.to_owned())
-}
-
-/// Returns the root of the nearest version control above `start`, or else `start`, without symbolic
-/// links.
-pub fn root_of(start: &Path) -> PathBuf {
-    let root = version_control_root(start).unwrap_or_else(|| start.to_owned());
-    root.canonicalize().unwrap_or(root)
-}
-
-fn version_control_root(start: &Path) -> Option<PathBuf> {
-    let start = start.canonicalize().ok()?;
-    let has_marker = |directory: &&Path| MARKERS.iter().any(|name| directory.join(name).exists());
-    start.ancestors().find(has_marker).map(Path::to_owned)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_project_begins_where_its_version_control_does() {
-        let place = tempfile::tempdir().unwrap();
-        let place = place.path().canonicalize().unwrap();
-        let root = |start: &str| root_of(&place.join(start));
-        std::fs::create_dir_all(place.join("p/src/deep")).unwrap();
-        assert_eq!(root("p/src"), place.join("p/src"));
-        std::fs::write(place.join("p/.git"), "gitdir: elsewhere").unwrap();
-        assert_eq!(root("p/src/deep"), place.join("p"));
-    }
 }

@@ -15,27 +15,29 @@ use mesh_node::driver::Driver;
 use mesh_node::node::raise_open_files;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::relocation::Relocation;
+use mesh_recorder::child::{RunningCommand, Signals, code_of, run_to_end, signal_of};
+use mesh_recorder::{BuildError, ErrorKind};
 use mesh_sandbox::{BestEngine, SandboxOptions};
 use mesh_store::{Store, files};
+use mesh_watch::{SpawnOptions, WatchedCalls};
+use pass_run::{PassEnd, PassRun, complain};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit};
 use rustix::rand::GetRandomFlags;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::error::{BuildError, ErrorKind};
 use crate::interpose::binding::REAL_VARIABLE;
-use crate::interpose::launcher;
-use crate::interpose::preload;
 use crate::interpose::tools::InterposedTools;
+use crate::interpose::{launcher, preload};
+use crate::mode::ExecutionMode;
 use crate::output::console::Console;
 use crate::output::{Cover, OutputCapture, PrintedLines};
 use crate::pass::build_context::BuildContext;
 use crate::pass::call_server::CallServer;
 use crate::pass::stdin::{self, Input};
 use crate::pass::transaction::Transaction;
-use crate::pass::{ExecutionMode, Parts, Pass, syscall_handler};
+use crate::pass::{Parts, Pass, syscall_handler};
 use crate::placeholder::Placeholders;
-use crate::process::child::{RunningCommand, Signals, code_of, run_to_end, signal_of};
 use crate::slots::build_command::{BuildCommand, Client, Surroundings};
 use crate::slots::jobserver::Jobserver;
 use crate::slots::slot_manager::SlotManager;
@@ -45,8 +47,6 @@ use crate::tree_lock::TreeLock;
 use crate::undo::cleanup_process::CleanupProcess;
 use crate::undo::journal::{self, Journal};
 use crate::undo::{self, Guard, UndoLog};
-use crate::watch::{self, SpawnOptions, WatchedCalls};
-use pass_run::{PassEnd, PassRun, complain};
 
 /// Program whose calls of rustc need a variable.
 const CARGO: &str = "cargo";
@@ -470,7 +470,7 @@ impl Build<'_> {
         guards: &[Arc<Guard>],
     ) -> Result<PassRun, BuildError> {
         let (journal, cleanup, place) = self.create_journal()?;
-        let is_watched = watch::is_available();
+        let is_watched = mesh_watch::is_available();
         let mode = if is_watched { mode } else { ExecutionMode::Eager };
         if !is_watched {
             self.context.console.note(&"mesh cannot watch the build here; building in eager mode");
@@ -610,7 +610,7 @@ impl Build<'_> {
         let options =
             SpawnOptions { inherited, foreign: Vec::new(), mounts, open_files: self.open_files };
         if !run.is_watched {
-            return watch::spawn_unwatched(process, options).map_err(not_started(words));
+            return mesh_watch::spawn_unwatched(process, options).map_err(not_started(words));
         }
         let watched = match run.mode {
             ExecutionMode::Lazy if run.pass.input.is_some() => WatchedCalls::ChangesAndInput,
@@ -624,7 +624,7 @@ impl Build<'_> {
         };
         let pass = Arc::clone(&run.pass);
         let serve = move |listener| syscall_handler::serve(listener, &pass);
-        watch::spawn(process, watched, options, serve).map_err(not_started(words))
+        mesh_watch::spawn(process, watched, options, serve).map_err(not_started(words))
     }
 }
 

@@ -17,12 +17,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh_interposer::frame::SOCKET_VARIABLE;
+use mesh_watch::Pid;
+use mesh_watch::process::ancestors::{RUN_RECIPES, ancestors};
 use parking_lot::Mutex;
 use rustix::fs::Access;
 
 use crate::output::console::Console;
-use crate::process::ancestors::{RUN_RECIPES, ancestors};
-use crate::slots::Pid;
 
 /// Number of process ids (`PID_MAX_LIMIT`).
 const PIDS: i64 = 1 << 22;

@@ -10,9 +10,7 @@
 pub mod collect;
 pub mod devices;
 pub mod engine;
-pub mod helper;
 pub mod huge_pages;
-pub mod notify;
 pub mod plan;
 pub mod query;
 
@@ -23,14 +21,13 @@ use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::sync::Arc;
 
+pub use engine::{BestEngine, EngineChoice, SandboxEngine, SandboxOptions, run_launcher_if_asked};
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{Isolation, OutputObject, Thunk, Usage};
 use mesh_store::StoreError;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::oneshot;
-
-pub use engine::{BestEngine, EngineChoice, SandboxEngine, SandboxOptions, run_launcher_if_asked};
 
 /// Runs thunks.
 pub trait Engine: Send + Sync {

@@ -12,10 +12,9 @@ use mesh_protocol::codec::{Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::thunk::Thunk;
+use mesh_watch::notify::inherited;
 use rustix::io::{Errno, FdFlags};
 use serde::{Deserialize, Serialize};
-
-use crate::notify::inherited;
 
 /// Variable with the descriptors for reading and for writing, separated by a comma.
 pub const PIPES_VARIABLE: &str = "MESH_QUERY_PIPES";

@@ -68,7 +68,7 @@ fn compilers(found: &[String]) -> Check {
 
 /// Checks whether the kernel lets mesh watch a lazy build.
 fn opens() -> Check {
-    let works = mesh_supervisor::can_watch_opens();
+    let works = mesh_watch::can_listen();
     Check {
         name: "watching builds".to_owned(),
         status: if works { Status::Works } else { Status::Limited },
@@ -86,7 +86,7 @@ fn opens() -> Check {
 
 /// Checks whether mesh can interpose tools that a build calls by absolute path.
 fn paths() -> Check {
-    let works = mesh_supervisor::can_redirect();
+    let works = mesh_watch::can_redirect();
     let detail = match works {
         true => "interposed",
         false if mesh_supervisor::can_bind() => "clang and those that you may replace run locally",

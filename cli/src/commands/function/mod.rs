@@ -23,7 +23,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::typed::text;
 use mesh_protocol::wire::admission::{Ticket, clean_name};
-use mesh_supervisor::own_program;
+use mesh_recorder::own_program;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

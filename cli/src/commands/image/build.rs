@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use mesh_protocol::name::Digest;
-use mesh_supervisor::own_program;
+use mesh_recorder::own_program;
 use serde_json::{Value, json};
 
 use super::{ARCHITECTURE, blob_path, digest_text};

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh_protocol::disclosure::Rule;
+use mesh_recorder::{RecordOptions, RecordedCommand, RecordedEnd, Recorder};
 use mesh_store::Store;
-use mesh_supervisor::{
-    RecordOptions, RecordedCommand, RecordedEnd, Recorder, RemoteRun, RemoteTools,
-};
+use mesh_supervisor::{RemoteRun, RemoteTools};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 

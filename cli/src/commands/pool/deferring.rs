@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use mesh_protocol::name::OutputRef;
 use mesh_protocol::thunk::Thunk;
-use mesh_supervisor::{
+use mesh_recorder::{
     OnlyHere, Prediction, RecordOptions, RecordedEnd, Use, command_of, occurrence_of,
 };
 

@@ -15,12 +15,12 @@ use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::force::ForcePolicy;
-use mesh_sandbox::{Engine, EngineError, RunFuture, SandboxJob};
-use mesh_store::Store;
-use mesh_supervisor::{
+use mesh_recorder::{
     BuildError, OnlyHere, Prediction, RecordOptions, RecordedCommand, RecordedEnd, Recorder,
     RemoteCommand, RemotePlanner,
 };
+use mesh_sandbox::{Engine, EngineError, RunFuture, SandboxJob};
+use mesh_store::Store;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 

@@ -6,7 +6,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_supervisor::{Footprint, Prediction, Use};
+use mesh_recorder::{Footprint, Prediction, Use};
 
 use super::item::{Items, Part};
 

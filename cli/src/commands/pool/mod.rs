@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use mesh_protocol::disclosure::Rule;
-use mesh_store::Store;
-use mesh_supervisor::{
+use mesh_recorder::{
     BuildError, Footprint, OnlyHere, Prediction, RecordOptions, RecordedCommand, RecordedEnd,
     Recorder,
 };
+use mesh_store::Store;
 use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinSet;

@@ -20,8 +20,8 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, OutputRef};
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::wire::submission::{Submission, SubmissionId};
+use mesh_recorder::{OnlyHere, RecordedCommand, Recorder, RemoteResult};
 use mesh_store::Store;
-use mesh_supervisor::{OnlyHere, RecordedCommand, Recorder, RemoteResult};
 use serde::{Deserialize, Serialize};
 
 use crate::args::{Args, Command};

@@ -21,8 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::time::Duration;
 
+use mesh_recorder::{InputChecker, RecordOptions, RecordedCommand, RecordedEnd};
 use mesh_store::Store;
-use mesh_supervisor::{InputChecker, RecordOptions, RecordedCommand, RecordedEnd};
 
 use self::blame::ShardEnd;
 use self::piece::Piece;

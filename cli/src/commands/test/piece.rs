@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use mesh_supervisor::{RecordedCommand, RecordedEnd};
+use mesh_recorder::{RecordedCommand, RecordedEnd};
 
 use super::blame::noted;
 use super::record::LastRun;

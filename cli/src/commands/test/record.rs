@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mesh_protocol::name::Digest;
+use mesh_recorder::{InputChecker, Inputs, RecordOptions, RecordedCommand};
 use mesh_store::Store;
-use mesh_supervisor::{InputChecker, Inputs, RecordOptions, RecordedCommand};
 use serde::{Deserialize, Serialize};
 
 use super::runner::{Test, Verdict};

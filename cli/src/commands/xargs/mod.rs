@@ -16,8 +16,8 @@ use std::time::{Duration, Instant};
 
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::Digest;
+use mesh_recorder::{RecordOptions, RecordedCommand, occurrence_of};
 use mesh_store::Store;
-use mesh_supervisor::{RecordOptions, RecordedCommand, occurrence_of};
 
 use self::items::AllItems;
 use self::records::{JobLog, write_results};

@@ -3,7 +3,7 @@
 //!
 //! CMake calls tools by absolute path, so that a link in `PATH` has no effect, and configure
 //! scripts record links in place of tools. Where the system allows it, a build of root therefore gets a
-//! mount namespace of its own ([`super::mounts`]), in which a tool's file *is* the interposer.
+//! mount namespace of its own ([`mesh_watch::mounts`]), in which a tool's file *is* the interposer.
 //! `PATH` stays as it is. Other users get one only where mesh cannot redirect the start of a tool.
 //!
 //! ```text
@@ -28,12 +28,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh_frontend::{Inode, Tool, uses_origin};
+use mesh_recorder::generators::is_generator;
+use mesh_watch::can_redirect;
+use mesh_watch::mounts::Mounts;
 use rustix::fs::{Access, Mode, OFlags};
 
 use super::interposer::copy_with_time_of;
-use super::mounts::Mounts;
-use crate::pass::watched::known::is_generator;
-use crate::watch::can_redirect;
 
 /// Variable with the directory that stands for `/`, in which the build finds the tools themselves.
 pub(crate) const REAL_VARIABLE: &str = "MESH_BUILD_REAL";
@@ -229,9 +229,11 @@ fn make_public(base: &Path, directory: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use mesh_frontend::{first_by_name, tools_in};
     use std::os::unix::fs::symlink;
+
+    use mesh_frontend::{first_by_name, tools_in};
+
+    use super::*;
 
     fn program(path: &Path, content: &str) {
         std::fs::write(path, content).unwrap();

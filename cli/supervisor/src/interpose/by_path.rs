@@ -2,7 +2,7 @@
 //!
 //! CMake calls clang, and the compilers of an SDK in the user's directories, by their paths. These cannot be
 //! [bound](super::binding), and are not known before the build runs. An ordinary user has no mounts at all. Such a start is
-//! [redirected](crate::watch::Listener::redirect) to an interposer [for that tool](super::interposer::for_tool).
+//! [redirected](mesh_watch::Listener::redirect) to an interposer [for that tool](super::interposer::for_tool).
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,10 +12,10 @@ use std::path::{Path, PathBuf};
 
 use memchr::memmem;
 use mesh_frontend::{Inode, Tool};
+use mesh_watch::Pid;
 
 use super::binding::{SYSTEM, below, is_program, real_path};
 use super::interposer;
-use crate::slots::Pid;
 
 /// Texts of which each modelled tool contains one: those of GNU, clang, NASM and Yasm. A project may have a program of its
 /// own with the name of a tool, and some SDKs have wrappers. Running these to ask them would have effects.

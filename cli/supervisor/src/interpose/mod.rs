@@ -5,7 +5,6 @@ pub(crate) mod binding;
 pub(crate) mod by_path;
 pub(crate) mod interposer;
 pub(crate) mod launcher;
-pub(crate) mod mounts;
 pub(crate) mod preload;
 pub(crate) mod protocol;
 pub(crate) mod tools;

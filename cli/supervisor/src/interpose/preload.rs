@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::{is_executable, loader_of};
 use mesh_interposer::STAT_PRELOAD;
+use mesh_watch::process::ancestors::RUN_RECIPES;
 
 use super::interposer;
-use crate::process::ancestors::RUN_RECIPES;
 
 /// Variable that names libraries to load first (ld.so(8)).
 pub(crate) const VARIABLE: &str = "LD_PRELOAD";

@@ -7,16 +7,16 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::{Frontends, Inode, first_by_name, tools_in};
 use mesh_protocol::name::Digest;
+use mesh_recorder::BuildError;
+use mesh_watch::can_redirect;
+use mesh_watch::process::interpreter;
 
 use super::binding::{Binding, is_program, other_directories, real_directory};
 use super::by_path;
 use super::interposer::Interposer;
-use crate::error::BuildError;
-use crate::pass::ExecutionMode;
-use crate::pass::watched::known;
-use crate::process::interpreter;
+use crate::known_tools as known;
+use crate::mode::ExecutionMode;
 use crate::supervisor::BuildOptions;
-use crate::watch::can_redirect;
 
 /// Length of the name for a set of tools, in letters.
 const SHORT_NAME: usize = 16;

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::Inode;
+use mesh_watch::mounts::Mounts;
 
 use super::binding::{REAL_VARIABLE, below, may_be_bound};
-use super::mounts::Mounts;
 
 /// Shows the tools themselves to this process, which must have only one thread. A `mesh run` or
 /// `mesh make` inside a build plans with them, and copies them to sandboxes.

@@ -16,10 +16,7 @@
 
 pub(crate) mod console;
 mod printed_lines;
-pub(crate) mod relay;
 mod source;
-
-pub(crate) use source::open_terminal;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::Metadata;
@@ -30,13 +27,14 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
-use rustix::event::{PollFd, PollFlags, Timespec};
-use tokio::sync::watch;
-
 use console::Console;
+use mesh_watch::output_relay;
+use mesh_watch::streams::{Stream, is_same, metadata_of};
+use parking_lot::Mutex;
 pub(crate) use printed_lines::PrintedLines;
+use rustix::event::{PollFd, PollFlags, Timespec};
 use source::Source;
+use tokio::sync::watch;
 
 use crate::undo::journal::StepNumber;
 
@@ -46,15 +44,6 @@ const PARTIAL_LINE_S: i64 = 1;
 /// Maximum number of bytes that are held back before the build has to wait. It is the capacity of a
 /// pipe (pipe(7)), so that a build whose output nobody reads notices it as early as without mesh.
 const HELD_BYTES_MAX: usize = 64 << 10;
-
-/// One of our output streams.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Stream {
-    /// Standard output.
-    Out,
-    /// Standard error.
-    Err,
-}
 
 /// Streams for which the build gets a substitute.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -205,7 +194,7 @@ impl OutputCapture {
         self.shared.show(&mut state);
         self.shared.flush(&mut state);
         for source in std::mem::take(&mut state.sources) {
-            relay::start(&source, source.stream);
+            output_relay::start(&source, source.stream);
         }
     }
 
@@ -372,17 +361,6 @@ impl CaptureShared {
             }
         }
     }
-}
-
-/// Returns the metadata of an open file.
-pub(crate) fn metadata_of(stream: &impl AsFd) -> io::Result<Metadata> {
-    std::fs::File::from(stream.as_fd().try_clone_to_owned()?).metadata()
-}
-
-/// Returns true if both lead to the same file.
-pub(crate) fn is_same(one: &impl AsFd, other: &impl AsFd) -> bool {
-    let inode = |stream: io::Result<Metadata>| stream.ok().map(|found| (found.dev(), found.ino()));
-    inode(metadata_of(one)).zip(inode(metadata_of(other))).is_some_and(|(one, other)| one == other)
 }
 
 /// Returns true if the stream may get a pipe as its substitute. The build writes to devices

@@ -4,11 +4,11 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
+use mesh_watch::streams::open_terminal;
 use parking_lot::Mutex;
 use rustix::fs::OFlags;
 use rustix::pipe::PipeFlags;
-use rustix::pty::OpenptFlags;
-use rustix::termios::{OptionalActions, Winsize, tcgetattr, tcgetwinsize, tcsetattr, tcsetwinsize};
+use rustix::termios::{Winsize, tcgetwinsize, tcsetwinsize};
 
 use super::{Cover, Stream, are_terminals, is_same, leads_somewhere};
 
@@ -96,21 +96,6 @@ impl Ends {
     fn add(&mut self, source: Source) {
         self.sources.push(Arc::new(source));
     }
-}
-
-/// Opens a pseudoterminal. Returns the end that this process reads, and that for a command.
-pub(crate) fn open_terminal() -> io::Result<(OwnedFd, OwnedFd)> {
-    let ours = rustix::pty::openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
-    rustix::pty::grantpt(&ours)?;
-    rustix::pty::unlockpt(&ours)?;
-    let path = rustix::pty::ptsname(&ours, Vec::new())?;
-    let flags = OFlags::RDWR | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let theirs = rustix::fs::open(path, flags, rustix::fs::Mode::empty())?;
-    // The real terminal converts line ends.
-    let mut attributes = tcgetattr(&theirs)?;
-    attributes.output_modes.remove(rustix::termios::OutputModes::OPOST);
-    tcsetattr(&theirs, OptionalActions::Now, &attributes)?;
-    Ok((ours, theirs))
 }
 
 impl Source {

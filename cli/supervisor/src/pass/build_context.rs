@@ -11,13 +11,13 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
+use mesh_recorder::{BuildError, ErrorKind};
 use mesh_sandbox::BestEngine;
 use mesh_store::Store;
 use parking_lot::Mutex;
 
 use super::watched::RemoteTools;
 use super::workers::Workers;
-use crate::error::{BuildError, ErrorKind};
 use crate::interpose::tools::InterposedTools;
 use crate::output::console::Console;
 use crate::pass::failures::FoundErrors;
@@ -79,7 +79,7 @@ impl BuildContext {
         let start = std::env::current_dir().unwrap_or_default();
         let given =
             options.root.as_ref().map(|root| root.canonicalize().map_err(BuildError::io(root)));
-        let root = given.transpose()?.unwrap_or_else(|| project::root_of(&start));
+        let root = given.transpose()?.unwrap_or_else(|| mesh_recorder::root_of(&start));
         let relocation = project::relocation(&root);
         let settings = Settings {
             hidden_directories: tools.hidden.clone(),

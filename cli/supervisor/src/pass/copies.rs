@@ -9,13 +9,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh_frontend::{Inode, OverwriteMode, PlannedOutput, has_default_acl};
+use mesh_watch::Pid;
+use mesh_watch::process::ancestors::statuses_of;
+use mesh_watch::process::state::{ResourceLimits, has_variable};
 
 use super::saving::this_thread;
 use super::{ExecutionMode, Pass};
 use crate::placeholder::Permissions;
-use crate::process::ancestors::statuses_of;
-use crate::process::state::{ResourceLimits, has_variable};
-use crate::slots::Pid;
 use crate::step::Step;
 use crate::undo::Intent;
 
@@ -72,7 +72,7 @@ impl Pass {
     /// Returns true if the source of a copy that this process starts is a placeholder of a running step.
     pub(super) fn may_defer(&self, copy: &FileCopy, pid: Pid) -> bool {
         self.mode == ExecutionMode::Lazy
-            && crate::watch::can_redirect()
+            && mesh_watch::can_redirect()
             && self.source_of(copy, pid).is_some()
     }
 

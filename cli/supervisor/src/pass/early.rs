@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use mesh_recorder::BuildError;
+use mesh_watch::Pid;
+use mesh_watch::process::ancestors::is_timed;
+
 use super::answer::{CallerInfo, may_stay};
 use super::saving::this_thread;
 use super::{ExecutionMode, Pass, Reduced};
-use crate::error::BuildError;
 use crate::placeholder::{Permissions, materialise};
-use crate::process::ancestors::is_timed;
-use crate::slots::Pid;
 use crate::step::Step;
 use crate::step::streams::Listener;
 use crate::undo::{CannotUndo, Intent};

@@ -12,10 +12,10 @@ use mesh_frontend::width_argument;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, OutputRef, ThunkName};
 use mesh_protocol::thunk::Thunk;
+use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::files;
 
 use super::Pass;
-use crate::error::{BuildError, ErrorKind};
 
 /// Directory in this user's state with a file for each compiler, which lists the links of options.
 const DIRECTORY: &str = "manual-links";

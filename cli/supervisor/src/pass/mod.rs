@@ -36,58 +36,35 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use build_context::BuildContext;
+use failures::FailedRuns;
 use mesh_frontend::{Inode, PlannedOutput};
-use mesh_node::driver::{Driver, OutputPolicy, Progress};
+use mesh_node::driver::{Driver, Progress};
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{Digest, OutputRef, ThunkName};
 use mesh_protocol::sched::force::{ForceError, ForcePolicy};
 use mesh_protocol::thunk::OutputObject;
+use mesh_recorder::host::Permit;
+use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::Store;
+use mesh_watch::process::exits::Exits;
+use mesh_watch::process::processes::Processes;
+use mesh_watch::process::state::ResourceLimits;
+use mesh_watch::{Channel, Pid, orphan_handler};
 use parking_lot::{Mutex, RwLock};
+use recipes::Recipes;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};
+use transaction::{COMMAND_ENDED, Phase, Transaction};
 
-use crate::error::{BuildError, ErrorKind};
+use crate::mode::ExecutionMode;
 use crate::output::OutputCapture;
 use crate::placeholder::files::BuildFiles;
 use crate::placeholder::{Fill, Placeholders};
-use crate::process::exits::Exits;
-use crate::process::processes::Processes;
-use crate::process::state::ResourceLimits;
-use crate::recorder::host::Permit;
-use crate::slots::Pid;
 use crate::slots::slot_manager::SlotManager;
 use crate::step::driver::{DriverOptions, ExecutionResources};
 use crate::step::{Step, StepEnd};
 use crate::undo::Guard;
-use crate::watch::{Channel, orphan_handler};
-use build_context::BuildContext;
-use failures::FailedRuns;
-use recipes::Recipes;
-use transaction::{COMMAND_ENDED, Phase, Transaction};
-
-/// Time at which a step runs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum ExecutionMode {
-    /// As soon as possible, while the build continues.
-    Lazy,
-    /// At once, while the caller waits.
-    Eager,
-    /// On the first use of one of its outputs.
-    OnUse,
-}
-
-impl ExecutionMode {
-    /// Returns the way in which outputs reach this machine. Only steps that are answered early have dependents that
-    /// could start without them.
-    pub(crate) fn output_policy(self) -> OutputPolicy {
-        match self {
-            Self::Lazy => OutputPolicy::Copy,
-            Self::Eager => OutputPolicy::Fetch,
-            Self::OnUse => OutputPolicy::Keep,
-        }
-    }
-}
 
 /// Beginning of the reason for a call that runs locally because its thunk failed. What the tool printed follows.
 pub const SANDBOX_FAILED: &str = "its sandbox failed";

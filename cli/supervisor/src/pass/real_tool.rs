@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::plain_path;
+use mesh_watch::process::interpreter;
 
 use super::build_context::BuildContext;
 use crate::interpose::binding::below;
 use crate::interpose::protocol::{RealTool, Request, Scrub};
-use crate::process::interpreter;
 
 /// Properties of a call that the real tool needs.
 #[derive(Debug)]

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use mesh_watch::Pid;
+use mesh_watch::process::ancestors::shell_of_recipe;
+use mesh_watch::process::is_alive;
 use parking_lot::Mutex;
-use rustix::process::{Pid as ProcessId, test_kill_process};
 
-use crate::process::ancestors::shell_of_recipe;
-use crate::slots::Pid;
 use crate::undo::journal::{OpenRecipes, StepNumber};
 
 /// The latest step of each recipe, by the shell that runs it.
@@ -33,10 +33,4 @@ impl Recipes {
         let alive = running.iter().filter(|(shell, _)| is_alive(**shell));
         alive.map(|(_, step)| *step).collect()
     }
-}
-
-/// Returns true if the process runs, or if `make` has not noticed its end yet.
-pub(crate) fn is_alive(pid: Pid) -> bool {
-    let pid = i32::try_from(pid).ok().and_then(ProcessId::from_raw);
-    pid.is_some_and(|pid| test_kill_process(pid).is_ok())
 }

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::slots::Pid;
+use mesh_watch::{Change, Pid, SystemCall};
+
 use crate::undo::{CannotUndo, Guard, Intent, UndoLog};
-use crate::watch::{Change, SystemCall};
 
 /// Saves the old state before a change.
 pub(super) type Save = Box<dyn FnOnce(&UndoLog) -> Result<(), CannotUndo> + Send>;

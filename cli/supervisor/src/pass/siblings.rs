@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use mesh_watch::Pid;
+use mesh_watch::process::ancestors::parent_of;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
-
-use crate::process::ancestors::parent_of;
-use crate::slots::Pid;
 
 /// Commands of a recipe that wait for a placeholder. Other commands of the same shell wait with
 /// them, because the shell may have started them to run in parallel.

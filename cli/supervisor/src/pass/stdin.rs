@@ -9,11 +9,10 @@ use std::os::unix::fs::FileTypeExt;
 use std::time::Duration;
 
 use mesh_frontend::Inode;
+use mesh_watch::streams::metadata_of;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::SeekFrom;
 use rustix::pipe::{SpliceFlags, tee};
-
-use crate::output::metadata_of;
 
 /// Maximum size of a source on standard input: half of what a pipe holds (pipe(7)).
 const PEEK_BYTES: usize = 32 * 1024;

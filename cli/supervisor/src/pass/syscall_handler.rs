@@ -17,7 +17,12 @@ use std::time::UNIX_EPOCH;
 use mesh_frontend::Inode;
 use mesh_interposer::frame::SOCKET_QUESTION;
 use mesh_protocol::name::OutputRef;
-use mesh_sandbox::notify::metadata::Original;
+use mesh_watch::notify::metadata::Original;
+use mesh_watch::process::ancestors::{RUN_RECIPES, parent_of, process_of, program_of};
+use mesh_watch::process::{interpreter, programs};
+use mesh_watch::{
+    Change, Listener, MetadataChange, Notification, Peer, Pid, SystemCall, read_arguments,
+};
 
 use super::copies::{self, FileCopy};
 use super::saving::{self, Save};
@@ -26,13 +31,7 @@ use super::{ExecutionMode, Pass};
 use crate::interpose::binding::Binding;
 use crate::interpose::by_path::ToolFiles;
 use crate::interpose::interposer;
-use crate::process::ancestors::{RUN_RECIPES, parent_of, process_of, program_of};
-use crate::process::{interpreter, programs};
-use crate::slots::Pid;
 use crate::step::StepEnd;
-use crate::watch::{
-    Change, Listener, MetadataChange, Notification, Peer, SystemCall, read_arguments,
-};
 
 /// Maximum number of words in a command that may name programs.
 const NAMES_MAX: usize = 4096;

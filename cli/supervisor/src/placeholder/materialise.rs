@@ -8,10 +8,9 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::{OverwriteMode, PlannedOutput, has_default_acl};
 use mesh_protocol::name::ValueName;
+use mesh_recorder::BuildError;
 use mesh_store::ObjectReader;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Timespec, Timestamps, UTIME_NOW};
-
-use crate::error::BuildError;
 
 /// A file to write.
 #[derive(Clone, Debug)]

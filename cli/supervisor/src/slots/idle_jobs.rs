@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::Pid;
+use mesh_watch::Pid;
 
 /// Time for which a job is observed.
 const PERIOD: Duration = Duration::from_secs(10);

@@ -33,8 +33,7 @@ pub(crate) mod slot_manager;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// Id of a process of the build.
-pub(crate) type Pid = u32;
+use mesh_watch::Pid;
 
 /// Number of thunks that may always run, because a command may wait for one in ways that mesh does not see, for example
 /// by reading a pipe. No command waits for a slot unless more are running.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use mesh_node::driver::{Driver, Load};
+use mesh_watch::process::ancestors::{ancestors, job_of};
+use mesh_watch::process::state::{cpu_time_of, is_memory_scarce};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::idle_jobs::IdleJobs;
 use super::jobserver::{Jobserver, Slot};
 use super::pace::Pace;
 use super::{Pid, Slots, THUNK_SLOTS_MIN};
-use crate::process::ancestors::{ancestors, job_of};
-use crate::process::state::{cpu_time_of, is_memory_scarce};
 
 /// Maximum number of queued events. Senders of more have to wait.
 const EVENTS_MAX: usize = 1024;

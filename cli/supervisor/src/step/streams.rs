@@ -1,13 +1,14 @@
 //! The standard streams of a call: where they lead, and whether another program may wait for them.
 
 use std::io::IsTerminal;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 
 use mesh_frontend::manual_links::Links;
+use mesh_watch::streams::{Stream, is_null, metadata_of};
 use rustix::termios::tcgetwinsize;
 
 use crate::interpose::protocol::Streams;
-use crate::output::{OutputCapture, Stream, metadata_of};
+use crate::output::OutputCapture;
 
 /// Streams of the build to which a tool's standard output and error go.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -129,12 +130,6 @@ pub(crate) fn with_plain_quotes(messages: &[u8]) -> Option<Vec<u8>> {
         plain.extend_from_slice(line.as_bytes());
     }
     Some(plain)
-}
-
-/// Returns true for `/dev/null`.
-pub(crate) fn is_null(found: &std::fs::Metadata) -> bool {
-    found.file_type().is_char_device()
-        && std::fs::metadata("/dev/null").is_ok_and(|null| null.rdev() == found.rdev())
 }
 
 #[cfg(test)]

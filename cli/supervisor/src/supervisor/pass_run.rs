@@ -6,16 +6,17 @@ use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh_recorder::child::RunningCommand;
+use mesh_recorder::{BuildError, ErrorKind};
 use rustix::process::Signal;
 use tempfile::TempDir;
 
-use crate::error::{BuildError, ErrorKind};
+use crate::mode::ExecutionMode;
 use crate::output::PrintedLines;
 use crate::output::console::Console;
+use crate::pass::Pass;
 use crate::pass::call_server::CallServer;
 use crate::pass::transaction::Transaction;
-use crate::pass::{ExecutionMode, Pass};
-use crate::process::child::RunningCommand;
 use crate::slots::build_command::BuildCommand;
 use crate::undo::cleanup_process::CleanupProcess;
 use crate::undo::journal::Journal;

@@ -13,10 +13,10 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ExitCode, Stdio};
 
-use mesh_sandbox::helper::{self, Environment};
+use mesh_watch::helper::{self, Environment};
+use mesh_watch::process::processes::kill_processes_of;
 
 use super::journal;
-use crate::process::processes::kill_processes_of;
 
 /// Name of the process, in `argv[0]`.
 const NAME: &str = "mesh-cleanup";

@@ -15,14 +15,14 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use mesh_frontend::Inode;
 use mesh_store::files;
+use mesh_watch::Pid;
+use mesh_watch::process::is_alive;
 use rustix::fs::{FlockOperation, flock};
 
 use super::conflicts::{self, KeptFiles};
 use super::ledger::{FileState, Freedom, Note, Occupant, Writer};
 use super::restoration::Setting;
 use super::{backup, restore};
-use crate::pass::recipes::is_alive;
-use crate::slots::Pid;
 
 static NUMBER: AtomicU32 = AtomicU32::new(0);
 

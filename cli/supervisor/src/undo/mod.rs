@@ -42,15 +42,14 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_frontend::Inode;
-use mesh_protocol::name::Digest;
-use parking_lot::Mutex;
-
-use crate::slots::Pid;
 use backup::BackupDirectories;
 pub(crate) use conflicts::{Conflict, take_unreported};
 pub(crate) use guard::Guard;
 use journal::{Attributes, Journal, OpenRecipes, Record, StepNumber};
+use mesh_frontend::Inode;
+use mesh_protocol::name::Digest;
+use mesh_watch::Pid;
+use parking_lot::Mutex;
 use restoration::Restored;
 pub(crate) use tracker::Intent;
 use tracker::Tracker;

@@ -25,14 +25,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh_frontend::Inode;
+use mesh_watch::Pid;
+use mesh_watch::process::is_alive;
 use parking_lot::{Condvar, Mutex};
 
 use super::directory_events::{DirectoryEvents, Event};
 use super::journal::{Journal, Record};
 use super::ledger::{Freedom, Ledger, Look, Note, Occupant, Origin, Writer};
 use super::{look, writers};
-use crate::pass::recipes::is_alive;
-use crate::slots::Pid;
 
 /// Interval between checks of pending changes. If mesh is killed, the results of the last interval are unknown.
 const INTERVAL: Duration = Duration::from_millis(5);

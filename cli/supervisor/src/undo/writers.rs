@@ -9,11 +9,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesh_frontend::Inode;
+use mesh_watch::Pid;
+use mesh_watch::process::ancestors::ancestors;
+use mesh_watch::process::processes::all_processes;
 
 use super::look;
-use crate::process::ancestors::ancestors;
-use crate::process::processes::all_processes;
-use crate::slots::Pid;
 
 /// `F_SETSIG` of fcntl(2), which the crate lacks for some targets.
 const SET_SIGNAL: libc::c_int = 10;

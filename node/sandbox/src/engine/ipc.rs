@@ -6,31 +6,21 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{IoSlice, IoSliceMut, Read};
-use std::mem::MaybeUninit;
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::io::Read;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 
 use mesh_protocol::codec::{self, CodecError, Format};
 use mesh_protocol::limits;
 use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
+pub(super) use mesh_watch::packet::{FDS_PER_MESSAGE, receive, send, socket_pair};
 use rustix::fs::MemfdFlags;
 use rustix::io::Errno;
-use rustix::net::{
-    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, ReturnFlags,
-    SendAncillaryBuffer, SendAncillaryMessage, SendFlags, SocketFlags, SocketType,
-};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::Excess;
 
-/// Maximum number of file descriptors in one message. The kernel allows 253.
-pub(super) const FDS_PER_MESSAGE: usize = 64;
-
-const MESSAGE: Format =
-    Format { magic: *b"\x89MSBMSG\x01", bytes_max: limits::SANDBOX_MESSAGE_BYTES as u64 };
 const SPEC: Format = Format { magic: *b"\x89MSBORD\x01", bytes_max: limits::SANDBOX_ORDER_BYTES };
 
 /// Failure of a step in building a sandbox.
@@ -218,63 +208,6 @@ fn invalid<E>(_: E) -> Errno {
     Errno::BADMSG
 }
 
-/// Creates a pair of connected sockets that preserve the boundaries of messages.
-pub(super) fn socket_pair() -> Result<(OwnedFd, OwnedFd), Errno> {
-    let flags = SocketFlags::CLOEXEC;
-    rustix::net::socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, flags, None)
-}
-
-/// Sends one message with descriptors.
-pub(crate) fn send<T: Serialize>(
-    socket: impl AsFd,
-    message: &T,
-    fds: &[BorrowedFd<'_>],
-) -> Result<(), Errno> {
-    let bytes = codec::encode(MESSAGE, message).map_err(invalid)?;
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FDS_PER_MESSAGE))];
-    let mut ancillary = SendAncillaryBuffer::new(&mut space);
-    if !fds.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(fds)) {
-        return Err(Errno::MSGSIZE);
-    }
-    let slices = [IoSlice::new(&bytes)];
-    rustix::io::retry_on_intr(|| {
-        rustix::net::sendmsg(&socket, &slices, &mut ancillary, SendFlags::NOSIGNAL)
-    })?;
-    Ok(())
-}
-
-/// Receives one message and its descriptors. Returns `None` if the other end is closed.
-pub(crate) fn receive<T: Serialize + DeserializeOwned>(
-    socket: impl AsFd,
-) -> Result<Option<(T, Vec<OwnedFd>)>, Errno> {
-    let mut bytes = vec![0; limits::SANDBOX_MESSAGE_BYTES];
-    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(FDS_PER_MESSAGE))];
-    let mut ancillary = RecvAncillaryBuffer::new(&mut space);
-    let received = rustix::io::retry_on_intr(|| {
-        let mut slices = [IoSliceMut::new(&mut bytes)];
-        rustix::net::recvmsg(&socket, &mut slices, &mut ancillary, RecvFlags::CMSG_CLOEXEC)
-    });
-    let received = match received {
-        Ok(received) => received,
-        Err(Errno::CONNRESET) => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let mut fds = Vec::new();
-    for message in ancillary.drain() {
-        if let RecvAncillaryMessage::ScmRights(rights) = message {
-            fds.extend(rights);
-        }
-    }
-    if received.bytes == 0 {
-        return Ok(None);
-    }
-    if received.flags.intersects(ReturnFlags::TRUNC | ReturnFlags::CTRUNC) {
-        return Err(Errno::MSGSIZE);
-    }
-    let message = codec::decode(MESSAGE, &bytes[..received.bytes]).map_err(invalid)?;
-    Ok(Some((message, fds)))
-}
-
 /// Encodes a spec. Returns an error if it is too long.
 pub(super) fn encode_spec(spec: &SandboxSpec) -> Result<Vec<u8>, CodecError> {
     codec::encode(SPEC, spec)
@@ -293,28 +226,4 @@ pub(super) fn read_spec(file: &mut File) -> Result<SandboxSpec, Errno> {
     // One more byte, so that a longer spec is refused.
     file.take(SPEC.bytes_max + 1).read_to_end(&mut bytes).map_err(invalid)?;
     codec::decode(SPEC, &bytes).map_err(invalid)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_message_includes_descriptors_and_a_closed_socket_returns_none() {
-        let (near, far) = socket_pair().unwrap();
-        let file = tempfile::tempfile().unwrap();
-        send(&near, &SandboxEvent::Started, &[file.as_fd()]).unwrap();
-        drop(near);
-        let (event, fds) = receive::<SandboxEvent>(&far).unwrap().unwrap();
-        assert!(matches!(event, SandboxEvent::Started));
-        assert_eq!(fds.len(), 1);
-        assert!(receive::<SandboxEvent>(&far).unwrap().is_none());
-    }
-
-    #[test]
-    fn malformed_messages_are_refused() {
-        let (near, far) = socket_pair().unwrap();
-        rustix::net::send(&near, b"nonsense", SendFlags::empty()).unwrap();
-        assert_eq!(receive::<SandboxEvent>(&far).unwrap_err(), Errno::BADMSG);
-    }
 }

@@ -19,12 +19,6 @@ mod launcher;
 pub(crate) mod process;
 mod supervise;
 
-pub use best::BestEngine;
-pub use cgroup::cgroup_hierarchies;
-pub use cgroup::own::memory_bytes;
-pub use launcher::probe::{ProbeResult, best_isolation, probe};
-pub use launcher::run_launcher_if_asked;
-
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -32,15 +26,21 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+pub use best::BestEngine;
+pub use cgroup::cgroup_hierarchies;
+pub use cgroup::own::memory_bytes;
+pub use launcher::probe::{ProbeResult, best_isolation, probe};
+pub use launcher::run_launcher_if_asked;
 use mesh_protocol::thunk::Isolation;
 use mesh_store::Store;
+use mesh_watch::helper;
 use parking_lot::Mutex;
 
 use self::ipc::{LauncherConfig, LauncherReply};
 use self::supervise::cache::CachedStore;
 use self::supervise::{Running, spec};
 use crate::devices::{self, DeviceEdits, DevicePool};
-use crate::{BoxError, Engine, EngineError, RunFuture, SandboxJob, StartGate, helper};
+use crate::{BoxError, Engine, EngineError, RunFuture, SandboxJob, StartGate};
 
 /// Isolation that the owner of a machine chooses for its jobs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -11,6 +11,8 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::ptr;
 
 use mesh_protocol::time::Span;
+pub(super) use mesh_watch::errno::check;
+use mesh_watch::errno::last_errno;
 use rustix::io::Errno;
 use rustix::process::{Pid, WaitOptions};
 
@@ -37,15 +39,6 @@ pub(super) enum Cloned {
     Parent { pid: i32, pidfd: OwnedFd },
     /// The new process.
     Child,
-}
-
-fn last_errno() -> Errno {
-    Errno::from_io_error(&std::io::Error::last_os_error()).unwrap_or(Errno::IO)
-}
-
-/// Converts the result of a function of the C library.
-pub(crate) fn check(result: libc::c_int) -> Result<libc::c_int, Errno> {
-    if result < 0 { Err(last_errno()) } else { Ok(result) }
 }
 
 /// Creates a process, in the new namespaces that `flags` (`CLONE_NEW…`) select.

@@ -8,6 +8,7 @@ use mesh_protocol::name::ValueName;
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{InputMode, ThunkSpec};
 use mesh_protocol::tree::TreeEntry;
+use mesh_watch::notify::relay;
 
 use super::resolve::{PathResolver, relative, value};
 use super::{
@@ -17,7 +18,6 @@ use super::{
 };
 use crate::devices::DeviceEdits;
 use crate::huge_pages;
-use crate::notify::relay;
 
 /// Directories that exist in every sandbox.
 const DIRECTORIES: [(&str, Entry); 3] =

@@ -11,7 +11,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mesh_supervisor::RecordedCommand;
+use mesh_recorder::RecordedCommand;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::lines::SKIPPED;

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use mesh_supervisor::SECTION_MARK;
+use mesh_recorder::SECTION_MARK;
 use serde::Deserialize;
 
 use super::{Case, Runner, Suite, Test, Transcript, Verdict, followed_by, for_people};

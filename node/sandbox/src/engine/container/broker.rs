@@ -11,6 +11,9 @@ use std::ops::RangeInclusive;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 
+use mesh_watch::notify::metadata::{self, MetadataChange};
+use mesh_watch::notify::relay::{CALLS_VARIABLE, RelayMessage, SOCKET_VARIABLE};
+use mesh_watch::notify::{self, Answer, Call, memory, restart};
 use rustix::fs::{Access, AtFlags, Mode, OFlags};
 use rustix::io::{Errno, FdFlags};
 
@@ -19,9 +22,6 @@ use super::places::{Place, Places};
 use super::root::Unprotected;
 use crate::engine::ipc::{self, Step, StepError};
 use crate::engine::launcher::namespaces::{HOST_NAME, JOB_ID};
-use crate::notify::metadata::{self, MetadataChange};
-use crate::notify::relay::{CALLS_VARIABLE, RelayMessage, SOCKET_VARIABLE};
-use crate::notify::{self, Answer, Call, memory, restart};
 
 /// Numbers of system calls are below this one.
 const NUMBERS: i64 = 512;

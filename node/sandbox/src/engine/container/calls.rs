@@ -1,6 +1,6 @@
 //! The system calls that the broker answers, with the positions of their arguments.
 
-use crate::notify::{JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, jump, restart, statement};
+use mesh_watch::notify::{JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, jump, restart, statement};
 
 /// Way in which the first arguments of a call name a file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

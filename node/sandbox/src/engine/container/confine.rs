@@ -7,6 +7,7 @@ use landlock::{
     Ruleset, RulesetAttr, RulesetCreatedAttr, Scope,
 };
 use mesh_protocol::thunk::Isolation;
+use mesh_watch::notify::memory;
 use rustix::fs::Mode;
 use rustix::io::Errno;
 use rustix::process::DumpableBehavior;
@@ -16,7 +17,6 @@ use super::user::JobUser;
 use crate::BoxError;
 use crate::engine::ipc::{Step, StepError};
 use crate::engine::launcher::namespaces::{self, DEVICE_NODES};
-use crate::notify::memory;
 
 /// Oldest version of Landlock that lets a job move files between directories (Linux 5.19).
 const REQUIRED: ABI = ABI::V2;

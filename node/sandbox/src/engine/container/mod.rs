@@ -23,6 +23,7 @@ mod user;
 use std::os::fd::{AsFd, OwnedFd};
 
 use mesh_protocol::thunk::Isolation;
+use mesh_watch::notify;
 use rustix::event::{PollFd, PollFlags};
 use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
@@ -39,7 +40,6 @@ use super::init::program::{self, Program};
 use super::init::{Init, JobFds};
 use super::ipc::{self, SandboxEvent, SandboxSpec, Step, StepError};
 use super::process::{self, Cloned, SingleThreaded};
-use crate::notify;
 
 pub(super) struct ContainerLauncher {
     single: SingleThreaded,

@@ -48,10 +48,10 @@ const NAMESPACES: [(&str, libc::c_int); 7] = [
 /// Starts the probing process and returns its results.
 pub fn probe() -> std::io::Result<Vec<ProbeResult>> {
     let (near, far) = ipc::socket_pair()?;
-    let mut child = crate::helper::spawn(
-        crate::helper::command().stdin(far).stdout(Stdio::null()).stderr(Stdio::null()),
+    let mut child = mesh_watch::helper::spawn(
+        mesh_watch::helper::command().stdin(far).stdout(Stdio::null()).stderr(Stdio::null()),
         PROBE_NAME,
-        crate::helper::Environment::Empty,
+        mesh_watch::helper::Environment::Empty,
     )?;
     let received = ipc::receive::<Vec<ProbeResult>>(&near)?;
     drop(near);

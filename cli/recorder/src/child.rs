@@ -1,0 +1,142 @@
+//! The build command as a child process, and the signals that end programs.
+
+use std::os::unix::process::ExitStatusExt;
+use std::process::{Child, ExitStatus};
+
+use mesh_watch::process::ancestors::status_of;
+use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::retry_on_intr;
+use rustix::process::{
+    Pid as ProcessId, PidfdFlags, Signal as Number, kill_process, kill_process_group, pidfd_open,
+};
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinHandle;
+
+use crate::error::{BuildError, ErrorKind};
+
+/// Signals with which users, terminals and the system end programs. Those that were ignored when
+/// this process started stay ignored, as in any program that nohup(1) starts, or that runs in the
+/// background of a script.
+pub struct Signals {
+    interrupt: Option<Signal>,
+    terminate: Option<Signal>,
+    hang_up: Option<Signal>,
+    quit: Option<Signal>,
+}
+
+impl Signals {
+    /// Starts to listen. Call it before a command starts, or an early signal ends this process instead of reaching that one.
+    pub fn listen() -> Result<Self, BuildError> {
+        let ignored = ignored_signals();
+        let listen = |kind: SignalKind| {
+            let is_ignored = ignored >> (kind.as_raw_value() - 1) & 1 == 1;
+            let listening = (!is_ignored).then(|| signal(kind)).transpose();
+            listening.map_err(BuildError::io("listening to signals"))
+        };
+        Ok(Self {
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
+            hang_up: listen(SignalKind::hangup())?,
+            quit: listen(SignalKind::quit())?,
+        })
+    }
+
+    /// Waits for the next signal.
+    pub async fn next(&mut self) -> Number {
+        tokio::select! {
+            () = comes(&mut self.interrupt) => Number::INT,
+            () = comes(&mut self.terminate) => Number::TERM,
+            () = comes(&mut self.hang_up) => Number::HUP,
+            () = comes(&mut self.quit) => Number::QUIT,
+        }
+    }
+}
+
+async fn comes(signal: &mut Option<Signal>) {
+    match signal {
+        Some(signal) => drop(signal.recv().await),
+        None => std::future::pending().await,
+    }
+}
+
+/// Returns the ignored signals, one bit for each, the lowest for number 1 (proc_pid_status(5),
+/// `SigIgn`).
+fn ignored_signals() -> u64 {
+    let mask = status_of("self", "SigIgn");
+    mask.and_then(|mask| u64::from_str_radix(&mask, 16).ok()).unwrap_or(0)
+}
+
+/// A build command that was started.
+pub struct RunningCommand {
+    pid: ProcessId,
+    end: JoinHandle<std::io::Result<ExitStatus>>,
+    status: Option<ExitStatus>,
+}
+
+impl RunningCommand {
+    /// Starts to wait for the end of a child.
+    pub fn new(mut child: Child) -> Self {
+        let pid = ProcessId::from_child(&child);
+        let wait = move || {
+            // A wait would also return while another thread redirects the process, and stops it for that.
+            if let Ok(process) = pidfd_open(pid, PidfdFlags::empty()) {
+                retry_on_intr(|| poll(&mut [PollFd::new(&process, PollFlags::IN)], None))?;
+            }
+            child.wait()
+        };
+        Self { pid, end: tokio::task::spawn_blocking(wait), status: None }
+    }
+
+    /// Returns the id of its process.
+    pub fn pid(&self) -> u32 {
+        self.pid.as_raw_nonzero().get().unsigned_abs()
+    }
+
+    /// Waits for its end.
+    pub async fn ended(&mut self) -> Result<ExitStatus, BuildError> {
+        if let Some(status) = self.status {
+            return Ok(status);
+        }
+        let status =
+            (&mut self.end).await.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
+        let status = status.map_err(BuildError::io("waiting for the build command"))?;
+        self.status = Some(status);
+        Ok(status)
+    }
+
+    /// Sends a signal to its process group, of which it is the leader. The group may outlive it, but its number
+    /// may be reused afterwards.
+    pub(crate) fn signal_group(&self, number: Number) {
+        let _ = kill_process_group(self.pid, number);
+    }
+
+    /// Forwards a signal. If a terminal sent it to the whole process group, the command receives it
+    /// twice.
+    pub fn signal(&self, number: Number) {
+        if self.status.is_none() {
+            let _ = kill_process(self.pid, number);
+        }
+    }
+}
+
+/// Runs a command to its end, and forwards signals.
+pub async fn run_to_end(child: Child, mut signals: Signals) -> Result<ExitStatus, BuildError> {
+    let mut running = RunningCommand::new(child);
+    loop {
+        tokio::select! {
+            status = running.ended() => return status,
+            number = signals.next() => running.signal(number),
+        }
+    }
+}
+
+/// Returns the signal that ended a program.
+pub fn signal_of(status: ExitStatus) -> Option<Number> {
+    status.signal().and_then(Number::from_named_raw)
+}
+
+/// Returns the exit code that a shell would report.
+pub fn code_of(status: ExitStatus) -> u8 {
+    let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or(0));
+    u8::try_from(code).unwrap_or(u8::MAX)
+}

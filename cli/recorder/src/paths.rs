@@ -1,0 +1,57 @@
+//! How the kernel resolves a path, and what it permits there.
+
+use std::ffi::OsString;
+use std::fs;
+use std::path::{Component, Path, PathBuf};
+
+use mesh_watch::Pid;
+use rustix::fs::{Access, AtFlags, CWD, StatxFlags, statx};
+
+/// Maximum number of symbolic links on a path, as in Linux.
+pub(super) const LINKS_MAX: usize = 40;
+
+/// Returns true if something is mounted there, so that it can be neither moved nor removed.
+pub(super) fn is_mount_point(place: &Path) -> bool {
+    let mount = |path: &Path| {
+        let found = statx(CWD, path, AtFlags::SYMLINK_NOFOLLOW, StatxFlags::MNT_ID);
+        found.ok().map(|found| found.stx_mnt_id)
+    };
+    mount(place).is_some_and(|own| place.parent().and_then(mount) != Some(own))
+}
+
+/// Returns true if this user may replace what is at a path, or write to it.
+pub(super) fn is_writable(place: &Path, is_entry: bool) -> bool {
+    let target = if is_entry || !place.exists() { place.parent() } else { Some(place) };
+    target.is_some_and(|target| rustix::fs::access(target, Access::WRITE_OK).is_ok())
+}
+
+/// Returns the process whose directory in `/proc` contains this path.
+pub(super) fn process_at(path: &Path) -> Option<Pid> {
+    let below = path.strip_prefix("/proc").ok()?;
+    below.components().next()?.as_os_str().to_str()?.parse().ok()
+}
+
+/// Returns a path from the root. Watched paths may lead through a process: `/proc/PID/cwd`, `/proc/PID/fd/N`.
+pub(super) fn absolute(path: &Path) -> Option<PathBuf> {
+    let Ok(below) = path.strip_prefix("/proc") else { return Some(path.to_owned()) };
+    let mut parts = below.components();
+    let pid = parts.next()?.as_os_str().to_str()?;
+    let anchor = match parts.next().and_then(|part| part.as_os_str().to_str()) {
+        Some("cwd") => format!("/proc/{pid}/cwd"),
+        Some("fd") => format!("/proc/{pid}/fd/{}", parts.next()?.as_os_str().to_str()?),
+        _ => return Some(path.to_owned()),
+    };
+    let base = fs::read_link(anchor).ok().filter(|base| base.is_absolute())?;
+    let rest = parts.as_path();
+    Some(if rest.as_os_str().is_empty() { base } else { base.join(rest) })
+}
+
+/// Returns the steps of a path, the last one first.
+pub(super) fn steps(path: &Path) -> Vec<OsString> {
+    let steps = path.components().filter_map(|step| match step {
+        Component::Normal(name) => Some(name.to_owned()),
+        Component::ParentDir => Some("..".into()),
+        _ => None,
+    });
+    steps.rev().collect()
+}

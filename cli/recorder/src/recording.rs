@@ -1,0 +1,233 @@
+//! A command that runs on this machine, with its trace and its output.
+
+use std::ffi::{OsStr, OsString};
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+use std::sync::{Arc, OnceLock, mpsc};
+
+use mesh_protocol::limits;
+use mesh_protocol::name::Digest;
+use mesh_watch::streams::{Stream, is_null, metadata_of, open_terminal};
+use mesh_watch::{Channel, INPUT_AND_SAVED, Listener, SpawnOptions, WatchedCalls, orphan_handler};
+use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process};
+
+use super::copier::Copier;
+use super::host::Host;
+use super::trace::Trace;
+use super::{Input, Kept, LEFT_RUNNING, RecordedCommand, Recorder, Sink, TOO_LONG};
+use crate::error::{BuildError, ErrorKind};
+
+/// Connections of a command to its surroundings.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RecordingPlan {
+    pub(super) input: Input,
+    pub(super) sinks: [Sink; 2],
+    /// Standard output and standard error are the same file.
+    pub(super) is_joined: bool,
+    pub(super) is_many: bool,
+    /// It gets no input, and a process group of its own.
+    pub(super) is_detached: bool,
+    pub(super) is_test: bool,
+    pub(super) is_watched: bool,
+    /// See [`HostedCall::new`](super::host::HostedCall::new).
+    pub(super) variant: Option<Digest>,
+}
+
+/// A command that runs and is watched.
+pub(super) struct Recording {
+    /// Set before the command executes, if it is watched.
+    channel: Arc<OnceLock<Arc<Channel>>>,
+    trace: mpsc::Receiver<Trace>,
+    streams: [Option<Copier>; 2],
+    /// Positions in output files at the start.
+    starts: [u64; 2],
+    plan: RecordingPlan,
+}
+
+impl Recording {
+    pub(super) fn start(
+        recorder: &Recorder,
+        recorded: &RecordedCommand,
+        plan: RecordingPlan,
+        mut foreign: Vec<u32>,
+    ) -> Result<(Self, Child), BuildError> {
+        let mut command = Command::new(&recorded.words[0]);
+        command
+            .args(&recorded.words[1..])
+            .current_dir(&recorded.directory)
+            .env_clear()
+            .envs(&recorded.environment);
+        if plan.is_detached {
+            command.stdin(Stdio::null()).process_group(0);
+        }
+        mesh_watch::end_with_this_thread(&mut command);
+        if plan.is_test {
+            mesh_watch::inherit_only_streams(&mut command);
+        }
+        let failed = || BuildError::io("a pipe");
+        if let Some(host) = &recorder.host {
+            command.stdin(host.input().try_clone_to_owned().map_err(failed())?);
+        }
+        let mut pipes = [None, None];
+        if let Some((out, theirs)) = plan.sinks[0].open().map_err(failed())? {
+            pipes[0] = Some((out, Stream::Out));
+            if plan.is_joined {
+                command.stderr(theirs.try_clone().map_err(failed())?);
+            }
+            command.stdout(theirs);
+        }
+        if !plan.is_joined
+            && let Some((err, theirs)) = plan.sinks[1].open().map_err(failed())?
+        {
+            pipes[1] = Some((err, Stream::Err));
+            command.stderr(theirs);
+        }
+        let starts = [position(&io::stdout()), position(&io::stderr())];
+        let open_files = getrlimit(Resource::Nofile);
+        let (sender, trace) = mpsc::channel();
+        let channel = Arc::new(OnceLock::new());
+        let zone = recorded.environment.get(OsStr::new("TZ")).cloned();
+        let mut own = Trace::new(Box::new(recorder.store.clone()), recorded.compares_times, zone);
+        let files = foreign
+            .iter()
+            .filter_map(|number| std::fs::metadata(format!("/proc/self/fd/{number}")).ok());
+        let files = files
+            .filter(|found| !is_null(found))
+            .map(|found| (found, "it used a file that its caller had opened"));
+        let input = metadata_of(&recorder.input()).ok().filter(|_| plan.input == Input::Stream);
+        let files =
+            files.chain(input.map(|found| (found, "it read input that cannot be read again")));
+        own.foreign = files.map(|(found, doubt)| ((found.dev(), found.ino()), doubt)).collect();
+        if !own.foreign.is_empty() {
+            foreign.extend(INPUT_AND_SAVED);
+        }
+        if plan.is_test {
+            own.begin_section();
+        }
+        let (listening, host) = (Arc::clone(&channel), recorder.host.clone());
+        let serve = move |listener: Listener| {
+            let _ = listening.set(listener.channel());
+            let _ = sender.send(listen(&listener, host.as_deref(), own));
+        };
+        let options = SpawnOptions { inherited: Vec::new(), foreign, mounts: None, open_files };
+        let child = match plan.is_watched {
+            true => mesh_watch::spawn(&mut command, WatchedCalls::All, options, serve),
+            false => mesh_watch::spawn_unwatched(&mut command, options),
+        };
+        let child = child.map_err(|error| cannot_start(&recorded.words[0], &error))?;
+        // The pipes end with the last process that has them.
+        drop(command);
+        let copier = |pipe: Option<(OwnedFd, Stream)>| {
+            pipe.map(|(pipe, to)| Copier::start(pipe, to, !plan.is_many, recorder.host.clone()))
+                .transpose()
+        };
+        let [out, err] = pipes.map(copier);
+        let failed = || BuildError::io("a thread");
+        let streams = [out.map_err(failed())?, err.map_err(failed())?];
+        Ok((Self { channel, trace, streams, starts, plan }, child))
+    }
+
+    /// Collects the trace and both streams, or the reason why there is no trace.
+    #[allow(clippy::type_complexity)] // the two parts are taken apart at once
+    pub(super) fn finish(self) -> Result<(Result<Trace, String>, [Option<Kept>; 2]), BuildError> {
+        let trace = match self.channel.get() {
+            Some(channel) => channel.finish(&self.trace).ok_or_else(|| {
+                // If this fails, the system calls of the remaining processes fail.
+                let _ = orphan_handler::start(channel);
+                LEFT_RUNNING.to_owned()
+            }),
+            None => Err("mesh could not follow its system calls".to_owned()),
+        };
+        let is_over = trace.is_ok() || !self.plan.is_watched;
+        let [out, err] = self.streams;
+        let collect = |copier: Option<Copier>, sink, start, stream: &dyn Fn() -> u64, path| match (
+            copier, sink,
+        ) {
+            (Some(copier), _) => copier.finish(is_over),
+            (None, Sink::File) => Ok(region(path, start, stream())),
+            (None, _) => Ok(Some(Kept::default())),
+        };
+        let [out_sink, err_sink] = self.plan.sinks;
+        let [out_start, err_start] = self.starts;
+        let out =
+            collect(out, out_sink, out_start, &|| position(&io::stdout()), "/proc/self/fd/1")?;
+        let err = match self.plan.is_joined {
+            true => Some(Kept::default()),
+            false => {
+                collect(err, err_sink, err_start, &|| position(&io::stderr()), "/proc/self/fd/2")?
+            }
+        };
+        Ok((trace, [out, err]))
+    }
+}
+
+impl Sink {
+    /// Returns the end that mesh reads and that of the command, if mesh copies this stream.
+    fn open(self) -> io::Result<Option<(OwnedFd, OwnedFd)>> {
+        match self {
+            Self::Pipe => io::pipe().map(|(ours, theirs)| Some((ours.into(), theirs.into()))),
+            Self::Terminal => open_terminal().map(Some),
+            Self::File | Self::Device(_) => Ok(None),
+        }
+    }
+}
+
+/// Returns the position in a file that is an output stream.
+fn position(stream: &impl AsFd) -> u64 {
+    rustix::fs::tell(stream).unwrap_or(0)
+}
+
+/// Returns the reason why the output of a command that has ended is missing.
+pub(super) fn why_not_kept() -> &'static str {
+    let is_closed = |path: &&str| Path::new(path).is_file() && File::open(path).is_err();
+    match ["/proc/self/fd/1", "/proc/self/fd/2"].iter().any(is_closed) {
+        true => "its output went to a file that mesh may not read",
+        false => TOO_LONG,
+    }
+}
+
+/// Reads what a command has written to a file.
+fn region(path: &str, start: u64, end: u64) -> Option<Kept> {
+    let mut file = File::open(path).ok()?;
+    let length = end.checked_sub(start).filter(|length| *length <= limits::STREAM_BYTES)?;
+    file.seek(io::SeekFrom::Start(start)).ok()?;
+    let mut kept = Kept::default();
+    let copied = io::copy(&mut file.take(length), &mut kept.0).ok()?;
+    kept.0.rewind().ok()?;
+    (copied == length).then_some(kept)
+}
+
+fn cannot_start(program: &OsString, error: &io::Error) -> BuildError {
+    let kind = match error.kind() {
+        io::ErrorKind::NotFound => ErrorKind::NoCommand,
+        _ => ErrorKind::NotExecutable,
+    };
+    BuildError::new(kind, format_args!("{}: {error}", program.display()))
+}
+
+/// Answers system calls until no process is left, or until another process goes on with that.
+fn listen(listener: &Listener, host: Option<&dyn Host>, mut trace: Trace) -> Trace {
+    while let Ok(Some(notification)) = listener.next(|_| true) {
+        // Before the call, which may begin another section.
+        trace.note_interruption(listener.take_interruption());
+        if let Some(host) = host {
+            if let Err(error) = host.admit(notification.pid, &notification.call) {
+                trace.doubt(error);
+                let _ = Pid::from_raw(notification.pid.cast_signed())
+                    .map(|pid| kill_process(pid, Signal::KILL));
+                continue;
+            }
+            trace.doubt = trace.doubt.or_else(|| host.doubt(&notification.call));
+        }
+        trace.call(notification.pid, &notification.call);
+        // The caller may have died.
+        let _ = listener.allow(&notification);
+    }
+    trace.note_interruption(listener.take_interruption());
+    trace
+}

@@ -1,0 +1,84 @@
+//! Tools that are watched by default, because their results depend only on their files.
+//!
+//! Reading the clock is no system call. These tools use it only to write dates, for which libc first loads the time
+//! zone, also for UTC. Interpreters give no such sign, so that the user has to name them.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+
+use mesh_frontend::{Call, LocalReason, Tool};
+use mesh_recorder::generators::{GENERATORS, is_generator};
+use mesh_recorder::is_time_zone;
+use mesh_watch::SystemCall;
+
+use crate::interpose::binding::real_path;
+
+/// Name that stands for these tools in a list of watched ones.
+pub const KNOWN_TOOLS: &str = "auto";
+
+/// Directories of the generators. Those of other installations may find their libraries relative to their files.
+const DIRECTORIES: &[&str] = &["/usr/bin", "/usr/lib/qt5/bin", "/usr/lib/qt6/libexec"];
+
+/// Other programs that known tools start.
+const HELPERS: &[&str] =
+    &["cc1", "cc1obj", "cc1objplus", "cc1plus", "collect2", "f951", "ld.lld", "ld.mold", "xmllint"];
+
+/// Parts of options whose effect depends on the moment, or on the process of the caller.
+const UNSTEADY: &[&str] = &["-flto", "-ftime-", "-report", "-stats", "-time", "-wrapper", "=uuid"];
+
+/// Returns the files of the generators that are installed.
+pub(crate) fn generators() -> impl Iterator<Item = PathBuf> {
+    let places = DIRECTORIES
+        .iter()
+        .flat_map(|it| GENERATORS.iter().map(move |name| Path::new(it).join(name)));
+    places.filter_map(|place| real_path(&place)).filter(|file| is_generator(file))
+}
+
+/// Returns true for a generator, or for a tool that has a model. rustc runs the macros of crates.
+pub(crate) fn is_known(program: &Path) -> bool {
+    let tool = program.file_name().and_then(OsStr::to_str).and_then(Tool::of);
+    tool.is_some_and(|tool| tool != Tool::Rustc)
+        || program.canonicalize().is_ok_and(|file| is_generator(&file))
+}
+
+/// Returns true if a call of a known tool, which has no thunk for this reason, is worth recording.
+pub(crate) fn is_steady(call: &Call, reason: &LocalReason) -> bool {
+    let is_unsteady =
+        |word: &String| word.starts_with('-') && UNSTEADY.iter().any(|part| word.contains(part));
+    let names_own_file = |word: &String| {
+        ["/dev/fd/", "/dev/std", "/proc/self/fd/"].iter().any(|it| word.contains(it))
+    };
+    let is_probe = *reason == LocalReason::Conftest && probe_source(call).is_some();
+    (is_probe || reason.is_gap_in_model())
+        && !call.arguments.iter().any(|word| is_unsteady(word) || names_own_file(word))
+}
+
+/// Returns the source of a probe of autoconf. Those of CMake and Meson have paths that are never used again.
+pub(crate) fn probe_source(call: &Call) -> Option<PathBuf> {
+    let source = call
+        .arguments
+        .iter()
+        .find(|word| ["conftest.c", "conftest.cpp"].contains(&word.as_str()))?;
+    Some(call.working_directory.join(source))
+}
+
+/// Returns the reason why the result of a known tool may contain the time. With `trusts_helpers`, the user vouches for
+/// the programs that it starts.
+pub(crate) fn doubt(call: &Call, made: &SystemCall, trusts_helpers: bool) -> Option<String> {
+    let zone = call.environment.get("TZ").map(OsStr::new);
+    match made {
+        SystemCall::Open { path, .. } if is_time_zone(path, zone) => {
+            Some("it reads the time zone, and may write the date".to_owned())
+        }
+        SystemCall::Execute { path, .. } if !trusts_helpers && path.exists() => {
+            let is_helper = is_known(path) || HELPERS.iter().any(|name| path.ends_with(name));
+            (!is_helper).then(|| {
+                format!(
+                    "it started {}, which may use the clock",
+                    path.file_name().unwrap_or_default().display()
+                )
+            })
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,327 @@
+//! Calls of tools that no model covers, which the [`Recorder`] runs.
+//!
+//! Such a tool is a child of this process, because the system calls of a process can have only one listener. The pass
+//! sees each of them first, and each change of a repeated result, so that the tool is part of the transaction and the
+//! build stays lazy. Only a call on another member needs all files to be real.
+
+use std::ffi::OsString;
+use std::fmt::{self, Debug};
+use std::io::{self, Read};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mesh_frontend::{Call, LocalReason};
+use mesh_interposer::frame::SOCKET_VARIABLE;
+use mesh_recorder::host::{Host, HostedCall, Permit};
+use mesh_recorder::{
+    BuildError, ErrorKind, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Use,
+    descriptors_of,
+};
+use mesh_store::Store;
+use mesh_watch::process::ancestors::{is_timed, status_of};
+use mesh_watch::process::state::has_ended;
+use mesh_watch::streams::{Stream, metadata_of};
+use mesh_watch::{Pid, SystemCall};
+use tokio::task::JoinSet;
+
+use super::answer::CallerInfo;
+use super::real_tool::path_without;
+use super::{ExecutionMode, Pass};
+use crate::interpose::binding::REAL_VARIABLE;
+use crate::interpose::protocol::{Done, Streams};
+use crate::known_tools as known;
+
+/// Variables that lead to this build or its terminal, and differ in each.
+const OF_THE_BUILD: &[&str] = &[SOCKET_VARIABLE, REAL_VARIABLE, "MAKE_TERMOUT", "MAKE_TERMERR"];
+
+/// Interval of the check whether the caller still waits.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A command on another member. It yields nothing if this machine has to run the command after all.
+pub type RemoteRun<'a> = Pin<Box<dyn Future<Output = Option<RecordedEnd>> + 'a>>;
+
+/// Other members, as far as they run the tools that the user has named.
+pub trait RemoteTools: Debug + Send + Sync {
+    /// Decides where a command runs. Returns nothing for this machine. May block.
+    fn place<'a>(
+        &'a self,
+        store: &Store,
+        recorder: &'a Recorder,
+        command: &'a RecordedCommand,
+        options: RecordOptions,
+    ) -> Option<RemoteRun<'a>>;
+
+    /// Records that a placed command has ended, and the time that it took if it ran on this machine.
+    fn ended(
+        &self,
+        command: &RecordedCommand,
+        end: Option<&mut RecordedEnd>,
+        time_here: Option<Duration>,
+    );
+}
+
+/// A call while the recorder handles it.
+struct WatchedCall {
+    pass: Arc<Pass>,
+    call: Call,
+    caller: Pid,
+    streams: Streams,
+    is_known: bool,
+}
+
+impl Debug for WatchedCall {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.call.arguments.fmt(f)
+    }
+}
+
+impl Host for WatchedCall {
+    fn input(&self) -> BorrowedFd<'_> {
+        self.streams[0].as_fd()
+    }
+
+    fn write(&self, stream: Stream, bytes: &[u8]) -> io::Result<usize> {
+        let to = &self.streams[if stream == Stream::Out { 1 } else { 2 }];
+        // A write to a pipe may block, which must not delay a rollback.
+        let _permit = metadata_of(to)?
+            .is_file()
+            .then(|| self.pass.writing())
+            .transpose()
+            .map_err(io::Error::other)?;
+        Ok(rustix::io::write(to, bytes)?)
+    }
+
+    fn admit(&self, pid: Pid, call: &SystemCall) -> Result<Permit<'_>, BuildError> {
+        // A rollback has not seen a process that starts later than it has killed the caller.
+        let is_late = matches!(call, SystemCall::Execute { .. }) && has_ended(self.caller);
+        match !is_late && self.pass.admit(self.caller, pid, call) {
+            true => self.pass.writing(),
+            false => Err(is_over()),
+        }
+    }
+
+    fn doubt(&self, call: &SystemCall) -> Option<String> {
+        self.is_known.then(|| known::doubt(&self.call, call, self.pass.is_named(&self.call)))?
+    }
+}
+
+fn is_over() -> BuildError {
+    BuildError::new(ErrorKind::Internal, "the caller of the tool has ended")
+}
+
+impl Pass {
+    /// Returns true if the user has named the tool of this call.
+    fn is_named(&self, call: &Call) -> bool {
+        self.context.watched.iter().any(|name| call.program.ends_with(name))
+    }
+
+    /// Returns true if the recorder runs a call that has no thunk for this reason.
+    pub(super) fn watches(&self, call: &Call, reason: &LocalReason) -> bool {
+        match known::is_known(&call.program) {
+            _ if self.mode == ExecutionMode::OnUse => false,
+            true => {
+                (self.context.tools.watches_known || self.is_named(call))
+                    && known::is_steady(call, reason)
+            }
+            false => self.is_named(call),
+        }
+    }
+
+    /// Runs a call, or repeats its result. Returns the reason if the caller has to run the tool itself.
+    pub(super) fn watch(
+        self: &Arc<Self>,
+        call: &Call,
+        origin: &CallerInfo,
+        streams: Streams,
+        reason: &LocalReason,
+    ) -> Result<Done, String> {
+        let (store, caller, is_known) =
+            (&self.context.store, origin.pid, known::is_known(&call.program));
+        check_caller(caller, call, is_known)?;
+        let variant = known::probe_source(call)
+            .and_then(|source| store.hash_file(&source).ok())
+            .map(|it| it.name.digest());
+        let remote = self.context.remote_tools.as_deref().filter(|_| self.is_named(call));
+        let options = RecordOptions {
+            is_new: self.context.reruns(),
+            is_one_of_many: true,
+            has_input: true,
+            has_footprint: true,
+            is_joined: origin.streams.is_merged,
+            hosted: Some(HostedCall::new(
+                store,
+                streams[0].as_fd(),
+                origin.streams.is_terminal,
+                variant,
+            )),
+            ..RecordOptions::default()
+        };
+        let host =
+            WatchedCall { pass: Arc::clone(self), call: call.clone(), caller, streams, is_known };
+        let recorder = Recorder::new(store.clone(), &self.context.home).within(Arc::new(host));
+        let command = self.command_of(call);
+        let _runtime = self.runtime.enter();
+        // A placeholder differs from the file that an earlier run has read, so no result holds while an input is one.
+        let end = recorder.repeat(&command, options).transpose().unwrap_or_else(|| {
+            let run = remote.and_then(|remote| remote.place(store, &recorder, &command, options));
+            let (mut end, time_here) = match run.and_then(|run| self.run_elsewhere(run, caller)) {
+                Some(end) => (Ok(end), None),
+                None => {
+                    let begin = Instant::now();
+                    (
+                        self.runtime.block_on(self.record(&recorder, &command, options, caller)),
+                        Some(begin.elapsed()),
+                    )
+                }
+            };
+            if let Some(remote) = remote {
+                remote.ended(&command, end.as_mut().ok(), time_here);
+            }
+            end
+        });
+        // The tool may have run, so it must not run again.
+        Ok(end.and_then(|end| self.done(call, reason, end)).unwrap_or_else(|error| Done {
+            stdout: Vec::new(),
+            stderr: format!("mesh: {error}\n").into_bytes(),
+            status: 1,
+        }))
+    }
+
+    fn command_of(&self, call: &Call) -> RecordedCommand {
+        let mut environment = call.environment.clone();
+        environment.retain(|name, _| !OF_THE_BUILD.contains(&name.as_str()));
+        for (_, flags) in environment
+            .iter_mut()
+            .filter(|(name, _)| ["MAKEFLAGS", "MFLAGS"].contains(&name.as_str()))
+        {
+            *flags = without_jobs(flags);
+        }
+        if let Some(path) = environment.get_mut("PATH") {
+            *path = path_without(path, &self.context.tools.hidden);
+        }
+        let mut words: Vec<OsString> = call.arguments.iter().map(OsString::from).collect();
+        if call.arguments.first().is_some_and(|it| it.contains('/') && !call.spells_program(it)) {
+            words[0] = call.program.clone().into();
+        }
+        let mut environment =
+            environment.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
+        // Single calls run on this machine, and mesh cannot tell there which variables their build has set.
+        if !self.context.is_service {
+            self.context.rule.prepare(&mut environment);
+        }
+        RecordedCommand {
+            words,
+            directory: call.working_directory.clone(),
+            environment,
+            listed: Vec::new(),
+            compares_times: false,
+        }
+    }
+
+    fn run_elsewhere(&self, run: RemoteRun<'_>, caller: Pid) -> Option<RecordedEnd> {
+        let run = async {
+            self.quiesce("a watched tool on another member").await;
+            run.await
+        };
+        self.waiting(caller, while_alive(caller, run))?
+    }
+
+    /// Runs the tool in the slot of its caller, and ends it if the caller is killed.
+    async fn record(
+        &self,
+        recorder: &Recorder,
+        command: &RecordedCommand,
+        options: RecordOptions,
+        caller: Pid,
+    ) -> Result<RecordedEnd, BuildError> {
+        let _ = self.slot_manager.request_start(caller).await.await;
+        let mut run =
+            pin!(recorder.run(command.clone(), RecordOptions { is_new: true, ..options }));
+        let end = match while_alive(caller, &mut run).await {
+            Some(end) => end,
+            None => {
+                recorder.stop_all();
+                run.await.and(Err(is_over()))
+            }
+        };
+        self.slot_manager.process_ended(caller).await;
+        end
+    }
+
+    /// Counts a call, and returns its answer.
+    fn done(
+        &self,
+        call: &Call,
+        reason: &LocalReason,
+        end: RecordedEnd,
+    ) -> Result<Done, BuildError> {
+        match &end.doubt {
+            Some(doubt) => self.context.console.local_call(&call.arguments, doubt),
+            None => {
+                let used = end.footprint.into_iter().flatten();
+                let written = used.filter(|(_, used)| matches!(used, Use::Written | Use::Changed));
+                // Temporary files are gone.
+                let outputs = written.map(|(path, _)| path).filter(|path| path.is_file()).collect();
+                let (console, reason) = (&self.context.console, reason.to_string());
+                console.watched_call(&call.arguments, &reason, end.is_reused, outputs);
+            }
+        }
+        let mut done = Done { stdout: Vec::new(), stderr: Vec::new(), status: end.code };
+        for (mut from, to) in
+            end.output.into_iter().flatten().zip([&mut done.stdout, &mut done.stderr])
+        {
+            from.read_to_end(to).map_err(BuildError::io("a temporary file"))?;
+        }
+        Ok(done)
+    }
+}
+
+/// Waits for `work`, unless the process ends first.
+async fn while_alive<T>(pid: Pid, work: impl Future<Output = T>) -> Option<T> {
+    // Outside of a task, a timer panics when the runtime shuts down.
+    let mut end = JoinSet::new();
+    end.spawn(async move {
+        while !has_ended(pid) {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    });
+    tokio::select! {
+        result = work => Some(result),
+        _ = end.join_next() => None,
+    }
+}
+
+/// Removes the jobserver, which a watched tool cannot reach, from the flags of `make`.
+fn without_jobs(flags: &str) -> String {
+    let (options, variables) = flags.split_at(flags.find(" -- ").unwrap_or(flags.len()));
+    let options = options
+        .split_whitespace()
+        .filter(|word| !word.starts_with("-j") && !word.starts_with("--jobserver"));
+    Vec::from_iter(options).join(" ") + variables
+}
+
+/// Checks that a child of this process would inherit the same as one of the caller. Known tools use only the open
+/// files that their arguments name.
+fn check_caller(pid: Pid, call: &Call, is_known: bool) -> Result<(), &'static str> {
+    if is_timed(pid) {
+        return Err("it has a time limit");
+    }
+    let pid = pid.to_string();
+    if ["Umask", "Uid", "Gid"]
+        .iter()
+        .any(|field| status_of(&pid, field) != status_of("self", field))
+    {
+        return Err("its user or its umask differs from that of mesh");
+    }
+    let makeflags = call.environment.get("MAKEFLAGS").map_or("", String::as_str);
+    let file =
+        |process: &str, number| std::fs::read_link(format!("/proc/{process}/fd/{number}")).ok();
+    match is_known
+        || descriptors_of(&pid, makeflags).iter().all(|it| file(&pid, *it) == file("self", *it))
+    {
+        true => Ok(()),
+        false => Err("its caller has opened further files for it"),
+    }
+}

@@ -1,0 +1,18 @@
+//! Follows the system calls of other processes, with seccomp user notification.
+//!
+//! [`notify`] is the kernel's interface. On it, the [`Listener`] reports the meaning of each call to a build or a
+//! recorder; the broker of the container engine has a handler of its own, because it is a security boundary.
+//! [`process`] and [`streams`] describe the watched processes, and [`helper`] starts those that outlive them.
+
+pub mod errno;
+pub mod helper;
+mod listener;
+pub mod mounts;
+pub mod notify;
+pub mod output_relay;
+pub mod packet;
+pub mod process;
+pub mod streams;
+
+pub use listener::*;
+pub use process::Pid;

@@ -1,0 +1,732 @@
+//! The watched system calls, and their meaning.
+
+use std::ffi::OsString;
+use std::net::IpAddr;
+use std::os::fd::RawFd;
+use std::os::unix::ffi::OsStringExt;
+#[cfg(target_arch = "x86_64")]
+use std::os::unix::fs::FileTypeExt;
+use std::path::{Path, PathBuf};
+
+use super::{WatchedCalls, io_uring};
+use crate::notify::{Call, memory};
+
+/// A system call that a process is about to make.
+#[derive(Debug)]
+pub enum SystemCall {
+    /// Opens a file.
+    Open {
+        /// Its path, as this process can reach it.
+        path: PathBuf,
+        /// Flags of open(2).
+        flags: u64,
+    },
+    /// Executes a program.
+    Execute {
+        /// Path of the program.
+        path: PathBuf,
+        /// Address of its `argv` in the caller's memory.
+        arguments: u64,
+    },
+    /// Reads the size and times of a file, or the text of a link, or looks whether there is a file.
+    Stat(PathBuf),
+    /// Asks for its user or group, or sets it.
+    Identify,
+    /// Asks for this number of random bytes, with these flags of getrandom(2).
+    Random(u64, u32),
+    /// Lists an open directory.
+    List {
+        /// Its path, as this process can reach it.
+        path: PathBuf,
+        /// The descriptor of the caller.
+        descriptor: RawFd,
+        /// Address and size of the buffer for the entries, if the call is getdents64(2).
+        buffer: Option<(u64, usize)>,
+    },
+    /// Changes something that has a path.
+    Change(Change),
+    /// Locks an open file.
+    Lock(PathBuf),
+    /// Connects to a socket.
+    Connect(Peer),
+    /// Affects a process or thread, for example by a signal.
+    Affect(i32),
+    /// Reads, writes or duplicates the open files at these paths.
+    Use(Vec<PathBuf>),
+    /// Changes the meaning of paths, as chroot(2) does.
+    ChangeRoot,
+    /// Does something that cannot be undone. The text names it in reports, also after "it made".
+    Final(&'static str),
+}
+
+/// A change at a path, other than by an open.
+#[derive(Clone, Debug)]
+pub enum Change {
+    /// Creates something at a path where nothing exists.
+    Make(PathBuf),
+    /// Removes a name of a file.
+    Remove(PathBuf),
+    /// Removes an empty directory.
+    RemoveDirectory(PathBuf),
+    /// Moves a name, and replaces the other name.
+    Move(PathBuf, PathBuf),
+    /// Moves a name only if the other one is free, or exchanges the two.
+    MoveWithFlags(PathBuf, PathBuf),
+    /// Creates another name for a file.
+    Link(PathBuf, PathBuf),
+    /// Truncates or extends a file.
+    Truncate(PathBuf),
+    /// Changes permissions or times. The flag is set if a symbolic link at the end is followed.
+    Attributes(PathBuf, bool),
+    /// Changes an owner, a group or extended attributes, with the same flag.
+    Owner(PathBuf, bool),
+}
+
+/// The other end of a connection.
+#[derive(Debug)]
+pub enum Peer {
+    /// A socket in the file system.
+    Path(PathBuf),
+    /// This port of the same machine.
+    Loopback(u16),
+    /// Anything else.
+    Other,
+}
+
+impl Peer {
+    /// Returns true for the name service cache, which libc asks for users and groups.
+    pub fn is_name_service(&self) -> bool {
+        matches!(self, Self::Path(path) if path.as_path() == Path::new("/var/run/nscd/socket"))
+    }
+}
+
+/// Condition on an argument under which a watched call is not reported.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Unless {
+    /// Always reported.
+    Never,
+    /// The first argument is a descriptor, and this one has `AT_EMPTY_PATH`. A recorder gets these calls too.
+    IsOfDescriptor(usize),
+    /// The same, or the call has the mark of the `stat` preload.
+    IsOfDescriptorOrMarked(usize),
+    /// The argument is this number.
+    Is(usize, u32),
+    /// The argument is a null pointer.
+    IsNull(usize),
+    /// The argument is none of these numbers.
+    IsNoneOf(usize, &'static [u32]),
+}
+
+/// A watched system call, with the positions of its arguments.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Watched {
+    pub(super) number: i64,
+    pub(super) unless: Unless,
+    kind: CallKind,
+}
+
+/// Position of a path: the argument with a directory's descriptor, if the call has one, and the
+/// argument with the text.
+type At = (Option<usize>, usize);
+
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "older calls are missing"))]
+enum CallKind {
+    Open(At, Flags),
+    Execute(At, usize),
+    Stat(At),
+    StatOf(usize),
+    Identify,
+    Random,
+    /// Sets a handler or a timer, which only the listener has to know.
+    Signal,
+    List(usize),
+    Make(At),
+    /// Removes a file, or a directory if the flags in this argument say so.
+    Remove(At, Option<usize>),
+    RemoveDirectory(At),
+    Move(At, At),
+    /// The same with flags in this argument.
+    MoveWithFlags(At, At, usize),
+    Link(At, At),
+    Truncate(At),
+    Attributes(At, Follow),
+    Owner(At, Follow),
+    /// The same for a descriptor.
+    AttributesOf(usize),
+    OwnerOf(usize),
+    Lock,
+    Bind,
+    Connect,
+    /// Affects the process whose id is in this argument.
+    Affect(usize),
+    Use,
+    Root,
+    /// Creates an io_uring, or submits requests to one.
+    Ring,
+    Final(&'static str),
+}
+
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "older calls are missing"))]
+enum Flags {
+    /// In this argument.
+    Argument(usize),
+    /// In the first word of a `struct open_how` at this argument.
+    Structure(usize),
+    /// Those of creat(2).
+    Create,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Follow {
+    Yes,
+    No,
+    /// Yes, unless `AT_SYMLINK_NOFOLLOW` is in this argument.
+    UnlessFlag(usize),
+}
+
+const fn watched(number: i64, kind: CallKind) -> Watched {
+    Watched { number, unless: Unless::Never, kind }
+}
+
+const fn unless(number: i64, unless: Unless, kind: CallKind) -> Watched {
+    Watched { number, unless, kind }
+}
+
+/// Calls that open a file.
+const OPENS: &[Watched] = &[
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_open, CallKind::Open((None, 0), Flags::Argument(1))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_creat, CallKind::Open((None, 0), Flags::Create)),
+    watched(libc::SYS_openat, CallKind::Open((Some(0), 1), Flags::Argument(2))),
+    watched(libc::SYS_openat2, CallKind::Open((Some(0), 1), Flags::Structure(2))),
+];
+
+const EXECUTIONS: &[Watched] = &[
+    watched(libc::SYS_execve, CallKind::Execute((None, 0), 1)),
+    watched(libc::SYS_execveat, CallKind::Execute((Some(0), 1), 2)),
+    watched(libc::SYS_chroot, CallKind::Root),
+    watched(libc::SYS_pivot_root, CallKind::Root),
+    watched(libc::SYS_setns, CallKind::Root),
+];
+
+/// Calls that are newer than the crate's table: `fchmodat2` is of Linux 6.6, `setxattrat` and
+/// `removexattrat` are of 6.13.
+const SYS_FCHMODAT2: i64 = 452;
+const SYS_SETXATTRAT: i64 = 463;
+const SYS_REMOVEXATTRAT: i64 = 466;
+
+/// Position of the rules for the look-up in a `struct open_how`.
+const RESOLVE_AT: u64 = 16;
+
+/// Flag with which fstat(3) of glibc and others reads the metadata of an open file. The kernel ignores it
+/// unless the path is empty.
+pub(super) const EMPTY_PATH: u32 = libc::AT_EMPTY_PATH as u32;
+
+const CHANGES: &[Watched] = &[
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_stat, CallKind::Stat((None, 0))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_lstat, CallKind::Stat((None, 0))),
+    unless(libc::SYS_newfstatat, Unless::IsOfDescriptorOrMarked(3), CallKind::Stat((Some(0), 1))),
+    unless(libc::SYS_statx, Unless::IsOfDescriptor(2), CallKind::Stat((Some(0), 1))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_rename, CallKind::Move((None, 0), (None, 1))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_link, CallKind::Link((None, 0), (None, 1))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_unlink, CallKind::Remove((None, 0), None)),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_mkdir, CallKind::Make((None, 0))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_rmdir, CallKind::RemoveDirectory((None, 0))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_symlink, CallKind::Make((None, 1))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_mknod, CallKind::Make((None, 0))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_chmod, CallKind::Attributes((None, 0), Follow::Yes)),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_chown, CallKind::Owner((None, 0), Follow::Yes)),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_lchown, CallKind::Owner((None, 0), Follow::No)),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_utime, CallKind::Attributes((None, 0), Follow::Yes)),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_utimes, CallKind::Attributes((None, 0), Follow::Yes)),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_futimesat, CallKind::Attributes((Some(0), 1), Follow::Yes)),
+    watched(libc::SYS_renameat, CallKind::Move((Some(0), 1), (Some(2), 3))),
+    watched(libc::SYS_renameat2, CallKind::MoveWithFlags((Some(0), 1), (Some(2), 3), 4)),
+    watched(libc::SYS_linkat, CallKind::Link((Some(0), 1), (Some(2), 3))),
+    watched(libc::SYS_unlinkat, CallKind::Remove((Some(0), 1), Some(2))),
+    watched(libc::SYS_mkdirat, CallKind::Make((Some(0), 1))),
+    watched(libc::SYS_symlinkat, CallKind::Make((Some(1), 2))),
+    watched(libc::SYS_mknodat, CallKind::Make((Some(0), 1))),
+    watched(libc::SYS_truncate, CallKind::Truncate((None, 0))),
+    watched(libc::SYS_fchmod, CallKind::AttributesOf(0)),
+    watched(libc::SYS_fchmodat, CallKind::Attributes((Some(0), 1), Follow::Yes)),
+    watched(SYS_FCHMODAT2, CallKind::Attributes((Some(0), 1), Follow::UnlessFlag(3))),
+    watched(libc::SYS_utimensat, CallKind::Attributes((Some(0), 1), Follow::UnlessFlag(3))),
+    watched(libc::SYS_fchown, CallKind::OwnerOf(0)),
+    watched(libc::SYS_fchownat, CallKind::Owner((Some(0), 1), Follow::UnlessFlag(4))),
+    watched(libc::SYS_setxattr, CallKind::Owner((None, 0), Follow::Yes)),
+    watched(libc::SYS_lsetxattr, CallKind::Owner((None, 0), Follow::No)),
+    watched(libc::SYS_fsetxattr, CallKind::OwnerOf(0)),
+    watched(libc::SYS_removexattr, CallKind::Owner((None, 0), Follow::Yes)),
+    watched(libc::SYS_lremovexattr, CallKind::Owner((None, 0), Follow::No)),
+    watched(libc::SYS_fremovexattr, CallKind::OwnerOf(0)),
+    watched(SYS_SETXATTRAT, CallKind::Owner((Some(0), 1), Follow::UnlessFlag(2))),
+    watched(SYS_REMOVEXATTRAT, CallKind::Owner((Some(0), 1), Follow::UnlessFlag(2))),
+    watched(libc::SYS_bind, CallKind::Bind),
+    watched(libc::SYS_connect, CallKind::Connect),
+    unless(libc::SYS_socket, Unless::Is(0, libc::AF_UNIX as u32), CallKind::Final(NETWORK)),
+    unless(libc::SYS_sendto, Unless::IsNull(4), CallKind::Final(NETWORK)),
+    unless(libc::SYS_kill, Unless::Is(1, 0), CallKind::Affect(0)),
+    watched(libc::SYS_tkill, CallKind::Affect(0)),
+    watched(libc::SYS_tgkill, CallKind::Affect(1)),
+    watched(libc::SYS_rt_sigqueueinfo, CallKind::Affect(0)),
+    watched(libc::SYS_rt_tgsigqueueinfo, CallKind::Affect(1)),
+    watched(libc::SYS_pidfd_send_signal, CallKind::Final("a signal to a process")),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_alarm, CallKind::Signal),
+    watched(libc::SYS_setitimer, CallKind::Signal),
+    watched(libc::SYS_timer_create, CallKind::Signal),
+    watched(libc::SYS_timer_settime, CallKind::Signal),
+    // Only calls about other processes matter; 0 is the caller.
+    unless(libc::SYS_setpriority, Unless::Is(1, 0), CallKind::Affect(1)),
+    unless(libc::SYS_ioprio_set, Unless::Is(1, 0), CallKind::Affect(1)),
+    unless(libc::SYS_prlimit64, Unless::Is(0, 0), CallKind::Affect(0)),
+    unless(libc::SYS_sched_setaffinity, Unless::Is(0, 0), CallKind::Affect(0)),
+    unless(libc::SYS_sched_setscheduler, Unless::Is(0, 0), CallKind::Affect(0)),
+    unless(libc::SYS_sched_setparam, Unless::Is(0, 0), CallKind::Affect(0)),
+    unless(libc::SYS_sched_setattr, Unless::Is(0, 0), CallKind::Affect(0)),
+    unless(libc::SYS_ptrace, Unless::IsNoneOf(0, TRACE_OTHERS), CallKind::Affect(1)),
+    watched(libc::SYS_process_vm_writev, CallKind::Affect(0)),
+    unless(libc::SYS_ioctl, Unless::IsNoneOf(1, SET_FLAGS), CallKind::OwnerOf(0)),
+    watched(libc::SYS_mount, CallKind::Final(MOUNTS)),
+    watched(libc::SYS_umount2, CallKind::Final(MOUNTS)),
+    watched(libc::SYS_move_mount, CallKind::Final(MOUNTS)),
+    watched(libc::SYS_fsconfig, CallKind::Final(MOUNTS)),
+    watched(libc::SYS_mount_setattr, CallKind::Final(MOUNTS)),
+    watched(libc::SYS_io_uring_setup, CallKind::Ring),
+    unless(libc::SYS_io_uring_enter, Unless::Is(1, 0), CallKind::Ring),
+    watched(libc::SYS_open_by_handle_at, CallKind::Final("an open by handle")),
+    watched(libc::SYS_msgget, CallKind::Final(IPC)),
+    watched(libc::SYS_semget, CallKind::Final(IPC)),
+    watched(libc::SYS_shmget, CallKind::Final(IPC)),
+    watched(libc::SYS_mq_open, CallKind::Final(IPC)),
+    watched(libc::SYS_mq_unlink, CallKind::Final(IPC)),
+    watched(libc::SYS_add_key, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_keyctl, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_bpf, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_sethostname, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_setdomainname, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_settimeofday, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_clock_settime, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_init_module, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_finit_module, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_delete_module, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_swapon, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_swapoff, CallKind::Final(SYSTEM)),
+    watched(libc::SYS_reboot, CallKind::Final(SYSTEM)),
+];
+
+/// Calls that tell a recorder what a command depends on, besides those in the other lists.
+const READS: &[Watched] = &[
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_access, CallKind::Stat((None, 0))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_readlink, CallKind::Stat((None, 0))),
+    #[cfg(target_arch = "x86_64")]
+    watched(libc::SYS_getdents, CallKind::List(0)),
+    watched(libc::SYS_faccessat, CallKind::Stat((Some(0), 1))),
+    watched(libc::SYS_faccessat2, CallKind::Stat((Some(0), 1))),
+    watched(libc::SYS_readlinkat, CallKind::Stat((Some(0), 1))),
+    watched(libc::SYS_getdents64, CallKind::List(0)),
+    watched(libc::SYS_chdir, CallKind::Stat((None, 0))),
+    watched(libc::SYS_getrandom, CallKind::Random),
+    unless(libc::SYS_rt_sigaction, Unless::IsNull(1), CallKind::Signal),
+];
+
+/// Calls that have another answer in a sandbox, besides those in the other lists.
+const ANSWERS: &[Watched] = &[
+    watched(libc::SYS_fstat, CallKind::StatOf(0)),
+    watched(libc::SYS_getuid, CallKind::Identify),
+    watched(libc::SYS_geteuid, CallKind::Identify),
+    watched(libc::SYS_getgid, CallKind::Identify),
+    watched(libc::SYS_getegid, CallKind::Identify),
+    watched(libc::SYS_setuid, CallKind::Identify),
+    watched(libc::SYS_setgid, CallKind::Identify),
+    watched(libc::SYS_setreuid, CallKind::Identify),
+    watched(libc::SYS_setregid, CallKind::Identify),
+    watched(libc::SYS_setresuid, CallKind::Identify),
+    watched(libc::SYS_setresgid, CallKind::Identify),
+];
+
+/// Calls whose effect depends on other programs.
+const LOCKS: &[Watched] = &[
+    watched(libc::SYS_flock, CallKind::Lock),
+    unless(libc::SYS_fcntl, Unless::IsNoneOf(1, SET_LOCK), CallKind::Lock),
+    // Also without a signal: the call tells whether the process runs.
+    watched(libc::SYS_kill, CallKind::Affect(0)),
+];
+
+/// `F_SETLK`, `F_SETLKW`, and the same for open file descriptions (fcntl(2)).
+const SET_LOCK: &[u32] = &[6, 7, 37, 38];
+
+/// Standard input, and the descriptors in which shells save it during a redirection. They are watched along with those
+/// of the caller, so that a copy to one of them is no use yet.
+pub const INPUT_AND_SAVED: [u32; 4] = [0, 10, 11, 12];
+
+/// Reads of input that cannot be read again.
+const INPUT: &[Watched] = &[unless(libc::SYS_read, Unless::IsNoneOf(0, &[0]), CallKind::Use)];
+
+/// `PTRACE_ATTACH` and `PTRACE_SEIZE`.
+const TRACE_OTHERS: &[u32] = &[16, 0x4206];
+
+/// `FS_IOC_SETFLAGS` and `FS_IOC_FSSETXATTR`, which chattr(1) uses.
+const SET_FLAGS: &[u32] = &[0x4008_6602, 0x401C_5820];
+
+const NETWORK: &str = "a connection to the network";
+const MOUNTS: &str = "a mount";
+const IPC: &str = "a call for System V or POSIX message queues, semaphores or shared memory";
+const SYSTEM: &str = "a change of the system's settings";
+
+/// Returns calls that use an open file, each with the position of the descriptor.
+pub(super) fn uses_of_descriptors() -> impl Iterator<Item = (i64, usize)> {
+    let first = [
+        libc::SYS_read,
+        libc::SYS_readv,
+        libc::SYS_pread64,
+        libc::SYS_preadv,
+        libc::SYS_preadv2,
+        libc::SYS_tee,
+        libc::SYS_recvfrom,
+        libc::SYS_recvmsg,
+        libc::SYS_write,
+        libc::SYS_writev,
+        libc::SYS_pwrite64,
+        libc::SYS_pwritev,
+        libc::SYS_sendto,
+        libc::SYS_sendmsg,
+        libc::SYS_ftruncate,
+        libc::SYS_fcntl,
+        libc::SYS_dup,
+        libc::SYS_dup3,
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_dup2,
+        libc::SYS_sendfile,
+        libc::SYS_splice,
+        libc::SYS_copy_file_range,
+    ];
+    let others = [
+        (libc::SYS_sendfile, 1),
+        (libc::SYS_splice, 2),
+        (libc::SYS_copy_file_range, 2),
+        (libc::SYS_mmap, 4),
+    ];
+    first.into_iter().map(|call| (call, 0)).chain(others)
+}
+
+/// Returns the calls that a filter reports.
+pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
+    let is_all = matches!(watch, WatchedCalls::All | WatchedCalls::AllInSandbox);
+    // A socket alone has no effect, and other calls are in a list of their own.
+    let is_left_out =
+        |call: &Watched| is_all && [libc::SYS_socket, libc::SYS_kill].contains(&call.number);
+    let sets: &[&[Watched]] = match watch {
+        WatchedCalls::ChangesAndInput => &[OPENS, EXECUTIONS, CHANGES, INPUT],
+        WatchedCalls::Changes => &[OPENS, EXECUTIONS, CHANGES],
+        WatchedCalls::All => &[OPENS, EXECUTIONS, CHANGES, READS],
+        WatchedCalls::AllInSandbox => &[OPENS, EXECUTIONS, CHANGES, READS, ANSWERS],
+        WatchedCalls::Opens => &[OPENS, EXECUTIONS],
+        WatchedCalls::Executions => &[EXECUTIONS],
+    };
+    let all = sets.iter().copied().flatten().filter(|call| !is_left_out(call));
+    all.chain(if is_all { LOCKS } else { &[] }).collect()
+}
+
+/// Returns true for a call of another architecture, whose numbers have another meaning.
+pub(super) fn is_foreign(raw: &Call) -> bool {
+    raw.architecture != super::filter::AUDIT_ARCH || raw.number >= super::filter::X32
+}
+
+fn watched_call(raw: &Call) -> Option<&'static Watched> {
+    let all = [OPENS, EXECUTIONS, CHANGES, READS, ANSWERS, LOCKS, INPUT];
+    all.into_iter().flatten().find(|call| call.matches(raw))
+}
+
+impl Watched {
+    /// Returns true if a filter may report a call because of this entry.
+    pub(super) fn matches(&self, call: &Call) -> bool {
+        let low = |at: usize| call.arguments[at] as u32;
+        let is_exempt = match self.unless {
+            Unless::Never | Unless::IsOfDescriptor(_) | Unless::IsOfDescriptorOrMarked(_) => false,
+            Unless::Is(at, number) => low(at) == number,
+            Unless::IsNull(at) => call.arguments[at] == 0,
+            Unless::IsNoneOf(at, numbers) => !numbers.contains(&low(at)),
+        };
+        self.number == call.number && !is_exempt
+    }
+
+    /// Returns true if the call reads the metadata of a file.
+    pub(super) fn is_stat(&self) -> bool {
+        matches!(self.kind, CallKind::Stat(_))
+    }
+}
+
+/// Returns true if the call reads the size and times of a file.
+pub(super) fn is_stat(raw: &Call) -> bool {
+    !is_foreign(raw) && watched_call(raw).is_some_and(Watched::is_stat)
+}
+
+/// Returns true for the forms of fstat(3) that have an empty path, or none.
+pub(super) fn is_stat_of_descriptor(raw: &Call) -> bool {
+    let [directory, path, ..] = raw.arguments;
+    !is_foreign(raw)
+        && has_empty_path_flag(raw)
+        && matches!(raw.number, libc::SYS_newfstatat | libc::SYS_statx)
+        && directory as RawFd != libc::AT_FDCWD
+        && (path == 0 || memory::read(raw.pid, path) == Some([0]))
+}
+
+/// Returns true if an empty path stands for the directory argument of a call.
+fn has_empty_path_flag(raw: &Call) -> bool {
+    let at = match raw.number {
+        libc::SYS_statx | SYS_SETXATTRAT | SYS_REMOVEXATTRAT => 2,
+        libc::SYS_newfstatat | libc::SYS_faccessat2 | libc::SYS_utimensat | SYS_FCHMODAT2 => 3,
+        libc::SYS_fchownat => 4,
+        _ => return false,
+    };
+    raw.arguments[at] as u32 & EMPTY_PATH != 0
+}
+
+/// Returns true if a call may wait, and so be interrupted by a signal, even if nobody watches it.
+#[cfg(target_arch = "x86_64")]
+pub(super) fn may_wait(raw: &Call) -> bool {
+    let second = raw.arguments[1] as i32;
+    match watched_call(raw).map(|call| call.kind) {
+        Some(CallKind::Open(at, _)) => {
+            let path = CallingProcess { pid: raw.pid, has_own_root: true }.path(&raw.arguments, at);
+            path.is_some_and(|path| path.metadata().is_ok_and(|found| found.file_type().is_fifo()))
+        }
+        Some(CallKind::Lock) if raw.number == libc::SYS_flock => {
+            second & (libc::LOCK_NB | libc::LOCK_UN) == 0
+        }
+        Some(CallKind::Lock) => [libc::F_SETLKW, libc::F_OFD_SETLKW].contains(&second),
+        Some(CallKind::Connect | CallKind::Use | CallKind::Ring | CallKind::Final(_)) => true,
+        Some(_) => false,
+        None => ![libc::SYS_dup, libc::SYS_dup2, libc::SYS_dup3, libc::SYS_fcntl, libc::SYS_mmap]
+            .contains(&raw.number),
+    }
+}
+
+/// The process that makes a call.
+pub(super) struct CallingProcess {
+    pub(super) pid: u32,
+    pub(super) has_own_root: bool,
+}
+
+/// Decodes a call. Returns `None` if it does not matter, or if its path cannot be read, because
+/// then the call itself fails.
+pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> {
+    if is_foreign(raw) {
+        return Some(SystemCall::Final("a system call of another architecture"));
+    }
+    let Some(call) = watched_call(raw) else { return decode_use(raw, caller) };
+    let arguments = &raw.arguments;
+    let path = |at: At| {
+        let is_directory =
+            || has_empty_path_flag(raw) && memory::read(caller.pid, arguments[at.1]) == Some([0]);
+        caller
+            .path(arguments, at)
+            .or_else(|| is_directory().then(|| caller.reach(None, vec![b'.'])))
+    };
+    let of_descriptor = |at: usize| PathBuf::from(caller.descriptor(arguments[at] as RawFd));
+    let follows = |follow: Follow| match follow {
+        Follow::Yes => true,
+        Follow::No => false,
+        Follow::UnlessFlag(at) => arguments[at] & libc::AT_SYMLINK_NOFOLLOW as u64 == 0,
+    };
+    let change = match call.kind {
+        CallKind::Open(at, flags) => {
+            let flags = match flags {
+                Flags::Argument(at) => arguments[at],
+                Flags::Structure(at) => {
+                    let word = |offset: u64| {
+                        let address = arguments[at].wrapping_add(offset);
+                        memory::read(caller.pid, address).map(u64::from_ne_bytes)
+                    };
+                    // Absolute paths and links then begin at the directory argument.
+                    if word(RESOLVE_AT)? & libc::RESOLVE_IN_ROOT != 0 {
+                        return Some(SystemCall::Final("an open below another root directory"));
+                    }
+                    word(0)?
+                }
+                Flags::Create => (libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC) as u64,
+            };
+            return Some(SystemCall::Open { path: path(at)?, flags });
+        }
+        CallKind::Execute(at, words) => {
+            return Some(SystemCall::Execute { path: path(at)?, arguments: arguments[words] });
+        }
+        CallKind::Stat(at) => return Some(SystemCall::Stat(path(at)?)),
+        CallKind::StatOf(at) => return Some(SystemCall::Stat(of_descriptor(at))),
+        CallKind::Identify => return Some(SystemCall::Identify),
+        CallKind::Random => return Some(SystemCall::Random(arguments[1], arguments[2] as u32)),
+        CallKind::Signal => return None,
+        CallKind::List(at) => {
+            let size = usize::try_from(arguments[2]).unwrap_or(0);
+            return Some(SystemCall::List {
+                path: of_descriptor(at),
+                descriptor: arguments[at] as RawFd,
+                buffer: (call.number == libc::SYS_getdents64).then_some((arguments[1], size)),
+            });
+        }
+        CallKind::Make(at) => Change::Make(path(at)?),
+        CallKind::Remove(at, flags) => {
+            let flags = flags.map_or(0, |at| arguments[at]);
+            match flags & libc::AT_REMOVEDIR as u64 {
+                0 => Change::Remove(path(at)?),
+                _ => Change::RemoveDirectory(path(at)?),
+            }
+        }
+        CallKind::RemoveDirectory(at) => Change::RemoveDirectory(path(at)?),
+        CallKind::Move(from, to) => Change::Move(path(from)?, path(to)?),
+        CallKind::MoveWithFlags(from, to, flags) => match arguments[flags] as u32 {
+            0 => Change::Move(path(from)?, path(to)?),
+            // A directory moves with everything in it, whichever of the two names it has.
+            libc::RENAME_EXCHANGE if path(to)?.symlink_metadata().is_ok_and(|it| it.is_dir()) => {
+                Change::MoveWithFlags(path(to)?, path(from)?)
+            }
+            _ => Change::MoveWithFlags(path(from)?, path(to)?),
+        },
+        CallKind::Link(from, to) => Change::Link(path(from)?, path(to)?),
+        CallKind::Truncate(at) => Change::Truncate(path(at)?),
+        CallKind::Attributes(at, follow) => Change::Attributes(path(at)?, follows(follow)),
+        CallKind::Owner(at, follow) => Change::Owner(path(at)?, follows(follow)),
+        CallKind::AttributesOf(at) => Change::Attributes(of_descriptor(at), true),
+        CallKind::OwnerOf(at) => Change::Owner(of_descriptor(at), true),
+        CallKind::Lock => return Some(SystemCall::Lock(of_descriptor(0))),
+        CallKind::Bind => match caller.address(arguments)? {
+            Peer::Path(path) => Change::Make(path),
+            Peer::Loopback(_) | Peer::Other => return None,
+        },
+        CallKind::Connect => return Some(SystemCall::Connect(caller.address(arguments)?)),
+        CallKind::Affect(at) => return Some(SystemCall::Affect(arguments[at] as i32)),
+        CallKind::Use => return decode_use(raw, caller),
+        CallKind::Root => return Some(SystemCall::ChangeRoot),
+        CallKind::Ring if io_uring::is_harmless(raw) => return None,
+        CallKind::Ring => return Some(SystemCall::Final("a request through io_uring")),
+        CallKind::Final(what) => return Some(SystemCall::Final(what)),
+    };
+    Some(SystemCall::Change(change))
+}
+
+/// Decodes one of [`uses_of_descriptors`].
+fn decode_use(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> {
+    let [_, second, third, ..] = raw.arguments.map(|it| it as u32);
+    let is_harmless = match raw.number {
+        libc::SYS_fcntl => {
+            ![libc::F_DUPFD, libc::F_DUPFD_CLOEXEC].contains(&(second as i32))
+                || third == INPUT_AND_SAVED[1]
+        }
+        #[cfg(target_arch = "x86_64")]
+        libc::SYS_dup2 => INPUT_AND_SAVED.contains(&second),
+        libc::SYS_dup3 => INPUT_AND_SAVED.contains(&second),
+        libc::SYS_mmap => raw.arguments[3] & libc::MAP_ANONYMOUS as u64 != 0,
+        _ => false,
+    };
+    let used = uses_of_descriptors().filter(|(number, _)| *number == raw.number);
+    let files = used.map(|(_, at)| caller.descriptor(raw.arguments[at] as RawFd).into());
+    (!is_harmless).then(|| SystemCall::Use(files.collect()))
+}
+
+/// Returns the arguments of a program that is about to be executed.
+pub fn read_arguments(pid: u32, address: u64) -> Vec<OsString> {
+    memory::words(pid, address).into_iter().map(OsString::from_vec).collect()
+}
+
+impl CallingProcess {
+    /// Returns the path in an argument, as this process can reach it.
+    fn path(&self, arguments: &[u64; 6], (directory, path): At) -> Option<PathBuf> {
+        let directory = directory.map(|at| arguments[at] as RawFd);
+        // Without a path, utimensat(2) and similar calls mean the descriptor itself.
+        if let (Some(directory), 0) = (directory, arguments[path]) {
+            return Some(self.descriptor(directory).into());
+        }
+        let path = memory::path(self.pid, arguments[path])?;
+        if path.is_empty() {
+            return match directory {
+                Some(directory) if directory != libc::AT_FDCWD => {
+                    Some(self.descriptor(directory).into())
+                }
+                _ => None,
+            };
+        }
+        Some(self.reach(directory, path))
+    }
+
+    fn reach(&self, directory: Option<RawFd>, path: Vec<u8>) -> PathBuf {
+        let base = match directory {
+            _ if path.starts_with(b"/") => match self.own_name(&path) {
+                Some(own) => return own,
+                // Only if necessary: a path through `/proc` costs more than everything else here.
+                None if self.has_own_root => format!("/proc/{}/root", self.pid),
+                None => String::new(),
+            },
+            None | Some(libc::AT_FDCWD) => format!("/proc/{}/cwd/", self.pid),
+            Some(directory) => format!("{}/", self.descriptor(directory)),
+        };
+        PathBuf::from(OsString::from_vec([base.as_bytes(), &path].concat()))
+    }
+
+    /// Translates a path that has another meaning for each process.
+    fn own_name(&self, path: &[u8]) -> Option<PathBuf> {
+        let name = std::str::from_utf8(path).ok()?;
+        let own = match name {
+            "/dev/stdin" => self.descriptor(0),
+            "/dev/stdout" => self.descriptor(1),
+            "/dev/stderr" => self.descriptor(2),
+            _ => match (name.strip_prefix("/dev/fd/"), name.strip_prefix("/proc/self/")) {
+                (Some(number), _) => format!("/proc/{}/fd/{number}", self.pid),
+                (_, Some(rest)) => format!("/proc/{}/{rest}", self.pid),
+                _ => return None,
+            },
+        };
+        Some(own.into())
+    }
+
+    fn descriptor(&self, number: RawFd) -> String {
+        format!("/proc/{}/fd/{number}", self.pid)
+    }
+
+    /// Returns the address in a call of bind(2) or connect(2).
+    fn address(&self, arguments: &[u64; 6]) -> Option<Peer> {
+        const FAMILY: usize = size_of::<libc::sa_family_t>();
+        let family = memory::read::<FAMILY>(self.pid, arguments[1])?;
+        let length = usize::try_from(arguments[2]).unwrap_or(usize::MAX);
+        // `sockaddr_in` and `sockaddr_in6` of ip(7) and ipv6(7).
+        let at = |offset: u64| arguments[1] + offset;
+        let of_internet = |address: IpAddr| {
+            let port = u16::from_be_bytes(memory::read(self.pid, at(2))?);
+            Some(if address.is_loopback() { Peer::Loopback(port) } else { Peer::Other })
+        };
+        match i32::from(libc::sa_family_t::from_ne_bytes(family)) {
+            libc::AF_UNIX => {}
+            libc::AF_INET => return of_internet(memory::read::<4>(self.pid, at(4))?.into()),
+            libc::AF_INET6 => return of_internet(memory::read::<16>(self.pid, at(8))?.into()),
+            _ => return Some(Peer::Other),
+        }
+        let most = length.min(size_of::<libc::sockaddr_un>()).checked_sub(FAMILY)?;
+        let path = memory::bytes(self.pid, arguments[1] + FAMILY as u64, most)?;
+        let end = path.iter().position(|byte| *byte == 0).unwrap_or(path.len());
+        Some(match &path[..end] {
+            [] => Peer::Other,
+            path => Peer::Path(self.reach(None, path.to_vec())),
+        })
+    }
+}

@@ -1,0 +1,100 @@
+//! The state and the resource limits of a process.
+
+use std::time::Duration;
+
+use rustix::time::{ClockId, clock_gettime};
+
+use super::ancestors::status_of;
+use crate::Pid;
+
+/// Returns the largest resident memory that this process has had (proc_pid_status(5)).
+pub fn memory_peak_bytes() -> u64 {
+    let peak = status_of("self", "VmHWM");
+    peak.and_then(|peak| peak.strip_suffix(" kB")?.parse::<u64>().ok()).unwrap_or(0) * 1024
+}
+
+/// Returns the CPU time of this process, without that of its children.
+pub fn own_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
+}
+
+/// Returns the CPU time of a process and of its finished children (proc_pid_stat(5)); zero if it has ended.
+pub fn cpu_time_of(pid: Pid) -> Duration {
+    let status = super::read_proc(pid, "stat").unwrap_or_default();
+    let fields = status.rsplit(')').next().unwrap_or_default().split_whitespace();
+    let ticks: u64 = fields.skip(11).take(4).filter_map(|it| it.parse::<u64>().ok()).sum();
+    Duration::from_millis(ticks.saturating_mul(1000) / rustix::param::clock_ticks_per_second())
+}
+
+/// Returns true if a process was started with this variable, or if that is unknown.
+pub fn has_variable(pid: Pid, name: &str) -> bool {
+    let is_named = |entry: &str| entry.split('=').next() == Some(name);
+    super::read_proc(pid, "environ").is_none_or(|all| all.split('\0').any(is_named))
+}
+
+/// Returns true if less than a tenth of this machine's memory is available (proc_meminfo(5)).
+pub fn is_memory_scarce() -> bool {
+    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
+    let field = |name| text.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
+    field("MemAvailable:").zip(field("MemTotal:")).is_some_and(|(free, all)| free < all / 10)
+}
+
+/// Limits that stop a compiler: those of `ulimit -t`, `-f`, `-d` and `-v`.
+const LIMITS: &[&str] = &["Max cpu time", "Max file size", "Max data size", "Max address space"];
+
+/// Resource limits of a process (proc_pid_limits(5)).
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ResourceLimits(String);
+
+impl ResourceLimits {
+    /// Returns the limits of this process.
+    pub fn own() -> Option<Self> {
+        Self::read("self")
+    }
+
+    /// Returns the limits of another process; `None` if it has ended.
+    pub fn of(pid: Pid) -> Option<Self> {
+        Self::read(&pid.to_string())
+    }
+
+    fn read(pid: &str) -> Option<Self> {
+        let text = super::read_proc(pid, "limits")?;
+        let lines = text.lines().filter(|line| LIMITS.iter().any(|limit| line.starts_with(limit)));
+        Some(Self(lines.collect()))
+    }
+}
+
+/// Returns true if the process has ended, even if nobody has waited for it.
+pub fn has_ended(pid: Pid) -> bool {
+    status_of(&pid.to_string(), "State").is_none_or(|state| state.contains('Z'))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    #[test]
+    fn a_process_that_was_not_waited_for_has_ended() {
+        let mut child = Command::new("sleep").arg("60").spawn().unwrap();
+        assert!(!has_ended(child.id()));
+        child.kill().unwrap();
+        while !has_ended(child.id()) {
+            std::thread::yield_now();
+        }
+        child.wait().unwrap();
+        assert!(has_ended(child.id()));
+    }
+
+    #[test]
+    fn limits_are_compared() {
+        let mut child =
+            Command::new("sh").args(["-c", "ulimit -f 1; exec sleep 60"]).spawn().unwrap();
+        while ResourceLimits::of(child.id()) == ResourceLimits::own() {
+            std::thread::yield_now();
+        }
+        child.kill().unwrap();
+        child.wait().unwrap();
+    }
+}
