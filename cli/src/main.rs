@@ -17,9 +17,9 @@ use args::{
 };
 use clap::Parser;
 use commands::submissions;
-use commands::submissions::deferred::Stage;
 use config::home::with_store;
 use error::CliError;
+use mesh_runner::Stage;
 use rustix::process::{Signal, set_parent_process_death_signal};
 
 fn main() -> std::process::ExitCode {

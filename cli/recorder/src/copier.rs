@@ -13,8 +13,9 @@ use mesh_watch::{PATIENCE, output_relay as relay};
 use parking_lot::Mutex;
 
 use super::host::{Host, HostStream};
-use super::{Kept, print};
+use crate::end::Kept;
 use crate::error::BuildError;
+use crate::recorder::print;
 
 /// Time without output after which that of a command counts as complete, although other programs may still write.
 const SILENCE: Duration = Duration::from_millis(50);

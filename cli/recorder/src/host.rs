@@ -10,7 +10,7 @@ use mesh_watch::streams::Stream;
 use mesh_watch::{Pid, SystemCall};
 use parking_lot::RwLockReadGuard;
 
-use super::Input;
+use crate::descriptors::Input;
 use crate::error::BuildError;
 
 /// Keeps a build from being rolled back.
@@ -50,6 +50,8 @@ pub struct HostedCall {
     pub(super) input: Input,
     /// Standard error is a terminal.
     pub(super) is_terminal: bool,
+    /// Standard error is the same as standard output.
+    pub(super) is_joined: bool,
     pub(super) variant: Option<Digest>,
 }
 
@@ -59,6 +61,7 @@ impl HostedCall {
         store: &Store,
         input: BorrowedFd<'_>,
         is_terminal: bool,
+        is_joined: bool,
         variant: Option<Digest>,
     ) -> Self {
         // `make -j` passes its input to one job at a time, and an empty pipe to the others.
@@ -66,6 +69,6 @@ impl HostedCall {
             Input::Constant => Input::Stream,
             other => other,
         };
-        Self { input, is_terminal, variant }
+        Self { input, is_terminal, is_joined, variant }
     }
 }

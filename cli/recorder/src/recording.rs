@@ -19,8 +19,11 @@ use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process};
 use super::copier::Copier;
 use super::host::Host;
 use super::trace::Trace;
-use super::{Input, Kept, LEFT_RUNNING, RecordedCommand, Recorder, Sink, TOO_LONG};
+use crate::descriptors::{Input, Sink};
+use crate::end::Kept;
 use crate::error::{BuildError, ErrorKind};
+use crate::recorder::{LEFT_RUNNING, TOO_LONG};
+use crate::{RecordedCommand, Recorder};
 
 /// Connections of a command to its surroundings.
 #[derive(Clone, Copy, Debug)]

@@ -20,7 +20,6 @@ use mesh_watch::process::ancestors::{is_of_command, name_of, parent_of, process_
 use mesh_watch::process::{interpreter, sockets};
 use mesh_watch::{Change, Peer, Pid, SystemCall, read_arguments};
 
-use super::INTERRUPTED;
 use super::chance::{self, Chance};
 use super::elsewhere::Supplier;
 use super::inputs::{SECTION_MARK, Section};
@@ -31,6 +30,10 @@ use super::paths::{LINKS_MAX, absolute, is_mount_point, is_writable, process_at,
 use super::replacing::Replaced;
 use super::scripts::is_script_that_compares;
 use super::system::{self, Effect, Habits, Times};
+use crate::recorder::INTERRUPTED;
+
+/// Beginning of the reason for a command that has connected to another program.
+pub(crate) const CONNECTED: &str = "it made a connection";
 
 /// The caller's own terminal.
 const TERMINAL: &str = "/dev/tty";
@@ -546,13 +549,13 @@ impl Trace {
         let path = match peer {
             Peer::Path(path) => path,
             Peer::Loopback(port) if sockets::is_served_by(pid, *port, processes) => return,
-            Peer::Loopback(_) | Peer::Other => return self.doubt("it made a connection"),
+            Peer::Loopback(_) | Peer::Other => return self.doubt(CONNECTED),
         };
         let Some(place) = self.place(path, true, NONE) else { return };
         if !place.exists() {
             self.observe(&place, Look::Kind, NONE);
         } else if !peer.is_name_service() && !self.is_own(&place) {
-            self.doubt(format_args!("it made a connection to {}", place.display()));
+            self.doubt(format_args!("{CONNECTED} to {}", place.display()));
         }
     }
 

@@ -30,10 +30,3 @@ pub(crate) struct PoolArgs {
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
 }
-
-impl PoolArgs {
-    /// Returns true if the flag or the environment asks for other members.
-    pub(crate) fn is_remote_only(&self) -> bool {
-        self.remote_only || crate::config::is_remote_only()
-    }
-}

@@ -10,14 +10,14 @@ use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_store::Store;
-use mesh_supervisor::{BuildEnd, BuildOptions, ExecutionMode, ExecutionResources};
+use mesh_supervisor::{BuildEnd, BuildOptions, ExecutionMode, ExecutionResources, Offers};
 
-use super::pool::build_tools::BuildTools;
 use super::{members, node_status, runtime, stats};
-use crate::args::{BuildArgs, InferArgs, MakeArgs, PoolArgs, ServeCallsArgs, VariableArgs};
+use crate::args::{BuildArgs, InferArgs, MakeArgs, ServeCallsArgs, VariableArgs};
 use crate::config::{self, BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::ui::idle::{self, Circumstances, IdleCause};
+use crate::ui::journal::Journal;
 use crate::ui::report::{Ahead, Peer, Report};
 use crate::ui::{BuildConsole, Summary, Verbosity};
 use crate::{exit, history, tool_call};
@@ -114,13 +114,7 @@ fn verbosity(settings: &BuildSettings) -> Verbosity {
 }
 
 fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOptions, CliError> {
-    let preferred = settings.prefer.value.as_deref().filter(|_| !settings.local.value);
-    let prefer = match preferred.map(members::preferred).transpose() {
-        Ok(peer) => peer.flatten(),
-        // Without a node, there is no member to prefer.
-        Err(error) if error.code() == exit::UNAVAILABLE => None,
-        Err(error) => return Err(error),
-    };
+    let prefer = members::preferred_in(settings)?;
     if let Some(path) =
         settings.watch.value.iter().find(|name| name.is_empty() || name.contains('/'))
     {
@@ -129,7 +123,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
     }
     Ok(BuildOptions {
         watched: settings.watch.value.clone(),
-        remote_tools: None,
+        offers: None,
         rule: Arc::new(settings.send.rule(&VariableArgs::default())?),
         command,
         mode: if settings.eager.value { ExecutionMode::Eager } else { ExecutionMode::Lazy },
@@ -177,15 +171,10 @@ pub(crate) fn warning_without_workers() -> Option<String> {
 
 fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Result<u8, CliError> {
     records.check()?;
-    let place = PoolArgs {
-        remote_only: options.resources.elsewhere == Offload::All,
-        report: records.report.map(Path::to_owned),
-        ..PoolArgs::default()
-    };
-    let tools = Arc::new(BuildTools::new(place, Arc::clone(&options.rule)));
-    let remote_tools =
-        (options.resources.mesh && options.service.is_none()).then(|| Arc::clone(&tools) as _);
-    let options = &BuildOptions { remote_tools, ..options.clone() };
+    let tools = Journal::new(records.report.is_some());
+    let may_offer = options.resources.mesh && options.service.is_none();
+    let options =
+        &BuildOptions { offers: may_offer.then(|| Offers(tools.observer())), ..options.clone() };
     let console = BuildConsole::new(verbosity);
     if records.report.is_some() {
         console.list_sent();
@@ -245,7 +234,11 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
             "planned {thunks} for later; `mesh force FILE` runs those that a file needs"
         ));
     }
-    summary.local_reasons().iter().chain(&tools.summary()).for_each(|reason| console.note(reason));
+    summary
+        .local_reasons()
+        .iter()
+        .chain(&tools.lines_of_build())
+        .for_each(|reason| console.note(reason));
     if store.is_ok() {
         // The build itself is complete.
         let _ = stats::record(&summary, u64::from(options.service.is_none()));

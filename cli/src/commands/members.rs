@@ -9,7 +9,7 @@ use mesh_protocol::thunk::Isolation;
 use mesh_protocol::wire::admission::Roles;
 
 use super::{request_node, unexpected_reply};
-use crate::config::home;
+use crate::config::{BuildSettings, home};
 use crate::error::CliError;
 use crate::exit;
 
@@ -60,9 +60,14 @@ pub(super) fn has_isolating_worker() -> bool {
 
 /// Returns the number of slots of the connected workers.
 pub(super) fn remote_slots() -> u32 {
-    match request_node(&Request::Width) {
-        Ok(Reply::Width(slots)) => slots,
-        _ => peers().map_or(0, |peers| peers.width(&BTreeMap::new())),
+    home::directory().map_or(0, |home| mesh_runner::workers::slots(&home))
+}
+
+/// Returns the member that the settings prefer. Without a node, there is none.
+pub(super) fn preferred_in(settings: &BuildSettings) -> Result<Option<PeerId>, CliError> {
+    match settings.prefer.value.as_deref().filter(|_| !settings.local.value).map(preferred) {
+        Some(Err(error)) if error.code() == exit::UNAVAILABLE => Ok(None),
+        found => found.unwrap_or(Ok(None)),
     }
 }
 

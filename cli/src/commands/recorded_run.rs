@@ -3,10 +3,10 @@
 use std::io;
 use std::time::{Duration, Instant};
 
-use mesh_recorder::{RecordOptions, RecordedCommand, RecordedEnd, Recorder};
+use mesh_recorder::{ItemStreams, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Role};
+use mesh_runner::{Need, Runner, Task};
 use mesh_store::Store;
 
-use super::pool::{Pool, Task};
 use super::{counted, runtime};
 use crate::args::{PoolArgs, RunArgs};
 use crate::config::{BuildSettings, Config, home};
@@ -29,9 +29,10 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         ..RecordOptions::default()
     };
     let started = Instant::now();
-    let (end, member) = if args.remote_only {
-        let task =
-            Task { tag: (), command, options: options.with_own_streams(), items: Vec::new() };
+    let has_no_slot = settings.slots.value == 0 && !settings.local.value && !args.network;
+    let (end, member) = if args.remote_only || has_no_slot {
+        let options = RecordOptions { role: Role::Item(ItemStreams::own()), ..options };
+        let task = Task { tag: (), command, options, items: Vec::new() };
         runtime::start()?.block_on(run_elsewhere(store, task, args, settings.quiet.value))?
     } else {
         args.report.iter().try_for_each(|path| SentLedger::default().write(store, path))?;
@@ -68,24 +69,25 @@ async fn run_elsewhere(
     is_quiet: bool,
 ) -> Result<(RecordedEnd, Option<String>), CliError> {
     let place = PoolArgs {
-        remote_only: true,
+        remote_only: args.remote_only,
         share: args.share.clone(),
         variables: args.variables(),
         report: args.report.clone(),
         ..PoolArgs::default()
     };
-    let mut pool = Pool::open(store, &task.command.directory, &place).await?;
-    pool.start(task);
+    let (options, journal) = super::pool::options(&task.command.directory, &place)?;
+    let mut pool = Runner::open(store, options).await?;
+    pool.submit(task, Need::Anywhere);
     while !pool.is_idle() {
         let Some(finished) = pool.next(true).await? else { continue };
-        pool.write_report(store, &place)?;
+        journal.write_report(store, args.report.as_deref())?;
         let mut end = finished.end?;
         if let Some([stdout, stderr]) = &mut end.output {
             io::copy(stderr, &mut io::stderr()).map_err(CliError::io("standard error"))?;
             io::copy(stdout, &mut io::stdout()).map_err(CliError::io("standard output"))?;
         }
         if !is_quiet {
-            pool.explain_refusals();
+            journal.explain_returns();
         }
         return Ok((end, finished.member));
     }

@@ -9,12 +9,17 @@ use crate::error::CliError;
 /// Number of cores per worker thread. Few are enough, because jobs run in processes and threads of their own.
 const CORES_PER_WAITER: usize = 4;
 
+/// Maximum number of threads for work that blocks. They start only on demand.
+const BLOCKING_THREADS_MAX: usize = 1 << 16;
+
 /// Starts the runtime. Its number of threads is small, because a thread that wakes up also wakes another one:
 /// with two threads, a worker node used a fifth more CPU time.
 pub(crate) fn start() -> Result<Runtime, CliError> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let mut builder = Builder::new_multi_thread();
     builder.worker_threads(cores.div_ceil(CORES_PER_WAITER)).enable_all();
+    // A command that runs has two such threads, and must not wait for its second one.
+    builder.max_blocking_threads(BLOCKING_THREADS_MAX);
     builder.build().map_err(CliError::io("starting threads"))
 }
 

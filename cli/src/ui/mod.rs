@@ -8,6 +8,7 @@ mod build_progress;
 mod gain;
 pub(crate) mod idle;
 mod job_line;
+pub(crate) mod journal;
 mod lease_times;
 pub(crate) mod logging;
 mod node_console;
@@ -31,16 +32,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
+use build_progress::BuildProgress;
+pub(crate) use build_progress::describe;
+pub(crate) use job_line::JobLine;
 use mesh_node::driver::Progress;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_store::Store;
-use parking_lot::Mutex;
-
-use build_progress::BuildProgress;
-pub(crate) use build_progress::describe;
-pub(crate) use job_line::JobLine;
 pub(crate) use node_console::NodeConsole;
+use parking_lot::Mutex;
 use screen::Screen;
 use sent::SentLedger;
 pub(crate) use summary::Summary;

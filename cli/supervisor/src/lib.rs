@@ -35,13 +35,12 @@ pub use mesh_interposer::frame::SOCKET_VARIABLE;
 pub use mode::ExecutionMode;
 pub use output::console::Console;
 pub use pass::SANDBOX_FAILED;
-pub use pass::watched::{RemoteRun, RemoteTools};
 pub use prediction::{PredictedStep, Unmodelled, predict};
 pub use project::BESIDE_ROOT;
 pub use slots::build_command::jobs_limit;
 pub use step::driver::{DriverOptions, ExecutionResources};
 pub use supervisor::{
-    BuildEnd, BuildOptions, CallService, FinishedStep, check_limits, run, run_plain,
+    BuildEnd, BuildOptions, CallService, FinishedStep, Offers, check_limits, run, run_plain,
 };
 
 /// Runs as a helper if this process was started as one: the cleanup process, the orphan handler, a

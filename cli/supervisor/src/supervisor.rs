@@ -78,6 +78,16 @@ const SOCKET: &str = "socket";
 /// Size of `sun_path` (unix(7)), in bytes, including the zero byte at the end.
 const SOCKET_PATH_BYTES: usize = 108;
 
+/// Receiver of the events of watched calls that other members may run.
+#[derive(Clone)]
+pub struct Offers(pub mesh_runner::Observer);
+
+impl std::fmt::Debug for Offers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Offers")
+    }
+}
+
 /// Options of a build.
 #[derive(Clone, Debug)]
 pub struct BuildOptions {
@@ -100,8 +110,8 @@ pub struct BuildOptions {
     pub rule: Arc<mesh_protocol::disclosure::Rule>,
     /// Names of tools whose calls are recorded if no model covers them.
     pub watched: Vec<String>,
-    /// Other members that may run the tools which `watched` names one by one.
-    pub remote_tools: Option<Arc<dyn crate::RemoteTools>>,
+    /// Set if other members may run the tools which `watched` names one by one.
+    pub offers: Option<Offers>,
     /// Runs each step once even if its result is known, and replaces that result.
     pub rerun: bool,
     /// Answers calls from outside instead of running the build command.

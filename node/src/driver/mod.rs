@@ -26,21 +26,20 @@ use mesh_protocol::sched::force::{
     ThunkEvent,
 };
 use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
+use mesh_sandbox::{Engine, EngineError, Outcome};
 use mesh_store::{Store, StoreError};
 use tokio::sync::{mpsc, oneshot, watch};
-
-pub use self::restore::{find_result, restore_outputs};
-pub use self::run_failures::RunFailures;
 
 use self::remote::LocalFallback;
 pub(crate) use self::restore::contains_common_root;
 use self::restore::{find_available, restore};
+pub use self::restore::{find_result, restore_outputs};
+pub use self::run_failures::RunFailures;
 use self::runner::{Runner, RunnerEvent};
 use crate::control::BuildSession;
 use crate::in_place::in_place;
 use crate::leasing::{LeaseUpdate, Leasing};
 use crate::outcome;
-use mesh_sandbox::{Engine, EngineError, Outcome};
 
 /// Maximum number of queued requests. Further senders wait.
 const REQUESTS_MAX: usize = 1024;
@@ -167,9 +166,18 @@ impl Driver {
         slots: u32,
         watcher: Watcher,
     ) -> Self {
-        let fallback = LocalFallback { engine, offload };
+        let fallback = LocalFallback { engine: Some(engine), offload };
         let runner = Runner::of_client(session.client, Some(fallback));
         Self::with_leasing(DriverLoop::new(store, policy, runner, watcher), slots)
+    }
+
+    /// Like [`Driver::start_in_session`], but nothing runs on this machine. A thunk that no other member runs fails.
+    pub fn start_elsewhere(store: Store, session: BuildSession, watcher: Watcher) -> Self {
+        let policy =
+            ForcePolicy { machine_attempts: 1, keep_going: true, ..ForcePolicy::default() };
+        let fallback = LocalFallback { engine: None, offload: Offload::All };
+        let runner = Runner::of_client(session.client, Some(fallback));
+        Self::with_leasing(DriverLoop::new(store, policy, runner, watcher), 1)
     }
 
     fn with_leasing(mut event_loop: DriverLoop, slots: u32) -> Self {

@@ -11,20 +11,21 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::custody::OutputPolicy;
-use mesh_protocol::sched::force::{FailureClass, RunId};
+use mesh_protocol::sched::force::{Failure, FailureClass, RunId};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::{Isolation, Thunk};
+use mesh_sandbox::Engine;
 use tokio::time::Instant;
 
 use super::runner::{EngineRunner, RunnerEvent};
 use super::{Load, Offload};
 use crate::deadline::sleep_until;
 use crate::leasing::client::{Client, LeaseUpdate, LeasingEvent, LeasingRequest};
-use mesh_sandbox::Engine;
 
 /// Local engine of a driver that uses a leasing task.
 pub(super) struct LocalFallback {
-    pub(super) engine: Arc<dyn Engine>,
+    /// Without one, a thunk that would run here fails instead.
+    pub(super) engine: Option<Arc<dyn Engine>>,
     pub(super) offload: Offload,
 }
 
@@ -49,7 +50,7 @@ pub(super) struct LeasingRunner {
 
 /// Runs in this process: as many as it has slots, and at least one.
 struct LocalRuns {
-    engine: EngineRunner,
+    engine: Option<EngineRunner>,
     offload: Offload,
     /// Runs whose inputs may not be in the store.
     blocked: BTreeSet<RunId>,
@@ -69,7 +70,7 @@ enum RemoteEvent {
 impl LeasingRunner {
     pub(super) fn new(client: Client, fallback: Option<LocalFallback>) -> Self {
         let local = fallback.map(|LocalFallback { engine, offload }| LocalRuns {
-            engine: EngineRunner::new(engine),
+            engine: engine.map(EngineRunner::new),
             offload,
             blocked: BTreeSet::new(),
             waiting: VecDeque::new(),
@@ -150,9 +151,10 @@ impl LeasingRunner {
 
     /// Stops all runs on the local engine and returns it, for use without the leasing task.
     pub(super) fn take_engine(&mut self) -> Option<EngineRunner> {
-        let mut local = self.local.take()?;
-        local.running.iter().for_each(|run| local.engine.stop(*run));
-        Some(local.engine)
+        let LocalRuns { engine, running, .. } = self.local.take()?;
+        let mut engine = engine?;
+        running.into_iter().for_each(|run| engine.stop(run));
+        Some(engine)
     }
 
     /// Returns the next event. Cancel-safe: no event is lost.
@@ -298,7 +300,12 @@ impl LeasingRunner {
 
     fn run_locally(&mut self, run: RunId, reason: &str) -> Option<RunnerEvent> {
         let (name, thunk) = self.runs.get(&run)?;
-        self.local.as_mut()?.blocked.insert(run);
+        let local = self.local.as_mut()?;
+        if local.engine.is_none() {
+            self.forget(run);
+            return Some(RunnerEvent::Ended(run, Err(Failure::of_machine(reason))));
+        }
+        local.blocked.insert(run);
         Some(RunnerEvent::FellBack(run, *name, Arc::clone(thunk), reason.into()))
     }
 
@@ -308,9 +315,9 @@ impl LeasingRunner {
         while local.running.len() < bound
             && let Some(run) = local.waiting.pop_front()
         {
-            if let Some((name, thunk)) = self.runs.get(&run) {
+            if let Some(((name, thunk), engine)) = self.runs.get(&run).zip(local.engine.as_mut()) {
                 local.running.insert(run);
-                local.engine.start(run, *name, Arc::clone(thunk));
+                engine.start(run, *name, Arc::clone(thunk));
             }
         }
     }
@@ -354,8 +361,8 @@ impl LocalRuns {
         let was_here = self.has(run);
         self.blocked.remove(&run);
         self.waiting.retain(|waiting| *waiting != run);
-        if self.running.remove(&run) {
-            self.engine.stop(run);
+        if let (true, Some(engine)) = (self.running.remove(&run), &mut self.engine) {
+            engine.stop(run);
         }
         was_here
     }
@@ -371,8 +378,8 @@ async fn changed(load: &mut tokio::sync::watch::Receiver<Load>) -> Load {
 }
 
 async fn ran(local: &mut Option<LocalRuns>) -> RunnerEvent {
-    match local {
-        Some(local) => local.engine.next().await,
+    match local.as_mut().and_then(|local| local.engine.as_mut()) {
+        Some(engine) => engine.next().await,
         None => std::future::pending().await,
     }
 }

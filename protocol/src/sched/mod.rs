@@ -27,6 +27,7 @@ pub mod lease;
 pub mod level;
 pub mod member;
 pub mod offer;
+pub mod offload;
 pub mod placement;
 pub mod policy_name;
 pub mod relay;

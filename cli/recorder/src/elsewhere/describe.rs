@@ -134,7 +134,7 @@ impl<'a> Describer<'a> {
         }
         self.sharing.check_content(place)?;
         if has_attributes(place) {
-            return Err(OnlyHere(format!("{} has extended attributes", place.display())));
+            return Err(only_here(format!("{} has extended attributes", place.display())));
         }
         let digest = if self.is_inline(length) {
             let bytes = files::read(place, INLINE_BYTES).map_err(only_here)?;

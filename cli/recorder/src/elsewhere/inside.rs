@@ -33,8 +33,9 @@ use super::{
 };
 use crate::inputs::Section;
 use crate::observation::{Contents, DIRECTORY, FILE, Observation, Status};
+use crate::recorder::LEFT_RUNNING;
 use crate::trace::Trace;
-use crate::{LEFT_RUNNING, changes, system};
+use crate::{changes, system};
 
 /// The command, and what it inherits on the requester's machine.
 #[derive(Debug, Serialize, Deserialize)]

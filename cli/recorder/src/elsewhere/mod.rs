@@ -27,6 +27,7 @@ mod describe;
 mod inside;
 mod installation;
 mod listing;
+mod only_here;
 mod plan;
 mod requester;
 mod sharing;
@@ -35,7 +36,6 @@ mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
-use std::fmt::Display;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -54,6 +54,8 @@ use serde::{Deserialize, Serialize};
 
 use self::describe::Describer;
 pub use self::inside::run_if_asked;
+pub use self::only_here::OnlyHere;
+use self::only_here::{NEEDS_OWN_RUN, only_here, printable};
 pub use self::plan::RemotePlanner;
 use self::sharing::Sharing;
 pub(super) use self::supply::Supplier;
@@ -63,8 +65,9 @@ use super::inputs::{Inputs, Section};
 use super::manifest::{Manifest, Observations};
 use super::observation::{Observation, Status};
 use super::paths::{is_writable, steps};
-use super::{RecordedEnd, Recorder, TOO_LONG, system};
+use super::{RecordedEnd, Recorder, system};
 use crate::error::BuildError;
+use crate::recorder::TOO_LONG;
 
 /// Directory of mesh in the sandbox.
 const OWN: &str = "/.mesh";
@@ -98,12 +101,6 @@ const SECTIONS_MAX: usize = 1000;
 
 const REPORT_FORMAT: Format = Format { magic: *b"\x89MREPRT\x05", bytes_max: REPORT_BYTES_MAX };
 
-/// Maximum length of a reason in a report, in characters.
-const DOUBT_CHARS_MAX: usize = 500;
-
-/// Reason with which a command stops if its result depends on chance or time, and a memo may know its thunk.
-const NEEDS_OWN_RUN: &str = "it depends on chance or on the time";
-
 /// Observations and changes of a command in a sandbox.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Report {
@@ -124,7 +121,7 @@ struct Report {
 
 impl Report {
     fn check_doubt(&self) -> Result<(), OnlyHere> {
-        self.doubt.as_deref().map_or(Ok(()), |doubt| Err(OnlyHere(printable(doubt))))
+        self.doubt.as_deref().map_or(Ok(()), |doubt| Err(OnlyHere::of_report(doubt)))
     }
 
     /// Fails if the command has missed a path that this machine already had at that time. A sandbox that cannot ask
@@ -137,7 +134,7 @@ impl Report {
             !system::is_python_cache(path) && born.is_ok_and(|born| born <= time)
         });
         missed.map_or(Ok(()), |path| {
-            Err(OnlyHere(format!("{} was not sent", printable(&path.to_string_lossy()))))
+            Err(only_here(format!("{} was not sent", printable(&path.to_string_lossy()))))
         })
     }
 
@@ -149,7 +146,7 @@ impl Report {
         }
         for path in self.refused.iter().map(Path::new) {
             if is_writable(path, true) || is_writable(path, false) {
-                return Err(OnlyHere(format!(
+                return Err(only_here(format!(
                     "it tried to change {}",
                     printable(&path.to_string_lossy())
                 )));
@@ -176,21 +173,6 @@ pub enum Use {
 
 /// Paths that a command used.
 pub type Footprint = BTreeMap<PathBuf, Use>;
-
-/// Reason why a command has to run on this machine.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct OnlyHere(pub String);
-
-impl OnlyHere {
-    /// Returns true if another member can run the command as a [new one](super::RecordOptions::is_new).
-    pub fn needs_own_run(&self) -> bool {
-        self.0 == NEEDS_OWN_RUN
-    }
-}
-
-fn only_here(error: impl Display) -> OnlyHere {
-    OnlyHere(error.to_string())
-}
 
 /// Files that a command will probably use.
 #[derive(Clone, Debug, Default)]
@@ -299,7 +281,7 @@ impl RemoteCommand {
             {
                 report.changes.insert(path, change);
             } else if !system::is_python_cache(place) {
-                return Err(OnlyHere(format!(
+                return Err(only_here(format!(
                     "it changed {}, which other members may not change in this way",
                     printable(&path.to_string_lossy())
                 )));
@@ -412,7 +394,7 @@ impl Recorder {
                 && (observation.is_of_changed_directory(&path) || system::is_python_cache(&path));
             let here = observation.here(&path, &self.store).or(may_differ.then_some(observation));
             let changed = || {
-                OnlyHere(format!(
+                only_here(format!(
                     "{} has changed, or was not sent",
                     printable(&name.to_string_lossy())
                 ))
@@ -449,11 +431,6 @@ fn is_direct(place: &Path, change: &Change, earlier: &Changes) -> bool {
         && !place.ancestors().skip(usize::from(!is_directory)).any(is_link)
         && !(is_directory && place.is_file())
         && place.parent().and_then(Status::at).is_none_or(|parent| parent.mode & libc::S_ISGID == 0)
-}
-
-/// Makes the text of another member safe for a terminal.
-fn printable(text: &str) -> String {
-    text.chars().filter(|it| !it.is_control()).take(DOUBT_CHARS_MAX).collect()
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ impl RemotePlanner {
         prediction: &Prediction,
         options: RecordOptions,
     ) -> Result<RemoteCommand, OnlyHere> {
-        let command = command.without_dropped_variables(options.is_test);
+        let command = command.without_dropped_variables(options.is_test());
         let key = command.key_of_many(&self.store, options).map_err(only_here)?;
         let variables = self.sharing.rule.outgoing(&command.environment, &command.words);
         let variables = Variables(variables.map_err(only_here)?);
@@ -119,7 +119,7 @@ impl RemotePlanner {
                     .filter(|it| it.is_file())
                     .map(|it| (it.clone(), Use::Read)),
             );
-            own.extend(options.is_test.then(|| (command.directory.clone(), Use::Listed)));
+            own.extend(options.is_test().then(|| (command.directory.clone(), Use::Listed)));
         }
         for (path, used) in &prediction.own {
             own.entry(path.clone())
@@ -144,7 +144,7 @@ impl RemotePlanner {
         let thunk = Arc::new(Thunk::try_from(spec).map_err(only_here)?);
         let (name, bytes) = thunk.encode().map_err(only_here)?;
         self.store.put_bytes(&bytes).map_err(only_here)?;
-        let (store, is_test) = (self.store.clone(), options.is_test);
+        let (store, is_test) = (self.store.clone(), options.is_test());
         Ok(RemoteCommand {
             name,
             thunk,
@@ -209,10 +209,10 @@ impl RemotePlanner {
             user: (geteuid().as_raw(), getegid().as_raw()),
             umask: umask.unwrap_or(0o022),
             compares_times: command.compares_times,
-            is_test: options.is_test,
-            is_joined: options.is_joined,
-            has_input: options.has_input,
-            nonce: (options.is_test || options.is_new).then(|| RandomState::new().hash_one(())),
+            is_test: options.is_test(),
+            is_joined: options.streams().is_joined,
+            has_input: options.streams().has_input,
+            nonce: (options.is_test() || options.is_new).then(|| RandomState::new().hash_one(())),
         };
         // The words are only there for people who watch the worker.
         let words = command.words.iter().map(|word| word.to_string_lossy().into_owned());
@@ -299,7 +299,7 @@ fn parse<T: std::str::FromStr<Err: std::fmt::Display>>(
 ) -> Result<T, OnlyHere> {
     let text = text.as_ref();
     text.to_str()
-        .ok_or_else(|| OnlyHere(format!("{} is not UTF-8", text.display())))?
+        .ok_or_else(|| only_here(format!("{} is not UTF-8", text.display())))?
         .parse()
         .map_err(only_here)
 }

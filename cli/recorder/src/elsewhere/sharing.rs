@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use mesh_protocol::disclosure::{self, Rule};
 
-use super::{OnlyHere, printable};
+use super::{OnlyHere, only_here, printable};
 use crate::private_files::{has_credentials, has_secret_name};
 use crate::project::root_of;
 use crate::{RecordedCommand, system};
@@ -184,7 +184,7 @@ impl Sharing {
             return Ok(());
         }
         let place = printable(&place.to_string_lossy());
-        Err(OnlyHere(format!(
+        Err(only_here(format!(
             "it asked for {place}, which mesh does not send to other members (--share with this path \
              allows it)"
         )))

@@ -191,7 +191,10 @@ fn a_member_gets_only_files_of_the_project_or_named_ones() {
         bench.command.refusal = None;
         assert!(bench.ask(path, used).is_none(), "{path}");
         assert!(bench.ask("work/in", Use::Read).is_none(), "after {path}");
-        assert!(bench.adopt(&bench.report()).unwrap_err().0.contains("--share"), "{path}");
+        assert!(
+            bench.adopt(&bench.report()).unwrap_err().to_string().contains("--share"),
+            "{path}"
+        );
     }
 }
 

@@ -10,7 +10,6 @@ use std::io::{self, Read, Seek, Write};
 use std::ops::ControlFlow;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Parser;
@@ -18,14 +17,13 @@ use mesh_node::submissions::{JobVariables, SubmissionResult};
 use mesh_protocol::codec::{Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, OutputRef};
-use mesh_protocol::thunk::Thunk;
 use mesh_protocol::wire::submission::{Submission, SubmissionId};
-use mesh_recorder::{OnlyHere, RecordedCommand, Recorder, RemoteResult};
+use mesh_recorder::{RecordedCommand, Recorder, RemoteResult};
+use mesh_runner::{Deferred, Stage};
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
 use crate::args::{Args, Command};
-use crate::commands::pool::item::Items;
 use crate::commands::{counted, print_bytes, test, xargs};
 use crate::config::home;
 use crate::error::CliError;
@@ -34,32 +32,6 @@ use crate::ui::stderr;
 
 /// Note in a job of tests that one of those that ran before the submission has failed.
 const FAILED_HERE: &[u8] = b"a test failed before the submission";
-
-/// One command of a job.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Deferred {
-    /// Words by which the command line recognises it: items, or the names of a suite and its tests.
-    pub(crate) items: Items,
-    pub(crate) output: OutputRef,
-    /// Paths that it is expected to change.
-    pub(crate) written: Vec<OsString>,
-    #[serde(skip)]
-    pub(crate) result: Option<RemoteResult>,
-    #[serde(skip)]
-    pub(crate) thunk: Option<Arc<Thunk>>,
-    /// Its encoded variables, which no other member may store.
-    #[serde(skip)]
-    pub(crate) environment: Vec<u8>,
-}
-
-/// Part of its work that a command line does.
-pub(crate) enum Stage {
-    Whole,
-    /// It runs the first command, and adds the others here.
-    Submit(Vec<Deferred>),
-    /// It continues with these. The first stage has printed these bytes, which nobody has seen yet.
-    Resume(Vec<Deferred>, Vec<u8>),
-}
 
 /// Everything that `mesh result` needs to finish a job.
 #[derive(Serialize, Deserialize)]
@@ -172,7 +144,7 @@ pub(super) fn shortfall(
         match report.as_ref().map(|report| recorder.code_in(report, submitted)) {
             Some(Ok(exit::SUCCESS | test::SKIPPED)) => {}
             Some(Ok(_)) => failed += 1,
-            Some(Err(OnlyHere(reason))) => reasons.push(reason),
+            Some(Err(reason)) => reasons.push(reason.to_string()),
             None => reasons.push("it failed".to_owned()),
         }
     }

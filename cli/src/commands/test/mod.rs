@@ -21,7 +21,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
 use std::time::Duration;
 
-use mesh_recorder::{InputChecker, RecordOptions, RecordedCommand, RecordedEnd};
+use mesh_recorder::{InputChecker, RecordOptions, RecordedCommand, RecordedEnd, Role};
+use mesh_runner::{Finished, Need, Runner, Stage, Task};
 use mesh_store::Store;
 
 use self::blame::ShardEnd;
@@ -31,12 +32,11 @@ use self::report::{Report, TestResult};
 pub(super) use self::runner::SKIPPED;
 use self::runner::{Suite, Test, Verdict};
 use self::shards::Shards;
-use super::pool::{Finished, Pool, Task};
-use super::submissions::deferred::Stage;
 use super::{counted, print_line, runtime};
 use crate::args::TestArgs;
 use crate::error::CliError;
 use crate::exit;
+use crate::ui::journal::Journal;
 use crate::ui::stderr;
 
 /// Maximum size of the output of one test that is kept. The middle of a longer one is left out.
@@ -79,7 +79,8 @@ struct Run<'a, 'r> {
     args: &'a TestArgs,
     store: &'a Store,
     suites: Vec<SuiteRun>,
-    pool: Pool<Shard>,
+    pool: Runner<Shard>,
+    journal: Journal,
     report: &'a mut Report<'r>,
     code: u8,
 }
@@ -121,12 +122,13 @@ fn run_suites<'a>(
     });
     let suites = suites.collect::<Result<_, CliError>>()?;
     runtime::start()?.block_on(async {
-        let pool = Pool::open(store, &directory, &args.pool).await?;
-        let mut run = Run { args, store, suites, pool, report, code: exit::SUCCESS };
+        let (options, journal) = super::pool::options(&directory, &args.pool)?;
+        let pool = Runner::open(store, options).await?;
+        let mut run = Run { args, store, suites, pool, journal, report, code: exit::SUCCESS };
         let ended = run.all(stage).await;
         // Verdicts are kept whatever has ended the run.
         run.suites.iter().filter(|it| it.has_changed).try_for_each(|it| it.record.write())?;
-        run.pool.write_report(store, &args.pool)?;
+        run.journal.write_report(store, args.pool.report.as_deref())?;
         ended.map(|()| run.pool.signalled.unwrap_or(run.code))
     })
 }
@@ -180,7 +182,7 @@ impl Run<'_, '_> {
         self.run_shards().await?;
         self.report.close();
         if !self.args.quiet {
-            self.pool.explain_refusals();
+            self.journal.explain_returns();
         }
         Ok(())
     }
@@ -191,7 +193,10 @@ impl Run<'_, '_> {
         for (at, SuiteRun { suite, record, .. }) in self.suites.iter().enumerate() {
             match record.listing.filter(|it| !self.args.no_memo && checker.change(it).is_none()) {
                 Some(inputs) => self.pool.expect(|| inputs.footprint(self.store)),
-                None => self.pool.start_here(task((at, Vec::new()), suite.listing.clone(), None)),
+                None => self.pool.submit(
+                    task((at, Vec::new()), suite.listing.clone(), None, self.args),
+                    Need::Here,
+                ),
             }
         }
         while !self.pool.is_idle() {
@@ -312,7 +317,7 @@ impl Run<'_, '_> {
             while self.pool.has_room()
                 && let Some(task) = self.next_shard(self.pool.width())
             {
-                self.pool.start(task);
+                self.pool.submit(task, Need::Anywhere);
             }
             if self.pool.is_idle() {
                 return Ok(());
@@ -341,13 +346,13 @@ impl Run<'_, '_> {
         let run = &self.suites[shard.0];
         let words = run.suite.runner.run(&run.tests(&shard.1));
         let command = RecordedCommand { words, ..run.suite.listing.clone() };
-        task(shard, command, self.args.timeout.map(Duration::from))
+        task(shard, command, self.args.timeout.map(Duration::from), self.args)
     }
 
     /// Runs tests again whose failure may be due to mesh, so that only the verdict of a plain run counts.
     fn start_unwatched(&mut self, mut task: Task<Shard>) {
         task.options.is_unwatched = true;
-        self.pool.start_here(task);
+        self.pool.submit(task, Need::Here);
     }
 
     fn on_end(&mut self, finished: Finished<Shard>) -> Result<(), CliError> {
@@ -374,7 +379,7 @@ impl Run<'_, '_> {
         let mut doubted = Vec::from_iter(doubted.map(|(at, _)| at));
         if !doubted.is_empty() {
             doubted.sort_unstable();
-            self.pool.start_here(self.task_of((suite, doubted)));
+            self.pool.submit(self.task_of((suite, doubted)), Need::Here);
         }
         let run = &mut self.suites[suite];
         run.shards.fixed.extend(blame.again);
@@ -483,8 +488,15 @@ impl SuiteRun {
     }
 }
 
-fn task(tag: Shard, command: RecordedCommand, timeout: Option<Duration>) -> Task<Shard> {
-    let options = RecordOptions { is_test: true, timeout, ..RecordOptions::default() };
+fn task(
+    tag: Shard,
+    command: RecordedCommand,
+    timeout: Option<Duration>,
+    args: &TestArgs,
+) -> Task<Shard> {
+    let has_network = args.pool.network;
+    let options =
+        RecordOptions { role: Role::Test, has_network, timeout, ..RecordOptions::default() };
     Task { tag, command, options, items: Vec::new() }
 }
 

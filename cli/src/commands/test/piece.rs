@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use mesh_recorder::{RecordedCommand, RecordedEnd};
+use mesh_runner::Need;
 
 use super::blame::noted;
 use super::record::LastRun;
@@ -48,10 +49,10 @@ impl Run<'_, '_> {
         let count = u32::try_from(tests.len()).unwrap_or(u32::MAX).saturating_add(1);
         let timeout = timeout.map(|each| each.saturating_mul(count).min(TIMEOUT_MAX));
         let command = RecordedCommand { words, ..run.suite.listing.clone() };
-        let mut task = task((suite, piece.positions.clone()), command, timeout);
+        let mut task = task((suite, piece.positions.clone()), command, timeout, self.args);
         // Nobody needs to follow the system calls of a command whose verdicts are not remembered.
-        task.options.has_network = run.record.one_piece.is_some();
-        self.pool.start_here(task);
+        task.options.has_network |= run.record.one_piece.is_some();
+        self.pool.submit(task, Need::Here);
     }
 
     /// Reports the tests of a piece that has ended, or starts it again.

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mesh_protocol::name::Digest;
-use mesh_recorder::{InputChecker, Inputs, RecordOptions, RecordedCommand};
+use mesh_recorder::{InputChecker, Inputs, RecordOptions, RecordedCommand, Role};
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
@@ -74,7 +74,7 @@ impl Record {
         for name in SERIAL_NUMBERS {
             command.environment.entry(name.into()).and_modify(|value| value.clear());
         }
-        let options = RecordOptions { is_test: true, ..RecordOptions::default() };
+        let options = RecordOptions { role: Role::Test, ..RecordOptions::default() };
         let surroundings = command.key_of_many(store, options)?;
         if record.surroundings.replace(surroundings) != Some(surroundings) {
             record.listing = None;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use mesh_runner::Deferred;
+
 use super::Run;
-use crate::commands::submissions::deferred::Deferred;
 use crate::error::CliError;
 
 /// Number of cores for which the shards of a job are sized.

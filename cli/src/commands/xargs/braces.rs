@@ -1,6 +1,6 @@
 //! Decides what a pair of braces in a command means: a replacement string of GNU parallel, or text for the command.
 
-use crate::commands::pool::item::Part;
+use mesh_runner::Part;
 
 /// Replacement strings of GNU parallel that mesh lacks, without their braces and positions. Those that are common
 /// words, such as `{host}`, are missing: they are text there too, unless `--plus` is given.

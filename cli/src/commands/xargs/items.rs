@@ -5,9 +5,10 @@ use std::io::{BufRead, BufReader, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
+use mesh_runner::Items;
+
 use crate::args::XargsArgs;
 use crate::commands::input;
-use crate::commands::pool::item::Items;
 use crate::error::CliError;
 use crate::exit;
 

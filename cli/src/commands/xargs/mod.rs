@@ -16,16 +16,14 @@ use std::time::{Duration, Instant};
 
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::Digest;
-use mesh_recorder::{RecordOptions, RecordedCommand, occurrence_of};
+use mesh_recorder::{ItemStreams, RecordOptions, RecordedCommand, Role, occurrence_of};
+use mesh_runner::{Deferred, Finished, Items, Need, Runner, Stage, Task};
 use mesh_store::Store;
 
 use self::items::AllItems;
 use self::records::{JobLog, write_results};
 use self::shell::Surroundings;
 use self::template::{Syntax, Template, left_alone, quoted};
-use super::pool::item::Items;
-use super::pool::{Finished, Pool, Task};
-use super::submissions::deferred::{Deferred, Stage};
 use super::{counted, print_bytes, print_line, runtime};
 use crate::args::{Halt, XargsArgs};
 use crate::error::CliError;
@@ -84,8 +82,9 @@ pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<
         false => (all, None),
     };
     let runtime = runtime::start()?;
+    let (options, journal) = super::pool::options(&directory, &args.pool)?;
     let mut run = Run {
-        pool: runtime.block_on(Pool::open(store, &directory, &args.pool))?,
+        pool: runtime.block_on(Runner::open(store, options))?,
         typed: args.command.iter().collect(),
         rule: super::pool::rule_of(&args.pool)?,
         template,
@@ -107,11 +106,11 @@ pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<
         _ => runtime.block_on(run.all(all)),
     };
     run.line.close();
-    run.pool.write_report(store, &args.pool).and(ended)?;
+    journal.write_report(store, args.pool.report.as_deref()).and(ended)?;
     if !args.quiet {
         let seconds = run.begin.elapsed().as_secs_f64();
         stderr::write_line(format_args!("mesh: {}, {seconds:.1} s", run.counts));
-        run.pool.explain_refusals();
+        journal.explain_returns();
     }
     let code = match (args.halt, run.counts.first_failure) {
         (Halt::Soon(1) | Halt::Now(1), Some(code)) => code,
@@ -188,7 +187,7 @@ impl fmt::Display for Counts {
 }
 
 struct Run<'a> {
-    pool: Pool<Turn>,
+    pool: Runner<Turn>,
     /// Words of the command line. Other items come from a list.
     typed: HashSet<&'a OsString>,
     rule: Rule,
@@ -274,9 +273,9 @@ impl Run<'_> {
         match submitted {
             Some(submitted) => match self.pool.adopt(task, submitted)? {
                 Ok(job) => self.on_end(job).await?,
-                Err(task) => self.pool.start(task),
+                Err(task) => self.pool.submit(task, Need::Anywhere),
             },
-            None => self.pool.start(task),
+            None => self.pool.submit(task, Need::Anywhere),
         }
         Ok(())
     }
@@ -296,6 +295,8 @@ impl Run<'_> {
         command.listed = items.iter().filter(is_listed).cloned().collect();
         self.rule.prepare(&mut command.environment);
         let options = RecordOptions {
+            role: Role::Item(ItemStreams::default()),
+            has_network: self.args.pool.network,
             is_new: self.args.no_memo,
             occurrence,
             timeout: self.args.timeout.map(Duration::from),
@@ -308,7 +309,7 @@ impl Run<'_> {
     async fn on_end(&mut self, mut job: Job) -> Result<(), CliError> {
         if has_failed(&job) && job.task.tag.attempt < self.args.retries && !self.pool.is_halted() {
             job.task.tag.attempt += 1;
-            self.pool.start_here(job.task);
+            self.pool.submit(job.task, Need::Here);
             return Ok(());
         }
         self.counts.add(&job);

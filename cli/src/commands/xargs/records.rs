@@ -8,9 +8,10 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
+use mesh_runner::Items;
+
 use super::{Job, line_of};
 use crate::commands::output_file;
-use crate::commands::pool::item::Items;
 use crate::error::CliError;
 
 const HEADER: &str = "Seq\tHost\tStarttime\tJobRuntime\tSend\tReceive\tExitval\tSignal\tCommand\n";

@@ -5,9 +5,10 @@ use std::ffi::{OsStr, OsString};
 use std::ops::Range;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 
+use mesh_runner::Part;
+
 use super::braces::{Braces, Meaning, perl_expression};
 use super::shell::{Shell, Surroundings};
-use crate::commands::pool::item::Part;
 use crate::error::CliError;
 use crate::exit;
 

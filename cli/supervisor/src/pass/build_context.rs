@@ -2,21 +2,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use mesh_frontend::{Call, Frontends, PlannedThunk, Settings};
+use mesh_node::driver::Offload;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
 use mesh_recorder::{BuildError, ErrorKind};
+use mesh_runner::{DispatchOptions, Dispatcher, OffloadPolicy, Reach};
 use mesh_sandbox::BestEngine;
 use mesh_store::Store;
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 
-use super::watched::RemoteTools;
 use super::workers::Workers;
 use crate::interpose::tools::InterposedTools;
 use crate::output::console::Console;
@@ -24,7 +26,7 @@ use crate::pass::failures::FoundErrors;
 use crate::project;
 use crate::slots::pace::Pace;
 use crate::step::CallKey;
-use crate::supervisor::{BuildOptions, FinishedStep};
+use crate::supervisor::{BuildOptions, FinishedStep, Offers};
 
 /// State that all passes of one build share.
 pub(crate) struct BuildContext {
@@ -38,7 +40,8 @@ pub(crate) struct BuildContext {
     pub(super) watched: Vec<String>,
     /// Rule for what leaves this machine.
     pub(crate) rule: Arc<mesh_protocol::disclosure::Rule>,
-    pub(super) remote_tools: Option<Arc<dyn RemoteTools>>,
+    /// Set if other members may run the calls of those tools. The first call opens the dispatcher.
+    dispatch: Option<(DispatchOptions, OnceLock<Arc<Dispatcher>>)>,
     /// Root directory of the project.
     pub(crate) root: PathBuf,
     /// Relocation of the project, so that its path does not matter.
@@ -88,6 +91,18 @@ impl BuildContext {
             home: Some(home.to_owned()),
             rule: Arc::clone(&options.rule),
         };
+        let reach =
+            if options.resources.elsewhere == Offload::All { Reach::All } else { Reach::Rest };
+        let dispatch = options.offers.clone().map(|Offers(observer)| DispatchOptions {
+            home: home.to_owned(),
+            directory: start,
+            // A single call is done sooner here.
+            policy: OffloadPolicy { jobs: 1, reach, has_own_cores: true },
+            shared: Vec::new(),
+            rule: Arc::clone(&options.rule),
+            prefer: options.resources.prefer,
+            observer,
+        });
         Ok(Self {
             store,
             engine,
@@ -96,7 +111,7 @@ impl BuildContext {
             home: home.to_owned(),
             watched: options.watched.clone(),
             rule: Arc::clone(&options.rule),
-            remote_tools: options.remote_tools.clone(),
+            dispatch: dispatch.map(|options| (options, OnceLock::new())),
             root,
             relocation,
             console,
@@ -113,6 +128,13 @@ impl BuildContext {
             infer_us: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
         })
+    }
+
+    /// Returns the dispatcher for the calls of named tools, if other members may run them. May block.
+    pub(super) fn dispatcher(&self, runtime: &Handle) -> Option<&Arc<Dispatcher>> {
+        let (options, opened) = self.dispatch.as_ref()?;
+        let open = || runtime.block_on(Dispatcher::open(&self.store, options.clone()));
+        Some(opened.get_or_init(open))
     }
 
     /// Returns the relocation for a call whose result may be independent of the project's path.

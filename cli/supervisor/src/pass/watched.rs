@@ -8,18 +8,19 @@ use std::ffi::OsString;
 use std::fmt::{self, Debug};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::pin::{Pin, pin};
+use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mesh_frontend::{Call, LocalReason};
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_recorder::host::{Host, HostedCall, Permit};
 use mesh_recorder::{
-    BuildError, ErrorKind, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Use,
+    BuildError, ErrorKind, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Role, Use,
     descriptors_of,
 };
-use mesh_store::Store;
+use mesh_runner::{Dispatcher, Items, Need, Place};
 use mesh_watch::process::ancestors::{is_timed, status_of};
 use mesh_watch::process::state::has_ended;
 use mesh_watch::streams::{Stream, metadata_of};
@@ -38,29 +39,6 @@ const OF_THE_BUILD: &[&str] = &[SOCKET_VARIABLE, REAL_VARIABLE, "MAKE_TERMOUT", 
 
 /// Interval of the check whether the caller still waits.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
-
-/// A command on another member. It yields nothing if this machine has to run the command after all.
-pub type RemoteRun<'a> = Pin<Box<dyn Future<Output = Option<RecordedEnd>> + 'a>>;
-
-/// Other members, as far as they run the tools that the user has named.
-pub trait RemoteTools: Debug + Send + Sync {
-    /// Decides where a command runs. Returns nothing for this machine. May block.
-    fn place<'a>(
-        &'a self,
-        store: &Store,
-        recorder: &'a Recorder,
-        command: &'a RecordedCommand,
-        options: RecordOptions,
-    ) -> Option<RemoteRun<'a>>;
-
-    /// Records that a placed command has ended, and the time that it took if it ran on this machine.
-    fn ended(
-        &self,
-        command: &RecordedCommand,
-        end: Option<&mut RecordedEnd>,
-        time_here: Option<Duration>,
-    );
-}
 
 /// A call while the recorder handles it.
 struct WatchedCall {
@@ -143,19 +121,12 @@ impl Pass {
         let variant = known::probe_source(call)
             .and_then(|source| store.hash_file(&source).ok())
             .map(|it| it.name.digest());
-        let remote = self.context.remote_tools.as_deref().filter(|_| self.is_named(call));
+        let (is_terminal, is_joined) = (origin.streams.is_terminal, origin.streams.is_merged);
+        let hosted = HostedCall::new(store, streams[0].as_fd(), is_terminal, is_joined, variant);
         let options = RecordOptions {
+            role: Role::Hosted(hosted),
             is_new: self.context.reruns(),
-            is_one_of_many: true,
-            has_input: true,
             has_footprint: true,
-            is_joined: origin.streams.is_merged,
-            hosted: Some(HostedCall::new(
-                store,
-                streams[0].as_fd(),
-                origin.streams.is_terminal,
-                variant,
-            )),
             ..RecordOptions::default()
         };
         let host =
@@ -165,21 +136,10 @@ impl Pass {
         let _runtime = self.runtime.enter();
         // A placeholder differs from the file that an earlier run has read, so no result holds while an input is one.
         let end = recorder.repeat(&command, options).transpose().unwrap_or_else(|| {
-            let run = remote.and_then(|remote| remote.place(store, &recorder, &command, options));
-            let (mut end, time_here) = match run.and_then(|run| self.run_elsewhere(run, caller)) {
-                Some(end) => (Ok(end), None),
-                None => {
-                    let begin = Instant::now();
-                    (
-                        self.runtime.block_on(self.record(&recorder, &command, options, caller)),
-                        Some(begin.elapsed()),
-                    )
-                }
-            };
-            if let Some(remote) = remote {
-                remote.ended(&command, end.as_mut().ok(), time_here);
+            match self.is_named(call).then(|| self.context.dispatcher(&self.runtime)).flatten() {
+                Some(dispatcher) => self.dispatch(dispatcher, &recorder, &command, options, caller),
+                None => self.runtime.block_on(self.record(&recorder, &command, options, caller)),
             }
-            end
         });
         // The tool may have run, so it must not run again.
         Ok(end.and_then(|end| self.done(call, reason, end)).unwrap_or_else(|error| Done {
@@ -220,12 +180,39 @@ impl Pass {
         }
     }
 
-    fn run_elsewhere(&self, run: RemoteRun<'_>, caller: Pid) -> Option<RecordedEnd> {
-        let run = async {
-            self.quiesce("a watched tool on another member").await;
-            run.await
+    /// Runs the tool here or on another member.
+    fn dispatch(
+        &self,
+        dispatcher: &Arc<Dispatcher>,
+        recorder: &Recorder,
+        command: &RecordedCommand,
+        options: RecordOptions,
+        caller: Pid,
+    ) -> Result<RecordedEnd, BuildError> {
+        dispatcher.update(|| 0);
+        let mut turn = dispatcher.enter(Need::Anywhere, items_of(command));
+        let (end, member) = loop {
+            if self.runtime.block_on(turn.place()) != Some(Place::Elsewhere) {
+                break (
+                    self.runtime.block_on(self.record(recorder, command, options, caller))?,
+                    None,
+                );
+            }
+            let offer = async {
+                self.quiesce("a watched tool on another member").await;
+                turn.offer(recorder, command, options).await
+            };
+            match self.waiting(caller, while_alive(caller, offer)).ok_or_else(is_over)? {
+                Ok(Some((end, member))) => break (end, Some(member)),
+                Ok(None) => {}
+                // The build works without the mesh.
+                Err(_) => {
+                    return self.runtime.block_on(self.record(recorder, command, options, caller));
+                }
+            }
         };
-        self.waiting(caller, while_alive(caller, run))?
+        turn.end((command, options), &end, member.as_deref());
+        Ok(end)
     }
 
     /// Runs the tool in the slot of its caller, and ends it if the caller is killed.
@@ -276,6 +263,13 @@ impl Pass {
         }
         Ok(done)
     }
+}
+
+/// Returns the arguments that look like names of files.
+fn items_of(command: &RecordedCommand) -> Items {
+    let words =
+        command.words.iter().skip(1).filter(|word| !word.as_encoded_bytes().starts_with(b"-"));
+    words.filter(|word| Path::new(word).extension().is_some()).cloned().collect()
 }
 
 /// Waits for `work`, unless the process ends first.

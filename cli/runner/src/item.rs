@@ -4,21 +4,26 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 /// Items of one command.
-pub(crate) type Items = Vec<OsString>;
+pub type Items = Vec<OsString>;
 
 /// Part of an item.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Part {
+pub enum Part {
+    /// `{}`
     Whole,
+    /// `{.}`
     WithoutExtension,
+    /// `{/}`
     Name,
+    /// `{//}`
     Directory,
+    /// `{/.}`
     NameWithoutExtension,
 }
 
 impl Part {
     /// Returns this part of an item, as GNU parallel does.
-    pub(crate) fn of(self, item: &OsStr) -> OsString {
+    pub fn of(self, item: &OsStr) -> OsString {
         let item = item.as_bytes();
         let part = match self {
             Self::Whole => item,

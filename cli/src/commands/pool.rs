@@ -1,0 +1,51 @@
+//! The places at which `mesh run`, `mesh xargs` and `mesh test` run commands, from arguments and settings.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use mesh_protocol::disclosure::Rule;
+use mesh_runner::{DispatchOptions, OffloadPolicy, Reach};
+
+use super::members;
+use crate::args::PoolArgs;
+use crate::config::{BuildSettings, Config, SendSettings, home};
+use crate::error::CliError;
+use crate::ui::journal::Journal;
+use crate::ui::stderr;
+
+/// Returns the options of a runner for commands in `directory`, and the journal that receives its events.
+pub(super) fn options(
+    directory: &Path,
+    args: &PoolArgs,
+) -> Result<(DispatchOptions, Journal), CliError> {
+    let settings = BuildSettings::of(&Config::of_project()?, args.into());
+    let (is_local, is_remote_only) = (settings.keeps_commands(args), settings.slots.value == 0);
+    if is_local && is_remote_only {
+        stderr::write_line(
+            "mesh: everything runs here, because of --local or the setting send.local",
+        );
+    }
+    let reach = match is_remote_only {
+        // With one job, each command may depend on the previous one.
+        _ if is_local || args.network || args.jobs == Some(1) => Reach::Here,
+        true => Reach::All,
+        false => Reach::Rest,
+    };
+    let jobs = args.jobs.unwrap_or(settings.resources().slots) as usize;
+    let journal = Journal::new(args.report.is_some());
+    let options = DispatchOptions {
+        home: home::directory()?,
+        directory: directory.to_owned(),
+        policy: OffloadPolicy { jobs, reach, has_own_cores: false },
+        shared: args.share.clone(),
+        rule: Arc::new(rule_of(args)?),
+        prefer: if reach == Reach::Here { None } else { members::preferred_in(&settings)? },
+        observer: journal.observer(),
+    };
+    Ok((options, journal))
+}
+
+/// Returns the rule for the variables of the commands. The caller prepares each environment with it.
+pub(super) fn rule_of(args: &PoolArgs) -> Result<Rule, CliError> {
+    SendSettings::of(&Config::of_project()?).rule(&args.variables)
+}
