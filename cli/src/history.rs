@@ -5,16 +5,14 @@
 //! on these files: a missing or damaged one counts as empty.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::relocation::Relocation;
-use mesh_store::files;
+use mesh_runner::notes::{read, write};
 use mesh_supervisor::FinishedStep;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::config::home;
@@ -25,9 +23,6 @@ const DIRECTORY: &str = "history";
 
 /// Maximum number of projects. The files of others are removed, the oldest first.
 const PROJECTS_MAX: usize = 100;
-
-/// Maximum size of one file.
-const FILE_BYTES: u64 = 256 << 20;
 
 /// Maximum number of local calls that are kept.
 const CALLS_MAX: usize = 1000;
@@ -163,40 +158,7 @@ pub(crate) fn record(
     steps.iter_mut().for_each(|step| step.reused |= reused_thunks.contains(&step.thunk));
     history.add(steps, local, now);
     history.add_watched(watched_calls);
-    write(&path, &history, PROJECTS_MAX)
-}
-
-/// Reads a file about earlier runs. A missing or damaged one counts as empty.
-pub(crate) fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
-    let bytes = files::read(path, FILE_BYTES).unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
-}
-
-/// Replaces such a file, and keeps at most `files_max` in its directory.
-pub(crate) fn write(
-    path: &Path,
-    content: &impl Serialize,
-    files_max: usize,
-) -> Result<(), CliError> {
-    let directory = path.parent().unwrap_or(path);
-    files::create_private_directory(directory).map_err(CliError::io(directory))?;
-    let fresh = directory.join(format!(".{}", std::process::id()));
-    let json = serde_json::to_vec(content).unwrap_or_default();
-    fs::write(&fresh, json).and_then(|()| fs::rename(&fresh, path)).map_err(CliError::io(path))?;
-    // Another process may be doing the same.
-    let _ = remove_oldest(directory, files_max);
-    Ok(())
-}
-
-fn remove_oldest(directory: &Path, files_max: usize) -> std::io::Result<()> {
-    let mut known = Vec::new();
-    for entry in fs::read_dir(directory)?.flatten() {
-        let modified = entry.metadata().and_then(|found| found.modified())?;
-        known.push((modified, entry.path()));
-    }
-    known.sort();
-    let too_many = known.len().saturating_sub(files_max);
-    known.into_iter().take(too_many).try_for_each(|(_, path)| fs::remove_file(path))
+    Ok(write(&path, &history, PROJECTS_MAX)?)
 }
 
 #[cfg(test)]

@@ -61,6 +61,14 @@ impl BuildError {
         Self::Other { kind, text: text.to_string(), hint: None }
     }
 
+    /// Adds a hint for the next step to an error from [`Self::new`].
+    pub fn hint(mut self, next: &'static str) -> Self {
+        if let Self::Other { hint, .. } = &mut self {
+            *hint = Some(next);
+        }
+        self
+    }
+
     /// Returns a function that adds `place` to an error of the system.
     pub fn io(place: impl AsRef<Path>) -> impl FnOnce(io::Error) -> Self {
         let place = place.as_ref().to_owned();

@@ -15,7 +15,9 @@ mod elsewhere;
 mod event;
 mod experience;
 mod item;
+pub mod notes;
 mod runner;
+pub mod test;
 pub mod workers;
 
 pub use deferring::{Deferred, Stage};

@@ -142,7 +142,7 @@ pub(super) fn shortfall(
     let (mut reasons, mut failed) = (Vec::new(), usize::from(printed == FAILED_HERE));
     for report in &result.outputs {
         match report.as_ref().map(|report| recorder.code_in(report, submitted)) {
-            Some(Ok(exit::SUCCESS | test::SKIPPED)) => {}
+            Some(Ok(exit::SUCCESS | mesh_runner::test::SKIPPED)) => {}
             Some(Ok(_)) => failed += 1,
             Some(Err(reason)) => reasons.push(reason.to_string()),
             None => reasons.push("it failed".to_owned()),

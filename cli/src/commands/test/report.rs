@@ -1,58 +1,44 @@
-//! Verdicts for people, as lines of JSON, and as JUnit XML.
+//! Events of a run for people, as lines of JSON, and as JUnit XML.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::Instant;
 
-use mesh_node::ansi::strip_ansi;
-use serde::Serialize;
+use mesh_runner::test::{Reason, TestEvent, TestResult, Verdict};
 
-use super::runner::Verdict;
+use super::junit;
 use crate::args::TestArgs;
-use crate::commands::{counted, print_bytes, print_line};
+use crate::commands::{counted, output_file, print_bytes, print_line};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::{JobLine, Verbosity, stderr};
 
-/// Final result of a test. docs/test.md describes the keys.
-#[derive(Serialize)]
-pub(super) struct TestResult {
-    pub(super) suite: String,
-    pub(super) name: String,
-    pub(super) verdict: Verdict,
-    pub(super) cached: bool,
-    /// Number of its runs in this call, and of those that failed.
-    pub(super) runs: u32,
-    pub(super) failures: u32,
-    pub(super) seconds: f64,
-    pub(super) worker: Option<String>,
-    /// Output of the last run that failed.
-    pub(super) output: String,
+/// Number of tests that `--explain` names for each reason, unless it is `--verbose`.
+const NAMES_SHOWN: usize = 5;
+
+fn is_notable(result: &TestResult) -> bool {
+    result.verdict == Verdict::Failed || result.is_flaky()
 }
 
-impl TestResult {
-    fn is_flaky(&self) -> bool {
-        (1..self.runs).contains(&self.failures)
-    }
+/// A result as `FAIL [  0.012 s] unit_tests Parser.Empty (on attic)`.
+struct Headline<'r>(&'r TestResult);
 
-    fn is_notable(&self) -> bool {
-        self.verdict == Verdict::Failed || self.is_flaky()
-    }
-}
-
-/// Formats `FAIL [  0.012 s] unit_tests Parser.Empty (on attic)`.
-impl fmt::Display for TestResult {
+impl fmt::Display for Headline<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let word = match self.verdict {
-            _ if self.is_flaky() => "FLAKY",
+        let Self(result) = self;
+        let word = match result.verdict {
+            _ if result.is_flaky() => "FLAKY",
             Verdict::Passed => "PASS",
             Verdict::Skipped => "SKIP",
             Verdict::Failed => "FAIL",
         };
-        write!(f, "{word:>5} [{:7.3} s] {} {}", self.seconds, self.suite, self.name)?;
-        match &self.worker {
-            _ if self.cached => write!(f, " (cached)"),
-            _ if self.is_flaky() => write!(f, " ({} of {} runs failed)", self.failures, self.runs),
+        write!(f, "{word:>5} [{:7.3} s] {} {}", result.seconds, result.suite, result.name)?;
+        match &result.worker {
+            _ if result.cached => write!(f, " (cached)"),
+            _ if result.is_flaky() => {
+                write!(f, " ({} of {} runs failed)", result.failures, result.runs)
+            }
             Some(worker) => write!(f, " (on {worker})"),
             None => Ok(()),
         }
@@ -65,9 +51,11 @@ pub(super) struct Report<'a> {
     line: JobLine,
     begin: Instant,
     /// Number of the selected tests.
-    pub(super) total: usize,
+    total: usize,
     /// Output of a runner that explains the error which ends the run.
-    pub(super) details: String,
+    details: String,
+    /// All results have arrived.
+    pub(super) is_closed: bool,
     results: Vec<TestResult>,
 }
 
@@ -80,6 +68,7 @@ impl<'a> Report<'a> {
             begin: Instant::now(),
             total: 0,
             details: String::new(),
+            is_closed: false,
             results: Vec::new(),
         };
         // Already now, because mesh may be killed, and because a file that appears later would change the inputs of
@@ -90,18 +79,57 @@ impl<'a> Report<'a> {
         Ok(report)
     }
 
-    /// Prints text of a runner.
-    pub(super) fn show(&mut self, text: &str) {
-        self.line.hide_for(|| stderr::write(text));
+    pub(super) fn render(&mut self, event: TestEvent<'_>) -> Result<(), CliError> {
+        let TestArgs { quiet, json, explain, .. } = *self.args;
+        match event {
+            TestEvent::Listed(name) => print_line(name)?,
+            TestEvent::Expected(count) => self.total += count,
+            TestEvent::NoneSelected => stderr::write_line(
+                "mesh: no test was selected; `mesh test --list` shows their names",
+            ),
+            TestEvent::Due { suite, reason, tests } if explain => {
+                self.explain(suite, reason, tests)
+            }
+            TestEvent::InOnePiece { suite, is_complete, reason } if !quiet => {
+                let which = if is_complete { "all" } else { "the selected" };
+                stderr::write_line(format_args!(
+                    "mesh: running {which} tests of {suite} here, in one piece: {reason}"
+                ));
+            }
+            TestEvent::Summary { text, is_in_result } if !quiet && (json || !is_in_result) => {
+                self.line.hide_for(|| stderr::write(text));
+            }
+            TestEvent::Due { .. } | TestEvent::InOnePiece { .. } | TestEvent::Summary { .. } => {}
+            TestEvent::Running(count) => self.draw(count),
+            TestEvent::Concluded(result) => self.add(result)?,
+            TestEvent::Ended => self.close(),
+        }
+        Ok(())
     }
 
-    pub(super) fn add(&mut self, result: TestResult) -> Result<(), CliError> {
+    /// Prints the output of a runner that explains the error which ends the run.
+    pub(super) fn show_details(&mut self, details: String) {
+        stderr::write(&details);
+        self.details = details;
+    }
+
+    fn explain(&self, suite: &str, reason: &Reason, tests: &[&str]) {
+        let count = counted(tests.len(), "test");
+        stderr::write_line(format_args!("mesh: running {count} of {suite}: {reason}"));
+        let shown = if self.args.verbose { tests.len() } else { tests.len().min(NAMES_SHOWN) };
+        tests[..shown].iter().for_each(|name| stderr::write_line(format_args!("  {name}")));
+        if shown < tests.len() {
+            stderr::write_line(format_args!("  and {} more", tests.len() - shown));
+        }
+    }
+
+    fn add(&mut self, result: TestResult) -> Result<(), CliError> {
         if self.args.json {
             self.line.hide_for(|| print_line(serde_json::json!(result)))?;
-        } else if self.args.verbose || result.is_notable() {
+        } else if self.args.verbose || is_notable(&result) {
             let lines =
                 result.output.trim_matches('\n').lines().flat_map(|line| ["      ", line, "\n"]);
-            let text = format!("{result}\n{}", String::from_iter(lines));
+            let text = format!("{}\n{}", Headline(&result), String::from_iter(lines));
             self.line.hide_for(|| print_bytes(text.as_bytes()))?;
         }
         self.results.push(result);
@@ -109,7 +137,7 @@ impl<'a> Report<'a> {
     }
 
     /// Updates the line of progress.
-    pub(super) fn draw(&mut self, running: usize) {
+    fn draw(&mut self, running: usize) {
         let (done, failed) = (self.results.len(), self.count(|it| it.verdict == Verdict::Failed));
         let running = counted(running, "command");
         self.line.draw(format_args!("[{done}/{}] {failed} failed, {running} running", self.total));
@@ -120,11 +148,12 @@ impl<'a> Report<'a> {
     }
 
     /// Names the failures again, and prints the closing line.
-    pub(super) fn close(&mut self) {
+    fn close(&mut self) {
+        self.is_closed = true;
         self.line.close();
         if !self.args.quiet {
-            for result in self.results.iter().filter(|result| result.is_notable()) {
-                stderr::write_line(format_args!("mesh: {result}"));
+            for result in self.results.iter().filter(|result| is_notable(result)) {
+                stderr::write_line(format_args!("mesh: {}", Headline(result)));
             }
             let counts = [
                 (self.count(|it| it.verdict == Verdict::Passed), "passed", true),
@@ -162,9 +191,8 @@ impl<'a> Report<'a> {
         let Some(path) = self.args.junit.as_ref().filter(|_| !self.args.list) else {
             return Ok(());
         };
-        let text = Junit(&self.results, error).to_string();
-        let file = crate::commands::output_file::create(path);
-        file.and_then(|mut file| std::io::Write::write_all(&mut file, text.as_bytes()))
+        let text = junit::report(&self.results, error).to_string().map_err(io::Error::other);
+        text.and_then(|text| output_file::create(path)?.write_all(text.as_bytes()))
             .map_err(CliError::io(path))
     }
 }
@@ -173,74 +201,4 @@ fn is_stream(path: &Path) -> bool {
     path.starts_with("/dev/fd")
         || path == Path::new("/dev/stdout")
         || path.metadata().is_ok_and(|found| !found.is_file() && !found.is_dir())
-}
-
-/// Results, sorted by suite, and an error of the whole run, in the format of Jenkins and Maven Surefire.
-struct Junit<'r>(&'r [TestResult], Option<&'r str>);
-
-impl fmt::Display for Junit<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, r#"<?xml version="1.0" encoding="UTF-8"?>"#)?;
-        writeln!(f, "<testsuites {}>", totals(self.0, usize::from(self.1.is_some())))?;
-        if let Some(error) = self.1 {
-            let message = Xml(error.lines().next().unwrap_or_default());
-            writeln!(f, r#"  <testsuite name="mesh test" {}>"#, totals(&[], 1))?;
-            writeln!(f, r#"    <testcase classname="mesh test" name="(whole run)" time="0.000">"#)?;
-            writeln!(f, r#"      <error message="{message}">{}</error>"#, Xml(error))?;
-            writeln!(f, "    </testcase>\n  </testsuite>")?;
-        }
-        for results in self.0.chunk_by(|one, next| one.suite == next.suite) {
-            let suite = Xml(&results[0].suite);
-            writeln!(f, r#"  <testsuite name="{suite}" {}>"#, totals(results, 0))?;
-            for result in results {
-                let TestResult { seconds, cached, .. } = result;
-                let (name, output) = (Xml(&result.name), Xml(&result.output));
-                let worker = Xml(result.worker.as_deref().unwrap_or("local"));
-                writeln!(
-                    f,
-                    r#"    <testcase classname="{suite}" name="{name}" time="{seconds:.3}">"#
-                )?;
-                write!(f, r#"      <properties><property name="cached" value="{cached}"/>"#)?;
-                writeln!(f, r#"<property name="worker" value="{worker}"/></properties>"#)?;
-                match result.verdict {
-                    Verdict::Failed => writeln!(f, "      <failure>{output}</failure>")?,
-                    Verdict::Skipped => writeln!(f, "      <skipped/>")?,
-                    _ if result.is_flaky() => {
-                        writeln!(f, "      <flakyFailure>{output}</flakyFailure>")?
-                    }
-                    Verdict::Passed => {}
-                }
-                writeln!(f, "    </testcase>")?;
-            }
-            writeln!(f, "  </testsuite>")?;
-        }
-        writeln!(f, "</testsuites>")
-    }
-}
-
-fn totals(results: &[TestResult], errors: usize) -> String {
-    let count = |verdict| results.iter().filter(|result| result.verdict == verdict).count();
-    let (tests, failed, skipped) =
-        (results.len() + errors, count(Verdict::Failed), count(Verdict::Skipped));
-    let time = results.iter().fold(0.0, |sum, result| sum + result.seconds);
-    format!(
-        r#"tests="{tests}" failures="{failed}" errors="{errors}" skipped="{skipped}" time="{time:.3}""#
-    )
-}
-
-/// Text in XML, without colours and without the characters that XML 1.0 forbids.
-struct Xml<'t>(&'t str);
-
-impl fmt::Display for Xml<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        String::from_utf8_lossy(&strip_ansi(self.0.as_bytes())).chars().try_for_each(
-            |it| match it {
-                '<' | '>' | '&' | '"' | '\t' | '\r' => write!(f, "&#{};", u32::from(it)),
-                '\0'..='\x08' | '\x0b'..='\x1f' | '\u{fffe}' | '\u{ffff}' => {
-                    f.write_char(char::REPLACEMENT_CHARACTER)
-                }
-                _ => f.write_char(it),
-            },
-        )
-    }
 }

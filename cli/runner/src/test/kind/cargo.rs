@@ -11,13 +11,12 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use mesh_recorder::{BuildError, ErrorKind};
+
 use super::Suite;
 use super::doctests::Doctests;
 use super::libtest::{FAILED, Libtest};
-use crate::args::TestArgs;
-use crate::config::home;
-use crate::error::CliError;
-use crate::exit;
+use crate::test::{TestError, TestOptions};
 
 /// Setting for the stand-in of the test programs (The Cargo Book, "Configuration").
 const PRINT_ONLY: &str = r#"target.'cfg(all())'.runner = ['sh', '-c', 'printf "%s\0" "$0" "$PWD"; env -0; printf "\0"']"#;
@@ -37,36 +36,41 @@ exec "$MESH_RUSTDOC" "$@"
 const REAL_RUSTDOC: &str = "MESH_RUSTDOC";
 
 /// Builds the tests of a package, and returns a suite for each program and for the documentation of each library.
-pub(super) fn suites(directory: &Path, args: &TestArgs) -> Result<Vec<Suite>, CliError> {
-    let home = home::directory()?;
-    let home = std::path::absolute(&home).map_err(CliError::io(&home))?;
+pub(super) fn suites(
+    directory: &Path,
+    home: &Path,
+    options: &TestOptions,
+) -> Result<Vec<Suite>, TestError> {
+    let home = std::path::absolute(home).map_err(BuildError::io(home))?;
     // Often, nothing in /tmp may be executed.
-    let place = tempfile::tempdir_in(&home).map_err(CliError::io(&home))?;
+    let place = tempfile::tempdir_in(&home).map_err(BuildError::io(&home))?;
     let stand_in = place.path().join("rustdoc");
     fs::write(&stand_in, RUSTDOC)
         .and_then(|()| fs::set_permissions(&stand_in, Permissions::from_mode(0o700)))
-        .map_err(CliError::io(&stand_in))?;
+        .map_err(BuildError::io(&stand_in))?;
     let real = ["RUSTDOC", "CARGO_BUILD_RUSTDOC"].into_iter().find_map(std::env::var_os);
     let built = Command::new("cargo")
         .args(["test", "--config", PRINT_ONLY])
-        .args(args.quiet.then_some("--quiet"))
-        .args(&args.cargo)
+        .args(options.quiet.then_some("--quiet"))
+        .args(&options.cargo)
         .env("RUSTDOC", &stand_in)
         .env(REAL_RUSTDOC, real.unwrap_or_else(|| "rustdoc".into()))
         .current_dir(directory)
         .stderr(Stdio::inherit())
         .output()
-        .map_err(CliError::io("cargo"))?;
+        .map_err(BuildError::io("cargo"))?;
     if !built.status.success() {
-        return Err(CliError::new(FAILED, "Cargo cannot build the tests"));
+        let text = "Cargo cannot build the tests".to_owned();
+        return Err(TestError::Suite { code: FAILED, text, output: String::new() });
     }
     let words: Vec<&[u8]> = built.stdout.split(|byte| *byte == 0).collect();
     let records = words.split(|word| word.is_empty()).filter(|words| !words.is_empty());
     let suites: Option<Vec<Suite>> =
-        records.map(|words| suite_of(words, &args.arguments)).collect();
+        records.map(|words| suite_of(words, &options.arguments)).collect();
     suites.ok_or_else(|| {
-        CliError::new(exit::USAGE, "Cargo has run the tests itself")
+        BuildError::new(ErrorKind::Usage, "Cargo has run the tests itself")
             .hint("remove the `runner` from its configuration, or name the test programs")
+            .into()
     })
 }
 

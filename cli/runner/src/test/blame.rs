@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use super::runner::{Case, Test, Transcript, Verdict, for_people};
+use super::kind::{Case, Test, Transcript, Verdict, for_people};
 
 /// End of the command of a shard.
 pub(super) struct ShardEnd<'a> {

@@ -6,20 +6,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::Need;
 use mesh_recorder::{RecordedCommand, RecordedEnd};
-use mesh_runner::Need;
 
 use super::blame::noted;
+use super::kind::{Case, SUCCESS, Test, Transcript, Verdict, for_people};
 use super::record::LastRun;
-use super::report::TestResult;
-use super::runner::{Case, Test, Transcript, Verdict, for_people};
-use super::{Attempts, Run, output_of, shortened, task};
-use crate::error::CliError;
-use crate::exit;
-use crate::ui::stderr;
+use super::{Attempts, Run, TestError, TestEvent, TestResult, output_of, shortened, task};
 
 /// Name of the test that stands for a failure outside of all tests, such as too little coverage.
 const OUTSIDE: &str = "(whole suite)";
+
+/// Lowest exit status that shells and timeout(1) use for themselves.
+const TIMED_OUT: u8 = 124;
 
 /// Maximum time limit, which the clock can still add to the present.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -39,17 +38,17 @@ impl Piece {
     }
 }
 
-impl Run<'_, '_> {
+impl Run<'_> {
     /// Starts the piece of a suite, if it has one.
     pub(super) fn start_piece(&mut self, suite: usize) {
         let run = &self.suites[suite];
         let Some(piece) = &run.piece else { return };
-        let (tests, timeout) = (run.tests(&piece.positions), self.args.timeout.map(Duration::from));
-        let words = run.suite.runner.run_in_one_piece(&tests, piece.is_complete, self.args);
+        let (tests, timeout) = (run.tests(&piece.positions), self.options.timeout);
+        let words = run.suite.kind.run_in_one_piece(&tests, piece.is_complete, self.options);
         let count = u32::try_from(tests.len()).unwrap_or(u32::MAX).saturating_add(1);
         let timeout = timeout.map(|each| each.saturating_mul(count).min(TIMEOUT_MAX));
         let command = RecordedCommand { words, ..run.suite.listing.clone() };
-        let mut task = task((suite, piece.positions.clone()), command, timeout, self.args);
+        let mut task = task((suite, piece.positions.clone()), command, timeout, self.options);
         // Nobody needs to follow the system calls of a command whose verdicts are not remembered.
         task.options.has_network |= run.record.one_piece.is_some();
         self.pool.submit(task, Need::Here);
@@ -62,12 +61,12 @@ impl Run<'_, '_> {
         mut piece: Piece,
         mut end: RecordedEnd,
         time: Duration,
-    ) -> Result<(), CliError> {
-        let (args, run, output) = (self.args, &mut self.suites[suite], output_of(&mut end)?);
+    ) -> Result<(), TestError> {
+        let (options, run, output) = (self.options, &mut self.suites[suite], output_of(&mut end)?);
         let code = (end.signal.is_none() && !end.is_timed_out).then_some(end.code);
         let tests = run.tests(&piece.positions);
-        let transcript = run.suite.runner.transcript(&tests, &output, code);
-        let failure = (code != Some(exit::SUCCESS)).then(|| end.status());
+        let transcript = run.suite.kind.transcript(&tests, &output, code);
+        let failure = (code != Some(SUCCESS)).then(|| end.status());
         let wanted = (!piece.is_complete).then_some(&tests[..]);
         let cases = cases_of(transcript, wanted, failure.as_deref(), &output);
         piece.runs += 1;
@@ -81,24 +80,28 @@ impl Run<'_, '_> {
             }
         }
         // The reports are those of the last run, so that run decides.
-        let runs_wanted =
-            if has_failed { args.retries.saturating_add(1) } else { args.repeat.unwrap_or(1) };
+        let runs_wanted = if has_failed {
+            options.retries.saturating_add(1)
+        } else {
+            options.repeat.unwrap_or(1)
+        };
         if piece.runs < runs_wanted {
             run.piece = Some(piece);
             self.start_piece(suite);
             return Ok(());
         }
         let has_reports = run.record.one_piece.is_some();
-        let is_shown = !args.json && cases.last().is_some_and(|case| case.name == OUTSIDE);
-        if has_reports && !args.quiet && !is_shown {
-            self.report.show(&run.suite.runner.summary(&output));
+        if has_reports {
+            let text = &run.suite.kind.summary(&output);
+            let is_in_result = cases.last().is_some_and(|case| case.name == OUTSIDE);
+            self.events.emit(TestEvent::Summary { text, is_in_result })?;
         }
         if has_failed {
-            let own = code.filter(|code| has_reports && (1..exit::TIMED_OUT).contains(code));
-            self.code = own.unwrap_or(run.suite.runner.failure_code());
+            let own = code.filter(|code| has_reports && (1..TIMED_OUT).contains(code));
+            self.code = own.unwrap_or(run.suite.kind.failure_code());
         }
         // The tests that have not begun count as cancelled.
-        self.report.total += cases.len().saturating_sub(piece.positions.len());
+        self.events.emit(TestEvent::Expected(cases.len().saturating_sub(piece.positions.len())))?;
         let mean = time.div_f64(cases.len().max(1) as f64);
         let is_steady = piece.attempts.values().all(|it| it.failures == 0);
         let inputs = match end.inputs.into_iter().next() {
@@ -122,7 +125,7 @@ impl Run<'_, '_> {
                 inputs: inputs.clone(),
             };
             run.record.runs.insert(name.clone(), last);
-            self.report.add(TestResult {
+            self.events.emit(TestEvent::Concluded(TestResult {
                 suite: run.suite.name.clone(),
                 name,
                 verdict,
@@ -132,31 +135,30 @@ impl Run<'_, '_> {
                 seconds: time.as_secs_f64(),
                 worker: None,
                 output,
-            })?;
+            }))?;
         }
         Ok(())
     }
 
     /// Makes one piece of the selected tests of a suite that has reports of its own, and says why.
-    pub(super) fn queue_piece(&mut self, suite: usize, positions: &[usize], reason: &str) {
+    pub(super) fn queue_piece(
+        &mut self,
+        suite: usize,
+        positions: &[usize],
+        reason: &str,
+    ) -> Result<(), TestError> {
         let is_complete = self.selects_all() || self.suites[suite].is_unlisted;
         let run = &mut self.suites[suite];
         if positions.is_empty() && !is_complete {
-            return;
-        }
-        if !self.args.quiet {
-            let which = if is_complete { "all" } else { "the selected" };
-            stderr::write_line(format_args!(
-                "mesh: running {which} tests of {} here, in one piece: {reason}",
-                run.suite.name
-            ));
+            return Ok(());
         }
         run.piece = Some(Piece::new(positions.to_vec(), is_complete));
+        self.events.emit(TestEvent::InOnePiece { suite: &run.suite.name, is_complete, reason })
     }
 
     /// Returns true unless the options of mesh leave out tests.
     pub(super) fn selects_all(&self) -> bool {
-        self.args.filter.is_empty() && self.args.shard.is_none_or(|(_, parts)| parts == 1)
+        self.options.filter.is_empty() && self.options.shard.is_none_or(|(_, parts)| parts == 1)
     }
 }
 

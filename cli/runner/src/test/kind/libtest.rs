@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use super::{
-    Case, Runner, Test, Transcript, Verdict, followed_by, has_mark, is_whole, writes_profile,
+    Case, Kind, Test, Transcript, Verdict, followed_by, has_mark, is_whole, writes_profile,
 };
-use crate::args::TestArgs;
+use crate::test::TestOptions;
 
 /// Text in each program with the harness of Rust.
 pub(super) const MARK: &str = "RUST_TEST_THREADS";
@@ -37,7 +37,7 @@ impl Libtest {
     }
 }
 
-impl Runner for Libtest {
+impl Kind for Libtest {
     fn list(&self) -> Vec<OsString> {
         followed_by(&self.0, ["--list"])
     }
@@ -107,7 +107,7 @@ impl Runner for Libtest {
         log.or_else(|| writes_profile(self.0[0].as_ref()))
     }
 
-    fn run_in_one_piece(&self, tests: &[&Test], _: bool, _: &TestArgs) -> Vec<OsString> {
+    fn run_in_one_piece(&self, tests: &[&Test], _: bool, _: &TestOptions) -> Vec<OsString> {
         match tests.is_empty() || is_whole(tests) {
             true => self.0.clone(),
             false => followed_by(&self.run(tests), self.log_option()),

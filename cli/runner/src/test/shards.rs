@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::runner::Test;
+use super::kind::Test;
 
 /// Minimum duration of a shard, in starts of its program, unless a core would be idle otherwise.
 const STARTS: u32 = 10;

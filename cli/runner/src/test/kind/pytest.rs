@@ -8,8 +8,8 @@ use std::time::Duration;
 use mesh_recorder::SECTION_MARK;
 use serde::Deserialize;
 
-use super::{Case, Runner, Suite, Test, Transcript, Verdict, followed_by, for_people};
-use crate::args::TestArgs;
+use super::{Case, Kind, Suite, Test, Transcript, Verdict, followed_by, for_people};
+use crate::test::TestOptions;
 
 const DRIVER: &str = include_str!("pytest.py");
 
@@ -68,7 +68,7 @@ pub(super) fn suite(arguments: Vec<OsString>, directory: &Path) -> Suite {
 /// Paths and arguments of the user.
 struct Pytest(Vec<OsString>);
 
-impl Runner for Pytest {
+impl Kind for Pytest {
     fn list(&self) -> Vec<OsString> {
         self.run(&[])
     }
@@ -122,12 +122,12 @@ impl Runner for Pytest {
         &self,
         tests: &[&Test],
         is_complete: bool,
-        args: &TestArgs,
+        options: &TestOptions,
     ) -> Vec<OsString> {
         let mut words = self.run(if is_complete { &[] } else { tests });
-        let seconds = args.timeout.map_or(0.0, |limit| Duration::from(limit).as_secs_f64());
+        let seconds = options.timeout.map_or(0.0, |limit| Duration::from(limit).as_secs_f64());
         words[MARK_AT] = format!("--one-piece={seconds}").into();
-        followed_by(&words, args.fail_fast.then_some("--exitfirst"))
+        followed_by(&words, options.fail_fast.then_some("--exitfirst"))
     }
 
     fn summary(&self, output: &str) -> String {

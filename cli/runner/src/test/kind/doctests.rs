@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use super::libtest::FAILED;
-use super::{Case, Runner, Test, Transcript, Verdict, followed_by, is_whole};
+use super::{Case, Kind, Test, Transcript, Verdict, followed_by, is_whole};
 
 /// Options of rustdoc, each with a value, by which Cargo passes on its stand-in for test programs, and `--quiet`.
 const OF_CARGO: [&str; 5] =
@@ -37,7 +37,7 @@ impl Doctests {
     }
 }
 
-impl Runner for Doctests {
+impl Kind for Doctests {
     fn list(&self) -> Vec<OsString> {
         followed_by(&self.0, ["--test-args", "--list"])
     }

@@ -3,18 +3,17 @@
 //! Each suite has one file in `MESH_HOME/tests`. Nothing depends on these files: without them, tests run again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use mesh_protocol::name::Digest;
-use mesh_recorder::{InputChecker, Inputs, RecordOptions, RecordedCommand, Role};
+use mesh_recorder::{BuildError, InputChecker, Inputs, RecordOptions, RecordedCommand, Role};
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
 
-use super::runner::{Test, Verdict};
-use crate::config::home;
-use crate::error::CliError;
-use crate::history;
+use super::Reason;
+use super::kind::{Test, Verdict};
+use crate::notes;
 
 /// Maximum number of suites. The files of others are removed, the oldest first.
 const SUITES_MAX: usize = 1000;
@@ -66,10 +65,14 @@ pub(super) struct LastRun {
 
 impl Record {
     /// Reads the record of the suite that this command lists.
-    pub(super) fn of(store: &Store, listing: &RecordedCommand) -> Result<Self, CliError> {
+    pub(super) fn of(
+        store: &Store,
+        home: &Path,
+        listing: &RecordedCommand,
+    ) -> Result<Self, BuildError> {
         let name = Digest::of(format!("{:?}", (&listing.directory, &listing.words)).as_bytes());
-        let path = home::directory()?.join("tests").join(name.hex());
-        let mut record = Self { path: path.clone(), ..history::read(&path) };
+        let path = home.join("tests").join(name.hex());
+        let mut record = Self { path: path.clone(), ..notes::read(&path) };
         let mut command = listing.clone();
         for name in SERIAL_NUMBERS {
             command.environment.entry(name.into()).and_modify(|value| value.clear());
@@ -103,14 +106,12 @@ impl Record {
         test: &Test,
         keeps_failures: bool,
         checker: &mut InputChecker,
-    ) -> Option<String> {
+    ) -> Option<Reason> {
         match self.runs.get(&test.name) {
-            None => Some("no earlier run is known".to_owned()),
-            Some(run) if run.verdict == Verdict::Failed && !keeps_failures => {
-                Some("the last run failed".to_owned())
-            }
-            Some(LastRun { inputs: Err(doubt), .. }) => Some(doubt.clone()),
-            Some(LastRun { inputs: Ok(inputs), .. }) => checker.change(inputs),
+            None => Some(Reason::New),
+            Some(run) if run.verdict == Verdict::Failed && !keeps_failures => Some(Reason::Failed),
+            Some(LastRun { inputs: Err(doubt), .. }) => Some(Reason::Doubt(doubt.clone())),
+            Some(LastRun { inputs: Ok(inputs), .. }) => checker.change(inputs).map(Reason::Changed),
         }
     }
 
@@ -127,7 +128,7 @@ impl Record {
             .collect()
     }
 
-    pub(super) fn write(&self) -> Result<(), CliError> {
-        history::write(&self.path, self, SUITES_MAX)
+    pub(super) fn write(&self) -> Result<(), BuildError> {
+        notes::write(&self.path, self, SUITES_MAX)
     }
 }

@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use super::{Runner, Test, Transcript, Verdict, followed_by};
+use super::{Kind, Test, Transcript, Verdict, followed_by};
 
 /// Exit status of a test that is skipped, as in Automake and Meson.
-pub(crate) const SKIPPED: u8 = 77;
+pub const SKIPPED: u8 = 77;
 
 pub(super) struct Lines {
     file: PathBuf,
@@ -20,7 +20,7 @@ impl Lines {
     }
 }
 
-impl Runner for Lines {
+impl Kind for Lines {
     fn list(&self) -> Vec<OsString> {
         // The arguments are part of it, because this command identifies the suite.
         let words = ["sh".into(), "-c".into(), r#"exec cat "$0""#.into(), self.file.clone().into()];

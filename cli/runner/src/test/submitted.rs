@@ -2,17 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use mesh_runner::Deferred;
+use crate::Deferred;
 
-use super::Run;
-use crate::error::CliError;
+use super::{Run, TestError};
 
 /// Number of cores for which the shards of a job are sized.
 const WIDTH: usize = 16;
 
-impl Run<'_, '_> {
+impl Run<'_> {
     /// Runs one test, and adds the others to a job.
-    pub(super) async fn submit(&mut self, commands: &mut Vec<Deferred>) -> Result<(), CliError> {
+    pub(super) async fn submit(&mut self, commands: &mut Vec<Deferred>) -> Result<(), TestError> {
         // Suites that run in one piece are no part of a job.
         while !self.pool.is_idle() {
             let finished = self.pool.next(true).await?.filter(|_| !self.pool.is_halted());
@@ -37,7 +36,7 @@ impl Run<'_, '_> {
     }
 
     /// Takes the verdicts of a shard that a job has run, if all its tests are still due and have the same inputs.
-    pub(super) fn adopt(&mut self, deferred: Deferred) -> Result<(), CliError> {
+    pub(super) fn adopt(&mut self, deferred: Deferred) -> Result<(), TestError> {
         let Some((suite, names)) = deferred.items.split_first() else { return Ok(()) };
         let Some(suite) = self.suites.iter().position(|run| *suite == *run.suite.name) else {
             return Ok(());

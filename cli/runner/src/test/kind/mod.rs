@@ -1,4 +1,4 @@
-//! Test runners: how each lists its tests, runs some of them, and reports their verdicts.
+//! Kinds of suites: how each lists its tests, runs some of them, and reports their verdicts.
 
 mod cargo;
 mod doctests;
@@ -11,13 +11,15 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use mesh_recorder::RecordedCommand;
+use mesh_recorder::{BuildError, ErrorKind, RecordedCommand};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::lines::SKIPPED;
-use crate::args::TestArgs;
-use crate::error::CliError;
-use crate::exit;
+pub use self::lines::SKIPPED;
+use super::{TestError, TestOptions};
+use crate::DispatchOptions;
+
+/// Exit status of a run without a failure.
+pub(super) const SUCCESS: u8 = 0;
 
 /// One test.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -48,9 +50,12 @@ fn is_whole(tests: &[&Test]) -> bool {
 /// End of a test.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Verdict {
+pub enum Verdict {
+    /// It has passed.
     Passed,
+    /// It did not apply, or has failed as expected.
     Skipped,
+    /// It has failed.
     Failed,
 }
 
@@ -91,7 +96,7 @@ impl Transcript {
 }
 
 /// A kind of test suite. Its commands print everything to one stream.
-pub(super) trait Runner {
+pub(super) trait Kind {
     /// Returns the command that lists the tests.
     fn list(&self) -> Vec<OsString>;
 
@@ -111,7 +116,12 @@ pub(super) trait Runner {
     }
 
     /// Returns that command. With `is_complete`, these tests are all that were listed.
-    fn run_in_one_piece(&self, tests: &[&Test], _is_complete: bool, _: &TestArgs) -> Vec<OsString> {
+    fn run_in_one_piece(
+        &self,
+        tests: &[&Test],
+        _is_complete: bool,
+        _: &TestOptions,
+    ) -> Vec<OsString> {
         self.run(tests)
     }
 
@@ -147,70 +157,78 @@ pub(super) trait Runner {
 
     /// Returns the exit status of a run in which a test has failed.
     fn failure_code(&self) -> u8 {
-        exit::FOUND_WRONG
+        1
     }
 
     /// Returns the exit status of a run without tests.
     fn empty_code(&self) -> u8 {
-        exit::SUCCESS
+        SUCCESS
     }
 }
 
 /// The tests of one program.
 pub(super) struct Suite {
     pub(super) name: String,
-    pub(super) runner: Box<dyn Runner>,
+    pub(super) kind: Box<dyn Kind>,
     /// The command that lists the tests. Those that run them have the same directory and environment.
     pub(super) listing: RecordedCommand,
 }
 
 impl Suite {
-    fn new(name: &Path, runner: impl Runner + 'static, directory: &Path) -> Self {
-        let listing = RecordedCommand::new(runner.list(), directory.to_owned());
-        Self { name: name.display().to_string(), runner: Box::new(runner), listing }
+    fn new(name: &Path, kind: impl Kind + 'static, directory: &Path) -> Self {
+        let listing = RecordedCommand::new(kind.list(), directory.to_owned());
+        Self { name: name.display().to_string(), kind: Box::new(kind), listing }
     }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+enum Named {
     Gtest,
     Libtest,
     Pytest,
     Lines,
 }
 
-const KINDS: [(&str, Kind); 4] = [
-    ("gtest", Kind::Gtest),
-    ("libtest", Kind::Libtest),
-    ("pytest", Kind::Pytest),
-    ("lines", Kind::Lines),
+const KINDS: [(&str, Named); 4] = [
+    ("gtest", Named::Gtest),
+    ("libtest", Named::Libtest),
+    ("pytest", Named::Pytest),
+    ("lines", Named::Lines),
 ];
 
 /// Returns the suites that the command line names. Cargo builds those of a package.
-pub(super) fn suites(args: &TestArgs, directory: &Path) -> Result<Vec<Suite>, CliError> {
-    let named = KINDS.iter().find(|(name, _)| args.paths.first().is_some_and(|it| it == *name));
-    let given = &args.paths[usize::from(named.is_some())..];
+pub(super) fn suites(
+    options: &TestOptions,
+    places: &DispatchOptions,
+) -> Result<Vec<Suite>, TestError> {
+    let directory = &places.directory;
+    let named = KINDS.iter().find(|(name, _)| options.paths.first().is_some_and(|it| it == *name));
+    let given = &options.paths[usize::from(named.is_some())..];
     let here = [PathBuf::from(".")];
     let (mut suites, mut of_pytest) = (Vec::new(), Vec::new());
     for path in if given.is_empty() { &here } else { given } {
-        let (file, arguments) = (directory.join(path), &args.arguments[..]);
+        let (file, arguments) = (directory.join(path), &options.arguments[..]);
         match named.map_or_else(|| kind_of(path), |(_, kind)| Ok(*kind))? {
-            Kind::Pytest => of_pytest.push(path.into()),
-            Kind::Libtest if path.is_dir() => suites.extend(cargo::suites(path, args)?),
-            _ if path.metadata().map_err(CliError::io(path))?.is_dir() => {
-                let text = format!("{} is a directory", path.display());
-                return Err(CliError::new(exit::USAGE, text).hint("name a file with tests"));
+            Named::Pytest => of_pytest.push(path.into()),
+            Named::Libtest if path.is_dir() => {
+                suites.extend(cargo::suites(path, &places.home, options)?)
             }
-            Kind::Libtest => {
+            _ if path.metadata().map_err(BuildError::io(path))?.is_dir() => {
+                let text = format!("{} is a directory", path.display());
+                return Err(BuildError::new(ErrorKind::Usage, text)
+                    .hint("name a file with tests")
+                    .into());
+            }
+            Named::Libtest => {
                 suites.push(Suite::new(path, libtest::Libtest::new(file, arguments), directory))
             }
-            Kind::Gtest => {
+            Named::Gtest => {
                 let mut suite = Suite::new(path, gtest::Gtest::new(file, arguments)?, directory);
                 let hides = |name: &OsString| gtest::HIDING_VARIABLES.iter().any(|it| name == it);
                 suite.listing.environment.retain(|name, _| !hides(name));
                 suites.push(suite);
             }
-            Kind::Lines => {
+            Named::Lines => {
                 suites.push(Suite::new(path, lines::Lines::new(file, arguments), directory))
             }
         }
@@ -218,31 +236,33 @@ pub(super) fn suites(args: &TestArgs, directory: &Path) -> Result<Vec<Suite>, Cl
     if !of_pytest.is_empty() {
         // Without paths, the configuration of pytest selects them.
         of_pytest.truncate(given.len());
-        suites.push(pytest::suite([&of_pytest[..], &args.arguments].concat(), directory));
+        suites.push(pytest::suite([&of_pytest[..], &options.arguments].concat(), directory));
     }
     Ok(suites)
 }
 
 /// Recognises a suite without running it: a program that is none may do anything.
-fn kind_of(path: &Path) -> Result<Kind, CliError> {
+fn kind_of(path: &Path) -> Result<Named, BuildError> {
     let text = path.to_string_lossy();
     let kind = if text.ends_with(".py") || text.contains(".py::") {
-        Some(Kind::Pytest)
+        Some(Named::Pytest)
     } else if path.is_dir() {
-        let path = path.canonicalize().map_err(CliError::io(path))?;
+        let path = path.canonicalize().map_err(BuildError::io(path))?;
         path.ancestors().find_map(|directory| {
             let is_package = directory.join("Cargo.toml").exists();
-            is_package.then_some(Kind::Libtest).or(pytest::is_in(directory).then_some(Kind::Pytest))
+            is_package
+                .then_some(Named::Libtest)
+                .or(pytest::is_in(directory).then_some(Named::Pytest))
         })
     } else {
-        let program = std::fs::read(path).map_err(CliError::io(path))?;
+        let program = std::fs::read(path).map_err(BuildError::io(path))?;
         let marks = [
-            ("gtest_", Kind::Gtest),
-            ("_ZN7testing4Test", Kind::Gtest),
-            (libtest::MARK, Kind::Libtest),
+            ("gtest_", Named::Gtest),
+            ("_ZN7testing4Test", Named::Gtest),
+            (libtest::MARK, Named::Libtest),
         ];
         let is_marked =
-            |(mark, _): &(&str, Kind)| memchr::memmem::find(&program, mark.as_bytes()).is_some();
+            |(mark, _): &(&str, Named)| memchr::memmem::find(&program, mark.as_bytes()).is_some();
         marks
             .into_iter()
             .rfind(is_marked)
@@ -250,7 +270,7 @@ fn kind_of(path: &Path) -> Result<Kind, CliError> {
             .filter(|_| program.starts_with(b"\x7fELF"))
     };
     kind.ok_or_else(|| {
-        CliError::new(exit::USAGE, format!("cannot recognise a test suite in {text}"))
+        BuildError::new(ErrorKind::Usage, format!("cannot recognise a test suite in {text}"))
             .hint("name its kind and its path: mesh test gtest|libtest|pytest|lines PATH")
     })
 }

@@ -4,10 +4,10 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Case, Runner, Test, Transcript, Verdict, followed_by, is_whole, writes_profile};
-use crate::args::TestArgs;
-use crate::error::CliError;
-use crate::exit;
+use mesh_recorder::{BuildError, ErrorKind};
+
+use super::{Case, Kind, Test, Transcript, Verdict, followed_by, is_whole, writes_profile};
+use crate::test::TestOptions;
 
 const BEGIN: &str = "[ RUN      ] ";
 const ENDS: [(&str, Verdict); 3] = [
@@ -18,7 +18,7 @@ const ENDS: [(&str, Verdict); 3] = [
 
 /// Flags of GoogleTest that apply to a whole run, and the options of mesh that take their place.
 const REPLACED: [(&str, &str); 2] =
-    [("gtest_repeat", "--repeat N"), ("gtest_list_tests", "--list")];
+    [("gtest_repeat", "use mesh test --repeat N"), ("gtest_list_tests", "use mesh test --list")];
 
 /// Flags that would hide verdicts, or call the tests after a failure skipped.
 const HIDING_FLAGS: [&str; 2] = ["gtest_brief", "gtest_fail_fast"];
@@ -69,14 +69,12 @@ fn is_on(flag: &str, arguments: &[OsString]) -> bool {
 }
 
 impl Gtest {
-    pub(super) fn new(program: PathBuf, arguments: &[OsString]) -> Result<Self, CliError> {
-        for (flag, option) in REPLACED {
+    pub(super) fn new(program: PathBuf, arguments: &[OsString]) -> Result<Self, BuildError> {
+        for (flag, hint) in REPLACED {
             if value_of(flag, arguments).is_some() {
                 let text =
                     format!("--{flag} and {} do not work under mesh test", flag.to_uppercase());
-                return Err(
-                    CliError::new(exit::USAGE, text).hint(format!("use mesh test {option}"))
-                );
+                return Err(BuildError::new(ErrorKind::Usage, text).hint(hint));
             }
         }
         let hides = |word: &&OsString| HIDING_FLAGS.iter().any(|it| value_in(word, it).is_some());
@@ -88,7 +86,7 @@ impl Gtest {
     }
 }
 
-impl Runner for Gtest {
+impl Kind for Gtest {
     fn list(&self) -> Vec<OsString> {
         // The list would take the place of the report, as one without failures.
         let has_report =
@@ -127,7 +125,12 @@ impl Runner for Gtest {
         reason.or_else(|| writes_profile(self.words[0].as_ref()))
     }
 
-    fn run_in_one_piece(&self, tests: &[&Test], is_complete: bool, _: &TestArgs) -> Vec<OsString> {
+    fn run_in_one_piece(
+        &self,
+        tests: &[&Test],
+        is_complete: bool,
+        _: &TestOptions,
+    ) -> Vec<OsString> {
         if is_complete && !is_whole(tests) {
             followed_by(&self.words, FORMAT)
         } else {
