@@ -73,7 +73,7 @@ fn wants_huge_pages(config: &Config) -> Setting<bool> {
 
 /// Returns the maximum size of all objects, in bytes.
 pub(crate) fn quota(config: &Config, flag: Option<u64>) -> Setting<u64> {
-    Setting::pick(flag, &config.quota_bytes, || QUOTA_BYTES)
+    Setting::pick(flag, &config.store.quota_bytes, || QUOTA_BYTES)
 }
 
 /// Warns of sizes that are too small for any work, because their unit was probably forgotten.
@@ -125,7 +125,7 @@ impl JoinSettings {
                 default.min_isolation
             }),
             listen: Setting::pick(listen, &keys.listen, || addresses.map(str::to_owned).into()),
-            reach: ReachSettings::of(&keys.reach, &args.reach),
+            reach: ReachSettings::of(keys, &args.reach),
             mdns: Setting::pick(mdns, &keys.mdns, || !args.ephemeral),
             view: Setting::pick(args.view, &keys.view, || default.network.peers_wanted as u32),
             slots: Setting::pick(args.slots, &keys.slots, || default.slots),

@@ -1,23 +1,25 @@
-//! Parser of the configuration file.
+//! Keys of the configuration file.
 
 use std::io;
-use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
-use mesh_node::net::swarm::check_address;
+use mesh_node::net::swarm::{can_announce, check_address};
 use mesh_protocol::limits;
 use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::policy_name;
 use mesh_protocol::sched::speculation::SpeculationName;
 use mesh_protocol::thunk::Isolation;
+use mesh_protocol::typed::units::UnitError;
 use mesh_sandbox::EngineChoice;
-use mesh_simulations::config::{ConfigError, Document, Section};
-use mesh_store::files;
+use serde::Deserialize;
 
-use super::reach::ReachKeys;
 use super::send::SendKeys;
 use super::setting::{Origin, Setting};
-use crate::args::{ENGINES, IdleExit, Metrics, PERCENT_MAX, SLOTS, parse_idle_exit, parse_size};
+use super::syntax::{self, Key, choice, flag, number, parsed, readers, section, text, texts};
+use crate::args::{
+    ANNOUNCED, CIRCUITS, ENGINES, IdleExit, Metrics, PERCENT_MAX, RELAYED_MEMBERS, RelayRate,
+    SLOTS, parse_idle_exit, parse_size,
+};
 use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
@@ -26,66 +28,162 @@ use crate::ui::logging;
 /// Environment variable that selects the isolation of thunks on this machine.
 pub(crate) const ENGINE_VARIABLE: &str = "MESH_ENGINE";
 
-const SIZE: &str = "bytes, or text such as \"8G\", \"1.5 GiB\" or \"500MB\"";
-
 /// Maximum number of watched tools.
 const TOOLS_MAX: usize = 256;
 
 /// Maximum number of addresses to listen on.
 const ADDRESSES_MAX: usize = 16;
 
-/// Value of an optional key.
-pub(super) type Key<T> = Option<Setting<T>>;
-
 /// Content of a configuration file.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(crate) struct Config {
     /// Path of the file; `None` if it does not exist.
+    #[serde(skip)]
     pub(crate) path: Option<PathBuf>,
+    #[serde(deserialize_with = "name")]
     pub(super) name: Key<String>,
+    #[serde(deserialize_with = "log")]
     pub(super) log: Key<String>,
     /// From the variable, if that is set.
+    #[serde(deserialize_with = "engine")]
     pub(super) engine: Key<EngineChoice>,
+    #[serde(deserialize_with = "flag")]
     pub(super) huge_pages: Key<bool>,
+    #[serde(deserialize_with = "section")]
     pub(super) join: JoinKeys,
+    #[serde(deserialize_with = "section")]
     pub(super) build: BuildKeys,
+    #[serde(deserialize_with = "section")]
     pub(super) send: SendKeys,
-    pub(super) quota_bytes: Key<u64>,
+    #[serde(deserialize_with = "section")]
+    pub(super) store: StoreKeys,
 }
 
 /// Section `[join]`.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct JoinKeys {
+    #[serde(deserialize_with = "listen")]
     pub(super) listen: Key<Vec<String>>,
-    pub(super) reach: ReachKeys,
+    #[serde(deserialize_with = "flag")]
     pub(super) mdns: Key<bool>,
+    #[serde(deserialize_with = "view")]
     pub(super) view: Key<u32>,
+    #[serde(deserialize_with = "slots")]
     pub(super) slots: Key<u32>,
+    #[serde(rename = "memory", deserialize_with = "size")]
     pub(super) memory_bytes: Key<u64>,
+    #[serde(rename = "files", deserialize_with = "size")]
     pub(super) files_bytes: Key<u64>,
+    #[serde(deserialize_with = "flag")]
     pub(super) only_when_idle: Key<bool>,
+    #[serde(rename = "check", deserialize_with = "percent")]
     pub(super) check_percent: Key<u32>,
+    #[serde(deserialize_with = "idle_exit")]
     pub(super) idle_exit: Key<IdleExit>,
+    #[serde(deserialize_with = "metrics")]
     pub(super) metrics: Key<Metrics>,
-    pub(super) placement: Key<PlacementName>,
-    pub(super) speculation: Key<SpeculationName>,
+    #[serde(deserialize_with = "isolation")]
     pub(super) min_isolation: Key<Isolation>,
+    #[serde(deserialize_with = "placement")]
+    pub(super) placement: Key<PlacementName>,
+    #[serde(deserialize_with = "speculation")]
+    pub(super) speculation: Key<SpeculationName>,
+    #[serde(deserialize_with = "announce")]
+    pub(super) announce: Key<Vec<String>>,
+    #[serde(deserialize_with = "flag")]
+    pub(super) relay: Key<bool>,
+    #[serde(deserialize_with = "relay_members")]
+    pub(super) relay_members: Key<u32>,
+    #[serde(deserialize_with = "relay_circuits")]
+    pub(super) relay_circuits: Key<u32>,
+    #[serde(deserialize_with = "relay_rate")]
+    pub(super) relay_rate: Key<RelayRate>,
 }
 
 /// Section `[build]`.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct BuildKeys {
+    #[serde(deserialize_with = "slots")]
     pub(super) slots: Key<u32>,
+    #[serde(deserialize_with = "flag")]
     pub(super) local: Key<bool>,
+    #[serde(deserialize_with = "flag")]
     pub(super) keep_going: Key<bool>,
+    #[serde(deserialize_with = "flag")]
     pub(super) eager: Key<bool>,
+    #[serde(rename = "files", deserialize_with = "size")]
     pub(super) files_bytes: Key<u64>,
+    #[serde(deserialize_with = "flag")]
     pub(super) bind: Key<bool>,
+    #[serde(deserialize_with = "root")]
     pub(super) root: Key<Option<PathBuf>>,
+    #[serde(deserialize_with = "flag")]
     pub(super) map_paths: Key<bool>,
+    #[serde(deserialize_with = "watch")]
     pub(super) watch: Key<Vec<String>>,
+    #[serde(deserialize_with = "prefer")]
     pub(super) prefer: Key<Option<String>>,
+    #[serde(deserialize_with = "flag")]
     pub(super) quiet: Key<bool>,
+}
+
+/// Section `[store]`.
+#[derive(Clone, Default, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub(super) struct StoreKeys {
+    #[serde(rename = "quota", deserialize_with = "size")]
+    pub(super) quota_bytes: Key<u64>,
+}
+
+readers! {
+    name: String = |it| {
+        text(it, "1 to 64 bytes", |name| (1..=limits::MEMBER_NAME_BYTES).contains(&name.len()))
+    };
+    log: String = |it| text(it, logging::FILTER_FORM, |filter| logging::filter(filter).is_some());
+    engine: EngineChoice = |it| choice(it, &ENGINES);
+    isolation: Isolation = |it| choice(it, &Isolation::ALL);
+    placement: PlacementName = |it| choice(it, &PlacementName::ALL);
+    speculation: SpeculationName = |it| choice(it, &SpeculationName::ALL);
+    view: u32 = |it| number(it, limits::VIEW_MIN as u64..=limits::VIEW_MAX as u64);
+    slots: u32 = |it| number(it, SLOTS);
+    percent: u32 = |it| number(it, 0..=u64::from(PERCENT_MAX));
+    relay_members: u32 = |it| number(it, RELAYED_MEMBERS);
+    relay_circuits: u32 = |it| number(it, CIRCUITS);
+    size: u64 = |it| parsed(it, r#"bytes, or text such as "8G", "1.5 GiB" or "500MB""#, parse_size);
+    relay_rate: RelayRate = |it| parsed(it, r#""unlimited", or a rate such as "20 Mbit/s""#, str::parse);
+    idle_exit: IdleExit = |it| {
+        parsed(it, r#""never", or a time such as "90s", "10m" or "1h30m""#, parse_idle_exit)
+    };
+    metrics: Metrics = |it| {
+        let allowed = r#""off", or a loopback address and a port, such as "127.0.0.1:9474""#;
+        parsed(it, allowed, |text| text.parse().map_err(|_| UnitError::Form(allowed)))
+    };
+    listen: Vec<String> = |it| {
+        let allowed = r#"an array of multiaddresses, such as ["/ip4/0.0.0.0/tcp/6374"]"#;
+        let fault = |address: &str| check_address(address).is_err().then_some("is not an address");
+        texts(it, 1..=ADDRESSES_MAX, allowed, fault)
+    };
+    announce: Vec<String> = |it| {
+        let allowed = r#"an array of at most 4 multiaddresses, such as ["/dns/example.org/tcp/6374"]"#;
+        let fault = |address: &str| (!can_announce(address)).then_some("cannot be dialled");
+        texts(it, 0..=ANNOUNCED, allowed, fault)
+    };
+    watch: Vec<String> = |it| {
+        texts(it, 0..=TOOLS_MAX, r#"an array of names of tools, such as ["protoc"]"#, |_| None)
+    };
+    root: Option<PathBuf> = |it| {
+        let allowed = r#"the absolute path of a directory, or "" for that of version control"#;
+        let path = text(it, allowed, |path| path.is_empty() || Path::new(path).is_absolute())?;
+        Ok((!path.is_empty()).then(|| path.into()))
+    };
+    prefer: Option<String> = |it| {
+        let allowed = r#"the name or id of a member, or "" for none"#;
+        let name = text(it, allowed, |name| name.len() <= limits::MEMBER_NAME_BYTES)?;
+        Ok((!name.is_empty()).then_some(name))
+    };
 }
 
 impl Config {
@@ -115,7 +213,8 @@ impl Config {
 
     /// Reads the configuration file at `path`.
     pub(crate) fn read(path: &Path) -> Result<Self, CliError> {
-        let config = Self::parse(&document(path)?)?;
+        let mut config: Self = syntax::read(path)?;
+        config.send.resolve(path);
         Self { path: Some(path.to_owned()), ..config }.with_engine_variable()
     }
 
@@ -132,176 +231,6 @@ impl Config {
             ..self
         })
     }
-
-    pub(super) fn parse(document: &Document) -> Result<Self, ConfigError> {
-        let root = document.root();
-        let config = Self {
-            path: None,
-            name: text(&root, "name", "1 to 64 bytes", |name| {
-                (1..=limits::MEMBER_NAME_BYTES).contains(&name.len())
-            })?,
-            log: text(&root, "log", logging::FILTER_FORM, |filter| {
-                logging::filter(filter).is_some()
-            })?,
-            engine: keep(&root, "engine", root.choice("engine", &ENGINES)?),
-            huge_pages: flag(&root, "huge-pages")?,
-            join: root.section("join")?.map_or_else(|| Ok(JoinKeys::default()), JoinKeys::read)?,
-            build: root
-                .section("build")?
-                .map_or_else(|| Ok(BuildKeys::default()), BuildKeys::read)?,
-            send: root.section("send")?.map_or_else(|| Ok(SendKeys::default()), SendKeys::read)?,
-            quota_bytes: root.section("store")?.map_or(Ok(None), quota)?,
-        };
-        root.finish()?;
-        Ok(config)
-    }
-}
-
-/// Reads a file of settings. Rejects pipes and other special files.
-pub(super) fn document(path: &Path) -> Result<Document, CliError> {
-    files::open_followed(path, std::fs::OpenOptions::new().read(true))
-        .map_err(CliError::io(path))?;
-    Ok(Document::read(path)?)
-}
-
-impl JoinKeys {
-    fn read(table: Section<'_>) -> Result<Self, ConfigError> {
-        let keys = Self {
-            listen: listen(&table)?,
-            mdns: flag(&table, "mdns")?,
-            view: number(&table, "view", limits::VIEW_MIN as u64..=limits::VIEW_MAX as u64)?,
-            slots: number(&table, "slots", SLOTS)?,
-            memory_bytes: keep(&table, "memory", table.quantity("memory", SIZE, parse_size)?),
-            files_bytes: keep(&table, "files", table.quantity("files", SIZE, parse_size)?),
-            only_when_idle: flag(&table, "only-when-idle")?,
-            check_percent: number(&table, "check", 0..=u64::from(PERCENT_MAX))?,
-            idle_exit: keep(
-                &table,
-                "idle-exit",
-                table.quantity(
-                    "idle-exit",
-                    "\"never\", or a time such as \"90s\", \"10m\" or \"1h30m\"",
-                    parse_idle_exit,
-                )?,
-            ),
-            metrics: keep(
-                &table,
-                "metrics",
-                table.parsed(
-                    "metrics",
-                    "\"off\", or a loopback address and a port, such as \"127.0.0.1:9474\"",
-                    str::parse,
-                )?,
-            ),
-            min_isolation: keep(
-                &table,
-                "min-isolation",
-                table.choice("min-isolation", &Isolation::ALL)?,
-            ),
-            placement: keep(&table, "placement", table.choice("placement", &PlacementName::ALL)?),
-            speculation: keep(
-                &table,
-                "speculation",
-                table.choice("speculation", &SpeculationName::ALL)?,
-            ),
-            reach: ReachKeys::read(&table)?,
-        };
-        table.finish()?;
-        Ok(keys)
-    }
-}
-
-impl BuildKeys {
-    fn read(table: Section<'_>) -> Result<Self, ConfigError> {
-        let keys = Self {
-            slots: number(&table, "slots", SLOTS)?,
-            local: flag(&table, "local")?,
-            keep_going: flag(&table, "keep-going")?,
-            eager: flag(&table, "eager")?,
-            files_bytes: keep(&table, "files", table.quantity("files", SIZE, parse_size)?),
-            bind: flag(&table, "bind")?,
-            root: root(&table)?,
-            map_paths: flag(&table, "map-paths")?,
-            watch: watch(&table)?,
-            prefer: prefer(&table)?,
-            quiet: flag(&table, "quiet")?,
-        };
-        table.finish()?;
-        Ok(keys)
-    }
-}
-
-fn quota(table: Section<'_>) -> Result<Key<u64>, ConfigError> {
-    let quota = keep(&table, "quota", table.quantity("quota", SIZE, parse_size)?);
-    table.finish()?;
-    Ok(quota)
-}
-
-fn listen(table: &Section<'_>) -> Result<Key<Vec<String>>, ConfigError> {
-    let allowed = "an array of multiaddresses, such as [\"/ip4/0.0.0.0/tcp/6374\"]";
-    let Some(addresses) = table.texts("listen", 1..=ADDRESSES_MAX, allowed)? else {
-        return Ok(None);
-    };
-    if let Some(bad) = addresses.iter().find(|address| check_address(address).is_err()) {
-        return Err(table.wrong("listen", format_args!("{bad:?} is not an address"), allowed));
-    }
-    Ok(keep(table, "listen", Some(addresses.into_iter().map(str::to_owned).collect())))
-}
-
-fn watch(table: &Section<'_>) -> Result<Key<Vec<String>>, ConfigError> {
-    let names =
-        table.texts("watch", 0..=TOOLS_MAX, "an array of names of tools, such as [\"protoc\"]")?;
-    Ok(keep(table, "watch", names.map(|names| names.into_iter().map(str::to_owned).collect())))
-}
-
-fn root(table: &Section<'_>) -> Result<Key<Option<PathBuf>>, ConfigError> {
-    let allowed = "the absolute path of a directory, or \"\" for that of version control";
-    let is_good = |path: &str| path.is_empty() || Path::new(path).is_absolute();
-    let root = text(table, "root", allowed, is_good)?;
-    Ok(root.map(|Setting { value, origin }| {
-        let value = Some(PathBuf::from(value)).filter(|root| !root.as_os_str().is_empty());
-        Setting { value, origin }
-    }))
-}
-
-fn prefer(table: &Section<'_>) -> Result<Key<Option<String>>, ConfigError> {
-    let allowed = "the name or id of a member, or \"\" for none";
-    let member = text(table, "prefer", allowed, |name| name.len() <= limits::MEMBER_NAME_BYTES)?;
-    Ok(member.map(|Setting { value, origin }| Setting {
-        value: Some(value).filter(|name| !name.is_empty()),
-        origin,
-    }))
-}
-
-pub(super) fn number(
-    table: &Section<'_>,
-    key: &'static str,
-    allowed: RangeInclusive<u64>,
-) -> Result<Key<u32>, ConfigError> {
-    let number = table.integer(key, allowed)?;
-    // Cannot fail: all allowed ranges fit.
-    Ok(keep(table, key, number.and_then(|number| u32::try_from(number).ok())))
-}
-
-pub(super) fn flag(table: &Section<'_>, key: &'static str) -> Result<Key<bool>, ConfigError> {
-    Ok(keep(table, key, table.bool(key)?))
-}
-
-fn text(
-    table: &Section<'_>,
-    key: &'static str,
-    allowed: &str,
-    is_good: impl FnOnce(&str) -> bool,
-) -> Result<Key<String>, ConfigError> {
-    match table.text(key)? {
-        Some(text) if !is_good(text) => Err(table.wrong(key, format_args!("{text:?}"), allowed)),
-        text => Ok(keep(table, key, text.map(str::to_owned))),
-    }
-}
-
-pub(super) fn keep<T>(table: &Section<'_>, key: &'static str, value: Option<T>) -> Key<T> {
-    let origin = Origin::File(table.line(key).unwrap_or(1));
-    value.map(|value| Setting { value, origin })
 }
 
 #[cfg(test)]
@@ -314,8 +243,37 @@ mod tests {
     fn damaged_files() {
         Fuzz::new("config").memory(512).run(|bytes| {
             let Ok(text) = std::str::from_utf8(bytes) else { return false };
-            let document = Document::parse(text, "config.toml", Path::new(""));
-            document.and_then(|document| Config::parse(&document)).is_ok()
+            syntax::parse::<Config>(text, Path::new("config.toml")).is_ok()
         });
+    }
+
+    fn parse(text: &str) -> Result<Config, String> {
+        syntax::parse(text, Path::new("c")).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn each_form_of_a_table_keeps_the_lines_of_its_keys() {
+        for text in ["\njoin.slots = 0x10", "\njoin = { slots = 16 }", "[join]\r\n'slots' = 1_6"] {
+            let slots = parse(text).unwrap().join.slots;
+            assert_eq!(slots, Some(Setting { value: 16, origin: Origin::File(2) }), "{text}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_line_and_the_key() {
+        for (text, error) in [
+            ("\njoin = []", "c:2: join: invalid type: sequence, expected a table"),
+            ("\n[[join]]", "c:2: join: invalid type: sequence, expected a table"),
+            ("\n[stor]", "c:2: stor: unknown key; allowed: name, log, engine, huge-pages, join, "),
+            ("[store]\n\"a\\r\" = 1", "c:2: store.a\\r: unknown key; allowed: quota"),
+            ("\npath = 'x'", "c:2: path: unknown key"),
+            ("\nname = 2020-01-01", "c:2: name: a date; allowed: 1 to 64 bytes"),
+            ("[build]\nwatch = [\n1]", "c:2: build.watch: an integer in the array; allowed: "),
+            ("[build]\nwatch = [\n99999999999999999999]", "c:2: build.watch: "),
+            ("[build]\nslots = -1", "c:2: build.slots: -1 is out of range"),
+        ] {
+            let found = parse(text).unwrap_err();
+            assert!(found.starts_with(error), "{found}");
+        }
     }
 }

@@ -14,6 +14,7 @@ pub(crate) mod home;
 mod reach;
 mod send;
 mod setting;
+mod syntax;
 
 pub(crate) use effective::{
     BuildFlags, BuildSettings, CALL_VARIABLES, JoinSettings, is_remote_only, log_filter,

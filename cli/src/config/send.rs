@@ -5,11 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::disclosure::{Names, Rule};
-use mesh_simulations::config::{ConfigError, Section};
+use serde::Deserialize;
 use serde_json::json;
 
-use super::file::{Config, Key, document, flag, keep};
+use super::file::Config;
 use super::setting::{Origin, Row, Setting};
+use super::syntax::{self, Key, flag, readers, section, texts};
 use crate::args::VariableArgs;
 use crate::error::CliError;
 use crate::exit;
@@ -26,38 +27,53 @@ const ALL: &str = "*";
 /// Maximum number of entries of a list.
 const ENTRIES_MAX: usize = 1024;
 
-const NAMES: &str = "names of variables, such as \"LANG\" or \"LC_*\"";
+/// Content of the file of a project.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Project {
+    #[serde(deserialize_with = "section")]
+    send: SendKeys,
+}
 
 /// Section `[send]`.
-#[derive(Clone, Default, Debug)]
+#[derive(Clone, Default, Debug, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct SendKeys {
+    #[serde(deserialize_with = "flag")]
     local: Key<bool>,
+    #[serde(deserialize_with = "names")]
     env: Key<Vec<String>>,
+    #[serde(deserialize_with = "names")]
     allow: Key<Vec<String>>,
+    #[serde(deserialize_with = "directories")]
     public: Key<Vec<PathBuf>>,
 }
 
+readers! {
+    names: Vec<String> = |it| {
+        let allowed = r#"an array of names of variables, such as "LANG" or "LC_*""#;
+        let fault = |name: &str| (!Names::is_valid(name)).then_some("is not the name of a variable");
+        texts(it, 0..=ENTRIES_MAX, allowed, fault)
+    };
+    directories: Vec<PathBuf> = |it| {
+        let all = texts(it, 0..=ENTRIES_MAX, "an array of directories", |_| None)?;
+        Ok(all.into_iter().map(PathBuf::from).collect())
+    };
+}
+
 impl SendKeys {
-    pub(super) fn read(table: Section<'_>) -> Result<Self, ConfigError> {
-        let public = table.texts("public", 0..=ENTRIES_MAX, "an array of directories")?;
-        let public = public.map(|all| all.iter().map(|it| table.directory().join(it)).collect());
-        let keys = Self {
-            local: flag(&table, "local")?,
-            env: names(&table, "env")?,
-            allow: names(&table, "allow")?,
-            public: keep(&table, "public", public),
-        };
-        table.finish()?;
-        Ok(keys)
+    /// Resolves paths against the directory of the file that contains them.
+    pub(super) fn resolve(&mut self, file: &Path) {
+        for path in self.public.iter_mut().flat_map(|it| &mut it.value) {
+            *path = file.with_file_name("").join(&*path);
+        }
     }
 
     /// Adds the settings of the project around a directory.
     pub(super) fn add_project(&mut self, directory: &Path) -> Result<(), CliError> {
         let Some(path) = project_file(directory) else { return Ok(()) };
-        let document = document(&path)?;
-        let root = document.root();
-        let project = root.section("send")?.map_or_else(|| Ok(Self::default()), Self::read)?;
-        root.finish()?;
+        let Project { send: mut project } = syntax::read(&path)?;
+        project.resolve(&path);
         // A project cannot send what the user keeps here.
         let local = project.local.filter(|it| it.value);
         self.local = local.map(of_project).or(self.local.take());
@@ -81,19 +97,6 @@ impl SendKeys {
         self.env = Some(Setting { value, origin: Origin::Environment(LIST_VARIABLE) });
         Ok(())
     }
-}
-
-fn names(table: &Section<'_>, key: &'static str) -> Result<Key<Vec<String>>, ConfigError> {
-    let allowed = format!("an array of {NAMES}");
-    let names = table.texts(key, 0..=ENTRIES_MAX, &allowed)?;
-    if let Some(bad) = names.iter().flatten().find(|name| !Names::is_valid(name)) {
-        return Err(table.wrong(
-            key,
-            format_args!("{bad:?} is not the name of a variable"),
-            allowed,
-        ));
-    }
-    Ok(keep(table, key, names.map(|names| names.into_iter().map(str::to_owned).collect())))
 }
 
 /// Returns the nearest file of a project. Above the root of version control, ignores that of another user, who may

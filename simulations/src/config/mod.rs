@@ -1,5 +1,4 @@
-//! Scenario files in TOML. Errors name the file, the line, the key and the allowed values. The
-//! `mesh` command reads its own configuration file with this module, too.
+//! Scenario files in TOML. Errors name the file, the line, the key and the allowed values.
 //!
 //! [`Document`] parses the text into a tree that remembers line numbers and applies overrides
 //! (`--set key=value`). Each component then reads its own [`Section`]. A section records the keys
@@ -72,22 +71,14 @@ mod tests {
     }
 
     #[test]
-    fn values_are_parsed_and_errors_name_their_line() {
-        let mut document = document("a = 7\nb = '8'\nc = 1.5\nd = ['x', 'y']\ne = ['x', 1]\n");
+    fn arrays_of_texts_are_checked() {
+        let document = document("\n\n\nd = ['x', 'y']\ne = ['x', 1]\n");
         let root = document.root();
-        let parse = |key| root.parsed(key, "a digit", |text| text.parse::<u8>());
-        assert_eq!((parse("a"), parse("b"), parse("f")), (Ok(Some(7)), Ok(Some(8)), Ok(None)));
-        assert_eq!(parse("c").unwrap_err().to_string(), "a.toml:3: c: a number; allowed: a digit");
         assert_eq!(root.texts("d", 1..=2, ""), Ok(Some(vec!["x", "y"])));
         let mixed = root.texts("e", 1..=2, "texts").unwrap_err().to_string();
         assert_eq!(mixed, "a.toml:5: e: an integer in the array; allowed: texts");
         let many = root.texts("d", 1..=1, "one text").unwrap_err().to_string();
         assert_eq!(many, "a.toml:4: d: 2 items; allowed: one text");
-        assert_eq!((root.line("d"), root.line("f")), (Some(4), None));
-        document.set("b=x").unwrap();
-        let wrong = document.root().parsed("b", "a digit", |text| text.parse::<u8>()).unwrap_err();
-        assert_eq!(wrong.to_string(), "--set: b: \"x\"; allowed: a digit");
-        assert_eq!(document.root().line("b"), None);
     }
 
     #[test]

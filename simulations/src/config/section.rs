@@ -127,49 +127,6 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Parses a text, or the digits of an integer, with `parse`.
-    pub fn parsed<T, E>(
-        &self,
-        key: &'static str,
-        allowed: &str,
-        parse: impl FnOnce(&str) -> Result<T, E>,
-    ) -> Result<Option<T>, ConfigError> {
-        let Some((text, shown)) = self.written(key, allowed)? else { return Ok(None) };
-        parse(&text).map(Some).map_err(|_| self.wrong(key, shown, allowed))
-    }
-
-    /// Like [`Section::parsed`], for a size or a time. An error names the cause if the value has the
-    /// allowed form.
-    pub fn quantity<T>(
-        &self,
-        key: &'static str,
-        allowed: &str,
-        parse: impl FnOnce(&str) -> Result<T, UnitError>,
-    ) -> Result<Option<T>, ConfigError> {
-        let (text, shown) = match self.get(key).map(|entry| &entry.value) {
-            Some(Value::Float(number)) => (number.to_string(), number.to_string()),
-            _ => match self.written(key, allowed)? {
-                Some(written) => written,
-                None => return Ok(None),
-            },
-        };
-        parse(&text).map(Some).map_err(|error| self.wrong_quantity(key, &shown, error, allowed))
-    }
-
-    /// Returns a text or the digits of an integer, and the same as a message shows it.
-    fn written(
-        &self,
-        key: &'static str,
-        allowed: &str,
-    ) -> Result<Option<(String, String)>, ConfigError> {
-        match self.get(key).map(|entry| &entry.value) {
-            None => Ok(None),
-            Some(Value::Text(text)) => Ok(Some((text.clone(), format!("{text:?}")))),
-            Some(Value::Integer(number)) => Ok(Some((number.to_string(), number.to_string()))),
-            Some(other) => Err(self.wrong(key, other.kind(), allowed)),
-        }
-    }
-
     fn wrong_quantity(
         &self,
         key: &'static str,
@@ -180,15 +137,6 @@ impl<'a> Section<'a> {
         match error {
             UnitError::Form(_) => self.wrong(key, shown, allowed),
             UnitError::Meaning(cause) => self.wrong(key, format_args!("{shown}: {cause}"), ""),
-        }
-    }
-
-    /// Returns the line of a key, from 1, or `None` if the key is missing or comes from an
-    /// override.
-    pub fn line(&self, key: &str) -> Option<usize> {
-        match self.table.get(key)?.origin {
-            Origin::Line(line) => Some(line),
-            Origin::Override => None,
         }
     }
 
