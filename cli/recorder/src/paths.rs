@@ -1,14 +1,10 @@
 //! How the kernel resolves a path, and what it permits there.
 
-use std::ffi::OsString;
 use std::fs;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use mesh_watch::Pid;
 use rustix::fs::{Access, AtFlags, CWD, StatxFlags, statx};
-
-/// Maximum number of symbolic links on a path, as in Linux.
-pub(super) const LINKS_MAX: usize = 40;
 
 /// Returns true if something is mounted there, so that it can be neither moved nor removed.
 pub(super) fn is_mount_point(place: &Path) -> bool {
@@ -44,14 +40,4 @@ pub(super) fn absolute(path: &Path) -> Option<PathBuf> {
     let base = fs::read_link(anchor).ok().filter(|base| base.is_absolute())?;
     let rest = parts.as_path();
     Some(if rest.as_os_str().is_empty() { base } else { base.join(rest) })
-}
-
-/// Returns the steps of a path, the last one first.
-pub(super) fn steps(path: &Path) -> Vec<OsString> {
-    let steps = path.components().filter_map(|step| match step {
-        Component::Normal(name) => Some(name.to_owned()),
-        Component::ParentDir => Some("..".into()),
-        _ => None,
-    });
-    steps.rev().collect()
 }

@@ -18,6 +18,7 @@ use mesh_frontend::loader_of;
 use mesh_protocol::name::Digest;
 use mesh_watch::process::ancestors::{is_of_command, name_of, parent_of, process_of, program_of};
 use mesh_watch::process::{interpreter, sockets};
+use mesh_watch::walk::Walk;
 use mesh_watch::{Change, Peer, Pid, SystemCall, read_arguments};
 
 use super::chance::{self, Chance};
@@ -26,7 +27,7 @@ use super::inputs::{SECTION_MARK, Section};
 use super::observation::{Contents, FILE, Look, Observation, Status, digest_of, entries_of};
 use super::overlap::Claims;
 use super::own::Own;
-use super::paths::{LINKS_MAX, absolute, is_mount_point, is_writable, process_at, steps};
+use super::paths::{absolute, is_mount_point, is_writable, process_at};
 use super::replacing::Replaced;
 use super::scripts::is_script_that_compares;
 use super::system::{self, Effect, Habits, Times};
@@ -567,19 +568,11 @@ impl Trace {
 
     /// Follows a path to its end. Records the links on the way, and the step at which it ends too early.
     fn resolve(&mut self, path: &Path, follows: bool) -> Option<PathBuf> {
-        let mut here = PathBuf::from("/");
-        let mut rest: Vec<OsString> = steps(path);
-        let mut links = 0;
-        self.supply(&here, |supplier, root| supplier.place(root, &rest));
-        while let Some(step) = rest.pop() {
-            if step == ".." {
-                here.pop();
-                continue;
-            }
-            let next = here.join(&step);
-            let is_last = rest.is_empty();
-            if system::effect_of(&next) != Effect::Seen {
-                let place = rest.iter().rev().fold(next, |path, step| path.join(step));
+        let mut walk = Walk::new(path);
+        self.supply(walk.here(), |supplier, root| supplier.place(root, walk.rest()));
+        while walk.advance() {
+            if system::effect_of(walk.here()) != Effect::Seen {
+                let place = walk.into_path();
                 // The usual spellings arrive as paths of their process.
                 if system::is_open_file(&place) {
                     self.doubt(format_args!("it reached {} indirectly", place.display()));
@@ -589,32 +582,22 @@ impl Trace {
                 }
                 return Some(place);
             }
-            if !self.ways.contains_key(&next) {
-                self.supply(&next, |supplier, next| supplier.place(next, &rest));
+            if !self.ways.contains_key(walk.here()) {
+                self.supply(walk.here(), |supplier, next| supplier.place(next, walk.rest()));
             }
-            if is_last && !follows {
-                return Some(next);
+            if walk.is_last() && !follows {
+                break;
             }
-            match self.way(&next) {
-                Way::Directory => here = next,
-                Way::Link(text) => {
-                    links += 1;
-                    if links > LINKS_MAX {
-                        return None;
-                    }
-                    if text.is_absolute() {
-                        here = PathBuf::from("/");
-                    }
-                    rest.extend(steps(&text));
-                }
-                Way::End if is_last => return Some(next),
-                Way::End => {
-                    self.observe(&next, Look::Kind, NONE);
+            match self.way(walk.here()) {
+                Way::Link(text) => walk.follow(&text).ok()?,
+                Way::End if !walk.is_last() => {
+                    self.observe(walk.here(), Look::Kind, NONE);
                     return None;
                 }
+                Way::Directory | Way::End => {}
             }
         }
-        Some(here)
+        Some(walk.into_path())
     }
 
     /// Lets the supplier act on a place, if there is one and the command has not changed the place.

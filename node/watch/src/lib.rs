@@ -13,6 +13,7 @@ pub mod output_relay;
 pub mod packet;
 pub mod process;
 pub mod streams;
+pub mod walk;
 
 pub use listener::*;
 pub use process::Pid;

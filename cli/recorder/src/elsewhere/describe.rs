@@ -15,7 +15,7 @@ use super::view::{Answer, Entry, INLINE_BYTES, Listing, Query, View};
 use super::{Footprint, OnlyHere, Use, only_here};
 use crate::changes::has_attributes;
 use crate::observation::{DIRECTORY, FILE, entries_of};
-use crate::paths::{LINKS_MAX, steps};
+use mesh_watch::walk::Walk;
 use crate::system::{self, Effect};
 
 /// Maximum size of a directory whose names come along with one of its files, in bytes: some 5,000 names.
@@ -89,31 +89,23 @@ impl<'a> Describer<'a> {
 
     /// Follows a path as far as it exists. Returns `None` for a loop, and for the directories of the kernel.
     fn resolve(&mut self, path: &Path) -> Result<Option<PathBuf>, OnlyHere> {
-        let (mut here, mut rest, mut links) = (PathBuf::from("/"), steps(path), 0);
-        self.entry(&here)?;
-        while let Some(step) = rest.pop() {
-            if step == ".." {
-                here.pop();
-                continue;
-            }
-            here.push(&step);
-            if links > LINKS_MAX || system::effect_of(&here) != Effect::Seen {
+        let mut walk = Walk::new(path);
+        self.entry(walk.here())?;
+        while walk.advance() {
+            if system::effect_of(walk.here()) != Effect::Seen {
                 return Ok(None);
             }
-            match self.entry(&here)? {
+            match self.entry(walk.here())? {
                 Some(Entry { target: Some(target), .. }) => {
-                    links += 1;
-                    here.pop();
-                    if Path::new(target).is_absolute() {
-                        here = PathBuf::from("/");
+                    if walk.follow(target.as_ref()).is_err() {
+                        return Ok(None);
                     }
-                    rest.extend(steps(target.as_ref()));
                 }
                 Some(entry) if entry.status.kind == DIRECTORY => {}
                 _ => break,
             }
         }
-        Ok(Some(here))
+        Ok(Some(walk.here().to_owned()))
     }
 
     fn entry(&mut self, place: &Path) -> Result<Option<&Entry>, OnlyHere> {

@@ -46,6 +46,7 @@ use backup::BackupDirectories;
 pub(crate) use conflicts::{Conflict, take_unreported};
 pub(crate) use guard::Guard;
 use journal::{Attributes, Journal, OpenRecipes, Record, StepNumber};
+use mesh_watch::walk::Walk;
 use mesh_frontend::Inode;
 use mesh_protocol::name::Digest;
 use mesh_watch::Pid;
@@ -588,24 +589,19 @@ fn cannot(path: &Path) -> impl FnOnce(io::Error) -> CannotUndo {
 /// Resolves the symbolic links before the last component of a path, and with `follow` also one at
 /// its end. The target of the last link need not exist.
 pub(super) fn resolve(path: &Path, follow: bool) -> Option<PathBuf> {
-    const LINKS_MAX: usize = 40;
-    let mut path = path.to_owned();
     if path.starts_with("/proc") && path.parent().is_some_and(|parent| parent.ends_with("fd")) {
         // A descriptor. Pipes, sockets and files without a name have no path.
-        return std::fs::read_link(&path).ok().filter(|path| path.is_absolute() && path.exists());
+        return std::fs::read_link(path).ok().filter(|path| path.is_absolute() && path.exists());
     }
-    for _ in 0..LINKS_MAX {
-        let Some(name) = path.file_name().map(ToOwned::to_owned) else {
-            return path.canonicalize().ok();
-        };
-        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-        let place = parent.unwrap_or(Path::new("/")).canonicalize().ok()?.join(name);
-        match std::fs::read_link(&place) {
-            Ok(target) if follow => path = place.parent()?.join(target),
-            _ => return Some(place),
+    let mut walk = Walk::new(path);
+    while walk.advance() && (follow || !walk.is_last()) {
+        match walk.here().read_link() {
+            Ok(text) => walk.follow(&text).ok()?,
+            Err(error) if walk.is_last() || error.kind() == io::ErrorKind::InvalidInput => {}
+            Err(_) => return None,
         }
     }
-    None
+    Some(walk.into_path())
 }
 
 #[cfg(test)]

@@ -57,9 +57,6 @@ const PARTS_MAX: usize = 64;
 /// Maximum total size of larger files that one sandbox copies because they are inputs at several paths.
 pub const COPY_TWICE_BYTES: u64 = 64 * 1024 * 1024;
 
-/// Maximum number of symbolic links in the resolution of a path, as in Linux.
-pub const LINKS_FOLLOWED: usize = 40;
-
 /// A whole sandbox, and the program that runs in it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct ExecPlan {

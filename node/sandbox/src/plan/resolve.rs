@@ -9,7 +9,8 @@ use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{InputMode, Source, ThunkSpec};
 use mesh_protocol::tree::{Tree, TreeEntry};
 
-use super::{LINKS_FOLLOWED, PlanError, Trees};
+use mesh_watch::walk::LINKS_MAX;
+use super::{PlanError, Trees};
 
 /// The trees of a thunk at their resolved paths.
 pub(super) struct PathResolver<'a> {
@@ -71,7 +72,7 @@ impl<'a> PathResolver<'a> {
                 continue;
             };
             links += 1;
-            if links > LINKS_FOLLOWED {
+            if links > LINKS_MAX {
                 return Err(PlanError::Links(path.clone()));
             }
             if target.starts_with('/') {

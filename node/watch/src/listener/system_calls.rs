@@ -9,6 +9,8 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use super::{WatchedCalls, io_uring};
+use rustix::fs::AtFlags;
+use crate::notify::naming::{NamedFile, SYS_FCHMODAT2, SYS_REMOVEXATTRAT, SYS_SETXATTRAT};
 use crate::notify::{Call, memory};
 
 /// A system call that a process is about to make.
@@ -117,7 +119,7 @@ pub(super) enum Unless {
     IsNoneOf(usize, &'static [u32]),
 }
 
-/// A watched system call, with the positions of its arguments.
+/// A watched system call. [`Call::file`] knows the arguments that name its files.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Watched {
     pub(super) number: i64,
@@ -125,36 +127,31 @@ pub(super) struct Watched {
     kind: CallKind,
 }
 
-/// Position of a path: the argument with a directory's descriptor, if the call has one, and the
-/// argument with the text.
-type At = (Option<usize>, usize);
-
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "older calls are missing"))]
 enum CallKind {
-    Open(At, Flags),
-    Execute(At, usize),
-    Stat(At),
-    StatOf(usize),
+    Open(Flags),
+    /// Executes a program whose words are in this argument.
+    Execute(usize),
+    Stat,
     Identify,
     Random,
     /// Sets a handler or a timer, which only the listener has to know.
     Signal,
     List(usize),
-    Make(At),
+    Make,
+    /// Creates a symbolic link, whose text is the first argument.
+    MakeLink,
     /// Removes a file, or a directory if the flags in this argument say so.
-    Remove(At, Option<usize>),
-    RemoveDirectory(At),
-    Move(At, At),
+    Remove(Option<usize>),
+    RemoveDirectory,
+    Move,
     /// The same with flags in this argument.
-    MoveWithFlags(At, At, usize),
-    Link(At, At),
-    Truncate(At),
-    Attributes(At, Follow),
-    Owner(At, Follow),
-    /// The same for a descriptor.
-    AttributesOf(usize),
-    OwnerOf(usize),
+    MoveWithFlags(usize),
+    Link,
+    Truncate,
+    Attributes,
+    Owner,
     Lock,
     Bind,
     Connect,
@@ -178,14 +175,6 @@ enum Flags {
     Create,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum Follow {
-    Yes,
-    No,
-    /// Yes, unless `AT_SYMLINK_NOFOLLOW` is in this argument.
-    UnlessFlag(usize),
-}
-
 const fn watched(number: i64, kind: CallKind) -> Watched {
     Watched { number, unless: Unless::Never, kind }
 }
@@ -197,26 +186,20 @@ const fn unless(number: i64, unless: Unless, kind: CallKind) -> Watched {
 /// Calls that open a file.
 const OPENS: &[Watched] = &[
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_open, CallKind::Open((None, 0), Flags::Argument(1))),
+    watched(libc::SYS_open, CallKind::Open(Flags::Argument(1))),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_creat, CallKind::Open((None, 0), Flags::Create)),
-    watched(libc::SYS_openat, CallKind::Open((Some(0), 1), Flags::Argument(2))),
-    watched(libc::SYS_openat2, CallKind::Open((Some(0), 1), Flags::Structure(2))),
+    watched(libc::SYS_creat, CallKind::Open(Flags::Create)),
+    watched(libc::SYS_openat, CallKind::Open(Flags::Argument(2))),
+    watched(libc::SYS_openat2, CallKind::Open(Flags::Structure(2))),
 ];
 
 const EXECUTIONS: &[Watched] = &[
-    watched(libc::SYS_execve, CallKind::Execute((None, 0), 1)),
-    watched(libc::SYS_execveat, CallKind::Execute((Some(0), 1), 2)),
+    watched(libc::SYS_execve, CallKind::Execute(1)),
+    watched(libc::SYS_execveat, CallKind::Execute(2)),
     watched(libc::SYS_chroot, CallKind::Root),
     watched(libc::SYS_pivot_root, CallKind::Root),
     watched(libc::SYS_setns, CallKind::Root),
 ];
-
-/// Calls that are newer than the crate's table: `fchmodat2` is of Linux 6.6, `setxattrat` and
-/// `removexattrat` are of 6.13.
-const SYS_FCHMODAT2: i64 = 452;
-const SYS_SETXATTRAT: i64 = 463;
-const SYS_REMOVEXATTRAT: i64 = 466;
 
 /// Position of the rules for the look-up in a `struct open_how`.
 const RESOLVE_AT: u64 = 16;
@@ -227,59 +210,59 @@ pub(super) const EMPTY_PATH: u32 = libc::AT_EMPTY_PATH as u32;
 
 const CHANGES: &[Watched] = &[
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_stat, CallKind::Stat((None, 0))),
+    watched(libc::SYS_stat, CallKind::Stat),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_lstat, CallKind::Stat((None, 0))),
-    unless(libc::SYS_newfstatat, Unless::IsOfDescriptorOrMarked(3), CallKind::Stat((Some(0), 1))),
-    unless(libc::SYS_statx, Unless::IsOfDescriptor(2), CallKind::Stat((Some(0), 1))),
+    watched(libc::SYS_lstat, CallKind::Stat),
+    unless(libc::SYS_newfstatat, Unless::IsOfDescriptorOrMarked(3), CallKind::Stat),
+    unless(libc::SYS_statx, Unless::IsOfDescriptor(2), CallKind::Stat),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_rename, CallKind::Move((None, 0), (None, 1))),
+    watched(libc::SYS_rename, CallKind::Move),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_link, CallKind::Link((None, 0), (None, 1))),
+    watched(libc::SYS_link, CallKind::Link),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_unlink, CallKind::Remove((None, 0), None)),
+    watched(libc::SYS_unlink, CallKind::Remove(None)),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_mkdir, CallKind::Make((None, 0))),
+    watched(libc::SYS_mkdir, CallKind::Make),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_rmdir, CallKind::RemoveDirectory((None, 0))),
+    watched(libc::SYS_rmdir, CallKind::RemoveDirectory),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_symlink, CallKind::Make((None, 1))),
+    watched(libc::SYS_symlink, CallKind::MakeLink),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_mknod, CallKind::Make((None, 0))),
+    watched(libc::SYS_mknod, CallKind::Make),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_chmod, CallKind::Attributes((None, 0), Follow::Yes)),
+    watched(libc::SYS_chmod, CallKind::Attributes),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_chown, CallKind::Owner((None, 0), Follow::Yes)),
+    watched(libc::SYS_chown, CallKind::Owner),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_lchown, CallKind::Owner((None, 0), Follow::No)),
+    watched(libc::SYS_lchown, CallKind::Owner),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_utime, CallKind::Attributes((None, 0), Follow::Yes)),
+    watched(libc::SYS_utime, CallKind::Attributes),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_utimes, CallKind::Attributes((None, 0), Follow::Yes)),
+    watched(libc::SYS_utimes, CallKind::Attributes),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_futimesat, CallKind::Attributes((Some(0), 1), Follow::Yes)),
-    watched(libc::SYS_renameat, CallKind::Move((Some(0), 1), (Some(2), 3))),
-    watched(libc::SYS_renameat2, CallKind::MoveWithFlags((Some(0), 1), (Some(2), 3), 4)),
-    watched(libc::SYS_linkat, CallKind::Link((Some(0), 1), (Some(2), 3))),
-    watched(libc::SYS_unlinkat, CallKind::Remove((Some(0), 1), Some(2))),
-    watched(libc::SYS_mkdirat, CallKind::Make((Some(0), 1))),
-    watched(libc::SYS_symlinkat, CallKind::Make((Some(1), 2))),
-    watched(libc::SYS_mknodat, CallKind::Make((Some(0), 1))),
-    watched(libc::SYS_truncate, CallKind::Truncate((None, 0))),
-    watched(libc::SYS_fchmod, CallKind::AttributesOf(0)),
-    watched(libc::SYS_fchmodat, CallKind::Attributes((Some(0), 1), Follow::Yes)),
-    watched(SYS_FCHMODAT2, CallKind::Attributes((Some(0), 1), Follow::UnlessFlag(3))),
-    watched(libc::SYS_utimensat, CallKind::Attributes((Some(0), 1), Follow::UnlessFlag(3))),
-    watched(libc::SYS_fchown, CallKind::OwnerOf(0)),
-    watched(libc::SYS_fchownat, CallKind::Owner((Some(0), 1), Follow::UnlessFlag(4))),
-    watched(libc::SYS_setxattr, CallKind::Owner((None, 0), Follow::Yes)),
-    watched(libc::SYS_lsetxattr, CallKind::Owner((None, 0), Follow::No)),
-    watched(libc::SYS_fsetxattr, CallKind::OwnerOf(0)),
-    watched(libc::SYS_removexattr, CallKind::Owner((None, 0), Follow::Yes)),
-    watched(libc::SYS_lremovexattr, CallKind::Owner((None, 0), Follow::No)),
-    watched(libc::SYS_fremovexattr, CallKind::OwnerOf(0)),
-    watched(SYS_SETXATTRAT, CallKind::Owner((Some(0), 1), Follow::UnlessFlag(2))),
-    watched(SYS_REMOVEXATTRAT, CallKind::Owner((Some(0), 1), Follow::UnlessFlag(2))),
+    watched(libc::SYS_futimesat, CallKind::Attributes),
+    watched(libc::SYS_renameat, CallKind::Move),
+    watched(libc::SYS_renameat2, CallKind::MoveWithFlags(4)),
+    watched(libc::SYS_linkat, CallKind::Link),
+    watched(libc::SYS_unlinkat, CallKind::Remove(Some(2))),
+    watched(libc::SYS_mkdirat, CallKind::Make),
+    watched(libc::SYS_symlinkat, CallKind::MakeLink),
+    watched(libc::SYS_mknodat, CallKind::Make),
+    watched(libc::SYS_truncate, CallKind::Truncate),
+    watched(libc::SYS_fchmod, CallKind::Attributes),
+    watched(libc::SYS_fchmodat, CallKind::Attributes),
+    watched(SYS_FCHMODAT2, CallKind::Attributes),
+    watched(libc::SYS_utimensat, CallKind::Attributes),
+    watched(libc::SYS_fchown, CallKind::Owner),
+    watched(libc::SYS_fchownat, CallKind::Owner),
+    watched(libc::SYS_setxattr, CallKind::Owner),
+    watched(libc::SYS_lsetxattr, CallKind::Owner),
+    watched(libc::SYS_fsetxattr, CallKind::Owner),
+    watched(libc::SYS_removexattr, CallKind::Owner),
+    watched(libc::SYS_lremovexattr, CallKind::Owner),
+    watched(libc::SYS_fremovexattr, CallKind::Owner),
+    watched(SYS_SETXATTRAT, CallKind::Owner),
+    watched(SYS_REMOVEXATTRAT, CallKind::Owner),
     watched(libc::SYS_bind, CallKind::Bind),
     watched(libc::SYS_connect, CallKind::Connect),
     unless(libc::SYS_socket, Unless::Is(0, libc::AF_UNIX as u32), CallKind::Final(NETWORK)),
@@ -305,7 +288,7 @@ const CHANGES: &[Watched] = &[
     unless(libc::SYS_sched_setattr, Unless::Is(0, 0), CallKind::Affect(0)),
     unless(libc::SYS_ptrace, Unless::IsNoneOf(0, TRACE_OTHERS), CallKind::Affect(1)),
     watched(libc::SYS_process_vm_writev, CallKind::Affect(0)),
-    unless(libc::SYS_ioctl, Unless::IsNoneOf(1, SET_FLAGS), CallKind::OwnerOf(0)),
+    unless(libc::SYS_ioctl, Unless::IsNoneOf(1, SET_FLAGS), CallKind::Owner),
     watched(libc::SYS_mount, CallKind::Final(MOUNTS)),
     watched(libc::SYS_umount2, CallKind::Final(MOUNTS)),
     watched(libc::SYS_move_mount, CallKind::Final(MOUNTS)),
@@ -337,23 +320,23 @@ const CHANGES: &[Watched] = &[
 /// Calls that tell a recorder what a command depends on, besides those in the other lists.
 const READS: &[Watched] = &[
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_access, CallKind::Stat((None, 0))),
+    watched(libc::SYS_access, CallKind::Stat),
     #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_readlink, CallKind::Stat((None, 0))),
+    watched(libc::SYS_readlink, CallKind::Stat),
     #[cfg(target_arch = "x86_64")]
     watched(libc::SYS_getdents, CallKind::List(0)),
-    watched(libc::SYS_faccessat, CallKind::Stat((Some(0), 1))),
-    watched(libc::SYS_faccessat2, CallKind::Stat((Some(0), 1))),
-    watched(libc::SYS_readlinkat, CallKind::Stat((Some(0), 1))),
+    watched(libc::SYS_faccessat, CallKind::Stat),
+    watched(libc::SYS_faccessat2, CallKind::Stat),
+    watched(libc::SYS_readlinkat, CallKind::Stat),
     watched(libc::SYS_getdents64, CallKind::List(0)),
-    watched(libc::SYS_chdir, CallKind::Stat((None, 0))),
+    watched(libc::SYS_chdir, CallKind::Stat),
     watched(libc::SYS_getrandom, CallKind::Random),
     unless(libc::SYS_rt_sigaction, Unless::IsNull(1), CallKind::Signal),
 ];
 
 /// Calls that have another answer in a sandbox, besides those in the other lists.
 const ANSWERS: &[Watched] = &[
-    watched(libc::SYS_fstat, CallKind::StatOf(0)),
+    watched(libc::SYS_fstat, CallKind::Stat),
     watched(libc::SYS_getuid, CallKind::Identify),
     watched(libc::SYS_geteuid, CallKind::Identify),
     watched(libc::SYS_getgid, CallKind::Identify),
@@ -474,7 +457,7 @@ impl Watched {
 
     /// Returns true if the call reads the metadata of a file.
     pub(super) fn is_stat(&self) -> bool {
-        matches!(self.kind, CallKind::Stat(_))
+        matches!(self.kind, CallKind::Stat) && self.number != libc::SYS_fstat
     }
 }
 
@@ -485,23 +468,14 @@ pub(super) fn is_stat(raw: &Call) -> bool {
 
 /// Returns true for the forms of fstat(3) that have an empty path, or none.
 pub(super) fn is_stat_of_descriptor(raw: &Call) -> bool {
-    let [directory, path, ..] = raw.arguments;
-    !is_foreign(raw)
-        && has_empty_path_flag(raw)
-        && matches!(raw.number, libc::SYS_newfstatat | libc::SYS_statx)
-        && directory as RawFd != libc::AT_FDCWD
-        && (path == 0 || memory::read(raw.pid, path) == Some([0]))
-}
-
-/// Returns true if an empty path stands for the directory argument of a call.
-fn has_empty_path_flag(raw: &Call) -> bool {
-    let at = match raw.number {
-        libc::SYS_statx | SYS_SETXATTRAT | SYS_REMOVEXATTRAT => 2,
-        libc::SYS_newfstatat | libc::SYS_faccessat2 | libc::SYS_utimensat | SYS_FCHMODAT2 => 3,
-        libc::SYS_fchownat => 4,
-        _ => return false,
+    let is_descriptor = |file: NamedFile| {
+        file.flags.contains(AtFlags::EMPTY_PATH)
+            && file.directory != libc::AT_FDCWD
+            && (file.address == 0 || memory::read(raw.pid, file.address) == Some([0]))
     };
-    raw.arguments[at] as u32 & EMPTY_PATH != 0
+    !is_foreign(raw)
+        && matches!(raw.number, libc::SYS_newfstatat | libc::SYS_statx)
+        && raw.file().is_some_and(is_descriptor)
 }
 
 /// Returns true if a call may wait, and so be interrupted by a signal, even if nobody watches it.
@@ -509,8 +483,9 @@ fn has_empty_path_flag(raw: &Call) -> bool {
 pub(super) fn may_wait(raw: &Call) -> bool {
     let second = raw.arguments[1] as i32;
     match watched_call(raw).map(|call| call.kind) {
-        Some(CallKind::Open(at, _)) => {
-            let path = CallingProcess { pid: raw.pid, has_own_root: true }.path(&raw.arguments, at);
+        Some(CallKind::Open(_)) => {
+            let caller = CallingProcess { pid: raw.pid, has_own_root: true };
+            let path = raw.file().and_then(|file| caller.path(file));
             path.is_some_and(|path| path.metadata().is_ok_and(|found| found.file_type().is_fifo()))
         }
         Some(CallKind::Lock) if raw.number == libc::SYS_flock => {
@@ -538,21 +513,11 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
     }
     let Some(call) = watched_call(raw) else { return decode_use(raw, caller) };
     let arguments = &raw.arguments;
-    let path = |at: At| {
-        let is_directory =
-            || has_empty_path_flag(raw) && memory::read(caller.pid, arguments[at.1]) == Some([0]);
-        caller
-            .path(arguments, at)
-            .or_else(|| is_directory().then(|| caller.reach(None, vec![b'.'])))
-    };
+    let path = || caller.path(raw.file()?);
+    let second = || caller.path(raw.file_from(raw.file()?.rest)?);
     let of_descriptor = |at: usize| PathBuf::from(caller.descriptor(arguments[at] as RawFd));
-    let follows = |follow: Follow| match follow {
-        Follow::Yes => true,
-        Follow::No => false,
-        Follow::UnlessFlag(at) => arguments[at] & libc::AT_SYMLINK_NOFOLLOW as u64 == 0,
-    };
     let change = match call.kind {
-        CallKind::Open(at, flags) => {
+        CallKind::Open(flags) => {
             let flags = match flags {
                 Flags::Argument(at) => arguments[at],
                 Flags::Structure(at) => {
@@ -568,13 +533,12 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
                 }
                 Flags::Create => (libc::O_CREAT | libc::O_WRONLY | libc::O_TRUNC) as u64,
             };
-            return Some(SystemCall::Open { path: path(at)?, flags });
+            return Some(SystemCall::Open { path: path()?, flags });
         }
-        CallKind::Execute(at, words) => {
-            return Some(SystemCall::Execute { path: path(at)?, arguments: arguments[words] });
+        CallKind::Execute(words) => {
+            return Some(SystemCall::Execute { path: path()?, arguments: arguments[words] });
         }
-        CallKind::Stat(at) => return Some(SystemCall::Stat(path(at)?)),
-        CallKind::StatOf(at) => return Some(SystemCall::Stat(of_descriptor(at))),
+        CallKind::Stat => return Some(SystemCall::Stat(path()?)),
         CallKind::Identify => return Some(SystemCall::Identify),
         CallKind::Random => return Some(SystemCall::Random(arguments[1], arguments[2] as u32)),
         CallKind::Signal => return None,
@@ -586,30 +550,29 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
                 buffer: (call.number == libc::SYS_getdents64).then_some((arguments[1], size)),
             });
         }
-        CallKind::Make(at) => Change::Make(path(at)?),
-        CallKind::Remove(at, flags) => {
+        CallKind::Make => Change::Make(path()?),
+        CallKind::MakeLink => Change::Make(caller.path(raw.file_from(1)?)?),
+        CallKind::Remove(flags) => {
             let flags = flags.map_or(0, |at| arguments[at]);
             match flags & libc::AT_REMOVEDIR as u64 {
-                0 => Change::Remove(path(at)?),
-                _ => Change::RemoveDirectory(path(at)?),
+                0 => Change::Remove(path()?),
+                _ => Change::RemoveDirectory(path()?),
             }
         }
-        CallKind::RemoveDirectory(at) => Change::RemoveDirectory(path(at)?),
-        CallKind::Move(from, to) => Change::Move(path(from)?, path(to)?),
-        CallKind::MoveWithFlags(from, to, flags) => match arguments[flags] as u32 {
-            0 => Change::Move(path(from)?, path(to)?),
+        CallKind::RemoveDirectory => Change::RemoveDirectory(path()?),
+        CallKind::Move => Change::Move(path()?, second()?),
+        CallKind::MoveWithFlags(flags) => match arguments[flags] as u32 {
+            0 => Change::Move(path()?, second()?),
             // A directory moves with everything in it, whichever of the two names it has.
-            libc::RENAME_EXCHANGE if path(to)?.symlink_metadata().is_ok_and(|it| it.is_dir()) => {
-                Change::MoveWithFlags(path(to)?, path(from)?)
+            libc::RENAME_EXCHANGE if second()?.symlink_metadata().is_ok_and(|it| it.is_dir()) => {
+                Change::MoveWithFlags(second()?, path()?)
             }
-            _ => Change::MoveWithFlags(path(from)?, path(to)?),
+            _ => Change::MoveWithFlags(path()?, second()?),
         },
-        CallKind::Link(from, to) => Change::Link(path(from)?, path(to)?),
-        CallKind::Truncate(at) => Change::Truncate(path(at)?),
-        CallKind::Attributes(at, follow) => Change::Attributes(path(at)?, follows(follow)),
-        CallKind::Owner(at, follow) => Change::Owner(path(at)?, follows(follow)),
-        CallKind::AttributesOf(at) => Change::Attributes(of_descriptor(at), true),
-        CallKind::OwnerOf(at) => Change::Owner(of_descriptor(at), true),
+        CallKind::Link => Change::Link(path()?, second()?),
+        CallKind::Truncate => Change::Truncate(path()?),
+        CallKind::Attributes => Change::Attributes(path()?, raw.file()?.follows()),
+        CallKind::Owner => Change::Owner(path()?, raw.file()?.follows()),
         CallKind::Lock => return Some(SystemCall::Lock(of_descriptor(0))),
         CallKind::Bind => match caller.address(arguments)? {
             Peer::Path(path) => Change::Make(path),
@@ -651,26 +614,20 @@ pub fn read_arguments(pid: u32, address: u64) -> Vec<OsString> {
 }
 
 impl CallingProcess {
-    /// Returns the path in an argument, as this process can reach it.
-    fn path(&self, arguments: &[u64; 6], (directory, path): At) -> Option<PathBuf> {
-        let directory = directory.map(|at| arguments[at] as RawFd);
+    /// Returns the path of a file, as this process can reach it.
+    fn path(&self, NamedFile { directory, address, flags, .. }: NamedFile) -> Option<PathBuf> {
         // Without a path, utimensat(2) and similar calls mean the descriptor itself.
-        if let (Some(directory), 0) = (directory, arguments[path]) {
-            return Some(self.descriptor(directory).into());
+        let path = if address == 0 { Vec::new() } else { memory::path(self.pid, address)? };
+        match (path.is_empty(), directory) {
+            (false, _) => Some(self.reach(directory, path)),
+            (true, libc::AT_FDCWD) => {
+                flags.contains(AtFlags::EMPTY_PATH).then(|| self.reach(directory, vec![b'.']))
+            }
+            (true, _) => Some(self.descriptor(directory).into()),
         }
-        let path = memory::path(self.pid, arguments[path])?;
-        if path.is_empty() {
-            return match directory {
-                Some(directory) if directory != libc::AT_FDCWD => {
-                    Some(self.descriptor(directory).into())
-                }
-                _ => None,
-            };
-        }
-        Some(self.reach(directory, path))
     }
 
-    fn reach(&self, directory: Option<RawFd>, path: Vec<u8>) -> PathBuf {
+    fn reach(&self, directory: RawFd, path: Vec<u8>) -> PathBuf {
         let base = match directory {
             _ if path.starts_with(b"/") => match self.own_name(&path) {
                 Some(own) => return own,
@@ -678,8 +635,8 @@ impl CallingProcess {
                 None if self.has_own_root => format!("/proc/{}/root", self.pid),
                 None => String::new(),
             },
-            None | Some(libc::AT_FDCWD) => format!("/proc/{}/cwd/", self.pid),
-            Some(directory) => format!("{}/", self.descriptor(directory)),
+            libc::AT_FDCWD => format!("/proc/{}/cwd/", self.pid),
+            _ => format!("{}/", self.descriptor(directory)),
         };
         PathBuf::from(OsString::from_vec([base.as_bytes(), &path].concat()))
     }
@@ -726,7 +683,7 @@ impl CallingProcess {
         let end = path.iter().position(|byte| *byte == 0).unwrap_or(path.len());
         Some(match &path[..end] {
             [] => Peer::Other,
-            path => Peer::Path(self.reach(None, path.to_vec())),
+            path => Peer::Path(self.reach(libc::AT_FDCWD, path.to_vec())),
         })
     }
 }

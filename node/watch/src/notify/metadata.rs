@@ -78,18 +78,16 @@ pub fn is_about_access_list(call: &Call) -> bool {
 
 /// Returns the address at which a caller expects metadata, and whether it asks about a link itself. Returns nothing
 /// for other calls.
-pub fn request(&Call { number, arguments, .. }: &Call) -> Option<(u64, bool)> {
-    let no_follow = |flags: u64| flags & libc::AT_SYMLINK_NOFOLLOW as u64 != 0;
-    Some(match number {
+pub fn request(call: &Call) -> Option<(u64, bool)> {
+    let file = call.file()?;
+    let at = match call.number {
         #[cfg(target_arch = "x86_64")]
-        libc::SYS_stat => (arguments[1], false),
-        #[cfg(target_arch = "x86_64")]
-        libc::SYS_lstat => (arguments[1], true),
-        libc::SYS_fstat => (arguments[1], false),
-        libc::SYS_newfstatat => (arguments[2], no_follow(arguments[3])),
-        libc::SYS_statx => (arguments[4], no_follow(arguments[2])),
+        libc::SYS_stat | libc::SYS_lstat => file.rest,
+        libc::SYS_fstat | libc::SYS_newfstatat => file.rest,
+        libc::SYS_statx => 4,
         _ => return None,
-    })
+    };
+    Some((call.arguments[at], !file.follows()))
 }
 
 /// Returns the answer to a call for the file at a directory, a path and flags, with the address for it.

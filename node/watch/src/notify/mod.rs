@@ -6,6 +6,7 @@
 
 pub mod memory;
 pub mod metadata;
+pub mod naming;
 pub mod relay;
 pub mod restart;
 

@@ -12,12 +12,13 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 
 use mesh_watch::notify::metadata::{self, MetadataChange};
+use mesh_watch::notify::naming::NamedFile;
 use mesh_watch::notify::relay::{CALLS_VARIABLE, RelayMessage, SOCKET_VARIABLE};
 use mesh_watch::notify::{self, Answer, Call, memory, restart};
 use rustix::fs::{Access, AtFlags, Mode, OFlags};
 use rustix::io::{Errno, FdFlags};
 
-use super::calls::{self, CallKind, FileCall, Naming};
+use super::calls::{self, CallKind, FileCall};
 use super::places::{Place, Places};
 use super::root::Unprotected;
 use crate::engine::ipc::{self, Step, StepError};
@@ -177,7 +178,7 @@ impl Broker {
         let needs_sandbox = |what: &str| Err(Refusal::NeedsSandbox(what.to_owned()));
         let [first, second, ..] = call.arguments;
         match calls::kind_of(call.number) {
-            Some(CallKind::File(what, naming)) => self.answer_for_file(call, what, naming),
+            Some(CallKind::File(what)) => self.answer_for_file(call, what),
             Some(CallKind::Identity) => {
                 Ok(Answer::Value(call.identity((JOB_ID, JOB_ID)).ok_or(Errno::INVAL)?))
             }
@@ -209,10 +210,9 @@ impl Broker {
         &self,
         call: &Call,
         what: FileCall,
-        naming: Naming,
     ) -> Result<Answer, Refusal> {
-        let rest = 1 + usize::from(matches!(naming, Naming::At | Naming::AtWithFlags(_)));
-        let (first, second) = (call.arguments[rest], call.arguments[rest + 1]);
+        let file = call.file().ok_or(Errno::NOSYS)?;
+        let (first, second) = (call.arguments[file.rest], call.arguments[file.rest + 1]);
         let (open_flags, mode) = match what {
             FileCall::Open => (OFlags::from_bits_retain(first as u32), second),
             FileCall::Create => (OFlags::CREATE | OFlags::WRONLY | OFlags::TRUNC, first),
@@ -220,7 +220,7 @@ impl Broker {
         };
         let mode = Mode::from_raw_mode(mode as u32);
         let follows = what != FileCall::ReadLink && !open_flags.contains(OFlags::NOFOLLOW);
-        let Some((place, flags)) = self.locate(call, naming, follows)? else {
+        let Some((place, flags)) = self.locate(call, file, follows)? else {
             return Ok(Answer::Proceed);
         };
         let Place { base, ref path, is_special } = place;
@@ -270,19 +270,9 @@ impl Broker {
     fn locate(
         &self,
         call: &Call,
-        naming: Naming,
+        NamedFile { directory, address, mut flags, .. }: NamedFile,
         follows: bool,
     ) -> Result<Option<(Place<'_>, AtFlags)>, Refusal> {
-        let [first, second, ..] = call.arguments;
-        let (directory, address, mut flags) = match naming {
-            Naming::Path => (libc::AT_FDCWD, first, AtFlags::empty()),
-            Naming::Link => (libc::AT_FDCWD, first, AtFlags::SYMLINK_NOFOLLOW),
-            Naming::Descriptor => (first as i32, 0, AtFlags::EMPTY_PATH),
-            Naming::At => (first as i32, second, AtFlags::empty()),
-            Naming::AtWithFlags(at) => {
-                (first as i32, second, AtFlags::from_bits_retain(call.arguments[at] as u32))
-            }
-        };
         let path = if address == 0 { Some(Vec::new()) } else { memory::path(call.pid, address) };
         let Some(path) = path else { return self.check_memory(call).map(|()| None) };
         if path.is_empty() {

@@ -1,20 +1,6 @@
-//! The system calls that the broker answers, with the positions of their arguments.
+//! The system calls that the broker answers.
 
 use mesh_watch::notify::{JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, jump, restart, statement};
-
-/// Way in which the first arguments of a call name a file.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "older calls are missing"))]
-pub(super) enum Naming {
-    Path,
-    /// A path whose last link is not followed.
-    Link,
-    Descriptor,
-    /// A directory and a path.
-    At,
-    /// The same with `AT_*` flags in this argument.
-    AtWithFlags(usize),
-}
 
 /// Use of a file. Further arguments follow those that name it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -36,7 +22,7 @@ pub(super) enum FileCall {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum CallKind {
-    File(FileCall, Naming),
+    File(FileCall),
     Identity,
     HostName,
     Socket,
@@ -50,26 +36,25 @@ pub(super) enum CallKind {
 
 use CallKind::{Bind, Control, File, HostName, Identity, Ipc, Seccomp, Socket};
 use FileCall::{Access, Attribute, Open, Other, ReadLink, SetMode, SetOwner, Stat};
-use Naming::{At, AtWithFlags, Descriptor, Path};
 
 const CALLS: &[(i64, CallKind)] = &[
-    (libc::SYS_openat, File(Open, At)),
-    (libc::SYS_newfstatat, File(Stat, AtWithFlags(3))),
-    (libc::SYS_statx, File(Stat, AtWithFlags(2))),
-    (libc::SYS_fstat, File(Stat, Descriptor)),
-    (libc::SYS_faccessat, File(Access, At)),
-    (libc::SYS_faccessat2, File(Access, AtWithFlags(3))),
-    (libc::SYS_readlinkat, File(ReadLink, At)),
-    (libc::SYS_getxattr, File(Attribute, Path)),
-    (libc::SYS_fchmodat, File(SetMode, At)),
-    (libc::SYS_fchownat, File(SetOwner, AtWithFlags(4))),
-    (libc::SYS_fchown, File(SetOwner, Descriptor)),
-    (libc::SYS_openat2, File(Other, At)),
-    (libc::SYS_linkat, File(Other, At)),
-    (libc::SYS_utimensat, File(Other, AtWithFlags(3))),
-    (libc::SYS_truncate, File(Other, Path)),
-    (libc::SYS_execve, File(Other, Path)),
-    (libc::SYS_chdir, File(Other, Path)),
+    (libc::SYS_openat, File(Open)),
+    (libc::SYS_newfstatat, File(Stat)),
+    (libc::SYS_statx, File(Stat)),
+    (libc::SYS_fstat, File(Stat)),
+    (libc::SYS_faccessat, File(Access)),
+    (libc::SYS_faccessat2, File(Access)),
+    (libc::SYS_readlinkat, File(ReadLink)),
+    (libc::SYS_getxattr, File(Attribute)),
+    (libc::SYS_fchmodat, File(SetMode)),
+    (libc::SYS_fchownat, File(SetOwner)),
+    (libc::SYS_fchown, File(SetOwner)),
+    (libc::SYS_openat2, File(Other)),
+    (libc::SYS_linkat, File(Other)),
+    (libc::SYS_utimensat, File(Other)),
+    (libc::SYS_truncate, File(Other)),
+    (libc::SYS_execve, File(Other)),
+    (libc::SYS_chdir, File(Other)),
     (libc::SYS_getuid, Identity),
     (libc::SYS_geteuid, Identity),
     (libc::SYS_getresuid, Identity),
@@ -105,15 +90,15 @@ const CALLS: &[(i64, CallKind)] = &[
 /// Calls that newer architectures lack.
 #[cfg(target_arch = "x86_64")]
 const OLD_CALLS: &[(i64, CallKind)] = &[
-    (libc::SYS_open, File(Open, Path)),
-    (libc::SYS_creat, File(FileCall::Create, Path)),
-    (libc::SYS_stat, File(Stat, Path)),
-    (libc::SYS_lstat, File(Stat, Naming::Link)),
-    (libc::SYS_access, File(Access, Path)),
-    (libc::SYS_readlink, File(ReadLink, Path)),
-    (libc::SYS_chmod, File(SetMode, Path)),
-    (libc::SYS_chown, File(SetOwner, Path)),
-    (libc::SYS_lchown, File(SetOwner, Naming::Link)),
+    (libc::SYS_open, File(Open)),
+    (libc::SYS_creat, File(FileCall::Create)),
+    (libc::SYS_stat, File(Stat)),
+    (libc::SYS_lstat, File(Stat)),
+    (libc::SYS_access, File(Access)),
+    (libc::SYS_readlink, File(ReadLink)),
+    (libc::SYS_chmod, File(SetMode)),
+    (libc::SYS_chown, File(SetOwner)),
+    (libc::SYS_lchown, File(SetOwner)),
 ];
 #[cfg(not(target_arch = "x86_64"))]
 const OLD_CALLS: &[(i64, CallKind)] = &[];
@@ -132,4 +117,19 @@ pub(super) fn filter(relayed: impl Iterator<Item = i64>) -> Vec<libc::sock_filte
     }
     program.push(statement(RETURN, libc::SECCOMP_RET_ALLOW));
     program
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh_watch::notify::Call;
+
+    use super::*;
+
+    #[test]
+    fn each_call_about_a_file_names_it() {
+        for (number, _) in OLD_CALLS.iter().chain(CALLS).filter(|(_, kind)| matches!(kind, File(_))) {
+            let call = Call { id: 0, pid: 0, architecture: 0, number: *number, arguments: [0; 6] };
+            assert!(call.file().is_some(), "call {number}");
+        }
+    }
 }

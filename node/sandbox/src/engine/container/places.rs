@@ -4,9 +4,9 @@
 //! whose `..` would lead out of the root. It sees only its own processes.
 
 use std::cell::Cell;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsString;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags};
@@ -16,7 +16,7 @@ use super::broker::Refusal;
 use crate::engine::init::processes::JobProcesses;
 use crate::engine::ipc::{Step, StepError};
 use crate::engine::launcher::namespaces::DEVICE_NODES;
-use crate::plan::LINKS_FOLLOWED;
+use mesh_watch::walk::Walk;
 
 /// Entries of a process that describe the container.
 const OF_CONTAINER: [&str; 2] = ["net", "ns"];
@@ -75,33 +75,21 @@ impl Places {
     }
 
     fn walk(&self, thread: u32, path: &Path, follows: bool) -> Result<Place<'_>, Refusal> {
-        let steps = |path: &Path| Vec::from_iter(path.iter().rev().map(OsStr::to_owned));
-        let (mut left, mut here) = (steps(path), PathBuf::from("/"));
-        let (mut is_special, mut links) = (false, 0);
-        while let Some(step) = left.pop() {
-            match step.as_bytes() {
-                b"." => {}
-                b".." => drop(here.pop()),
-                _ => here.push(step),
-            }
-            let place = self.place(&here)?;
+        let (mut walk, mut is_special) = (Walk::new(path), false);
+        while walk.advance() {
+            let place = self.place(walk.here())?;
             is_special |= place.is_special;
             // The link to an open file may have no path behind it, so the kernel follows it.
-            if left.is_empty() && (!follows || place.path.is_relative()) {
+            if walk.is_last() && (!follows || place.path.is_relative()) {
                 break;
             }
             match self.read_link(thread, &place) {
-                Ok(_) if links == LINKS_FOLLOWED => return Err(Errno::LOOP.into()),
-                Ok(target) => {
-                    links += 1;
-                    here.pop();
-                    left.extend(steps(&target));
-                }
-                Err(errno) if errno == Errno::INVAL || left.is_empty() => {}
+                Ok(text) => walk.follow(&text)?,
+                Err(errno) if errno == Errno::INVAL || walk.is_last() => {}
                 Err(errno) => return Err(errno.into()),
             }
         }
-        Ok(Place { is_special, ..self.place(&here)? })
+        Ok(Place { is_special, ..self.place(walk.here())? })
     }
 
     /// Returns the place of an absolute path without `..`, of which only the last component may be a link.
