@@ -29,4 +29,7 @@ pub(crate) struct PoolArgs {
     /// Write to this file, as JSON, which files and variables each other member received
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
+    /// Write to this file when and where each command ran, for Perfetto
+    #[arg(long, value_name = "FILE")]
+    pub(crate) trace: Option<PathBuf>,
 }

@@ -18,7 +18,7 @@ use crate::config::{self, BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::ui::idle::{self, Circumstances, IdleCause};
 use crate::ui::journal::Journal;
-use crate::ui::report::{Ahead, Peer, Report};
+use crate::ui::report::{Ahead, Peer, Report, check_destinations};
 use crate::ui::{BuildConsole, Summary, Verbosity};
 use crate::{exit, history, tool_call};
 
@@ -27,24 +27,6 @@ use crate::{exit, history, tool_call};
 struct Records<'a> {
     report: Option<&'a Path>,
     trace: Option<&'a Path>,
-}
-
-impl Records<'_> {
-    /// Checks that the files can be written before the build starts, because it may take hours.
-    fn check(&self) -> Result<(), CliError> {
-        for path in self.report.iter().chain(&self.trace) {
-            let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-            let directory = parent.unwrap_or(Path::new("."));
-            let found = std::fs::metadata(directory).map_err(CliError::io(directory))?;
-            if !found.is_dir() || path.is_dir() {
-                let text = format!("cannot write to {}", path.display());
-                return Err(
-                    CliError::new(exit::USAGE, text).hint("name a file in an existing directory")
-                );
-            }
-        }
-        Ok(())
-    }
 }
 
 pub(crate) fn make(args: &MakeArgs) -> Result<u8, CliError> {
@@ -170,7 +152,7 @@ pub(crate) fn warning_without_workers() -> Option<String> {
 }
 
 fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Result<u8, CliError> {
-    records.check()?;
+    check_destinations([records.report, records.trace])?;
     let tools = Journal::new(records.report.is_some());
     let may_offer = options.resources.mesh && options.service.is_none();
     let options =

@@ -11,6 +11,7 @@ use crate::args::PoolArgs;
 use crate::config::{BuildSettings, Config, SendSettings, home};
 use crate::error::CliError;
 use crate::ui::journal::Journal;
+use crate::ui::report::check_destinations;
 use crate::ui::stderr;
 
 /// Returns the options of a runner for commands in `directory`, and the journal that receives its events.
@@ -18,6 +19,7 @@ pub(super) fn options(
     directory: &Path,
     args: &PoolArgs,
 ) -> Result<(DispatchOptions, Journal), CliError> {
+    check_destinations([args.report.as_deref(), args.trace.as_deref()])?;
     let settings = BuildSettings::of(&Config::of_project()?, args.into());
     let (is_local, is_remote_only) = (settings.keeps_commands(args), settings.slots.value == 0);
     if is_local && is_remote_only {
@@ -33,6 +35,7 @@ pub(super) fn options(
     };
     let jobs = args.jobs.unwrap_or(settings.resources().slots) as usize;
     let journal = Journal::new(args.report.is_some());
+    args.trace.iter().for_each(|path| journal.trace_to(path, jobs as u32));
     let options = DispatchOptions {
         home: home::directory()?,
         directory: directory.to_owned(),

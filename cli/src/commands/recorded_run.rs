@@ -4,7 +4,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use mesh_recorder::{ItemStreams, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Role};
-use mesh_runner::{Need, Runner, Task};
+use mesh_runner::{Event, Need, Runner, Task};
 use mesh_store::Store;
 
 use super::{counted, runtime};
@@ -12,7 +12,7 @@ use crate::args::{PoolArgs, RunArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
-use crate::ui::sent::SentLedger;
+use crate::ui::journal::Journal;
 use crate::ui::stderr;
 
 pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
@@ -35,9 +35,20 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         let task = Task { tag: (), command, options, items: Vec::new() };
         runtime::start()?.block_on(run_elsewhere(store, task, args, settings.quiet.value))?
     } else {
-        args.report.iter().try_for_each(|path| SentLedger::default().write(store, path))?;
-        let recorder = Recorder::new(store.clone(), &home::directory()?);
-        (runtime::start_without_threads()?.block_on(recorder.run(command, options))?, None)
+        let (recorder, journal) =
+            (Recorder::new(store.clone(), &home::directory()?), Journal::new(false));
+        let end =
+            runtime::start_without_threads()?.block_on(recorder.run(command.clone(), options))?;
+        let time = started.elapsed();
+        journal.observer()(Event::Ended {
+            command: &command,
+            options,
+            end: &end,
+            member: None,
+            time,
+        });
+        journal.write_report(store, args.report.as_deref())?;
+        (end, None)
     };
     if !settings.quiet.value {
         let counts = match member {

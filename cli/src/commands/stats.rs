@@ -1,4 +1,4 @@
-//! `mesh stats`: totals of all builds in this home.
+//! `mesh stats`: totals of all builds and watched commands in this home.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -66,6 +66,48 @@ struct Statistics {
     tools: BTreeMap<String, ToolCounts>,
     /// User and system time of the thunks that ran.
     cpu_ms: u64,
+    /// Commands of `mesh run` and `mesh xargs`, and tests.
+    commands: CommandCounts,
+    tests: CommandCounts,
+    /// The most frequent reasons why results of commands were not remembered.
+    not_remembered: BTreeMap<String, u64>,
+}
+
+/// Numbers of commands or of tests.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CommandCounts {
+    reused: u64,
+    here: u64,
+    pub(crate) elsewhere: u64,
+}
+
+impl CommandCounts {
+    /// Counts one.
+    pub(crate) fn count(&mut self, is_reused: bool, is_elsewhere: bool) {
+        *match (is_reused, is_elsewhere) {
+            (true, _) => &mut self.reused,
+            (false, false) => &mut self.here,
+            (false, true) => &mut self.elsewhere,
+        } += 1;
+    }
+
+    fn add(&mut self, other: Self) {
+        self.reused += other.reused;
+        self.here += other.here;
+        self.elsewhere += other.elsewhere;
+    }
+
+    fn lines(self, name: &str) -> impl Iterator<Item = String> {
+        let all = self.reused + self.here + self.elsewhere;
+        let lines = [
+            row(name, all, 0),
+            row("  reused", self.reused, all),
+            row("  run here", self.here, all),
+            row("  run on members", self.elsewhere, all),
+        ];
+        lines.into_iter().filter(move |_| all > 0)
+    }
 }
 
 /// Size of the store, in bytes.
@@ -82,11 +124,15 @@ impl Statistics {
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
-    fn add(&mut self, summary: &Summary, builds: u64) {
+    fn begin(&mut self) {
         if self.since_s == 0 {
             let now = SystemTime::now().duration_since(UNIX_EPOCH);
             self.since_s = now.map_or(0, |now| now.as_secs());
         }
+    }
+
+    fn add(&mut self, summary: &Summary, builds: u64) {
+        self.begin();
         self.builds += builds;
         self.thunks += summary.thunks;
         self.executed += summary.executed;
@@ -119,9 +165,7 @@ impl Statistics {
 
     /// Formats the totals as a table.
     fn lines(&self, store: StoreSize) -> Vec<String> {
-        let row = |name: &str, count: u64| {
-            format!("{name:<20}{count:>8}{:>7}", percent(count, self.thunks)).trim_end().to_owned()
-        };
+        let row = |name, count| row(name, count, self.thunks);
         let mut lines = vec![
             format!("{:<20}{:>8}", "builds", self.builds),
             format!("{:<20}{:>8}", "thunks", self.thunks),
@@ -140,6 +184,9 @@ impl Statistics {
         }
         lines.push(format!("{:<20}{:>8}", "local calls", self.local_count));
         lines.extend(frequent(&self.local));
+        lines.extend(self.commands.lines("commands"));
+        lines.extend(frequent(&self.not_remembered));
+        lines.extend(self.tests.lines("tests"));
         let mut tools: Vec<_> = self.tools.iter().collect();
         tools.sort_by_key(|(_, counts)| std::cmp::Reverse(counts.run + counts.reused));
         if !tools.is_empty() {
@@ -155,6 +202,10 @@ impl Statistics {
     }
 }
 
+fn row(name: &str, count: u64, whole: u64) -> String {
+    format!("{name:<20}{count:>8}{:>7}", percent(count, whole)).trim_end().to_owned()
+}
+
 fn percent(part: u64, whole: u64) -> String {
     match whole {
         0 => String::new(),
@@ -162,7 +213,8 @@ fn percent(part: u64, whole: u64) -> String {
     }
 }
 
-fn add_reason(reasons: &mut BTreeMap<String, u64>, reason: &str, count: u64) {
+/// Counts a reason, unless there are too many others.
+pub(crate) fn add_reason(reasons: &mut BTreeMap<String, u64>, reason: &str, count: u64) {
     if reasons.len() < REASONS_MAX || reasons.contains_key(reason) {
         *reasons.entry(reason.to_owned()).or_default() += count;
     }
@@ -206,6 +258,22 @@ pub(crate) fn record(summary: &Summary, builds: u64) -> Result<(), CliError> {
     update(|statistics| statistics.add(summary, builds))
 }
 
+/// Adds commands with the reasons why they are not remembered, and tests, to the totals.
+pub(crate) fn record_commands(
+    commands: CommandCounts,
+    not_remembered: &BTreeMap<String, u64>,
+    tests: CommandCounts,
+) -> Result<(), CliError> {
+    update(|statistics| {
+        statistics.begin();
+        statistics.commands.add(commands);
+        statistics.tests.add(tests);
+        for (reason, count) in not_remembered {
+            add_reason(&mut statistics.not_remembered, reason, *count);
+        }
+    })
+}
+
 pub(crate) fn run(args: &StatsArgs) -> Result<(), CliError> {
     if args.zero {
         return update(|statistics| *statistics = Statistics::default());
@@ -231,7 +299,11 @@ mod tests {
 
     #[test]
     fn totals_add_up_and_frequent_reasons_come_first() {
-        let call = |reason: &str| LocalCall { argv: Vec::new(), reason: reason.to_owned() };
+        let call = |reason: &str| LocalCall {
+            argv: Vec::new(),
+            reason: reason.to_owned(),
+            has_failed: false,
+        };
         let summary = Summary {
             thunks: 4,
             executed: 1,

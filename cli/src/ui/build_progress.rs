@@ -225,13 +225,19 @@ impl BuildProgress {
         self.summary.calls.extend(call);
     }
 
+    pub(super) fn failed_call(&mut self, now: Instant, argv: &[String], reason: &str) {
+        let before = self.summary.calls.len();
+        self.local(now, argv, reason);
+        self.summary.calls[before..].iter_mut().for_each(|call| call.has_failed = true);
+    }
+
     /// Returns a call if a list of this length has room for it.
     fn kept(&mut self, length: usize, argv: &[String], reason: &str) -> Option<LocalCall> {
         let bytes = argv.iter().map(String::len).sum::<usize>() + reason.len();
         let room = self.calls_bytes + bytes <= CALLS_KEPT_BYTES;
         (room && length < CALLS_KEPT).then(|| {
             self.calls_bytes += bytes;
-            LocalCall { argv: argv.to_vec(), reason: reason.to_owned() }
+            LocalCall { argv: argv.to_vec(), reason: reason.to_owned(), has_failed: false }
         })
     }
 

@@ -1,8 +1,9 @@
 //! Collects the events of watched commands, for closing lines, reports and statistics.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Instant;
 
 use mesh_recorder::OnlyHere;
 use mesh_runner::{Event, Observer};
@@ -11,7 +12,9 @@ use parking_lot::Mutex;
 
 use super::sent::SentLedger;
 use super::stderr;
+use super::trace::Trace;
 use crate::commands::counted;
+use crate::commands::stats::{self, CommandCounts, add_reason};
 use crate::error::CliError;
 
 /// Maximum number of different reasons for which commands came back that are printed.
@@ -23,14 +26,18 @@ pub(crate) struct Journal(Arc<Mutex<Totals>>);
 
 #[derive(Default)]
 struct Totals {
-    /// Number of commands that other members ran.
-    elsewhere: u64,
+    /// Commands that run no tests, and the reasons why their results are not remembered.
+    commands: CommandCounts,
+    not_remembered: BTreeMap<String, u64>,
+    tests: CommandCounts,
     /// Number of commands in which a signal may have made a watched call fail.
     disturbed: u64,
     /// The first reasons why commands came back, with their numbers.
     returned: BTreeMap<OnlyHere, u64>,
     /// Set if a report has to list what other members receive.
     sent: Option<SentLedger>,
+    /// Set if the runs have to be written to this file.
+    trace: Option<(PathBuf, Trace)>,
 }
 
 impl Totals {
@@ -44,10 +51,18 @@ impl Totals {
                     *self.returned.entry(reason.clone()).or_default() += 1;
                 }
             }
-            Event::Ended { options, end, member, .. } => {
-                self.elsewhere += u64::from(member.is_some() && !end.is_reused);
-                // A test that has failed in this way runs again.
-                self.disturbed += u64::from(end.is_disturbed && !options.is_test());
+            Event::Ended { command, options, end, member, time } => {
+                if let Some((_, trace)) = &mut self.trace {
+                    trace.command(Instant::now(), time, (&command.words, end), member);
+                }
+                // Tests count one by one, and run again if a signal has made them fail.
+                if !options.is_test() {
+                    self.commands.count(end.is_reused, member.is_some());
+                    end.doubt
+                        .iter()
+                        .for_each(|doubt| add_reason(&mut self.not_remembered, doubt, 1));
+                    self.disturbed += u64::from(end.is_disturbed);
+                }
             }
             Event::Learning => stderr::write_line(
                 "mesh: running the first command here, to learn which files the others need",
@@ -76,6 +91,16 @@ impl Journal {
         Self(Arc::new(Mutex::new(Totals { sent, ..Totals::default() })))
     }
 
+    /// Has [`Self::write_report`] also write a trace of the runs to this file.
+    pub(crate) fn trace_to(&self, path: &Path, slots: u32) {
+        self.0.lock().trace = Some((path.to_owned(), Trace::new(Instant::now(), slots)));
+    }
+
+    /// Counts a test.
+    pub(crate) fn count_test(&self, is_reused: bool, is_elsewhere: bool) {
+        self.0.lock().tests.count(is_reused, is_elsewhere);
+    }
+
     /// Returns the receiver for the events.
     pub(crate) fn observer(&self) -> Observer {
         let totals = Arc::clone(&self.0);
@@ -87,16 +112,24 @@ impl Journal {
         self.0.lock().sent.take().unwrap_or_default()
     }
 
-    /// Writes that list, if there is a path for it.
+    /// Adds the totals to those of this home, and writes the trace, and that list if there is a path for it.
     pub(crate) fn write_report(&self, store: &Store, path: Option<&Path>) -> Result<(), CliError> {
+        let trace = {
+            let Totals { commands, not_remembered, tests, trace, .. } = &mut *self.0.lock();
+            // The commands themselves are complete.
+            let _ = stats::record_commands(*commands, not_remembered, *tests);
+            trace.take()
+        };
+        trace.map_or(Ok(()), |(path, trace)| trace.write(&path))?;
         path.map_or(Ok(()), |path| self.take_sent().write(store, path))
     }
 
     /// Returns lines that say how many calls of a build other members ran, and why not more.
     pub(crate) fn lines_of_build(&self) -> Vec<String> {
         let totals = self.0.lock();
-        let ran = format!("other members ran {}", counted(totals.elsewhere, "watched call"));
-        (totals.elsewhere > 0).then_some(ran).into_iter().chain(totals.returns()).collect()
+        let ran =
+            format!("other members ran {}", counted(totals.commands.elsewhere, "watched call"));
+        (totals.commands.elsewhere > 0).then_some(ran).into_iter().chain(totals.returns()).collect()
     }
 
     /// Prints the reasons why this machine ran commands that others were asked to run, and warns of signals.

@@ -193,6 +193,22 @@ fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
+/// Checks that a report and a trace can be written before the work starts, because it may take hours.
+pub(crate) fn check_destinations(paths: [Option<&Path>; 2]) -> Result<(), CliError> {
+    for path in paths.into_iter().flatten() {
+        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+        let directory = parent.unwrap_or(Path::new("."));
+        let found = std::fs::metadata(directory).map_err(CliError::io(directory))?;
+        if !found.is_dir() || path.is_dir() {
+            let text = format!("cannot write to {}", path.display());
+            return Err(
+                CliError::new(exit::USAGE, text).hint("name a file in an existing directory")
+            );
+        }
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 #[path = "report_tests.rs"]
 mod tests;

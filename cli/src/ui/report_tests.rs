@@ -32,7 +32,11 @@ fn report() -> Report {
         elapsed: Duration::from_micros(38_200_900),
         activity: Activity { work: Span::from_s(50), ..Activity::default() },
         cpu_time: Span::from_us(1_999),
-        calls: vec![LocalCall { argv: vec!["sed".into(), "s/a/b/".into()], reason: "why".into() }],
+        calls: vec![LocalCall {
+            argv: vec!["sed".into(), "s/a/b/".into()],
+            reason: "why".into(),
+            has_failed: false,
+        }],
     };
     let peer = Peer {
         peer: Some("ab".into()),

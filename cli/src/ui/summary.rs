@@ -37,12 +37,15 @@ const REASON_COLUMNS: usize = 73;
 pub(crate) struct LocalCall {
     pub(crate) argv: Vec<String>,
     pub(crate) reason: String,
+    /// True if it runs locally because its sandbox failed.
+    #[serde(skip)]
+    pub(crate) has_failed: bool,
 }
 
 impl LocalCall {
     /// Returns the reason without what the tool has printed.
     pub(crate) fn kind(&self) -> &str {
-        if self.reason.starts_with(SANDBOX_FAILED) { SANDBOX_FAILED } else { &self.reason }
+        if self.has_failed { SANDBOX_FAILED } else { &self.reason }
     }
 }
 
@@ -158,7 +161,7 @@ impl Summary {
     /// printed.
     pub(crate) fn local_reasons(&self) -> Vec<String> {
         let mut reasons: BTreeMap<&str, (u64, &LocalCall)> = BTreeMap::new();
-        for call in self.calls.iter().filter(|call| call.kind() != SANDBOX_FAILED) {
+        for call in self.calls.iter().filter(|call| !call.has_failed) {
             reasons.entry(&call.reason).or_insert((0, call)).0 += 1;
         }
         let mut sorted: Vec<_> = reasons.into_iter().collect();
@@ -267,6 +270,7 @@ mod tests {
         let call = |word: &str, reason: &str| LocalCall {
             argv: vec!["gcc".to_owned(), word.to_owned()],
             reason: reason.to_owned(),
+            has_failed: false,
         };
         summary.calls = vec![call("x.c", "one"), call("a.c", "two"), call("b.c", "two")];
         assert_eq!(summary.local_reasons(), ["2 local: two", "local: one: gcc x.c"]);

@@ -34,6 +34,10 @@ impl mesh_supervisor::Console for BuildConsole {
         Self::local_call(self, argv, reason);
     }
 
+    fn failed_call(&self, argv: &[String], reason: &str) {
+        self.update(|state, now| state.failed_call(now, argv, reason));
+    }
+
     fn watched_call(&self, argv: &[String], reason: &str, is_reused: bool, outputs: Vec<PathBuf>) {
         self.update(|state, _| state.watched(argv, reason, is_reused, outputs));
     }

@@ -6,15 +6,17 @@
 //! inputs.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mesh_node::leasing::LeaseTimes;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
 use mesh_protocol::tree::{Tree, TreeEntry};
+use mesh_recorder::RecordedEnd;
 use mesh_sandbox::Outcome;
 use mesh_store::Store;
 use serde::Serialize;
@@ -33,7 +35,10 @@ const HERE: usize = 1;
 /// Maximum number of objects before the contents of further trees, which are most of a file, are omitted.
 const OBJECTS_MAX: usize = 200_000;
 
-/// Recording of one build.
+/// Maximum length of the name of a command. Its arguments have all words.
+const NAME_CHARS: usize = 80;
+
+/// Recording of one build, or of one series of watched commands.
 #[derive(Debug)]
 pub(crate) struct Trace {
     began: Instant,
@@ -50,6 +55,9 @@ pub(crate) struct Trace {
     /// Numbers of the objects directly in each tree.
     contents: BTreeMap<usize, Vec<usize>>,
     events: Vec<Event>,
+    /// Other members that ran watched commands, by name, and the rows of each machine, this one first.
+    members: Vec<String>,
+    rows: BTreeMap<usize, Vec<u64>>,
 }
 
 #[derive(Debug)]
@@ -138,6 +146,8 @@ impl Trace {
             trees: BTreeSet::new(),
             contents: BTreeMap::new(),
             events: Vec::new(),
+            members: Vec::new(),
+            rows: BTreeMap::new(),
         }
     }
 
@@ -211,12 +221,7 @@ impl Trace {
 
     /// Returns the process number of another machine.
     fn pid(&mut self, peer: PeerId) -> usize {
-        let known = self.peers.iter().position(|known| *known == peer);
-        let at = known.unwrap_or_else(|| {
-            self.peers.push(peer);
-            self.peers.len() - 1
-        });
-        HERE + 1 + at
+        HERE + 1 + position(&mut self.peers, peer)
     }
 
     /// Returns the number of an output.
@@ -243,6 +248,30 @@ impl Trace {
 
     pub(super) fn local(&mut self, now: Instant, argv: &[String], reason: &str) {
         self.instant(now, ("local", "local"), json!({ "argv": argv, "reason": reason }));
+    }
+
+    /// Records a watched command that has ended after this time. A trace has such commands or thunks, and never both.
+    pub(super) fn command(
+        &mut self,
+        now: Instant,
+        time: Duration,
+        (words, end): (&[OsString], &RecordedEnd),
+        member: Option<&str>,
+    ) {
+        let argv = Vec::from_iter(words.iter().map(|word| word.to_string_lossy()));
+        if end.is_reused {
+            return self.instant(now, ("reused", "memo"), json!({ "argv": argv }));
+        }
+        let pid =
+            member.map_or(HERE, |member| HERE + 1 + position(&mut self.members, member.to_owned()));
+        let (from, to) = (self.micros(now.checked_sub(time).unwrap_or(now)), self.micros(now));
+        let name = argv.join(" ").chars().take(NAME_CHARS).collect::<String>();
+        self.events.push(Event {
+            dur: Some(to - from),
+            tid: row(self.rows.entry(pid).or_default(), from, to),
+            args: json!({ "argv": argv, "status": end.code }),
+            ..Event::new(pid, "command", name.into(), "X", from)
+        });
     }
 
     /// Records an event without duration, by its name and category.
@@ -288,7 +317,7 @@ impl Trace {
     fn to_json(&self) -> Value {
         let node = lease_times::node(self.ended.iter().filter_map(|run| run.lease.as_ref()));
         let mut events = Vec::new();
-        let names = self.peers.iter().map(PeerId::to_string);
+        let names = self.peers.iter().map(PeerId::to_string).chain(self.members.clone());
         for (at, name) in std::iter::once("this machine".to_owned()).chain(names).enumerate() {
             self.draw(HERE + at, name, node, &mut events);
         }
@@ -346,6 +375,14 @@ impl Trace {
     pub(crate) fn write(&self, path: &Path) -> Result<(), CliError> {
         report::write_json(path, &self.to_json())
     }
+}
+
+/// Returns the position of a machine in a list, to which it is added if it is new.
+fn position<T: PartialEq>(all: &mut Vec<T>, machine: T) -> usize {
+    all.iter().position(|known| *known == machine).unwrap_or_else(|| {
+        all.push(machine);
+        all.len() - 1
+    })
 }
 
 /// Returns the number, from 1, of the first row that is free at `begin`. `rows` has the time until which each

@@ -98,7 +98,9 @@ mod tests {
         let root = tempfile::tempdir().unwrap();
         let at = |path: &str| root.path().join(path);
         std::fs::create_dir_all(at("a/b")).unwrap();
-        for (link, text) in [("relative", "a/b".into()), ("absolute", at("a")), ("a/up", "..".into())] {
+        for (link, text) in
+            [("relative", "a/b".into()), ("absolute", at("a")), ("a/up", "..".into())]
+        {
             symlink::<PathBuf, _>(text, at(link)).unwrap();
         }
         for path in ["relative/..", "absolute/./b", "a/up/relative", "a/b/../up/absolute/"] {

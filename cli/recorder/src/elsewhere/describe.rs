@@ -15,8 +15,8 @@ use super::view::{Answer, Entry, INLINE_BYTES, Listing, Query, View};
 use super::{Footprint, OnlyHere, Use, only_here};
 use crate::changes::has_attributes;
 use crate::observation::{DIRECTORY, FILE, entries_of};
-use mesh_watch::walk::Walk;
 use crate::system::{self, Effect};
+use mesh_watch::walk::Walk;
 
 /// Maximum size of a directory whose names come along with one of its files, in bytes: some 5,000 names.
 const NEIGHBOURS_DIRECTORY_BYTES: u64 = 256 << 10;

@@ -65,10 +65,10 @@ use super::inputs::{Inputs, Section};
 use super::manifest::{Manifest, Observations};
 use super::observation::{Observation, Status};
 use super::paths::is_writable;
-use mesh_watch::walk::steps;
 use super::{RecordedEnd, Recorder, system};
 use crate::error::BuildError;
 use crate::recorder::TOO_LONG;
+use mesh_watch::walk::steps;
 
 /// Directory of mesh in the sandbox.
 const OWN: &str = "/.mesh";

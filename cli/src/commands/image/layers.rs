@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::tree::{Entries, Modes, Tree, TreeEntry};
-use mesh_sandbox::plan::LINKS_FOLLOWED;
 use mesh_store::Store;
+use mesh_watch::walk::LINKS_MAX;
 use tar::EntryType;
 
 use super::invalid;
@@ -224,7 +224,7 @@ pub(super) fn entry_at(
 /// Follows all links of a path within a root.
 fn resolve(path: &Path, entry: impl Fn(&Path) -> Option<TreeEntry>) -> Option<PathBuf> {
     let steps = |path: &Path| Vec::from_iter(path.iter().rev().map(OsStr::to_owned));
-    let (mut left, mut here, mut links_left) = (steps(path), PathBuf::new(), LINKS_FOLLOWED);
+    let (mut left, mut here, mut links_left) = (steps(path), PathBuf::new(), LINKS_MAX);
     while let Some(step) = left.pop() {
         here =
             Some(inside(&here.join(step))).filter(|it| it.iter().count() < limits::TREE_DEPTH)?;

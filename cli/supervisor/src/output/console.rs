@@ -27,6 +27,9 @@ pub trait Console: Send + Sync {
     /// Reports a call that runs locally, with the reason.
     fn local_call(&self, argv: &[String], reason: &str);
 
+    /// Reports a call that runs locally because its sandbox failed. The reason has what the tool printed.
+    fn failed_call(&self, argv: &[String], reason: &str);
+
     /// Reports a call of a watched tool, which ran or whose result was repeated, with the files that it has written.
     fn watched_call(&self, argv: &[String], reason: &str, is_reused: bool, outputs: Vec<PathBuf>);
 

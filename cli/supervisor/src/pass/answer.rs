@@ -219,7 +219,7 @@ impl Pass {
         reason: String,
     ) -> CallReply {
         self.replay_failure(call, origin).unwrap_or_else(|| {
-            self.context.console.local_call(&call.arguments, &reason);
+            self.context.console.failed_call(&call.arguments, &reason);
             CallReply::Report { program: text(&call.program), reason }
         })
     }

@@ -9,8 +9,8 @@ use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{InputMode, Source, ThunkSpec};
 use mesh_protocol::tree::{Tree, TreeEntry};
 
-use mesh_watch::walk::LINKS_MAX;
 use super::{PlanError, Trees};
+use mesh_watch::walk::LINKS_MAX;
 
 /// The trees of a thunk at their resolved paths.
 pub(super) struct PathResolver<'a> {

@@ -9,9 +9,9 @@ use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
 use super::{WatchedCalls, io_uring};
-use rustix::fs::AtFlags;
 use crate::notify::naming::{NamedFile, SYS_FCHMODAT2, SYS_REMOVEXATTRAT, SYS_SETXATTRAT};
 use crate::notify::{Call, memory};
+use rustix::fs::AtFlags;
 
 /// A system call that a process is about to make.
 #[derive(Debug)]

@@ -27,19 +27,56 @@ enum Naming {
 fn naming_of(number: i64) -> Option<Naming> {
     Some(match number {
         #[cfg(target_arch = "x86_64")]
-        libc::SYS_open | libc::SYS_creat | libc::SYS_stat | libc::SYS_access | libc::SYS_readlink | libc::SYS_rename | libc::SYS_link | libc::SYS_unlink | libc::SYS_mkdir
-        | libc::SYS_rmdir | libc::SYS_symlink | libc::SYS_mknod | libc::SYS_chmod | libc::SYS_chown | libc::SYS_utime | libc::SYS_utimes => Naming::Path,
+        libc::SYS_open
+        | libc::SYS_creat
+        | libc::SYS_stat
+        | libc::SYS_access
+        | libc::SYS_readlink
+        | libc::SYS_rename
+        | libc::SYS_link
+        | libc::SYS_unlink
+        | libc::SYS_mkdir
+        | libc::SYS_rmdir
+        | libc::SYS_symlink
+        | libc::SYS_mknod
+        | libc::SYS_chmod
+        | libc::SYS_chown
+        | libc::SYS_utime
+        | libc::SYS_utimes => Naming::Path,
         #[cfg(target_arch = "x86_64")]
         libc::SYS_lstat | libc::SYS_lchown => Naming::Link,
         #[cfg(target_arch = "x86_64")]
         libc::SYS_futimesat => Naming::At,
-        libc::SYS_execve | libc::SYS_chdir | libc::SYS_truncate | libc::SYS_getxattr | libc::SYS_setxattr | libc::SYS_removexattr => Naming::Path,
+        libc::SYS_execve
+        | libc::SYS_chdir
+        | libc::SYS_truncate
+        | libc::SYS_getxattr
+        | libc::SYS_setxattr
+        | libc::SYS_removexattr => Naming::Path,
         libc::SYS_lsetxattr | libc::SYS_lremovexattr => Naming::Link,
-        libc::SYS_fstat | libc::SYS_fchmod | libc::SYS_fchown | libc::SYS_fsetxattr | libc::SYS_fremovexattr | libc::SYS_ioctl => Naming::Descriptor,
-        libc::SYS_openat | libc::SYS_openat2 | libc::SYS_execveat | libc::SYS_faccessat | libc::SYS_readlinkat | libc::SYS_renameat | libc::SYS_renameat2
-        | libc::SYS_linkat | libc::SYS_unlinkat | libc::SYS_mkdirat | libc::SYS_symlinkat | libc::SYS_mknodat | libc::SYS_fchmodat => Naming::At,
+        libc::SYS_fstat
+        | libc::SYS_fchmod
+        | libc::SYS_fchown
+        | libc::SYS_fsetxattr
+        | libc::SYS_fremovexattr
+        | libc::SYS_ioctl => Naming::Descriptor,
+        libc::SYS_openat
+        | libc::SYS_openat2
+        | libc::SYS_execveat
+        | libc::SYS_faccessat
+        | libc::SYS_readlinkat
+        | libc::SYS_renameat
+        | libc::SYS_renameat2
+        | libc::SYS_linkat
+        | libc::SYS_unlinkat
+        | libc::SYS_mkdirat
+        | libc::SYS_symlinkat
+        | libc::SYS_mknodat
+        | libc::SYS_fchmodat => Naming::At,
         libc::SYS_statx | SYS_SETXATTRAT | SYS_REMOVEXATTRAT => Naming::AtWithFlags(2),
-        libc::SYS_newfstatat | libc::SYS_faccessat2 | libc::SYS_utimensat | SYS_FCHMODAT2 => Naming::AtWithFlags(3),
+        libc::SYS_newfstatat | libc::SYS_faccessat2 | libc::SYS_utimensat | SYS_FCHMODAT2 => {
+            Naming::AtWithFlags(3)
+        }
         libc::SYS_fchownat => Naming::AtWithFlags(4),
         _ => return None,
     })

@@ -206,11 +206,7 @@ impl Broker {
         }
     }
 
-    fn answer_for_file(
-        &self,
-        call: &Call,
-        what: FileCall,
-    ) -> Result<Answer, Refusal> {
+    fn answer_for_file(&self, call: &Call, what: FileCall) -> Result<Answer, Refusal> {
         let file = call.file().ok_or(Errno::NOSYS)?;
         let (first, second) = (call.arguments[file.rest], call.arguments[file.rest + 1]);
         let (open_flags, mode) = match what {

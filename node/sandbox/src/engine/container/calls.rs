@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn each_call_about_a_file_names_it() {
-        for (number, _) in OLD_CALLS.iter().chain(CALLS).filter(|(_, kind)| matches!(kind, File(_))) {
+        for (number, _) in OLD_CALLS.iter().chain(CALLS).filter(|(_, kind)| matches!(kind, File(_)))
+        {
             let call = Call { id: 0, pid: 0, architecture: 0, number: *number, arguments: [0; 6] };
             assert!(call.file().is_some(), "call {number}");
         }
