@@ -31,6 +31,7 @@ mod harness;
 mod hostile;
 mod infer;
 mod interrupted;
+mod journal;
 mod kept_outputs;
 mod killed;
 mod kinds;

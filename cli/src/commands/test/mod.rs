@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use mesh_runner::Stage;
-use mesh_runner::test::{self, TestError, TestOptions};
+use mesh_runner::test::{self, TestError, TestEvent, TestOptions};
 use mesh_store::Store;
 
 use self::report::Report;
@@ -43,6 +43,9 @@ fn run_suites(
     let (options, mut printed) = (options_of(args), Ok(()));
     let ended =
         runtime::start()?.block_on(test::run(store, &options, places, stage, &mut |event| {
+            if let TestEvent::Concluded(result) = &event {
+                journal.count_test(result.cached, result.worker.is_some());
+            }
             printed = report.render(event);
             if printed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         }));
