@@ -2,6 +2,7 @@
 
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};
+use std::sync::LazyLock;
 
 use mesh_watch::process::ancestors::status_of;
 use rustix::event::{PollFd, PollFlags, poll};
@@ -62,8 +63,11 @@ async fn comes(signal: &mut Option<Signal>) {
 /// Returns the ignored signals, one bit for each, the lowest for number 1 (proc_pid_status(5),
 /// `SigIgn`).
 fn ignored_signals() -> u64 {
-    let mask = status_of("self", "SigIgn");
-    mask.and_then(|mask| u64::from_str_radix(&mask, 16).ok()).unwrap_or(0)
+    static AT_START: LazyLock<u64> = LazyLock::new(|| {
+        let mask = status_of("self", "SigIgn");
+        mask.and_then(|mask| u64::from_str_radix(&mask, 16).ok()).unwrap_or(0)
+    });
+    *AT_START
 }
 
 /// A build command that was started.

@@ -259,7 +259,8 @@ impl Chance {
     fn process(&mut self, thread: Pid) -> &mut Process {
         let pid = *self.threads.entry(thread).or_insert_with(|| process_of(thread));
         if !self.processes.contains_key(&pid) {
-            let parent = ancestors(pid).find_map(|parent| self.processes.get(&parent));
+            let mut above = ancestors(pid).take_while(|it| *it != std::process::id());
+            let parent = above.find_map(|parent| self.processes.get(&parent));
             let orphan = || Process { program: "a program".to_owned(), ..Process::default() };
             let parent = parent.cloned().unwrap_or_else(orphan);
             self.processes.insert(pid, Process { allowance: OF_PROCESS.to_vec(), ..parent });

@@ -8,6 +8,7 @@ use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesh_interposer::mark;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
@@ -34,10 +35,15 @@ pub(super) const X32: i64 = 0x4000_0000;
 
 /// Returns true if a listener can watch the build. No other one may watch this process already.
 pub fn is_available() -> bool {
+    // Only success is kept, because the test may fail for lack of processes or descriptors.
+    static HAS_WORKED: AtomicBool = AtomicBool::new(false);
     // The kernel refuses a second listener only when its filter is installed. A process without a
     // filter needs no test, on a kernel that counts them.
-    let has_no_filter = status_of("self", "Seccomp_filters").is_some_and(|count| count == "0");
-    has_no_filter && may_read_memory() || can_listen()
+    let has_no_filter = || status_of("self", "Seccomp_filters").is_some_and(|count| count == "0");
+    let works =
+        HAS_WORKED.load(Ordering::Relaxed) || has_no_filter() && may_read_memory() || can_listen();
+    HAS_WORKED.fetch_or(works, Ordering::Relaxed);
+    works
 }
 
 /// Returns false if the system forbids all processes to read the memory of their children, where the paths of calls are.
@@ -249,16 +255,22 @@ fn filter(watch: WatchedCalls, descriptors: &[u32]) -> Vec<libc::sock_filter> {
         }
         program.push(statement(LOAD, NUMBER_AT));
     }
-    for call in calls {
-        // A filter cannot read a path, so that it cannot tell whether the call is about an open file.
-        let report = match is_recorder && call.is_stat() {
-            true => vec![statement(RETURN, libc::SECCOMP_RET_USER_NOTIF)],
-            false => report(call),
-        };
+    // A filter cannot read a path, so that it cannot tell whether the call is about an open file.
+    let (always, sometimes): (Vec<_>, Vec<_>) = calls
+        .into_iter()
+        .partition(|call| matches!(call.unless, Unless::Never) || is_recorder && call.is_stat());
+    for call in sometimes {
+        let report = report(call);
         program.push(jump(JUMP_EQUAL, call.number as u32, 0, report.len() as u8));
         program.extend(report);
     }
+    // The others share one return, because the kernel compiles the filter for each command.
+    for (call, to_return) in always.iter().zip((1..=always.len()).rev()) {
+        let to_return = u8::try_from(to_return).expect("a jump reaches over all watched calls");
+        program.push(jump(JUMP_EQUAL, call.number as u32, to_return, 0));
+    }
     program.push(statement(RETURN, libc::SECCOMP_RET_ALLOW));
+    program.push(statement(RETURN, libc::SECCOMP_RET_USER_NOTIF));
     program
 }
 
