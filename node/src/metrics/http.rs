@@ -1,10 +1,15 @@
-//! The part of HTTP/1.1 that a scrape needs: one GET of one page, then the connection is closed.
+//! Serves one page, with one request for each connection.
 
-use std::io;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use hyper::header::{ALLOW, CONTENT_TYPE, HeaderValue};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
@@ -29,19 +34,10 @@ const PATH: &str = "/metrics";
 const METRICS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 const TEXT_TYPE: &str = "text/plain; charset=utf-8";
 
-/// Result of parsing a request.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum ParsedRequest {
-    Page,
-    /// The page without its body.
-    Head,
-    Wrong(&'static str),
-}
-
 /// Answers requests until the future is dropped. `page` creates a new page for each.
 pub(super) async fn serve<F, T>(listener: TcpListener, page: F)
 where
-    F: Fn() -> T + Clone + Send + 'static,
+    F: Fn() -> T + Clone + Send + Sync + 'static,
     T: Future<Output = String> + Send,
 {
     let permits = Arc::new(Semaphore::new(CONNECTIONS));
@@ -57,74 +53,50 @@ where
     }
 }
 
-async fn answer<F, T>(mut stream: impl AsyncRead + AsyncWrite + Unpin, page: F) -> io::Result<()>
-where
-    F: FnOnce() -> T,
-    T: Future<Output = String>,
-{
-    let reply = match read(&mut stream).await? {
-        ParsedRequest::Page => response("200 OK", METRICS_TYPE, &page().await, true),
-        ParsedRequest::Head => response("200 OK", METRICS_TYPE, &page().await, false),
-        ParsedRequest::Wrong(status) => response(status, TEXT_TYPE, &format!("{status}\n"), true),
-    };
-    stream.write_all(reply.as_bytes()).await?;
-    stream.shutdown().await?;
-    tokio::io::copy(&mut stream.take(REST_BYTES), &mut tokio::io::sink()).await?;
-    Ok(())
-}
-
-/// Reads the head of a request, and ignores its fields.
-async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<ParsedRequest> {
-    let mut head = Vec::new();
-    let mut stream = stream.take(REQUEST_BYTES as u64);
-    while !head.windows(4).any(|end| end == b"\r\n\r\n") {
-        if stream.read_buf(&mut head).await? > 0 {
-            continue;
+async fn answer<T: Future<Output = String>>(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    page: impl Fn() -> T,
+) {
+    let page = &page;
+    let service = service_fn(|request: Request<_>| async move {
+        let status = match (request.uri().path(), request.method()) {
+            (PATH, &Method::GET | &Method::HEAD) => StatusCode::OK,
+            (PATH, _) => StatusCode::METHOD_NOT_ALLOWED,
+            _ => StatusCode::NOT_FOUND,
+        };
+        let (media, body) = match status {
+            StatusCode::OK => (METRICS_TYPE, page().await),
+            _ => (TEXT_TYPE, format!("{status}\n")),
+        };
+        let mut response = Response::new(body);
+        *response.status_mut() = status;
+        response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media));
+        if status == StatusCode::METHOD_NOT_ALLOWED {
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         }
-        return Ok(ParsedRequest::Wrong(match head.len() < REQUEST_BYTES {
-            true => "400 Bad Request",
-            false => "431 Request Header Fields Too Large",
-        }));
-    }
-    Ok(parse(&head))
-}
-
-fn parse(head: &[u8]) -> ParsedRequest {
-    let line = head.split(|byte| *byte == b'\r').next().unwrap_or_default();
-    let words: Vec<&str> = std::str::from_utf8(line).unwrap_or_default().split(' ').collect();
-    let [method, target, version] = words[..] else {
-        return ParsedRequest::Wrong("400 Bad Request");
-    };
-    if !version.starts_with("HTTP/1.") {
-        return ParsedRequest::Wrong("400 Bad Request");
-    }
-    let path = target.split('?').next().unwrap_or_default();
-    match (path == PATH, method) {
-        (false, _) => ParsedRequest::Wrong("404 Not Found"),
-        (true, "GET") => ParsedRequest::Page,
-        (true, "HEAD") => ParsedRequest::Head,
-        (true, _) => ParsedRequest::Wrong("405 Method Not Allowed"),
-    }
-}
-
-fn response(status: &str, media: &str, body: &str, has_body: bool) -> String {
-    let allow = if status.starts_with("405") { "Allow: GET, HEAD\r\n" } else { "" };
-    let (length, shown) = (body.len(), if has_body { body } else { "" });
-    format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {media}\r\nContent-Length: {length}\r\n{allow}\
-         Connection: close\r\n\r\n{shown}"
-    )
+        Ok::<_, Infallible>(response)
+    });
+    let mut server = http1::Builder::new();
+    server.keep_alive(false).half_close(true).title_case_headers(true).auto_date_header(false);
+    // hyper itself answers an invalid request.
+    let _ = server
+        .max_buf_size(REQUEST_BYTES)
+        .serve_connection(TokioIo::new(&mut stream), service)
+        .await;
+    let _ = tokio::io::copy(&mut stream.take(REST_BYTES), &mut tokio::io::sink()).await;
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncWriteExt;
+
     use super::*;
 
     async fn ask(request: &[u8]) -> String {
         let (mut client, server) = tokio::io::duplex(256 << 10);
         client.write_all(request).await.unwrap();
         client.shutdown().await.unwrap();
-        answer(server, || async { "mesh_slots 2\n".to_owned() }).await.unwrap();
+        answer(server, || async { "mesh_slots 2\n".to_owned() }).await;
         let mut reply = String::new();
         client.read_to_string(&mut reply).await.unwrap();
         reply
@@ -136,7 +108,7 @@ mod tests {
         assert_eq!(
             page,
             "HTTP/1.1 200 OK\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n\
-             Content-Length: 13\r\nConnection: close\r\n\r\nmesh_slots 2\n"
+             Connection: close\r\nContent-Length: 13\r\n\r\nmesh_slots 2\n"
         );
         let head = ask(b"HEAD /metrics HTTP/1.0\r\n\r\n").await;
         assert!(head.contains("Content-Length: 13\r\n") && head.ends_with("\r\n\r\n"), "{head}");
@@ -147,13 +119,13 @@ mod tests {
             ("POST /metrics HTTP/1.1\r\n\r\n", "405 Method Not Allowed"),
             ("GET /metrics HTTP/2\r\n\r\n", "400 Bad Request"),
             ("GET /metrics\r\n\r\n", "400 Bad Request"),
-            ("\r\n\r\n", "400 Bad Request"),
-            ("GET /metrics HTTP/1.1\r\n", "400 Bad Request"),
-            ("", "400 Bad Request"),
-            ("\u{1f980} /metrics HTTP/1.1\r\n\r\n", "405 Method Not Allowed"),
+            ("\u{1f980} /metrics HTTP/1.1\r\n\r\n", "400 Bad Request"),
         ] {
             let reply = ask(request.as_bytes()).await;
             assert!(reply.starts_with(&format!("HTTP/1.1 {status}\r\n")), "{request:?}: {reply}");
+        }
+        for unfinished in ["", "\r\n\r\n", "GET /metrics HTTP/1.1\r\n"] {
+            assert_eq!(ask(unfinished.as_bytes()).await, "");
         }
         let bytes = ask(b"\xff\xfe /metrics HTTP/1.1\r\n\r\n").await;
         assert!(bytes.starts_with("HTTP/1.1 400 "), "{bytes}");

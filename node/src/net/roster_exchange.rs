@@ -5,6 +5,7 @@ use std::io;
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Farewell, Revocation};
 use mesh_protocol::wire::roster::{Roster, RosterMember, RosterNote};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -12,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::identity::Ed25519;
 use super::membership::{SharedMembership, now_s};
+use crate::frame;
 
 /// Message from a roster stream to the event loop.
 pub(super) enum RosterEvent {
@@ -43,10 +45,7 @@ pub(super) async fn send_roster(
 ) -> io::Result<()> {
     for roster in roster.split() {
         let bytes = roster.encode().map_err(io::Error::other)?;
-        // Cannot fail: the format's limit fits into 32 bits.
-        let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-        stream.write_all(&length.to_le_bytes()).await?;
-        stream.write_all(&bytes).await?;
+        frame::send(&mut stream, &bytes, Span::MAX).await?;
     }
     stream.shutdown().await?;
     // The receiver of a farewell may close the whole connection instead of the stream.
@@ -62,17 +61,9 @@ pub(super) async fn receive_roster(
     changes: &mpsc::Sender<RosterEvent>,
 ) -> io::Result<()> {
     for _ in 0..limits::ROSTER_MESSAGES {
-        let mut length = [0; 4];
-        match stream.read_exact(&mut length).await {
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
-            other => other?,
+        let Some(bytes) = frame::read(&mut stream, limits::ROSTER_BYTES, Span::MAX).await? else {
+            break;
         };
-        let length = u64::from(u32::from_le_bytes(length));
-        if length > limits::ROSTER_BYTES {
-            return Err(io::ErrorKind::InvalidData.into());
-        }
-        let mut bytes = Vec::new();
-        (&mut stream).take(length).read_to_end(&mut bytes).await?;
         let roster = Roster::decode(&bytes).map_err(io::Error::other)?;
         let applied = apply_roster(from, roster, membership);
         // Fails only when the network is shutting down.
