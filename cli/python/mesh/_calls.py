@@ -63,11 +63,13 @@ def _start(function: Callable[..., Any], options: Options, calls: Any, batch: Ba
 
 
 def _results(calls: List[Call], until: Optional[float] = None) -> Iterator[Any]:
+    calls.reverse()
     try:
-        for call in calls:
-            call.future.exception(None if until is None else max(until - time.monotonic(), 0))
-            print_streams(call)
-            yield call.future.result()
+        while calls:
+            calls[-1].future.exception(None if until is None else max(until - time.monotonic(), 0))
+            print_streams(calls[-1])
+            # A result that the program has dropped needs no memory.
+            yield calls.pop().future.result()
     finally:
         if any([call.future.cancel() for call in calls]):
             engine().abandon()

@@ -41,6 +41,9 @@ START_SHARE = 9
 #: Time without knowledge of how long a call takes, after which more calls start, in seconds.
 PATIENCE_SECONDS = 2
 
+#: Time after which mesh is asked again how many chunks can run at once, in seconds.
+WIDTH_SECONDS = 1
+
 #: Time for which the program waits for mesh when it ends, in seconds.
 END_SECONDS = 2
 
@@ -82,6 +85,8 @@ class Batch:
 class Call:
     """One call, and its future result."""
 
+    __slots__ = ("item", "memo", "batch", "directory", "is_unique", "has_drawn", "future", "losses", "streams")
+
     def __init__(self, item: Item, memo: Memo, batch: Batch, directory: str) -> None:
         self.item, self.memo, self.batch = item, memo, batch
         #: Working directory of the caller, which receives the files of the call.
@@ -120,10 +125,21 @@ class Group:
         if few == many:
             # Most of the time may be the start of Python and the imports. Another size tells.
             return many * (4 if self.samples[few] < CHUNK_SECONDS else 2), False
-        each = max((self.samples[many] - self.samples[few]) / (many - few), 1e-6)
-        start = max(self.samples[few] - few * each, 0)
+        start, each = self._times()
         wanted = max(CHUNK_SECONDS, START_SHARE * start) / each
         return max(int(min(wanted, GROWTH * many)), 1), wanted <= GROWTH * many
+
+    def share(self, slots: int) -> int:
+        """Returns the most calls that the next chunk may have. Chunks shrink towards the end, so that all slots end
+        together, until their calls take less time than their start."""
+        start, each = self._times() if len(self.samples) > 1 else (0, 1)
+        return max(math.ceil(len(self.waiting) / slots), int(start / each))
+
+    def _times(self) -> Tuple[float, float]:
+        """Returns the time of the start of a chunk and that of a call, from chunks of different sizes."""
+        few, many = min(self.samples), max(self.samples)
+        each = max((self.samples[many] - self.samples[few]) / (many - few), 1e-6)
+        return max(self.samples[few] - few * each, 0), each
 
 
 class Engine:
@@ -146,6 +162,8 @@ class Engine:
         #: Number of times that an environment was stored again.
         self.repairs = 0
         self.slots = len(os.sched_getaffinity(0))
+        #: Number of chunks that can run at once, also on other members, and the time of the last question for it.
+        self.width, self.asked = 0, -math.inf
         threading.Thread(target=self._run, name="mesh", daemon=True).start()
         atexit.register(self._end)
         with contextlib.suppress(RuntimeError):
@@ -299,15 +317,18 @@ class Engine:
         """Sends as many chunks as are reasonable now."""
         while group.alone:
             self._try_chunk(group, [group.alone.popleft()])
-        share = math.ceil(len(group.waiting) / max(self.slots - group.running, 1))
+        if len(group.waiting) > 1 and time.monotonic() - self.asked > WIDTH_SECONDS:
+            self.asked = time.monotonic()
+            self._write_line('"width"')
+        slots = max(self.slots, self.width)
         while group.waiting:
             size, is_known = group.pace()
             if not is_known:
-                # Other members may be idle, and calls may be long: sends twice as many after each period.
+                # Calls may be long, and a burst needs to see them: sends twice as many after each period.
                 periods = min(int((time.monotonic() - group.started) / PATIENCE_SECONDS), 30)
-                if group.running >= self.slots << periods:
+                if group.running >= max(slots, self.slots << periods):
                     return
-            calls = [group.waiting.popleft() for _ in range(min(size, share, len(group.waiting)))]
+            calls = [group.waiting.popleft() for _ in range(min(size, group.share(slots), len(group.waiting)))]
             calls = [call for call in calls if not call.future.cancelled()]
             if calls:
                 self._try_chunk(group, calls)
@@ -324,10 +345,13 @@ class Engine:
     def _send_chunk(self, group: Group, calls: List[Call]) -> None:
         is_unique = group.draws or any(call.is_unique for call in calls)
         line = self.writer.line(group.function, [call.item for call in calls], os.urandom(16).hex() if is_unique else "")
-        process = self._start_process()
-        self.lines += 1
+        self._write_line(line)
         self.chunks[self.lines] = (group, calls, self.repairs)
         group.running += 1
+
+    def _write_line(self, line: str) -> None:
+        process = self._start_process()
+        self.lines += 1
         assert process.stdin is not None
         try:
             process.stdin.write(line.encode() + b"\n")
@@ -399,6 +423,8 @@ class Engine:
         return line.get("status") in (_worker.RAISED, _worker.NOT_LOADED) and not is_partial
 
     def _on_line(self, process: "subprocess.Popen[bytes]", line: Dict[str, Any]) -> None:
+        # Release 0.1.0 answers the question with an error.
+        self.width = line.get("width", self.width)
         if process is not self.process or line["line"] not in self.chunks:
             return
         group, calls, repairs = self.chunks.pop(line["line"])

@@ -277,6 +277,9 @@ def travel(
         unknown: Dict[int, Any] = {}
         items = []
         modules: Set[str] = set()
+        # Most items share these, which nobody changes.
+        no_files: Files = {}
+        no_modules: Set[str] = set()
         for number, (arguments, named) in enumerate(calls):
             label = f"item {number} ({_short(arguments, named)})"
             encoder = Encoder(policy, known=prepared.objects, closed=True)
@@ -292,7 +295,8 @@ def travel(
             secret = prepared.rule.secret_of("an argument", content)
             # Labels appear in messages.
             label = f"item {number}" if secret else label
-            items.append(Item(node, hashlib.sha256(content).digest(), policy.files, policy.modules, label, secret))
+            used = (policy.files or no_files, policy.modules or no_modules)
+            items.append(Item(node, hashlib.sha256(content).digest(), *used, label, secret))
             modules |= policy.modules
         if not unknown:
             break

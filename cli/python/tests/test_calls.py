@@ -22,7 +22,7 @@ import pytest
 
 import mesh
 from mesh import _changes, _program
-from mesh._engine import Group, engine
+from mesh._engine import Engine, Group, engine
 
 CALLS = 0
 
@@ -164,6 +164,36 @@ def test_a_chunk_takes_half_a_second_and_ten_times_as_long_as_its_start():
     assert group.pace()[1] and 80 <= group.pace()[0] <= 81
     group.samples = {1: 2.0, 2: 4.0}
     assert group.pace() == (1, True)
+
+
+def test_long_calls_need_no_extra_wave():
+    for count in range(1, 300):
+        group, ends = Group(None), [0] * 66
+        group.samples = {1: 6.0}
+        group.waiting.extend(range(count))
+        while group.waiting:
+            size = min(group.pace()[0], group.share(len(ends)))
+            ends[ends.index(min(ends))] += len([group.waiting.pop() for _ in range(size)])
+        assert max(ends) == -(-count // len(ends))
+
+
+def test_all_slots_get_calls_before_the_first_one_has_ended(members, monkeypatch):
+    monkeypatch.setenv("MESH_HOME", members.homes[0])
+    monkeypatch.setattr("mesh._engine.PATIENCE_SECONDS", 3600)
+    width, send, is_full = engine().slots + 4, Engine._send_chunk, threading.Event()
+
+    def counting(self, group, calls):
+        send(self, group, calls)
+        if group.running == width:
+            is_full.set()
+
+    monkeypatch.setattr(Engine, "_send_chunk", counting)
+    executor = mesh.Executor()
+    executor.map(time.sleep, [3600] * 2 * width)
+    try:
+        assert is_full.wait(120)
+    finally:
+        executor.shutdown(wait=False, cancel_futures=True)
 
 
 def crash(number):

@@ -3,6 +3,8 @@
 mod json_lines;
 mod names;
 
+use std::path::PathBuf;
+
 use mesh_node::driver::{Driver, Progress, RunFailures, Watcher};
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::ThunkName;
@@ -31,6 +33,10 @@ struct ForceContext {
     failures: RunFailures,
     /// Maximum size of content in JSON results, in bytes.
     contents: Option<u64>,
+    /// Number of thunks that run here at the same time.
+    slots: u32,
+    /// Home of the node, if other members may run thunks.
+    node: Option<PathBuf>,
 }
 
 pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
@@ -72,7 +78,8 @@ async fn start(
     let options = DriverOptions { store, engine, home: &home, console, resources };
     let driver = options.driver(policy, resources.slots, watcher).await;
     let (store, console) = (store.clone(), console.clone());
-    Ok(ForceContext { store, driver, console, failures, contents: None })
+    let (slots, node) = (settings.slots.value, resources.mesh.then_some(home));
+    Ok(ForceContext { store, driver, console, failures, contents: None, slots, node })
 }
 
 /// Returns a watcher that counts runs, records failed ones, and prints their standard error and the reasons.
@@ -108,6 +115,11 @@ fn show(store: &Store, console: &BuildConsole, outcome: &Outcome) {
 }
 
 impl ForceContext {
+    /// Returns the number of thunks that can run at the same time, here and on all workers. Blocks.
+    fn width(&self) -> u32 {
+        self.slots.saturating_add(self.node.as_deref().map_or(0, mesh_runner::workers::slots))
+    }
+
     /// Describes why an output could not be forced.
     fn failure(&self, error: &ForceError) -> ForceFailure {
         let mut keys = Map::new();

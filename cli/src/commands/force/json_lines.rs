@@ -19,10 +19,13 @@ use crate::exit;
 /// Maximum number of input lines in progress; others stay unread.
 const LINES_AT_ONCE: usize = 4096;
 
-/// A line of standard input: its number, and its thunk or an error.
+/// Line that asks for the number of thunks that can run at the same time.
+const WIDTH: &[u8] = br#""width""#;
+
+/// A line of standard input: its number, and its thunk or an error; neither for [`WIDTH`].
 struct Line {
     number: u64,
-    thunk: Result<(ThunkName, Thunk), ForceFailure>,
+    thunk: Option<Result<(ThunkName, Thunk), ForceFailure>>,
 }
 
 /// Failures so far.
@@ -86,8 +89,9 @@ fn read_lines(store: Store) -> tokio::sync::mpsc::Receiver<io::Result<Line>> {
             let line = match read_line(&mut stdin) {
                 Ok(None) => return,
                 Ok(Some(text)) if text.trim_ascii().is_empty() => continue,
+                Ok(Some(text)) if text.trim_ascii() == WIDTH => Ok(Line { number, thunk: None }),
                 Ok(Some(text)) => {
-                    Ok(Line { number, thunk: take_thunk(&store, &mut inputs, &text) })
+                    Ok(Line { number, thunk: Some(take_thunk(&store, &mut inputs, &text)) })
                 }
                 Err(error) => Err(error),
             };
@@ -141,7 +145,11 @@ fn take_thunk(
 /// Forces the thunk of one line. Returns the result, and the exit code if it failed.
 async fn force_line(context: &ForceContext, line: Line) -> (Map<String, Value>, Option<u8>) {
     let mut result = Map::from_iter([("line".to_owned(), json!(line.number))]);
-    let done = match line.thunk {
+    let Some(thunk) = line.thunk else {
+        result.insert("width".to_owned(), json!(tokio::task::block_in_place(|| context.width())));
+        return (result, None);
+    };
+    let done = match thunk {
         Ok((name, thunk)) => {
             result.insert("thunk".to_owned(), json!(name));
             force_thunk(context, name, &thunk, &mut result).await
