@@ -13,6 +13,7 @@ mod get;
 mod image;
 mod init;
 mod invite;
+mod jobs;
 mod join;
 mod leave;
 mod log;
@@ -52,6 +53,7 @@ pub(crate) use get::GetArgs;
 pub(crate) use image::{ImageBuildArgs, ImageCommand, ImageImportArgs};
 pub(crate) use init::InitArgs;
 pub(crate) use invite::InviteArgs;
+pub(crate) use jobs::Jobs;
 pub(crate) use join::{ENGINES, IdleExit, JoinArgs, Metrics, parse_idle_exit};
 pub(crate) use leave::LeaveArgs;
 pub(crate) use log::LogArgs;
@@ -75,7 +77,7 @@ pub(crate) use thunk::{ThunkCommand, ThunkCreateArgs, ThunkGraphArgs, ThunkShowA
 pub(crate) use toolchain::{ToolchainCommand, ToolchainExportArgs, ToolchainImportArgs};
 pub(crate) use values::{PERCENT_MAX, SLOTS, is_stream, parse_size};
 pub(crate) use withdraw::WithdrawArgs;
-pub(crate) use xargs::{Halt, XargsArgs};
+pub(crate) use xargs::XargsArgs;
 
 /// Run builds and other commands on the idle machines of a team, and reuse stored results
 ///
@@ -164,15 +166,18 @@ pub(crate) enum Command {
     ///
     /// The items are the lines of standard input, those of files (-a), or the words after `:::`. In the
     /// command, {} stands for the item, {.} for the item without extension, {/} for its file name, {//} for its
-    /// directory, {/.} for its file name without extension, {#} for the number of the command, and {1}, {2.} …
-    /// for one of several items. Without any of them, the item follows at the end. If the command is one word
-    /// with spaces or other special characters, a shell runs it.
+    /// directory, {/.} for its file name without extension, {#} for the number of the command, {%} for that of its
+    /// slot, and {1}, {2.} … for one of several items. Without any of them, the item follows at the end. If the
+    /// command is one word with spaces or other special characters, a shell runs it. Without a command, a shell runs
+    /// each item.
     ///
     /// The exit status is the number of commands that failed, and 101 if there were more than 100.
     #[command(after_help = "Examples:
   mesh xargs gzip -k ::: *.log
   find . -name '*.wav' | mesh xargs ffmpeg -y -i {} {.}.flac
-  mesh xargs 'sort {} | uniq -c > {.}.counts' ::: *.txt")]
+  mesh xargs 'sort {} | uniq -c > {.}.counts' ::: *.txt
+  mesh xargs --pipe --block 10M grep -c error < big.log
+  mesh xargs < jobs.txt")]
     Xargs(XargsArgs),
     /// Run a test suite on all cores of the mesh, without the tests that have passed with the same inputs
     ///

@@ -14,7 +14,7 @@ use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::{StoreError, is_disk_full};
 
 use crate::exit;
-use crate::ui::stderr;
+use crate::ui::{escaped, stderr};
 
 /// Hint for a full disk.
 const MAKE_ROOM: &str =
@@ -68,6 +68,11 @@ impl CliError {
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
+    }
+
+    /// Escapes the control characters of the message.
+    pub(crate) fn escaped(self) -> Self {
+        Self { text: escaped(&self.text), ..self }
     }
 
     /// Returns the exit code.

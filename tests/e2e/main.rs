@@ -91,4 +91,5 @@ mod views;
 mod watched;
 mod width;
 mod xargs;
+mod xargs_habits;
 mod xargs_meaning;

@@ -6,7 +6,7 @@ use std::fs;
 use mesh_tests::{Finished, MeshHome, Project, TestMesh, binary, finished};
 
 /// Runs a line of bash in which `mesh` has this home.
-fn bash(project: &Project, mesh: &MeshHome, line: &str) -> Finished {
+pub(crate) fn bash(project: &Project, mesh: &MeshHome, line: &str) -> Finished {
     let mut command = project.command("bash");
     let line = format!("mesh() {{ \"$0\" \"$@\"; }}; {line}");
     command.env("MESH_HOME", mesh.home()).args(["-c", &line]).arg(binary());
@@ -50,7 +50,7 @@ fn with_a_replaced_text_the_commands_are_those_of_xargs() {
 fn an_uncertain_command_is_refused_before_anything_runs() {
     let (project, mesh) = (Project::made([("in", "")]), MeshHome::new());
     for words in [
-        "touch ran {%}",
+        "touch ran {1%}",
         "touch ran '{= $_=lc =}'",
         "touch ran {2}",
         "'touch ran {..}'",

@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::descriptors::foreign_descriptors;
 use crate::recording::RecordingPlan;
-use crate::{BuildError, ErrorKind, RecordOptions};
+use crate::{BuildError, ErrorKind, InputBlock, RecordOptions};
 
 /// Encoding of a command. Its version rises when a rule becomes stricter, so that results under the old rule are not found.
 const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x06", bytes_max: 64 << 20 };
@@ -57,13 +57,23 @@ pub struct RecordedCommand {
     /// Parts of its words that come from a list, such as the output of `find`. They release no private file.
     #[serde(skip)]
     pub listed: Vec<OsString>,
+    /// Its standard input, if it is one of many. Without one, its encoding is that of release 0.1.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub input: Option<InputBlock>,
 }
 
 impl RecordedCommand {
     /// Returns a command with the environment of this process.
     pub fn new(words: Vec<OsString>, directory: PathBuf) -> Self {
         let environment = std::env::vars_os().collect();
-        Self { words, directory, environment, compares_times: false, listed: Vec::new() }
+        Self {
+            words,
+            directory,
+            environment,
+            compares_times: false,
+            listed: Vec::new(),
+            input: None,
+        }
     }
 
     /// Removes the variables that the command does not get.

@@ -15,6 +15,7 @@
 //! without mesh. Non-goals: commands that depend on the time, on [`chance`] or on extended attributes without
 //! a sign of it in their system calls or their scripts.
 
+mod block;
 mod chance;
 mod changes;
 pub mod child;
@@ -44,6 +45,7 @@ mod system;
 mod trace;
 mod waiting;
 
+pub use block::InputBlock;
 pub use chance::names_chance;
 pub use command::RecordedCommand;
 pub use descriptors::descriptors_of;

@@ -19,6 +19,7 @@ use rustix::process::{Pid, Resource, Signal, getrlimit, kill_process};
 use super::copier::Copier;
 use super::host::Host;
 use super::trace::Trace;
+use crate::block::pipe_from;
 use crate::descriptors::{Input, Sink};
 use crate::end::Kept;
 use crate::error::{BuildError, ErrorKind};
@@ -75,6 +76,9 @@ impl Recording {
         let failed = || BuildError::io("a pipe");
         if let Some(host) = &recorder.host {
             command.stdin(host.input().try_clone_to_owned().map_err(failed())?);
+        }
+        if let Some(block) = &recorded.input {
+            command.stdin(pipe_from(block.reader()).map_err(failed())?);
         }
         let mut pipes = [None, None];
         if let Some((out, theirs)) = plan.sinks[0].open().map_err(failed())? {

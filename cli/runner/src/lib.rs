@@ -19,6 +19,7 @@ pub mod notes;
 mod runner;
 pub mod test;
 pub mod workers;
+pub mod xargs;
 
 pub use deferring::{Deferred, Stage};
 pub use dispatcher::{DispatchOptions, Dispatcher, Place, Turn};

@@ -86,16 +86,32 @@ impl<T: Send + 'static> Runner<T> {
     /// Waits until a command has ended, or until there may be room for another one. With `is_last`, no more commands
     /// follow, so that free cores take back those that no member has started. Cancel-safe.
     pub async fn next(&mut self, is_last: bool) -> Result<Option<Finished<T>>, BuildError> {
+        let is_idle = self.is_idle();
+        self.next_or(is_last, async move {
+            if !is_idle {
+                std::future::pending().await
+            }
+        })
+        .await
+    }
+
+    /// Waits as [`next`](Self::next) does, but also while no command runs, and at most until `other` completes.
+    pub async fn next_or(
+        &mut self,
+        is_last: bool,
+        other: impl Future<Output = ()>,
+    ) -> Result<Option<Finished<T>>, BuildError> {
         self.dispatcher.tell(Input::Last(is_last));
         let signal = tokio::select! {
             biased;
             _ = self.interrupted.recv() => 2,
             _ = self.terminated.recv() => 15,
-            ended = self.works.join_next() => {
-                let ended = ended.map_or(Ok(None), |ended| ended.and_then(|work| work));
+            Some(ended) = self.works.join_next() => {
+                let ended = ended.and_then(|work| work);
                 let ended = ended.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
                 return Ok(ended.map(|(finished, _turn)| finished));
             }
+            () = other => return Ok(None),
             () = self.dispatcher.changed() => return Ok(None),
         };
         // Processes on this machine get the signal from the recorder.

@@ -4,14 +4,21 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::VariableArgs;
+use super::{Jobs, VariableArgs};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct PoolArgs {
-    /// Number of commands that run on this machine at the same time (default: the number of cores); with 1, no other
-    /// member runs any
-    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) jobs: Option<u32>,
+    /// Number of commands that run on this machine at the same time (default: the number of cores). +N, -N and N% refer
+    /// to the cores; 0 is as many as the limits on processes and open files allow. With 1, no other member runs any
+    #[arg(
+        short,
+        long,
+        visible_short_alias = 'P',
+        alias = "max-procs",
+        value_name = "N",
+        allow_negative_numbers = true
+    )]
+    pub(crate) jobs: Option<Jobs>,
     /// Run everything on this machine, and send nothing to other members
     #[arg(long, conflicts_with = "remote_only", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) local: Option<bool>,

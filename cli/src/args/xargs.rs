@@ -1,12 +1,15 @@
 //! Arguments of `mesh xargs`.
 
 use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 use clap::Args;
 use mesh_protocol::time::Span;
+use mesh_runner::xargs::Halt;
+use regex::bytes::{Regex, RegexBuilder};
 
-use super::values::parse_seconds;
+use super::values::{parse_seconds, parse_size};
 use super::{PoolArgs, StartArgs};
 
 #[derive(Args, Debug)]
@@ -23,9 +26,40 @@ pub(crate) struct XargsArgs {
     /// Items end with this character (default: LF or CRLF, after a byte order mark if there is one)
     #[arg(short, long, value_name = "CHAR", value_parser = parse_delimiter)]
     pub(crate) delimiter: Option<u8>,
-    /// Number of items per command
-    #[arg(short = 'n', long = "max-args", visible_short_alias = 'L', value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-    pub(crate) items: u32,
+    /// Number of items per command (default: 1); with --pipe, of records per block
+    #[arg(short = 'n', long = "max-args", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) items: Option<u32>,
+    /// The same as -n, but a word with {} is repeated for each item; with 0, commands get no item
+    #[arg(short = 'N', long = "max-replace-args", value_name = "N", conflicts_with = "items")]
+    pub(crate) replace_args: Option<u32>,
+    /// The same as -n; with --pipe, the number of lines per record
+    #[arg(short = 'L', value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) lines: Option<u32>,
+    /// Give each command as many items as fit, and repeat a word with {} for each of them
+    #[arg(short = 'X', conflicts_with = "multiple")]
+    pub(crate) context: bool,
+    /// Give each command as many items as fit
+    #[arg(short = 'm')]
+    pub(crate) multiple: bool,
+    /// Split each item at this regular expression into the columns {1}, {2} …
+    #[arg(long, alias = "col-sep", value_name = "REGEX", value_parser = parse_separator, allow_hyphen_values = true)]
+    pub(crate) colsep: Option<Regex>,
+    /// With ":", the first item names the columns, as in {name}. With --pipe, each block repeats the first line (:),
+    /// this number of lines, or the text that this regular expression matches
+    #[arg(long, value_name = "WHAT", value_parser = parse_header)]
+    pub(crate) header: Option<Regex>,
+    /// Cut the input into blocks of whole lines; each is the standard input of one command
+    #[arg(long, conflicts_with_all = ["context", "multiple", "colsep"])]
+    pub(crate) pipe: bool,
+    /// Maximum size of a block (default: 1M)
+    #[arg(long, alias = "block-size", value_name = "SIZE", requires = "pipe", value_parser = parse_block)]
+    pub(crate) block: Option<u64>,
+    /// Cut only after this text (default: a line feed, unless there is --recstart)
+    #[arg(long, value_name = "TEXT", requires = "pipe", value_parser = parse_text, allow_hyphen_values = true)]
+    pub(crate) recend: Option<OsString>,
+    /// Cut only before this text
+    #[arg(long, value_name = "TEXT", requires = "pipe", value_parser = parse_text, allow_hyphen_values = true)]
+    pub(crate) recstart: Option<OsString>,
     /// Leave out items that are empty or blank
     #[arg(short = 'r', long)]
     pub(crate) no_run_if_empty: bool,
@@ -50,6 +84,9 @@ pub(crate) struct XargsArgs {
     /// Leave out commands that the job log already contains
     #[arg(long, requires = "joblog")]
     pub(crate) resume: bool,
+    /// Leave out only those commands that have succeeded according to the job log
+    #[arg(long, requires = "joblog")]
+    pub(crate) resume_failed: bool,
     /// Maximum number of attempts for a command that fails
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) retries: u32,
@@ -77,22 +114,15 @@ pub(crate) struct XargsArgs {
     /// Read all items first, and show on a terminal how long the rest will take
     #[arg(long)]
     pub(crate) eta: bool,
+    /// The same with a bar; without a terminal, write a line for each percent
+    #[arg(long)]
+    pub(crate) bar: bool,
     /// Print only errors, and the output of the commands
     #[arg(short, long)]
     pub(crate) quiet: bool,
-    /// Command with its arguments, and then perhaps ::: ITEM…
-    #[arg(required = true, trailing_var_arg = true, value_name = "CMD")]
+    /// Command with its arguments, and then perhaps ::: ITEM…; without a command, a shell runs each item
+    #[arg(trailing_var_arg = true, value_name = "CMD")]
     pub(crate) command: Vec<OsString>,
-}
-
-/// Reaction to failures.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Halt {
-    Never,
-    /// Starts no more commands after this number of failures.
-    Soon(u64),
-    /// Also ends those that run.
-    Now(u64),
 }
 
 fn parse_halt(text: &str) -> Result<Halt, String> {
@@ -107,11 +137,45 @@ fn parse_halt(text: &str) -> Result<Halt, String> {
 }
 
 fn parse_delimiter(text: &str) -> Result<u8, String> {
-    match text.as_bytes() {
-        [byte] => Ok(*byte),
-        b"\\n" => Ok(b'\n'),
-        b"\\t" => Ok(b'\t'),
-        b"\\0" => Ok(0),
+    match parse_text(text)?.into_vec()[..] {
+        [byte] => Ok(byte),
         _ => Err("expected one character, \\n, \\t or \\0".to_owned()),
+    }
+}
+
+/// Replaces the escapes of printf that stand for the ends of items and records.
+#[allow(clippy::unnecessary_wraps)] // clap needs a result
+fn parse_text(text: &str) -> Result<OsString, String> {
+    let escapes = [("\\n", "\n"), ("\\r", "\r"), ("\\t", "\t"), ("\\0", "\0")];
+    let parts = text.split("\\\\").map(|part| {
+        escapes.iter().fold(part.to_owned(), |part, (escape, meant)| part.replace(escape, meant))
+    });
+    Ok(Vec::from_iter(parts).join("\\").into())
+}
+
+fn parse_regex(text: &str) -> Result<Regex, String> {
+    RegexBuilder::new(text).unicode(false).build().map_err(|error| error.to_string())
+}
+
+fn parse_separator(text: &str) -> Result<Regex, String> {
+    let separator = Some(parse_regex(text)?).filter(|it| !it.is_match(b""));
+    separator.ok_or_else(|| "it matches an empty text; for a vertical bar, write '\\|'".to_owned())
+}
+
+fn parse_header(text: &str) -> Result<Regex, String> {
+    match (text, text.parse::<u16>()) {
+        (":", _) => parse_regex(".*\n"),
+        (_, Ok(0)) => parse_regex(""),
+        (_, Ok(lines)) => parse_regex(&format!("(.*\n){{{lines}}}")),
+        _ => parse_regex(text),
+    }
+}
+
+fn parse_block(text: &str) -> Result<u64, String> {
+    // In GNU parallel, small letters stand for powers of 1,000.
+    let unit = if text.ends_with(['k', 'm', 'g']) { "B" } else { "" };
+    match parse_size(&format!("{text}{unit}")).map_err(|error| error.to_string())? {
+        0 => Err("a block has at least one byte".to_owned()),
+        bytes => Ok(bytes),
     }
 }

@@ -12,8 +12,8 @@ use mesh_store::Store;
 use crate::args::is_stream;
 use crate::error::CliError;
 
-/// Maximum size of a text in UTF-16, which is converted as a whole.
-const UTF_16_BYTES_MAX: u64 = 256 << 20;
+/// Size of the parts in which UTF-16 is converted.
+const UTF_16_BYTES: u64 = 64 << 10;
 
 /// Returns true for `-` and the paths of standard input.
 pub(super) fn is_stdin(path: &Path) -> bool {
@@ -31,7 +31,12 @@ pub(super) fn open(path: &Path) -> Result<File, CliError> {
 
 /// Returns a function that converts an error of reading what [`open`] returned.
 pub(super) fn failed(path: &Path) -> impl FnOnce(io::Error) -> CliError {
-    CliError::io(if is_stream(path) { Path::new("standard input") } else { path })
+    CliError::io(name(path))
+}
+
+/// Returns the name of a source in messages.
+pub(super) fn name(path: &Path) -> &Path {
+    if is_stream(path) { Path::new("standard input") } else { path }
 }
 
 /// Stores the rest of standard input.
@@ -50,39 +55,38 @@ pub(super) fn store_stdin(store: &Store) -> Result<ValueName, CliError> {
 /// Returns the bytes of a text without its byte order mark, and UTF-16 as UTF-8. Reads nothing
 /// before the caller does, and no more than a line of UTF-8 needs.
 pub(super) fn text(source: impl Read) -> impl BufRead {
-    BufReader::new(Text { head: None, source })
+    BufReader::new(Text { mark: None, converted: Cursor::default(), source })
 }
 
 struct Text<R> {
     /// The bytes that were read to find the encoding.
-    head: Option<Cursor<Vec<u8>>>,
+    mark: Option<Vec<u8>>,
+    converted: Cursor<Vec<u8>>,
     source: R,
-}
-
-impl<R: Read> Text<R> {
-    fn read_head(&mut self) -> io::Result<Vec<u8>> {
-        let mut head = Vec::new();
-        let may_be_mark = |head: &[u8]| MARKS.iter().any(|it| it.starts_with(head) && *it != head);
-        while may_be_mark(&head) && self.source.by_ref().take(1).read_to_end(&mut head)? > 0 {}
-        if MARKS[1..].contains(&head.as_slice()) {
-            let length = self.source.by_ref().take(UTF_16_BYTES_MAX).read_to_end(&mut head)?;
-            if length as u64 == UTF_16_BYTES_MAX {
-                return Err(io::Error::other("the text is too long for UTF-16; save it as UTF-8"));
-            }
-        }
-        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-        Ok(unmarked(&head).map_err(invalid)?.into_owned())
-    }
 }
 
 impl<R: Read> Read for Text<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        if self.head.is_none() {
-            let head = self.read_head()?;
-            self.head = Some(Cursor::new(head));
+        if let length @ 1.. = self.converted.read(buffer)? {
+            return Ok(length);
         }
-        match self.head.as_mut().map_or(Ok(0), |head| head.read(buffer))? {
-            0 => self.source.read(buffer),
+        let (source, is_first) = (&mut self.source, self.mark.is_none());
+        let mark = self.mark.get_or_insert_default();
+        let may_be_mark = |head: &[u8]| MARKS.iter().any(|it| it.starts_with(head) && *it != head);
+        while is_first && may_be_mark(mark) && source.take(1).read_to_end(mark)? > 0 {}
+        let mut part = mark.clone();
+        if MARKS[1..].contains(&mark.as_slice()) {
+            source.take(UTF_16_BYTES).read_to_end(&mut part)?;
+            let high = part[part.len() - if mark == MARKS[1] { 1 } else { 2 }];
+            // The first half of a surrogate pair needs the second one.
+            source.take(if high & 0xfc == 0xd8 { 2 } else { 0 }).read_to_end(&mut part)?;
+        } else if !is_first {
+            return source.read(buffer);
+        }
+        let invalid = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        self.converted = Cursor::new(unmarked(&part).map_err(invalid)?.into_owned());
+        match self.converted.read(buffer)? {
+            0 if is_first => self.read(buffer),
             length => Ok(length),
         }
     }
@@ -91,6 +95,16 @@ impl<R: Read> Read for Text<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn long_texts_in_utf_16_keep_their_pairs() {
+        let wanted = format!("x{}", "𝄞".repeat(40_000));
+        for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+            let saved =
+                Vec::from_iter([0xfeff].into_iter().chain(wanted.encode_utf16()).flat_map(bytes));
+            assert_eq!(io::read_to_string(text(&saved[..])).unwrap(), wanted);
+        }
+    }
 
     #[test]
     fn a_mark_is_found_across_reads() {

@@ -7,7 +7,7 @@ use mesh_protocol::disclosure::Rule;
 use mesh_runner::{DispatchOptions, OffloadPolicy, Reach};
 
 use super::members;
-use crate::args::PoolArgs;
+use crate::args::{Jobs, PoolArgs};
 use crate::config::{BuildSettings, Config, SendSettings, home};
 use crate::error::CliError;
 use crate::ui::journal::Journal;
@@ -29,11 +29,11 @@ pub(super) fn options(
     }
     let reach = match is_remote_only {
         // With one job, each command may depend on the previous one.
-        _ if is_local || args.network || args.jobs == Some(1) => Reach::Here,
+        _ if is_local || args.network || args.jobs == Some(Jobs::Exactly(1)) => Reach::Here,
         true => Reach::All,
         false => Reach::Rest,
     };
-    let jobs = args.jobs.unwrap_or(settings.resources().slots) as usize;
+    let jobs = args.jobs.map_or(settings.resources().slots as usize, Jobs::here);
     let journal = Journal::new(args.report.is_some());
     args.trace.iter().for_each(|path| journal.trace_to(path, jobs as u32));
     let options = DispatchOptions {

@@ -14,6 +14,11 @@ impl JobLine {
         Self(is_live.then(|| Screen::new(Box::new(io::stderr()))))
     }
 
+    /// Returns true if there is a terminal for it.
+    pub(crate) fn is_live(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Replaces the line.
     pub(crate) fn draw(&mut self, line: impl std::fmt::Display) {
         if let Some(screen) = &mut self.0 {

@@ -11,8 +11,8 @@ use mesh_store::Store;
 use parking_lot::Mutex;
 
 use super::sent::SentLedger;
-use super::stderr;
 use super::trace::Trace;
+use super::{escaped, stderr};
 use crate::commands::counted;
 use crate::commands::stats::{self, CommandCounts, add_reason};
 use crate::error::CliError;
@@ -68,7 +68,7 @@ impl Totals {
                 "mesh: running the first command here, to learn which files the others need",
             ),
             Event::NotLearned(doubt) => {
-                stderr::write_line(format_args!("mesh: it can only run here: {doubt}"));
+                stderr::write_line(format_args!("mesh: it can only run here: {}", escaped(doubt)));
             }
         }
     }
@@ -79,7 +79,7 @@ impl Totals {
                 OnlyHere::Connected(_) => "; other members have no network (see --network)",
                 OnlyHere::NeedsOwnRun | OnlyHere::Other(_) => "",
             };
-            format!("{} had to run here: {reason}{hint}", counted(*count, "command"))
+            escaped(&format!("{} had to run here: {reason}{hint}", counted(*count, "command")))
         })
     }
 }

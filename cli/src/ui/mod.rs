@@ -294,6 +294,13 @@ impl Drop for ConsoleShared {
     }
 }
 
+/// Writes control characters as escapes, so that a text from a list cannot control the terminal.
+pub(crate) fn escaped(text: &str) -> String {
+    let visible =
+        |c: char| if c.is_control() { c.escape_debug().collect() } else { String::from(c) };
+    text.chars().map(visible).collect()
+}
+
 /// Cuts the block to the height of the terminal, less one line for the cursor, because lines that have
 /// scrolled off cannot be erased.
 fn fitting(block: &str, rows: usize) -> String {

@@ -29,8 +29,9 @@ use super::requester::{REQUESTER, Requester};
 use super::supply::Supplier;
 use super::view::View;
 use super::{
-    NEEDS_OWN_RUN, OBJECTS, OWN, REPORT, REPORT_FORMAT, RESULT, Report, SETTINGS, Use, VIEW,
+    BLOCK, NEEDS_OWN_RUN, OBJECTS, OWN, REPORT, REPORT_FORMAT, RESULT, Report, SETTINGS, Use, VIEW,
 };
+use crate::block::pipe_from;
 use crate::inputs::Section;
 use crate::observation::{Contents, DIRECTORY, FILE, Observation, Status};
 use crate::recorder::LEFT_RUNNING;
@@ -124,6 +125,8 @@ fn run() -> io::Result<ExitCode> {
     drop(writer);
     if has_input {
         command.stdin(input.try_clone()?);
+    } else if fs::exists(BLOCK)? {
+        command.stdin(pipe_from(File::open(BLOCK)?)?);
     }
     let (status, channel) = match relay {
         None => {

@@ -79,6 +79,9 @@ const PROGRAM: &str = "/.mesh/program";
 /// File with the command.
 const SETTINGS: &str = "/.mesh/settings";
 
+/// File with the standard input of the command, if it has a block.
+const BLOCK: &str = "/.mesh/block";
+
 /// Directories with the predictions for this command, and for all. Each has a [`VIEW`], and contents by their digests.
 const OBJECTS: [&str; 2] = ["/.mesh/own", "/.mesh/common"];
 

@@ -27,8 +27,8 @@ use super::requester::{REQUESTER, Requester, Variables};
 use super::sharing::Sharing;
 use super::view::View;
 use super::{
-    Footprint, OBJECTS, OCCURRENCE, OnlyHere, PROGRAM, Prediction, RESULT, RemoteCommand, SETTINGS,
-    Use, VIEW, only_here,
+    BLOCK, Footprint, OBJECTS, OCCURRENCE, OnlyHere, PROGRAM, Prediction, RESULT, RemoteCommand,
+    SETTINGS, Use, VIEW, only_here,
 };
 use crate::observation::Status;
 use crate::{RecordOptions, RecordedCommand, system};
@@ -104,6 +104,10 @@ impl RemotePlanner {
         let requester =
             Requester { variables: Digest::of(&environment), has_files: !prediction.is_final };
         spec.inputs.insert(parse(REQUESTER)?, Input::file(self.put(&requester)?));
+        if let Some(block) = &command.input {
+            let content = ValueName(block.put(&self.store).map_err(only_here)?);
+            spec.inputs.insert(parse(BLOCK)?, Input::file(content));
+        }
         if options.occurrence > 0 {
             spec.function.environment.insert(OCCURRENCE.to_owned(), options.occurrence.to_string());
         }

@@ -62,6 +62,7 @@ impl Bench {
             environment: BTreeMap::new(),
             compares_times: false,
             listed: Vec::new(),
+            input: None,
         };
         let own = [(directory.join("in"), Use::Read), (directory.join("out"), Use::Written)];
         let prediction = Prediction { common: Arc::new(own.into()), ..Prediction::default() };

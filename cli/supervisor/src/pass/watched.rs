@@ -176,6 +176,7 @@ impl Pass {
             directory: call.working_directory.clone(),
             environment,
             listed: Vec::new(),
+            input: None,
             compares_times: false,
         }
     }

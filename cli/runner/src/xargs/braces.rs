@@ -1,6 +1,9 @@
 //! Decides what a pair of braces in a command means: a replacement string of GNU parallel, or text for the command.
 
-use mesh_runner::Part;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
+
+use crate::item::Part;
 
 /// Replacement strings of GNU parallel that mesh lacks, without their braces and positions. Those that are common
 /// words, such as `{host}`, are missing: they are text there too, unless `--plus` is given.
@@ -14,12 +17,16 @@ pub(super) enum Meaning {
     Item(Option<isize>, Part),
     /// Number of the command.
     Number,
+    /// Number of its slot.
+    Slot,
     /// The command must not run, for this reason.
     Refused(&'static str),
 }
 
 const LACKING: Meaning =
     Meaning::Refused("is a replacement string of GNU parallel that mesh lacks");
+
+const NO_ITEM: Meaning = Meaning::Refused("stands for an item that no command has");
 
 /// A pair of braces in a word.
 pub(super) struct Braces<'a> {
@@ -38,8 +45,21 @@ impl<'a> Braces<'a> {
     }
 
     /// Returns the meaning in a command with at most `width` items. With `has_parameters`, the word is the text of a
-    /// shell that gets arguments.
-    pub(super) fn meaning(&self, width: usize, has_parameters: bool) -> Meaning {
+    /// shell that gets arguments. The `names` of columns stand for their positions.
+    pub(super) fn meaning(
+        &self,
+        width: usize,
+        names: &[OsString],
+        has_parameters: bool,
+    ) -> Meaning {
+        for (position, name) in (1..).zip(names).filter(|(_, name)| !name.is_empty()) {
+            if let Some(part) = self.inner.strip_prefix(name.as_bytes()).and_then(part_of) {
+                return match self.before.ends_with(b"$") {
+                    true => Meaning::Refused("after $ may be a column or a variable of a shell"),
+                    false => Meaning::Item(Some(position), part),
+                };
+            }
+        }
         let (number, name) = split_number(self.inner);
         let position = std::str::from_utf8(number).ok().and_then(|it| it.parse::<isize>().ok());
         let part = part_of(name);
@@ -55,8 +75,10 @@ impl<'a> Braces<'a> {
             };
         }
         match (position, part) {
+            (None, Some(_)) if number.is_empty() && width == 0 => NO_ITEM,
             (None, Some(part)) if number.is_empty() => Meaning::Item(None, part),
             (None, _) if self.inner == b"#" => Meaning::Number,
+            (None, _) if self.inner == b"%" => Meaning::Slot,
             (None, _) if !number.is_empty() => Meaning::Text,
             (Some(0), Some(_)) => Meaning::Text,
             (Some(at), Some(part)) => self.meaning_of_position(at, part, width),
@@ -82,7 +104,7 @@ impl<'a> Braces<'a> {
             }
             true => Meaning::Item(Some(at), part),
             false if follows_class || follows_group => Meaning::Text,
-            false => Meaning::Refused("stands for an item that no command has"),
+            false => NO_ITEM,
         }
     }
 

@@ -81,7 +81,7 @@ impl Shell {
 }
 
 /// The parts of the environment that decide about the shell.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Surroundings {
     /// Names of the functions that bash has exported.
     functions: BTreeSet<Vec<u8>>,
