@@ -190,8 +190,12 @@ def test_all_slots_get_calls_before_the_first_one_has_ended(members, monkeypatch
     monkeypatch.setattr(Engine, "_send_chunk", counting)
     executor = mesh.Executor()
     executor.map(time.sleep, [3600] * 2 * width)
+    deadline = time.monotonic() + 120
     try:
         assert is_full.wait(120)
+        # Each worker has one slot, and reports it with its first claim.
+        while json.loads(_program.output_of(["force", "-"], '"width"'))["width"] != width:
+            assert time.monotonic() < deadline
     finally:
         executor.shutdown(wait=False, cancel_futures=True)
 

@@ -112,11 +112,6 @@ impl LeasingLoop {
             let at = self.requester.workers.get(&stream).map(|(peer, _)| *peer);
             self.requester.runs.record_start(name, at);
         }
-        if let (FromWorker::Open(open), Some((peer, _))) =
-            (&message, self.requester.workers.get(&stream))
-        {
-            self.requester.worker_cores.insert(*peer, open.capabilities.cores);
-        }
         self.lease(Input::Received(stream, message));
     }
 
