@@ -454,7 +454,7 @@ pub(crate) struct ServeCallsArgs {
 
 #[derive(ClapArgs, Debug)]
 pub(crate) struct ExplainArgs {
-    /// A file that a build has made
+    /// A file that a build or a command has made
     #[arg(required_unless_present = "command", conflicts_with = "command")]
     pub(crate) file: Option<PathBuf>,
     /// Print JSON

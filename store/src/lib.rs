@@ -21,7 +21,7 @@
 //! | objects, twins, trees | any process: temporary file, then rename | at once |
 //! | log | the process with `log.lock`, for one append | at their next access, which costs one `stat` |
 //! | durable mark | the process with its lock | when they open the store |
-//! | stat cache, checksums | any process, one entry at a time | at once |
+//! | stat cache, checksums, results of watched commands | any process, one entry at a time | at once |
 //! | index on disk (sled) | the process that locked `index.lock` first | never: others have an index in memory |
 //! | session files | each process its own | when they collect garbage |
 //!

@@ -71,6 +71,21 @@ pub(super) struct Attributes {
 const ORDINARY_MODE: u32 = 0o777;
 
 impl Change {
+    /// Returns the content of a regular file.
+    pub(super) fn content(&self) -> Option<Digest> {
+        if let Self::File { content, .. } = self { Some(*content) } else { None }
+    }
+
+    /// Returns true if the command has given the entry another time than the current one.
+    pub(super) fn has_own_time(&self) -> bool {
+        match self {
+            Self::Removed => false,
+            Self::Link(_, it) | Self::Directory(it) | Self::File { attributes: it, .. } => {
+                it.has_time
+            }
+        }
+    }
+
     /// Makes a change from a sandbox one of this machine. Returns false if it cannot be made here.
     pub(super) fn adopt(&mut self) -> bool {
         match self {

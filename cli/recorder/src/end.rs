@@ -35,6 +35,8 @@ pub struct RecordedEnd {
     pub remote_time: Duration,
     /// Reason why the result will not be repeated.
     pub doubt: Option<String>,
+    /// Sentence that says why no result of the team applied, or why this one is not shared.
+    pub unshared: Option<String>,
     /// Standard output and standard error, from their beginning, if the command is one of many and they are not
     /// printed yet.
     pub output: Option<[SpooledTempFile; 2]>,

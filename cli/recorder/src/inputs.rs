@@ -60,9 +60,18 @@ impl Inputs {
         Ok(parts.iter().map(|own| Ok(Self([parts[0].clone()?, own.clone()?]))).collect())
     }
 
+    pub(crate) fn of_parts(parts: [Digest; 2]) -> Self {
+        Self(parts)
+    }
+
+    pub(crate) fn parts(self) -> [Digest; 2] {
+        self.0
+    }
+
     /// Returns the paths that another member needs to run the test.
     pub fn footprint(&self, store: &Store) -> Footprint {
         let seen = self.0.iter().filter_map(|part| read_observations(store, *part)).flatten();
+        let seen = seen.filter(|(path, _)| !crate::team::is_mark(path.as_ref()));
         seen.map(|(path, seen)| (path.into(), seen.use_made())).collect()
     }
 }

@@ -28,6 +28,7 @@ mod error;
 pub mod generators;
 pub mod host;
 mod inputs;
+mod maker;
 mod manifest;
 mod observation;
 mod options;
@@ -42,6 +43,7 @@ mod recording;
 mod replacing;
 mod scripts;
 mod system;
+pub mod team;
 mod trace;
 mod waiting;
 
@@ -56,6 +58,7 @@ pub use elsewhere::{
 pub use end::RecordedEnd;
 pub use error::{BuildError, ErrorKind};
 pub use inputs::{InputChecker, Inputs, SECTION_MARK, SectionInputs};
+pub use maker::{Maker, Source, Standing};
 pub use options::{ItemStreams, RecordOptions, Role};
 pub use project::root_of;
 pub use recorder::Recorder;

@@ -1,12 +1,9 @@
 //! Earlier results of commands, each with everything that it depends on.
 //!
-//! A manifest is an object of the store, so that garbage collection removes it like any other. A small file for
-//! each command names its manifests. Nothing depends on these files: without them, commands run again.
+//! A manifest is an object of the store, whose memo lists those of each command.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::codec::{self, Format};
@@ -26,12 +23,6 @@ const MANIFEST_BYTES_MAX: u64 = 64 << 20;
 const MANIFEST: Format = Format { magic: *b"\x89MMANIF\x02", bytes_max: MANIFEST_BYTES_MAX };
 const OBSERVATIONS: Format = Format { magic: *b"\x89MSEEN\0\x01", bytes_max: MANIFEST_BYTES_MAX };
 const NAMES: Format = Format { magic: *b"\x89MNAMES\x01", bytes_max: 4096 };
-
-/// Maximum number of manifests of one command.
-const MANIFESTS_MAX: usize = 8;
-
-/// Maximum number of commands whose key begins with the same byte.
-const COMMANDS_MAX: usize = 512;
 
 /// Observations of a command, by path.
 pub(super) type Observations = BTreeMap<OsString, Observation>;
@@ -78,6 +69,7 @@ impl Manifest {
     pub(super) fn footprint(&self, store: &Store) -> Footprint {
         let system = read_observations(store, self.system);
         let seen = self.seen.iter().chain(system.iter().flatten());
+        let seen = seen.filter(|(path, _)| !crate::team::is_mark(path.as_ref()));
         let mut footprint: Footprint =
             seen.map(|(path, seen)| (path.into(), seen.use_made())).collect();
         for path in self.changes.keys().map(Path::new) {
@@ -92,8 +84,15 @@ impl Manifest {
         footprint
     }
 
+    /// Returns all its observations, unless the store has lost some.
+    pub(super) fn observations(&self, store: &Store) -> Option<Observations> {
+        let mut all = read_observations(store, self.system)?;
+        all.extend(self.seen.clone());
+        Some(all)
+    }
+
     /// Returns true if the command would see the same now, and everything that it made is in the store.
-    fn holds(&self, store: &Store) -> bool {
+    pub(super) fn holds(&self, store: &Store) -> bool {
         let holds = |seen: &Observations| {
             seen.iter().all(|(path, observation)| observation.holds(Path::new(path), store))
         };
@@ -117,11 +116,11 @@ pub(super) fn read_observations(store: &Store, digest: Digest) -> Option<Observa
     read(store, OBSERVATIONS, digest)
 }
 
-fn internal(error: codec::CodecError) -> BuildError {
+pub(super) fn internal(error: codec::CodecError) -> BuildError {
     BuildError::new(ErrorKind::Internal, error)
 }
 
-fn read<T: Serialize + serde::de::DeserializeOwned>(
+pub(super) fn read<T: Serialize + serde::de::DeserializeOwned>(
     store: &Store,
     format: Format,
     digest: Digest,
@@ -133,12 +132,13 @@ fn read<T: Serialize + serde::de::DeserializeOwned>(
 /// The manifests of all commands.
 #[derive(Clone, Debug)]
 pub(super) struct Manifests {
-    directory: PathBuf,
+    /// Directory in which release 0.1.0 listed the manifests of each command. It is only read.
+    released: PathBuf,
 }
 
 impl Manifests {
     pub(super) fn new(home: &Path) -> Self {
-        Self { directory: home.join("commands") }
+        Self { released: home.join("commands") }
     }
 
     /// Returns the earlier result of a command that it would have again.
@@ -148,57 +148,34 @@ impl Manifests {
 
     /// Returns the earlier results of a command, the latest first.
     pub(super) fn all(&self, store: &Store, command: Digest) -> impl Iterator<Item = Manifest> {
-        self.names(command).into_iter().filter_map(|name| read(store, MANIFEST, name))
+        let names = Some(store.results(command)).filter(|names| !names.is_empty());
+        let names = names.unwrap_or_else(|| self.released_names(command));
+        names.into_iter().filter_map(|name| read(store, MANIFEST, name))
     }
 
-    /// Adds a result of a command, in place of its oldest one if there are too many.
+    /// Makes a result the latest one of a command.
     pub(super) fn add(
         &self,
         store: &Store,
         command: Digest,
         manifest: &Manifest,
     ) -> Result<(), BuildError> {
-        let bytes = codec::encode(MANIFEST, manifest).map_err(internal)?;
-        let name = store.put_bytes(&bytes)?;
-        let mut names = self.names(command);
-        names.retain(|known| *known != name);
-        names.insert(0, name);
-        names.truncate(MANIFESTS_MAX);
-        let path = self.path(command);
-        let directory = path.parent().unwrap_or(&self.directory);
-        files::create_private_directory(directory).map_err(BuildError::io(directory))?;
-        make_room(directory);
-        let bytes = codec::encode(NAMES, &names).map_err(internal)?;
-        let mut file =
-            tempfile::NamedTempFile::new_in(directory).map_err(BuildError::io(directory))?;
-        file.write_all(&bytes).map_err(BuildError::io(&path))?;
-        file.persist(&path).map_err(|error| BuildError::io(&path)(error.error))?;
-        Ok(())
+        let name = store.put_bytes(&codec::encode(MANIFEST, manifest).map_err(internal)?)?;
+        Ok(store.add_result(command, name)?)
     }
 
-    fn names(&self, command: Digest) -> Vec<Digest> {
-        let bytes = files::read(&self.path(command), NAMES.bytes_max).unwrap_or_default();
+    /// Removes the results of a command, and returns their number.
+    pub(super) fn forget(&self, store: &Store, command: Digest) -> Result<usize, BuildError> {
+        let count = self.all(store, command).count();
+        // The empty object is no manifest. It hides the list of release 0.1.0.
+        store.set_results(command, &[store.put_bytes(&[])?])?;
+        Ok(count)
+    }
+
+    fn released_names(&self, command: Digest) -> Vec<Digest> {
+        let name = command.hex();
+        let path = self.released.join(&name[..2]).join(&name[2..]);
+        let bytes = files::read(&path, NAMES.bytes_max).unwrap_or_default();
         codec::decode(NAMES, &bytes).unwrap_or_default()
-    }
-
-    fn path(&self, command: Digest) -> PathBuf {
-        let name: String = command.sha256.iter().map(|byte| format!("{byte:02x}")).collect();
-        let (directory, file) = name.split_at(2);
-        self.directory.join(directory).join(file)
-    }
-}
-
-/// Removes the older half of a full directory.
-fn make_room(directory: &Path) {
-    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
-    let mut files: Vec<_> = entries
-        .filter_map(|entry| Some((entry.metadata().ok()?.modified().ok()?, entry.path())))
-        .collect();
-    if files.len() >= COMMANDS_MAX {
-        files.sort();
-        for (_, path) in &files[..COMMANDS_MAX / 2] {
-            // Another process may have removed it.
-            let _ = fs::remove_file(path);
-        }
     }
 }

@@ -228,6 +228,17 @@ impl Observation {
         self.holds(path, contents).then_some(seen)
     }
 
+    /// Returns true if two runs have seen the same at a path, as far as the later one has looked.
+    pub(super) fn is_like(&self, later: &Self, path: &Path) -> bool {
+        match (self, later) {
+            (
+                Self::Entry { found, content, .. },
+                Self::Entry { found: now, look, uses_times, content: new, .. },
+            ) => content == new && found.looks_like(now, *look, *uses_times, system::owns(path)),
+            _ => self == later || matches!(later, Self::Replaced { .. }),
+        }
+    }
+
     /// Returns true for a directory that has got or lost entries since.
     pub(super) fn is_of_changed_directory(&self, path: &Path) -> bool {
         let (Self::Entry { found, .. }, Some(now)) = (self, Status::at(path)) else { return false };

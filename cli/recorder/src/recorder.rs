@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
 use mesh_store::Store;
@@ -20,10 +21,12 @@ use crate::end::Kept;
 use crate::host::Host;
 use crate::manifest::{Manifest, Manifests};
 use crate::recording::{self, Recording, RecordingPlan};
+use crate::team::{Exchange, SharedCommand, Team};
 use crate::trace::Trace;
 use crate::waiting::run_until;
 use crate::{
-    BuildError, Footprint, Inputs, RecordOptions, RecordedCommand, RecordedEnd, Role, changes,
+    BuildError, Footprint, Inputs, RecordOptions, RecordedCommand, RecordedEnd, Role, Source,
+    changes,
 };
 
 /// Reason why a result is not remembered.
@@ -49,17 +52,60 @@ pub struct Recorder {
     /// True once all commands have to end.
     is_stopped: Arc<watch::Sender<bool>>,
     pub(crate) host: Option<Arc<dyn Host>>,
+    team: Option<Arc<Team>>,
+}
+
+/// A command with the keys of its results.
+pub(crate) struct Lookup<'a> {
+    pub(crate) command: &'a RecordedCommand,
+    pub(crate) key: Digest,
+    /// Its form for the team, or the reason why it has none. Not set without a team.
+    pub(crate) shared: Option<Result<SharedCommand<'a>, String>>,
+}
+
+impl Lookup<'_> {
+    pub(crate) fn shared(&self) -> Option<&SharedCommand<'_>> {
+        self.shared.as_ref()?.as_ref().ok()
+    }
 }
 
 impl Recorder {
     /// Creates a recorder. `home` is where mesh keeps its files.
     pub fn new(store: Store, home: &Path) -> Self {
-        Self { store, manifests: Manifests::new(home), is_stopped: Arc::default(), host: None }
+        Self {
+            store,
+            manifests: Manifests::new(home),
+            is_stopped: Arc::default(),
+            host: None,
+            team: None,
+        }
     }
 
-    /// Returns a recorder for one call of a build.
-    pub fn within(self, host: Arc<dyn Host>) -> Self {
-        Self { host: Some(host), ..self }
+    /// Returns a recorder that shares results through `exchange`, if the rule has a team and allows it.
+    pub fn sharing(self, rule: &Arc<Rule>, exchange: Box<dyn Exchange>) -> Self {
+        Self { team: Team::of(&self.store, rule, exchange).map(Arc::new), ..self }
+    }
+
+    /// Returns the team with which it shares results.
+    pub fn team(&self) -> Option<&Arc<Team>> {
+        self.team.as_ref()
+    }
+
+    pub(crate) fn lookup<'a>(
+        &'a self,
+        command: &'a RecordedCommand,
+        key: Digest,
+        options: RecordOptions,
+    ) -> Lookup<'a> {
+        let team = self.team.as_ref().filter(|_| !options.is_test());
+        let shared =
+            team.map(|team| team.command(command, &options.plan(&self.store), self.input()));
+        Lookup { command, key, shared }
+    }
+
+    /// Returns a recorder for one call of a build, which can be stopped by itself.
+    pub fn within(&self, host: Arc<dyn Host>) -> Self {
+        Self { host: Some(host), is_stopped: Arc::default(), ..self.clone() }
     }
 
     pub(crate) fn input(&self) -> BorrowedFd<'_> {
@@ -86,13 +132,13 @@ impl Recorder {
         let plan = options.plan(&self.store);
         let RecordingPlan { input, is_many, is_test, .. } = plan;
         let mut foreign = if is_test { Vec::new() } else { foreign_descriptors() };
-        let key = command.key(&plan, &foreign)?;
+        let lookup = self.lookup(&command, command.key(&plan, &foreign)?, options);
         let mut doubt = if is_many { None } else { doubt_about_descriptors() };
         if command.directory.is_relative() {
             doubt = Some("its working directory was removed");
         }
         if doubt.is_none()
-            && let Some(end) = self.recall(key, options)?
+            && let Some(end) = self.recall(&lookup, options)?
         {
             return Ok(end);
         }
@@ -138,10 +184,9 @@ impl Recorder {
                     .flatten();
                 // The command has done its work, whatever happens to the store.
                 let remembered =
-                    self.remember(key, trace, started, &mut output, (input_end, end.code));
+                    self.remember(&lookup, trace, started, &mut output, input_end, &mut end);
                 match remembered.unwrap_or_else(|error| Err(error.to_string())) {
-                    Ok((manifest, chance)) => {
-                        end.doubt = chance;
+                    Ok(manifest) => {
                         end.footprint =
                             options.has_footprint.then(|| manifest.footprint(&self.store));
                     }
@@ -173,26 +218,36 @@ impl Recorder {
         command: &RecordedCommand,
         options: RecordOptions,
     ) -> Result<Option<RecordedEnd>, BuildError> {
-        self.recall(command.key_of_many(&self.store, options)?, options)
+        let key = command.key_of_many(&self.store, options)?;
+        let command = command.clone().without_dropped_variables(options.is_test());
+        self.recall(&self.lookup(&command, key, options), options)
     }
 
     fn recall(
         &self,
-        key: Digest,
+        lookup: &Lookup<'_>,
         options: RecordOptions,
     ) -> Result<Option<RecordedEnd>, BuildError> {
         if options.is_new || options.is_test() || options.has_network {
             return Ok(None);
         }
-        let found = self.manifests.find(&self.store, key);
+        let found = self.manifests.find(&self.store, lookup.key);
         let found = found.filter(|manifest| manifest.code == 0 || options.remembers_failure);
-        let Some(manifest) = found else { return Ok(None) };
+        let of_team = || {
+            let (manifest, member) = lookup.shared()?.fetch(|| self.changed_by(lookup.key))?;
+            self.manifests.add(&self.store, lookup.key, &manifest).ok()?;
+            Some((manifest, Source::Team(member)))
+        };
+        let found = found.map(|manifest| (manifest, Source::Memo)).or_else(of_team);
+        let Some((manifest, source)) = found else { return Ok(None) };
         // From now on, a signal does not end this process in the middle of a file.
         let _signals = Signals::listen()?;
         // If that is impossible, the command itself shows why.
         if changes::repeat(&manifest.changes, &self.store, self.host.as_deref()).is_err() {
             return Ok(None);
         }
+        // The files are there, whatever happens to the store.
+        let _ = self.note_maker(lookup, &manifest, source);
         if let Some(end) = manifest.input_end {
             rustix::fs::seek(self.input(), rustix::fs::SeekFrom::Start(end))
                 .map_err(|error| BuildError::io("standard input")(error.into()))?;
@@ -204,15 +259,16 @@ impl Recorder {
     }
 
     /// Stores the result of a command, or returns the reason why that is impossible. A result that depends on chance is
-    /// only returned, with that reason.
+    /// only returned, and `end` gets that reason.
     fn remember(
         &self,
-        key: Digest,
+        lookup: &Lookup<'_>,
         mut trace: Trace,
         started: SystemTime,
         output: &mut [Option<Kept>; 2],
-        ending: (Option<u64>, u8),
-    ) -> Result<Result<(Manifest, Option<String>), String>, BuildError> {
+        input_end: Option<u64>,
+        end: &mut RecordedEnd,
+    ) -> Result<Result<Manifest, String>, BuildError> {
         trace.check();
         if let Some(doubt) = trace.doubt {
             return Ok(Err(doubt));
@@ -230,12 +286,31 @@ impl Recorder {
         let streams = [stdout.put(&self.store)?, stderr.put(&self.store)?];
         let [Some(stdout), Some(stderr)] = streams else { return Ok(Err(TOO_LONG.to_owned())) };
         let streams = [stdout, stderr];
-        let manifest = Manifest::new(&self.store, trace.seen, changes, streams, ending)?;
-        let chance = trace.chance.finish();
-        if chance.is_none() {
-            self.manifests.add(&self.store, key, &manifest)?;
+        let manifest =
+            Manifest::new(&self.store, trace.seen, changes, streams, (input_end, end.code))?;
+        end.doubt = trace.chance.finish();
+        if end.doubt.is_none() {
+            end.unshared = self.keep(lookup, &manifest)?;
         }
-        Ok(Ok((manifest, chance)))
+        Ok(Ok(manifest))
+    }
+
+    /// Adds a new result to the memo, and shares it. Returns the sentence for [`RecordedEnd::unshared`].
+    pub(crate) fn keep(
+        &self,
+        lookup: &Lookup<'_>,
+        manifest: &Manifest,
+    ) -> Result<Option<String>, BuildError> {
+        self.manifests.add(&self.store, lookup.key, manifest)?;
+        let shared = lookup.shared.as_ref().filter(|_| manifest.code == 0);
+        let withheld = shared.and_then(|it| {
+            it.as_ref().map_or_else(|why| Some(why.clone()), |it| it.share(manifest).err())
+        });
+        let refusal = lookup.shared().and_then(SharedCommand::take_refusal);
+        let unshared =
+            withheld.map(|reason| format!("its result is not shared: {reason}")).or(refusal);
+        self.note_maker(lookup, manifest, Source::Ran(unshared.clone()))?;
+        Ok(unshared)
     }
 
     /// Returns stored output in the form of that of a run.

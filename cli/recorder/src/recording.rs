@@ -24,6 +24,7 @@ use crate::descriptors::{Input, Sink};
 use crate::end::Kept;
 use crate::error::{BuildError, ErrorKind};
 use crate::recorder::{LEFT_RUNNING, TOO_LONG};
+use crate::team::{self, Ties};
 use crate::{RecordedCommand, Recorder};
 
 /// Connections of a command to its surroundings.
@@ -69,6 +70,9 @@ impl Recording {
         if plan.is_detached {
             command.stdin(Stdio::null()).process_group(0);
         }
+        if let Some(mask) = team::umask_of(recorded) {
+            mesh_watch::set_umask(&mut command, mask);
+        }
         mesh_watch::end_with_this_thread(&mut command);
         if plan.is_test {
             mesh_watch::inherit_only_streams(&mut command);
@@ -100,6 +104,9 @@ impl Recording {
         let channel = Arc::new(OnceLock::new());
         let zone = recorded.environment.get(OsStr::new("TZ")).cloned();
         let mut own = Trace::new(Box::new(recorder.store.clone()), recorded.compares_times, zone);
+        own.ties = Ties::of(&recorded.environment, plan.is_test);
+        let calls =
+            if own.ties.is_some() { WatchedCalls::AllWithIdentity } else { WatchedCalls::All };
         let files = foreign
             .iter()
             .filter_map(|number| std::fs::metadata(format!("/proc/self/fd/{number}")).ok());
@@ -123,7 +130,7 @@ impl Recording {
         };
         let options = SpawnOptions { inherited: Vec::new(), foreign, mounts: None, open_files };
         let child = match plan.is_watched {
-            true => mesh_watch::spawn(&mut command, WatchedCalls::All, options, serve),
+            true => mesh_watch::spawn(&mut command, calls, options, serve),
             false => mesh_watch::spawn_unwatched(&mut command, options),
         };
         let child = child.map_err(|error| cannot_start(&recorded.words[0], &error))?;

@@ -32,6 +32,7 @@ use super::replacing::Replaced;
 use super::scripts::is_script_that_compares;
 use super::system::{self, Effect, Habits, Times};
 use crate::recorder::INTERRUPTED;
+use crate::team::{self, Ties};
 
 /// Beginning of the reason for a command that has connected to another program.
 pub(crate) const CONNECTED: &str = "it made a connection";
@@ -80,6 +81,8 @@ pub(super) struct Trace {
     /// Parts of the trace of a test; none for other commands.
     sections: Vec<Section>,
     pub(super) chance: Chance,
+    /// Set if other members may reuse the result.
+    pub(super) ties: Option<Ties>,
     /// A system call may have failed only because it was watched.
     pub(super) is_disturbed: bool,
     /// Reason why the result cannot be remembered.
@@ -109,6 +112,7 @@ impl Trace {
             refused: BTreeSet::new(),
             sections: Vec::new(),
             chance: Chance::default(),
+            ties: None,
             is_disturbed: false,
             doubt: None,
         }
@@ -167,16 +171,21 @@ impl Trace {
         match call {
             SystemCall::Open { path, flags } => self.open(pid, path, *flags),
             SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
+            SystemCall::Stat(path) if team::is_mark(path) => {}
             SystemCall::Stat(path) => self.look(pid, path, Look::Metadata),
             SystemCall::List { path, .. } => self.look(pid, path, Look::Content),
             SystemCall::Change(change) => self.change(pid, change),
             SystemCall::Lock(path) => self.lock(path),
             SystemCall::Connect(peer) => self.connect(pid, peer),
             SystemCall::Affect(whom) => self.affect(*whom),
-            SystemCall::Identify | SystemCall::Random(..) => {}
+            SystemCall::Identify | SystemCall::Locate | SystemCall::Random(..) => {}
             SystemCall::Use(files) => files.iter().for_each(|file| self.use_open_file(file)),
             SystemCall::ChangeRoot => self.doubt("it changed its root directory or a namespace"),
             SystemCall::Final(what) => self.doubt(format_args!("it made {what}")),
+        }
+        for mark in self.ties.as_mut().map(|ties| ties.call(pid, call)).unwrap_or_default() {
+            self.sections.last_mut().map(|section| section.paths.insert(mark.clone().into()));
+            self.seen.insert(mark, Observation::Absent);
         }
         if let Some(created) = self.unique.get_mut(&pid) {
             match call {

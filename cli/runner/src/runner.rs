@@ -64,7 +64,7 @@ impl<T: Send + 'static> Runner<T> {
     pub async fn open(store: &Store, options: DispatchOptions) -> Result<Self, BuildError> {
         let listen = |kind| signal(kind).map_err(BuildError::io("listening to signals"));
         Ok(Self {
-            recorder: Recorder::new(store.clone(), &options.home),
+            recorder: crate::recorder(store, &options.home, &options.rule),
             dispatcher: Dispatcher::open(store, options).await,
             works: JoinSet::new(),
             is_stopped: false,

@@ -47,7 +47,7 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     let mode = if targets.is_some() { ExecutionMode::OnUse } else { default.mode };
     let root = checked_root(args.root.clone().or(default.root))?;
     let variables = VariableArgs { env: args.env.clone(), env_only: args.env_only };
-    let rule = Arc::new(settings.send.rule(&variables)?);
+    let rule = Arc::new(settings.send.watched_rule(&variables, settings.local.value)?);
     let options = BuildOptions { targets: targets.cloned(), mode, root, rule, ..default };
     let records = Records { report: args.report.as_deref(), trace: args.trace.as_deref() };
     run(&options, records, verbosity(&settings))

@@ -9,15 +9,16 @@ use mesh_frontend::Call;
 use mesh_protocol::name::{OutputRef, ThunkName, ValueName};
 use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
 use mesh_protocol::tree::TreeEntry;
+use mesh_recorder::{Maker, Recorder, Standing};
 use mesh_store::Store;
 
-use super::print_line;
 use super::resolve::thunk;
+use super::{explain_watched, print_line};
 use crate::args::ExplainArgs;
-use crate::config::{BuildFlags, BuildSettings, Config};
+use crate::config::{BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::history::{History, Origin};
-use crate::ui::summary::{LocalCall, hint_for};
+use crate::ui::summary::{LocalCall, WatchedCall, hint_for};
 use crate::{exit, tool_call};
 
 /// Maximum number of differences that are shown to people.
@@ -37,8 +38,11 @@ pub(crate) fn run(store: &Store, args: &ExplainArgs) -> Result<(), CliError> {
 
 fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> {
     let history = History::of(file)?.unwrap_or_default();
-    let Some(origin) = history.outputs.get(file) else {
-        return explain_local(&history, file, json);
+    let recorder = Recorder::new(store.clone(), &home::directory()?);
+    let made = recorder.maker_of(file).map(|maker| (recorder.standing(&maker, file), maker));
+    let is_of_command = made.as_ref().is_some_and(|(standing, _)| standing.has_made_content);
+    let Some(origin) = history.outputs.get(file).filter(|_| !is_of_command) else {
+        return explain_local(&history, file, made.as_ref(), json);
     };
     let nearest = thunk(store, origin.thunk)
         .ok()
@@ -208,25 +212,48 @@ fn nearest(
 }
 
 /// Explains a file that no thunk has made, if a watched call has written it, or a local or watched call names it.
-fn explain_local(history: &History, file: &Path, json: bool) -> Result<(), CliError> {
+fn explain_local(
+    history: &History,
+    file: &Path,
+    made: Option<&(Standing, Maker)>,
+    json: bool,
+) -> Result<(), CliError> {
     let describe = |call: &LocalCall, words: &str| {
         print_line(format_args!("The call {words}: {}.", call.reason))?;
         print_line(format_args!("  {}", call.argv.join(" ")))
+    };
+    let describe_watched = |it: &WatchedCall| {
+        describe(
+            &it.call,
+            if it.reused { "was watched, and its result was reused" } else { "was watched" },
+        )
     };
     let writer = history.watched.iter().find(|it| it.outputs.iter().any(|path| path == file));
     let local = history.local.iter().find(|call| may_make(call, file)).filter(|_| writer.is_none());
     let watched =
         || history.watched.iter().find(|it| it.outputs.is_empty() && may_make(&it.call, file));
+    if let Some((standing, maker)) = made.filter(|(it, _)| it.has_made_content || local.is_none()) {
+        let writer = writer.filter(|it| {
+            it.call.argv.iter().skip(1).map(OsStr::new).eq(maker.words.iter().skip(1))
+        });
+        if json {
+            let mut all = serde_json::json!({"file": file, "command": explain_watched::json_of(maker, standing)});
+            writer.into_iter().for_each(|it| all["watched"] = serde_json::json!(it));
+            return print_line(all);
+        }
+        writer.map_or_else(|| explain_watched::print_command(maker), describe_watched)?;
+        return explain_watched::print_reasons(maker, standing, file);
+    }
     match (local, writer.or_else(watched)) {
         (Some(call), _) if json => print_line(serde_json::json!({"file": file, "local": call})),
         (Some(call), _) => describe(call, "ran without mesh"),
         (_, Some(it)) if json => print_line(serde_json::json!({"file": file, "watched": it})),
-        (_, Some(it)) if it.reused => describe(&it.call, "was watched, and its result was reused"),
-        (_, Some(it)) => describe(&it.call, "was watched"),
+        (_, Some(it)) => describe_watched(it),
         (None, None) => {
             let text = format!("no build in this home has made {}", file.display());
-            Err(CliError::new(exit::NOT_FOUND, text)
-                .hint("name a file that a compiler, linker or archiver has written under mesh"))
+            Err(CliError::new(exit::NOT_FOUND, text).hint(
+                "name a file that a build step, or a command that mesh remembers, has written",
+            ))
         }
     }
 }

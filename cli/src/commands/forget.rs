@@ -1,4 +1,4 @@
-//! `mesh forget`: results of steps, which then run again, and absent members.
+//! `mesh forget`: results of steps, commands and tests, which then run again, and absent members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, FileTimes};
@@ -7,6 +7,8 @@ use std::time::{Duration, SystemTime};
 
 use mesh_node::control::Request;
 use mesh_protocol::name::{ObjectName, ThunkName};
+use mesh_recorder::Recorder;
+use mesh_runner::test;
 use mesh_store::Store;
 
 use super::{counted, explain, members, request_node};
@@ -25,17 +27,43 @@ fn forget(meant: &str) -> Result<(), CliError> {
     if let Ok(ObjectName::Thunk(thunk, _)) = meant.parse() {
         return home::with_store(|store| forget_steps(store, thunk, None, meant));
     }
-    let made = explain::absolute(Path::new(meant)).ok();
-    let made = made.map(|file| Ok::<_, CliError>((History::of(&file)?, file))).transpose()?;
-    let step = made.and_then(|(history, file)| Some((history?.outputs.get(&file)?.thunk, file)));
-    let Some((thunk, file)) = step else { return forget_member(meant) };
-    if !meant.contains('/') && members::find(meant).is_ok() {
-        let text = format!("{meant} is the name of a file and of a member");
-        return Err(CliError::new(exit::USAGE, text)
-            .hint(format!("write ./{meant} for the file, or the id of the member")));
-    }
-    home::with_store(|store| forget_steps(store, thunk, file.to_str(), meant))?;
-    make_old(&file).map_err(CliError::io(&file))
+    let Ok(file) = explain::absolute(Path::new(meant)) else { return forget_member(meant) };
+    let history = History::of(&file)?.unwrap_or_default();
+    let step = history.outputs.get(&file).map(|origin| origin.thunk);
+    let is_of_build = step.is_some() || history.watched.iter().any(|it| it.outputs.contains(&file));
+    let has_forgotten = home::with_store(|store| {
+        let recorder = Recorder::new(store.clone(), &home::directory()?);
+        let (maker, real) = (recorder.maker_of(&file), Path::new(meant).canonicalize());
+        let is_made = step.is_some() || maker.is_some();
+        if !meant.contains('/') && members::find(meant).is_ok() {
+            // A directory whose files tests have read must not hide a member.
+            if !is_made {
+                return Ok(false);
+            }
+            let text = format!("{meant} is the name of a file and of a member");
+            return Err(CliError::new(exit::USAGE, text)
+                .hint(format!("write ./{meant} for the file, or the id of the member")));
+        }
+        step.iter().try_for_each(|thunk| forget_steps(store, *thunk, file.to_str(), meant))?;
+        if let Some(maker) = maker {
+            let count = counted(recorder.forget(&maker)?, "result");
+            stderr::write_line(format_args!(
+                "mesh: forgot {meant} ({count}); its command runs again"
+            ));
+        }
+        if is_made && is_of_build {
+            make_old(&file).map_err(CliError::io(&file))?;
+        }
+        let tests = real.map_or(Ok(0), |path| test::forget(store, &path))?;
+        if tests > 0 {
+            let tests = counted(tests, "test");
+            stderr::write_line(format_args!(
+                "mesh: forgot the verdicts of {tests} that read {meant}"
+            ));
+        }
+        Ok(is_made || tests > 0)
+    })?;
+    if has_forgotten { Ok(()) } else { forget_member(meant) }
 }
 
 /// Revokes the results of a thunk, and of all thunks that make the same file or were made from one of these.
@@ -86,7 +114,7 @@ fn forget_member(meant: &str) -> Result<(), CliError> {
         exit::NOT_FOUND | exit::UNAVAILABLE => {
             let text = format!("{meant} is neither a file that a build has made nor a member");
             CliError::new(error.code(), text).hint(
-                "`mesh peers` lists the members; builds record the files of compilers, linkers and archivers",
+                "`mesh peers` lists the members; mesh knows the files of build steps and remembered commands, and the inputs of tests",
             )
         }
         _ => error,

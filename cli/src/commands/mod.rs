@@ -11,6 +11,7 @@ pub(crate) mod doctor;
 mod engine;
 mod ephemeral;
 pub(crate) mod explain;
+mod explain_watched;
 pub(crate) mod find;
 pub(crate) mod force;
 pub(crate) mod forget;

@@ -8,7 +8,7 @@ use mesh_runner::{DispatchOptions, OffloadPolicy, Reach};
 
 use super::members;
 use crate::args::{Jobs, PoolArgs};
-use crate::config::{BuildSettings, Config, SendSettings, home};
+use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::ui::journal::Journal;
 use crate::ui::report::check_destinations;
@@ -50,5 +50,9 @@ pub(super) fn options(
 
 /// Returns the rule for the variables of the commands. The caller prepares each environment with it.
 pub(super) fn rule_of(args: &PoolArgs) -> Result<Rule, CliError> {
-    SendSettings::of(&Config::of_project()?).rule(&args.variables)
+    let settings = BuildSettings::of(&Config::of_project()?, args.into());
+    match args.network {
+        true => settings.send.rule(&args.variables),
+        false => settings.send.watched_rule(&args.variables, settings.keeps_commands(args)),
+    }
 }

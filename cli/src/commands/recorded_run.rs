@@ -1,9 +1,10 @@
 //! `mesh run` without inputs and outputs: mesh learns what the command depends on.
 
 use std::io;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mesh_recorder::{ItemStreams, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Role};
+use mesh_recorder::{ItemStreams, RecordOptions, RecordedCommand, RecordedEnd, Role};
 use mesh_runner::{Event, Need, Runner, Task};
 use mesh_store::Store;
 
@@ -20,7 +21,11 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     let directory = std::env::current_dir().unwrap_or_else(|_| ".".into());
     let mut command = RecordedCommand::new(args.command.clone(), directory);
     command.compares_times = args.times;
-    settings.send.rule(&args.variables())?.prepare(&mut command.environment);
+    let rule = Arc::new(match args.network {
+        true => settings.send.rule(&args.variables())?,
+        false => settings.send.watched_rule(&args.variables(), settings.local.value)?,
+    });
+    rule.prepare(&mut command.environment);
     let options = RecordOptions {
         is_new: args.no_memo,
         has_network: args.network,
@@ -36,7 +41,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         runtime::start()?.block_on(run_elsewhere(store, task, args, settings.quiet.value))?
     } else {
         let (recorder, journal) =
-            (Recorder::new(store.clone(), &home::directory()?), Journal::new(false));
+            (mesh_runner::recorder(store, &home::directory()?, &rule), Journal::new(false));
         let end =
             runtime::start_without_threads()?.block_on(recorder.run(command.clone(), options))?;
         let time = started.elapsed();
@@ -61,6 +66,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         };
         let seconds = started.elapsed().as_secs_f64();
         stderr::write_line(format_args!("mesh: 1 command, {counts}, {seconds:.1} s"));
+        end.unshared.iter().for_each(|reason| stderr::write_line(format_args!("mesh: {reason}")));
         if let Some(doubt) = end.doubt {
             stderr::write_line(format_args!("mesh: the next call runs it again: {doubt}"));
         }

@@ -15,6 +15,7 @@ mod reach;
 mod send;
 mod setting;
 mod syntax;
+mod team;
 
 pub(crate) use effective::{
     BuildFlags, BuildSettings, CALL_VARIABLES, JoinSettings, is_remote_only, log_filter,

@@ -11,6 +11,7 @@ use serde_json::json;
 use super::file::Config;
 use super::setting::{Origin, Row, Setting};
 use super::syntax::{self, Key, flag, readers, section, texts};
+use super::team::TeamKeys;
 use crate::args::VariableArgs;
 use crate::error::CliError;
 use crate::exit;
@@ -33,6 +34,8 @@ const ENTRIES_MAX: usize = 1024;
 struct Project {
     #[serde(deserialize_with = "section")]
     send: SendKeys,
+    #[serde(deserialize_with = "section")]
+    team: TeamKeys,
 }
 
 /// Section `[send]`.
@@ -47,6 +50,9 @@ pub(super) struct SendKeys {
     allow: Key<Vec<String>>,
     #[serde(deserialize_with = "directories")]
     public: Key<Vec<PathBuf>>,
+    /// The section `[team]` of the project.
+    #[serde(skip)]
+    team: TeamKeys,
 }
 
 readers! {
@@ -72,7 +78,8 @@ impl SendKeys {
     /// Adds the settings of the project around a directory.
     pub(super) fn add_project(&mut self, directory: &Path) -> Result<(), CliError> {
         let Some(path) = project_file(directory) else { return Ok(()) };
-        let Project { send: mut project } = syntax::read(&path)?;
+        let Project { send: mut project, team } = syntax::read(&path)?;
+        self.team = team.of_file(&path)?;
         project.resolve(&path);
         // A project cannot send what the user keeps here.
         let local = project.local.filter(|it| it.value);
@@ -110,7 +117,7 @@ fn project_file(directory: &Path) -> Option<PathBuf> {
     directory.ancestors().map(|it| it.join(PROJECT_FILE)).find(is_trusted)
 }
 
-fn of_project<T>(Setting { value, origin }: Setting<T>) -> Setting<T> {
+pub(super) fn of_project<T>(Setting { value, origin }: Setting<T>) -> Setting<T> {
     let origin = if let Origin::File(line) = origin { Origin::Project(line) } else { origin };
     Setting { value, origin }
 }
@@ -129,6 +136,7 @@ pub(crate) struct SendSettings {
     env: Setting<Vec<String>>,
     allow: Setting<Vec<String>>,
     public: Setting<Vec<PathBuf>>,
+    team: TeamKeys,
 }
 
 impl SendSettings {
@@ -139,7 +147,17 @@ impl SendSettings {
             env: Setting::pick(None, &keys.env, || vec![ALL.to_owned()]),
             allow: Setting::pick(None, &keys.allow, Vec::new),
             public: Setting::pick(None, &keys.public, Vec::new),
+            team: keys.team.clone(),
         }
+    }
+
+    /// Returns the rule for watched commands, which has the team of the project. With `is_local`, they share no result.
+    pub(crate) fn watched_rule(
+        &self,
+        args: &VariableArgs,
+        is_local: bool,
+    ) -> Result<Rule, CliError> {
+        Ok(Rule { team: self.team.rule(is_local), ..self.rule(args)? })
     }
 
     /// Returns the rule for the commands of this process.
@@ -176,11 +194,12 @@ impl SendSettings {
     pub(crate) fn rows(&self) -> Vec<Row> {
         let paths =
             |all: &Vec<PathBuf>| json!(Vec::from_iter(all.iter().map(|it| it.to_string_lossy())));
-        vec![
+        let rows = [
             self.local.row("send.local", |local| json!(local)),
             self.env.row("send.env", |names| json!(names)),
             self.allow.row("send.allow", |names| json!(names)),
             self.public.row("send.public", paths),
-        ]
+        ];
+        rows.into_iter().chain(self.team.rows()).collect()
     }
 }

@@ -2,7 +2,7 @@
 
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
-use mesh_protocol::name::Digest;
+use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::tree::Tree;
 use mesh_protocol::wire::records::{Fact, Record, RecordKey};
@@ -29,6 +29,13 @@ pub(super) async fn find(node: &Node, key: RecordKey) -> ObjectLocations {
         providers: providers.into_iter().filter(|peer| *peer != own).map(named).collect(),
         reduction: reduction.and_then(known),
     }
+}
+
+/// Fetches the results that trusted members share under a name.
+pub(super) async fn results(node: &Node, name: ThunkName) -> Vec<(PeerId, String, Digest)> {
+    let found = node.records().find_results(name, node.leasing().trusted().await.as_ref()).await;
+    let name_of = |peer: PeerId| node.swarm().name_of(peer).unwrap_or_else(|| peer.to_string());
+    found.into_iter().map(|(peer, object)| (peer, name_of(peer), object)).collect()
 }
 
 fn known(record: Record) -> Option<(Box<mesh_protocol::thunk::Reduction>, PeerId)> {

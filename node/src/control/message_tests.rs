@@ -77,6 +77,7 @@ fn requests() -> [Request; 19] {
         | Request::Answer(_) => {}
         // Added since; see `additions`.
         Request::BuildKeeping | Request::Width | Request::Details | Request::Redeem(..) => {}
+        Request::FindResults(_) | Request::FetchFrom(..) | Request::PublishResults { .. } => {}
     }
     [
         Request::Peers,
@@ -114,7 +115,7 @@ fn replies() -> [Reply; 10] {
         | Reply::Submitted(_)
         | Reply::Submissions(_) => {}
         // Added since; see `width` and `membership`.
-        Reply::Width(_) | Reply::Details(_) | Reply::Redeemed(_) => {}
+        Reply::Width(_) | Reply::Details(_) | Reply::Redeemed(_) | Reply::Results(_) => {}
     }
     [
         Reply::Peers(peers()),

@@ -127,6 +127,17 @@ pub enum Request {
     Details,
     /// Redeem another ticket of the node's mesh, under a new name if there is one. A node of release 0.1.0 refuses it.
     Redeem(Box<Ticket>, Option<String>),
+    /// Fetch the results that trusted members share under a name. A node of release 0.1.0 refuses it, and the next two.
+    FindResults(ThunkName),
+    /// Fetch objects from a member. At most [`limits::STORED_NAMES`].
+    FetchFrom(PeerId, Vec<Digest>),
+    /// Publish the results that the memo has under a name.
+    PublishResults {
+        /// The name.
+        name: ThunkName,
+        /// True to reply only when other members keep them.
+        is_urgent: bool,
+    },
 }
 
 /// Reply of a node.
@@ -158,6 +169,8 @@ pub enum Reply {
     Details(String),
     /// True if the ticket was redeemed, false if it had nothing new; or the reason for the failure.
     Redeemed(Result<bool, String>),
+    /// Shared results, which are now in the store, each after the id and the name of its publisher.
+    Results(Vec<(PeerId, String, Digest)>),
 }
 
 /// Locations of an object, and its reduction if it is a thunk.
@@ -182,7 +195,7 @@ impl Request {
     /// Returns the maximum time until the reply. Fetching a large object takes long.
     fn patience(&self) -> Span {
         match self {
-            Self::Bring(_) => limits::FETCH_TIMEOUT,
+            Self::Bring(_) | Self::FetchFrom(..) => limits::FETCH_TIMEOUT,
             Self::Submit(_) => limits::FETCH_TIMEOUT.saturating_mul(2 + limits::KEEPERS as u64),
             Self::Redeem(..) => PATIENCE.saturating_mul(3),
             _ => PATIENCE,

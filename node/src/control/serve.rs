@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use mesh_protocol::codec::{self, CodecError};
 use mesh_protocol::limits;
+use mesh_protocol::name::ValueName;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::roster::Profile;
@@ -32,6 +33,7 @@ use crate::net::identity::remove_unfinished;
 use crate::net::membership::{Membership, MembershipError, Unsaved};
 use crate::net::swarm::{JoinState, RevokedBy, SwarmHandle};
 use crate::node::{Node, NodeError, NodeEvent, NodeOptions, StartedNode};
+use crate::transfer::Sources;
 use crate::{records, store_renewal};
 
 /// Maximum number of requests served at the same time.
@@ -454,6 +456,19 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             Ok(()) => Reply::Done,
             Err(reason) => Reply::Failed(reason),
         },
+        Request::FindResults(name) => Reply::Results(find::results(node, name).await),
+        Request::FetchFrom(peer, names) => {
+            let (names, sources) =
+                (names.into_iter().map(ValueName).collect(), Sources::only(peer));
+            match node.transfers().fetch(names, &sources).await {
+                Ok(()) => Reply::Done,
+                Err(error) => Reply::Failed(error.to_string()),
+            }
+        }
+        Request::PublishResults { name, is_urgent } => {
+            node.records().publish_results(name, is_urgent).await;
+            Reply::Done
+        }
         Request::Stored(names) => {
             node.records().publish_put(names).await;
             Reply::Done

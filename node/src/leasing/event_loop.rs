@@ -176,6 +176,9 @@ impl LeasingLoop {
             LeasingMessage::SharedSlots(slots) => self.shared_slots = slots,
             LeasingMessage::Drain(grace, drained) => self.on_drain(grace, drained),
             LeasingMessage::Watch(watcher) => self.worker.watchers.push(watcher),
+            LeasingMessage::Trusted(sender) => {
+                let _ = sender.send(self.audits.is_on().then(|| self.audits.proven()));
+            }
             LeasingMessage::Status(sender) => {
                 // The caller may have stopped waiting.
                 let _ = sender.send(self.status());

@@ -33,7 +33,7 @@ mod streams;
 mod tasks;
 mod worker;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -199,6 +199,7 @@ pub(crate) enum LeasingMessage {
     SharedSlots(u32),
     Drain(Span, oneshot::Sender<()>),
     Status(oneshot::Sender<LeasingStatus>),
+    Trusted(oneshot::Sender<Option<BTreeSet<PeerId>>>),
     Watch(mpsc::Sender<JobEvent>),
 }
 
@@ -275,6 +276,13 @@ impl Leasing {
         let (sender, status) = oneshot::channel();
         self.send(LeasingMessage::Status(sender)).await;
         status.await.unwrap_or_default()
+    }
+
+    /// Returns the only members whose published results count, if results are audited.
+    pub(crate) async fn trusted(&self) -> Option<BTreeSet<PeerId>> {
+        let (sender, trusted) = oneshot::channel();
+        self.send(LeasingMessage::Trusted(sender)).await;
+        trusted.await.unwrap_or(Some(BTreeSet::new()))
     }
 
     /// Returns the channels for one more build.

@@ -26,6 +26,8 @@ impl Records {
     /// Looks a thunk up, fetches its outputs, and records the reduction in the memo. Returns `None`
     /// if no member knows the thunk, or if its outputs cannot be fetched.
     pub async fn fetch_reduction(&self, thunk: ThunkName) -> Option<FetchedReduction> {
+        // In this node's memo, the results of another member would count as its own.
+        (!mesh_protocol::records::is_name_of_results(thunk)).then_some(())?;
         let statement = self.search_reduction(thunk).await?.statement;
         let Fact::Reduced(reduction) = statement.fact else { return None };
         self.adopt_reduction(*reduction, statement.publisher).await

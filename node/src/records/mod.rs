@@ -22,6 +22,7 @@ mod event_loop;
 mod fetch;
 mod neighbours;
 mod own_records;
+mod results;
 mod search;
 mod serve;
 #[cfg(test)]

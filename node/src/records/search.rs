@@ -48,7 +48,7 @@ impl Records {
         self.ask_around(RecordKey::Reduction(thunk), BTreeSet::new(), |_, _| true).await.pop()
     }
 
-    async fn look_up(&self, key: RecordKey) -> Vec<Record> {
+    pub(super) async fn look_up(&self, key: RecordKey) -> Vec<Record> {
         let (sender, found) = oneshot::channel();
         // If the task has ended, nothing is found.
         let _ = self.requests.send(Request::LookUp(key, sender)).await;

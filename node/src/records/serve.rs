@@ -6,12 +6,13 @@ use std::sync::{Arc, Weak};
 
 use mesh_protocol::codec::{CodecError, Message};
 use mesh_protocol::limits;
-use mesh_protocol::name::Hasher;
+use mesh_protocol::name::{Hasher, ValueName};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::records::is_name_of_results;
 use mesh_protocol::wire::records::{Fact, Record, RecordKey, RecordRequest, RecordResponse};
 use mesh_store::record_store::{Key, PutResult};
 
-use super::{RecordsState, Request};
+use super::{RecordsState, Request, results};
 use crate::frame;
 use crate::net::BoxStream;
 use crate::net::membership::now_s;
@@ -42,8 +43,12 @@ async fn serve(shared: Weak<RecordsState>, peer: PeerId, mut stream: BoxStream) 
     {
         let Some(shared) = shared.upgrade() else { return Ok(()) };
         // Decoding, storing and signing block on the processor or the disk.
-        let answer = tokio::task::spawn_blocking(move || shared.answer(peer, &bytes)).await;
-        let answer = answer.map_err(io::Error::other)??;
+        let answering = Arc::clone(&shared);
+        let answer = tokio::task::spawn_blocking(move || answering.answer(peer, &bytes)).await;
+        let (answer, to_copy) = answer.map_err(io::Error::other)??;
+        // Before the answer, after which the publisher may leave.
+        shared.copy_results(peer, to_copy).await;
+        drop(shared);
         let mut buffer = Vec::with_capacity(answer.len() + 4);
         frame::append(&mut buffer, &answer);
         frame::write(&mut stream, &buffer, limits::RECORDS_IDLE).await?;
@@ -65,9 +70,16 @@ pub(super) fn store_key(key: &RecordKey) -> Key {
 }
 
 impl RecordsState {
-    fn answer(&self, peer: PeerId, bytes: &[u8]) -> io::Result<Vec<u8>> {
+    /// Returns the answer to a request, and the objects that this node has to copy for it.
+    fn answer(&self, peer: PeerId, bytes: &[u8]) -> io::Result<(Vec<u8>, Vec<ValueName>)> {
+        let mut to_copy = Vec::new();
         let answer = match RecordRequest::decode(bytes).map_err(io::Error::other)? {
-            RecordRequest::Publish(records) => RecordResponse::Kept(self.keep(peer, &records)?),
+            RecordRequest::Publish(records) => {
+                let kept = self.keep(peer, &records)?;
+                let current = records.iter().take(kept as usize).filter(|it| self.is_current(it));
+                to_copy.extend(current.flat_map(results::to_copy));
+                RecordResponse::Kept(kept)
+            }
             RecordRequest::Ask(keys) => {
                 if keys.iter().any(|key| matches!(key, RecordKey::Reduction(_))) {
                     // If the queue is full, look-ups only ask one member less.
@@ -76,7 +88,7 @@ impl RecordsState {
                 RecordResponse::Found(self.find(&keys))
             }
         };
-        answer.encode().map_err(io::Error::other)
+        Ok((answer.encode().map_err(io::Error::other)?, to_copy))
     }
 
     /// Stores a peer's records until one is refused, and returns their number. Fails if a record is
@@ -124,17 +136,21 @@ impl RecordsState {
 
     fn find_one(&self, key: RecordKey) -> Vec<Record> {
         let own = self.own_record(key);
-        // One record of a result is enough, but more providers of an object are better.
-        if own.is_some() && matches!(key, RecordKey::Reduction(_)) {
+        // One record of a thunk's result is enough, but more providers of an object are better.
+        if own.is_some() && matches!(key, RecordKey::Reduction(name) if !is_name_of_results(name)) {
             return own.into_iter().collect();
         }
+        own.into_iter().chain(self.kept_records(key)).take(limits::PROVIDERS).collect()
+    }
+
+    /// Returns the current records that this node stores for other members.
+    pub(super) fn kept_records(&self, key: RecordKey) -> Vec<Record> {
         let kept = self.kept.lock().get(now_s(), store_key(&key)).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read stored records");
             Vec::new()
         });
         let kept = kept.iter().filter_map(|(_, bytes)| Record::decode(bytes).ok());
-        let kept = kept.filter(|record| record.statement.key() == key && self.is_current(record));
-        own.into_iter().chain(kept).take(limits::PROVIDERS).collect()
+        kept.filter(|record| record.statement.key() == key && self.is_current(record)).collect()
     }
 
     /// Returns true if the publisher may publish the record, and if a provider is connected.

@@ -15,6 +15,7 @@
 
 mod files;
 mod secrets;
+mod team;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +31,7 @@ pub use self::files::{
 };
 use self::secrets::is_distinctive;
 pub use self::secrets::{is_of_session, is_secret};
+pub use self::team::{LOCATING_VARIABLES, ROOT_VARIABLE, TeamRule};
 
 /// Variables by name.
 pub type Environment = BTreeMap<OsString, OsString>;
@@ -115,6 +117,8 @@ pub struct Rule {
     pub inherited: Option<Environment>,
     /// Directories, without links, in which permissions make no file private.
     pub public: Vec<PathBuf>,
+    /// Set if the project fixes the environment of its watched commands, so that members can share their results.
+    pub team: Option<TeamRule>,
 }
 
 /// Leaves out the values of variables.
@@ -128,9 +132,16 @@ impl fmt::Debug for Rule {
 }
 
 impl Rule {
-    /// Makes an environment that of a command, wherever it runs: applies the exact list, and sets the given variables.
+    /// Makes an environment that of a command, wherever it runs: applies the exact list and the rule of the team,
+    /// and sets the given variables.
     pub fn prepare(&self, environment: &mut Environment) {
-        environment.retain(|name, value| !self.is_unlisted(name, value));
+        environment.retain(|name, value| !self.is_unlisted(name, value) && name != ROOT_VARIABLE);
+        if let Some(team) = &self.team {
+            let is_allowed = |name: &OsStr| self.allowed.contains(&name.to_string_lossy());
+            team.fix(environment, |name, value| {
+                is_allowed(name) || !self.is_inherited(name, value)
+            });
+        }
         environment.extend(self.given.clone());
     }
 
@@ -209,10 +220,14 @@ impl Rule {
     }
 
     fn is_unlisted(&self, name: &OsStr, value: &OsStr) -> bool {
-        let has_value = |all: &Environment| all.get(name).is_some_and(|it| it == value);
         self.exact.is_some()
             && name != "PATH"
             && !self.is_named(name)
-            && self.inherited.as_ref().is_none_or(has_value)
+            && !self.team.as_ref().is_some_and(|team| team.provides(name))
+            && self.is_inherited(name, value)
+    }
+
+    fn is_inherited(&self, name: &OsStr, value: &OsStr) -> bool {
+        self.inherited.as_ref().is_none_or(|all| all.get(name).is_some_and(|it| it == value))
     }
 }

@@ -67,6 +67,12 @@ pub const RECORDS_SENDING: usize = 4;
 /// Deadline of a look-up. Without an answer by then, nothing was found.
 pub const LOOKUP_TIMEOUT: Span = Span::from_s(2);
 
+/// Maximum size of one shared result of a command or a suite of tests, without its outputs: about 100,000 observations.
+pub const SHARED_RESULT_BYTES: u64 = 16 * 1024 * 1024;
+
+/// Deadline for fetching shared results, and for handing them to other members.
+pub const RESULTS_TIMEOUT: Span = Span::from_s(4);
+
 /// Number of recent requesters that are asked for a reduction, in addition to the members that store its record.
 pub const LOOKUP_REQUESTERS: usize = 3;
 

@@ -10,6 +10,9 @@ pub const STORE_HELD_BYTES: u64 = 1024 * 1024;
 /// Maximum size of one record of the store's log: a reduction or a note, and its header.
 pub const LOG_RECORD_BYTES: u64 = REDUCTION_BYTES + 4096;
 
+/// Number of results that the memo keeps for one watched command or test, each for another state of its files.
+pub const RESULTS_KEPT: usize = 8;
+
 /// Maximum length of the note that says why an object is pinned, in bytes: a sentence.
 pub const PIN_NOTE_BYTES: usize = 1024;
 

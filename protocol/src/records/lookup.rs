@@ -2,7 +2,7 @@
 //!
 //! Goals: keys requested at about the same time share one query to each peer, and the more there
 //! are, the longer they are gathered; all peers closest to a key are queried at once, and the first
-//! reduction ends the search; every search ends, at the latest at its deadline. Non-goals: judging
+//! reduction of a thunk ends the search; every search ends, at the latest at its deadline. Non-goals: judging
 //! answers (the driver passes on only those that it believes), and caching them.
 //!
 //! A reduction is published seconds after its run. Until then, only its worker and its requester know it. The peers that
@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{Closest, Target, Unplaced, unplaced};
+use super::{Closest, Target, Unplaced, is_name_of_results, unplaced};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Time;
@@ -52,6 +52,18 @@ struct Search<T> {
     /// The first query of this search. Answers to earlier ones belong to a previous search.
     first: QuestionId,
     found: Vec<T>,
+}
+
+/// Returns the number of records that end a search.
+fn enough(key: RecordKey) -> usize {
+    match key {
+        // Each keeper answers with the records of the same publishers.
+        RecordKey::Reduction(name) if is_name_of_results(name) => {
+            limits::PROVIDERS * limits::RECORD_REPLICAS
+        }
+        RecordKey::Reduction(_) => 1,
+        RecordKey::Provider(_) => limits::PROVIDERS,
+    }
 }
 
 /// State machine for look-ups. One per node.
@@ -229,7 +241,7 @@ impl<T> Lookups<T> {
             if let Some(search) = self.searches.get_mut(&key)
                 && asked
                 && search.first <= question
-                && search.found.len() < limits::PROVIDERS
+                && search.found.len() < limits::PROVIDERS.max(enough(key))
             {
                 search.found.push(what);
             }
@@ -238,11 +250,7 @@ impl<T> Lookups<T> {
             let search = self.searches.get_mut(&key).filter(|search| search.first <= question);
             let Some(search) = search else { continue };
             search.open = search.open.map(|open| open.saturating_sub(1));
-            let is_enough = match key {
-                RecordKey::Reduction(_) => !search.found.is_empty(),
-                RecordKey::Provider(_) => search.found.len() >= limits::PROVIDERS,
-            };
-            if is_enough || search.open == Some(0) {
+            if search.found.len() >= enough(key) || search.open == Some(0) {
                 self.end(key, effects);
             }
         }

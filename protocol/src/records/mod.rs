@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 use sha2::{Digest as _, Sha256};
 
 use crate::limits;
-use crate::name::Digest;
+use crate::name::{Digest, ThunkName};
 use crate::peer::PeerId;
 use crate::wire::records::RecordKey;
 
@@ -36,6 +36,20 @@ use crate::wire::records::RecordKey;
 /// found by those who know the object's name, and the members that store the record cannot fetch it.
 pub fn marker(object: Digest) -> [u8; 32] {
     blake3::derive_key("mesh 1 marker", &object.sha256)
+}
+
+/// Beginning of the tags of shared results that the members which keep their record also copy.
+pub const KEPT_RESULT: &str = "verdicts-";
+
+/// Returns the name under which members publish their results of a watched command or a suite of tests. No thunk is
+/// as short as it claims to be, so that it never takes part in a lease or an audit.
+pub fn name_of_results(key: Digest) -> ThunkName {
+    ThunkName(Digest { length: 1, ..key })
+}
+
+/// Returns true for a [`name_of_results`], of which each member has a reduction of its own.
+pub fn is_name_of_results(name: ThunkName) -> bool {
+    name.digest().length == 1
 }
 
 /// Key of a Kademlia query: the hash in a record's key.
@@ -99,6 +113,12 @@ impl Closest {
         let members: Vec<_> = members.map(|peer| (Position::of_peer(peer), peer)).collect();
         let peers = nearest(&Position::of_target(target), &members, limits::CLOSEST_KNOWN);
         Self { target, peers, are_all: false }
+    }
+
+    /// Returns the members that store the records of the target, the closest first.
+    pub fn keepers(&self) -> Vec<PeerId> {
+        let peers = Vec::from_iter(self.peers.iter().map(|peer| (Position::of_peer(*peer), *peer)));
+        nearest(&Position::of_target(self.target), &peers, self.replicas())
     }
 
     /// Returns the number of members that store each record.

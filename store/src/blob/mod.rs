@@ -17,7 +17,7 @@ mod incoming;
 mod reader;
 pub(crate) mod single_flight;
 pub(crate) mod stat_cache;
-mod table;
+pub(crate) mod table;
 pub(crate) mod verified;
 
 use std::collections::HashSet;
@@ -53,6 +53,10 @@ use self::verified::{Stamp, Verified};
 
 /// Size of a huge page. On ext4, a copy of GCC that was written in such pieces starts a millisecond faster.
 const COPY_PIECE_BYTES: usize = 2 << 20;
+
+/// Maximum number of objects in each of the 16 shards that remember marks and checks. A full shard starts again, so that
+/// a million commands need no more than 8 MiB. A hash table of 4,096 buckets has this capacity.
+const SHARD_OBJECTS_MAX: usize = 3584;
 
 /// The objects of one store, as one process sees them.
 #[derive(Debug)]
@@ -119,6 +123,9 @@ impl Touched {
     /// Ignores marks from another epoch, because they must be renewed.
     fn insert(&self, epoch: Epoch, key: FileKey) {
         let mut shard = self.shard(key.1);
+        if shard.len() >= SHARD_OBJECTS_MAX {
+            shard.clear();
+        }
         if self.epoch().number == epoch.number {
             shard.insert(key);
         }

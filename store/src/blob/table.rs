@@ -5,39 +5,39 @@
 //! processes write at once is only missing.
 //!
 //! ```text
-//! bucket   four entries
-//! entry    tag of the subject (8 bytes) | value (32) | hash of subject, version and value (24)
+//! bucket   a fixed number of entries
+//! entry    tag of the subject (8 bytes) | value | hash of subject, version and value (the rest of 64 bytes)
 //! ```
 
 use std::fs::{File, OpenOptions};
+use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::UNIX_EPOCH;
+
+use rustix::fs::{FallocateFlags, fallocate};
 
 use crate::sys::files;
 
 const TAG_BYTES: usize = 8;
 const ENTRY_BYTES: usize = 64;
 
-/// Number of entries in a bucket. With 65,536 buckets, a table has up to 16 MiB.
-const WAYS: usize = 4;
+/// Number of entries in a block of the disk.
+const BLOCK_ENTRIES: usize = 64;
 
 type Entry = [u8; ENTRY_BYTES];
 
-/// A hash of 256 bits.
-pub(super) type Value = [u8; 32];
-
 /// Key of an entry. A table keeps one version of each subject.
-pub(super) struct Key<'a> {
+pub(crate) struct Key<'a> {
     /// Must follow from the subject. Neighbouring buckets share a block of the disk.
-    pub(super) bucket: u16,
-    pub(super) subject: &'a [u8],
-    pub(super) version: &'a [u8],
+    pub(crate) bucket: u16,
+    pub(crate) subject: &'a [u8],
+    pub(crate) version: &'a [u8],
 }
 
 impl Key<'_> {
-    fn entry(&self, value: &Value) -> Entry {
+    fn entry(&self, value: &[u8]) -> Entry {
         let subject = blake3::hash(self.subject);
         let mut entry = [0; ENTRY_BYTES];
         let (tag, rest) = entry.split_at_mut(TAG_BYTES);
@@ -49,46 +49,93 @@ impl Key<'_> {
         entry
     }
 
-    fn offset_of(&self, way: usize) -> u64 {
-        ((usize::from(self.bucket) * WAYS + way) * ENTRY_BYTES) as u64
+    /// Returns the position of the subject's entry in its bucket.
+    fn way_in(&self, bucket: &[Entry]) -> Option<usize> {
+        let subject = blake3::hash(self.subject);
+        bucket.iter().position(|entry| entry[..TAG_BYTES] == subject.as_bytes()[..TAG_BYTES])
     }
 }
 
-/// The file of one table. It is opened at the first use.
+/// The file of one table, whose values have `VALUE` bytes, and whose buckets have `WAYS` entries. It is opened at the
+/// first use. With the defaults and 65,536 buckets, it has up to 16 MiB.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(crate) struct Table<const VALUE: usize = 32, const WAYS: usize = 4> {
     path: PathBuf,
     file: OnceLock<Option<File>>,
 }
 
-impl Table {
-    pub(super) fn at(path: PathBuf) -> Self {
+impl<const VALUE: usize, const WAYS: usize> Table<VALUE, WAYS> {
+    pub(crate) fn at(path: PathBuf) -> Self {
         Self { path, file: OnceLock::new() }
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Returns the value that was last set for this key, if the table still has it.
-    pub(super) fn get(&self, key: &Key<'_>) -> Option<Value> {
-        self.bucket(key).iter().filter(|entry| is_used(entry)).find_map(|entry| {
-            let value = entry[TAG_BYTES..].first_chunk()?;
-            (key.entry(value) == *entry).then_some(*value)
-        })
+    pub(crate) fn get(&self, key: &Key<'_>) -> Option<[u8; VALUE]> {
+        let bucket = self.bucket(key);
+        let entry = bucket[key.way_in(&bucket)?];
+        let value = entry[TAG_BYTES..].first_chunk()?;
+        (key.entry(value) == entry).then_some(*value)
     }
 
     /// Sets a value. After a failure, the next process is only slower.
-    pub(super) fn set(&self, key: &Key<'_>, value: &Value) {
-        let (bucket, entry) = (self.bucket(key), key.entry(value));
-        let own = bucket.iter().position(|old| old[..TAG_BYTES] == entry[..TAG_BYTES]);
+    pub(crate) fn set(&self, key: &Key<'_>, value: &[u8; VALUE]) {
+        let _ = self.try_set(key, value);
+    }
+
+    /// Sets a value.
+    pub(crate) fn try_set(&self, key: &Key<'_>, value: &[u8; VALUE]) -> io::Result<()> {
+        let bucket = self.bucket(key);
         let free = || bucket.iter().position(|old| !is_used(old));
         // By chance, so that two subjects do not replace each other in every build.
         let any = || UNIX_EPOCH.elapsed().unwrap_or_default().subsec_micros() as usize % WAYS;
-        let offset = key.offset_of(own.or_else(free).unwrap_or_else(any));
-        let _ = self.file().map(|file| file.write_all_at(&entry, offset));
+        self.write(key, key.way_in(&bucket).or_else(free).unwrap_or_else(any), &key.entry(value))
+    }
+
+    /// Removes the value of a subject.
+    pub(crate) fn remove(&self, key: &Key<'_>) -> io::Result<()> {
+        key.way_in(&self.bucket(key)).map_or(Ok(()), |way| self.write(key, way, &[0; ENTRY_BYTES]))
+    }
+
+    /// Removes the values that `keep` refuses, and frees empty blocks. Returns the number of the others.
+    pub(crate) fn retain(&self, keep: impl Fn(&[u8]) -> bool) -> u64 {
+        let Some(file) = self.path.exists().then(|| self.file()).flatten() else { return 0 };
+        let mut kept = 0;
+        for start in (0..).step_by(BLOCK_ENTRIES * ENTRY_BYTES) {
+            let mut block = [[0; ENTRY_BYTES]; BLOCK_ENTRIES];
+            let Ok(length @ 1..) = file.read_at(block.as_flattened_mut(), start) else { break };
+            let used = (start..).step_by(ENTRY_BYTES).zip(&block).filter(|(_, it)| is_used(it));
+            let (live, void): (Vec<_>, Vec<_>) =
+                used.partition(|(_, entry)| keep(&entry[TAG_BYTES..][..VALUE]));
+            kept += live.len() as u64;
+            // An entry that stays after a failure is checked by its reader.
+            for (offset, _) in &void {
+                let _ = file.write_all_at(&[0; ENTRY_BYTES], *offset);
+            }
+            if live.is_empty() && !void.is_empty() {
+                let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+                let _ = fallocate(file, hole, start, length as u64);
+            }
+        }
+        kept
+    }
+
+    fn offset(key: &Key<'_>, way: usize) -> u64 {
+        ((usize::from(key.bucket) * WAYS + way) * ENTRY_BYTES) as u64
+    }
+
+    fn write(&self, key: &Key<'_>, way: usize, entry: &Entry) -> io::Result<()> {
+        let file = self.file().ok_or_else(|| io::Error::other("it cannot be opened"))?;
+        file.write_all_at(entry, Self::offset(key, way))
     }
 
     fn bucket(&self, key: &Key<'_>) -> [Entry; WAYS] {
-        let mut bucket = [[0; ENTRY_BYTES]; WAYS];
+        let (mut bucket, offset) = ([[0; ENTRY_BYTES]; WAYS], Self::offset(key, 0));
         // Entries that cannot be read, such as those after the end of the file, stay free.
-        let _ = self.file().map(|file| file.read_at(bucket.as_flattened_mut(), key.offset_of(0)));
+        let _ = self.file().map(|file| file.read_at(bucket.as_flattened_mut(), offset));
         bucket
     }
 
@@ -117,7 +164,8 @@ mod tests {
     #[test]
     fn a_bucket_has_the_last_version_of_four_subjects() {
         let directory = tempfile::tempdir().unwrap();
-        let [table, other] = [(); 2].map(|()| Table::at(directory.path().join("table")));
+        let [table, other]: [Table; 2] =
+            [(); 2].map(|()| Table::at(directory.path().join("table")));
         let known = |version| ["a", "b", "c", "d", "e"].map(|it| other.get(&key(it, version)));
         for (version, value) in [("old", [1; 32]), ("new", [2; 32])] {
             ["a", "b", "c", "d"].iter().for_each(|it| table.set(&key(it, version), &value));
@@ -126,20 +174,20 @@ mod tests {
         assert_eq!(known("new")[..4], [Some([2; 32]); 4]);
         table.set(&key("e", "new"), &[3; 32]);
         assert_eq!(known("new")[4], Some([3; 32]));
-        assert_eq!(known("new").iter().flatten().count(), WAYS);
+        assert_eq!(known("new").iter().flatten().count(), 4);
     }
 
     #[test]
     fn a_damaged_entry_is_missing() {
         let directory = tempfile::tempdir().unwrap();
-        let (table, key) = (Table::at(directory.path().join("table")), key("a", ""));
+        let (table, key): (Table, _) = (Table::at(directory.path().join("table")), key("a", ""));
         for at in 0..ENTRY_BYTES {
             let file = table.file().unwrap();
             file.set_len(0).unwrap();
             table.set(&key, &[1; 32]);
             assert_eq!(table.get(&key), Some([1; 32]));
             let damaged = !key.entry(&[1; 32])[at];
-            file.write_all_at(&[damaged], key.offset_of(0) + at as u64).unwrap();
+            file.write_all_at(&[damaged], <Table>::offset(&key, 0) + at as u64).unwrap();
             assert_eq!(table.get(&key), None, "byte {at}");
         }
     }

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use mesh_protocol::name::Digest;
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::blob::FileKey;
+use crate::blob::{FileKey, SHARD_OBJECTS_MAX};
 
 /// Changes whenever the file changes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -55,7 +55,11 @@ impl Verified {
     }
 
     pub(crate) fn insert(&self, key: FileKey, stamp: Stamp) {
-        self.shard(&key).insert(key, stamp);
+        let mut shard = self.shard(&key);
+        if shard.len() >= SHARD_OBJECTS_MAX {
+            shard.clear();
+        }
+        shard.insert(key, stamp);
     }
 
     pub(crate) fn tree(&self, tree: &Digest) -> Option<Arc<[PathBuf]>> {

@@ -122,14 +122,14 @@ impl Store {
             report.leftovers = self.sweep_leftovers(&live)?;
             self.note_usage(report.kept_bytes, added_before)?;
             if report.removed > 0 {
-                self.compact_log()?;
+                self.compact_memo()?;
                 self.remove_large_caches(options.quota_bytes)?;
             }
         }
         Ok(report)
     }
 
-    /// Removes all reductions from the memo, except those that pinned thunks need. Returns their number. With
+    /// Removes all results from the memo, except the reductions that pinned thunks need. Returns their number. With
     /// `dry_run`, removes nothing.
     pub fn clear_memo(&self, dry_run: bool) -> Result<u64, StoreError> {
         let pinned = self.reachable(self.pins()?.into_keys().collect())?;
@@ -139,6 +139,10 @@ impl Store {
         })?;
         if removed > 0 && !dry_run {
             self.inner().memo.compact(true, &|thunk| pinned.contains(&thunk.digest()))?;
+        }
+        removed += self.inner().recorded.count();
+        if !dry_run {
+            self.inner().recorded.retain(|_| false);
         }
         Ok(removed)
     }
@@ -166,14 +170,15 @@ impl Store {
         Ok(())
     }
 
-    /// Removes reductions from the log that lack some of their values.
-    fn compact_log(&self) -> Result<(), StoreError> {
+    /// Removes the results from the memo that lack some of their objects.
+    fn compact_memo(&self) -> Result<(), StoreError> {
         let memo = &self.inner().memo;
+        let here = |digest: Digest| self.inner().layout.blob(digest).exists();
+        self.inner().recorded.retain(here);
         let mut void = HashSet::new();
         let mut thunks = Vec::new();
         memo.for_each_thunk(&mut |thunk| thunks.push(thunk))?;
         for thunk in thunks {
-            let here = |digest: Digest| self.inner().layout.blob(digest).exists();
             let complete = memo
                 .reduction(thunk)?
                 .is_some_and(|found| found.values().all(|value| here(value.digest())));

@@ -1,4 +1,5 @@
-//! The memo: reductions, tombstones and pins, read from the log through the index.
+//! The memo: reductions, tombstones and pins, read from the log through the index, and the results of
+//! [`recorded`] commands.
 //!
 //! The log belongs to all processes that have the store open, and each reads it to its end. The
 //! index on disk (sled) belongs to one process, which has the lock on `index.lock`. It stores the
@@ -8,6 +9,7 @@
 
 pub(crate) mod index;
 pub(crate) mod log;
+pub(crate) mod recorded;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

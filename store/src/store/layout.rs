@@ -6,6 +6,7 @@
 //! exec/ab/cdef…-123      their executable twins, mode 0555, created on demand
 //! trees/<hex>/…          materialised trees: hard links to the two above
 //! log                    reductions, pins, tombstones           (log.lock: the appender)
+//! results  makers        objects with results of watched commands, by key and by output; may be deleted
 //! puts                   objects put by people, to be announced to others; may be deleted
 //! checksums              for verifying large objects again; may be deleted
 //! stat-cache             names of the user's files by their inodes and times; may be deleted

@@ -27,6 +27,7 @@ use crate::gc::reachability::CompleteTrees;
 use crate::gc::session::StoreSession;
 use crate::memo::Memo;
 use crate::memo::log::record::Kind;
+use crate::memo::recorded::Recorded;
 use crate::sys::{self, open_files};
 use crate::{ExportOptions, Notice, ObjectReader, ReceiveResult, StoreError, StoreOptions};
 
@@ -42,6 +43,7 @@ pub(crate) struct StoreInner {
     pub(crate) layout: Layout,
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) memo: Arc<Memo>,
+    pub(crate) recorded: Recorded,
     pub(crate) committer: Arc<Committer>,
     pub(crate) complete_trees: CompleteTrees,
     pub(crate) notices: Arc<Notices>,
@@ -90,6 +92,7 @@ impl Store {
             durable: options.durable,
         }));
         Ok(Self(Arc::new(StoreInner {
+            recorded: Recorded::open(&layout),
             layout,
             blobs,
             memo,

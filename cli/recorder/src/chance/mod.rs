@@ -116,7 +116,7 @@ impl Chance {
                 return self.draw(thread, Draw::Call(*bytes, *flags));
             }
             // mktemp(3) first looks whether its name is free.
-            SystemCall::Stat(_) | SystemCall::Identify => return,
+            SystemCall::Stat(_) | SystemCall::Identify | SystemCall::Locate => return,
             SystemCall::Open { path, flags } if is_new_only(*flags) => Some(path),
             SystemCall::Change(Change::Make(path) | Change::Move(_, path)) => Some(path),
             _ => None,

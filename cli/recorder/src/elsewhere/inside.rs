@@ -96,6 +96,7 @@ fn run() -> io::Result<ExitCode> {
     }
     let zone = environment.get(OsStr::new("TZ")).cloned();
     let mut trace = Trace::new(Box::new(Results), compares_times, zone);
+    trace.ties = crate::team::Ties::of(&environment, is_test);
     trace.supplier = Some(Supplier::new(view, user, pipes));
     if is_test {
         trace.begin_section();

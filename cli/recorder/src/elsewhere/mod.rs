@@ -55,9 +55,10 @@ use serde::{Deserialize, Serialize};
 use self::describe::Describer;
 pub use self::inside::run_if_asked;
 pub use self::only_here::OnlyHere;
-use self::only_here::{NEEDS_OWN_RUN, only_here, printable};
+pub(crate) use self::only_here::printable;
+use self::only_here::{NEEDS_OWN_RUN, only_here};
 pub use self::plan::RemotePlanner;
-use self::sharing::Sharing;
+pub(crate) use self::sharing::Sharing;
 pub(super) use self::supply::Supplier;
 use self::view::Query;
 use super::changes::{self, Change, Changes};
@@ -65,7 +66,7 @@ use super::inputs::{Inputs, Section};
 use super::manifest::{Manifest, Observations};
 use super::observation::{Observation, Status};
 use super::paths::is_writable;
-use super::{RecordedEnd, Recorder, system};
+use super::{RecordOptions, RecordedCommand, RecordedEnd, Recorder, system};
 use crate::error::BuildError;
 use crate::recorder::TOO_LONG;
 use mesh_watch::walk::steps;
@@ -213,6 +214,8 @@ pub struct RemoteCommand {
     pub refusal: Option<OnlyHere>,
     store: Store,
     key: Digest,
+    /// The command as this machine would run it.
+    source: (RecordedCommand, RecordOptions),
     sharing: Sharing,
     /// Paths that such commands have changed before.
     writable: BTreeSet<PathBuf>,
@@ -268,31 +271,35 @@ impl RemoteCommand {
             Vec::new()
         })
     }
+}
 
-    /// Checks the changes in a report, and drops those of Python's caches that this machine does not accept.
-    fn check_changes(&self, report: &mut Report) -> Result<(), OnlyHere> {
-        for (path, mut change) in std::mem::take(&mut report.changes) {
-            let place = Path::new(&path);
-            let is_new = place.symlink_metadata().is_err();
-            let is_safe = !matches!(&change, Change::Link(target, _) if !self.sharing.may_link(place, target));
-            let is_expected = self.writable.contains(place)
-                || is_new && place.ancestors().any(|above| self.writable.contains(above))
-                || !self.is_test && self.sharing.may_change(place);
-            if is_expected
-                && is_safe
-                && is_direct(place, &change, &report.changes)
-                && change.adopt()
-            {
-                report.changes.insert(path, change);
-            } else if !system::is_python_cache(place) {
-                return Err(only_here(format!(
-                    "it changed {}, which other members may not change in this way",
-                    printable(&path.to_string_lossy())
-                )));
-            }
+/// Checks the changes that another member reports, and drops those of Python's caches that this machine does not
+/// accept. Earlier runs have changed the paths in `writable`.
+pub(crate) fn check_changes(
+    changes: Changes,
+    sharing: &Sharing,
+    writable: &BTreeSet<PathBuf>,
+    is_test: bool,
+) -> Result<Changes, OnlyHere> {
+    let mut accepted = Changes::new();
+    for (path, mut change) in changes {
+        let place = Path::new(&path);
+        let is_new = place.symlink_metadata().is_err();
+        let is_safe =
+            !matches!(&change, Change::Link(target, _) if !sharing.may_link(place, target));
+        let is_expected = writable.contains(place)
+            || is_new && place.ancestors().any(|above| writable.contains(above))
+            || !is_test && sharing.may_change(place);
+        if is_expected && is_safe && is_direct(place, &change, &accepted) && change.adopt() {
+            accepted.insert(path, change);
+        } else if !system::is_python_cache(place) {
+            return Err(only_here(format!(
+                "it changed {}, which other members may not change in this way",
+                printable(&path.to_string_lossy())
+            )));
         }
-        Ok(())
     }
+    Ok(accepted)
 }
 
 /// Returns the words of a thunk's command, without those that only concern the recorder.
@@ -363,7 +370,8 @@ impl Recorder {
         // The recorder of release 0.1.0, which may have run a submitted job, did not look for chance.
         let section = report.sections.into_iter().next();
         if section.as_ref().is_some_and(|section| section.doubt.is_none()) {
-            self.manifests.add(&self.store, command.key, &manifest)?;
+            let (source, options) = &command.source;
+            self.keep(&self.lookup(source, command.key, *options), &manifest)?;
         }
         let footprint = Some(manifest.footprint(&self.store));
         Ok(Ok(RecordedEnd {
@@ -387,7 +395,8 @@ impl Recorder {
         for section in &mut report.sections {
             section.doubt = section.doubt.as_deref().map(printable);
         }
-        command.check_changes(&mut report)?;
+        report.changes =
+            check_changes(report.changes, &command.sharing, &command.writable, command.is_test)?;
         let is_fresh = command.queries > 0 || report.queries == 0;
         let mut seen = BTreeMap::new();
         for (name, observation) in std::mem::take(&mut report.seen) {

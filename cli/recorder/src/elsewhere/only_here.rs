@@ -46,6 +46,6 @@ pub(super) fn only_here(error: impl Display) -> OnlyHere {
 }
 
 /// Makes the text of another member safe for a terminal.
-pub(super) fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     text.chars().filter(|it| !it.is_control()).take(DOUBT_CHARS_MAX).collect()
 }

@@ -38,7 +38,7 @@ const SHIMS: &str = "shims";
 
 /// Rules about the files that leave this machine, and those that come back. All paths are without links.
 #[derive(Clone, Debug)]
-pub(super) struct Sharing {
+pub(crate) struct Sharing {
     /// Working directory of the command.
     directory: PathBuf,
     home: Option<PathBuf>,
@@ -58,7 +58,7 @@ pub(super) struct Sharing {
 
 impl Sharing {
     /// Returns the rules for commands in `directory`. `shared` is what the user has released.
-    pub(super) fn new(directory: &Path, shared: &[PathBuf], rule: Arc<Rule>) -> Self {
+    pub(crate) fn new(directory: &Path, shared: &[PathBuf], rule: Arc<Rule>) -> Self {
         let shared = shared.iter().filter_map(|path| directory.join(path).canonicalize().ok());
         let (shared, named) = shared.partition(|place| place.is_dir());
         let software = system::DIRECTORIES.iter().filter(|it| !CONFIGURATION.contains(it));
@@ -85,7 +85,7 @@ impl Sharing {
     }
 
     /// Adds the files that the words of a command name, and the installations of its programs.
-    pub(super) fn for_command(&self, command: &RecordedCommand) -> Self {
+    pub(crate) fn for_command(&self, command: &RecordedCommand) -> Self {
         let mut rules = Self { directory: command.directory.clone(), ..self.clone() };
         for word in &command.words {
             let path = command.directory.join(word);
@@ -164,7 +164,7 @@ impl Sharing {
     }
 
     /// Checks that the bytes of a file, or the names in a directory, may be sent.
-    pub(super) fn check_content(&self, place: &Path) -> Result<(), OnlyHere> {
+    pub(crate) fn check_content(&self, place: &Path) -> Result<(), OnlyHere> {
         let is_private = |at: &Path| {
             let is_closed = at.symlink_metadata().is_ok_and(|it| disclosure::is_closed(it.mode()));
             is_closed && !self.rule.is_public(at) || has_secret_name(at)
@@ -191,7 +191,7 @@ impl Sharing {
     }
 
     /// Checks that the size, owner and times of a file may be sent.
-    pub(super) fn check_metadata(&self, file: &Path) -> Result<(), OnlyHere> {
+    pub(crate) fn check_metadata(&self, file: &Path) -> Result<(), OnlyHere> {
         match file.parent().map(|directory| self.check_content(directory)) {
             Some(Ok(())) => Ok(()),
             _ => self.check_content(file),

@@ -45,6 +45,13 @@ pub enum TestEvent<'a> {
     Running(usize),
     /// A test does not run again.
     Concluded(TestResult),
+    /// Other members do not get the verdicts of a suite, although the project has a team.
+    Unshared {
+        /// Name of the suite.
+        suite: &'a str,
+        /// The reason.
+        reason: &'a str,
+    },
     /// No more results follow.
     Ended,
 }
@@ -64,6 +71,8 @@ pub enum Reason {
     Changed(String),
     /// Its last verdict cannot be reused, because of this doubt.
     Doubt(String),
+    /// It has no verdict here, and this sentence says why that of another member does not apply.
+    Team(String),
 }
 
 impl fmt::Display for Reason {
@@ -73,7 +82,7 @@ impl fmt::Display for Reason {
             Self::New => "no earlier run is known",
             Self::Failed => "the last run failed",
             Self::BesideFailure => "a test of the same file failed",
-            Self::Changed(text) | Self::Doubt(text) => text,
+            Self::Changed(text) | Self::Doubt(text) | Self::Team(text) => text,
         })
     }
 }

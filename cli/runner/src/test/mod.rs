@@ -11,12 +11,14 @@
 
 mod blame;
 mod event;
+mod history;
 mod kind;
 mod options;
 mod piece;
 mod record;
 mod shards;
 mod submitted;
+mod team;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -30,6 +32,7 @@ use mesh_store::Store;
 
 use self::blame::ShardEnd;
 pub use self::event::{Reason, TestError, TestEvent, TestResult};
+pub use self::history::forget;
 pub use self::kind::{SKIPPED, Verdict};
 use self::kind::{SUCCESS, Suite, Test};
 pub use self::options::TestOptions;
@@ -51,8 +54,6 @@ type Shard = (usize, Vec<usize>);
 struct SuiteRun {
     suite: Suite,
     record: Record,
-    /// The record has to be written.
-    has_changed: bool,
     /// The listing has failed, so that only the runner can tell which tests there are.
     is_unlisted: bool,
     shards: Shards,
@@ -100,22 +101,14 @@ pub async fn run(
         places.rule.prepare(&mut suite.listing.environment);
         let record = Record::of(store, &places.home, &suite.listing)?;
         let (shards, attempts) = Default::default();
-        Ok(SuiteRun {
-            suite,
-            record,
-            has_changed: false,
-            is_unlisted: false,
-            shards,
-            piece: None,
-            attempts,
-        })
+        Ok(SuiteRun { suite, record, is_unlisted: false, shards, piece: None, attempts })
     });
     let suites = suites.collect::<Result<_, BuildError>>()?;
     let pool = Runner::open(store, places).await?;
     let mut run = Run { options, store, suites, pool, events: Events(observer), code: SUCCESS };
     let ended = run.all(stage).await;
     // Verdicts are kept whatever has ended the run.
-    run.suites.iter().filter(|it| it.has_changed).try_for_each(|it| it.record.write())?;
+    run.keep_verdicts()?;
     ended.map(|()| run.pool.signalled.unwrap_or(run.code))
 }
 
@@ -143,6 +136,12 @@ impl Run<'_> {
             self.code = self.suites.first().map_or(SUCCESS, |it| it.suite.kind.empty_code());
         }
         let mut checker = InputChecker::new(self.store.clone());
+        if !self.options.no_memo
+            && self.options.repeat.is_none()
+            && !matches!(stage, Stage::Resume(..))
+        {
+            self.recall_verdicts(&selected, &mut checker);
+        }
         for (suite, positions) in selected.iter().enumerate() {
             match self.suites[suite].record.one_piece.clone() {
                 Some(reason) if matches!(stage, Stage::Submit(_)) => {
@@ -172,9 +171,8 @@ impl Run<'_> {
     /// Lists the tests of the suites whose lists may have changed.
     async fn list(&mut self) -> Result<(), TestError> {
         let mut checker = InputChecker::new(self.store.clone());
-        for (at, SuiteRun { suite, record, .. }) in self.suites.iter().enumerate() {
-            match record.listing.filter(|it| !self.options.no_memo && checker.change(it).is_none())
-            {
+        for (at, SuiteRun { suite, record, .. }) in self.suites.iter_mut().enumerate() {
+            match (!self.options.no_memo).then(|| record.recall_listing(&mut checker)).flatten() {
                 Some(inputs) => self.pool.expect(|| inputs.footprint(self.store)),
                 None => self.pool.submit(
                     task((at, Vec::new()), suite.listing.clone(), None, self.options),
@@ -205,7 +203,7 @@ impl Run<'_> {
             };
             run.record.set_tests(tests);
             run.record.listing = end.inputs.pop().and_then(Result::ok).filter(|_| end.code == 0);
-            (run.record.listing_time, run.has_changed) = (time, true);
+            run.record.listing_time = time;
         }
         Ok(())
     }
@@ -466,8 +464,7 @@ impl SuiteRun {
             run.inputs = Err("the last run was flaky".to_owned());
         }
         self.shards.measure(run.time);
-        self.record.runs.insert(self.record.tests[at].name.clone(), run);
-        self.has_changed = true;
+        self.record.add(self.record.tests[at].name.clone(), run);
         attempts
     }
 }

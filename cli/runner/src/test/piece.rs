@@ -112,7 +112,6 @@ impl Run<'_> {
             Some(inputs) => inputs,
             None => Err(end.doubt.unwrap_or_else(|| "its inputs are not known".to_owned())),
         };
-        run.has_changed = true;
         for Case { name, verdict, time, .. } in cases {
             let Attempts { runs, failures, output } =
                 piece.attempts.remove(&name).unwrap_or_default();
@@ -124,7 +123,7 @@ impl Run<'_> {
                 member: None,
                 inputs: inputs.clone(),
             };
-            run.record.runs.insert(name.clone(), last);
+            run.record.add(name.clone(), last);
             self.events.emit(TestEvent::Concluded(TestResult {
                 suite: run.suite.name.clone(),
                 name,

@@ -1,22 +1,32 @@
 //! Verdicts and durations of earlier runs.
 //!
-//! Each suite has one file in `MESH_HOME/tests`. Nothing depends on these files: without them, tests run again.
+//! Each suite has one record in the memo. Nothing depends on it: without it, tests run again.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use mesh_protocol::name::Digest;
 use mesh_recorder::{BuildError, InputChecker, Inputs, RecordOptions, RecordedCommand, Role};
-use mesh_store::Store;
+use mesh_store::{Store, files};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Reason;
 use super::kind::{Test, Verdict};
-use crate::notes;
 
-/// Maximum number of suites. The files of others are removed, the oldest first.
-const SUITES_MAX: usize = 1000;
+/// Maximum size of a record.
+const RECORD_BYTES_MAX: u64 = 256 << 20;
+
+/// Text whose digest is the key of the list of all suites, in which `mesh forget` searches.
+const SUITES: &[u8] = b"suites of mesh test";
+
+/// Maximum length of that list.
+const SUITES_MAX: usize = 4096;
+
+/// Reason for the tests of a suite whose [`Record::surroundings`] have changed.
+pub(super) const OTHER_SURROUNDINGS: &str =
+    "the environment or the limits of the process have changed";
 
 /// Variables that number a window or a login. A verdict depends on whether they are set, and not on their values.
 const SERIAL_NUMBERS: [&str; 11] = [
@@ -34,20 +44,37 @@ const SERIAL_NUMBERS: [&str; 11] = [
 ];
 
 /// Everything that is known about one suite.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Record {
+    /// Its key in the memo.
     #[serde(skip)]
-    path: PathBuf,
+    key: Option<Digest>,
     /// Digest of the environment and of all else that its commands inherit.
-    surroundings: Option<Digest>,
+    pub(super) surroundings: Option<Digest>,
     pub(super) tests: Vec<Test>,
     /// Inputs and duration of the command that listed them.
     pub(super) listing: Option<Inputs>,
     pub(super) listing_time: Duration,
     /// Reason why one command has to run all tests, whatever is known about them.
-    #[serde(default)]
     pub(super) one_piece: Option<String>,
     pub(super) runs: BTreeMap<String, LastRun>,
+    /// Tests whose last runs this member may publish.
+    pub(super) shared: BTreeSet<String>,
+    /// [Earlier states](super::history), the latest first.
+    pub(super) earlier: Vec<Self>,
+    /// Its state before this call.
+    #[serde(skip)]
+    before: Option<Box<Self>>,
+    /// Tests for which this call has found a verdict in an earlier state or in the team. True if it may be published.
+    #[serde(skip)]
+    pub(super) recalled: BTreeMap<String, bool>,
+    /// Reasons why the verdicts of other members do not apply, by test.
+    #[serde(skip)]
+    pub(super) refusals: BTreeMap<String, String>,
+    /// Tests that have run in this call.
+    #[serde(skip)]
+    pub(super) ran: BTreeSet<String>,
 }
 
 /// The last run of a test.
@@ -71,8 +98,14 @@ impl Record {
         listing: &RecordedCommand,
     ) -> Result<Self, BuildError> {
         let name = Digest::of(format!("{:?}", (&listing.directory, &listing.words)).as_bytes());
-        let path = home.join("tests").join(name.hex());
-        let mut record = Self { path: path.clone(), ..notes::read(&path) };
+        // Release 0.1.0 had a file for each suite. It is only read.
+        let released = || files::read(&home.join("tests").join(name.hex()), RECORD_BYTES_MAX).ok();
+        let mut record: Self = read(store, name)
+            .or_else(|| serde_json::from_slice(&released()?).ok())
+            .unwrap_or_default();
+        let earlier = std::mem::take(&mut record.earlier);
+        record =
+            Self { key: Some(name), earlier, before: Some(Box::new(record.clone())), ..record };
         let mut command = listing.clone();
         for name in SERIAL_NUMBERS {
             command.environment.entry(name.into()).and_modify(|value| value.clear());
@@ -81,12 +114,19 @@ impl Record {
         let surroundings = command.key_of_many(store, options)?;
         if record.surroundings.replace(surroundings) != Some(surroundings) {
             record.listing = None;
-            for run in record.runs.values_mut() {
-                run.inputs =
-                    Err("the environment or the limits of the process have changed".to_owned());
-            }
+            record.shared.clear();
+            record
+                .runs
+                .values_mut()
+                .for_each(|run| run.inputs = Err(OTHER_SURROUNDINGS.to_owned()));
         }
         Ok(record)
+    }
+
+    /// Returns the records of all suites.
+    pub(super) fn all(store: &Store) -> impl Iterator<Item = Self> {
+        let keys: Vec<Digest> = read(store, Digest::of(SUITES)).unwrap_or_default();
+        keys.into_iter().filter_map(|key| Some(Self { key: Some(key), ..read(store, key)? }))
     }
 
     /// Replaces the list of tests, and forgets those that no longer exist, or need other files.
@@ -108,6 +148,11 @@ impl Record {
         checker: &mut InputChecker,
     ) -> Option<Reason> {
         match self.runs.get(&test.name) {
+            _ if let Some(refusal) = self.refusals.get(&test.name)
+                && self.runs.get(&test.name).is_none_or(|run| run.inputs.is_err()) =>
+            {
+                Some(Reason::Team(refusal.clone()))
+            }
             None => Some(Reason::New),
             Some(run) if run.verdict == Verdict::Failed && !keeps_failures => Some(Reason::Failed),
             Some(LastRun { inputs: Err(doubt), .. }) => Some(Reason::Doubt(doubt.clone())),
@@ -128,7 +173,48 @@ impl Record {
             .collect()
     }
 
-    pub(super) fn write(&self) -> Result<(), BuildError> {
-        notes::write(&self.path, self, SUITES_MAX)
+    /// Replaces the last run of a test.
+    pub(super) fn add(&mut self, name: String, run: LastRun) {
+        self.ran.insert(name.clone());
+        self.runs.insert(name, run);
     }
+
+    /// Stores the record at the end of a call, unless that has changed nothing. With `is_shared`, the runs of this call
+    /// may be published.
+    pub(super) fn close(&mut self, store: &Store, is_shared: bool) -> Result<(), BuildError> {
+        let Some(before) = self.before.take() else { return Ok(()) };
+        let is_listed_anew = (before.listing, &before.tests) != (self.listing, &self.tests);
+        if !is_listed_anew && self.ran.is_empty() && self.recalled.is_empty() {
+            return Ok(());
+        }
+        let ran = self.ran.iter().map(|name| (name, is_shared));
+        for (name, is_shared) in self.recalled.iter().map(|(name, it)| (name, *it)).chain(ran) {
+            self.shared.remove(name);
+            self.shared.extend(is_shared.then(|| name.clone()));
+        }
+        self.shared.retain(|name| self.runs.contains_key(name));
+        self.keep_earlier(*before, store);
+        self.save(store)
+    }
+
+    pub(super) fn save(&self, store: &Store) -> Result<(), BuildError> {
+        let Some(key) = self.key else { return Ok(()) };
+        write(store, key, self)?;
+        let mut keys: Vec<Digest> = read(store, Digest::of(SUITES)).unwrap_or_default();
+        if !keys.contains(&key) {
+            keys.insert(0, key);
+            keys.truncate(SUITES_MAX);
+            write(store, Digest::of(SUITES), &keys)?;
+        }
+        Ok(())
+    }
+}
+
+fn read<T: DeserializeOwned>(store: &Store, key: Digest) -> Option<T> {
+    serde_json::from_slice(&store.read(*store.results(key).first()?, RECORD_BYTES_MAX).ok()?).ok()
+}
+
+fn write(store: &Store, key: Digest, value: &impl Serialize) -> Result<(), BuildError> {
+    let object = store.put_bytes(&serde_json::to_vec(value).unwrap_or_default())?;
+    Ok(store.set_results(key, &[object])?)
 }

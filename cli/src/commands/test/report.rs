@@ -90,6 +90,11 @@ impl<'a> Report<'a> {
             TestEvent::Due { suite, reason, tests } if explain => {
                 self.explain(suite, reason, tests)
             }
+            TestEvent::Unshared { suite, reason } if !quiet => {
+                stderr::write_line(format_args!(
+                    "mesh: the verdicts of {suite} are not shared: {reason}"
+                ));
+            }
             TestEvent::InOnePiece { suite, is_complete, reason } if !quiet => {
                 let which = if is_complete { "all" } else { "the selected" };
                 stderr::write_line(format_args!(
@@ -99,7 +104,10 @@ impl<'a> Report<'a> {
             TestEvent::Summary { text, is_in_result } if !quiet && (json || !is_in_result) => {
                 self.line.hide_for(|| stderr::write(text));
             }
-            TestEvent::Due { .. } | TestEvent::InOnePiece { .. } | TestEvent::Summary { .. } => {}
+            TestEvent::Due { .. }
+            | TestEvent::InOnePiece { .. }
+            | TestEvent::Summary { .. }
+            | TestEvent::Unshared { .. } => {}
             TestEvent::Running(count) => self.draw(count),
             TestEvent::Concluded(result) => self.add(result)?,
             TestEvent::Ended => self.close(),

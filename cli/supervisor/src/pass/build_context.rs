@@ -36,6 +36,8 @@ pub(crate) struct BuildContext {
     pub(crate) frontends: Frontends,
     /// Directory of this user's state.
     pub(super) home: PathBuf,
+    /// Runs the watched tools.
+    pub(super) recorder: mesh_recorder::Recorder,
     /// Names of tools whose calls are recorded if no model covers them.
     pub(super) watched: Vec<String>,
     /// Rule for what leaves this machine.
@@ -104,6 +106,7 @@ impl BuildContext {
             observer,
         });
         Ok(Self {
+            recorder: mesh_runner::recorder(&store, home, &options.rule),
             store,
             engine,
             workers: Workers::new(options.has_workers),

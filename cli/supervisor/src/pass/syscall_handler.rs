@@ -264,6 +264,7 @@ impl Rules<'_> {
             SystemCall::Stat(path) => self.stat(path),
             SystemCall::List { .. }
             | SystemCall::Identify
+            | SystemCall::Locate
             | SystemCall::Random(..)
             | SystemCall::Lock(_) => Requirements::default(),
             SystemCall::Change(change) => self.change(pid, change, is_runner),

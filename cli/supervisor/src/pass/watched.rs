@@ -131,7 +131,7 @@ impl Pass {
         };
         let host =
             WatchedCall { pass: Arc::clone(self), call: call.clone(), caller, streams, is_known };
-        let recorder = Recorder::new(store.clone(), &self.context.home).within(Arc::new(host));
+        let recorder = self.context.recorder.within(Arc::new(host));
         let command = self.command_of(call);
         let _runtime = self.runtime.enter();
         // A placeholder differs from the file that an earlier run has read, so no result holds while an input is one.

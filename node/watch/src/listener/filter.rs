@@ -134,6 +134,16 @@ pub fn end_with_this_thread(command: &mut Command) {
     unsafe { command.pre_exec(|| Ok(set_parent_process_death_signal(Some(Signal::KILL))?)) };
 }
 
+/// Sets the umask of a command.
+pub fn set_umask(command: &mut Command, mask: u32) {
+    let set = move || {
+        rustix::process::umask(rustix::fs::Mode::from_raw_mode(mask));
+        Ok(())
+    };
+    // SAFETY: one system call between fork and exec.
+    unsafe { command.pre_exec(set) };
+}
+
 /// Returns true if this descriptor is open, and stays so in programs that this process starts.
 pub fn is_inherited(descriptor: u32) -> bool {
     // SAFETY: this call only reads a flag, and fails for a number that is not open.
@@ -225,6 +235,7 @@ fn filter(watch: WatchedCalls, descriptors: &[u32]) -> Vec<libc::sock_filter> {
         WatchedCalls::Changes
         | WatchedCalls::ChangesAndInput
         | WatchedCalls::All
+        | WatchedCalls::AllWithIdentity
         | WatchedCalls::AllInSandbox => libc::SECCOMP_RET_USER_NOTIF,
         WatchedCalls::Opens | WatchedCalls::Executions => libc::SECCOMP_RET_ALLOW,
     };
@@ -237,7 +248,7 @@ fn filter(watch: WatchedCalls, descriptors: &[u32]) -> Vec<libc::sock_filter> {
         statement(RETURN, foreign),
     ];
     // The calls of a recorder include all handlers.
-    let is_recorder = matches!(watch, WatchedCalls::All | WatchedCalls::AllInSandbox);
+    let is_recorder = watch.is_of_recorder();
     if !is_recorder {
         program.extend(restart::filter_for_shells());
     }

@@ -35,7 +35,7 @@ pub use channel::{Channel, PATIENCE};
 pub use directory_entry::DirectoryEntry;
 pub use filter::{
     SpawnOptions, can_listen, end_with_this_thread, inherit_only_streams, is_available,
-    is_inherited, spawn, spawn_unwatched,
+    is_inherited, set_umask, spawn, spawn_unwatched,
 };
 use interruptions::{Interruptions, Running, Sight};
 use parking_lot::Mutex;
@@ -62,12 +62,20 @@ pub enum WatchedCalls {
     ChangesAndInput,
     /// Everything that a command looks at or changes: to learn what its result depends on.
     All,
-    /// The same as `All`, and calls that have another answer in a sandbox.
+    /// The same, and questions about the user and the working directory.
+    AllWithIdentity,
+    /// The same, and other calls that have another answer in a sandbox.
     AllInSandbox,
     /// Executions and opens.
     Opens,
     /// Only executions, because there are no placeholders to open.
     Executions,
+}
+
+impl WatchedCalls {
+    fn is_of_recorder(self) -> bool {
+        matches!(self, Self::All | Self::AllWithIdentity | Self::AllInSandbox)
+    }
 }
 
 /// A system call that waits for an answer.
@@ -122,7 +130,7 @@ impl Listener {
     fn new(descriptor: OwnedFd, since: Ticks, watch: WatchedCalls) -> io::Result<Self> {
         notify::hand_over_processor(&descriptor);
         let sight = match watch {
-            WatchedCalls::All => Sight::Recorder,
+            WatchedCalls::All | WatchedCalls::AllWithIdentity => Sight::Recorder,
             WatchedCalls::AllInSandbox => Sight::Sandbox,
             _ => Sight::Build,
         };

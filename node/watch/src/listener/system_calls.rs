@@ -34,6 +34,8 @@ pub enum SystemCall {
     Stat(PathBuf),
     /// Asks for its user or group, or sets it.
     Identify,
+    /// Asks for its working directory.
+    Locate,
     /// Asks for this number of random bytes, with these flags of getrandom(2).
     Random(u64, u32),
     /// Lists an open directory.
@@ -135,6 +137,7 @@ enum CallKind {
     Execute(usize),
     Stat,
     Identify,
+    Locate,
     Random,
     /// Sets a handler or a timer, which only the listener has to know.
     Signal,
@@ -335,8 +338,11 @@ const READS: &[Watched] = &[
 ];
 
 /// Calls that have another answer in a sandbox, besides those in the other lists.
-const ANSWERS: &[Watched] = &[
-    watched(libc::SYS_fstat, CallKind::Stat),
+const ANSWERS: &[Watched] = &[watched(libc::SYS_fstat, CallKind::Stat)];
+
+/// Calls that have another answer for another member.
+const IDENTITY: &[Watched] = &[
+    watched(libc::SYS_getcwd, CallKind::Locate),
     watched(libc::SYS_getuid, CallKind::Identify),
     watched(libc::SYS_geteuid, CallKind::Identify),
     watched(libc::SYS_getgid, CallKind::Identify),
@@ -416,7 +422,7 @@ pub(super) fn uses_of_descriptors() -> impl Iterator<Item = (i64, usize)> {
 
 /// Returns the calls that a filter reports.
 pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
-    let is_all = matches!(watch, WatchedCalls::All | WatchedCalls::AllInSandbox);
+    let is_all = watch.is_of_recorder();
     // A socket alone has no effect, and other calls are in a list of their own.
     let is_left_out =
         |call: &Watched| is_all && [libc::SYS_socket, libc::SYS_kill].contains(&call.number);
@@ -424,7 +430,8 @@ pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
         WatchedCalls::ChangesAndInput => &[OPENS, EXECUTIONS, CHANGES, INPUT],
         WatchedCalls::Changes => &[OPENS, EXECUTIONS, CHANGES],
         WatchedCalls::All => &[OPENS, EXECUTIONS, CHANGES, READS],
-        WatchedCalls::AllInSandbox => &[OPENS, EXECUTIONS, CHANGES, READS, ANSWERS],
+        WatchedCalls::AllWithIdentity => &[OPENS, EXECUTIONS, CHANGES, READS, IDENTITY],
+        WatchedCalls::AllInSandbox => &[OPENS, EXECUTIONS, CHANGES, READS, IDENTITY, ANSWERS],
         WatchedCalls::Opens => &[OPENS, EXECUTIONS],
         WatchedCalls::Executions => &[EXECUTIONS],
     };
@@ -438,7 +445,7 @@ pub(super) fn is_foreign(raw: &Call) -> bool {
 }
 
 fn watched_call(raw: &Call) -> Option<&'static Watched> {
-    let all = [OPENS, EXECUTIONS, CHANGES, READS, ANSWERS, LOCKS, INPUT];
+    let all = [OPENS, EXECUTIONS, CHANGES, READS, IDENTITY, ANSWERS, LOCKS, INPUT];
     all.into_iter().flatten().find(|call| call.matches(raw))
 }
 
@@ -540,6 +547,7 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
         }
         CallKind::Stat => return Some(SystemCall::Stat(path()?)),
         CallKind::Identify => return Some(SystemCall::Identify),
+        CallKind::Locate => return Some(SystemCall::Locate),
         CallKind::Random => return Some(SystemCall::Random(arguments[1], arguments[2] as u32)),
         CallKind::Signal => return None,
         CallKind::List(at) => {

@@ -11,7 +11,9 @@ use serde::Deserialize;
 use super::{Case, Kind, Suite, Test, Transcript, Verdict, followed_by, for_people};
 use crate::test::TestOptions;
 
-const DRIVER: &str = include_str!("pytest.py");
+/// The program for `python3 -c`. `ties.py` gets a namespace of its own.
+const DRIVER: &str =
+    concat!("exec(r'''", include_str!("ties.py"), "''', {})\n", include_str!("pytest.py"));
 
 /// Position of the first argument of the driver in its command.
 const MARK_AT: usize = 3;

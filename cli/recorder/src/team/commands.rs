@@ -1,0 +1,191 @@
+//! Shared results of commands and of watched build steps.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::os::fd::{AsRawFd, BorrowedFd};
+use std::path::{Path, PathBuf};
+
+use mesh_protocol::codec::Format;
+use mesh_protocol::limits;
+use mesh_protocol::name::{Digest, ThunkName};
+use serde::{Deserialize, Serialize};
+
+use super::content::SEARCHED_BYTES_MAX;
+use super::places::Places;
+use super::portable::{Context, Identity, Part, Refusal};
+use super::ties::Tie;
+use super::{Published, Team, encode};
+use crate::changes::{Change, Changes};
+use crate::descriptors::{Input, Sink};
+use crate::elsewhere::check_changes;
+use crate::manifest::{Manifest, read};
+use crate::recording::RecordingPlan;
+use crate::{RecordedCommand, system};
+
+const RESULT: Format = Format { magic: *b"\x89MSHARE\x01", bytes_max: limits::SHARED_RESULT_BYTES };
+
+/// Beginning of the tags of such results.
+const TAG: &str = "command-";
+
+/// Maximum total size of the files of a shared result.
+const OUTPUT_BYTES_MAX: u64 = 1 << 30;
+
+/// Maximum number of refusals that wait for the end of their commands.
+const REFUSALS_MAX: usize = 4096;
+
+/// A successful run of a command.
+#[derive(Serialize, Deserialize)]
+struct SharedRun {
+    identity: Identity,
+    part: Part,
+    changes: Vec<(Vec<u8>, Change)>,
+    streams: [Digest; 2],
+    input_end: Option<u64>,
+}
+
+/// A command whose results the team shares.
+pub(crate) struct SharedCommand<'a> {
+    team: &'a Team,
+    command: &'a RecordedCommand,
+    places: Places,
+    pub(crate) name: ThunkName,
+}
+
+impl Team {
+    /// Returns the shared form of a command with this standard input, or the reason why it has none.
+    pub(crate) fn command<'a>(
+        &'a self,
+        command: &'a RecordedCommand,
+        plan: &RecordingPlan,
+        stdin: BorrowedFd<'_>,
+    ) -> Result<SharedCommand<'a>, String> {
+        // A command that reads a stream is not remembered.
+        let input = match plan.input {
+            Input::File(content, position, _) => {
+                let file = std::fs::read_link(format!("/proc/self/fd/{}", stdin.as_raw_fd()));
+                let is_open = file.is_ok_and(|file| self.sharing.check_content(&file).is_ok());
+                is_open.then_some(Some((content, position))).ok_or("its input is a private file")?
+            }
+            Input::Constant | Input::Stream => None,
+        };
+        let sinks = plan.sinks.map(|sink| if sink == Sink::File { Sink::Pipe } else { sink });
+        let (places, name) = self.name(command, (input, sinks, plan.is_joined, plan.variant))?;
+        Ok(SharedCommand { team: self, command, places, name })
+    }
+}
+
+impl SharedCommand<'_> {
+    fn context(&self) -> Context<'_> {
+        Context { team: self.team, places: &self.places, is_test: false }
+    }
+
+    /// Returns a result of another member that the command would have here, with the name of that member. Earlier runs
+    /// on this machine have changed the paths in `writable`.
+    pub(crate) fn fetch(
+        &self,
+        writable: impl Fn() -> BTreeSet<PathBuf>,
+    ) -> Option<(Manifest, String)> {
+        let mut closest = None::<(Refusal, String)>;
+        for result in self.team.find(self.name) {
+            let Some(run) = read(&self.team.store, RESULT, result.object) else { continue };
+            match self.adopt(&result, run, &writable()) {
+                Ok(manifest) => return Some((manifest, result.member)),
+                Err(refusal) if closest.as_ref().is_none_or(|(it, _)| refusal.is_closer(it)) => {
+                    closest = Some((refusal, result.member));
+                }
+                Err(_) => {}
+            }
+        }
+        let mut refusals = self.team.refusals.lock();
+        if let Some((refusal, member)) = closest.filter(|_| refusals.len() < REFUSALS_MAX) {
+            refusals.insert(self.name, refusal.describe("result", &member));
+        }
+        None
+    }
+
+    /// Returns the reason why the last [`Self::fetch`] has accepted no result, if it has found any.
+    pub(crate) fn take_refusal(&self) -> Option<String> {
+        self.team.refusals.lock().remove(&self.name)
+    }
+
+    fn adopt(
+        &self,
+        result: &Published,
+        run: SharedRun,
+        writable: &BTreeSet<PathBuf>,
+    ) -> Result<Manifest, Refusal> {
+        let Team { store, sharing, exchange, .. } = self.team;
+        let unshared = |reason: &dyn ToString| Refusal::Unshared(reason.to_string());
+        run.part.check_ties(&run.identity, &Identity::of(&self.places), "")?;
+        let seen = self.context().import(&run.part)?;
+        let changes =
+            run.changes.into_iter().map(|(path, it)| Some((self.places.decode(&path)?, it)));
+        let changes = changes.collect::<Option<Changes>>();
+        let changes =
+            changes.ok_or_else(|| unshared(&"it changed a directory that is missing here"))?;
+        let changes = check_changes(changes, &sharing.for_command(self.command), writable, false);
+        let changes = changes.map_err(|reason| unshared(&reason))?;
+        let mut objects = Vec::from_iter(contents(&changes).map(|(_, it)| it).chain(run.streams));
+        if !fits(&objects, run.streams) {
+            return Err(unshared(&"its outputs are too large"));
+        }
+        store.put_bytes(&[]).map_err(|error| unshared(&error))?;
+        objects.retain(|object| !store.contains(*object));
+        if !exchange.fetch(result, &objects) {
+            return Err(unshared(&"its outputs did not arrive"));
+        }
+        let seen = seen.into_iter().map(|(path, seen)| (path.into(), seen)).collect();
+        Manifest::new(store, seen, changes, run.streams, (run.input_end, 0))
+            .map_err(|it| unshared(&it))
+    }
+
+    /// Publishes a result whose changes are on this machine, or returns the reason why it stays here.
+    pub(crate) fn share(&self, manifest: &Manifest) -> Result<(), String> {
+        let (store, streams) = (&self.team.store, [manifest.stdout, manifest.stderr]);
+        let mut changes = manifest.changes.clone();
+        changes.retain(|path, _| !system::is_python_cache(path.as_ref()));
+        if !fits(&Vec::from_iter(contents(&changes).map(|(_, it)| it)), streams) {
+            return Err("its outputs are too large".to_owned());
+        }
+        let seen = manifest.observations(store).ok_or("its inputs were collected")?;
+        let mut part =
+            self.context().export(&seen, |path| changes.contains_key(path.as_os_str()))?;
+        let variables = self.command.environment.iter();
+        let secrets = self
+            .team
+            .rule
+            .secrets(variables.filter_map(|(name, it)| name.to_str().zip(it.to_str())));
+        let files = contents(&changes).map(|(path, content)| (Some(Path::new(path)), content));
+        for (file, content) in files.chain(streams.map(|stream| (None, stream))) {
+            let bytes =
+                store.read(content, SEARCHED_BYTES_MAX).map_err(|error| error.to_string())?;
+            let has = |value: &&str| memchr::memmem::find(&bytes, value.as_bytes()).is_some();
+            if file.is_some_and(|file| self.team.sharing.check_content(file).is_err())
+                || secrets.0.keys().any(has)
+            {
+                return Err("one of its outputs is private, or outside of the project".to_owned());
+            }
+            let what = file.map_or("its output".to_owned(), |file| self.context().shown(file));
+            for tie in self.places.named_in(&bytes) {
+                part.tie(tie, format!("{what} contains it"));
+            }
+        }
+        if changes.values().any(Change::has_own_time) {
+            part.tie(Tie::Machine, "it set the time of a file".to_owned());
+        }
+        let changes = changes.into_iter().map(|(path, change)| (self.places.encode(&path), change));
+        let (identity, input_end) = (Identity::of(&self.places), manifest.input_end);
+        let run = SharedRun { identity, part, changes: changes.collect(), streams, input_end };
+        self.team.publish(self.name, TAG, &encode(RESULT, &run)?).map_err(|error| error.to_string())
+    }
+}
+
+/// Returns the regular files among some changes, with their contents.
+fn contents(changes: &Changes) -> impl Iterator<Item = (&OsString, Digest)> {
+    changes.iter().filter_map(|(path, change)| Some((path, change.content()?)))
+}
+
+fn fits(files: &[Digest], streams: [Digest; 2]) -> bool {
+    files.iter().fold(0, |sum, file| file.length.saturating_add(sum)) <= OUTPUT_BYTES_MAX
+        && streams.iter().all(|stream| stream.length <= limits::STREAM_BYTES)
+}

@@ -1,0 +1,210 @@
+//! Shared verdicts. One result has all tests of a suite that a member has run itself, so that a suite costs one look-up.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use mesh_protocol::codec::Format;
+use mesh_protocol::limits;
+use mesh_protocol::name::{Digest, ThunkName};
+use mesh_protocol::records::KEPT_RESULT;
+use serde::{Deserialize, Serialize};
+
+use super::places::Places;
+use super::portable::{Context, Identity, Part, Refusal};
+use super::ties::Tie;
+use super::{Team, encode};
+use crate::elsewhere::printable;
+use crate::manifest::{put_observations, read, read_observations};
+use crate::{BuildError, Inputs, RecordedCommand};
+
+const VERDICTS: Format =
+    Format { magic: *b"\x89MVERDS\x01", bytes_max: limits::SHARED_RESULT_BYTES };
+
+/// The last run of a test on behalf of this member, which did not fail.
+#[derive(Clone, Copy, Debug)]
+pub struct OwnVerdict<'a> {
+    /// Name of the test.
+    pub name: &'a str,
+    /// Text that tells it from other tests of this name, such as its file or its command.
+    pub source: &'a str,
+    /// True if it was skipped.
+    pub is_skipped: bool,
+    /// Its duration.
+    pub time: Duration,
+    /// Its inputs, or the reason why they are not known.
+    pub inputs: &'a Result<Inputs, String>,
+}
+
+/// A verdict of another member that holds here.
+#[derive(Clone, Debug)]
+pub struct TeamVerdict {
+    /// Name of that member.
+    pub member: String,
+    /// True if the test was skipped. Otherwise, it has passed.
+    pub is_skipped: bool,
+    /// Its duration.
+    pub time: Duration,
+    /// The inputs that it would have here.
+    pub inputs: Inputs,
+}
+
+/// The verdicts of one member at one time.
+#[derive(Serialize, Deserialize)]
+struct Snapshot {
+    identity: Identity,
+    parts: Vec<Part>,
+    /// By the digest of name and source.
+    tests: BTreeMap<Digest, Shared>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Shared {
+    is_skipped: bool,
+    time: Duration,
+    /// Positions of its parts, or the reason why other members have to run it.
+    parts: Result<[u32; 2], String>,
+}
+
+/// The verdicts that other members have published for a suite.
+pub struct TeamVerdicts<'t> {
+    team: &'t Team,
+    places: Places,
+    identity: Identity,
+    snapshots: Vec<(String, Snapshot)>,
+    /// Own observations for the parts that were compared, by the positions of snapshot and part.
+    compared: BTreeMap<(usize, u32), Result<Digest, Refusal>>,
+}
+
+impl std::fmt::Debug for TeamVerdicts<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.places.fmt(f)
+    }
+}
+
+fn id_of(places: &Places, name: &str, source: &str) -> Digest {
+    Digest::of(&[name.as_bytes(), &[0xff], &places.encode(source.as_ref())].concat())
+}
+
+impl Team {
+    /// Returns the shared key of the suite that a command lists, or the reason why it has none.
+    pub fn name_of_suite(&self, listing: &RecordedCommand) -> Result<ThunkName, String> {
+        Ok(self.name(listing, KEPT_RESULT)?.1)
+    }
+
+    /// Looks up the verdicts for the suite that a command lists.
+    pub fn verdicts(&self, listing: &RecordedCommand) -> Option<TeamVerdicts<'_>> {
+        let (places, name) = self.name(listing, KEPT_RESULT).ok()?;
+        // A dishonest member cannot fill the memory with many results of the largest size.
+        let mut bytes = 0;
+        let found = self.find(name).into_iter().take_while(|it| {
+            bytes += it.object.length;
+            bytes <= 4 * limits::SHARED_RESULT_BYTES
+        });
+        let snapshots =
+            found.filter_map(|it| Some((it.member, read(&self.store, VERDICTS, it.object)?)));
+        Some(TeamVerdicts {
+            team: self,
+            identity: Identity::of(&places),
+            places,
+            snapshots: snapshots.collect(),
+            compared: BTreeMap::new(),
+        })
+    }
+
+    /// Publishes verdicts of the suite that a command lists.
+    pub fn share_verdicts<'a>(
+        &self,
+        listing: &RecordedCommand,
+        verdicts: impl Iterator<Item = OwnVerdict<'a>>,
+    ) -> Result<(), BuildError> {
+        let Ok((places, name)) = self.name(listing, KEPT_RESULT) else { return Ok(()) };
+        let context = Context { team: self, places: &places, is_test: true };
+        let (mut parts, mut positions) = (Vec::new(), BTreeMap::new());
+        let mut position_of = |object: Digest| {
+            let export = || {
+                let seen =
+                    read_observations(&self.store, object).ok_or("its inputs were collected")?;
+                let part = context.export(&seen, |_| false)?;
+                let at = parts.iter().position(|known| *known == part).unwrap_or(parts.len());
+                parts.extend((at == parts.len()).then_some(part));
+                Ok::<_, String>(at as u32)
+            };
+            positions.entry(object).or_insert_with(export).clone()
+        };
+        let tests = verdicts.map(|OwnVerdict { name, source, is_skipped, time, inputs }| {
+            let parts = inputs.clone().and_then(|inputs| {
+                let [first, own] = inputs.parts();
+                Ok([position_of(first)?, position_of(own)?])
+            });
+            (id_of(&places, name, source), Shared { is_skipped, time, parts })
+        });
+        let tests = BTreeMap::from_iter(tests);
+        // The verdicts of a suite that exceeds the limit stay here.
+        let is_empty = tests.is_empty();
+        let snapshot =
+            encode(VERDICTS, &Snapshot { identity: Identity::of(&places), parts, tests });
+        snapshot
+            .ok()
+            .filter(|_| !is_empty)
+            .map_or(Ok(()), |it| self.publish(name, KEPT_RESULT, &it))
+    }
+}
+
+impl TeamVerdicts<'_> {
+    /// Returns a verdict of a test that holds here, or else a sentence about the one that comes closest.
+    pub fn of(&mut self, name: &str, source: &str) -> Option<Result<TeamVerdict, String>> {
+        let (id, mut closest) = (id_of(&self.places, name, source), None::<(Refusal, usize)>);
+        for at in 0..self.snapshots.len() {
+            match self.check(at, id, name) {
+                Some(Ok(verdict)) => return Some(Ok(verdict)),
+                Some(Err(refusal))
+                    if closest.as_ref().is_none_or(|(it, _)| refusal.is_closer(it)) =>
+                {
+                    closest = Some((refusal, at));
+                }
+                _ => {}
+            }
+        }
+        closest.map(|(refusal, at)| Err(refusal.describe("verdict", &self.snapshots[at].0)))
+    }
+
+    fn check(&mut self, at: usize, id: Digest, name: &str) -> Option<Result<TeamVerdict, Refusal>> {
+        let (member, Snapshot { identity, parts, tests }) = &self.snapshots[at];
+        let Shared { is_skipped, time, parts: positions } = tests.get(&id)?;
+        let positions = match positions {
+            Ok(positions) => positions,
+            Err(reason) => return Some(Err(Refusal::Unshared(printable(reason)))),
+        };
+        let [first, own] = positions.map(|position| parts.get(position as usize));
+        let (first, own) = (first?, own?);
+        let context = Context { team: self.team, places: &self.places, is_test: true };
+        let mut import = |position: u32, part: &Part| {
+            let compare = || {
+                let stored = put_observations(&self.team.store, &context.import(part)?);
+                stored.map_err(|error| Refusal::Unshared(error.to_string()))
+            };
+            self.compared.entry((at, position)).or_insert_with(compare).clone()
+        };
+        let mut check = || {
+            for part in [first, own] {
+                part.check_ties(identity, &self.identity, function_of(name))?;
+            }
+            // No file shows why a test was skipped.
+            if *is_skipped
+                && [Tie::User, Tie::Machine].iter().any(|it| identity.differs(&self.identity, *it))
+            {
+                return Err(Refusal::Tied(Tie::User, "it was skipped".to_owned()));
+            }
+            let inputs =
+                Inputs::of_parts([import(positions[0], first)?, import(positions[1], own)?]);
+            Ok(TeamVerdict { member: member.clone(), is_skipped: *is_skipped, time: *time, inputs })
+        };
+        Some(check())
+    }
+}
+
+/// Returns the name of the function in the name of a test, without its class and its parameters.
+fn function_of(test: &str) -> &str {
+    let (_, rest) = test.split_once("::").unwrap_or(("", test));
+    rest.split('[').next().and_then(|path| path.rsplit("::").next()).unwrap_or(rest)
+}

@@ -1,0 +1,42 @@
+//! The exchange of shared results through the node of this machine.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mesh_node::control::{Reply, Request, ask};
+use mesh_protocol::disclosure::Rule;
+use mesh_protocol::limits;
+use mesh_protocol::name::{Digest, ThunkName};
+use mesh_recorder::Recorder;
+use mesh_recorder::team::{Exchange, Published};
+use mesh_store::Store;
+
+/// Returns a recorder that shares results with the team, if the rule allows it.
+pub fn recorder(store: &Store, home: &Path, rule: &Arc<Rule>) -> Recorder {
+    Recorder::new(store.clone(), home).sharing(rule, Box::new(ThroughNode(home.to_owned())))
+}
+
+/// The node of a home. Without one, or with one of release 0.1.0, nothing is found.
+#[derive(Debug)]
+struct ThroughNode(PathBuf);
+
+impl Exchange for ThroughNode {
+    fn find(&self, name: ThunkName) -> Vec<Published> {
+        let Ok(Some(Reply::Results(all))) = ask(&self.0, &Request::FindResults(name)) else {
+            return Vec::new();
+        };
+        all.into_iter().map(|(peer, member, object)| Published { peer, member, object }).collect()
+    }
+
+    fn fetch(&self, result: &Published, objects: &[Digest]) -> bool {
+        objects.chunks(limits::STORED_NAMES).all(|some| {
+            let request = Request::FetchFrom(result.peer, some.to_vec());
+            matches!(ask(&self.0, &request), Ok(Some(Reply::Done)))
+        })
+    }
+
+    fn announce(&self, name: ThunkName, is_urgent: bool) {
+        // A node that starts later finds the results in the store.
+        let _ = ask(&self.0, &Request::PublishResults { name, is_urgent });
+    }
+}

@@ -1,0 +1,138 @@
+"""Tells mesh when a project's own code asks for its path, its home or its user. Runs before the driver of pytest.
+
+pytest asks for all of them in every session, so that system calls show nothing. A verdict with such a *tie* is valid
+only for members that have the same. This file reports a tie by looking at a path below /.mesh/team/.
+"""
+
+import dis
+import os
+import sys
+from collections.abc import Callable, Iterator
+from types import CodeType, FrameType
+from typing import Any, Optional
+
+#: Functions whose results differ between members.
+FUNCTIONS = {
+    "path": ["getcwd", "getcwdb"],
+    "user": ["getuid", "geteuid", "getgid", "getegid", "getresuid", "getgroups", "getlogin"],
+}
+
+#: Names with which code gets such a value without a call that could be replaced.
+NAMES = {
+    "path": "__file__ __path__ __spec__ co_filename getfile getsourcefile rootdir rootpath inipath startpath "
+    "invocation_dir invocation_params sys.path sys.prefix request.path request.fspath node.path node.fspath",
+    "user": "st_uid st_gid",
+    "machine": "gethostname platform.node st_ino",
+}
+
+#: Packages that run tests. Their own questions do not count.
+RUNNERS = ("_pytest", "pytest", "pluggy", "__main__", "_frozen_importlib")
+
+
+class Ties:
+    def __init__(self, root: str) -> None:
+        self.root = root
+        self.names = {name: kind for kind, names in NAMES.items() for name in names.split()}
+        for kind, place in (("home", os.environ.get("HOME", "/")), ("path", root)):
+            variables = (name for name, value in os.environ.items() if len(place) > 1 and place in value)
+            self.names.update((name, kind) for name in variables if not name.endswith("PATH"))
+
+    def install(self) -> None:
+        for kind, names in FUNCTIONS.items():
+            for name in names:
+                setattr(os, name, self.reporting(getattr(os, name), kind))
+        os.path.expanduser = self.reporting(os.path.expanduser, "home")
+        sys.addaudithook(self.audit)
+
+    def report(self, kind: str, test: str, code: CodeType, what: str) -> None:
+        os.access(f"/.mesh/team/{kind}\n{test}\n{code.co_filename.removeprefix(self.root + '/')} {what}", os.F_OK)
+
+    def is_own(self, code: CodeType) -> bool:
+        return code.co_filename.startswith(f"{self.root}/") and "/site-packages/" not in code.co_filename
+
+    def reporting(self, function: Callable[..., Any], kind: str) -> Callable[..., Any]:
+        def call(*arguments: Any, **named: Any) -> Any:
+            result = function(*arguments, **named)
+            # A temporary directory is no place of the project, and most paths have no tilde.
+            is_plain = kind == "path" and self.root not in os.fsdecode(result)
+            is_plain = is_plain or kind == "home" and bool(arguments) and result == os.fspath(arguments[0])
+            if not is_plain:
+                self.blame(kind, function.__name__, sys._getframe(1))
+            return result
+
+        call.__name__, call.__qualname__, call.__doc__ = function.__name__, function.__qualname__, function.__doc__
+        return call
+
+    def blame(self, kind: str, function: str, caller: FrameType) -> None:
+        """Reports a call if the project has made it, by itself or through a library."""
+        own = []
+        frame: Optional[FrameType] = caller
+        while frame and str(frame.f_globals.get("__name__")).partition(".")[0] not in RUNNERS:
+            if frame.f_code.co_filename.startswith("<frozen importlib"):
+                break
+            own += [frame] * self.is_own(frame.f_code)
+            frame = frame.f_back
+        if own and not (own[0] is caller and only_returns_there(caller)):
+            # "FILE::CLASS::FUNCTION[PARAMETERS] (PHASE)"
+            test = os.environ.get("PYTEST_CURRENT_TEST", "").partition("::")[2].rpartition(" (")[0]
+            test = "" if any(map(may_keep, own)) else test.partition("[")[0].rpartition("::")[2]
+            self.report(kind, test, own[0].f_code, f"calls {function}")
+
+    def audit(self, event: str, arguments: tuple[Any, ...]) -> None:
+        if event == "exec" and isinstance(arguments[0], CodeType) and self.is_own(arguments[0]):
+            self.search(arguments[0])
+
+    def search(self, module: CodeType) -> None:
+        """Reports the names in a module. Those in a test function that nothing else uses concern only that test."""
+        functions = list(codes_in(module, ""))
+        used = {name for code, _ in functions if is_function(code) for name in code.co_names + code.co_varnames}
+        for code, outermost in functions:
+            is_test = outermost.startswith("test") and outermost not in used and "conftest" not in code.co_filename
+            for name in sorted(self.names.keys() & names_in(code)):
+                self.report(self.names[name], outermost if is_test else "", code, f"uses {name}")
+
+
+def is_function(code: CodeType) -> bool:
+    """Returns false for the body of a module or a class (`CO_OPTIMIZED`)."""
+    return bool(code.co_flags & 1)
+
+
+def codes_in(code: CodeType, outermost: str) -> Iterator[tuple[CodeType, str]]:
+    """Yields some code and all that it defines, each with the name of the outermost function around it."""
+    outermost = outermost or code.co_name * is_function(code)
+    yield code, outermost
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield from codes_in(inner, outermost)
+
+
+def names_in(code: CodeType) -> set[str]:
+    """Returns the names and texts in some code, and the attributes for paths together with their objects."""
+    # Arguments of `getattr`, and names of variables.
+    texts = (text for text in code.co_consts if isinstance(text, str) and (text.startswith("__") or text.isupper()))
+    names = {*code.co_names, *texts}
+    if names & {"path", "fspath", "prefix", "node"} and {*names, *code.co_varnames} & {"sys", "request", "node", "platform"}:
+        words = [it.argval[-1] if isinstance(it.argval, tuple) and it.argval else it.argval for it in dis.get_instructions(code)]
+        names.update(f"{one}.{other}" for one, other in zip(words, words[1:]) if isinstance(other, str))
+    return names
+
+
+def only_returns_there(frame: FrameType) -> bool:
+    """Returns true if the result of the current call goes into a local variable that is only passed to `chdir`."""
+    steps = [it for it in dis.get_instructions(frame.f_code) if it.opname != "PUSH_NULL"]
+    store = next((it for it in steps if it.offset > frame.f_lasti), None)
+    if not store or store.opname != "STORE_FAST":
+        return False
+    uses = [at for at, it in enumerate(steps) if "LOAD_FAST" in it.opname and store.argval in it.argrepr.split(", ")]
+    return all(steps[at - 1].argval == "chdir" and "CALL" in steps[at + 1].opname for at in uses)
+
+
+def may_keep(frame: FrameType) -> bool:
+    """Returns true if a call may keep its result for later tests: in a module, a global variable or a cache."""
+    code = frame.f_code
+    is_cached = hasattr(frame.f_globals.get(code.co_name), "cache_info")
+    return not is_function(code) or is_cached or dis.opmap["STORE_GLOBAL"] in code.co_code[::2]
+
+
+if "MESH_PROJECT_ROOT" in os.environ:
+    Ties(os.environ["MESH_PROJECT_ROOT"]).install()

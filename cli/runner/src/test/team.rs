@@ -1,0 +1,125 @@
+//! Verdicts that outlast a call: those in the memo, and those from and for other members of the project's team.
+
+use mesh_recorder::team::{OwnVerdict, Team};
+use mesh_recorder::{BuildError, InputChecker, RecordedCommand};
+use mesh_store::Store;
+
+use super::kind::{Test, Verdict};
+use super::record::{LastRun, OTHER_SURROUNDINGS, Record};
+use super::{Run, SuiteRun, TestEvent};
+
+/// Number of suites that wait for other members at the same time.
+const SUITES_AT_ONCE: usize = 16;
+
+impl Run<'_> {
+    /// Finds verdicts that hold for the selected tests, first in earlier states and then in the team.
+    pub(super) fn recall_verdicts(&mut self, selected: &[Vec<usize>], checker: &mut InputChecker) {
+        let mut suites = Vec::from_iter(self.suites.iter_mut().map(SuiteRun::shared).zip(selected));
+        suites
+            .iter_mut()
+            .for_each(|(suite, positions)| suite.record.recall_verdicts(positions, checker));
+        if let Some(team) = self.pool.recorder.team() {
+            for_each(&mut suites, |(suite, positions)| suite.fetch(team, self.store, positions));
+        }
+    }
+
+    /// Stores the records, and publishes the suites of which tests have run.
+    pub(super) fn keep_verdicts(&mut self) -> Result<(), BuildError> {
+        let team = self.pool.recorder.team();
+        let mut new = Vec::new();
+        for run in &mut self.suites {
+            let key = team.map(|team| team.name_of_suite(&run.suite.listing));
+            run.record.close(self.store, key.as_ref().is_some_and(Result::is_ok))?;
+            match key.filter(|_| !run.record.ran.is_empty()) {
+                Some(Ok(_)) => new.push(run.shared()),
+                Some(Err(reason)) => drop(
+                    self.events
+                        .emit(TestEvent::Unshared { suite: &run.suite.name, reason: &reason }),
+                ),
+                None => {}
+            }
+        }
+        let Some(team) = team else { return Ok(()) };
+        for_each(&mut new, |suite| suite.publish(team)).into_iter().collect()
+    }
+}
+
+/// Calls `work` for many suites at a time, because each waits for the network.
+fn for_each<T: Send, R: Send>(suites: &mut [T], work: impl Fn(&mut T) -> R + Sync) -> Vec<R> {
+    let some = suites.chunks_mut(SUITES_AT_ONCE).flat_map(|some| {
+        std::thread::scope(|scope| {
+            let threads = Vec::from_iter(some.iter_mut().map(|suite| scope.spawn(|| work(suite))));
+            let results = threads.into_iter().map(|thread| thread.join());
+            Vec::from_iter(
+                results.map(|it| it.unwrap_or_else(|panic| std::panic::resume_unwind(panic))),
+            )
+        })
+    });
+    some.collect()
+}
+
+/// The parts of a suite that concern the team.
+struct SharedSuite<'a> {
+    record: &'a mut Record,
+    listing: &'a RecordedCommand,
+}
+
+impl SuiteRun {
+    fn shared(&mut self) -> SharedSuite<'_> {
+        SharedSuite { record: &mut self.record, listing: &self.suite.listing }
+    }
+}
+
+fn source_of(test: &Test) -> &str {
+    test.file.as_deref().unwrap_or_default()
+}
+
+impl SharedSuite<'_> {
+    /// Adopts the verdicts of other members for the tests at these positions that would run, and notes why others
+    /// do not apply.
+    fn fetch(&mut self, team: &Team, store: &Store, positions: &[usize]) {
+        let (record, mut checker) = (&mut *self.record, InputChecker::new(store.clone()));
+        // A failure or a doubt on this machine counts more than a pass on another one.
+        let is_open =
+            |at: &&usize| match record.runs.get(&record.tests[**at].name).map(|it| &it.inputs) {
+                Some(Ok(inputs)) => checker.change(inputs).is_some(),
+                Some(Err(doubt)) => doubt == OTHER_SURROUNDINGS,
+                None => true,
+            };
+        let open = Vec::from_iter(positions.iter().filter(is_open));
+        let is_wanted = !open.is_empty() && record.one_piece.is_none();
+        let Some(mut verdicts) = is_wanted.then(|| team.verdicts(self.listing)).flatten() else {
+            return;
+        };
+        for test in open.into_iter().map(|at| &record.tests[*at]) {
+            match verdicts.of(&test.name, source_of(test)) {
+                Some(Ok(found)) => {
+                    let run = LastRun {
+                        verdict: if found.is_skipped { Verdict::Skipped } else { Verdict::Passed },
+                        time: found.time,
+                        output: String::new(),
+                        member: Some(found.member),
+                        inputs: Ok(found.inputs),
+                    };
+                    record.runs.insert(test.name.clone(), run);
+                    record.recalled.insert(test.name.clone(), false);
+                }
+                Some(Err(refusal)) => drop(record.refusals.insert(test.name.clone(), refusal)),
+                None => {}
+            }
+        }
+    }
+
+    /// Publishes the verdicts that may be shared.
+    fn publish(&self, team: &Team) -> Result<(), BuildError> {
+        let tests = self.record.tests.iter().filter(|test| self.record.shared.contains(&test.name));
+        let verdicts = tests.filter_map(|test| {
+            let run =
+                self.record.runs.get(&test.name).filter(|it| it.verdict != Verdict::Failed)?;
+            let (name, source, is_skipped) =
+                (&*test.name, source_of(test), run.verdict == Verdict::Skipped);
+            Some(OwnVerdict { name, source, is_skipped, time: run.time, inputs: &run.inputs })
+        });
+        team.share_verdicts(self.listing, verdicts)
+    }
+}

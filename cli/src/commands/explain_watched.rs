@@ -1,0 +1,80 @@
+//! `mesh explain` for a file that a watched command has made.
+
+use std::path::{Path, PathBuf};
+
+use mesh_recorder::{Maker, Source, Standing};
+use serde_json::{Value, json};
+
+use super::print_line;
+use crate::error::CliError;
+
+/// Maximum number of paths in a list for people.
+const SHOWN: usize = 20;
+
+/// Returns the value of the key `command`.
+pub(super) fn json_of(maker: &Maker, standing: &Standing) -> Value {
+    let texts = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|it| it.display().to_string()));
+    json!({
+        "argv": Vec::from_iter(maker.words.iter().map(|word| word.to_string_lossy())),
+        "directory": maker.directory.to_string_lossy(),
+        "reused": !matches!(maker.source, Source::Ran(_)),
+        "member": if let Source::Team(member) = &maker.source { Some(member) } else { None },
+        "unshared": if let Source::Ran(reason) = &maker.source { reason.as_ref() } else { None },
+        "differences": standing.differences.as_deref().map(texts),
+        "current": standing.is_current,
+        "changed": texts(&standing.changed),
+    })
+}
+
+/// Prints the command, and the origin of its result.
+pub(super) fn print_command(maker: &Maker) -> Result<(), CliError> {
+    let what = match maker.source {
+        Source::Ran(_) => "The command ran",
+        Source::Memo | Source::Team(_) => "The result of the command was reused",
+    };
+    print_line(format_args!("{what}, in {}:", maker.directory.display()))?;
+    print_line(format_args!("  {}", maker.words.join(" ".as_ref()).display()))
+}
+
+/// Prints why the command ran, and what its next call would do.
+pub(super) fn print_reasons(
+    maker: &Maker,
+    standing: &Standing,
+    file: &Path,
+) -> Result<(), CliError> {
+    match (&maker.source, &standing.differences) {
+        (Source::Team(member), _) => print_line(format_args!("The result is that of {member}."))?,
+        (Source::Ran(_), Some(paths)) if !paths.is_empty() => {
+            print_paths("These inputs differ from its previous run:", paths)?;
+        }
+        _ => {}
+    }
+    if let Source::Ran(Some(reason)) = &maker.source {
+        print_line(format_args!("In the team, {reason}."))?;
+    }
+    if standing.is_current {
+        print_line("The next call would reuse its result.")
+    } else if standing.changed.is_empty() {
+        print_line(format_args!(
+            "The next call would run: the memo no longer has {}.",
+            file.display()
+        ))
+    } else {
+        print_paths(
+            "The next call would run, because these inputs have changed:",
+            &standing.changed,
+        )
+    }
+}
+
+fn print_paths(heading: &str, paths: &[PathBuf]) -> Result<(), CliError> {
+    print_line(heading)?;
+    paths
+        .iter()
+        .take(SHOWN)
+        .try_for_each(|path| print_line(format_args!("  {}", path.display())))?;
+    match paths.len().saturating_sub(SHOWN) {
+        0 => Ok(()),
+        more => print_line(format_args!("  and {more} more (see --json)")),
+    }
+}

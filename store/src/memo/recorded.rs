@@ -1,0 +1,135 @@
+//! The part of the memo for watched commands and tests.
+//!
+//! A thunk has one result. A command has one for each state of the files that it reads, so its key leads to a list of
+//! objects. These are collected like any others, and their entries with them.
+//!
+//! The entries are in a [`Table`] instead of the log, which most processes read into memory: a million commands cost
+//! no memory and no `fsync`, and delay no build. A lost entry only makes a command run again.
+
+use std::io;
+use std::path::Path;
+
+use mesh_protocol::limits;
+use mesh_protocol::name::Digest;
+
+use super::log::record::{DIGEST_BYTES, digest_bytes, digest_from};
+use crate::Store;
+use crate::blob::table::{Key, Table};
+use crate::store::error::{Context, StoreError};
+use crate::store::layout::Layout;
+
+/// Number of buckets. A table then has room for 262,144 entries in 16 MiB.
+const BUCKETS: u16 = 16 * 1024;
+
+type Objects = Table<DIGEST_BYTES, 16>;
+
+/// Results by the keys of their commands, and descriptions of commands by the files that they have made.
+#[derive(Debug)]
+pub(crate) struct Recorded {
+    results: Objects,
+    makers: Objects,
+}
+
+impl Recorded {
+    pub(crate) fn open(layout: &Layout) -> Self {
+        Self {
+            results: Table::at(layout.path("results")),
+            makers: Table::at(layout.path("makers")),
+        }
+    }
+
+    /// Returns the number of results.
+    pub(crate) fn count(&self) -> u64 {
+        self.results.retain(|_| true)
+    }
+
+    /// Removes the entries whose objects `keep` refuses.
+    pub(crate) fn retain(&self, keep: impl Fn(Digest) -> bool) {
+        for table in [&self.results, &self.makers] {
+            table.retain(|value| digest_from(value).is_some_and(&keep));
+        }
+    }
+}
+
+fn with_key<T>(subject: &Digest, rank: usize, take: impl FnOnce(&Key<'_>) -> T) -> T {
+    let [first, second, ..] = subject.sha256;
+    // Neighbouring buckets share a block of the disk.
+    let bucket = u16::from_le_bytes([first, second]).wrapping_add(rank as u16) % BUCKETS;
+    take(&Key { bucket, subject: &[&subject.sha256[..], &[rank as u8]].concat(), version: &[] })
+}
+
+fn subject_of(file: &Path) -> Digest {
+    Digest::of(file.as_os_str().as_encoded_bytes())
+}
+
+impl Store {
+    /// Returns the objects with the results of a command, the latest first. They may have been collected.
+    pub fn results(&self, key: Digest) -> Vec<Digest> {
+        let table = &self.inner().recorded.results;
+        let at = |rank| digest_from(&with_key(&key, rank, |key| table.get(key))?);
+        (0..limits::RESULTS_KEPT).filter_map(at).collect()
+    }
+
+    /// Makes an object the latest result of a command, in place of the oldest one if there are too many.
+    pub fn add_result(&self, key: Digest, result: Digest) -> Result<(), StoreError> {
+        let mut all = self.results(key);
+        if all.first() == Some(&result) {
+            return Ok(());
+        }
+        all.retain(|known| *known != result);
+        all.insert(0, result);
+        self.set_results(key, &all)
+    }
+
+    /// Replaces the results of a command by the first [`limits::RESULTS_KEPT`] of these.
+    pub fn set_results(&self, key: Digest, results: &[Digest]) -> Result<(), StoreError> {
+        let table = &self.inner().recorded.results;
+        let set = |rank| -> io::Result<()> {
+            with_key(&key, rank, |key| match results.get(rank) {
+                Some(result) => table.try_set(key, &digest_bytes(*result)),
+                None => table.remove(key),
+            })
+        };
+        (0..limits::RESULTS_KEPT).try_for_each(set).with_path("write", table.path())
+    }
+
+    /// Returns the object that describes the last command that has made a file.
+    pub fn maker(&self, file: &Path) -> Option<Digest> {
+        digest_from(&with_key(&subject_of(file), 0, |key| self.inner().recorded.makers.get(key))?)
+    }
+
+    /// Records the object that describes the command that has made a file.
+    pub fn set_maker(&self, file: &Path, maker: Digest) {
+        let table = &self.inner().recorded.makers;
+        with_key(&subject_of(file), 0, |key| table.set(key, &digest_bytes(maker)));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::StoreOptions;
+
+    #[test]
+    fn a_command_has_its_latest_results_as_long_as_the_store_has_their_objects() {
+        let home = tempfile::tempdir().unwrap();
+        let [store, other] = [(); 2].map(|()| Store::open(StoreOptions::new(home.path())).unwrap());
+        let (key, result) = (Digest::of(b"command"), |number: u8| Digest::of(&[number]));
+        for number in (0..10).chain([5]) {
+            store.add_result(key, result(number)).unwrap();
+        }
+        assert_eq!(other.results(key), [5, 9, 8, 7, 6, 4, 3, 2].map(result));
+        assert_eq!(other.results(Digest::of(b"another")), []);
+
+        store.set_maker("/a".as_ref(), result(9));
+        store.set_maker("/b".as_ref(), result(3));
+        store.inner().recorded.retain(|object| object != result(9));
+        assert_eq!(other.results(key), [5, 8, 7, 6, 4, 3, 2].map(result));
+        assert_eq!(["/a", "/b"].map(|it| other.maker(it.as_ref())), [None, Some(result(3))]);
+
+        store.add_result(key, result(2)).unwrap();
+        assert_eq!(other.results(key), [2, 5, 8, 7, 6, 4, 3].map(result));
+        assert_eq!(store.clear_memo(false).unwrap(), 7);
+        assert_eq!((other.results(key), other.maker("/b".as_ref())), (vec![], None));
+    }
+}
