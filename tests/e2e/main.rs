@@ -78,6 +78,7 @@ mod submitted;
 mod suite_reports;
 mod suites;
 mod surroundings;
+mod team;
 mod terminal;
 mod tidy;
 mod toolchains;

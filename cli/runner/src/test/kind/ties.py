@@ -8,6 +8,7 @@ import dis
 import os
 import sys
 from collections.abc import Callable, Iterator
+from os import access, fsdecode, fspath  # Tests may replace those of the module.
 from types import CodeType, FrameType
 from typing import Any, Optional
 
@@ -45,7 +46,7 @@ class Ties:
         sys.addaudithook(self.audit)
 
     def report(self, kind: str, test: str, code: CodeType, what: str) -> None:
-        os.access(f"/.mesh/team/{kind}\n{test}\n{code.co_filename.removeprefix(self.root + '/')} {what}", os.F_OK)
+        access(f"/.mesh/team/{kind}\n{test}\n{code.co_filename.removeprefix(self.root + '/')} {what}", os.F_OK)
 
     def is_own(self, code: CodeType) -> bool:
         return code.co_filename.startswith(f"{self.root}/") and "/site-packages/" not in code.co_filename
@@ -54,8 +55,8 @@ class Ties:
         def call(*arguments: Any, **named: Any) -> Any:
             result = function(*arguments, **named)
             # A temporary directory is no place of the project, and most paths have no tilde.
-            is_plain = kind == "path" and self.root not in os.fsdecode(result)
-            is_plain = is_plain or kind == "home" and bool(arguments) and result == os.fspath(arguments[0])
+            is_plain = kind == "path" and self.root not in fsdecode(result)
+            is_plain = is_plain or kind == "home" and bool(arguments) and result == fspath(arguments[0])
             if not is_plain:
                 self.blame(kind, function.__name__, sys._getframe(1))
             return result
