@@ -91,28 +91,28 @@ fn pair<'m>(members: &'m TestMesh, files: &[(&str, &str)]) -> [Checkout<'m>; 2] 
 fn explain_forget_and_gc_know_the_results_of_commands() {
     let mesh = MeshHome::new();
     let own = Checkout::new(&mesh, "alice", &[("in", "b\na\n")]);
-    own.run("sort -o out in");
+    own.run("sort in > out");
     own.write("in", "c\na\n");
     let explained = own.mesh("explain out").ok();
     assert!(explained.contains("would run") && explained.ends_with("project/in"), "{explained}");
-    own.run("sort -o out in");
+    own.run("sort in > out");
     let explained: Value = serde_json::from_str(&own.mesh("explain --json out").ok()).unwrap();
     let input = Value::from(own.root.join("in").to_str());
     assert!(
         explained["command"]["differences"].as_array().unwrap().contains(&input),
         "{explained}"
     );
-    assert!(own.run("sort -o out in").0);
+    assert!(own.run("sort in > out").0);
     assert!(own.mesh("explain out").ok().contains("was reused"));
 
     own.mesh("forget out").ok();
-    assert_eq!([(); 2].map(|()| own.run("sort -o out in").0), [false, true]);
+    assert_eq!([(); 2].map(|()| own.run("sort in > out").0), [false, true]);
     own.mesh("xargs cp in {} ::: one two").ok();
     own.mesh("forget two").ok();
     assert!(own.mesh("xargs cp in {} ::: one two").stderr.contains("1 run, 1 reused"));
 
     own.mesh("gc --clear").ok();
-    assert!(!own.run("sort -o out in").0);
+    assert!(!own.run("sort in > out").0);
     assert!(!mesh.home().join("commands").exists());
 }
 
@@ -250,7 +250,7 @@ fn an_ordinary_user_reuses_the_verdicts_of_root_after_that_has_left() {
     for checkout in pair(&members, &files) {
         checkout.shell(
             r#"c() { gcc -g -Wl,-rpath,$PWD -o $1 "-DCHECK=$2" $PWD/a.c; }; c plain 1; c root 'geteuid() == 0'
-               c cwd 'strstr(getcwd(own, 4096), "alice")'; c file 'strstr(strcpy(own, __FILE__), "alice")'"#,
+               c cwd 'strstr(getcwd(own, 4096), "alice")'; c file 'strstr(strtok(strdup(__FILE__), "."), "alice")'"#,
         );
     }
     assert_eq!(pair(&members, &[])[0].ran("lines list").len(), 6);

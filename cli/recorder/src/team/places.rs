@@ -73,9 +73,9 @@ impl Places {
         self.real.iter().filter(move |(place, _)| place.tie() == tie).map(|(_, path)| path)
     }
 
-    /// Returns true for a directory on the way to a place.
-    pub(super) fn is_above(&self, path: &Path) -> bool {
-        self.spellings.iter().any(|(_, place)| place != path && place.starts_with(path))
+    /// Returns true for a place, and for a directory or a link on the way to one.
+    pub(super) fn leads_to_place(&self, path: &Path) -> bool {
+        self.spellings.iter().any(|(_, place)| place.starts_with(path))
     }
 
     /// Returns the tie of the innermost place that contains a path.

@@ -201,7 +201,7 @@ impl Context<'_> {
                 }
                 // The way to a place is another one on each member.
                 Observation::Link(_) | Observation::Entry { content: None, .. }
-                    if self.places.is_above(path) =>
+                    if self.places.leads_to_place(path) =>
                 {
                     continue;
                 }
