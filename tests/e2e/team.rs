@@ -235,6 +235,27 @@ fn watched_build_steps_are_shared() {
     assert!(!robert.mesh("explain out").ok().contains("reused"));
 }
 
+#[test]
+fn a_test_that_ran_on_another_member_keeps_its_ties() {
+    let members = TestMesh::on_loopback(2);
+    let list = "grep -q 1 data\npwd | grep -q alice\n/bin/pwd | grep -q alice\n";
+    let [alice, robert] = pair(&members, &[("list", list), ("data", "1")]);
+    assert!(
+        alice.mesh("test --remote-only lines list").stderr.contains("3 passed, 3 run, 3 by other")
+    );
+    assert_eq!(
+        robert.ran("lines list"),
+        ["/bin/pwd | grep -q alice failed", "pwd | grep -q alice failed"]
+    );
+}
+
+#[test]
+fn a_node_that_checks_results_accepts_none_of_a_member_without_a_check() {
+    let members = TestMesh::of(vec![MeshHome::new(), MeshHome::new()], &["--check", "100"]);
+    let [alice, robert] = pair(&members, &[]);
+    assert_eq!([&alice, &robert].map(|it| it.run("echo a").0), [false, false]);
+}
+
 const PROGRAM: &str = r#"
 #include <string.h>
 #include <unistd.h>

@@ -76,6 +76,16 @@ impl Change {
         if let Self::File { content, .. } = self { Some(*content) } else { None }
     }
 
+    /// Returns the permissions that the command has set itself.
+    pub(super) fn own_mode(&self) -> Option<u32> {
+        match self {
+            Self::Removed | Self::Link(..) => None,
+            Self::Directory(it) | Self::File { attributes: it, .. } => {
+                it.has_mode.then_some(it.mode)
+            }
+        }
+    }
+
     /// Returns true if the command has given the entry another time than the current one.
     pub(super) fn has_own_time(&self) -> bool {
         match self {

@@ -390,7 +390,7 @@ fn report(trace: &mut Trace, started: SystemTime) -> Result<Report, String> {
 
 /// Turns observations of the sandbox into those of the files that it imitates.
 fn translate(seen: &mut BTreeMap<PathBuf, Observation>, supplier: &Supplier) -> Result<(), String> {
-    seen.retain(|path, _| !path.starts_with(OWN));
+    seen.retain(|path, _| !path.starts_with(OWN) || crate::team::is_mark(path));
     let mut files = BTreeSet::new();
     for (path, seen) in seen {
         let Observation::Entry { found, is_stable, content, .. } = seen else { continue };

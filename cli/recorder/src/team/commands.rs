@@ -148,8 +148,7 @@ impl SharedCommand<'_> {
             return Err("its outputs are too large".to_owned());
         }
         let seen = manifest.observations(store).ok_or("its inputs were collected")?;
-        let mut part =
-            self.context().export(&seen, |path| changes.contains_key(path.as_os_str()))?;
+        let mut part = self.context().export(&seen, &changes)?;
         let variables = self.command.environment.iter();
         let secrets = self
             .team

@@ -178,13 +178,16 @@ impl Loaded {
         }
         // Without sections, nothing tells debug information from data.
         data.first()?;
-        let has =
-            |word: &str| data.iter().any(|it| memchr::memmem::find(it, word.as_bytes()).is_some());
+        let count = |word: &str| -> usize {
+            data.iter().map(|it| memchr::memmem::find_iter(it, word).count()).sum()
+        };
+        // Rust's test harness looks for descriptions of terminals in the home.
+        let of_harness = |word: &str| usize::from(word == "HOME" && count("TERMINFO_DIRS") > 0);
         Some(Self {
             digest: hasher.finish(),
             places: data.iter().flat_map(|content| places.named_in(content)).collect(),
-            words: words.iter().filter(|word| has(word)).cloned().collect(),
-            is_google_test: has(GOOGLE_TEST),
+            words: words.iter().filter(|word| count(word) > of_harness(word)).cloned().collect(),
+            is_google_test: count(GOOGLE_TEST) > 0,
         })
     }
 }

@@ -3,7 +3,7 @@
 //! | observed | compared |
 //! |---|---|
 //! | any path | relative to its [place](super::places); no inode, owner or time |
-//! | permissions | those of the owner, which no usual umask changes |
+//! | permissions | those of the owner, which no usual umask changes; all if an output may have got them |
 //! | a program in `PATH` | the directory in which the search ends, whatever precedes it |
 //! | a name that is missing above the project | in all directories above the other project |
 //! | a compiled Python module | its source |
@@ -23,6 +23,7 @@ use super::Team;
 use super::content::{self, Loaded, SEARCHED_BYTES_MAX};
 use super::places::Places;
 use super::ties::{Mark, Tie, is_package, leaves, source_of};
+use crate::changes::{Change, Changes};
 use crate::elsewhere::printable;
 use crate::manifest::Observations;
 use crate::observation::{Contents, DIRECTORY, Look, Observation, digest_of, entries_of};
@@ -116,7 +117,9 @@ enum Seen {
 #[derive(PartialEq, Eq, Debug, Serialize, Deserialize)]
 struct Entry {
     kind: u8,
+    /// Its permissions, as far as they are in the mask.
     mode: u32,
+    mask: u32,
     look: Look,
     uses_times: bool,
     length: Option<u64>,
@@ -182,15 +185,12 @@ impl Context<'_> {
         below.unwrap_or(path).display().to_string()
     }
 
-    /// Returns the portable form of observations that still hold, except at the paths that the command `has_changed`;
+    /// Returns the portable form of observations that still hold, except at the paths of the command's `changes`;
     /// or the reason why they stay here.
-    pub(super) fn export(
-        &self,
-        all: &Observations,
-        has_changed: impl Fn(&Path) -> bool,
-    ) -> Result<Part, String> {
+    pub(super) fn export(&self, all: &Observations, changes: &Changes) -> Result<Part, String> {
         let mut part = Part { ignores_caches: self.is_test, ..Part::default() };
         let marks = self.read_marks(all, &mut part);
+        let modes = BTreeSet::from_iter(changes.values().filter_map(Change::own_mode));
         let names = BTreeSet::from_iter(all.keys().filter_map(|path| Path::new(path).file_name()));
         for (path, seen) in all.iter().map(|(path, seen)| (Path::new(path), seen)) {
             let seen = match seen {
@@ -211,15 +211,22 @@ impl Context<'_> {
                     }
                     Seen::Link(self.places.encode(text))
                 }
-                Observation::Entry { .. } => {
-                    let is_there = !has_changed(path);
-                    Seen::Entry(self.export_entry(
+                Observation::Entry { found, .. } => {
+                    let change = changes.get(path.as_os_str());
+                    let mut entry = self.export_entry(
                         path,
                         seen,
-                        is_there,
+                        change.is_none(),
                         (&marks, &names),
                         &mut part,
-                    )?)
+                    )?;
+                    // `sed -i` and `chmod +x` derive new permissions from those of an input.
+                    if change.and_then(Change::own_mode).is_some()
+                        || found.kind != DIRECTORY && modes.contains(&found.mode)
+                    {
+                        (entry.mode, entry.mask) = (found.mode, u32::MAX);
+                    }
+                    Seen::Entry(entry)
                 }
                 Observation::Replaced { .. } | Observation::Special(..) => Seen::Same(seen.clone()),
             };
@@ -352,6 +359,7 @@ impl Context<'_> {
         Ok(Entry {
             kind: found.kind,
             mode: found.mode & OF_OWNER,
+            mask: OF_OWNER,
             look: if content.is_some() { Look::Content } else { look },
             uses_times: uses_times && !is_module,
             length: (has_length && content::of_settings(path, self.places).is_none())
@@ -428,7 +436,7 @@ impl Context<'_> {
             (_, Observation::Absent) => return Err("is missing here"),
             (Seen::Link(text), Observation::Link(own)) if self.places.encode(own) == *text => {}
             (Seen::Entry(entry), Observation::Entry { found, look, uses_times, content, .. }) => {
-                if (found.kind, found.mode & OF_OWNER) != (entry.kind, entry.mode) {
+                if (found.kind, found.mode & entry.mask) != (entry.kind, entry.mode) {
                     return Err("has other permissions");
                 }
                 if entry.length.is_some_and(|length| length != found.length) {

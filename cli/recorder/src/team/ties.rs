@@ -222,7 +222,10 @@ impl Ties {
 
     /// Returns true for a file that a package manager has installed.
     fn is_installed(&self, file: &Path) -> bool {
-        let is_temporary = || ["/tmp", "/var/tmp"].iter().any(|it| file.starts_with(it));
+        let is_temporary = || {
+            ["/tmp", "/var/tmp"].iter().any(|it| file.starts_with(it))
+                && self.places.around(file).is_none()
+        };
         is_package(file) || !file.starts_with(self.places.root()) && !is_temporary()
     }
 

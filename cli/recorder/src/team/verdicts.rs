@@ -13,6 +13,7 @@ use super::places::Places;
 use super::portable::{Context, Identity, Part, Refusal};
 use super::ties::Tie;
 use super::{Team, encode};
+use crate::changes::Changes;
 use crate::elsewhere::printable;
 use crate::manifest::{put_observations, read, read_observations};
 use crate::{BuildError, Inputs, RecordedCommand};
@@ -124,7 +125,7 @@ impl Team {
             let export = || {
                 let seen =
                     read_observations(&self.store, object).ok_or("its inputs were collected")?;
-                let part = context.export(&seen, |_| false)?;
+                let part = context.export(&seen, &Changes::new())?;
                 let at = parts.iter().position(|known| *known == part).unwrap_or(parts.len());
                 parts.extend((at == parts.len()).then_some(part));
                 Ok::<_, String>(at as u32)
