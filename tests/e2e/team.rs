@@ -271,7 +271,7 @@ fn an_ordinary_user_reuses_the_verdicts_of_root_after_that_has_left() {
     for checkout in pair(&members, &files) {
         checkout.shell(
             r#"c() { gcc -g -Wl,-rpath,$PWD -o $1 "-DCHECK=$2" $PWD/a.c; }; c plain 1; c root 'geteuid() == 0'
-               c cwd 'strstr(getcwd(own, 4096), "alice")'; c file 'strstr(strtok(strdup(__FILE__), "."), "alice")'"#,
+               c cwd 'strstr(getcwd(own, 4096), "alice")'; c file 'strstr(strtok(strdup(__FILE__), ":"), "alice")'"#,
         );
     }
     assert_eq!(pair(&members, &[])[0].ran("lines list").len(), 6);

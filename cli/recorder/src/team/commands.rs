@@ -141,6 +141,9 @@ impl SharedCommand<'_> {
 
     /// Publishes a result whose changes are on this machine, or returns the reason why it stays here.
     pub(crate) fn share(&self, manifest: &Manifest) -> Result<(), String> {
+        if !self.team.effort.lock().may_publish() {
+            return Err("this call has published as many as it may".to_owned());
+        }
         let (store, streams) = (&self.team.store, [manifest.stdout, manifest.stderr]);
         let mut changes = manifest.changes.clone();
         changes.retain(|path, _| !system::is_python_cache(path.as_ref()));

@@ -60,7 +60,7 @@ const SAMPLED: u64 = 16;
 const SLOW: Duration = Duration::from_millis(1500);
 const SLOW_MAX: u32 = 2;
 
-/// Maximum number of keys that one process publishes. Each takes memory in all processes that open the memo.
+/// Maximum number of commands that one process publishes. Each takes memory in all processes that open the memo.
 const PUBLISHED_MAX: u32 = 10_000;
 
 /// A result of another member, which is in the store.
@@ -112,6 +112,12 @@ impl Effort {
     fn may_look_up(&mut self) -> bool {
         self.misses += 1;
         self.slow < SLOW_MAX && (self.misses <= MISSES_MAX || self.misses.is_multiple_of(SAMPLED))
+    }
+
+    /// Returns true if the result of another command is published, and counts it.
+    fn may_publish(&mut self) -> bool {
+        self.published = self.published.saturating_add(1);
+        self.published <= PUBLISHED_MAX
     }
 
     fn count(&mut self, has_found: bool, time: Duration) {
@@ -185,13 +191,6 @@ impl Team {
 
     /// Makes a result the latest that this member publishes under a name. Its tag begins with `kind`.
     fn publish(&self, name: ThunkName, kind: &str, result: &[u8]) -> Result<(), BuildError> {
-        {
-            let mut effort = self.effort.lock();
-            if effort.published >= PUBLISHED_MAX {
-                return Ok(());
-            }
-            effort.published += 1;
-        }
         let (latest, empty) = (self.store.put_bytes(result)?, self.store.put_bytes(&[])?);
         let known = self.store.find_recorded(name)?.into_iter().flat_map(|it| it.outputs);
         let earlier = known.map(|(_, output)| output.object().digest());

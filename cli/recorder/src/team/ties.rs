@@ -415,7 +415,10 @@ impl Ties {
             }
         }
         self.check_words(&name, words);
-        self.check_program(&name, language, words);
+        // `#!/usr/bin/env` starts the real interpreter next.
+        if interpreter.is_none() || name != "env" {
+            self.check_program(&name, language, words);
+        }
     }
 
     /// Notes the paths of the project in the arguments of a program.

@@ -191,10 +191,9 @@ impl TeamVerdicts<'_> {
                 part.check_ties(identity, &self.identity, function_of(name))?;
             }
             // No file shows why a test was skipped.
-            if *is_skipped
-                && [Tie::User, Tie::Machine].iter().any(|it| identity.differs(&self.identity, *it))
-            {
-                return Err(Refusal::Tied(Tie::User, "it was skipped".to_owned()));
+            let differs = |tie: &Tie| *is_skipped && identity.differs(&self.identity, *tie);
+            if let Some(tie) = [Tie::User, Tie::Machine].into_iter().find(differs) {
+                return Err(Refusal::Tied(tie, "it was skipped".to_owned()));
             }
             let inputs =
                 Inputs::of_parts([import(positions[0], first)?, import(positions[1], own)?]);

@@ -49,7 +49,7 @@ class Ties:
         access(f"/.mesh/team/{kind}\n{test}\n{code.co_filename.removeprefix(self.root + '/')} {what}", os.F_OK)
 
     def is_own(self, code: CodeType) -> bool:
-        return code.co_filename.startswith(f"{self.root}/") and "/site-packages/" not in code.co_filename
+        return code.co_filename.startswith((f"{self.root}/", "<doctest ")) and "/site-packages/" not in code.co_filename
 
     def reporting(self, function: Callable[..., Any], kind: str) -> Callable[..., Any]:
         def call(*arguments: Any, **named: Any) -> Any:
@@ -112,8 +112,16 @@ def names_in(code: CodeType) -> set[str]:
     # Arguments of `getattr`, and names of variables.
     texts = (text for text in code.co_consts if isinstance(text, str) and (text.startswith("__") or text.isupper()))
     names = {*code.co_names, *texts}
-    if names & {"path", "fspath", "prefix", "node"} and {*names, *code.co_varnames} & {"sys", "request", "node", "platform"}:
-        words = [it.argval[-1] if isinstance(it.argval, tuple) and it.argval else it.argval for it in dis.get_instructions(code)]
+    if names & {"path", "fspath", "prefix", "node"} and {*names, *code.co_varnames} & {
+        "sys",
+        "request",
+        "node",
+        "platform",
+    }:
+        words = [
+            it.argval[-1] if isinstance(it.argval, tuple) and it.argval else it.argval
+            for it in dis.get_instructions(code)
+        ]
         names.update(f"{one}.{other}" for one, other in zip(words, words[1:]) if isinstance(other, str))
     return names
 
