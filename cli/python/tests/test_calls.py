@@ -193,8 +193,8 @@ def test_all_slots_get_calls_before_the_first_one_has_ended(members, monkeypatch
     deadline = time.monotonic() + 120
     try:
         assert is_full.wait(120)
-        # Each worker has one slot, and reports it with its first claim.
-        while json.loads(_program.output_of(["force", "-"], '"width"'))["width"] != width:
+        # Each of the five machines is this one. A worker reports its cores with its first claim.
+        while json.loads(_program.output_of(["force", "-"], '"width"'))["width"] != 5 * engine().slots:
             assert time.monotonic() < deadline
     finally:
         executor.shutdown(wait=False, cancel_futures=True)
