@@ -75,6 +75,8 @@ mod single_calls;
 mod speedup;
 mod store;
 mod submitted;
+mod suite_habits;
+mod suite_inputs;
 mod suite_reports;
 mod suites;
 mod surroundings;

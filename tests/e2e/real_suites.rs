@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use mesh_tests::{MeshHome, Project, TestMesh, finished};
 
+use crate::suite_habits::like_ctest;
 use crate::suites::{Tested, in_environment, test};
 
 /// Tests of libvpx that need no data and little time.
@@ -13,14 +14,20 @@ const LIBVPX_SLICE: &str =
 /// All its tests that end without test vectors, for `MESH_LIBVPX=all`. A third of them fail for lack of other data.
 const LIBVPX_ALL: &str = "-*TestVectorTest*:*ExternalFrameBuffer*:*Large*";
 
-/// Checks that the tests pass which a line of shell prints, and that none of them runs again.
-fn compare(project: &Project, mesh: &MeshHome, plain: &str, arguments: &str) -> Tested {
+/// Checks that the tests pass which a line of shell prints.
+fn same_passes(project: &Project, mesh: &MeshHome, plain: &str, arguments: &str) -> Tested {
     let plain = finished(in_environment(project, "sh").args(["-c", plain]).output().unwrap());
     let passed = BTreeSet::from_iter(plain.stdout.lines());
     assert!(passed.len() > 80, "{plain:?}");
     let first = test(project, mesh, arguments);
     let found = BTreeSet::from_iter(first.names("verdict", "passed"));
     assert_eq!(Vec::from_iter(found.symmetric_difference(&passed)), [&""; 0]);
+    first
+}
+
+/// Checks the same, and that none of them runs again.
+fn compare(project: &Project, mesh: &MeshHome, plain: &str, arguments: &str) -> Tested {
+    let first = same_passes(project, mesh, plain, arguments);
     let again = test(project, mesh, arguments);
     assert_eq!(
         Vec::from_iter(again.ran().into_iter().filter(|name| !is_doctest(name))),
@@ -67,6 +74,9 @@ fn a_crate_on_five_members() {
         again.ran().contains(&"added")
             && !again.ran().iter().any(|name| name.starts_with("tests::"))
     );
+    project.edit("sed -i 's/count += 1/count += 2/' src/lib.rs");
+    let plain = plain.replace("--offline", "--offline --no-fail-fast");
+    assert!(!same_passes(&project, members.home(0), &plain, "--local").failed().is_empty());
 }
 
 #[test]
@@ -81,4 +91,50 @@ fn a_python_package() {
     let files =
         BTreeSet::from_iter(again.ran().into_iter().filter_map(|name| name.split("::").next()));
     assert_eq!(files, ["tests/test_recipes.py"].into());
+}
+
+/// Checks a package with pytest, also after edits without an effect, and after one that is a bug.
+fn with_a_bug(package: &str, arguments: &str, bug: &str) {
+    let (Some(project), mesh) = (Project::source(package), MeshHome::new()) else { return };
+    let plain = format!("pytest -q -rp {arguments} | sed -n 's/^PASSED //p'");
+    let arguments = format!("pytest -- {arguments}");
+    let first = same_passes(&project, &mesh, &plain, &arguments);
+    let always = test(&project, &mesh, &arguments);
+    assert!(always.ran().len() < first.ran().len() / 2);
+    project.edit("find . -name '*.py' -exec touch {} + ; find . -type d ! -name __pycache__ -exec sh -c ': > $0/NOTES.txt' {} ';'");
+    assert_eq!(test(&project, &mesh, &arguments).ran(), always.ran());
+    project.edit(bug);
+    assert!(same_passes(&project, &mesh, &plain, &arguments).failed().len() > first.failed().len());
+}
+
+#[test]
+fn click() {
+    with_a_bug(
+        "click",
+        "-o pythonpath=src",
+        "sed -i 's/\"Usage:\"/\"Use:\"/' src/click/formatting.py",
+    );
+}
+
+#[test]
+fn toolz() {
+    with_a_bug(
+        "toolz",
+        "--doctest-modules",
+        "sed -i 's/d\\[item\\] += 1/d[item] += 2/' toolz/itertoolz.py",
+    );
+}
+
+#[test]
+fn a_project_of_cmake() {
+    let (Some(project), mesh) = (Project::source("libzstd"), MeshHome::new()) else { return };
+    project.edit(
+        "mv build builds; cmake -S builds/cmake -B build -DCMAKE_BUILD_TYPE=None -DZSTD_BUILD_TESTS=ON \
+         -DZSTD_BUILD_SHARED=OFF -DZSTD_LEGACY_SUPPORT=OFF -DZSTD_FULLBENCH_FLAGS='-i0;-B1000' \
+         -DZSTD_FUZZER_FLAGS='-s1;-t1;-i3' -DZSTD_ZSTREAM_FLAGS='-s1;-t1;-i3' && \
+         make -C build -j2 fullbench fuzzer zstreamtest",
+    );
+    assert_eq!(like_ctest(&project, &mesh, "", "-E play").0.code, Some(0));
+    project.edit("sed -i 's/return ZSTD_decompress_usingDDict(dctx, dst, dstCapacity, src, srcSize, ZSTD_getDDict(dctx));/return 0;/' lib/decompress/zstd_decompress.c && make -C build -j2 fullbench fuzzer zstreamtest");
+    assert_eq!(like_ctest(&project, &mesh, "", "-E play").0.code, Some(8));
 }

@@ -95,7 +95,7 @@ fn coverage_is_that_of_the_whole_suite() {
     project.edit("rm own/test_b.py");
     let done = test(&project, &mesh, "-C own --junit r.xml pytest");
     assert_eq!((done.0.code, done.failed()), (Some(1), vec!["(whole suite)"]));
-    assert!(read(&project, "own/r.xml").contains(r#"tests="2" failures="1""#));
+    assert!(read(&project, "own/r.xml").contains(r#"tests="2" skipped="0" failures="1""#));
 }
 
 #[test]
@@ -111,7 +111,9 @@ fn the_reports_of_pytest_and_its_plugins_have_all_tests() {
     assert!(read(&project, "own/own.xml").contains(r#"errors="1""#));
     assert_eq!(test(&project, &mesh, "-C own --junit r.xml pytest").0.code, Some(2));
     let report = read(&project, "own/r.xml");
-    assert!(report.contains(r#"errors="1""#) && report.contains("No module named 'absent'"));
+    assert!(
+        report.contains(r#"errors="1""#) && report.contains("No module named &apos;absent&apos;")
+    );
 
     project.edit(
         "rm own/test_c.py; echo 'def pytest_sessionfinish(session): \

@@ -140,12 +140,20 @@ fn the_tests_of_a_crate_run_as_under_cargo() {
     assert_eq!(test(&project, &mesh, "-f whole crate").failed(), ["(whole program)"]);
 }
 
-pub(crate) fn with_pytest() -> Option<Project> {
-    if !target().join("python/bin/pytest").exists() {
+fn has_pytest() -> bool {
+    let is_installed = target().join("python/bin/pytest").exists();
+    if !is_installed {
         skip::missing("pytest is not installed: run tests/python");
-        return None;
     }
-    Some(Project::own("suites"))
+    is_installed
+}
+
+pub(crate) fn with_pytest() -> Option<Project> {
+    has_pytest().then(|| Project::own("suites"))
+}
+
+pub(crate) fn pytest_with(files: &[(&str, &str)]) -> Option<Project> {
+    has_pytest().then(|| Project::made(files.iter().copied()))
 }
 
 const BAD: [&str; 3] = [

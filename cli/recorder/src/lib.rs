@@ -30,6 +30,7 @@ pub mod host;
 mod inputs;
 mod maker;
 mod manifest;
+mod names;
 mod observation;
 mod options;
 mod overlap;

@@ -16,6 +16,7 @@ use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 
 use super::elsewhere::Use;
+use super::names::Names;
 use super::system;
 
 /// Encoding of a listing. Only its digest is kept.
@@ -273,8 +274,7 @@ impl Observation {
                 let now = Status::of(&now);
                 *is_stable && *found == now
                     || found.looks_like(&now, *look, *uses_times, system::owns(path))
-                        && content
-                            .is_none_or(|content| content_at(path, &now, contents) == Some(content))
+                        && content.is_none_or(|content| has_content(path, &now, content, contents))
             }
             (Self::Special(kind, device), Ok(found)) => {
                 (*kind, *device) == (kind_of(found.file_type()), found.rdev())
@@ -289,11 +289,11 @@ fn is_searched_for_programs(path: &Path) -> bool {
     std::env::split_paths(&all).any(|it| it.starts_with(path) || path.parent() == Some(&it))
 }
 
-/// Returns the digest of a file's bytes, or of a directory's listing.
-fn content_at(path: &Path, now: &Status, contents: &dyn Contents) -> Option<Digest> {
+/// Returns true if a digest is that of a file's bytes, or of names in a directory.
+fn has_content(path: &Path, now: &Status, digest: Digest, contents: &dyn Contents) -> bool {
     match now.kind {
-        DIRECTORY => entries_of(path).ok().map(|entries| digest_of(&entries)),
-        _ => contents.digest(path),
+        DIRECTORY => entries_of(path).is_ok_and(|entries| Names::agree(&entries, digest)),
+        _ => contents.digest(path) == Some(digest),
     }
 }
 

@@ -95,10 +95,10 @@ const ABOUT_MACHINE: &[&str] = &[
 /// so in every start, and print nothing of it by themselves.
 const RUNTIME_SETTINGS: &[(&str, &[&str])] = &[
     ("/proc/cgroups", &["java", "javac"]),
-    ("/proc/cpuinfo", &["java", "javac"]),
-    ("/proc/meminfo", &["java", "javac", "node"]),
+    ("/proc/cpuinfo", &["ctest", "java", "javac"]),
+    ("/proc/meminfo", &["ctest", "java", "javac", "node"]),
     ("/proc/net/if_inet6", &["java", "javac"]),
-    ("/proc/version_signature", &["cmake", "node"]),
+    ("/proc/version_signature", &["cmake", "ctest", "node"]),
 ];
 
 /// Programs that print something about the user or the machine.
@@ -232,7 +232,7 @@ pub(super) struct Habits {
     pub(super) times: Times,
     /// Its first process, if it replaces its outputs, whatever they were.
     pub(super) replacer: Option<Pid>,
-    /// It is a shell, so any file that it reads may be a script.
+    /// It is a shell or CTest, so any file that it reads may be a script.
     pub(super) is_shell: bool,
 }
 
@@ -240,12 +240,22 @@ pub(super) struct Habits {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Times {
     Ignored,
+    /// Those that Python [reports](super::trace), and installed ones at which it looks by their names.
+    Reported,
+    /// Those that it reports, and all but its sources at which it looks by their names.
+    OfData,
     /// Those at whose metadata it looks by their names.
     OfNamed,
     /// All that it opens.
     OfFiles,
     /// Those of directories, too.
     OfAll,
+}
+
+impl Times {
+    pub(super) fn are_reported(self) -> bool {
+        matches!(self, Self::Reported | Self::OfData)
+    }
 }
 
 impl Habits {
@@ -272,6 +282,13 @@ impl Habits {
                 Times::OfFiles
             }
             _ if is_compiler || is_generator(program.as_ref()) => Times::Ignored,
+            // Its files of tests count as scripts.
+            "ctest"
+                if !arguments
+                    .any(|word| word.starts_with(b"-S") || word.starts_with(b"--build-and")) =>
+            {
+                Times::Ignored
+            }
             "test" | "[" => all_if(arguments.any(|word| matches!(word, b"-nt" | b"-ot"))),
             _ if is_shell(program) => all_if(arguments.any(has_comparison)),
             _ if USE_TIMES.contains(&program) => Times::OfAll,
@@ -281,7 +298,7 @@ impl Habits {
         };
         Self {
             times,
-            is_shell: is_shell(program),
+            is_shell: is_shell(program) || program == "ctest",
             replacer: (is_compiler || replaces_outputs(program, words)).then_some(first),
         }
     }
@@ -433,12 +450,15 @@ pub(super) fn is_shell(program: &str) -> bool {
     matches!(program, "sh" | "bash" | "dash" | "ksh" | "zsh")
 }
 
-/// Returns true if the text of a shell compares the times of two files.
+/// Returns true if the text of a shell or of CMake compares the times of two files.
 pub(super) fn has_comparison(text: &[u8]) -> bool {
     let mut operators =
         ["-nt", "-ot"].into_iter().flat_map(|operator| memchr::memmem::find_iter(text, operator));
     operators.any(|at| matches!(text[..at], [.., b' ' | b'\t' | b'\n' | b'=' | b'"' | b'\'']))
         || matches!(text, b"-nt" | b"-ot")
+        || ["IS_NEWER_THAN", "(TIMESTAMP"]
+            .iter()
+            .any(|it| memchr::memmem::find(text, it.as_bytes()).is_some())
 }
 
 #[cfg(test)]

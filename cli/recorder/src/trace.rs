@@ -6,6 +6,8 @@
 //!
 //! If anything is in doubt, the result is not remembered. This is always safe.
 
+mod python;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fmt::Display;
@@ -15,16 +17,19 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use mesh_frontend::loader_of;
-use mesh_protocol::name::Digest;
 use mesh_watch::process::ancestors::{is_of_command, name_of, parent_of, process_of, program_of};
 use mesh_watch::process::{interpreter, sockets};
 use mesh_watch::walk::Walk;
 use mesh_watch::{Change, Peer, Pid, SystemCall, read_arguments};
 
+use self::python::Imports;
 use super::chance::{self, Chance};
 use super::elsewhere::Supplier;
 use super::inputs::{SECTION_MARK, Section};
-use super::observation::{Contents, FILE, Look, Observation, Status, digest_of, entries_of};
+use super::names::Names;
+use super::observation::{
+    Contents, Entries, FILE, Look, Observation, Status, digest_of, entries_of,
+};
 use super::overlap::Claims;
 use super::own::Own;
 use super::paths::{absolute, is_mount_point, is_writable, process_at};
@@ -83,6 +88,7 @@ pub(super) struct Trace {
     pub(super) chance: Chance,
     /// Set if other members may reuse the result.
     pub(super) ties: Option<Ties>,
+    imports: Imports,
     /// A system call may have failed only because it was watched.
     pub(super) is_disturbed: bool,
     /// Reason why the result cannot be remembered.
@@ -113,6 +119,7 @@ impl Trace {
             sections: Vec::new(),
             chance: Chance::default(),
             ties: None,
+            imports: Imports::default(),
             is_disturbed: false,
             doubt: None,
         }
@@ -157,10 +164,11 @@ impl Trace {
 
     /// Records a call that a process is about to make.
     pub(super) fn call(&mut self, pid: Pid, call: &SystemCall) {
-        if !self.sections.is_empty()
-            && matches!(call, SystemCall::Stat(path) if path == SECTION_MARK)
-        {
-            return self.begin_section();
+        match call {
+            _ if self.sections.is_empty() => {}
+            SystemCall::Stat(path) if path == SECTION_MARK => return self.begin_section(),
+            SystemCall::Stat(path) if self.follow_mark(pid, path) => return,
+            _ => {}
         }
         // Its changes concern other commands even if its own result is in doubt.
         self.claims.add_call(call);
@@ -183,6 +191,7 @@ impl Trace {
             SystemCall::ChangeRoot => self.doubt("it changed its root directory or a namespace"),
             SystemCall::Final(what) => self.doubt(format_args!("it made {what}")),
         }
+        self.follow_python(pid, call);
         for mark in self.ties.as_mut().map(|ties| ties.call(pid, call)).unwrap_or_default() {
             self.sections.last_mut().map(|section| section.paths.insert(mark.clone().into()));
             self.seen.insert(mark, Observation::Absent);
@@ -219,6 +228,7 @@ impl Trace {
 
     /// Checks at the end that nobody else has changed what the command saw.
     pub(super) fn check(&mut self) {
+        self.narrow();
         // The name of a temporary file is of no use once the file is gone.
         if self.unique.values().any(|created| created.as_ref().is_none_or(|path| path.exists())) {
             self.doubt("the output of mktemp is a new one each time");
@@ -230,16 +240,12 @@ impl Trace {
         }
         for (path, mut seen) in std::mem::take(&mut self.seen) {
             if !self.is_own(&path) {
-                let listing = match &seen {
-                    // The command may have created entries.
-                    Observation::Entry { content: Some(_), .. } if path.is_dir() => {
-                        self.listing(&path)
-                    }
-                    _ => None,
-                };
                 let holds = match &seen {
+                    // The command may have created entries.
                     Observation::Entry { content, .. } if path.is_dir() => {
-                        content.is_none() || listing == *content
+                        content.is_none_or(|digest| {
+                            self.entries_before(&path).is_some_and(|it| Names::agree(&it, digest))
+                        })
                     }
                     seen => seen.holds(&path, &*self.contents),
                 };
@@ -277,7 +283,10 @@ impl Trace {
         let Some(place) = self.resolve(&path, true) else { return };
         if system::effect_of(&place) == Effect::Seen {
             let habits = self.habits(pid);
-            self.observe(&place, look, habits);
+            // The content stands for the time by which Python accepts a compiled module.
+            let is_source =
+                habits.times.are_reported() && python::is_source(&place) && place.is_file();
+            self.observe(&place, if is_source { Look::Content } else { look }, habits);
         } else if system::may_be_absent(&place)
             || look == Look::Content && place == *system::SHARED_MEMORY
         {
@@ -385,7 +394,9 @@ impl Trace {
         // The parts of a compiler count as one program.
         let first = self.habits(pid).replacer.unwrap_or(pid);
         let mut habits = Habits::of(&name, &words, first);
-        self.chance.execute(pid, &path, interpreter::named_by(&program).as_deref(), &words);
+        let named = interpreter::named_by(&program);
+        self.chance.execute(pid, &path, named.as_deref(), &words);
+        self.imports.execute(pid, &path, named.as_deref(), &words);
         let mut file = program;
         for _ in 0..interpreter::DEPTH_MAX {
             let script = interpreter::named_by(&file);
@@ -673,17 +684,22 @@ impl Trace {
         if let Observation::Entry { found, look: closest, uses_times, content, .. } = &mut seen {
             let is_file = place.is_file();
             *closest = look.max(*closest);
-            *uses_times |= match habits.times {
+            let uses_time = match habits.times {
                 Times::Ignored => false,
-                Times::OfNamed => look == Look::Metadata && is_file,
+                Times::Reported => look == Look::Metadata && is_file && chance::is_installed(place),
+                Times::OfData | Times::OfNamed => look == Look::Metadata && is_file,
                 Times::OfFiles => look >= Look::Metadata && is_file,
                 Times::OfAll => look >= Look::Metadata,
             };
+            *uses_times |= uses_time;
+            if uses_time || look == Look::Content && !is_file {
+                self.imports.count(place);
+            }
             if look == Look::Content && content.is_none() {
                 // If this process cannot read it, the command cannot either.
                 *content = match is_file {
                     true => self.contents.digest(place),
-                    false => self.listing(place),
+                    false => self.entries_before(place).map(|it| digest_of(&it)),
                 };
                 let has_changed = match Status::at(place) {
                     // Another name of a file of the system does not matter.
@@ -698,10 +714,10 @@ impl Trace {
         self.seen.insert(place.to_owned(), seen);
     }
 
-    /// Returns the digest of what a directory held before the command changed it.
-    fn listing(&self, directory: &Path) -> Option<Digest> {
+    /// Returns what a directory held before the command changed it.
+    fn entries_before(&self, directory: &Path) -> Option<Entries> {
         if let Some(supplier) = &self.supplier {
-            return supplier.content(directory);
+            return supplier.entries(directory);
         }
         let mut entries = entries_of(directory).ok()?;
         let below =
@@ -715,7 +731,7 @@ impl Trace {
                 Some(before) => entries.insert(name.to_owned(), before.kind),
             };
         }
-        Some(digest_of(&entries))
+        Some(entries)
     }
 
     /// Returns true if the command has changed what is at a path.

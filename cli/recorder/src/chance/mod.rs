@@ -47,6 +47,20 @@ const OF_SYSTEM: &[&str] = &[
     "/usr/share",
 ];
 
+/// Returns true for a script of the system or of an installed package.
+pub(super) fn is_installed(file: &Path) -> bool {
+    let text = file.to_string_lossy();
+    OF_SYSTEM.iter().any(|start| file.starts_with(start))
+        || INSTALLED.iter().any(|part| text.contains(part))
+}
+
+/// Returns the source of a compiled Python module.
+pub(super) fn source_of(compiled: &Path) -> Option<PathBuf> {
+    let cache = compiled.parent().filter(|it| it.ends_with(system::PYTHON_CACHE))?;
+    let module = compiled.file_name()?.to_str()?.split('.').next()?;
+    Some(cache.with_file_name(format!("{module}.py")))
+}
+
 /// State of one process.
 #[derive(Clone, Debug, Default)]
 struct Process {
@@ -174,9 +188,7 @@ impl Chance {
 
     /// Returns the source of a compiled Python module, if that has to be searched.
     pub(super) fn source_of(&self, compiled: &Path) -> Option<PathBuf> {
-        let cache = compiled.parent().filter(|it| it.ends_with(system::PYTHON_CACHE))?;
-        let module = compiled.file_name()?.to_str()?.split('.').next()?;
-        Some(cache.with_file_name(format!("{module}.py"))).filter(|it| self.is_searched(it))
+        source_of(compiled).filter(|it| self.is_searched(it))
     }
 
     /// Notes that a thread reads a regular file.
@@ -204,12 +216,9 @@ impl Chance {
     /// Returns true for a file of the user. A test imports all of its project, and uses little of it, so that only the
     /// files of the tests themselves count.
     fn is_searched(&self, file: &Path) -> bool {
-        let text = file.to_string_lossy();
         let is_of_test =
             || file.file_name().is_some_and(|it| it.to_string_lossy().contains("test"));
-        !OF_SYSTEM.iter().any(|start| file.starts_with(start))
-            && !INSTALLED.iter().any(|part| text.contains(part))
-            && (!self.is_test || is_of_test())
+        !is_installed(file) && (!self.is_test || is_of_test())
     }
 
     fn search(&mut self, language: Language, text: &[u8], what: &str) {

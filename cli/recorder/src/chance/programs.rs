@@ -32,8 +32,8 @@ pub(super) const OF_PROCESS: [Draw; 4] =
 /// Programs that draw only for the names of temporary files, for hash tables, and for identifiers that mean nothing.
 /// Node.js seeds all its generators at the start, so that only its scripts show whether they are used.
 const INDIFFERENT: &[&str] = &[
-    "clang", "cmake", "convert", "ffmpeg", "ffprobe", "git", "ld", "lld", "llvm", "magick", "mold",
-    "node", "nodejs", "rust", "wasm",
+    "clang", "cmake", "convert", "ctest", "ffmpeg", "ffprobe", "git", "ld", "lld", "llvm",
+    "magick", "mold", "node", "nodejs", "rust", "wasm",
 ];
 
 /// Words that ask such a program for noise.

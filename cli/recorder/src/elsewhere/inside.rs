@@ -398,7 +398,9 @@ fn translate(seen: &mut BTreeMap<PathBuf, Observation>, supplier: &Supplier) -> 
             .entry(path)
             .ok_or_else(|| format!("it used {} of the sandbox", path.display()))?;
         (*found, *is_stable) = (entry.status, false);
-        *content = content.and_then(|_| supplier.content(path));
+        if found.kind == FILE {
+            *content = content.and_then(|_| supplier.content(path));
+        }
         if found.kind == FILE && !system::owns(path) && !files.insert(found.identity()) {
             return Err(format!("it used several names of {}", path.display()));
         }

@@ -22,7 +22,7 @@ use super::describe::is_link_up;
 use super::view::{Answer, Entry, Listing, Query, View};
 use super::{OBJECTS, Use};
 use crate::changes::set_time;
-use crate::observation::{DIRECTORY, FILE, Status, digest_of, file_type_of};
+use crate::observation::{DIRECTORY, Entries, FILE, Status, file_type_of};
 
 pub(crate) struct Supplier {
     view: View,
@@ -164,14 +164,14 @@ impl Supplier {
         self.view.listings.get(directory.as_os_str())
     }
 
-    /// Returns the digest of the bytes of the requester's file, or of the listing of its directory.
+    /// Returns the names in the requester's directory.
+    pub(crate) fn entries(&self, place: &Path) -> Option<Entries> {
+        Some(self.listing(place)?.iter().filter(|(name, _)| !is_link_up(name)).cloned().collect())
+    }
+
+    /// Returns the digest of the bytes of the requester's file.
     pub(crate) fn content(&self, place: &Path) -> Option<Digest> {
-        match self.listing(place) {
-            Some(all) => Some(digest_of(
-                &all.iter().filter(|(name, _)| !is_link_up(name)).cloned().collect(),
-            )),
-            None => self.view.contents.get(place.as_os_str()).copied(),
-        }
+        self.view.contents.get(place.as_os_str()).copied()
     }
 }
 

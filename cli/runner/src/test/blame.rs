@@ -24,8 +24,10 @@ pub(super) struct ShardEnd<'a> {
 pub(super) struct Blame {
     /// Tests with a verdict. Those without one have failed by the end of their program.
     pub(super) ended: Vec<(usize, Case)>,
-    /// Shards that have to run. Each is smaller than this one.
-    pub(super) again: Vec<Vec<usize>>,
+    /// Halves of this shard that have to run.
+    pub(super) halves: Vec<Vec<usize>>,
+    /// Tests that have not had their run. They are fewer than those of this shard.
+    pub(super) left: Vec<usize>,
 }
 
 pub(super) fn assign(
@@ -50,13 +52,13 @@ pub(super) fn assign(
     if is_stray || ended.is_empty() {
         if shard.len() > 1 && !(ended.is_empty() && is_one_file) {
             let (first, second) = shard.split_at(shard.len() / 2);
-            return Blame { ended: Vec::new(), again: vec![first.to_vec(), second.to_vec()] };
+            return Blame { halves: vec![first.to_vec(), second.to_vec()], ..Blame::default() };
         }
         let when = if ended.is_empty() { "before the test began" } else { "outside of the test" };
         let output = noted(for_people(end.output), &format!("{how} {when}"));
         let ended =
             shard.iter().map(|at| (*at, Case { output: output.clone(), ..Case::default() }));
-        return Blame { ended: ended.collect(), again: Vec::new() };
+        return Blame { ended: ended.collect(), ..Blame::default() };
     }
     if end.is_timed_out {
         left.extend(ended.extract_if(1.., |(_, case)| case.verdict.is_none()).map(|(at, _)| at));
@@ -65,7 +67,7 @@ pub(super) fn assign(
         case.output = noted(std::mem::take(&mut case.output), &format!("{how} during the test"));
     }
     left.sort_unstable();
-    Blame { ended, again: Vec::from_iter(Some(left).filter(|left| !left.is_empty())) }
+    Blame { ended, halves: Vec::new(), left }
 }
 
 pub(super) fn noted(output: String, note: &str) -> String {
@@ -93,12 +95,12 @@ mod tests {
             let cases = cases.into_iter().map(|(name, at)| Case { name, verdict: verdicts.get(at).copied(), ..Case::default() });
             let end = ShardEnd { failure: has_failed.then(String::new), is_timed_out, output: "" };
             let blame = assign(&tests, &shard, Transcript { cases: cases.collect(), has_stray_failure }, &end);
-            let mut all = [blame.again.concat(), blame.ended.iter().map(|(at, _)| *at).collect()].concat();
+            let mut all = [blame.halves.concat(), blame.left.clone(), blame.ended.iter().map(|(at, _)| *at).collect()].concat();
             all.sort_unstable();
             prop_assert_eq!(all, shard);
-            prop_assert!(blame.again.iter().all(|again| (1..count).contains(&again.len())));
+            prop_assert!(blame.left.len() < count && blame.halves.iter().all(|half| (1..count).contains(&half.len())));
             let is_green = blame.ended.iter().all(|(_, case)| case.verdict.is_some_and(|it| it != Verdict::Failed));
-            prop_assert!(!(has_failed && is_green && blame.again.is_empty()));
+            prop_assert!(!(has_failed && is_green && blame.halves.is_empty() && blame.left.is_empty()));
         }
     }
 }

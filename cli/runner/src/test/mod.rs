@@ -16,18 +16,19 @@ mod kind;
 mod options;
 mod piece;
 mod record;
+mod seats;
 mod shards;
+mod starting;
 mod submitted;
 mod team;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io::Read;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::hash::{BuildHasher, RandomState};
+use std::io::{Read, Seek, Write};
 use std::ops::ControlFlow;
-use std::time::Duration;
+use std::time::Instant;
 
-use mesh_recorder::{
-    BuildError, ErrorKind, InputChecker, RecordOptions, RecordedCommand, RecordedEnd, Role,
-};
+use mesh_recorder::{BuildError, ErrorKind, InputChecker, RecordedEnd};
 use mesh_store::Store;
 
 use self::blame::ShardEnd;
@@ -38,17 +39,16 @@ use self::kind::{SUCCESS, Suite, Test};
 pub use self::options::TestOptions;
 use self::piece::Piece;
 use self::record::{LastRun, Record};
+use self::seats::Seats;
 use self::shards::Shards;
-use crate::{DispatchOptions, Finished, Need, Runner, Stage, Task};
+use self::starting::{Shard, Waiting, Way};
+use crate::{DispatchOptions, Finished, Need, Runner, Stage};
 
 /// Maximum size of the output of one test that is kept. The middle of a longer one is left out.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
 /// Receives the events of a run. It may end the run, and then gets no more.
 pub type TestObserver<'a> = &'a mut dyn FnMut(TestEvent<'_>) -> ControlFlow<()>;
-
-/// Position of a suite, and positions of some of its tests; none for the listing.
-type Shard = (usize, Vec<usize>);
 
 /// A suite while its tests run.
 struct SuiteRun {
@@ -57,6 +57,8 @@ struct SuiteRun {
     /// The listing has failed, so that only the runner can tell which tests there are.
     is_unlisted: bool,
     shards: Shards,
+    /// Maximum number of its commands that run at the same time.
+    limit: Option<usize>,
     /// Tests that run in one command instead of in shards.
     piece: Option<Piece>,
     /// Tests that have run and will run again, by position.
@@ -77,6 +79,13 @@ struct Run<'a> {
     store: &'a Store,
     suites: Vec<SuiteRun>,
     pool: Runner<Shard>,
+    /// Number of commands that can run on this machine.
+    jobs: usize,
+    seats: Seats,
+    waiting: VecDeque<Waiting>,
+    /// A random number.
+    id: u64,
+    began: Instant,
     events: Events<'a>,
     code: u8,
 }
@@ -101,11 +110,24 @@ pub async fn run(
         places.rule.prepare(&mut suite.listing.environment);
         let record = Record::of(store, &places.home, &suite.listing)?;
         let (shards, attempts) = Default::default();
-        Ok(SuiteRun { suite, record, is_unlisted: false, shards, piece: None, attempts })
+        Ok(SuiteRun { suite, record, is_unlisted: false, shards, limit: None, piece: None, attempts })
     });
     let suites = suites.collect::<Result<_, BuildError>>()?;
+    let jobs = places.policy.jobs;
     let pool = Runner::open(store, places).await?;
-    let mut run = Run { options, store, suites, pool, events: Events(observer), code: SUCCESS };
+    let mut run = Run {
+        options,
+        store,
+        suites,
+        pool,
+        jobs,
+        seats: Seats::default(),
+        waiting: VecDeque::new(),
+        id: RandomState::new().hash_one(()),
+        began: Instant::now(),
+        events: Events(observer),
+        code: SUCCESS,
+    };
     let ended = run.all(stage).await;
     // Verdicts are kept whatever has ended the run.
     run.keep_verdicts()?;
@@ -143,6 +165,7 @@ impl Run<'_> {
             self.recall_verdicts(&selected, &mut checker);
         }
         for (suite, positions) in selected.iter().enumerate() {
+            self.suites[suite].set_limit();
             match self.suites[suite].record.one_piece.clone() {
                 Some(reason) if matches!(stage, Stage::Submit(_)) => {
                     let name = &self.suites[suite].suite.name;
@@ -164,7 +187,7 @@ impl Run<'_> {
         if matches!(stage, Stage::Submit(commands) if !commands.is_empty()) {
             return Ok(());
         }
-        self.run_shards().await?;
+        self.run_shards(true).await?;
         self.events.emit(TestEvent::Ended)
     }
 
@@ -175,7 +198,7 @@ impl Run<'_> {
             match (!self.options.no_memo).then(|| record.recall_listing(&mut checker)).flatten() {
                 Some(inputs) => self.pool.expect(|| inputs.footprint(self.store)),
                 None => self.pool.submit(
-                    task((at, Vec::new()), suite.listing.clone(), None, self.options),
+                    Shard::new(at, Vec::new()).task(suite.listing.clone(), self.options),
                     Need::Here,
                 ),
             }
@@ -183,10 +206,10 @@ impl Run<'_> {
         while !self.pool.is_idle() {
             let finished = self.pool.next(true).await?.filter(|_| !self.pool.is_halted());
             let Some(Finished { task, end, time, .. }) = finished else { continue };
-            let (run, mut end) = (&mut self.suites[task.tag.0], end?);
+            let (run, mut end) = (&mut self.suites[task.tag.suite], end?);
             let output = output_of(&mut end)?;
             run.record.one_piece = run.suite.kind.reason_for_one_piece(&output);
-            let tests = match (end.code, run.suite.kind.without_list()) {
+            let mut tests = match (end.code, run.suite.kind.without_list()) {
                 (0, _) => run.suite.kind.tests(&output),
                 (_, Some(whole)) => vec![whole],
                 // The error belongs into the reports of the runner.
@@ -201,6 +224,9 @@ impl Run<'_> {
                     return Err(TestError::Suite { code, text, output });
                 }
             };
+            // With one thread, a test of a program may rely on those before it.
+            let is_serial = run.suite.kind.limit(&run.suite.listing.environment) == Some(1);
+            tests.iter_mut().for_each(|test| test.is_tied |= is_serial && test.file.is_none());
             run.record.set_tests(tests);
             run.record.listing = end.inputs.pop().and_then(Result::ok).filter(|_| end.code == 0);
             run.record.listing_time = time;
@@ -216,6 +242,7 @@ impl Run<'_> {
         let mut turns = (1..=parts).cycle();
         let select = |SuiteRun { record: Record { tests, .. }, .. }: &SuiteRun| {
             let wanted: Vec<usize> = (0..tests.len()).filter(|at| is_wanted(&tests[*at])).collect();
+            let wanted = starting::with_needs(tests, &wanted);
             let own = shards::units(tests, &wanted).filter(|_| turns.next() == Some(part));
             own.flatten().copied().collect()
         };
@@ -290,18 +317,15 @@ impl Run<'_> {
         known.into_iter().try_for_each(|at| self.conclude(suite, at))
     }
 
-    async fn run_shards(&mut self) -> Result<(), TestError> {
+    /// Runs the shards that wait. With `makes_more`, runs all other tests, too.
+    async fn run_shards(&mut self, makes_more: bool) -> Result<(), TestError> {
         let fails_fast =
             self.options.fail_fast || self.suites.iter().any(|run| run.suite.kind.fails_fast());
         loop {
             if fails_fast && self.code != SUCCESS && !self.pool.is_halted() {
                 self.pool.stop().await;
             }
-            while self.pool.has_room()
-                && let Some(task) = self.next_shard(self.pool.width())
-            {
-                self.pool.submit(task, Need::Anywhere);
-            }
+            self.start_shards(makes_more);
             if self.pool.is_idle() {
                 return Ok(());
             }
@@ -309,41 +333,25 @@ impl Run<'_> {
             self.pool.report_backlog(|| {
                 self.suites.iter().map(|run| run.shards.estimated_count()).sum()
             });
-            let is_last = self.suites.iter().all(|run| run.shards.urgency().is_none());
-            match self.pool.next(is_last).await? {
-                // A test that was interrupted has not failed.
-                Some(finished) if !self.pool.is_halted() => self.on_end(finished)?,
-                _ => {}
+            let is_last = self.waiting.is_empty()
+                && self.suites.iter().all(|run| run.shards.urgency().is_none());
+            // A test that was interrupted has not failed.
+            if let Some(finished) =
+                self.pool.next(is_last).await?.filter(|_| !self.pool.is_halted())
+            {
+                self.seats.leave(finished.task.tag.seat.number);
+                self.on_end(finished)?;
             }
         }
     }
 
-    fn next_shard(&mut self, width: usize) -> Option<Task<Shard>> {
-        let (suite, run) =
-            self.suites.iter_mut().enumerate().max_by_key(|(_, run)| run.shards.urgency())?;
-        let shard = run.shards.take(width)?;
-        Some(self.task_of((suite, shard)))
-    }
-
-    fn task_of(&self, shard: Shard) -> Task<Shard> {
-        let run = &self.suites[shard.0];
-        let words = run.suite.kind.run(&run.tests(&shard.1));
-        let command = RecordedCommand { words, ..run.suite.listing.clone() };
-        task(shard, command, self.options.timeout, self.options)
-    }
-
-    /// Runs tests again whose failure may be due to mesh, so that only the verdict of a plain run counts.
-    fn start_unwatched(&mut self, mut task: Task<Shard>) {
-        task.options.is_unwatched = true;
-        self.pool.submit(task, Need::Here);
-    }
-
     fn on_end(&mut self, finished: Finished<Shard>) -> Result<(), TestError> {
         let Finished { task, end, time, member, .. } = finished;
-        let (suite, shard) = task.tag.clone();
-        let (run, mut end) = (&mut self.suites[suite], end?);
+        let Shard { suite, tests: shard, .. } = task.tag.clone();
+        let (run, mut end) = (&mut self.suites[suite], end.or_else(end_without_start)?);
+        run.shards.end(&shard);
         if run.piece.is_some() && end.is_disturbed && end.code != SUCCESS {
-            self.start_unwatched(task);
+            self.enqueue(task.tag, Way::Unwatched);
             return Ok(());
         }
         if let Some(piece) = run.piece.take() {
@@ -352,7 +360,7 @@ impl Run<'_> {
         let mut blame = run.blame(&shard, &mut end)?;
         let has_failed = |verdict: Option<Verdict>| verdict.is_none_or(|it| it == Verdict::Failed);
         if end.is_disturbed && blame.ended.iter().any(|(_, case)| has_failed(case.verdict)) {
-            self.start_unwatched(task);
+            self.enqueue(task.tag, Way::Unwatched);
             return Ok(());
         }
         // A test may have missed something in the sandbox that this machine has.
@@ -362,10 +370,11 @@ impl Run<'_> {
         let mut doubted = Vec::from_iter(doubted.map(|(at, _)| at));
         if !doubted.is_empty() {
             doubted.sort_unstable();
-            self.pool.submit(self.task_of((suite, doubted)), Need::Here);
+            self.enqueue(Shard::new(suite, doubted), Way::Here);
         }
         let run = &mut self.suites[suite];
-        run.shards.fixed.extend(blame.again);
+        run.shards.fixed.extend(blame.halves);
+        run.shards.put_back(&run.record.tests, &blame.left);
         let mean = time.div_f64(blame.ended.len().max(1) as f64);
         let (mut ended, mut retried) = (Vec::new(), Vec::new());
         for (at, case) in blame.ended {
@@ -435,6 +444,17 @@ impl SuiteRun {
         positions.iter().map(|at| &self.record.tests[*at]).collect()
     }
 
+    fn set_limit(&mut self) {
+        let tests = &self.record.tests;
+        let is_of_all = |lock: &String| tests.iter().all(|test| test.locks.contains(lock));
+        let is_serial = tests.first().is_some_and(|test| test.locks.iter().any(is_of_all));
+        self.limit = if is_serial {
+            Some(1)
+        } else {
+            self.suite.kind.limit(&self.suite.listing.environment)
+        };
+    }
+
     /// Returns true unless a test is known to be skipped on this machine.
     fn might_run_here(&self, at: usize) -> bool {
         let last = self.record.runs.get(&self.record.tests[at].name);
@@ -463,22 +483,24 @@ impl SuiteRun {
         if (1..attempts.runs).contains(&attempts.failures) {
             run.inputs = Err("the last run was flaky".to_owned());
         }
-        self.shards.measure(run.time);
+        self.shards.measure(&self.record.tests[at], run.time);
         self.record.add(self.record.tests[at].name.clone(), run);
         attempts
     }
 }
 
-fn task(
-    tag: Shard,
-    command: RecordedCommand,
-    timeout: Option<Duration>,
-    options: &TestOptions,
-) -> Task<Shard> {
-    let has_network = options.has_network;
-    let options =
-        RecordOptions { role: Role::Test, has_network, timeout, ..RecordOptions::default() };
-    Task { tag, command, options, items: Vec::new() }
+/// Returns the end that a shell would report for a command that cannot be started, so that only its tests fail.
+fn end_without_start(error: BuildError) -> Result<RecordedEnd, BuildError> {
+    let code = match error.kind() {
+        ErrorKind::NotExecutable => 126,
+        ErrorKind::NoCommand => 127,
+        _ => return Err(error),
+    };
+    let mut output = [(); 2].map(|()| tempfile::spooled_tempfile(OUTPUT_BYTES_MAX));
+    let written = writeln!(output[0], "mesh: {error}").and_then(|()| output[0].rewind());
+    written.map_err(BuildError::io("a temporary file"))?;
+    let doubt = Some("it could not be started".to_owned());
+    Ok(RecordedEnd { code, output: Some(output), doubt, ..RecordedEnd::default() })
 }
 
 fn output_of(end: &mut RecordedEnd) -> Result<String, BuildError> {

@@ -6,13 +6,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::Need;
+use crate::Task;
 use mesh_recorder::{RecordedCommand, RecordedEnd};
 
 use super::blame::noted;
 use super::kind::{Case, SUCCESS, Test, Transcript, Verdict, for_people};
 use super::record::LastRun;
-use super::{Attempts, Run, TestError, TestEvent, TestResult, output_of, shortened, task};
+use super::{
+    Attempts, Run, Shard, SuiteRun, TestError, TestEvent, TestOptions, TestResult, Way, output_of,
+    shortened,
+};
 
 /// Name of the test that stands for a failure outside of all tests, such as too little coverage.
 const OUTSIDE: &str = "(whole suite)";
@@ -36,22 +39,27 @@ impl Piece {
     pub(super) fn new(positions: Vec<usize>, is_complete: bool) -> Self {
         Self { positions, is_complete, runs: 0, attempts: BTreeMap::new() }
     }
+
+    /// Returns the command that runs it.
+    pub(super) fn task(&self, run: &SuiteRun, shard: Shard, options: &TestOptions) -> Task<Shard> {
+        let words =
+            run.suite.kind.run_in_one_piece(&run.tests(&shard.tests), self.is_complete, options);
+        let count = u32::try_from(shard.tests.len()).unwrap_or(u32::MAX).saturating_add(1);
+        let mut task = shard.task(RecordedCommand { words, ..run.suite.listing.clone() }, options);
+        task.options.timeout =
+            options.timeout.map(|each| each.saturating_mul(count).min(TIMEOUT_MAX));
+        // Nobody needs to follow the system calls of a command whose verdicts are not remembered.
+        task.options.has_network |= run.record.one_piece.is_some();
+        task
+    }
 }
 
 impl Run<'_> {
-    /// Starts the piece of a suite, if it has one.
+    /// Queues the piece of a suite, if it has one.
     pub(super) fn start_piece(&mut self, suite: usize) {
-        let run = &self.suites[suite];
-        let Some(piece) = &run.piece else { return };
-        let (tests, timeout) = (run.tests(&piece.positions), self.options.timeout);
-        let words = run.suite.kind.run_in_one_piece(&tests, piece.is_complete, self.options);
-        let count = u32::try_from(tests.len()).unwrap_or(u32::MAX).saturating_add(1);
-        let timeout = timeout.map(|each| each.saturating_mul(count).min(TIMEOUT_MAX));
-        let command = RecordedCommand { words, ..run.suite.listing.clone() };
-        let mut task = task((suite, piece.positions.clone()), command, timeout, self.options);
-        // Nobody needs to follow the system calls of a command whose verdicts are not remembered.
-        task.options.has_network |= run.record.one_piece.is_some();
-        self.pool.submit(task, Need::Here);
+        if let Some(piece) = &self.suites[suite].piece {
+            self.enqueue(Shard::new(suite, piece.positions.clone()), Way::Here);
+        }
     }
 
     /// Reports the tests of a piece that has ended, or starts it again.

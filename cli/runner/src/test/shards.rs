@@ -1,16 +1,19 @@
-//! Divides the tests of a suite into shards: the tests of one command.
+//! Divides the tests of a suite into shards: the tests of one command. The machine is pure.
 //!
 //! Long tests come first, and shards get smaller towards the end, so that all cores finish together (guided
 //! self-scheduling: Polychronopoulos and Kuck, 1987). Tests that share a fixture stay together.
+//!
+//! Nothing is known about a test before a shard has ended, and then it is too late to use the other cores. So a shard
+//! gets no more than an equal part of the tests without an estimate, and returns those for which its time is up.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::kind::Test;
 
 /// Minimum duration of a shard, in starts of its program, unless a core would be idle otherwise.
-const STARTS: u32 = 10;
+const STARTS: u32 = 20;
 
 /// Longest start of a program that is assumed, apart from loading a file of tests.
 const START_MAX: Duration = Duration::from_millis(500);
@@ -19,7 +22,7 @@ const START_MAX: Duration = Duration::from_millis(500);
 const LONG: Duration = Duration::from_secs(2);
 
 /// Duration that is assumed until a test of the suite has run.
-const UNKNOWN: Duration = Duration::from_millis(50);
+const UNKNOWN: Duration = Duration::from_millis(100);
 
 /// Maximum size of the names in a shard. They may be one argument, of which Linux allows 128 KiB.
 const NAME_BYTES_MAX: usize = 64 * 1024;
@@ -29,19 +32,38 @@ struct Unit {
     tests: Vec<usize>,
     /// Duration of their last run.
     time: Option<Duration>,
+    /// Number of their file.
+    file: Option<usize>,
     name_bytes: usize,
 }
 
-/// Tests that wait.
+/// Number and total duration of some tests that have run.
+#[derive(Clone, Copy, Default)]
+struct Measured(u32, Duration);
+
+/// The tests of one command.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Batch {
+    pub(super) tests: Vec<usize>,
+    /// Time after which the command should leave its other tests to further ones.
+    pub(super) patience: Option<Duration>,
+}
+
+/// Tests that wait, and shards that run.
 #[derive(Default)]
 pub(super) struct Shards {
     units: VecDeque<Unit>,
     /// Shards that run again as they are.
     pub(super) fixed: VecDeque<Vec<usize>>,
-    /// Time that the program needs to start; none if each test needs a command of its own.
+    /// Time that the program needs to start; none if each unit needs a command of its own.
     start: Option<Duration>,
-    /// Number and total duration of the tests that have run.
-    measured: (u32, Duration),
+    /// Expected ends of the shards that run, by their first tests.
+    running: BTreeMap<usize, Duration>,
+    /// Number of the tests that had no duration at first.
+    new_count: usize,
+    measured: Measured,
+    files: BTreeMap<String, usize>,
+    of_files: BTreeMap<usize, Measured>,
 }
 
 /// Splits positions of tests wherever a test is not tied to the previous one.
@@ -67,32 +89,67 @@ impl Shards {
         start: Option<Duration>,
         time_of: impl Fn(&Test) -> Option<Duration>,
     ) -> Self {
-        let time = |group: &[usize]| -> Option<Duration> {
-            group.iter().map(|at| time_of(&tests[*at])).sum()
-        };
-        let is_same_file = |one: &usize, next: &usize| {
-            tests[*one].file.is_some() && tests[*one].file == tests[*next].file
-        };
-        let mut files: Vec<&[usize]> = positions.chunk_by(is_same_file).collect();
+        let mut shards = Self { start, ..Self::default() };
+        let mut files: Vec<Vec<Unit>> = Vec::new();
+        for unit in units(tests, positions) {
+            let time = unit.iter().map(|at| time_of(&tests[*at])).sum();
+            let unit = Unit { time, ..shards.unit(tests, unit) };
+            shards.new_count += if time.is_none() { unit.tests.len() } else { 0 };
+            match files.last_mut().filter(|it| unit.file.is_some() && it[0].file == unit.file) {
+                Some(file) => file.push(unit),
+                None => files.push(vec![unit]),
+            }
+        }
         // A new test may be long, and is likely to fail.
+        let time = |file: &[Unit]| file.iter().map(|unit| unit.time).sum::<Option<Duration>>();
         files.sort_by_cached_key(|file| Reverse(time(file).unwrap_or(Duration::MAX)));
-        let units = files.into_iter().flat_map(|file| units(tests, file)).map(|unit| Unit {
-            tests: unit.to_vec(),
-            time: time(unit),
-            name_bytes: unit.iter().map(|at| tests[*at].name.len() + 1).sum(),
-        });
-        Self { units: units.collect(), start, ..Self::default() }
+        Self { units: files.into_iter().flatten().collect(), ..shards }
     }
 
-    /// Adds the duration of a test to the estimate for those that have never run.
-    pub(super) fn measure(&mut self, time: Duration) {
-        self.measured = (self.measured.0 + 1, self.measured.1 + time);
+    fn unit(&mut self, tests: &[Test], positions: &[usize]) -> Unit {
+        let (name, next) = (tests[positions[0]].file.clone(), self.files.len());
+        Unit {
+            tests: positions.to_vec(),
+            time: None,
+            file: name.map(|name| *self.files.entry(name).or_insert(next)),
+            name_bytes: positions.iter().map(|at| tests[*at].name.len() + 1).sum(),
+        }
+    }
+
+    /// Adds the duration of a test to the estimates for those that have never run.
+    pub(super) fn measure(&mut self, test: &Test, time: Duration) {
+        let file = test.file.as_ref().and_then(|name| self.files.get(name));
+        let of_file = file.map(|file| self.of_files.entry(*file).or_default());
+        for Measured(count, total) in of_file.into_iter().chain([&mut self.measured]) {
+            (*count, *total) = (*count + 1, total.saturating_add(time));
+        }
+    }
+
+    /// Notes that a shard no longer runs.
+    pub(super) fn end(&mut self, shard: &[usize]) {
+        self.running.retain(|first, _| shard.first() != Some(first));
+    }
+
+    /// Queues the tests that a shard has not begun. Their last durations no longer count.
+    pub(super) fn put_back(&mut self, tests: &[Test], positions: &[usize]) {
+        for unit in Vec::from_iter(units(tests, positions)).into_iter().rev() {
+            let unit = self.unit(tests, unit);
+            self.units.push_front(unit);
+        }
+    }
+
+    /// Returns the duration of a unit, if it or another test of its file has run.
+    fn known(&self, unit: &Unit) -> Option<Duration> {
+        unit.time.or_else(|| {
+            let Measured(count, total) = *self.of_files.get(&unit.file?)?;
+            Some((total / count).mul_f64(unit.tests.len() as f64))
+        })
     }
 
     fn estimate(&self, unit: &Unit) -> Duration {
-        let (count, time) = self.measured;
-        unit.time
-            .unwrap_or_else(|| ((time + UNKNOWN) / (count + 1)).mul_f64(unit.tests.len() as f64))
+        let Measured(count, total) = self.measured;
+        let guess = || ((total + UNKNOWN) / (count + 1)).mul_f64(unit.tests.len() as f64);
+        self.known(unit).unwrap_or_else(guess)
     }
 
     fn time_left(&self) -> Duration {
@@ -127,71 +184,39 @@ impl Shards {
         Some(self.units.pop_back()?.tests)
     }
 
-    /// Removes the next shard. `width` commands can run at the same time.
-    pub(super) fn take(&mut self, width: usize) -> Option<Vec<usize>> {
-        if let Some(shard) = self.fixed.pop_front() {
-            return Some(shard);
+    /// Removes the next shard at the time `now`. `width` commands can run at the same time.
+    pub(super) fn take(&mut self, now: Duration, width: usize) -> Option<Batch> {
+        assert!(width > 0, "a shard needs a core");
+        if let Some(tests) = self.fixed.pop_front() {
+            return Some(Batch { tests, patience: None });
         }
-        let Some(start) = self.start else { return Some(self.units.pop_front()?.tests) };
-        let share = self.time_left().div_f64(width as f64);
+        let Some(start) = self.start else {
+            return Some(Batch { tests: self.units.pop_front()?.tests, patience: None });
+        };
+        let running: Duration = self.running.values().map(|end| end.saturating_sub(now)).sum();
+        let share = (self.time_left() + running).div_f64(width as f64);
         let wanted = (share / 2).min(LONG).max(start * STARTS).min(share.max(start * 2));
-        let (mut shard, mut time, mut bytes) = (Vec::new(), Duration::ZERO, 0);
+        let (mut tests, mut bytes, mut blind) = (Vec::new(), 0, 0);
+        let (mut time, mut known_time) = (Duration::ZERO, Duration::ZERO);
+        // The last unit may exceed the time. A remainder would need another wave of shards.
         while let Some(unit) = self.units.front() {
-            (time, bytes) = (time + self.estimate(unit), bytes + unit.name_bytes);
-            if !shard.is_empty() && (time > wanted || bytes > NAME_BYTES_MAX) {
+            let known = self.known(unit);
+            bytes += unit.name_bytes;
+            let is_full = known.is_none() && blind >= self.new_count.div_ceil(width).max(1);
+            if !tests.is_empty() && (is_full || time >= wanted || bytes > NAME_BYTES_MAX) {
                 break;
             }
-            shard.extend(self.units.pop_front()?.tests);
+            blind += if known.is_none() { unit.tests.len() } else { 0 };
+            time += self.estimate(unit);
+            known_time += known.unwrap_or_default();
+            tests.extend(self.units.pop_front()?.tests);
         }
-        shard.sort_unstable();
-        Some(shard).filter(|shard| !shard.is_empty())
+        tests.sort_unstable();
+        self.running.insert(*tests.first()?, now + time);
+        let patience = (width > 1).then(|| LONG.max(start * 4).max(known_time * 2));
+        Some(Batch { tests, patience })
     }
 }
 
 #[cfg(test)]
-mod tests {
-    use proptest::prelude::*;
-
-    use super::*;
-
-    /// Returns all shards of tests whose names are their durations in ms.
-    fn shards_of(tests: &[Test], start_ms: u64, width: usize) -> Vec<Vec<usize>> {
-        let time_of = |test: &Test| test.name.parse().ok().map(Duration::from_millis);
-        let start = Some(Duration::from_millis(start_ms));
-        let mut shards = Shards::new(tests, &Vec::from_iter(0..tests.len()), start, time_of);
-        std::iter::from_fn(|| shards.take(width)).collect()
-    }
-
-    #[test]
-    fn long_tests_come_first_and_short_ones_share_a_start() {
-        let mut tests = vec![Test::named("10"); 10_000];
-        tests[7] = Test::named("60000");
-        let shards = shards_of(&tests, 300, 4);
-        assert_eq!((&shards[0], shards[1].len()), (&vec![7], 300));
-        assert!(shards.last().unwrap().len() <= 60 && shards.len() < 45, "{}", shards.len());
-    }
-
-    #[test]
-    fn a_large_file_makes_a_long_start() {
-        let start = |files: usize| {
-            let test = |nth| Test { file: Some(format!("{nth}.py")), ..Test::named("") };
-            start_of(&Vec::from_iter((0..files).map(test)), Duration::from_secs(4)).as_millis()
-        };
-        assert_eq!([0, 1, 2, 100].map(start), [500, 4000, 2000, 500]);
-    }
-
-    proptest! {
-        #[test]
-        fn each_test_runs_once_and_with_those_that_it_is_tied_to(
-            tests in prop::collection::vec(("[0-9]{0,3}", any::<bool>()), 0..60),
-            start_ms in 0..200_u64,
-            width in 1..9_usize,
-        ) {
-            let file = Some("file".to_owned());
-            let tests: Vec<_> = tests.into_iter().map(|(name, is_tied)| Test { name, file: file.clone(), is_tied }).collect();
-            let shards = shards_of(&tests, start_ms, width);
-            prop_assert_eq!(shards.concat(), Vec::from_iter(0..tests.len()));
-            prop_assert!(shards.iter().skip(1).all(|shard| !tests[shard[0]].is_tied));
-        }
-    }
-}
+mod tests;

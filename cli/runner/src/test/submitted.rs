@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use crate::Deferred;
 
-use super::{Run, TestError};
+use super::{Run, Shard, TestError};
 
 /// Number of cores for which the shards of a job are sized.
 const WIDTH: usize = 16;
@@ -13,22 +13,19 @@ impl Run<'_> {
     /// Runs one test, and adds the others to a job.
     pub(super) async fn submit(&mut self, commands: &mut Vec<Deferred>) -> Result<(), TestError> {
         // Suites that run in one piece are no part of a job.
-        while !self.pool.is_idle() {
-            let finished = self.pool.next(true).await?.filter(|_| !self.pool.is_halted());
-            finished.map_or(Ok(()), |finished| self.on_end(finished))?;
-        }
+        self.run_shards(false).await?;
         let mut suites = self.suites.iter_mut().enumerate();
         let Some(first) =
-            suites.find_map(|(suite, run)| Some((suite, run.shards.take_shortest()?)))
+            suites.find_map(|(suite, run)| Some(Shard::new(suite, run.shards.take_shortest()?)))
         else {
             return Ok(());
         };
         let first = self.task_of(first);
         let Some(finished) = self.pool.learn_from(first).await? else { return Ok(()) };
         self.on_end(finished)?;
-        while let Some(task) = self.next_shard(WIDTH) {
-            let run = &self.suites[task.tag.0];
-            let names = run.tests(&task.tag.1).into_iter().map(|test| &test.name);
+        while let Some(Shard { suite, tests, .. }) = self.next_shard(WIDTH) {
+            let (run, task) = (&self.suites[suite], self.task_of(Shard::new(suite, tests)));
+            let names = run.tests(&task.tag.tests).into_iter().map(|test| &test.name);
             let items = [&run.suite.name].into_iter().chain(names).map(Into::into).collect();
             commands.push(self.pool.defer(task, items)?);
         }
@@ -48,9 +45,9 @@ impl Run<'_> {
         if shard.len() < names.len() || !run.shards.remove(&shard) {
             return Ok(());
         }
-        match self.pool.adopt(self.task_of((suite, shard)), deferred)? {
+        match self.pool.adopt(self.task_of(Shard::new(suite, shard)), deferred)? {
             Ok(finished) => self.on_end(finished)?,
-            Err(task) => self.suites[suite].shards.fixed.push_back(task.tag.1),
+            Err(task) => self.suites[suite].shards.fixed.push_back(task.tag.tests),
         }
         Ok(())
     }

@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use super::libtest::FAILED;
+use mesh_protocol::disclosure::Environment;
+
+use super::libtest::{FAILED, threads_of};
 use super::{Case, Kind, Test, Transcript, Verdict, followed_by, is_whole};
 
 /// Options of rustdoc, each with a value, by which Cargo passes on its stand-in for test programs, and `--quiet`.
@@ -76,6 +78,10 @@ impl Kind for Doctests {
 
     fn without_list(&self) -> Option<Test> {
         Some(Test::whole())
+    }
+
+    fn limit(&self, environment: &Environment) -> Option<usize> {
+        threads_of(&self.0, environment)
     }
 
     fn is_divisible(&self) -> bool {

@@ -3,12 +3,14 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use mesh_protocol::disclosure::Environment;
+
 use super::{
     Case, Kind, Test, Transcript, Verdict, followed_by, has_mark, is_whole, writes_profile,
 };
 use crate::test::TestOptions;
 
-/// Text in each program with the harness of Rust.
+/// Variable for the number of threads. Each program with the harness of Rust contains its name.
 pub(super) const MARK: &str = "RUST_TEST_THREADS";
 
 /// Warning that precedes the name of the first test, without a line break.
@@ -119,6 +121,10 @@ impl Kind for Libtest {
         Some(Test::whole())
     }
 
+    fn limit(&self, environment: &Environment) -> Option<usize> {
+        threads_of(&self.0, environment)
+    }
+
     fn skips_at_run_time(&self) -> bool {
         false
     }
@@ -126,6 +132,14 @@ impl Kind for Libtest {
     fn failure_code(&self) -> u8 {
         FAILED
     }
+}
+
+/// Returns the number of threads that the arguments or the environment ask for.
+pub(super) fn threads_of(words: &[OsString], environment: &Environment) -> Option<usize> {
+    let words = words.iter().filter_map(|word| word.to_str()).filter(|word| *word != "--test-args");
+    let mut parts = words.flat_map(|word| word.split('=')).skip_while(|it| *it != "--test-threads");
+    let count = parts.nth(1).or_else(|| environment.get(&OsString::from(MARK))?.to_str());
+    count?.parse().ok().filter(|count| *count > 0)
 }
 
 /// Splits output at each `test NAME ... `. The output of a case ends with its verdict.

@@ -1,6 +1,7 @@
 //! Kinds of suites: how each lists its tests, runs some of them, and reports their verdicts.
 
 mod cargo;
+mod ctest;
 mod doctests;
 mod gtest;
 mod libtest;
@@ -11,10 +12,12 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use mesh_protocol::disclosure::Environment;
 use mesh_recorder::{BuildError, ErrorKind, RecordedCommand};
 use serde::{Deserialize, Serialize};
 
 pub use self::lines::SKIPPED;
+use super::seats::Seat;
 use super::{TestError, TestOptions};
 use crate::DispatchOptions;
 
@@ -26,10 +29,18 @@ pub(super) const SUCCESS: u8 = 0;
 #[serde(default)]
 pub(super) struct Test {
     pub(super) name: String,
-    /// What has to be loaded for it, if a suite has several files. Tests of one file stay in their order.
+    /// The file that has to be loaded for it, or its definition. Tests of one file stay in their order.
     pub(super) file: Option<String>,
     /// It shares a fixture with the previous test, so that they only run together.
     pub(super) is_tied: bool,
+    /// Names of the tests that run whenever it does. They set up and clean up its fixtures.
+    pub(super) needs: Vec<String>,
+    /// Names of things that only one command may use at a time.
+    pub(super) locks: Vec<String>,
+    /// Number of cores that its command uses, if there are several.
+    pub(super) cores: usize,
+    /// No other command may run beside it.
+    pub(super) is_alone: bool,
 }
 
 impl Test {
@@ -106,6 +117,11 @@ pub(super) trait Kind {
     /// Returns the command that runs these tests, one after the other.
     fn run(&self, tests: &[&Test]) -> Vec<OsString>;
 
+    /// Returns the same for a command that knows its place among the others.
+    fn run_at(&self, tests: &[&Test], _: Seat) -> Vec<OsString> {
+        self.run(tests)
+    }
+
     /// Parses the output of that command. `code` is its exit status, unless a signal ended it.
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript;
 
@@ -145,7 +161,12 @@ pub(super) trait Kind {
         None
     }
 
-    /// Returns true if one command can run several tests.
+    /// Returns the number of tests that may run at the same time, if the user has set it.
+    fn limit(&self, _: &Environment) -> Option<usize> {
+        None
+    }
+
+    /// Returns true if one command can run several tests that are not tied.
     fn runs_several(&self) -> bool {
         true
     }
@@ -183,13 +204,15 @@ impl Suite {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Named {
+    Ctest,
     Gtest,
     Libtest,
     Pytest,
     Lines,
 }
 
-const KINDS: [(&str, Named); 4] = [
+const KINDS: [(&str, Named); 5] = [
+    ("ctest", Named::Ctest),
     ("gtest", Named::Gtest),
     ("libtest", Named::Libtest),
     ("pytest", Named::Pytest),
@@ -212,6 +235,15 @@ pub(super) fn suites(
             Named::Pytest => of_pytest.push(path.into()),
             Named::Libtest if path.is_dir() => {
                 suites.extend(cargo::suites(path, &places.home, options)?)
+            }
+            Named::Ctest => {
+                let listed = path.join(ctest::TEST_FILE);
+                listed.metadata().map_err(BuildError::io(&listed))?;
+                suites.push(ctest::suite(
+                    path,
+                    &file.canonicalize().map_err(BuildError::io(path))?,
+                    arguments,
+                ));
             }
             _ if path.metadata().map_err(BuildError::io(path))?.is_dir() => {
                 let text = format!("{} is a directory", path.display());
@@ -246,6 +278,8 @@ fn kind_of(path: &Path) -> Result<Named, BuildError> {
     let text = path.to_string_lossy();
     let kind = if text.ends_with(".py") || text.contains(".py::") {
         Some(Named::Pytest)
+    } else if path.join(ctest::TEST_FILE).exists() {
+        Some(Named::Ctest)
     } else if path.is_dir() {
         let path = path.canonicalize().map_err(BuildError::io(path))?;
         path.ancestors().find_map(|directory| {
@@ -271,7 +305,7 @@ fn kind_of(path: &Path) -> Result<Named, BuildError> {
     };
     kind.ok_or_else(|| {
         BuildError::new(ErrorKind::Usage, format!("cannot recognise a test suite in {text}"))
-            .hint("name its kind and its path: mesh test gtest|libtest|pytest|lines PATH")
+            .hint("name its kind and its path: mesh test ctest|gtest|libtest|pytest|lines PATH")
     })
 }
 

@@ -1,8 +1,10 @@
-"""Lists or runs tests for `mesh test`: python -c THIS MARK COUNT [FILE NAME]… ARGUMENT…
+"""Lists or runs tests for `mesh test`: python -c THIS MARK SEAT COUNT [FILE NAME]… ARGUMENT…
 
 With a COUNT of 0, lists the tests. Otherwise, each file runs in a copy of this process, so that its tests depend only
-on the modules that they import themselves. Events are lines of JSON after a record separator (RFC 7464). Further
-lines of a FILE are other directories whose conftest.py it needs.
+on the modules that they import themselves. Events are lines of JSON after a record separator (RFC 7464). A second
+line of a FILE has the `Surroundings` that other files create for it. An empty FILE is the previous one, and so is `+`,
+for a test that is tied to the previous one. SEAT has the number of this command among those that run at once, their
+maximum, the id of the run, and the seconds after which the command leaves its other tests to further ones.
 
 With --one-piece=SECONDS in place of MARK, one ordinary session runs the tests, and all of them with a COUNT of 0.
 SECONDS is the time limit of each test, or 0.
@@ -14,7 +16,12 @@ import sys
 if sys.path[:1] == [""]:
     del sys.path[0]
 
+if not sys.argv[1].startswith("--one-piece="):
+    narrow_inputs()
+
 import gc
+import importlib.machinery
+import importlib.metadata
 import json
 import os
 import pathlib
@@ -54,6 +61,15 @@ SESSION_OPTIONS = {
     "continue_on_collection_errors": "with --continue-on-collection-errors, only pytest knows all errors",
 }
 
+#: Minimum number of tests that a command leaves to others. Fewer are not worth more starts.
+RETURNED_MIN = 8
+
+#: Number of directories that collecting may add to `sys.path` before those with nothing but tests are left out.
+DIRECTORIES_MAX = 16
+
+#: Names by which a hook tells the controller of pytest-xdist from its workers.
+ROLE_NAMES = {"workerinput", "is_xdist_worker", "is_xdist_controller", "is_xdist_master", "get_xdist_worker_id", "PYTEST_XDIST_WORKER"}
+
 # Tests may look for the file of the main program.
 __file__ = os.path.join(os.path.dirname(pytest.__file__), "__main__.py")
 
@@ -71,6 +87,8 @@ class Plugin:
     def pytest_cmdline_main(self, config):
         # The usual directories are shared with other runs, which would change the inputs of this one.
         config.option.basetemp = os.path.join(self.scratch, "tmp")
+        self.is_serial = getattr(config.option, "numprocesses", None) in (0, 1)
+        self.division = getattr(config.option, "dist", "no")
         if hasattr(config.option, "numprocesses"):
             config.option.numprocesses = 0
         yield
@@ -84,7 +102,7 @@ class Plugin:
             gc.set_threshold(*usual)
 
 
-def reasons_for_one_piece(session):
+def reasons_for_one_piece(session, has_workers):
     """Yields the reasons why only one session for all tests gives the reports and verdicts of pytest itself."""
     config = session.config
     options, manager = vars(config.option), config.pluginmanager
@@ -110,9 +128,82 @@ def reasons_for_one_piece(session):
             if not (module == "_pytest" or is_cleanup or is_quiet or is_off):
                 owner = os.path.relpath(hook.plugin_name) if hook.plugin_name.endswith("conftest.py") else module
                 yield f"{owner} may report on all of them (pytest_{name})"
+    for name in ("configure", "sessionstart", "configure_node") if has_workers else ():
+        for hook in getattr(config.hook, f"pytest_{name}").get_hookimpls():
+            is_own = "/lib/python" not in getattr(getattr(hook.function, "__code__", None), "co_filename", "/lib/python")
+            if is_own and (name == "configure_node" or ROLE_NAMES & names_in(hook.function)):
+                yield f"{os.path.relpath(hook.function.__code__.co_filename)} needs the controller of pytest-xdist (pytest_{name})"
+
+
+def names_in(function):
+    """Returns the names and texts in a function, and in the functions that it calls by name."""
+    called = (getattr(function.__globals__.get(name), "__code__", None) for name in function.__code__.co_names)
+    return {it for code in (function.__code__, *called) if code for it in code.co_names + code.co_consts if isinstance(it, str)}
+
+
+def has_workers(config, options):
+    return config.pluginmanager.has_plugin("xdist") and getattr(options, "numprocesses", None) != 0
+
+
+class Surroundings:
+    """What the collection of other files adds to the search for modules.
+
+    `before` and `after` are the directories in front of and behind the first `sys.path`, when the file is collected
+    and when tests run. `packages` are those that the import mode `importlib` has loaded, with their directories.
+    `places` are directories whose conftest.py affects all tests.
+    """
+
+    def __init__(self, before=((), ()), after=((), ()), packages=(), places=()):
+        self.before, self.after, self.packages, self.places = before, after, dict(packages), places
+
+    def find_spec(self, name, path=None, target=None):
+        return importlib.machinery.PathFinder.find_spec(name, [self.packages[name]]) if name in self.packages else None
+
+    @staticmethod
+    def arrange(front, back):
+        sys.path[:] = [*front, *(it for it in sys.path if it not in front and it not in back), *back]
 
 
 class Lister(Plugin):
+    def __init__(self, scratch):
+        super().__init__(scratch)
+        self.first_path, self.paths, self.roots = list(sys.path), {}, {}
+
+    @pytest.hookimpl(hookwrapper=True, tryfirst=True)
+    def pytest_load_initial_conftests(self, early_config):
+        self.has_workers = has_workers(early_config, early_config.known_args_namespace)
+        yield
+
+    def pytest_collectstart(self, collector):
+        if isinstance(collector, pytest.File):
+            self.paths.setdefault(collector.path, list(sys.path))
+            if collector.config.getoption("importmode") == "importlib":
+                top = collector.path
+                while top.with_name("__init__.py").exists():
+                    top = top.parent
+                self.roots.setdefault(top.stem, (str(top.parent), collector.path))
+
+    def surroundings(self, files, places):
+        """Yields the second line of each of these files."""
+        added = [it for it in dict.fromkeys(sys.path) if it not in self.first_path]
+        idle = {it for it in added if has_only_tests(it, files)} if len(added) > DIRECTORIES_MAX else set()
+
+        def additions(path, own):
+            middle = max((at for at, it in enumerate(path) if it in self.first_path[-1:]), default=0)
+            new = lambda part: [str(it) for it in dict.fromkeys(part) if it not in self.first_path and (it not in idle or it == own)]
+            return [new(path[:middle]), new(path[middle:])]
+
+        loaded = {name: (root, first) for name, (root, first) in self.roots.items() if name in sys.modules}
+        for file in files:
+            own = str(file.parent)
+            found = {
+                "before": additions(self.paths.get(file, []), None),
+                "after": additions(sys.path, own),
+                "packages": {name: root for name, (root, first) in loaded.items() if first not in files or name != first.stem},
+                "places": [str(place) for place in places if place not in file.parents],
+            }
+            yield json.dumps(found, ensure_ascii=not str(file).isprintable())
+
     @pytest.hookimpl(tryfirst=True, specname="pytest_configure")
     def pytest_configure_first(self, config):
         # This session would write a report without tests and without failures.
@@ -132,19 +223,31 @@ class Lister(Plugin):
             print("hint: to find modules here, as `python3 -m pytest` does, add `-- -o pythonpath=.`", file=EVENTS)
 
     def pytest_collection_finish(self, session):
-        if reason := SESSION_OPTIONS["xmlpath"] if self.had_junit else next(reasons_for_one_piece(session), None):
+        if reason := SESSION_OPTIONS["xmlpath"] if self.had_junit else next(reasons_for_one_piece(session, self.has_workers), None):
             emit("one_piece", reason)
         shared = {owner for item in session.items for owner in fixture_owners(item)}
         # With these hooks, a conftest.py also affects the tests of other directories.
         hooks = (getattr(session.config.hook, f"pytest_{name}") for name in ("collection_modifyitems", "configure"))
         plugins = {pathlib.Path(hook.plugin_name) for caller in hooks for hook in caller.get_hookimpls()}
         places = sorted(plugin.parent for plugin in plugins if plugin.name == "conftest.py")
-        previous = set()
+        files = dict.fromkeys(item.path for item in session.items)
+        lines = dict(zip(files, self.surroundings(files, places)))
+        previous, previous_path = set(), None
         for item in session.items:
             owners = shared.intersection(item.listchain())
-            file = "\n".join(map(str, [item.path, *(place for place in places if place not in item.path.parents)]))
-            emit("test", {"name": item.nodeid, "file": file, "is_tied": bool(owners & previous)})
-            previous = owners
+            groups = [f"xdist_group {(mark.args or [mark.kwargs.get('name')])[0]}" for mark in item.iter_markers("xdist_group")]
+            if groups or self.division in ("loadfile", "loadscope"):
+                owners.add(self.division == "loadscope" and item.getparent(pytest.Class) or item.getparent(pytest.File))
+            file = None if item.path == previous_path else f"{item.path}\n{lines[item.path]}"
+            locks = ["pytest"] * self.is_serial + groups
+            emit("test", {"name": item.nodeid, "file": file, "is_tied": bool(owners & previous), "locks": locks})
+            previous, previous_path = owners, item.path
+
+
+def has_only_tests(directory, files):
+    """Returns true if a directory has no module but files of tests and a conftest.py."""
+    modules = (path for pattern in ("*.py", "*.so", "*/*.py") for path in pathlib.Path(directory).glob(pattern))
+    return all(path.name == "conftest.py" or path in files for path in modules)
 
 
 def fixture_owners(item):
@@ -161,29 +264,61 @@ def fixture_owners(item):
 
 
 class Reporter(Plugin):
-    def __init__(self, scratch, mark, files):
+    def __init__(self, scratch, mark, seat, files):
         super().__init__(scratch)
         self.mark, self.files, self.reports = mark, files, []
+        number, width, run, seconds = seat.split()
+        self.worker = {"workerid": f"gw{number}", "workercount": int(width), "testrunuid": run, "mainargv": sys.argv}
+        # Tests replace the clocks of the module `time`.
+        self.clock, self.patience, self.left = posix.times, float(seconds), sum(map(len, files.values()))
+        self.has_begun = self.has_returned = False
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config):
+        self.has_workers = has_workers(early_config, early_config.known_args_namespace)
+        if self.has_workers:
+            variables = {"WORKER": "workerid", "WORKER_COUNT": "workercount", "TESTRUNUID": "testrunuid"}
+            os.environ.update({f"PYTEST_XDIST_{name}": str(self.worker[key]) for name, key in variables.items()})
         # The files share the loading of plugins. A conftest.py may start threads, or create files that it removes at exit.
         file, self.names = self.fork_for_each_file()
-        self.file, *places = file.split("\n")
-        # pytest searches all directories named `test*` for a conftest.py. If it looked at the other files of that
-        # name, this one would depend on them.
-        self.patch, is_dir = pytest.MonkeyPatch(), pathlib.Path.is_dir
-        self.patch.setattr(pathlib.Path, "is_dir", lambda path, **how: path.suffix != ".py" and is_dir(path, **how))
+        self.file, _, line = file.rpartition("\n")
+        self.surroundings = Surroundings(**json.loads(line))
+        if self.surroundings.packages:
+            sys.meta_path.insert(0, self.surroundings)
+        self.patch = pytest.MonkeyPatch()
+        self.narrow_searches()
         yield
-        if places:
-            early_config.known_args_namespace.file_or_dir = places
+        if self.surroundings.places:
+            early_config.known_args_namespace.file_or_dir = self.surroundings.places
             early_config.pytest_load_initial_conftests(early_config)
+
+    def narrow_searches(self):
+        """Keeps this file from depending on the others that pytest passes on the way to it."""
+        glob = pathlib.Path.glob
+
+        def glob_for_conftests(path, pattern, **how):
+            if pattern != "test*" or frame_at(1).f_globals.get("__name__") != "_pytest.config":
+                return glob(path, pattern, **how)
+            mark_setup(path)
+            return [path / it.name for it in os.scandir(path) if it.name.startswith("test") and it.is_dir()] if path.is_dir() else []
+
+        self.patch.setattr(pathlib.Path, "glob", glob_for_conftests)
+        for module in sys.modules["_pytest.main"], sys.modules["_pytest.python"]:
+            if scandir := getattr(module, "scandir", None):
+                self.patch.setattr(module, "scandir", lambda path, *more, usual=scandir: mark_setup(path) or usual(path, *more))
+
+    def should_return(self):
+        """Returns true if the tests that have not begun are better run by further commands."""
+        return self.left >= RETURNED_MIN and self.clock().elapsed > self.began + self.patience
 
     def fork_for_each_file(self):
         """Returns a file and its tests in each new process, one after the other. Ends this one."""
         # Otherwise, the collector of each process would go through all objects, and so copy their memory.
         gc.freeze()
+        self.began, status = self.clock().elapsed, 0
         for file in self.files.items():
+            if self.should_return():
+                break
             os.path.exists(self.mark)
             emit("file", None)
             if not (child := os.fork()):
@@ -192,6 +327,7 @@ class Reporter(Plugin):
                 # mesh shows the failure, and runs the other files with another command.
                 break
             shutil.rmtree(f"{self.scratch}/cache", ignore_errors=True)
+            self.left -= len(file[1])
         shutil.rmtree(self.scratch, ignore_errors=True)
         if status < 0:
             os.kill(os.getpid(), -status)
@@ -199,8 +335,27 @@ class Reporter(Plugin):
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection(self, session):
-        self.patch.undo()
         session.config.args[:] = [self.file]
+        # Until now, plugins have taken this process for one without workers, and have done the work of a controller.
+        if self.has_workers:
+            session.config.workerinput, session.config.workeroutput = self.worker, {}
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_collection_finish(self):
+        self.patch.undo()
+        Surroundings.arrange(*self.surroundings.after)
+
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_protocol(self, item):
+        is_tied = self.names.get(item.nodeid)
+        self.has_returned = self.has_returned or self.has_begun and not is_tied and self.should_return()
+        self.has_begun, self.left = True, self.left - 1
+        return self.has_returned or None
+
+    @pytest.hookimpl(hookwrapper=True)
+    def pytest_runtestloop(self, session):
+        yield
+        vars(session.config).pop("workerinput", None)
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_ignore_collect(self, collection_path):
@@ -208,6 +363,8 @@ class Reporter(Plugin):
         return not (self.file + "/").startswith(f"{collection_path}/")
 
     def pytest_collectstart(self, collector):
+        if isinstance(collector, (pytest.Session, pytest.File)):
+            Surroundings.arrange(*self.surroundings.before)
         # Collecting a class takes about as long as running its tests, if these are short.
         if isinstance(collector, pytest.Class) and self.lacks_tests(collector):
             collector.collect = list
@@ -296,11 +453,14 @@ def run_pytest(arguments, plugin, *more):
             shutil.rmtree(scratch, ignore_errors=True)
 
 
-def main(mark, count, *rest):
+def main(mark, seat, count, *rest):
     pairs, arguments = rest[: 2 * int(count)], rest[2 * int(count) :]
     sys.argv = [__file__, *arguments]
     if mark.startswith("--one-piece="):
         return int(pytest.main(list(arguments), [Observer(set(pairs[1::2]), float(mark.partition("=")[2]))]))
+    if search := getattr(importlib.metadata, "FastPath", None):
+        children = search.children
+        search.children = lambda self: mark_setup(self.root or ".") or children(self)
     if not pairs:
         # Rewriting the assertions takes most of the time, and is only of use if the result is kept.
         plain = ["--assert=plain"] * sys.dont_write_bytecode
@@ -308,10 +468,11 @@ def main(mark, count, *rest):
         return 0 if status == pytest.ExitCode.NO_TESTS_COLLECTED else status
     # The listing has compiled the modules.
     sys.dont_write_bytecode = True
-    files = {}
+    files, names = {}, {}
     for file, name in zip(pairs[::2], pairs[1::2]):
-        files.setdefault(file, set()).add(name)
-    return run_pytest(arguments, Reporter, mark, files)
+        names = names if file in ("", "+") else files.setdefault(file, {})
+        names[name] = file == "+"
+    return run_pytest(arguments, Reporter, mark, seat, files)
 
 
 sys.exit(main(*sys.argv[1:]))

@@ -8,12 +8,12 @@ use std::time::Duration;
 use mesh_recorder::SECTION_MARK;
 use serde::Deserialize;
 
-use super::{Case, Kind, Suite, Test, Transcript, Verdict, followed_by, for_people};
+use super::{Case, Kind, Seat, Suite, Test, Transcript, Verdict, followed_by, for_people};
 use crate::test::TestOptions;
 
 /// The program for `python3 -c`. `ties.py` gets a namespace of its own.
 const DRIVER: &str =
-    concat!("exec(r'''", include_str!("ties.py"), "''', {})\n", include_str!("pytest.py"));
+    concat!("exec(r'''", include_str!("ties.py"), "''', {})\n", include_str!("pytest_inputs.py"), include_str!("pytest.py"));
 
 /// Position of the first argument of the driver in its command.
 const MARK_AT: usize = 3;
@@ -76,18 +76,38 @@ impl Kind for Pytest {
     }
 
     fn tests(&self, output: &str) -> Vec<Test> {
-        let events = output.lines().filter_map(event_in);
-        events
-            .filter_map(|event| if let Event::Test(test) = event { Some(test) } else { None })
-            .collect()
+        let mut tests = Vec::<Test>::new();
+        for event in output.lines().filter_map(event_in) {
+            if let Event::Test(test) = event {
+                // Only the first test of a file names it.
+                let file = test.file.or_else(|| tests.last()?.file.clone());
+                tests.push(Test { file, ..test });
+            }
+        }
+        tests
     }
 
     fn run(&self, tests: &[&Test]) -> Vec<OsString> {
-        let start =
-            ["python3", "-c", DRIVER, SECTION_MARK, &tests.len().to_string()].map(OsString::from);
-        let pairs =
-            tests.iter().flat_map(|test| [test.file.as_deref().unwrap_or_default(), &test.name]);
-        followed_by(&followed_by(&start, pairs), &self.0)
+        self.run_at(tests, Seat::default())
+    }
+
+    fn run_at(
+        &self,
+        tests: &[&Test],
+        Seat { number, width, run, patience, .. }: Seat,
+    ) -> Vec<OsString> {
+        let seconds = patience.map_or(f64::INFINITY, |it| it.as_secs_f64());
+        let seat = format!("{number} {} {run:032x} {seconds}", width.max(1));
+        let start = ["python3", "-c", DRIVER, SECTION_MARK, &seat, &tests.len().to_string()];
+        let pairs = tests.iter().enumerate().flat_map(|(at, test)| {
+            let file = match at > 0 && tests[at - 1].file == test.file {
+                true if test.is_tied => "+",
+                true => "",
+                false => test.file.as_deref().unwrap_or_default(),
+            };
+            [file, &test.name]
+        });
+        followed_by(&followed_by(&start.map(OsString::from), pairs), &self.0)
     }
 
     fn transcript(&self, _: &[&Test], output: &str, _: Option<u8>) -> Transcript {

@@ -1,0 +1,129 @@
+//! Turns waiting tests into commands of the runner, as soon as they have [seats](super::seats).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use mesh_recorder::{RecordOptions, RecordedCommand, Role};
+
+use super::kind::Test;
+use super::seats::{Demand, Seat};
+use super::shards::Batch;
+use super::{Run, SuiteRun, TestOptions};
+use crate::{Need, Task};
+
+/// The tests of a command.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Shard {
+    /// Position of their suite.
+    pub(super) suite: usize,
+    /// Their positions in it; none for the listing.
+    pub(super) tests: Vec<usize>,
+    pub(super) seat: Seat,
+}
+
+/// Way in which a shard runs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Way {
+    Anywhere,
+    Here,
+    /// Its failure may be due to mesh, so that only the verdict of a plain run counts.
+    Unwatched,
+}
+
+/// A shard that waits for a seat.
+pub(super) struct Waiting(Shard, Demand, Way);
+
+impl Shard {
+    pub(super) fn new(suite: usize, tests: Vec<usize>) -> Self {
+        Self { suite, tests, seat: Seat::default() }
+    }
+
+    pub(super) fn task(self, command: RecordedCommand, options: &TestOptions) -> Task<Self> {
+        let (has_network, timeout) = (options.has_network, options.timeout);
+        let timeout = timeout.filter(|_| !self.tests.is_empty());
+        let options =
+            RecordOptions { role: Role::Test, has_network, timeout, ..RecordOptions::default() };
+        Task { tag: self, command, options, items: Vec::new() }
+    }
+}
+
+impl Run<'_> {
+    /// Adds a shard, which starts before those that its suite has not made yet.
+    pub(super) fn enqueue(&mut self, shard: Shard, way: Way) {
+        let run = &self.suites[shard.suite];
+        let demand = Demand::of(&run.with_needs(&shard.tests), run.limit, self.jobs);
+        self.waiting.push_back(Waiting(shard, demand, way));
+    }
+
+    /// Starts the shards that may start. With `makes_more`, makes further ones while the runner has room.
+    pub(super) fn start_shards(&mut self, makes_more: bool) {
+        for _ in 0..self.waiting.len() {
+            self.try_first();
+        }
+        while makes_more
+            && self.pool.has_room()
+            && let Some(shard) = self.next_shard(self.pool.width())
+        {
+            self.enqueue(shard, Way::Anywhere);
+            self.waiting.rotate_right(1);
+            self.try_first();
+        }
+    }
+
+    /// Starts the first waiting shard, or moves it to the end.
+    fn try_first(&mut self) {
+        let Some(Waiting(mut shard, demand, way)) = self.waiting.pop_front() else { return };
+        let width = self.pool.width();
+        let has_room =
+            if way == Way::Anywhere { self.pool.has_room() } else { !self.pool.is_halted() };
+        if !has_room || !self.seats.admits(&demand, width) {
+            return self.waiting.push_back(Waiting(shard, demand, way));
+        }
+        let (cores, number) = (demand.cores, self.seats.enter(demand));
+        shard.seat =
+            Seat { number, width: width.max(number + 1), cores, run: self.id, ..shard.seat };
+        let mut task = self.task_of(shard);
+        task.options.is_unwatched = way == Way::Unwatched;
+        self.pool.submit(task, if way == Way::Anywhere { Need::Anywhere } else { Need::Here });
+    }
+
+    /// Returns the most urgent shard of the suites that have not reached their limits.
+    pub(super) fn next_shard(&mut self, width: usize) -> Option<Shard> {
+        let may_start = |run: &SuiteRun| self.seats.admits(&Demand::of(&[], run.limit, 1), width);
+        let suites = self.suites.iter_mut().enumerate().filter(|(_, run)| may_start(run));
+        let (suite, run) = suites.max_by_key(|(_, run)| run.shards.urgency())?;
+        let width = width.min(run.limit.unwrap_or(width));
+        let Batch { tests, patience } = run.shards.take(self.began.elapsed(), width)?;
+        Some(Shard { suite, tests, seat: Seat { patience, ..Seat::default() } })
+    }
+
+    pub(super) fn task_of(&self, shard: Shard) -> Task<Shard> {
+        let run = &self.suites[shard.suite];
+        if let Some(piece) = &run.piece {
+            return piece.task(run, shard, self.options);
+        }
+        let words = run.suite.kind.run_at(&run.with_needs(&shard.tests), shard.seat);
+        shard.task(RecordedCommand { words, ..run.suite.listing.clone() }, self.options)
+    }
+}
+
+impl SuiteRun {
+    /// Returns the tests at these positions, and those that they need.
+    pub(super) fn with_needs(&self, positions: &[usize]) -> Vec<&Test> {
+        self.tests(&with_needs(&self.record.tests, positions))
+    }
+}
+
+/// Adds the positions of the tests that those at these positions need.
+pub(super) fn with_needs(tests: &[Test], positions: &[usize]) -> Vec<usize> {
+    if positions.iter().all(|at| tests[*at].needs.is_empty()) {
+        return positions.to_vec();
+    }
+    let by_name = BTreeMap::from_iter(tests.iter().map(|test| &test.name).zip(0..));
+    let (mut all, mut left) = (BTreeSet::new(), positions.to_vec());
+    while let Some(at) = left.pop() {
+        if all.insert(at) {
+            left.extend(tests[at].needs.iter().filter_map(|name| by_name.get(name)));
+        }
+    }
+    all.into_iter().collect()
+}
