@@ -222,3 +222,21 @@ fn a_shard_of_pytest_returns_the_tests_for_which_its_time_is_up() {
     assert_eq!((done.0.code, done.names("runs", 1).len()), (Some(0), 20));
     project.edit("test $(sort -u *.pid | wc -l) -gt 2");
 }
+
+#[test]
+fn a_file_that_relies_on_the_imports_of_another_one_passes() {
+    let files = [
+        ("pytest.ini", "[pytest]\npythonpath = .\n"),
+        ("pkg/__init__.py", ""),
+        ("pkg/part.py", ""),
+        ("test_a.py", "import sys, pkg.part\nsys.modules['stub'] = sys\n"),
+        ("test_b.py", "import pkg\ndef test_first(): pass\ndef test_part(): pkg.part\n"),
+        ("test_c.py", "import stub\ndef test_stub(): pass\n"),
+    ];
+    let (Some(project), mesh) = (pytest_with(&files), MeshHome::new()) else { return };
+    assert_eq!(test(&project, &mesh, "-j1").names("verdict", "passed").len(), 3);
+    project.edit("touch NOTES.txt");
+    assert_eq!(test(&project, &mesh, "-j1").ran(), [""; 0]);
+    project.edit("sed -i 's/, pkg.part//' test_a.py");
+    assert_eq!(test(&project, &mesh, "-j1").failed(), ["test_b.py::test_part"]);
+}

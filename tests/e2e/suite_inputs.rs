@@ -9,7 +9,7 @@ const CLUTTER: &str = "for d in . tests; do touch $d/NOTES.txt $d/.lib.py.swp $d
 
 const TOUCH: &str = "find . -type f ! -name '*.pyc' -exec touch -d 2001-02-03 {} +";
 
-const FILES: [(&str, &str); 7] = [
+const FILES: [(&str, &str); 6] = [
     ("pytest.ini", "[pytest]\npythonpath = .\n"),
     ("lib.py", "X = 1\n"),
     ("data/in", ""),
@@ -20,8 +20,10 @@ const FILES: [(&str, &str); 7] = [
          def test_plain():\n import colorsys\n assert os.path.exists('data/in') and inspect.getsource(lib)\n \
          importlib.metadata.version('pytest')\n",
     ),
-    ("tests/test_time.py", "import os\ndef test_time(): assert os.stat('timed.py')[8] > 1e9\n"),
-    ("timed.py", ""),
+    (
+        "tests/test_time.py",
+        "import os\ndef test_time(): assert os.listdir() and os.stat('lib.py')[8] > 1e9\n",
+    ),
 ];
 
 const PLAIN: &str = "tests/test_plain.py::test_plain";
@@ -30,9 +32,11 @@ const TIME: &str = "tests/test_time.py::test_time";
 #[test]
 fn pytest_ignores_times_and_names_that_no_test_uses() {
     let (Some(project), mesh) = (pytest_with(&FILES), MeshHome::new()) else { return };
-    project.edit("touch timed.py");
+    project.edit("touch lib.py");
     assert_eq!(test(&project, &mesh, "-j1").0.code, Some(0));
-    project.edit(&format!("{TOUCH}; {CLUTTER}; mkdir notes tests/more; touch unused.py"));
+    project.edit(&format!("{CLUTTER}; mkdir notes tests/more; touch unused.py"));
+    assert_eq!(test(&project, &mesh, "-j1").ran(), [TIME]);
+    project.edit(TOUCH);
     let done = test(&project, &mesh, "-j1");
     assert_eq!((done.ran(), done.failed()), (vec![TIME], vec![TIME]));
 }

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::elsewhere::Footprint;
 use super::manifest::{Observations, put_observations, read_observations};
+use super::names::Narrowing;
 use super::observation::{Observation, digest_of, entries_of};
 use super::system::{PYTHON_CACHE, is_python_cache};
 use crate::error::BuildError;
@@ -48,12 +49,15 @@ impl Inputs {
     ) -> Result<SectionInputs, BuildError> {
         let mut parts = Vec::new();
         for Section { paths, doubt, chance } in sections {
-            let own = paths.into_iter().filter_map(|path| {
-                let seen = seen.get(Path::new(&path))?;
-                Some((path, seen.clone()))
-            });
+            let own = paths
+                .iter()
+                .filter_map(|path| Some((path.clone(), seen.get(Path::new(path))?.clone())));
+            let mut own: Observations = own.collect();
+            for (path, narrowing) in paths.iter().filter_map(|note| Narrowing::in_note(note)) {
+                own.entry(path.to_owned()).and_modify(|seen| narrowing.apply(seen));
+            }
             parts.push(match doubt.or(chance) {
-                None => Ok(put_observations(store, &own.collect())?),
+                None => Ok(put_observations(store, &own)?),
                 Some(doubt) => Err(doubt),
             });
         }

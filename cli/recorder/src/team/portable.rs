@@ -22,10 +22,12 @@ use serde::{Deserialize, Serialize};
 use super::Team;
 use super::content::{self, Loaded, SEARCHED_BYTES_MAX};
 use super::places::Places;
-use super::ties::{Mark, Tie, is_package, leaves, source_of};
+use super::ties::{Mark, Tie, is_package, leaves};
+use crate::chance::source_of;
 use crate::changes::{Change, Changes};
 use crate::elsewhere::printable;
 use crate::manifest::Observations;
+use crate::names::Names;
 use crate::observation::{Contents, DIRECTORY, Look, Observation, digest_of, entries_of};
 use crate::system::{self, PYTHON_CACHE};
 
@@ -473,9 +475,12 @@ impl Context<'_> {
 /// Returns the digest of a directory's listing, if that corresponds to another one.
 fn listing_like(directory: &Path, other: Digest, ignores_caches: bool) -> Option<Digest> {
     let mut entries = entries_of(directory).ok()?;
+    if Names::agree(&entries, other) {
+        return Some(other);
+    }
     let own = digest_of(&entries);
     if entries.remove(OsStr::new(PYTHON_CACHE)).is_none() {
         entries.insert(PYTHON_CACHE.into(), DIRECTORY);
     }
-    (own == other || ignores_caches && digest_of(&entries) == other).then_some(own)
+    (ignores_caches && digest_of(&entries) == other).then_some(own)
 }

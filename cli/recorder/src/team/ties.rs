@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::content::Loaded;
 use super::places::Places;
 use super::signs;
+use crate::chance::source_of;
 use crate::generators::is_generator;
 use crate::observation::{DIRECTORY, LINK, Status};
 use crate::paths::absolute;
@@ -209,6 +210,11 @@ impl Ties {
             _ => {}
         }
         self.marks.drain(..).map(|mark| mark.path()).collect()
+    }
+
+    /// Notes that Python has reported the use of a file's time.
+    pub(crate) fn use_time(&mut self) {
+        self.tie(Tie::Times, "it used the time of a file");
     }
 
     fn tie(&mut self, tie: Tie, reason: impl Display) {
@@ -491,13 +497,6 @@ impl Ties {
 /// Returns true for a file of a package of Python or Node.js, which may be inside of a project.
 pub(super) fn is_package(file: &Path) -> bool {
     file.iter().any(|step| ["site-packages", "node_modules"].iter().any(|it| step == *it))
-}
-
-/// Returns the source of a compiled Python module.
-pub(super) fn source_of(compiled: &Path) -> Option<PathBuf> {
-    let cache = compiled.parent().filter(|it| it.ends_with(system::PYTHON_CACHE))?;
-    let module = compiled.file_name()?.to_str()?.split('.').next()?;
-    Some(cache.with_file_name(format!("{module}.py")))
 }
 
 /// Returns true for a program whose outputs show whether it has used a path.

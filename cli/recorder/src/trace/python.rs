@@ -16,27 +16,33 @@
 //! |---|---|
 //! | `reporting` | this process and its copies report each time that Python code uses |
 //! | `time/INODE` | it has used the time of that file |
-//! | `setup/INODE` | the next listing of that directory needs only [`Names::OfSetup`] |
+//! | `setup/INODE`, `modules/INODE` | the next listing of that directory needs only these [`Names`] |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fs;
+use std::ops::RangeInclusive;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use mesh_watch::process::ancestors::process_of;
 use mesh_watch::{Pid, SystemCall};
 
 use super::{NONE, Trace};
-use crate::chance::is_installed;
-use crate::names::Names;
+use crate::chance::{is_installed, source_of};
+use crate::names::{Names, Narrowing};
 use crate::observation::{Entries, FILE, Look, Observation};
 use crate::paths::absolute;
 use crate::scripts::Language;
 use crate::system::{Habits, PYTHON_CACHE, Times};
+use crate::team::Ties;
 
 /// Directory of the marks. Nothing is there.
 const MARKS: &str = "/.mesh";
+
+/// Habits of a look that uses the time of a file.
+const TIMED: Habits = Habits { times: Times::OfNamed, ..NONE };
 
 /// Number of looks at a directory before its first listing: those of two hooks, and that of the finder.
 const FINDER_LOOKS: u32 = 3;
@@ -44,15 +50,34 @@ const FINDER_LOOKS: u32 = 3;
 /// The looks that would make a result depend on more than Python needs.
 #[derive(Default)]
 pub(super) struct Imports {
-    /// Number of the looks at the time of a file, or at the names in a directory, that nothing has explained.
-    unexplained: BTreeMap<PathBuf, u32>,
-    /// Place of such a look in the current call.
+    /// Number of the current section of the trace.
+    pub(super) section: usize,
+    /// Needs by place and section.
+    needs: BTreeMap<(PathBuf, usize), Need>,
+    /// Place of a counted look in the current call.
     latest: Option<PathBuf>,
-    /// Directories with explained listings, their entries at that time, and the part that was needed.
-    listed: BTreeMap<PathBuf, (Entries, Names)>,
+    /// Entries of the directories with explained listings, at the time of the first one.
+    listed: BTreeMap<PathBuf, Entries>,
     interpreters: BTreeMap<Pid, Interpreter>,
-    /// Threads that have announced the listing of the directory with this inode, and whether they have opened it.
-    announced: BTreeMap<Pid, (u64, bool)>,
+    announced: BTreeMap<Pid, Announcement>,
+}
+
+/// The looks at the time of a file, or at the names in a directory.
+#[derive(Clone, Copy, Default)]
+struct Need {
+    /// Number of those that nothing has explained.
+    unexplained: u32,
+    /// The names that the others need.
+    names: Option<Names>,
+}
+
+/// The purpose of the next listing of a thread.
+#[derive(Clone, Copy)]
+struct Announcement {
+    inode: u64,
+    names: Names,
+    /// The thread has opened a file since.
+    is_open: bool,
 }
 
 /// State of the main thread of Python.
@@ -88,15 +113,40 @@ struct Looks {
 impl Imports {
     /// Counts a look at the time of a file, or at the names in a directory.
     pub(super) fn count(&mut self, place: &Path) {
-        let count = self.unexplained.entry(place.to_owned()).or_default();
-        *count = count.saturating_add(1);
+        let need = self.need(place);
+        need.unexplained = need.unexplained.saturating_add(1);
         self.latest = Some(place.to_owned());
     }
 
+    fn need(&mut self, place: &Path) -> &mut Need {
+        self.needs.entry((place.to_owned(), self.section)).or_default()
+    }
+
     fn explain(&mut self, place: &Path, looks: u32) {
-        if let Some(count) = self.unexplained.get_mut(place) {
-            *count = count.saturating_sub(looks);
+        let need = self.need(place);
+        need.unexplained = need.unexplained.saturating_sub(looks);
+    }
+
+    /// Returns what remains of an observation in some sections, if that may be less than all.
+    fn narrowing(
+        &self,
+        place: &Path,
+        seen: &Observation,
+        sections: RangeInclusive<usize>,
+    ) -> Option<Narrowing> {
+        let Observation::Entry { found, uses_times, content, .. } = seen else { return None };
+        if !uses_times && (found.kind == FILE || content.is_none()) {
+            return None;
         }
+        let key = |section: &usize| (place.to_owned(), *section);
+        let needs =
+            self.needs.range(key(sections.start())..=key(sections.end())).map(|(_, need)| need);
+        let names = needs.clone().filter_map(|need| need.names).max();
+        let digest = match names {
+            Some(names) => Some(names.digest(self.listed.get(place)?)),
+            None => None,
+        };
+        needs.into_iter().all(|need| need.unexplained == 0).then_some(Narrowing(digest))
     }
 
     /// Notes that a process executes a file with these arguments, through this interpreter if it is a script.
@@ -160,26 +210,31 @@ impl Trace {
                 self.imports.interpreters.remove(&pid);
                 self.set_times(pid, Times::OfNamed, Times::Reported);
             }
-            ("time", Ok(inode)) => {
-                for (path, seen) in &mut self.seen {
-                    if let Observation::Entry { found, uses_times, .. } = seen
-                        && (found.kind, found.identity().1) == (FILE, inode)
-                    {
-                        *uses_times = true;
-                        self.imports.count(path);
-                    }
-                }
+            ("time", Ok(inode)) => self.use_time(inode),
+            ("setup" | "modules", Ok(inode)) => {
+                let names = if name == "setup" { Names::OfSetup } else { Names::OfModules };
+                self.imports.announced.insert(pid, Announcement { inode, names, is_open: false });
             }
-            ("setup", inode) => self.imports.announced.extend(inode.map(|it| (pid, (it, false)))),
             _ => return false,
         }
         true
     }
 
+    fn use_time(&mut self, inode: u64) {
+        let is_it = |seen: &Observation| matches!(seen, Observation::Entry { found, .. } if (found.kind, found.identity().1) == (FILE, inode));
+        let places =
+            self.seen.iter().filter(|(_, seen)| is_it(seen)).map(|(place, _)| place.clone());
+        for place in Vec::from_iter(places) {
+            self.observe(&place, Look::Metadata, TIMED);
+            self.ties.iter_mut().for_each(Ties::use_time);
+        }
+        self.imports.latest = None;
+    }
+
     fn set_times(&mut self, pid: Pid, from: Times, to: Times) {
         let habits = self.habits(pid);
         if habits.times == from {
-            let process = mesh_watch::process::ancestors::process_of(pid);
+            let process = process_of(pid);
             self.programs.extend([pid, process].map(|it| (it, Habits { times: to, ..habits })));
         }
     }
@@ -189,8 +244,10 @@ impl Trace {
         let counted = self.imports.latest.take();
         match call {
             SystemCall::Open { path, .. } => {
-                if let Some((inode, false)) = self.imports.announced.remove(&pid) {
-                    self.imports.announced.insert(pid, (inode, true));
+                if let Some(announced) =
+                    self.imports.announced.remove(&pid).filter(|it| !it.is_open)
+                {
+                    self.imports.announced.insert(pid, Announcement { is_open: true, ..announced });
                 }
                 if is_native(path) {
                     self.set_times(pid, Times::Reported, Times::OfData);
@@ -198,11 +255,12 @@ impl Trace {
                 self.check_compiled(path);
             }
             SystemCall::List { .. } => {
-                if let Some((place, &(inode, true))) =
+                if let Some((place, announced)) =
                     counted.as_ref().zip(self.imports.announced.get(&pid))
-                    && fs::metadata(place).is_ok_and(|found| found.ino() == inode)
+                    && announced.is_open
+                    && fs::metadata(place).is_ok_and(|found| found.ino() == announced.inode)
                 {
-                    self.explain_listing(place, 1, Names::OfSetup);
+                    self.explain_listing(place, 1, announced.names);
                 }
             }
             _ => {}
@@ -218,14 +276,14 @@ impl Trace {
 
     /// Keeps the time of a source if its compiled form, which is being opened, may be older.
     fn check_compiled(&mut self, path: &Path) {
-        let Some(source) = crate::chance::source_of(path).and_then(|it| absolute(&it)) else {
+        let Some(source) = source_of(path).and_then(|it| absolute(&it)) else {
             return;
         };
         if is_source(&source)
             && may_be_stale(path, &source)
             && let Some(place) = self.resolve(&source, true)
         {
-            self.observe(&place, Look::Metadata, Habits { times: Times::OfNamed, ..NONE });
+            self.observe(&place, Look::Metadata, TIMED);
         }
     }
 
@@ -321,27 +379,32 @@ impl Trace {
 
     fn explain_listing(&mut self, place: &Path, calls: u32, names: Names) {
         self.imports.explain(place, calls);
-        if let Some((_, widest)) = self.imports.listed.get_mut(place) {
-            *widest = names.max(*widest);
-        } else if let Some(entries) = self.entries_before(place) {
-            self.imports.listed.insert(place.to_owned(), (entries, names));
+        let need = self.imports.need(place);
+        need.names = need.names.max(Some(names));
+        if !self.imports.listed.contains_key(place) {
+            let entries = self.entries_before(place);
+            self.imports.listed.extend(entries.map(|entries| (place.to_owned(), entries)));
         }
     }
 
     /// Narrows the observations whose looks are all explained.
     pub(super) fn narrow(&mut self) {
-        let Imports { unexplained, listed, .. } = std::mem::take(&mut self.imports);
-        let explained =
-            BTreeSet::from_iter(unexplained.into_iter().filter(|it| it.1 == 0).map(|it| it.0));
-        for place in explained {
-            let Some(Observation::Entry { uses_times, content, .. }) = self.seen.get_mut(&place)
-            else {
-                continue;
-            };
-            match listed.get(&place) {
-                Some((entries, names)) => *content = Some(names.digest(entries)),
-                None => *uses_times &= content.is_none(),
-            }
+        let imports = std::mem::take(&mut self.imports);
+        for (place, seen) in &mut self.seen {
+            imports
+                .narrowing(place, seen, 0..=imports.section)
+                .iter()
+                .for_each(|it| it.apply(seen));
+        }
+    }
+
+    /// Notes in each section what only other sections need.
+    pub(super) fn narrow_sections(&mut self) {
+        for (at, section) in self.sections.iter_mut().enumerate() {
+            let notes = section.paths.iter().map(Path::new).filter_map(|place| {
+                Some(self.imports.narrowing(place, self.seen.get(place)?, at..=at)?.note(place))
+            });
+            section.paths.extend(Vec::from_iter(notes));
         }
     }
 }

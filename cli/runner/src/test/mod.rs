@@ -110,7 +110,15 @@ pub async fn run(
         places.rule.prepare(&mut suite.listing.environment);
         let record = Record::of(store, &places.home, &suite.listing)?;
         let (shards, attempts) = Default::default();
-        Ok(SuiteRun { suite, record, is_unlisted: false, shards, limit: None, piece: None, attempts })
+        Ok(SuiteRun {
+            suite,
+            record,
+            is_unlisted: false,
+            shards,
+            limit: None,
+            piece: None,
+            attempts,
+        })
     });
     let suites = suites.collect::<Result<_, BuildError>>()?;
     let jobs = places.policy.jobs;

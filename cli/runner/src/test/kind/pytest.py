@@ -10,23 +10,18 @@ With --one-piece=SECONDS in place of MARK, one ordinary session runs the tests, 
 SECONDS is the time limit of each test, or 0.
 """
 
-import sys
-
-# As with the program `pytest`, the working directory is not searched for modules.
-if sys.path[:1] == [""]:
-    del sys.path[0]
-
-if not sys.argv[1].startswith("--one-piece="):
-    narrow_inputs()
-
+import contextlib
 import gc
 import importlib.machinery
 import importlib.metadata
+import importlib.util
 import json
+import marshal
 import os
 import pathlib
 import shutil
 import signal
+import sys
 import tempfile
 
 # All that the import creates stays in use.
@@ -63,6 +58,9 @@ SESSION_OPTIONS = {
 
 #: Minimum number of tests that a command leaves to others. Fewer are not worth more starts.
 RETURNED_MIN = 8
+
+#: Exit status of a process whose tests lack a module that other files of tests may import.
+NEEDS_OTHERS = 99
 
 #: Number of directories that collecting may add to `sys.path` before those with nothing but tests are left out.
 DIRECTORIES_MAX = 16
@@ -271,7 +269,7 @@ class Reporter(Plugin):
         self.worker = {"workerid": f"gw{number}", "workercount": int(width), "testrunuid": run, "mainargv": sys.argv}
         # Tests replace the clocks of the module `time`.
         self.clock, self.patience, self.left = posix.times, float(seconds), sum(map(len, files.values()))
-        self.has_begun = self.has_returned = False
+        self.has_begun = self.has_returned = self.collects_all = self.needs_others = False
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config):
@@ -294,18 +292,18 @@ class Reporter(Plugin):
 
     def narrow_searches(self):
         """Keeps this file from depending on the others that pytest passes on the way to it."""
-        glob = pathlib.Path.glob
+        glob, names = pathlib.Path.glob, "modules" if self.collects_all else "setup"
 
         def glob_for_conftests(path, pattern, **how):
             if pattern != "test*" or frame_at(1).f_globals.get("__name__") != "_pytest.config":
                 return glob(path, pattern, **how)
-            mark_setup(path)
+            announce(path)
             return [path / it.name for it in os.scandir(path) if it.name.startswith("test") and it.is_dir()] if path.is_dir() else []
 
         self.patch.setattr(pathlib.Path, "glob", glob_for_conftests)
         for module in sys.modules["_pytest.main"], sys.modules["_pytest.python"]:
             if scandir := getattr(module, "scandir", None):
-                self.patch.setattr(module, "scandir", lambda path, *more, usual=scandir: mark_setup(path) or usual(path, *more))
+                self.patch.setattr(module, "scandir", lambda path, *more, usual=scandir: announce(path, names) or usual(path, *more))
 
     def should_return(self):
         """Returns true if the tests that have not begun are better run by further commands."""
@@ -315,15 +313,22 @@ class Reporter(Plugin):
         """Returns a file and its tests in each new process, one after the other. Ends this one."""
         # Otherwise, the collector of each process would go through all objects, and so copy their memory.
         gc.freeze()
+        if len(self.files) > 1:
+            share_compiled_code(f"{self.scratch}/code")
         self.began, status = self.clock().elapsed, 0
         for file in self.files.items():
             if self.should_return():
                 break
             os.path.exists(self.mark)
             emit("file", None)
-            if not (child := os.fork()):
-                return file
-            if status := os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]):
+            for self.collects_all in False, True:
+                if not (child := os.fork()):
+                    return file
+                status = os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])
+                if status != NEEDS_OTHERS or self.collects_all:
+                    break
+                emit("again", None)
+            if status:
                 # mesh shows the failure, and runs the other files with another command.
                 break
             shutil.rmtree(f"{self.scratch}/cache", ignore_errors=True)
@@ -335,7 +340,8 @@ class Reporter(Plugin):
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_collection(self, session):
-        session.config.args[:] = [self.file]
+        if not self.collects_all:
+            session.config.args[:] = [self.file]
         # Until now, plugins have taken this process for one without workers, and have done the work of a controller.
         if self.has_workers:
             session.config.workerinput, session.config.workeroutput = self.worker, {}
@@ -347,8 +353,11 @@ class Reporter(Plugin):
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_protocol(self, item):
-        is_tied = self.names.get(item.nodeid)
-        self.has_returned = self.has_returned or self.has_begun and not is_tied and self.should_return()
+        # Each further command would need the time of the collection again.
+        if not self.has_begun:
+            self.began = self.clock().elapsed
+        may_return = not self.names.get(item.nodeid) and not self.collects_all
+        self.has_returned = self.has_returned or may_return and self.should_return()
         self.has_begun, self.left = True, self.left - 1
         return self.has_returned or None
 
@@ -360,10 +369,20 @@ class Reporter(Plugin):
     @pytest.hookimpl(tryfirst=True)
     def pytest_ignore_collect(self, collection_path):
         # Otherwise, pytest looks at each file beside this one.
-        return not (self.file + "/").startswith(f"{collection_path}/")
+        return None if self.collects_all else not (self.file + "/").startswith(f"{collection_path}/")
+
+    def pytest_exception_interact(self, node, call):
+        # The listing has imported this file, but only after others.
+        if not self.collects_all and (call.when == "collect" or lacks_import(call.excinfo.value)):
+            self.needs_others = node.session.shouldstop = True
+
+    @pytest.hookimpl(trylast=True)
+    def pytest_sessionfinish(self, session):
+        if self.needs_others:
+            session.exitstatus = NEEDS_OTHERS
 
     def pytest_collectstart(self, collector):
-        if isinstance(collector, (pytest.Session, pytest.File)):
+        if isinstance(collector, (pytest.Session, pytest.File)) and not self.collects_all:
             Surroundings.arrange(*self.surroundings.before)
         # Collecting a class takes about as long as running its tests, if these are short.
         if isinstance(collector, pytest.Class) and self.lacks_tests(collector):
@@ -389,6 +408,33 @@ class Reporter(Plugin):
 
     def pytest_runtest_logfinish(self):
         emit_end(self.reports)
+
+
+def lacks_import(error):
+    """Returns true for an error about a module of a package that nobody has imported."""
+    package, name = getattr(error, "obj", None), getattr(error, "name", None)
+    is_about_package = isinstance(error, AttributeError) and isinstance(package, type(sys)) and isinstance(name, str)
+    return is_about_package and importlib.machinery.PathFinder.find_spec(name, list(vars(package).get("__path__", ()))) is not None
+
+
+def share_compiled_code(directory):
+    """Lets the copies of this process compile each source once, if Python has no cache for it."""
+    loader, new_file, hash_of = importlib.machinery.SourceFileLoader, open, importlib.util.source_hash
+    compile_source = loader.source_to_code
+
+    def source_to_code(self, data, path, *more, **how):
+        if more or how or not isinstance(data, bytes):
+            return compile_source(self, data, path, *more, **how)
+        place = f"{directory}/{hash_of(os.fsencode(path) + data).hex()}"
+        with contextlib.suppress(OSError, EOFError, ValueError), new_file(place, "rb") as file:
+            return marshal.loads(file.read())
+        code = compile_source(self, data, path)
+        with contextlib.suppress(OSError), new_file(place, "xb") as file:
+            file.write(marshal.dumps(code))
+        return code
+
+    os.mkdir(directory)
+    loader.source_to_code = source_to_code
 
 
 def emit_end(reports):
@@ -460,7 +506,7 @@ def main(mark, seat, count, *rest):
         return int(pytest.main(list(arguments), [Observer(set(pairs[1::2]), float(mark.partition("=")[2]))]))
     if search := getattr(importlib.metadata, "FastPath", None):
         children = search.children
-        search.children = lambda self: mark_setup(self.root or ".") or children(self)
+        search.children = lambda self: announce(self.root or ".") or children(self)
     if not pairs:
         # Rewriting the assertions takes most of the time, and is only of use if the result is kept.
         plain = ["--assert=plain"] * sys.dont_write_bytecode

@@ -12,8 +12,13 @@ use super::{Case, Kind, Seat, Suite, Test, Transcript, Verdict, followed_by, for
 use crate::test::TestOptions;
 
 /// The program for `python3 -c`. `ties.py` gets a namespace of its own.
-const DRIVER: &str =
-    concat!("exec(r'''", include_str!("ties.py"), "''', {})\n", include_str!("pytest_inputs.py"), include_str!("pytest.py"));
+const DRIVER: &str = concat!(
+    include_str!("pytest_inputs.py"),
+    "exec(r'''",
+    include_str!("ties.py"),
+    "''', {})\n",
+    include_str!("pytest.py")
+);
 
 /// Position of the first argument of the driver in its command.
 const MARK_AT: usize = 3;
@@ -34,6 +39,8 @@ enum Event {
     Broken(String, String),
     /// The tests of another file follow.
     File,
+    /// The tests of this file begin again.
+    Again,
     Begin(String),
     /// Verdict, seconds and output.
     End(Verdict, f64, String),
@@ -115,6 +122,7 @@ impl Kind for Pytest {
         for line in output.split_inclusive('\n') {
             match (event_in(line), cases.last_mut().filter(|case| case.verdict.is_none())) {
                 (Some(Event::File), _) => section += 1,
+                (Some(Event::Again), _) => cases.retain(|case| case.section < section),
                 (Some(Event::Broken(name, output)), _) => {
                     let verdict = Some(Verdict::Failed);
                     cases.push(Case { name, verdict, output, is_outside: true, ..Case::default() });

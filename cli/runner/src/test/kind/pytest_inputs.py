@@ -25,10 +25,10 @@ WHOLE = ["__getitem__", "__iter__", "__reduce__", "__repr__"]
 look_at, status_of, frame_at = posix.access, posix.stat, sys._getframe
 
 
-def mark_setup(directory: object) -> None:
-    """Announces that the next listing of a directory looks only for distributions and for directories of tests."""
+def announce(directory: object, names: str = "setup") -> None:
+    """Announces that the next listing of a directory looks only for `setup` or for `modules`."""
     if look_at(str(directory), 0):
-        look_at(f"/.mesh/setup/{status_of(str(directory)).st_ino}", 0)
+        look_at(f"/.mesh/{names}/{status_of(str(directory)).st_ino}", 0)
 
 
 class Names:
@@ -74,3 +74,9 @@ def narrow_inputs() -> None:
     look_at("/.mesh/reporting", 0)
 
 
+# As with the program `pytest`, the working directory is not searched for modules.
+if sys.path[:1] == [""]:
+    del sys.path[0]
+
+if not sys.argv[1].startswith("--one-piece="):
+    narrow_inputs()
