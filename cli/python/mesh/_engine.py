@@ -324,9 +324,10 @@ class Engine:
         while group.waiting:
             size, is_known = group.pace()
             if not is_known:
-                # Calls may be long, and a burst needs to see them: sends twice as many after each period.
+                # Calls may be long, and a burst needs to see them: sends twice as many after each period. Later chunks
+                # have several calls and wait for a free slot, because mesh may start a queued one last.
                 periods = min(int((time.monotonic() - group.started) / PATIENCE_SECONDS), 30)
-                if group.running >= max(slots, self.slots << periods):
+                if group.running >= (slots if group.samples else max(slots, self.slots << periods)):
                     return
             calls = [group.waiting.popleft() for _ in range(min(size, group.share(slots), len(group.waiting)))]
             calls = [call for call in calls if not call.future.cancelled()]
