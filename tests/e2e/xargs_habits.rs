@@ -94,6 +94,14 @@ fn a_block_is_part_of_the_key_here_and_on_other_members() {
 }
 
 #[test]
+fn in_a_team_each_block_has_its_own_result() {
+    let project = Project::made([(".mesh.toml", "[team]\nproject = \"p\"\n")]);
+    let members = TestMesh::on_loopback(2);
+    let line = "for item in a b; do echo $item | mesh xargs --pipe cat; done";
+    assert_eq!(bash(&project, members.home(0), line).ok(), "a\nb");
+}
+
+#[test]
 fn commands_that_run_together_have_different_slots() {
     let (project, mesh) = bench();
     let done =

@@ -59,6 +59,10 @@ impl Team {
         plan: &RecordingPlan,
         stdin: BorrowedFd<'_>,
     ) -> Result<SharedCommand<'a>, String> {
+        if command.input.is_some() {
+            // Nobody knows whether it comes from a private file.
+            return Err("its input is a block of --pipe".to_owned());
+        }
         // A command that reads a stream is not remembered.
         let input = match plan.input {
             Input::File(content, position, _) => {
