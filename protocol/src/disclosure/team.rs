@@ -50,13 +50,46 @@ impl TeamRule {
         environment: &mut Environment,
         is_wanted: impl Fn(&OsStr, &OsStr) -> bool,
     ) {
+        let is_passed = |name: &OsStr| self.passes(name) && !self.set.contains_key(name);
         // Each shell sets `PWD` anew.
         environment
-            .retain(|name, value| name != "PWD" && (self.passes(name) || is_wanted(name, value)));
+            .retain(|name, value| name != "PWD" && (is_passed(name) || is_wanted(name, value)));
         let defaults = DEFAULTS.map(|(name, value)| (name.into(), value.into()));
         for (name, value) in self.set.clone().into_iter().chain(defaults) {
             environment.entry(name).or_insert(value);
         }
         environment.insert(ROOT_VARIABLE.into(), self.root.clone().into());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::disclosure::Rule;
+
+    fn environment(text: &str) -> Environment {
+        let pairs = text.split(' ').filter_map(|pair| pair.split_once('='));
+        pairs.map(|(name, value)| (name.into(), value.into())).collect()
+    }
+
+    #[test]
+    fn a_command_gets_the_variables_of_the_project_and_those_of_its_build() {
+        let inherited = "PATH=/own HOME=/h USER=a LANG=de TZ=CET MY_A=1 MY_B=1 PWD=/p";
+        let team = TeamRule {
+            root: "/p".into(),
+            passed: Names(vec!["MY_*".to_owned(), "TZ".to_owned()]),
+            set: environment("MY_B=2 PATH=/bin"),
+            ..TeamRule::default()
+        };
+        let inherited = environment(inherited);
+        let rule = Rule { team: Some(team), inherited: Some(inherited.clone()), ..Rule::default() };
+        let mut all = inherited;
+        all.extend(environment("MAKELEVEL=1 PWD=/p/sub"));
+        rule.prepare(&mut all);
+        let fixed = "PATH=/bin HOME=/h LANG=C.UTF-8 SHELL=/bin/sh TZ=CET MY_A=1 MY_B=2 MAKELEVEL=1";
+        assert_eq!(all, environment(&format!("{fixed} {ROOT_VARIABLE}=/p")));
+
+        Rule::default().prepare(&mut all);
+        assert_eq!(all, environment(fixed));
     }
 }
