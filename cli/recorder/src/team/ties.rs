@@ -403,6 +403,10 @@ impl Ties {
         if language == Some(Language::Python) {
             self.marks.push(Mark::Python);
         }
+        // The tools of `cmake -E` only resolve the names of their files.
+        if name == "cmake" && words.first().is_some_and(|it| it == "-E") {
+            self.process(pid).allowance = u8::MAX;
+        }
         if is_own {
             self.process(pid).allowance = uses_origin(&file).into();
             self.load(pid, &file);
