@@ -291,8 +291,10 @@ fn an_ordinary_user_reuses_the_verdicts_of_root_after_that_has_left() {
 }
 
 const TESTS: &str = r#"
-import os, pathlib, lib
-def test_plain(): assert lib.one() == 1
+import os, pathlib, pytest, lib
+@pytest.fixture
+def idle(request): pass
+def test_plain(idle): assert lib.one() == 1
 def test_returns(tmp_path):
     before = os.getcwd()
     os.chdir(tmp_path)

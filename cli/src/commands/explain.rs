@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fmt::Display;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::Call;
@@ -40,8 +41,12 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
     let history = History::of(file)?.unwrap_or_default();
     let recorder = Recorder::new(store.clone(), &home::directory()?);
     let made = recorder.maker_of(file).map(|maker| (recorder.standing(&maker, file), maker));
-    let is_of_command = made.as_ref().is_some_and(|(standing, _)| standing.has_made_content);
-    let Some(origin) = history.outputs.get(file).filter(|_| !is_of_command) else {
+    // Builds do not know that `mesh run` has replaced one of their files since.
+    let is_replaced = |origin: &Origin| {
+        made.as_ref().is_some_and(|(standing, _)| standing.has_made_content)
+            && file.metadata().is_ok_and(|found| found.mtime() > origin.at_s.cast_signed())
+    };
+    let Some(origin) = history.outputs.get(file).filter(|origin| !is_replaced(origin)) else {
         return explain_local(&history, file, made.as_ref(), json);
     };
     let nearest = thunk(store, origin.thunk)

@@ -11,6 +11,7 @@ SECONDS is the time limit of each test, or 0.
 """
 
 import contextlib
+import dis
 import gc
 import importlib.machinery
 import importlib.metadata
@@ -248,11 +249,20 @@ def has_only_tests(directory, files):
     return all(path.name == "conftest.py" or path in files for path in modules)
 
 
+def may_use_request(function):
+    """Returns false for a fixture that takes `request`, and never mentions it."""
+    code = getattr(function, "__code__", None)
+    is_plain = code and "request" in code.co_varnames and "locals" not in code.co_names
+    return not is_plain or any("request" in step.argrepr for step in dis.get_instructions(code))
+
+
 def fixture_owners(item):
     """Yields the class or the file of a test if its fixtures may live longer than the test."""
     info = getattr(item, "_fixtureinfo", None)
     fixtures = [fixture for *_, fixture in getattr(info, "name2fixturedefs", {}).values()]
     own = (it for it in fixtures if not str(getattr(it.func, "__module__", "")).startswith("_pytest."))
+    # In a team, one test that depends on its path would otherwise make all of its file run.
+    own = (it for it in own if "MESH_PROJECT_ROOT" not in os.environ or may_use_request(it.func))
     # `request.getfixturevalue` gives any fixture.
     if info and any("request" in user.argnames for user in [info, *own]):
         yield item.getparent(pytest.File)

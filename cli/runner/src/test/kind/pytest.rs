@@ -14,7 +14,7 @@ use crate::test::TestOptions;
 /// The program for `python3 -c`. `ties.py` gets a namespace of its own.
 const DRIVER: &str = concat!(
     include_str!("pytest_inputs.py"),
-    "exec(r'''",
+    "if b'MESH_PROJECT_ROOT' in posix.environ: exec(r'''",
     include_str!("ties.py"),
     "''', {})\n",
     include_str!("pytest.py")

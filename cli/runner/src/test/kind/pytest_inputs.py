@@ -42,7 +42,7 @@ class Names:
 
 
 class Reporting:
-    """An attribute of `stat_result` that names the file to mesh when somebody uses it."""
+    """An attribute of `stat_result` that names the file to mesh when a program uses it."""
 
     def __init__(self, name: str) -> None:
         self.usual = next(vars(it)[name] for it in posix.stat_result.__mro__ if name in vars(it))

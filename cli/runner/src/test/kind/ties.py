@@ -1,4 +1,4 @@
-"""Tells mesh when a project's own code asks for its path, its home or its user. Runs before the driver of pytest.
+"""Tells mesh when a project's own code asks for its path, its home or its user. Runs in projects with a team.
 
 pytest asks for all of them in every session, so that system calls show nothing. A verdict with such a *tie* is valid
 only for members that have the same. This file reports a tie by looking at a path below /.mesh/team/.
@@ -143,5 +143,4 @@ def may_keep(frame: FrameType) -> bool:
     return not is_function(code) or is_cached or dis.opmap["STORE_GLOBAL"] in code.co_code[::2]
 
 
-if "MESH_PROJECT_ROOT" in os.environ:
-    Ties(os.environ["MESH_PROJECT_ROOT"]).install()
+Ties(os.environ["MESH_PROJECT_ROOT"]).install()
