@@ -182,7 +182,7 @@ pub(crate) enum Command {
     /// Run a test suite on all cores of the mesh, without the tests that have passed with the same inputs
     ///
     /// mesh learns which files the tests look at. After an edit, only those that looked at a changed file run again.
-    /// The first word may name the kind of suite, which mesh otherwise finds by itself: gtest (programs with
+    /// The first word may name the kind of suite, which mesh otherwise finds by itself: ctest (CMake build directories), gtest (programs with
     /// GoogleTest), libtest (Cargo packages, or their test programs), pytest, or lines (files with one shell command
     /// on each line).
     #[command(after_help = "Examples:

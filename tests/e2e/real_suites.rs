@@ -93,8 +93,9 @@ fn a_python_package() {
     assert_eq!(files, ["tests/test_recipes.py"].into());
 }
 
-/// Checks a package with pytest, also after edits without an effect, and after one that is a bug.
-fn with_a_bug(package: &str, arguments: &str, bug: &str) {
+/// Checks a package with pytest, also after edits without an effect, and after one that is a bug. Only the tests
+/// in `listing` look at all names in a directory.
+fn with_a_bug(package: &str, arguments: &str, listing: &[&str], bug: &str) {
     let (Some(project), mesh) = (Project::source(package), MeshHome::new()) else { return };
     let plain = format!("pytest -q -rp {arguments} | sed -n 's/^PASSED //p'");
     let arguments = format!("pytest -- {arguments}");
@@ -102,7 +103,8 @@ fn with_a_bug(package: &str, arguments: &str, bug: &str) {
     let always = test(&project, &mesh, &arguments);
     assert!(always.ran().len() < first.ran().len() / 2);
     project.edit("find . -name '*.py' -exec touch {} + ; find . -type d ! -name __pycache__ -exec sh -c ': > $0/NOTES.txt' {} ';'");
-    assert_eq!(test(&project, &mesh, &arguments).ran(), always.ran());
+    let (again, expected) = (test(&project, &mesh, &arguments), [&always.ran(), listing].concat());
+    assert_eq!(BTreeSet::from_iter(again.ran()), BTreeSet::from_iter(expected));
     project.edit(bug);
     assert!(same_passes(&project, &mesh, &plain, &arguments).failed().len() > first.failed().len());
 }
@@ -112,6 +114,7 @@ fn click() {
     with_a_bug(
         "click",
         "-o pythonpath=src",
+        &["tests/test_utils/test__expand_args.py::test_expand_args"],
         "sed -i 's/\"Usage:\"/\"Use:\"/' src/click/formatting.py",
     );
 }
@@ -121,6 +124,7 @@ fn toolz() {
     with_a_bug(
         "toolz",
         "--doctest-modules",
+        &[],
         "sed -i 's/d\\[item\\] += 1/d[item] += 2/' toolz/itertoolz.py",
     );
 }
