@@ -197,11 +197,11 @@ impl Ties {
                     self.tie(Tie::User, format_args!("{name} asked for the user"));
                 }
             }
-            SystemCall::Change(Change::Owner(..)) => {
-                // They only pass on the owner of a file that they replace or copy.
-                if !["cp", "mv", "sed"].contains(&&*self.process(thread).name) {
-                    self.tie(Tie::User, "it set the owner of a file");
-                }
+            // They only pass on the owner of a file that they replace or copy.
+            SystemCall::Change(Change::Owner(..))
+                if !["cp", "mv", "sed"].contains(&&*self.process(thread).name) =>
+            {
+                self.tie(Tie::User, "it set the owner of a file");
             }
             SystemCall::Change(Change::Attributes(path, _)) => {
                 self.changed.extend(absolute(path).map(|path| (thread, path)));
@@ -383,7 +383,7 @@ impl Ties {
         let name = interpreter.as_deref().unwrap_or(&path).file_name().unwrap_or_default();
         let name = name.to_string_lossy().into_owned();
         let (language, root) = (Language::of(&name), self.places.root().to_owned());
-        let script = interpreter.is_some().then(|| spelled.as_os_str());
+        let script = interpreter.is_some().then_some(spelled.as_os_str());
         let named = || words.iter().map(OsString::as_os_str).chain(script);
         let has = |word: &OsStr, part: &[u8]| memchr::memmem::find(word.as_bytes(), part).is_some();
         let process = Process {

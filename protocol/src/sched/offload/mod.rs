@@ -190,7 +190,7 @@ impl Offloader {
                 self.offered.entry(id).and_modify(|it| *it = started);
             }
             Input::Stopped(id) => {
-                drop(self.offered.entry(id).and_modify(|it| it.is_running = false))
+                self.offered.entry(id).and_modify(|it| it.is_running = false);
             }
             Input::Returned(id, way) => self.on_return(id, way),
             Input::Ended(id, ending) => self.on_end(id, ending),

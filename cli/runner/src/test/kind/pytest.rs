@@ -155,7 +155,7 @@ impl Kind for Pytest {
         options: &TestOptions,
     ) -> Vec<OsString> {
         let mut words = self.run(if is_complete { &[] } else { tests });
-        let seconds = options.timeout.map_or(0.0, |limit| Duration::from(limit).as_secs_f64());
+        let seconds = options.timeout.map_or(0.0, |limit| limit.as_secs_f64());
         words[MARK_AT] = format!("--one-piece={seconds}").into();
         followed_by(&words, options.fail_fast.then_some("--exitfirst"))
     }
