@@ -5,14 +5,16 @@
 //! on these files: a missing or damaged one counts as empty.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::relocation::Relocation;
-use mesh_runner::notes::{read, write};
+use mesh_store::files;
 use mesh_supervisor::FinishedStep;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::config::home;
@@ -23,6 +25,9 @@ const DIRECTORY: &str = "history";
 
 /// Maximum number of projects. The files of others are removed, the oldest first.
 const PROJECTS_MAX: usize = 100;
+
+/// Maximum size of one file.
+const FILE_BYTES: u64 = 256 << 20;
 
 /// Maximum number of local calls that are kept.
 const CALLS_MAX: usize = 1000;
@@ -158,7 +163,36 @@ pub(crate) fn record(
     steps.iter_mut().for_each(|step| step.reused |= reused_thunks.contains(&step.thunk));
     history.add(steps, local, now);
     history.add_watched(watched_calls);
-    Ok(write(&path, &history, PROJECTS_MAX)?)
+    write(&path, &history)
+}
+
+/// Reads a file about earlier runs. A missing or damaged one counts as empty.
+fn read<T: Default + DeserializeOwned>(path: &Path) -> T {
+    let bytes = files::read(path, FILE_BYTES).unwrap_or_default();
+    serde_json::from_slice(&bytes).unwrap_or_default()
+}
+
+/// Replaces such a file, and keeps at most [`PROJECTS_MAX`] in its directory.
+fn write(path: &Path, content: &impl Serialize) -> Result<(), CliError> {
+    let directory = path.parent().unwrap_or(path);
+    files::create_private_directory(directory).map_err(CliError::io(directory))?;
+    let fresh = directory.join(format!(".{}", std::process::id()));
+    let json = serde_json::to_vec(content).unwrap_or_default();
+    fs::write(&fresh, json).and_then(|()| fs::rename(&fresh, path)).map_err(CliError::io(path))?;
+    // Another process may be doing the same.
+    let _ = remove_oldest(directory);
+    Ok(())
+}
+
+fn remove_oldest(directory: &Path) -> std::io::Result<()> {
+    let mut known = Vec::new();
+    for entry in fs::read_dir(directory)?.flatten() {
+        let modified = entry.metadata().and_then(|found| found.modified())?;
+        known.push((modified, entry.path()));
+    }
+    known.sort();
+    let too_many = known.len().saturating_sub(PROJECTS_MAX);
+    known.into_iter().take(too_many).try_for_each(|(_, path)| fs::remove_file(path))
 }
 
 #[cfg(test)]

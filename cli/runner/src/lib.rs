@@ -15,7 +15,6 @@ mod elsewhere;
 mod event;
 mod experience;
 mod item;
-pub mod notes;
 mod runner;
 mod team;
 pub mod test;

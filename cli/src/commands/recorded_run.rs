@@ -52,7 +52,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
             member: None,
             time,
         });
-        journal.write_report(store, args.report.as_deref())?;
+        journal.finish(store, args.report.as_deref())?;
         (end, None)
     };
     if !settings.quiet.value {
@@ -97,7 +97,7 @@ async fn run_elsewhere(
     pool.submit(task, Need::Anywhere);
     while !pool.is_idle() {
         let Some(finished) = pool.next(true).await? else { continue };
-        journal.write_report(store, args.report.as_deref())?;
+        journal.finish(store, args.report.as_deref())?;
         let mut end = finished.end?;
         if let Some([stdout, stderr]) = &mut end.output {
             io::copy(stderr, &mut io::stderr()).map_err(CliError::io("standard error"))?;

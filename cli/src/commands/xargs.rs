@@ -68,7 +68,7 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     let ended =
         runtime.block_on(xargs.run((&mut runner, stage), model, log, &mut |it| view.show(it)));
     view.line.close();
-    let counts = journal.write_report(store, args.pool.report.as_deref()).and(ended)?;
+    let counts = journal.finish(store, args.pool.report.as_deref()).and(ended)?;
     if !args.quiet {
         let seconds = view.begin.elapsed().as_secs_f64();
         stderr::write_line(format_args!("mesh: {}, {seconds:.1} s", Totals(counts)));

@@ -91,7 +91,7 @@ impl Journal {
         Self(Arc::new(Mutex::new(Totals { sent, ..Totals::default() })))
     }
 
-    /// Has [`Self::write_report`] also write a trace of the runs to this file.
+    /// Has [`Self::finish`] also write a trace of the runs to this file.
     pub(crate) fn trace_to(&self, path: &Path, slots: u32) {
         self.0.lock().trace = Some((path.to_owned(), Trace::new(Instant::now(), slots)));
     }
@@ -113,7 +113,7 @@ impl Journal {
     }
 
     /// Adds the totals to those of this home, and writes the trace, and that list if there is a path for it.
-    pub(crate) fn write_report(&self, store: &Store, path: Option<&Path>) -> Result<(), CliError> {
+    pub(crate) fn finish(&self, store: &Store, path: Option<&Path>) -> Result<(), CliError> {
         let trace = {
             let Totals { commands, not_remembered, tests, trace, .. } = &mut *self.0.lock();
             // The commands themselves are complete.

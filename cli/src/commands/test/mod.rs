@@ -52,7 +52,7 @@ fn run_suites(
     if report.is_closed && !args.quiet {
         journal.explain_returns();
     }
-    journal.write_report(store, args.pool.report.as_deref())?;
+    journal.finish(store, args.pool.report.as_deref())?;
     match ended {
         Ok(code) => Ok(code),
         Err(TestError::Build(error)) => Err(error.into()),
