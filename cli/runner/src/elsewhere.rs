@@ -187,8 +187,10 @@ fn watcher(
     tell: impl Fn(Input) + Send + 'static,
 ) -> Watcher {
     Box::new(move |progress| {
-        let (Progress::Started(name, ..) | Progress::Sent(name, ..) | Progress::Ended(name, _)) =
-            progress
+        // A command whose result is on its way still counts as running: withdrawn, it would run again.
+        let (Progress::Started(name, ..)
+        | Progress::Sent(name, ..)
+        | Progress::Ended(name, Err(_))) = progress
         else {
             return;
         };

@@ -198,6 +198,28 @@ fn file_systems() -> io::Result<File> {
     Ok(file)
 }
 
+/// Returns the file at which a call looks, without links on the way.
+fn place_of(notification: &Notification, path: &Path, trace: &Trace) -> io::Result<PathBuf> {
+    // The requester describes files by such paths, which saves a system call for each directory.
+    let is_plain = |place: &PathBuf| {
+        let entry = trace.supplier.as_ref().and_then(|supplier| supplier.entry(place));
+        entry.is_some_and(|entry| entry.target.is_none()) && !trace.is_own(place)
+    };
+    let named = if notification.is_about_open_file() {
+        path.read_link().ok()
+    } else {
+        Some(path.to_owned())
+    };
+    if let Some(place) = named.filter(is_plain) {
+        return Ok(place);
+    }
+    let is_link = notification.is_about_link() && path.is_symlink();
+    match (is_link, path.parent(), path.file_name()) {
+        (true, Some(parent), Some(name)) => parent.canonicalize().map(|parent| parent.join(name)),
+        _ => path.canonicalize(),
+    }
+}
+
 /// Answers a look at the metadata of a path as the requester's machine would.
 fn answer_look(
     listener: &Listener,
@@ -205,12 +227,9 @@ fn answer_look(
     path: &Path,
     trace: &mut Trace,
 ) -> io::Result<()> {
-    let is_link = notification.is_about_link() && path.is_symlink();
-    let place = match (is_link, path.parent(), path.file_name()) {
-        (true, Some(parent), Some(name)) => parent.canonicalize().map(|parent| parent.join(name)),
-        _ => path.canonicalize(),
+    let Ok(place) = place_of(notification, path, trace) else {
+        return listener.allow(notification);
     };
-    let Ok(place) = place else { return listener.allow(notification) };
     let is_own = trace.is_own(&place) || trace.has_set_attributes(&place);
     let Some(supplier) = &trace.supplier else { return listener.allow(notification) };
     let entry = supplier.entry(&place).filter(|_| !is_own);

@@ -113,7 +113,7 @@ impl RemotePlanner {
         }
         let usual =
             if prediction.common.is_empty() { usual_paths(&command) } else { Footprint::new() };
-        let sharing = self.sharing.for_command(&command);
+        let sharing = self.sharing.for_command(&command, options.is_test());
         let (common, mut own) = self.common(&prediction.common, &sharing)?;
         if prediction.is_final {
             own.extend(

@@ -1,5 +1,6 @@
 //! Files that other members may read and change. A dishonest one can claim that its command needs any of them.
 
+use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
@@ -85,8 +86,9 @@ impl Sharing {
     }
 
     /// Adds the files that the words of a command name, and the installations of its programs.
-    pub(crate) fn for_command(&self, command: &RecordedCommand) -> Self {
+    pub(crate) fn for_command(&self, command: &RecordedCommand, is_test: bool) -> Self {
         let mut rules = Self { directory: command.directory.clone(), ..self.clone() };
+        let mut mentions = BTreeSet::new();
         for word in &command.words {
             let path = command.directory.join(word);
             let (bytes, text) = (word.as_bytes(), word.to_string_lossy());
@@ -95,9 +97,13 @@ impl Sharing {
             }
             let quoted = bytes.split(|byte| b"'\"".contains(byte)).skip(1).step_by(2);
             let parts = bytes.split(|byte| SEPARATORS.contains(byte)).chain(quoted).chain([bytes]);
-            for part in parts.filter(|part| !part.is_empty()) {
-                rules.add_mention(&command.directory.join(OsStr::from_bytes(part)));
-            }
+            mentions.extend(parts.filter(|part| !part.is_empty()));
+        }
+        // The driver of a test runner is a word with thousands of parts, and a test creates none of them.
+        let paths =
+            mentions.into_iter().map(|part| command.directory.join(OsStr::from_bytes(part)));
+        for path in paths.filter(|path| !is_test || path.exists()) {
+            rules.add_mention(&path);
         }
         rules
     }

@@ -127,7 +127,8 @@ impl SharedCommand<'_> {
         let changes = changes.collect::<Option<Changes>>();
         let changes =
             changes.ok_or_else(|| unshared(&"it changed a directory that is missing here"))?;
-        let changes = check_changes(changes, &sharing.for_command(self.command), writable, false);
+        let changes =
+            check_changes(changes, &sharing.for_command(self.command, false), writable, false);
         let changes = changes.map_err(|reason| unshared(&reason))?;
         let mut objects = Vec::from_iter(contents(&changes).map(|(_, it)| it).chain(run.streams));
         if !fits(&objects, run.streams) {

@@ -100,7 +100,7 @@ pub enum Input {
     Slots(usize),
     /// A worker has started an offered command.
     Started(CommandId),
-    /// It no longer runs there. Its result or another start follows.
+    /// That worker has failed, and another one may start it.
     Stopped(CommandId),
     /// An offered command has come back.
     Returned(CommandId, Return),
