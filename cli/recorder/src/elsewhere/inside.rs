@@ -199,7 +199,7 @@ fn file_systems() -> io::Result<File> {
 }
 
 /// Returns the file at which a call looks, without links on the way.
-fn place_of(notification: &Notification, path: &Path, trace: &Trace) -> io::Result<PathBuf> {
+fn place_of(notification: &Notification, path: &Path, trace: &mut Trace) -> io::Result<PathBuf> {
     // The requester describes files by such paths, which saves a system call for each directory.
     let is_plain = |place: &PathBuf| {
         let entry = trace.supplier.as_ref().and_then(|supplier| supplier.entry(place));
