@@ -15,9 +15,9 @@ import _pickle as pickle
 import gc
 import importlib
 import os
-import signal
 import sys
 import types
+from _signal import SIGKILL  # `signal` would import `enum` for each chunk.
 
 from mesh import _effects, _stand_in
 from mesh._chance import Chance
@@ -100,7 +100,7 @@ def end_others() -> None:
     """Ends all processes of the sandbox except its init and this one."""
     while True:
         try:
-            os.kill(-1, signal.SIGKILL)
+            os.kill(-1, SIGKILL)
         except ProcessLookupError:
             # They are gone, and not only about to end.
             return
