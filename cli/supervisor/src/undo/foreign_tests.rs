@@ -143,6 +143,18 @@ fn assert_conflict(build: &Build, path: &Path, newer: &str) {
 }
 
 #[test]
+fn content_is_kept_that_the_build_has_overwritten_after_a_failed_link() {
+    with_file(|mut build, path| {
+        build.act(&Action::Link(0, 1));
+        build.act(&Action::Write(1, "x".into()));
+        edit(&build.root, &Edit::SaveByRename(1), "new".to_owned(), &mut Vec::new());
+        let (conflicts, _) = build.undo.undo().unwrap();
+        let kept = Vec::from_iter(conflicts.iter().filter_map(|it| it.kept.as_ref()).map(read));
+        assert!(read(path) == "new" && kept.iter().any(|text| text == "b"), "{kept:?}");
+    });
+}
+
+#[test]
 fn an_edit_with_the_same_length_and_time_stays() {
     for is_settled in [false, true] {
         with_file(|mut build, path| {

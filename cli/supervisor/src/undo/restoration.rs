@@ -147,10 +147,22 @@ impl<'a> Restoration<'a> {
             self.closed.insert(path.clone());
         }
         self.foreign.insert(path.clone());
+        // The backup of an entry is a link, so it has what the build wrote into the file afterwards.
+        if matches!(record, Record::Entry { .. }) && self.has_unrestored_content(path, at) {
+            self.report(path);
+        }
         let later = self.unrestored.remove(path).and_then(|(_, version)| version);
         let is_absent = matches!(record, Record::Absent { .. });
         let version = old.map(PathBuf::as_path).or(later.filter(|_| !is_absent));
         self.unrestored.insert(path.clone(), (cause, version));
+    }
+
+    /// Returns true if the version to keep of a path is the copy of a write after the record at this position.
+    fn has_unrestored_content(&self, path: &Path, at: usize) -> bool {
+        let Some((_, Some(version))) = self.unrestored.get(path) else { return false };
+        self.records[at..]
+            .iter()
+            .any(|it| matches!(it, Record::Content { copy, .. } if copy == version))
     }
 
     /// Removes what `make` had removed when it was interrupted, if that is back. The file belongs to a recipe that
