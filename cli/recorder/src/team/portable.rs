@@ -7,7 +7,7 @@
 //! | a program in `PATH` | the directory in which the search ends, whatever precedes it |
 //! | a name that is missing above the project | in all directories above the other project |
 //! | a compiled Python module | its source |
-//! | a program of the project, a file of an installer, the loader's cache | by its [content](super::content) |
+//! | a program of the project, a file of an installer, the loader's cache | by its [content] |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};

@@ -2,7 +2,7 @@
 //! metadata are not reported.
 //!
 //! The library is [`mesh_interposer::STAT_PRELOAD`]. It marks these calls, and the filter
-//! ([`crate::watch`]) allows marked calls. The supervisor would let them continue in any case.
+//! ([`mesh_watch`]) allows marked calls. The supervisor would let them continue in any case.
 //! Where the library cannot be preloaded, the calls are reported, which only takes longer.
 
 use std::ffi::{OsStr, OsString};
