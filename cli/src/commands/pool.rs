@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use mesh_protocol::disclosure::Rule;
 use mesh_runner::{DispatchOptions, OffloadPolicy, Reach};
 
 use super::members;
@@ -34,6 +33,10 @@ pub(super) fn options(
         false => Reach::Rest,
     };
     let jobs = args.jobs.map_or(settings.resources().slots as usize, Jobs::here);
+    let rule = match args.network {
+        true => settings.send.rule(&args.variables)?,
+        false => settings.send.watched_rule(&args.variables, is_local)?,
+    };
     let journal = Journal::new(args.report.is_some());
     args.trace.iter().for_each(|path| journal.trace_to(path, jobs as u32));
     let options = DispatchOptions {
@@ -41,18 +44,9 @@ pub(super) fn options(
         directory: directory.to_owned(),
         policy: OffloadPolicy { jobs, reach, has_own_cores: false },
         shared: args.share.clone(),
-        rule: Arc::new(rule_of(args)?),
+        rule: Arc::new(rule),
         prefer: if reach == Reach::Here { None } else { members::preferred_in(&settings)? },
         observer: journal.observer(),
     };
     Ok((options, journal))
-}
-
-/// Returns the rule for the variables of the commands. The caller prepares each environment with it.
-pub(super) fn rule_of(args: &PoolArgs) -> Result<Rule, CliError> {
-    let settings = BuildSettings::of(&Config::of_project()?, args.into());
-    match args.network {
-        true => settings.send.rule(&args.variables),
-        false => settings.send.watched_rule(&args.variables, settings.keeps_commands(args)),
-    }
 }

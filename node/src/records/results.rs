@@ -1,7 +1,7 @@
 //! Results of watched commands and tests that the members of a team share.
 //!
-//! Each member publishes its own as a reduction under a [name for results](mesh_protocol::records::name_of_results),
-//! whose outputs are opaque here. Unlike that of a thunk, such a reduction changes, and differs between members. It
+//! Each member publishes its own as a reduction under a [name for results](mesh_protocol::records::name_of_results).
+//! Its outputs are opaque here. Unlike that of a thunk, such a reduction changes, and differs between members. It
 //! therefore never enters the memo of another member, who only fetches its objects.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -81,7 +81,7 @@ pub(super) fn of_settings(file: &Path, places: &Places) -> Option<Digest> {
 }
 
 /// Returns the digest of the entries of the loader's cache for these names of libraries. The other entries depend on
-/// which packages are installed.
+/// the installed packages.
 pub(super) fn of_loader_cache(cache: &Path, is_used: impl Fn(&OsStr) -> bool) -> Option<Digest> {
     let bytes = files::read(cache, SETTINGS_BYTES_MAX).ok()?;
     let paths = bytes.split(|byte| *byte == 0).filter(|text| text.starts_with(b"/"));

@@ -157,11 +157,11 @@ pub(super) mod tests {
 
     #[test]
     fn only_whole_places_move() {
-        let (alice, bob) = (places("/h/alice/p", "/h/alice"), places("/work", "/h/bob"));
+        let (alice, bob) = (places("/h/alice/p", "/h/alice"), places("/srv", "/h/bob"));
         for (text, moved) in [
-            ("/h/alice/p", "/work"),
-            ("-I/h/alice/p/include:/h/alice/.cargo/bin", "-I/work/include:/h/bob/.cargo/bin"),
-            ("file:///h/alice/p/a", "file:///work/a"),
+            ("/h/alice/p", "/srv"),
+            ("-I/h/alice/p/include:/h/alice/.cargo/bin", "-I/srv/include:/h/bob/.cargo/bin"),
+            ("file:///h/alice/p/a", "file:///srv/a"),
             ("/h/alice/p2/a", "/h/bob/p2/a"),
             ("/h/alice2 /backup/h/alice/p", "/h/alice2 /backup/h/alice/p"),
         ] {
