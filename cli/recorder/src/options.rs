@@ -64,6 +64,8 @@ pub struct RecordOptions {
     pub occurrence: u64,
     /// Nobody follows its system calls, because that may have disturbed its last run.
     pub is_unwatched: bool,
+    /// Number of cores that it needs on another member, if there are several.
+    pub cores: Option<u16>,
 }
 
 impl RecordOptions {

@@ -169,7 +169,7 @@ impl Dispatcher {
             return;
         }
         *updated = Some(Instant::now());
-        self.tell(Input::Slots(workers::slots(&self.home) as usize));
+        self.tell(Input::Slots(workers::width(&self.home)));
         let left = left();
         (elsewhere.report_backlog)(self.look(|machine| machine.backlog(left)));
     }
@@ -260,7 +260,7 @@ impl Turn {
             }
             Err(reason) => (Return::Refused, reason),
         };
-        if !dispatcher.look(|machine| machine.is_withdrawn(*id)) {
+        if !dispatcher.look(|machine| machine.is_expected_back(*id)) {
             (dispatcher.observer)(Event::Returned(&reason));
         }
         dispatcher.tell(Input::Returned(*id, way));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use mesh_protocol::sched::offload::{Input, Need, Offloader};
+use mesh_protocol::sched::offload::{Input, Need, Offloader, Slots};
 use mesh_recorder::{
     BuildError, ErrorKind, Footprint, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Role,
 };
@@ -74,10 +74,13 @@ impl<T: Send + 'static> Runner<T> {
         })
     }
 
-    /// Adds a command. It starts as soon as there is room.
+    /// Adds a command. It starts as soon as there is room. A wide one that comes back ends without output.
     pub fn submit(&mut self, mut task: Task<T>, need: Need) {
         assert_ne!(task.options.role, Role::Single, "the output of a task is returned");
         task.options.has_footprint = self.dispatcher.has_node();
+        if let Need::Wide(cores) = need {
+            task.options.cores = u16::try_from(cores).ok();
+        }
         let (turn, recorder) =
             (self.dispatcher.enter(need, task.items.clone()), self.recorder.clone());
         self.works.spawn(work(recorder, turn, task));
@@ -134,6 +137,11 @@ impl<T: Send + 'static> Runner<T> {
     /// Returns true if another command can start somewhere.
     pub fn has_room(&self) -> bool {
         self.dispatcher.look(Offloader::has_room)
+    }
+
+    /// Returns the slots that [wide](Need::Wide) commands may fill now.
+    pub fn wide_room(&self) -> Option<Slots> {
+        self.dispatcher.look(Offloader::wide_room)
     }
 
     /// Returns true if no command runs, and none will.
@@ -216,7 +224,8 @@ async fn work<T: Send + 'static>(recorder: Recorder, mut turn: Turn, mut task: T
         };
         return Ok(Some((Finished { task, started, time, end, member }, turn)));
     }
-    Ok(None)
+    let (started, time, end) = (SystemTime::now(), Duration::ZERO, Ok(RecordedEnd::default()));
+    Ok(task.options.cores.map(|_| (Finished { task, started, time, end, member: None }, turn)))
 }
 
 /// Returns the end of a command, with the other member that ran it; nothing if it has come back.

@@ -348,9 +348,10 @@ fn additions() {
 
 #[test]
 fn width() {
-    let all = [list(REQUEST, [Request::Width]), list(REPLY, [Reply::Width(64)])];
+    let slots = mesh_protocol::sched::offload::Slots { total: 64, fewest: 8 };
+    let all = [list(REQUEST, [Request::Width]), list(REPLY, [Reply::Width(slots)])];
     let bytes: Vec<&str> = all.iter().flat_map(|list| list.lines().skip(1)).collect();
-    assert_eq!(bytes, ["13", "0a40"]);
+    assert_eq!(bytes, ["13", "0a4008"]);
 }
 
 #[test]

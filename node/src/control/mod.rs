@@ -23,6 +23,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use mesh_protocol::sched::offload::Slots;
 use mesh_protocol::codec::{self, CodecError, Format};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
@@ -163,8 +164,8 @@ pub enum Reply {
     Submitted(Vec<String>),
     /// The jobs that the node owns or keeps.
     Submissions(Vec<SubmissionInfo>),
-    /// Number of slots of the connected workers.
-    Width(u32),
+    /// Slots of the connected workers.
+    Width(Slots),
     /// The [`Details`], as JSON.
     Details(String),
     /// True if the ticket was redeemed, false if it had nothing new; or the reason for the failure.

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
+use mesh_protocol::sched::offload::Slots;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
@@ -209,11 +210,14 @@ fn text(suspicion: &Suspicion) -> String {
 }
 
 impl Peers {
-    /// Returns the number of slots of the available workers. A worker tells its number with its first claim.
-    pub fn width(&self, known: &BTreeMap<PeerId, u32>) -> u32 {
+    /// Returns the slots of the available workers. With each claim, a worker tells its cores, and how many it gives.
+    pub fn width(&self, known: &BTreeMap<PeerId, (u32, u32)>) -> Slots {
         let workers =
             self.members.iter().filter(|it| it.is_available() && it.roles.include(Roles::WORKER));
-        let slots = workers.map(|it| known.get(&it.peer).copied().unwrap_or(UNKNOWN_WORKER_SLOTS));
-        slots.fold(0, u32::saturating_add)
+        let each = workers.map(|it| known.get(&it.peer).unwrap_or(&(UNKNOWN_WORKER_SLOTS, 0)));
+        Slots {
+            total: each.clone().map(|(cores, _)| *cores).fold(0, u32::saturating_add) as usize,
+            fewest: each.map(|(_, given)| *given as usize).min().unwrap_or_default(),
+        }
     }
 }

@@ -119,8 +119,8 @@ pub struct LeasingStatus {
     /// Connected workers, with their number of leases, the cores of those, and the slots in their
     /// window.
     pub workers: Vec<(PeerId, usize, u32, u32)>,
-    /// Number of cores of the connected members that have claimed thunks at any time.
-    pub worker_cores: BTreeMap<PeerId, u32>,
+    /// Number of cores of the connected members that have claimed thunks at any time, and of the slots in their last claims.
+    pub worker_cores: BTreeMap<PeerId, (u32, u32)>,
     /// Unfinished work of own builds and commands.
     pub backlog: Backlog,
     /// Look-ups of results for builds.

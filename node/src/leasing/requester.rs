@@ -35,8 +35,8 @@ const STREAMS_PER_PEER: usize = 4;
 pub(super) struct Requester {
     pub(super) runs: Runs,
     workers: BTreeMap<StreamId, (PeerId, ToWorker)>,
-    /// Number of cores that each connected member has reported in a claim.
-    pub(super) worker_cores: BTreeMap<PeerId, u32>,
+    /// Number of cores that each connected member has reported in a claim, and of the slots that it has given.
+    pub(super) worker_cores: BTreeMap<PeerId, (u32, u32)>,
     next_stream: u64,
     /// Times of the receipts whose outputs are being fetched.
     receipt_times: BTreeMap<LeaseId, ReceiptTimes>,

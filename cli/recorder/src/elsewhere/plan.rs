@@ -224,6 +224,7 @@ impl RemotePlanner {
         let mut limits = Limits::for_platform(
             Platform::host().ok_or_else(|| only_here("no platform of thunks"))?,
         );
+        limits.cpus = options.cores.unwrap_or(limits.cpus);
         if let Some(timeout) = options.timeout {
             limits.timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).max(1);
         }

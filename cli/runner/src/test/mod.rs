@@ -13,6 +13,7 @@ mod blame;
 mod event;
 mod history;
 mod kind;
+mod lanes;
 mod options;
 mod piece;
 mod record;
@@ -26,7 +27,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{Read, Seek, Write};
 use std::ops::ControlFlow;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use mesh_recorder::{BuildError, ErrorKind, InputChecker, RecordedEnd};
 use mesh_store::Store;
@@ -344,20 +345,21 @@ impl Run<'_> {
             let is_last = self.waiting.is_empty()
                 && self.suites.iter().all(|run| run.shards.urgency().is_none());
             // A test that was interrupted has not failed.
-            if let Some(finished) =
-                self.pool.next(is_last).await?.filter(|_| !self.pool.is_halted())
-            {
-                self.seats.leave(finished.task.tag.seat.number);
-                self.on_end(finished)?;
+            match self.pool.next(is_last).await?.filter(|_| !self.pool.is_halted()) {
+                Some(finished) if finished.task.tag.lanes.is_empty() => {
+                    self.seats.leave(finished.task.tag.seat.number);
+                    self.on_end(finished)?;
+                }
+                Some(finished) => self.on_end_of_lanes(finished)?,
+                None => {}
             }
         }
     }
 
     fn on_end(&mut self, finished: Finished<Shard>) -> Result<(), TestError> {
         let Finished { task, end, time, member, .. } = finished;
-        let Shard { suite, tests: shard, .. } = task.tag.clone();
+        let suite = task.tag.suite;
         let (run, mut end) = (&mut self.suites[suite], end.or_else(end_without_start)?);
-        run.shards.end(&shard);
         if run.piece.is_some() && end.is_disturbed && end.code != SUCCESS {
             self.enqueue(task.tag, Way::Unwatched);
             return Ok(());
@@ -365,10 +367,23 @@ impl Run<'_> {
         if let Some(piece) = run.piece.take() {
             return self.on_end_of_piece(suite, piece, end, time);
         }
-        let mut blame = run.blame(&shard, &mut end)?;
+        let output = output_of(&mut end)?;
+        self.on_end_of_shard(task.tag, (&end, &output), time, member.as_ref())
+    }
+
+    fn on_end_of_shard(
+        &mut self,
+        shard: Shard,
+        (end, output): (&RecordedEnd, &str),
+        time: Duration,
+        member: Option<&String>,
+    ) -> Result<(), TestError> {
+        let (suite, run) = (shard.suite, &mut self.suites[shard.suite]);
+        run.shards.end(&shard.tests);
+        let mut blame = run.blame(&shard.tests, end, output);
         let has_failed = |verdict: Option<Verdict>| verdict.is_none_or(|it| it == Verdict::Failed);
         if end.is_disturbed && blame.ended.iter().any(|(_, case)| has_failed(case.verdict)) {
-            self.enqueue(task.tag, Way::Unwatched);
+            self.enqueue(shard, Way::Unwatched);
             return Ok(());
         }
         // A test may have missed something in the sandbox that this machine has.
@@ -398,7 +413,7 @@ impl Run<'_> {
                 if verdict == Verdict::Failed { shortened(case.output) } else { String::new() };
             let time = case.time.map_or(mean, |own| own.min(time));
             let Attempts { runs, failures, .. } =
-                *run.add(at, LastRun { verdict, time, output, member: member.clone(), inputs });
+                *run.add(at, LastRun { verdict, time, output, member: member.cloned(), inputs });
             ended.push((at, runs));
             retried.extend((failures == runs && runs <= self.options.retries).then_some(at));
         }
@@ -470,14 +485,14 @@ impl SuiteRun {
             && !last.is_some_and(|it| it.verdict == Verdict::Skipped && it.member.is_none())
     }
 
-    fn blame(&self, shard: &[usize], end: &mut RecordedEnd) -> Result<blame::Blame, TestError> {
-        let (output, runner, is_timed_out) = (&output_of(end)?, &self.suite.kind, end.is_timed_out);
+    fn blame(&self, shard: &[usize], end: &RecordedEnd, output: &str) -> blame::Blame {
+        let (runner, is_timed_out) = (&self.suite.kind, end.is_timed_out);
         let code = (end.signal.is_none() && !is_timed_out).then_some(end.code);
         let transcript = runner.transcript(&self.tests(shard), output, code);
         // If a command is one test, its status is the verdict.
         let has_failed = code.is_none_or(|code| code != 0 && runner.runs_several());
         let end = ShardEnd { failure: has_failed.then(|| end.status()), is_timed_out, output };
-        Ok(blame::assign(&self.record.tests, shard, transcript, &end))
+        blame::assign(&self.record.tests, shard, transcript, &end)
     }
 
     /// Records a run of a test, and returns all its runs.

@@ -18,6 +18,8 @@ pub(super) struct Shard {
     /// Their positions in it; none for the listing.
     pub(super) tests: Vec<usize>,
     pub(super) seat: Seat,
+    /// Its parts, if they run at the same time, each with a seat of its own.
+    pub(super) lanes: Vec<Self>,
 }
 
 /// Way in which a shard runs.
@@ -34,7 +36,7 @@ pub(super) struct Waiting(Shard, Demand, Way);
 
 impl Shard {
     pub(super) fn new(suite: usize, tests: Vec<usize>) -> Self {
-        Self { suite, tests, seat: Seat::default() }
+        Self { suite, tests, ..Self::default() }
     }
 
     pub(super) fn task(self, command: RecordedCommand, options: &TestOptions) -> Task<Self> {
@@ -49,38 +51,50 @@ impl Shard {
 impl Run<'_> {
     /// Adds a shard, which starts before those that its suite has not made yet.
     pub(super) fn enqueue(&mut self, shard: Shard, way: Way) {
+        self.waiting.push_back(self.waiting_for(shard, way));
+    }
+
+    pub(super) fn waiting_for(&self, shard: Shard, way: Way) -> Waiting {
         let run = &self.suites[shard.suite];
         let demand = Demand::of(&run.with_needs(&shard.tests), run.limit, self.jobs);
-        self.waiting.push_back(Waiting(shard, demand, way));
+        Waiting(shard, demand, way)
     }
 
     /// Starts the shards that may start. With `makes_more`, makes further ones while the runner has room.
     pub(super) fn start_shards(&mut self, makes_more: bool) {
-        for _ in 0..self.waiting.len() {
-            self.try_first();
+        for waiting in std::mem::take(&mut self.waiting) {
+            self.try_start(waiting);
         }
-        while makes_more
-            && self.pool.has_room()
-            && let Some(shard) = self.next_shard(self.pool.width())
-        {
-            self.enqueue(shard, Way::Anywhere);
-            self.waiting.rotate_right(1);
-            self.try_first();
+        while makes_more && self.pool.has_room() {
+            if !self.start_in_lanes() {
+                let Some(shard) = self.next_shard(self.pool.width()) else { return };
+                self.try_start(self.waiting_for(shard, Way::Anywhere));
+            }
         }
     }
 
-    /// Starts the first waiting shard, or moves it to the end.
-    fn try_first(&mut self) {
-        let Some(Waiting(mut shard, demand, way)) = self.waiting.pop_front() else { return };
+    fn try_start(&mut self, waiting: Waiting) {
+        let way = waiting.2;
+        if let Some(shard) = self.seat(waiting) {
+            self.start(shard, way);
+        }
+    }
+
+    /// Gives a shard a seat, or makes it wait for one.
+    pub(super) fn seat(&mut self, Waiting(shard, demand, way): Waiting) -> Option<Shard> {
         let width = self.pool.width();
         let has_room =
             if way == Way::Anywhere { self.pool.has_room() } else { !self.pool.is_halted() };
         if !has_room || !self.seats.admits(&demand, width) {
-            return self.waiting.push_back(Waiting(shard, demand, way));
+            self.waiting.push_back(Waiting(shard, demand, way));
+            return None;
         }
         let (cores, number) = (demand.cores, self.seats.enter(demand));
-        shard.seat =
-            Seat { number, width: width.max(number + 1), cores, run: self.id, ..shard.seat };
+        let seat = Seat { number, width: width.max(number + 1), cores, run: self.id, ..shard.seat };
+        Some(Shard { seat, ..shard })
+    }
+
+    pub(super) fn start(&mut self, shard: Shard, way: Way) {
         let mut task = self.task_of(shard);
         task.options.is_unwatched = way == Way::Unwatched;
         self.pool.submit(task, if way == Way::Anywhere { Need::Anywhere } else { Need::Here });
@@ -93,7 +107,7 @@ impl Run<'_> {
         let (suite, run) = suites.max_by_key(|(_, run)| run.shards.urgency())?;
         let width = width.min(run.limit.unwrap_or(width));
         let Batch { tests, patience } = run.shards.take(self.began.elapsed(), width)?;
-        Some(Shard { suite, tests, seat: Seat { patience, ..Seat::default() } })
+        Some(Shard { seat: Seat { patience, ..Seat::default() }, ..Shard::new(suite, tests) })
     }
 
     pub(super) fn task_of(&self, shard: Shard) -> Task<Shard> {

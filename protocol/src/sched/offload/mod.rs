@@ -9,10 +9,15 @@
 //!              └────────────── Returned ◀┴──────────────────────┘
 //! ```
 //!
+//! The first offers may be *wide*: one command does the work of several on as many cores of one worker. It never runs
+//! here. If it comes back, or finds no worker with room, it is dropped, and its caller submits the parts.
+//!
 //! Goals: all slots of the mesh are busy as soon as commands prove long enough for the way, and no command waits for a
 //! worker at the end while a core is free here.
 
 use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
 
 use super::burst::Backlog;
 use crate::time::{Span, Time};
@@ -34,6 +39,9 @@ const AHEAD_MIN: usize = 2;
 
 /// Maximum number of offered commands. Each needs a connection to the node, and both have 1,024 descriptors by default.
 const OFFERED_MAX: usize = 400;
+
+/// Time for which a wide command may wait for a worker. Slots that are too few for it may be idle meanwhile.
+const WIDE_PATIENCE: Span = Span::from_s(2);
 
 /// Number of commands that may be refused besides one for each that was accepted.
 const REFUSALS_MAX: u64 = 4;
@@ -71,6 +79,17 @@ pub enum Need {
     Anywhere,
     /// Only here.
     Here,
+    /// Only on a worker, with this many cores; see [`Offloader::wide_room`].
+    Wide(usize),
+}
+
+/// Slots of the workers.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Slots {
+    /// Number of all.
+    pub total: usize,
+    /// Number of those of the smallest worker; zero if that is not known.
+    pub fewest: usize,
 }
 
 /// Way in which a command has ended.
@@ -96,8 +115,8 @@ pub enum Return {
 pub enum Input {
     /// There is a new command.
     Submit(CommandId, Need),
-    /// Workers have this many slots.
-    Slots(usize),
+    /// Workers have these slots.
+    Slots(Slots),
     /// A worker has started an offered command.
     Started(CommandId),
     /// That worker has failed, and another one may start it.
@@ -129,11 +148,24 @@ pub enum Effect {
     Drop(CommandId),
 }
 
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 struct Offered {
-    is_running: bool,
+    cores: usize,
+    /// Time since which no worker runs it; none while one does.
+    idle_since: Option<Time>,
     was_started: bool,
     is_withdrawn: bool,
+}
+
+impl Offered {
+    fn is_running(&self) -> bool {
+        self.idle_since.is_none()
+    }
+
+    /// Returns the time at which a wide command is taken back.
+    fn due(&self) -> Option<Time> {
+        Some(self.idle_since.filter(|_| self.cores > 1 && !self.is_withdrawn)? + WIDE_PATIENCE)
+    }
 }
 
 /// The places of the commands that have not ended.
@@ -145,7 +177,7 @@ pub struct Offloader {
     /// Commands that run here, with their starts.
     here: BTreeMap<CommandId, Time>,
     offered: BTreeMap<CommandId, Offered>,
-    slots: usize,
+    slots: Slots,
     /// Numbers of the commands that other members ran, and of those that had to run here after all.
     accepted: u64,
     refused: u64,
@@ -166,7 +198,7 @@ impl Offloader {
             waiting: VecDeque::new(),
             here: BTreeMap::new(),
             offered: BTreeMap::new(),
-            slots: 0,
+            slots: Slots::default(),
             accepted: 0,
             refused: 0,
             timed: (0, Span::ZERO),
@@ -182,17 +214,18 @@ impl Offloader {
         match input {
             Input::Submit(id, need) => self.waiting.push_back((id, need)),
             Input::Slots(slots) => {
-                self.paused_until = self.paused_until.filter(|_| slots <= self.slots);
+                self.paused_until = self.paused_until.filter(|_| slots.total <= self.slots.total);
                 self.slots = slots;
             }
             Input::Started(id) => {
-                let started = Offered { is_running: true, was_started: true, is_withdrawn: false };
-                self.offered.entry(id).and_modify(|it| *it = started);
+                self.offered.entry(id).and_modify(|it| {
+                    *it = Offered { idle_since: None, was_started: true, is_withdrawn: false, ..*it }
+                });
             }
             Input::Stopped(id) => {
-                self.offered.entry(id).and_modify(|it| it.is_running = false);
+                self.offered.entry(id).and_modify(|it| it.idle_since = Some(self.now));
             }
-            Input::Returned(id, way) => self.on_return(id, way),
+            Input::Returned(id, way) => self.on_return(id, way, effects),
             Input::Ended(id, ending) => self.on_end(id, ending),
             Input::KeepHere => self.policy.reach = Reach::Here,
             Input::Tick => {}
@@ -204,9 +237,9 @@ impl Offloader {
 
     /// Returns the time at which an [`Input::Tick`] may make room.
     pub fn next_deadline(&self) -> Option<Time> {
-        let is_probing = self.slots > 0 && self.policy.reach == Reach::Rest && !self.are_long();
+        let is_probing = self.slots.total > 0 && self.policy.reach == Reach::Rest && !self.are_long();
         let probed = self.here.values().max().filter(|_| is_probing).map(|start| *start + PROBE);
-        probed.into_iter().chain(self.paused_until).min()
+        self.offered.values().filter_map(Offered::due).chain(probed).chain(self.paused_until).min()
     }
 
     fn start_waiting(&mut self, effects: &mut Vec<Effect>) {
@@ -222,25 +255,40 @@ impl Offloader {
         assert!(self.waiting.is_empty() || self.running() > 0, "a command waits for nothing");
     }
 
-    /// Returns the number of commands that run here or are offered.
+    /// Returns the number of commands that run here or are offered. A wide one counts once for each core.
     pub fn running(&self) -> usize {
-        self.here.len() + self.offered.len()
+        self.here.len() + self.offered_cores()
+    }
+
+    fn offered_cores(&self) -> usize {
+        self.offered.values().map(|it| it.cores).sum()
+    }
+
+    /// Returns the slots that wide commands may fill now: all, if the next command would be the first one there. Later,
+    /// slots become free one by one.
+    pub fn wide_room(&self) -> Option<Slots> {
+        let is_first = self.offered.is_empty() && self.waiting.is_empty() && self.accepted + self.refused == 0;
+        let has_room = !self.has_core() && self.has_room() && self.slots.fewest > 1;
+        (is_first && has_room).then(|| Slots { total: self.remote_width(), ..self.slots })
+    }
+
+    fn has_core(&self) -> bool {
+        !self.offers_all() && self.here.len() < self.policy.jobs
     }
 
     /// Returns the number of commands that can run at the same time, if they prove long enough.
     pub fn width(&self) -> usize {
         match self.policy.reach {
             _ if !self.may_offer() => self.policy.jobs,
-            Reach::All if self.slots > 0 => self.remote_width(),
+            Reach::All if self.slots.total > 0 => self.remote_width(),
             _ => self.policy.jobs + self.remote_width(),
         }
     }
 
     /// Returns true if another command would start at once.
     pub fn has_room(&self) -> bool {
-        let has_core = !self.offers_all() && self.here.len() < self.policy.jobs;
         let is_crowded = self.waiting.len() >= self.width();
-        (has_core || self.has_room_elsewhere()) && !is_crowded && !self.is_halted
+        (self.has_core() || self.has_room_elsewhere()) && !is_crowded && !self.is_halted
     }
 
     /// Returns true if no more commands start.
@@ -248,9 +296,9 @@ impl Offloader {
         self.is_halted
     }
 
-    /// Returns true if an offered command was asked back, so that its return needs no explanation.
-    pub fn is_withdrawn(&self, id: CommandId) -> bool {
-        self.is_halted || self.offered.get(&id).is_some_and(|it| it.is_withdrawn)
+    /// Returns true if the return of an offered command needs no explanation: it was asked back, or its parts follow.
+    pub fn is_expected_back(&self, id: CommandId) -> bool {
+        self.is_halted || self.offered.get(&id).is_some_and(|it| it.is_withdrawn || it.cores > 1)
     }
 
     /// Returns the work for temporary workers, if the caller has `left` more commands.
@@ -266,20 +314,22 @@ impl Offloader {
 
     fn on_end(&mut self, id: CommandId, ending: Ending) {
         self.waiting.retain(|(waiting, _)| *waiting != id);
-        let (was_here, was_offered) =
-            (self.here.remove(&id).is_some(), self.offered.remove(&id).is_some());
+        let (was_here, offered) = (self.here.remove(&id).is_some(), self.offered.remove(&id));
         let Ending::Ran(time) = ending else { return };
-        self.accepted += u64::from(was_offered);
+        self.accepted += offered.map_or(0, |it| it.cores as u64);
         if was_here || self.policy.reach == Reach::All {
             self.timed = (self.timed.0 + 1, self.timed.1 + time);
         }
     }
 
-    fn on_return(&mut self, id: CommandId, way: Return) {
+    fn on_return(&mut self, id: CommandId, way: Return, effects: &mut Vec<Effect>) {
         let Some(offered) = self.offered.remove(&id) else { return };
+        if offered.cores > 1 {
+            return effects.push(Effect::Drop(id));
+        }
         let is_unclaimed = way == Return::NoResult && !offered.was_started && !offered.is_withdrawn;
         // That says nothing about the command: a worker that joins later may run it.
-        if is_unclaimed && self.offered.values().all(|it| !it.is_running) {
+        if is_unclaimed && self.offered.values().all(|it| !it.is_running()) {
             self.paused_until = Some(self.now + PAUSE);
             return self.waiting.push_back((id, Need::Anywhere));
         }
@@ -292,11 +342,16 @@ impl Offloader {
         let is_full = self.here.len() >= jobs;
         let may_leave = need == Need::Anywhere;
         let must_leave = may_leave && self.offers_all();
-        if may_leave && (must_leave || is_full) && self.has_room_elsewhere()
+        if let Need::Wide(cores) = need {
+            assert!(cores > 1, "a wide command has parts");
+            match self.may_offer() {
+                true => self.offer(id, cores, effects),
+                false => effects.push(Effect::Drop(id)),
+            }
+        } else if may_leave && (must_leave || is_full) && self.has_room_elsewhere()
             || must_leave && has_own_cores
         {
-            self.offered.insert(id, Offered::default());
-            effects.push(Effect::Offer(id));
+            self.offer(id, 1, effects);
         } else if !must_leave && !is_full || has_own_cores {
             self.here.insert(id, self.now);
             effects.push(Effect::Run(id));
@@ -305,15 +360,28 @@ impl Offloader {
         }
     }
 
-    /// Gives free cores the offered commands that no worker runs, the latest first, once no others will follow.
+    fn offer(&mut self, id: CommandId, cores: usize, effects: &mut Vec<Effect>) {
+        let idle_since = Some(self.now);
+        self.offered.insert(id, Offered { cores, idle_since, was_started: false, is_withdrawn: false });
+        effects.push(Effect::Offer(id));
+    }
+
+    /// Takes back wide commands that have waited too long. Gives free cores the offered commands that no worker runs,
+    /// the latest first, once no others will follow.
     fn withdraw(&mut self, effects: &mut Vec<Effect>) {
+        for (id, offered) in &mut self.offered {
+            if offered.due().is_some_and(|due| due <= self.now) {
+                offered.is_withdrawn = true;
+                effects.push(Effect::Withdraw(*id));
+            }
+        }
         if !self.is_last || self.is_halted || self.policy.reach == Reach::All {
             return;
         }
         let coming = self.offered.values().filter(|it| it.is_withdrawn).count();
         let free = self.policy.jobs.saturating_sub(self.here.len() + coming);
         let idle =
-            self.offered.iter_mut().rev().filter(|(_, it)| !it.is_running && !it.is_withdrawn);
+            self.offered.iter_mut().rev().filter(|(_, it)| !it.is_running() && !it.is_withdrawn);
         for (id, offered) in idle.take(free) {
             offered.is_withdrawn = true;
             effects.push(Effect::Withdraw(*id));
@@ -325,7 +393,7 @@ impl Offloader {
     }
 
     fn may_offer(&self) -> bool {
-        let has_workers = self.slots > 0 || self.policy.reach == Reach::All;
+        let has_workers = self.slots.total > 0 || self.policy.reach == Reach::All;
         has_workers && self.are_accepted() && self.paused_until.is_none()
     }
 
@@ -341,13 +409,14 @@ impl Offloader {
         let share = TURNAROUND.us() * width as u64 / self.run_time().max(TURNAROUND).us();
         // Until a command has ended, the time is a lower bound, and a worker should not get two of the first ones.
         let ahead = if self.accepted == 0 { AHEAD_MIN } else { AHEAD_MIN.max(share as usize) };
-        self.offered.len() < OFFERED_MAX.min(width + ahead)
+        self.offered_cores() < OFFERED_MAX.min(width + ahead)
     }
 
     /// Returns the number of commands that workers can run. Some have not said how many slots they have.
     fn remote_width(&self) -> usize {
-        let running = self.offered.values().filter(|it| it.is_running).count();
-        OFFERED_MAX.min(if running > self.slots { 2 * running } else { self.slots })
+        let running = self.offered.values().filter(|it| it.is_running()).map(|it| it.cores);
+        let (running, slots) = (running.sum::<usize>(), self.slots.total);
+        OFFERED_MAX.min(if running > slots { 2 * running } else { slots })
     }
 
     /// Returns true if commands are worth the way to another member.

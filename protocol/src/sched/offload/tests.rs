@@ -40,7 +40,7 @@ impl World {
             here: Vec::new(),
             done: Vec::new(),
         };
-        world.apply(Input::Slots(slots));
+        world.apply(workers(slots));
         world
     }
 
@@ -104,6 +104,10 @@ impl World {
         self.done.push(id);
         self.apply(Input::Ended(id, Ending::Ran(self.times[id.0 as usize])));
     }
+}
+
+fn workers(total: usize) -> Input {
+    Input::Slots(Slots { total, fewest: total.min(4) })
 }
 
 fn effects_of(machine: &mut Offloader, now_ms: u64, input: Input) -> Vec<Effect> {
@@ -187,7 +191,7 @@ fn unclaimed_commands_pause_offers_until_a_worker_joins() {
         [Effect::Run(a)]
     );
     assert_eq!(effects_of(&mut machine, 10, Input::Returned(b, Return::NoResult)), []);
-    assert_eq!(effects_of(&mut machine, 20, Input::Slots(4)), [Effect::Offer(b)]);
+    assert_eq!(effects_of(&mut machine, 20, workers(4)), [Effect::Offer(b)]);
 }
 
 #[test]
@@ -208,7 +212,7 @@ fn a_halt_drops_commands_that_wait_or_come_back() {
 #[test]
 fn calls_of_a_build_never_wait() {
     let mut machine = Offloader::new(OffloadPolicy { jobs: 1, has_own_cores: true, ..REST });
-    effects_of(&mut machine, 0, Input::Slots(1));
+    effects_of(&mut machine, 0, workers(1));
     let mut submit =
         |now, id| effects_of(&mut machine, now, Input::Submit(CommandId(id), Need::Anywhere));
     let places = [
@@ -221,4 +225,39 @@ fn calls_of_a_build_never_wait() {
     ];
     let is_offered = places.map(|effects| matches!(effects[..], [Effect::Offer(_)]));
     assert_eq!(is_offered, [false, false, true, true, true, false]);
+}
+
+#[test]
+fn only_the_first_offers_may_be_wide() {
+    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, ..REST });
+    effects_of(&mut machine, 0, workers(8));
+    assert_eq!(machine.wide_room(), None, "a core is free here");
+    effects_of(&mut machine, 0, Input::Submit(CommandId(0), Need::Anywhere));
+    assert_eq!(machine.wide_room(), None, "the commands may be short");
+    effects_of(&mut machine, 200, Input::Tick);
+    assert_eq!(machine.wide_room(), Some(Slots { total: 8, fewest: 4 }));
+    for (id, cores) in [(1, 4), (2, 4), (3, AHEAD_MIN)] {
+        assert!(machine.has_room());
+        effects_of(&mut machine, 200, Input::Submit(CommandId(id), Need::Wide(cores)));
+        assert_eq!(machine.wide_room(), None);
+    }
+    assert_eq!((machine.has_room(), machine.running()), (false, 9 + AHEAD_MIN));
+}
+
+#[test]
+fn a_wide_command_without_a_worker_is_dropped_and_counts_against_nobody() {
+    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, reach: Reach::All, ..REST });
+    let [a, b] = [0, 1].map(CommandId);
+    effects_of(&mut machine, 0, workers(8));
+    for id in [a, b] {
+        effects_of(&mut machine, 0, Input::Submit(id, Need::Wide(4)));
+    }
+    effects_of(&mut machine, 5, Input::Started(a));
+    assert_eq!(machine.next_deadline(), Some(Time::ZERO + WIDE_PATIENCE));
+    assert_eq!(effects_of(&mut machine, 2000, Input::Tick), [Effect::Withdraw(b)]);
+    assert_eq!(machine.next_deadline(), None);
+    for (id, way) in [(b, Return::NoResult), (a, Return::Refused)] {
+        assert_eq!(effects_of(&mut machine, 2001, Input::Returned(id, way)), [Effect::Drop(id)]);
+    }
+    assert_eq!((machine.running(), machine.width()), (0, 8));
 }

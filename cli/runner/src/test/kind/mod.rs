@@ -8,6 +8,7 @@ mod libtest;
 mod lines;
 mod pytest;
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -122,7 +123,12 @@ pub(super) trait Kind {
         self.run(tests)
     }
 
-    /// Parses the output of that command. `code` is its exit status, unless a signal ended it.
+    /// Returns the way to run [lanes](super::lanes), if the program has one.
+    fn lanes(&self) -> Option<&dyn Lanes> {
+        None
+    }
+
+    /// Parses the output of a command that runs tests. `code` is its exit status, unless a signal ended it.
     fn transcript(&self, tests: &[&Test], output: &str, code: Option<u8>) -> Transcript;
 
     /// Returns the reason why one command has to run all tests, such as a report that it writes. `listing` is the
@@ -185,6 +191,15 @@ pub(super) trait Kind {
     fn empty_code(&self) -> u8 {
         SUCCESS
     }
+}
+
+/// A kind of suite whose program can run several shards at the same time.
+pub(super) trait Lanes {
+    /// Returns the command that runs these shards, whose tests are in one file.
+    fn run_all(&self, shards: &[(Vec<&Test>, Seat)]) -> Vec<OsString>;
+
+    /// Returns the outputs of the shards that have succeeded, by their positions.
+    fn outputs(&self, output: &str) -> BTreeMap<usize, String>;
 }
 
 /// The tests of one program.

@@ -3,8 +3,9 @@
 With a COUNT of 0, lists the tests. Otherwise, each file runs in a copy of this process, so that its tests depend only
 on the modules that they import themselves. Events are lines of JSON after a record separator (RFC 7464). A second
 line of a FILE has the `Surroundings` that other files create for it. An empty FILE is the previous one, and so is `+`,
-for a test that is tied to the previous one. SEAT has the number of this command among those that run at once, their
-maximum, the id of the run, and the seconds after which the command leaves its other tests to further ones.
+for a test that is tied to the previous one, and `|`, for the first test of another lane. Lanes run at the same time.
+SEAT has the number of each lane among all that run at once, their maximum, the id of the run, and the seconds after
+which a lane leaves its other tests to further commands.
 
 With --one-piece=SECONDS in place of MARK, one ordinary session runs the tests, and all of them with a COUNT of 0.
 SECONDS is the time limit of each test, or 0.
@@ -272,18 +273,22 @@ def fixture_owners(item):
 
 
 class Reporter(Plugin):
-    def __init__(self, scratch, mark, seat, files):
+    def __init__(self, scratch, mark, seat, lanes):
         super().__init__(scratch)
-        self.mark, self.files, self.reports = mark, files, []
-        number, width, run, seconds = seat.split()
-        self.worker = {"workerid": f"gw{number}", "workercount": int(width), "testrunuid": run, "mainargv": sys.argv}
+        numbers, width, run, seconds = seat.split()
+        self.mark, self.lanes, self.reports = mark, list(zip(numbers.split(","), lanes)), []
+        self.worker = {"workercount": int(width), "testrunuid": run, "mainargv": sys.argv}
         # Tests replace the clocks of the module `time`.
-        self.clock, self.patience, self.left = posix.times, float(seconds), sum(map(len, files.values()))
+        self.clock, self.patience = posix.times, float(seconds)
         self.has_begun = self.has_returned = self.collects_all = self.needs_others = False
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
     def pytest_load_initial_conftests(self, early_config):
         self.has_workers = has_workers(early_config, early_config.known_args_namespace)
+        # Otherwise, the collector of each process would go through all objects, and so copy their memory.
+        gc.freeze()
+        number, self.files = self.fork_for_each_lane() if self.lanes[1:] else self.lanes[0]
+        self.worker["workerid"], self.left = f"gw{number}", sum(map(len, self.files.values()))
         if self.has_workers:
             variables = {"WORKER": "workerid", "WORKER_COUNT": "workercount", "TESTRUNUID": "testrunuid"}
             os.environ.update({f"PYTEST_XDIST_{name}": str(self.worker[key]) for name, key in variables.items()})
@@ -319,17 +324,39 @@ class Reporter(Plugin):
         """Returns true if the tests that have not begun are better run by further commands."""
         return self.left >= RETURNED_MIN and self.clock().elapsed > self.began + self.patience
 
+    def fork_for_each_lane(self):
+        """Returns a lane in each new process. This one prints the output of those that succeed, and ends."""
+        os.path.exists(self.mark)
+        sys.stdout.flush()
+        children = []
+        for at, lane in enumerate(self.lanes):
+            os.mkdir(scratch := f"{self.scratch}/{at}")
+            if not (child := os.fork()):
+                with open(f"{scratch}.out", "ab") as output:
+                    for stream in 1, 2, EVENTS.fileno():
+                        os.dup2(output.fileno(), stream, inheritable=stream < 3)
+                self.scratch = scratch
+                return lane
+            children.append(child)
+        for at, child in enumerate(children):
+            if not os.waitpid(child, 0)[1]:
+                emit("lane", at)
+                with open(f"{self.scratch}/{at}.out", "rb") as output:
+                    shutil.copyfileobj(output, EVENTS.buffer)
+                EVENTS.flush()
+        shutil.rmtree(self.scratch, ignore_errors=True)
+        os._exit(0)
+
     def fork_for_each_file(self):
         """Returns a file and its tests in each new process, one after the other. Ends this one."""
-        # Otherwise, the collector of each process would go through all objects, and so copy their memory.
-        gc.freeze()
         if len(self.files) > 1:
             share_compiled_code(f"{self.scratch}/code")
         self.began, status = self.clock().elapsed, 0
         for file in self.files.items():
             if self.should_return():
                 break
-            os.path.exists(self.mark)
+            if not self.lanes[1:]:
+                os.path.exists(self.mark)
             emit("file", None)
             for self.collects_all in False, True:
                 if not (child := os.fork()):
@@ -524,11 +551,14 @@ def main(mark, seat, count, *rest):
         return 0 if status == pytest.ExitCode.NO_TESTS_COLLECTED else status
     # The listing has compiled the modules.
     sys.dont_write_bytecode = True
-    files, names = {}, {}
+    lanes, names = [{}], {}
     for file, name in zip(pairs[::2], pairs[1::2]):
-        names = names if file in ("", "+") else files.setdefault(file, {})
+        if file == "|":
+            lanes.append({})
+            file = pairs[0]
+        names = names if file in ("", "+") else lanes[-1].setdefault(file, {})
         names[name] = file == "+"
-    return run_pytest(arguments, Reporter, mark, seat, files)
+    return run_pytest(arguments, Reporter, mark, seat, lanes)
 
 
 sys.exit(main(*sys.argv[1:]))

@@ -1,5 +1,6 @@
 //! Suites of pytest 7 or newer. `pytest.py` runs it, and reports events.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use mesh_recorder::SECTION_MARK;
 use serde::Deserialize;
 
-use super::{Case, Kind, Seat, Suite, Test, Transcript, Verdict, followed_by, for_people};
+use super::{Case, Kind, Lanes, Seat, Suite, Test, Transcript, Verdict, followed_by, for_people};
 use crate::test::TestOptions;
 
 /// The program for `python3 -c`. `ties.py` gets a namespace of its own.
@@ -37,6 +38,8 @@ enum Event {
     OnePiece(String),
     /// Name of a file that could not be loaded, and the error.
     Broken(String, String),
+    /// The output of the lane at this position follows.
+    Lane(usize),
     /// The tests of another file follow.
     File,
     /// The tests of this file begin again.
@@ -98,23 +101,12 @@ impl Kind for Pytest {
         self.run_at(tests, Seat::default())
     }
 
-    fn run_at(
-        &self,
-        tests: &[&Test],
-        Seat { number, width, run, patience, .. }: Seat,
-    ) -> Vec<OsString> {
-        let seconds = patience.map_or(f64::INFINITY, |it| it.as_secs_f64());
-        let seat = format!("{number} {} {run:032x} {seconds}", width.max(1));
-        let start = ["python3", "-c", DRIVER, SECTION_MARK, &seat, &tests.len().to_string()];
-        let pairs = tests.iter().enumerate().flat_map(|(at, test)| {
-            let file = match at > 0 && tests[at - 1].file == test.file {
-                true if test.is_tied => "+",
-                true => "",
-                false => test.file.as_deref().unwrap_or_default(),
-            };
-            [file, &test.name]
-        });
-        followed_by(&followed_by(&start.map(OsString::from), pairs), &self.0)
+    fn run_at(&self, tests: &[&Test], seat: Seat) -> Vec<OsString> {
+        self.run_all(&[(tests.to_vec(), seat)])
+    }
+
+    fn lanes(&self) -> Option<&dyn Lanes> {
+        Some(self)
     }
 
     fn transcript(&self, _: &[&Test], output: &str, _: Option<u8>) -> Transcript {
@@ -173,6 +165,41 @@ impl Kind for Pytest {
 
     fn empty_code(&self) -> u8 {
         NO_TESTS
+    }
+}
+
+impl Lanes for Pytest {
+    fn run_all(&self, shards: &[(Vec<&Test>, Seat)]) -> Vec<OsString> {
+        let Seat { width, run, patience, .. } = shards[0].1;
+        let numbers = Vec::from_iter(shards.iter().map(|(_, seat)| seat.number.to_string()));
+        let seconds = patience.map_or(f64::INFINITY, |it| it.as_secs_f64());
+        let seat = format!("{} {} {run:032x} {seconds}", numbers.join(","), width.max(1));
+        let mut pairs = Vec::new();
+        for (lane, (tests, _)) in shards.iter().enumerate() {
+            for (at, test) in tests.iter().enumerate() {
+                let file = match at > 0 && tests[at - 1].file == test.file {
+                    true if test.is_tied => "+",
+                    true => "",
+                    false if lane > 0 => "|",
+                    false => test.file.as_deref().unwrap_or_default(),
+                };
+                pairs.extend([file, &test.name]);
+            }
+        }
+        let start = ["python3", "-c", DRIVER, SECTION_MARK, &seat, &(pairs.len() / 2).to_string()];
+        followed_by(&followed_by(&start.map(OsString::from), pairs), &self.0)
+    }
+
+    fn outputs(&self, output: &str) -> BTreeMap<usize, String> {
+        let (mut outputs, mut lane) = (BTreeMap::<_, String>::new(), None);
+        for line in output.split_inclusive('\n') {
+            if let Some(Event::Lane(next)) = event_in(line) {
+                lane = Some(next);
+            } else if let Some(lane) = lane {
+                outputs.entry(lane).or_default().push_str(line);
+            }
+        }
+        outputs
     }
 }
 
