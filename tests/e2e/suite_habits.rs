@@ -240,3 +240,35 @@ fn a_file_that_relies_on_the_imports_of_another_one_passes() {
     project.edit("sed -i 's/, pkg.part//' test_a.py");
     assert_eq!(test(&project, &mesh, "-j1").failed(), ["test_b.py::test_part"]);
 }
+
+#[test]
+fn shards_that_start_together_have_the_verdicts_of_a_plain_run() {
+    // Where the tests share a sandbox, the one with the port keeps it until the other one has failed.
+    let tests = r#"
+import os, socket, pytest
+@pytest.fixture
+def has_lanes(pytestconfig):
+    return any(getattr(it, "lanes", [])[1:] for it in pytestconfig.pluginmanager.get_plugins())
+@pytest.mark.parametrize("n", range(2))
+def test_port(n, has_lanes):
+    with socket.socket(socket.AF_UNIX) as own:
+        try:
+            own.bind("\0port")
+        except OSError:
+            os.mkdir("/tmp/met")
+            raise
+        while has_lanes and not os.path.exists("/tmp/met"):
+            os.sched_yield()
+def test_together(has_lanes):
+    assert has_lanes and os.environ["PYTEST_XDIST_WORKER"] == "gw2"
+def test_crashes():
+    os.abort()
+"#;
+    let Some(project) = pytest_with(&[("test_a.py", tests), ("list", "true")]) else { return };
+    let members = TestMesh::of(vec![MeshHome::new(), MeshHome::new()], &["--slots", "4"]);
+    // A worker tells its slots with its first claim.
+    test(&project, members.home(0), "--remote-only lines list").0.ok();
+    let done = test(&project, members.home(0), "--remote-only");
+    assert_eq!((done.failed(), done.names("runs", 1).len()), (vec!["test_a.py::test_crashes"], 4));
+    assert_eq!(done.names("worker", "n1").len(), 4);
+}

@@ -23,11 +23,11 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use mesh_protocol::sched::offload::Slots;
 use mesh_protocol::codec::{self, CodecError, Format};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::offload::Slots;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{MeshId, Roles, Ticket, TicketId};

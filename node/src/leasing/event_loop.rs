@@ -156,7 +156,9 @@ impl LeasingLoop {
         match message {
             LeasingMessage::Network(event) => self.on_network(event),
             LeasingMessage::Opened(stream, peer, open) => {
-                self.requester.worker_cores.insert(peer, (open.capabilities.cores, open.window.slots));
+                self.requester
+                    .worker_cores
+                    .insert(peer, (open.capabilities.cores, open.window.slots));
                 self.lease(lease::Input::Opened(stream, peer, open));
             }
             LeasingMessage::FromWorker(stream, message) => self.on_worker(stream, message),

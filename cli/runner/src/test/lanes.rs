@@ -35,8 +35,10 @@ impl Run<'_> {
             let file = tests.first()?.file.as_ref()?;
             tests.iter().all(|it| it.file.as_ref() == Some(file)).then_some((shard.suite, file))
         };
-        let files = shards.chunk_by(|one, next| file_of(one).is_some_and(|it| file_of(next) == Some(it)));
-        let mut groups = Vec::from_iter(files.flat_map(|it| it.chunks(slots.fewest.min(LANES_MAX))));
+        let files =
+            shards.chunk_by(|one, next| file_of(one).is_some_and(|it| file_of(next) == Some(it)));
+        let mut groups =
+            Vec::from_iter(files.flat_map(|it| it.chunks(slots.fewest.min(LANES_MAX))));
         // The narrow ones fit into the slots that the wide ones leave.
         groups.sort_by_key(|lanes| Reverse(lanes.len()));
         groups.into_iter().for_each(|lanes| self.start_together(lanes));
@@ -48,7 +50,8 @@ impl Run<'_> {
         let Some(kind) = run.suite.kind.lanes().filter(|_| lanes.len() > 1) else {
             return lanes.iter().for_each(|shard| self.start(shard.clone(), Way::Anywhere));
         };
-        let words = kind.run_all(&Vec::from_iter(lanes.iter().map(|it| (run.tests(&it.tests), it.seat))));
+        let words =
+            kind.run_all(&Vec::from_iter(lanes.iter().map(|it| (run.tests(&it.tests), it.seat))));
         let tests = lanes.iter().flat_map(|it| &it.tests).copied().collect();
         let all = Shard { lanes: lanes.to_vec(), ..Shard::new(lanes[0].suite, tests) };
         let task = all.task(RecordedCommand { words, ..run.suite.listing.clone() }, self.options);
@@ -65,7 +68,9 @@ impl Run<'_> {
         for (number, lane) in lanes.into_iter().enumerate() {
             self.seats.leave(lane.seat.number);
             match outputs.get(&number) {
-                Some(output) => self.on_end_of_shard(lane, (&end, output), time, member.as_ref())?,
+                Some(output) => {
+                    self.on_end_of_shard(lane, (&end, output), time, member.as_ref())?
+                }
                 None => self.enqueue(lane, Way::Anywhere),
             }
         }

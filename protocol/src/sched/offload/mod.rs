@@ -219,7 +219,8 @@ impl Offloader {
             }
             Input::Started(id) => {
                 self.offered.entry(id).and_modify(|it| {
-                    *it = Offered { idle_since: None, was_started: true, is_withdrawn: false, ..*it }
+                    *it =
+                        Offered { idle_since: None, was_started: true, is_withdrawn: false, ..*it }
                 });
             }
             Input::Stopped(id) => {
@@ -237,7 +238,8 @@ impl Offloader {
 
     /// Returns the time at which an [`Input::Tick`] may make room.
     pub fn next_deadline(&self) -> Option<Time> {
-        let is_probing = self.slots.total > 0 && self.policy.reach == Reach::Rest && !self.are_long();
+        let is_probing =
+            self.slots.total > 0 && self.policy.reach == Reach::Rest && !self.are_long();
         let probed = self.here.values().max().filter(|_| is_probing).map(|start| *start + PROBE);
         self.offered.values().filter_map(Offered::due).chain(probed).chain(self.paused_until).min()
     }
@@ -267,7 +269,8 @@ impl Offloader {
     /// Returns the slots that wide commands may fill now: all, if the next command would be the first one there. Later,
     /// slots become free one by one.
     pub fn wide_room(&self) -> Option<Slots> {
-        let is_first = self.offered.is_empty() && self.waiting.is_empty() && self.accepted + self.refused == 0;
+        let is_first =
+            self.offered.is_empty() && self.waiting.is_empty() && self.accepted + self.refused == 0;
         let has_room = !self.has_core() && self.has_room() && self.slots.fewest > 1;
         (is_first && has_room).then(|| Slots { total: self.remote_width(), ..self.slots })
     }
@@ -362,7 +365,8 @@ impl Offloader {
 
     fn offer(&mut self, id: CommandId, cores: usize, effects: &mut Vec<Effect>) {
         let idle_since = Some(self.now);
-        self.offered.insert(id, Offered { cores, idle_since, was_started: false, is_withdrawn: false });
+        self.offered
+            .insert(id, Offered { cores, idle_since, was_started: false, is_withdrawn: false });
         effects.push(Effect::Offer(id));
     }
 
