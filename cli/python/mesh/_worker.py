@@ -11,11 +11,18 @@ The outcome of a call consists of its result, what it printed, its effects on fi
 
 from __future__ import annotations
 
+import sys
+
+if "functools" not in sys.modules:
+    # `_pickle` only takes `partial` from it. The whole module and its imports would be a quarter of each start.
+    sys.modules["functools"] = __import__("_functools")
+    __import__("_pickle")
+    del sys.modules["functools"]
+
 import _pickle as pickle
 import gc
 import importlib
 import os
-import sys
 import types
 from _signal import SIGKILL  # `signal` would import `enum` for each chunk.
 
