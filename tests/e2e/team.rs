@@ -164,9 +164,8 @@ fn a_member_at_another_path_reuses_commands_that_do_not_depend_on_it() {
     robert.shell("rm out");
     assert!(!robert.run(script).0);
 
-    for script in
-        ["pwd | grep -c alice; :", "/bin/pwd | grep -c alice; :", "echo $HOME | grep -c alice; :"]
-    {
+    for source in ["pwd", "/bin/pwd", "echo $HOME", "echo $PATH"] {
+        let script = &format!("{source} | grep -c alice; :");
         assert_eq!(alice.run(script).1.stdout, "1\n");
         let done = robert.run(script).1;
         assert!(
@@ -183,6 +182,27 @@ fn a_member_at_another_path_reuses_commands_that_do_not_depend_on_it() {
     let words = ["run", "--", "sh", "-c", "echo $WANTED"];
     alice.mesh_with(&words, &[("WANTED", "a")]).ok();
     assert_eq!(robert.mesh_with(&words, &[("WANTED", "b")]).ok(), "b");
+}
+
+#[test]
+fn a_program_that_counts_processors_runs_again_where_there_are_fewer() {
+    if std::thread::available_parallelism().unwrap().get() < 2 {
+        return skip::missing("this machine has one processor");
+    }
+    let source = "#define _GNU_SOURCE\n#include <sched.h>\n#include <stdio.h>\n\
+                  int main() { cpu_set_t set; sched_getaffinity(0, sizeof set, &set); printf(\"%d\", CPU_COUNT(&set)); }";
+    let members = TestMesh::on_loopback(2);
+    let [alice, robert] = pair(&members, &[("count.c", source)]);
+    for member in [&alice, &robert] {
+        member.shell("cc -s count.c -o count");
+    }
+    assert_ne!(alice.run("./count").1.stdout, "1");
+    // Processes inherit the processors of the thread that starts them.
+    let mut one = rustix::thread::CpuSet::new();
+    one.set(rustix::thread::sched_getcpu());
+    rustix::thread::sched_setaffinity(None, &one).unwrap();
+    let done = robert.run("./count").1;
+    assert!(done.stdout == "1" && done.stderr.contains("calls sched_getaffinity"), "{done:?}");
 }
 
 #[test]
@@ -303,6 +323,7 @@ def test_cwd(): assert "alice" in os.getcwd()
 def test_resolve(): assert "alice" in str(pathlib.Path("x").resolve())
 def test_file(): assert "alice" in __file__
 def test_home(): assert "alice" in os.environ["HOME"]
+def test_search(): assert "alice" in os.getenv("PATH")
 def test_tilde(): assert "alice" in str(pathlib.Path.home())
 def test_rootdir(pytestconfig): assert "alice" in str(pytestconfig.rootpath)
 "#;
@@ -316,7 +337,7 @@ fn pytest_runs_only_the_tests_that_ask_for_their_path() {
     let [alice, robert] =
         pair(&members, &[("test_a.py", TESTS), ("lib.py", "def one(): return 1\n")]);
     assert!(alice.ran("pytest").iter().all(|test| test.ends_with("passed")));
-    let tied = ["cwd", "file", "home", "resolve", "rootdir", "tilde"];
+    let tied = ["cwd", "file", "home", "resolve", "rootdir", "search", "tilde"];
     assert_eq!(robert.ran("pytest"), tied.map(|name| format!("test_{name} failed")));
     robert.write("lib.py", "def one(): return 22\n");
     assert_eq!(robert.test("pytest").0["test_plain"], "failed");

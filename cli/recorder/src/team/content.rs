@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use mesh_protocol::name::{Digest, Hasher};
 use mesh_store::files;
-use object::read::elf::{Dyn as _, ElfFile64, FileHeader as _, ProgramHeader as _};
-use object::read::elf::{SectionHeader as _, Sym as _};
+use object::read::elf::{
+    Dyn as _, ElfFile64, FileHeader as _, ProgramHeader as _, SectionHeader as _, Sym as _,
+};
 use object::{Endianness, elf};
 use parking_lot::Mutex;
 
@@ -28,6 +29,15 @@ const PROGRAMS_MAX: usize = 1024;
 
 /// Message of GoogleTest, which asks for the working directory once in every start.
 const GOOGLE_TEST: &str = "Failed to get the current working directory.";
+
+/// Functions of the C and C++ libraries that describe the machine without a look at a file, with their symbols.
+const OF_MACHINE: [(&str, &str); 5] = [
+    ("uname", "uname"),
+    ("gethostname", "gethostname"),
+    ("get_nprocs", "get_nprocs"),
+    ("sched_getaffinity", "sched_getaffinity"),
+    ("hardware_concurrency", "_ZNSt6thread20hardware_concurrencyEv"),
+];
 
 /// Entries of the dynamic section whose values only locate the tables of the loader, which a longer `RUNPATH` moves.
 const LOCATIONS: [elf::DynamicTag; 12] = [
@@ -101,6 +111,8 @@ pub(super) struct Loaded {
     pub(super) places: Vec<Tie>,
     /// Those of the wanted words that are there.
     pub(super) words: Vec<String>,
+    /// One of [`OF_MACHINE`] that it imports.
+    pub(super) asks_machine: Option<&'static str>,
     pub(super) is_google_test: bool,
 }
 
@@ -182,11 +194,19 @@ impl Loaded {
             data.iter().map(|it| memchr::memmem::find_iter(it, word).count()).sum()
         };
         // Rust's test harness looks for descriptions of terminals in the home.
-        let of_harness = |word: &str| usize::from(word == "HOME" && count("TERMINFO_DIRS") > 0);
+        let has_harness = count("TERMINFO_DIRS") > 0;
+        let of_harness = |word: &str| usize::from(word == "HOME" && has_harness);
+        // It also asks for the number of processors, to choose that of its threads.
+        let imports = |(name, symbol): &(&str, &str)| {
+            let mut symbols = file.elf_dynamic_symbol_table().iter();
+            !(has_harness && *name == "sched_getaffinity")
+                && symbols.any(|it| it.name(endian, strings) == Ok(symbol.as_bytes()))
+        };
         Some(Self {
             digest: hasher.finish(),
             places: data.iter().flat_map(|content| places.named_in(content)).collect(),
             words: words.iter().filter(|word| count(word) > of_harness(word)).cloned().collect(),
+            asks_machine: OF_MACHINE.into_iter().find(imports).map(|(name, _)| name),
             is_google_test: count(GOOGLE_TEST) > 0,
         })
     }

@@ -38,7 +38,7 @@ const OF_OWNER: u32 = 0o700;
 
 /// Digests of the properties of a member to which a result can be tied, in the order of [`Tie`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Identity([Digest; 5]);
+pub(super) struct Identity([Digest; 6]);
 
 impl Identity {
     pub(super) fn of(places: &Places) -> Self {
@@ -52,7 +52,15 @@ impl Identity {
             paths(Tie::Home),
             format!("{:?}", (user, rustix::process::getegid(), name.lines().find(has_number))),
             user.is_root().to_string(),
-            read("/etc/machine-id") + &read("/proc/sys/kernel/hostname"),
+            format!(
+                "{:?}",
+                (
+                    read("/etc/machine-id"),
+                    rustix::system::uname(),
+                    std::thread::available_parallelism().ok()
+                )
+            ),
+            format!("{:?}", places.programs),
         ];
         Self(properties.map(|text| Digest::of(text.as_bytes())))
     }

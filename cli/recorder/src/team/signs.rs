@@ -13,6 +13,7 @@ const SHELL: Signs = &[
     (Tie::User, &["UID", "EUID", "GROUPS"]),
     (Tie::Root, &["[ -w", "[[ -w", "! -w", "test -w"]),
     (Tie::Machine, &["HOSTNAME"]),
+    (Tie::Search, &["$PATH", "${PATH"]),
 ];
 
 const PYTHON: Signs = &[
@@ -24,6 +25,9 @@ const PYTHON: Signs = &[
     (Tie::User, &["st_uid", "st_gid", "st_mode"]),
     (Tie::Root, &["W_OK"]),
     (Tie::Machine, &["gethostname", "uname", "platform.node", "st_ino", "st_ctime", "getctime"]),
+    (Tie::Machine, &["cpu_count", "process_cpu_count", "sched_getaffinity"]),
+    (Tie::Machine, &["platform.platform", "platform.release", "platform.version"]),
+    (Tie::Search, &["PATH", "get_exec_path"]),
     (Tie::Times, &["st_mtime", "st_mtime_ns", "getmtime", "copy2", "copystat", "copytree"]),
     (Tie::Times, &["make_archive", "tarfile", "zipfile"]),
 ];
@@ -32,6 +36,7 @@ const PERL: Signs = &[
     (Tie::Path, &["FindBin"]),
     (Tie::User, &["$<", "$>", "getuid", "geteuid", "getlogin", "$UID", "$EUID"]),
     (Tie::Machine, &["hostname", "uname"]),
+    (Tie::Search, &["PATH"]),
     (Tie::Times, &["stat", "lstat"]),
 ];
 
@@ -90,6 +95,7 @@ mod tests {
             ties(Language::Python, "Path.cwd(), os.getuid()", false),
             [Tie::Path, Tie::User]
         );
+        assert_eq!(ties(Language::Python, "os.cpu_count(), PYTHONPATH", false), [Tie::Machine]);
         assert_eq!(ties(Language::Python, "run(cwd=d); unresolve(x)", false), []);
     }
 }

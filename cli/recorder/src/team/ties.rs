@@ -46,17 +46,20 @@ pub(super) enum Tie {
     /// Being root, or not.
     Root,
     Machine,
+    /// The text of `PATH`.
+    Search,
     /// The modification times of the files. They are compared one by one.
     Times,
 }
 
 impl Tie {
-    const ALL: [(Self, &str, &str); 6] = [
+    const ALL: [(Self, &str, &str); 7] = [
         (Self::Path, "path", "the path of the project"),
         (Self::Home, "home", "the home directory"),
         (Self::User, "user", "the user"),
         (Self::Root, "root", "the rights of root"),
         (Self::Machine, "machine", "the machine"),
+        (Self::Search, "search", "the variable PATH"),
         (Self::Times, "times", "the times of files"),
     ];
 
@@ -272,7 +275,7 @@ impl Ties {
     }
 
     fn tie_to_environment(&mut self, reason: &str) {
-        [Tie::Path, Tie::Home].into_iter().for_each(|tie| self.tie(tie, reason));
+        [Tie::Path, Tie::Home, Tie::Search].into_iter().for_each(|tie| self.tie(tie, reason));
     }
 
     /// Notes a file that keeps its owner from something. Root is not kept from it.
@@ -352,6 +355,9 @@ impl Ties {
         };
         for tie in &loaded.places {
             self.tie(*tie, format_args!("{what} contains it"));
+        }
+        if let Some(function) = loaded.asks_machine {
+            self.tie(Tie::Machine, format_args!("{what} calls {function}"));
         }
         self.search_variables(|name| loaded.words.iter().any(|word| word == name), &what);
         self.marks.push(Mark::Loaded(file.to_owned()));

@@ -16,6 +16,7 @@ from typing import Any, Optional
 FUNCTIONS = {
     "path": ["getcwd", "getcwdb"],
     "user": ["getuid", "geteuid", "getgid", "getegid", "getresuid", "getgroups", "getlogin"],
+    "machine": ["cpu_count", "sched_getaffinity"],
 }
 
 #: Names with which code gets such a value without a call that could be replaced.
@@ -23,7 +24,8 @@ NAMES = {
     "path": "__file__ __path__ __spec__ co_filename getfile getsourcefile rootdir rootpath inipath startpath "
     "invocation_dir invocation_params sys.path sys.prefix request.path request.fspath node.path node.fspath",
     "user": "st_uid st_gid",
-    "machine": "gethostname platform.node st_ino",
+    "machine": "gethostname uname st_ino platform.node platform.platform platform.release platform.version",
+    "search": "PATH get_exec_path",
 }
 
 #: Packages that run tests. Their own questions do not count.
@@ -112,7 +114,10 @@ def names_in(code: CodeType) -> set[str]:
     # Arguments of `getattr`, and names of variables.
     texts = (text for text in code.co_consts if isinstance(text, str) and (text.startswith("__") or text.isupper()))
     names = {*code.co_names, *texts}
-    if names & {"path", "fspath", "prefix", "node"} and {*names, *code.co_varnames} & {
+    if not names & {"environ", "getenv"}:
+        # It also stands for an argument in texts of help.
+        names.discard("PATH")
+    if names & {"path", "fspath", "prefix", "node", "platform"} and {*names, *code.co_varnames} & {
         "sys",
         "request",
         "node",
