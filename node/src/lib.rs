@@ -27,7 +27,7 @@ pub mod listener;
 mod fault;
 mod frame;
 #[cfg(target_env = "gnu")]
-mod heap;
+pub mod heap;
 mod in_place;
 pub mod metrics;
 pub mod net;

@@ -20,9 +20,6 @@ use crate::recorder::print;
 /// Time without output after which that of a command counts as complete, although other programs may still write.
 const SILENCE: Duration = Duration::from_millis(50);
 
-/// First and largest size of the buffer of a stream. Hundreds of commands may run at once, and most print little.
-const BUFFER_BYTES: (usize, usize) = (512, 64 << 10);
-
 /// Copies one output stream, and keeps what it copies.
 pub(super) struct Copier {
     /// Closed when nobody reads the copy any more, so that the command notices it.
@@ -95,26 +92,21 @@ fn take(kept: &Mutex<Option<Kept>>) -> Option<Kept> {
     Some(kept)
 }
 
-/// Reads the next part of a stream, which is empty at its end. The buffer has the previous part.
-fn next_bytes<'b>(mut from: &File, buffer: &'b mut Vec<u8>) -> io::Result<&'b [u8]> {
-    let size = if buffer.len() == buffer.capacity() { 8 * buffer.len() } else { buffer.capacity() };
-    buffer.resize(size.clamp(BUFFER_BYTES.0, BUFFER_BYTES.1), 0);
+/// Reads the next part of a stream, which is empty at its end.
+fn next_bytes<'b>(mut from: &File, buffer: &'b mut [u8]) -> io::Result<&'b [u8]> {
     loop {
         match from.read(buffer) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             // A terminal ends in this way.
             Err(error) if error.raw_os_error() == Some(libc::EIO) => return Ok(&[]),
-            read => {
-                buffer.truncate(read?);
-                return Ok(buffer);
-            }
+            read => return Ok(&buffer[..read?]),
         }
     }
 }
 
 /// Keeps output until it is taken, and prints the rest.
 fn keep(from: &File, kept: &Mutex<Option<Kept>>, to: Stream) -> io::Result<()> {
-    let mut buffer = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
     loop {
         let bytes = next_bytes(from, &mut buffer)?;
         if bytes.is_empty() {
@@ -131,7 +123,7 @@ fn keep(from: &File, kept: &Mutex<Option<Kept>>, to: Stream) -> io::Result<()> {
 /// Prints all output, and keeps it as long as it can be remembered.
 fn copy(from: &File, to: &mut impl Write) -> io::Result<Option<Kept>> {
     let mut kept = Some((Kept::default(), 0));
-    let mut buffer = Vec::new();
+    let mut buffer = vec![0; 64 << 10];
     loop {
         let bytes = next_bytes(from, &mut buffer)?;
         if bytes.is_empty() {

@@ -100,7 +100,7 @@ impl Recording {
         }
         let starts = [position(&io::stdout()), position(&io::stderr())];
         let open_files = getrlimit(Resource::Nofile);
-        let (sender, trace) = mpsc::channel();
+        let (sender, trace) = mpsc::sync_channel(1);
         let channel = Arc::new(OnceLock::new());
         let zone = recorded.environment.get(OsStr::new("TZ")).cloned();
         let mut own = Trace::new(Box::new(recorder.store.clone()), recorded.compares_times, zone);
