@@ -42,6 +42,10 @@ pub trait Engine: Send + Sync {
             self.run(job).await
         })
     }
+
+    /// Stops the processes of all [guests](SandboxJob::is_guest), or lets them continue. The time between does not
+    /// count towards their limits.
+    fn freeze_guests(&self, _is_frozen: bool) {}
 }
 
 /// Permission for the program of a job to start.
@@ -76,12 +80,14 @@ pub struct SandboxJob {
     pub thunk: Arc<Thunk>,
     /// The job's ends of the pipes of [`query`]: for replies, and for requests.
     pub pipes: Option<Arc<[OwnedFd; 2]>>,
+    /// True if the job is the work of another member, and gives way to the owner of the machine.
+    pub is_guest: bool,
 }
 
 impl SandboxJob {
     /// Creates a job that has only the inputs of its thunk.
     pub fn new(name: ThunkName, thunk: Arc<Thunk>) -> Self {
-        Self { name, thunk, pipes: None }
+        Self { name, thunk, pipes: None, is_guest: false }
     }
 }
 
@@ -189,6 +195,9 @@ pub enum EngineError {
     /// The job was killed for lack of memory, but not at the limit of its thunk.
     #[error("the jobs of this node ran out of the {0} bytes of memory that they share")]
     NodeOutOfMemory(u64),
+    /// The job failed after it had been stopped, which may have been the cause.
+    #[error("it failed after it had been frozen for the owner of the machine")]
+    Disturbed,
     /// The thunk demands more isolation than the engine has.
     #[error("it demands the isolation `{0}`, which this machine does not have")]
     Isolation(Isolation),

@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use super::installation::NAME;
 use super::listing::Listings;
+use super::pauses::Pauses;
 use super::requester::{REQUESTER, Requester};
 use super::supply::Supplier;
 use super::view::View;
@@ -129,6 +130,7 @@ fn run() -> io::Result<ExitCode> {
     } else if fs::exists(BLOCK)? {
         command.stdin(pipe_from(File::open(BLOCK)?)?);
     }
+    let pauses = is_test.then(Pauses::watch).transpose()?;
     let (status, channel) = match relay {
         None => {
             let (sender, channel) = mpsc::channel();
@@ -151,7 +153,9 @@ fn run() -> io::Result<ExitCode> {
     if rustix::io::ioctl_fionread(input)? == 0 {
         return Err(io::Error::other("it reads its standard input"));
     }
-    if !status.success() && !is_test {
+    // A test may have failed at a time limit of its own while the worker had frozen it.
+    let keeps_failure = pauses.is_some_and(|pauses| !pauses.end());
+    if !status.success() && !keeps_failure {
         // The command runs again on the requester's machine, so nobody needs the report.
         let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
         return Ok(u8::try_from(code).unwrap_or(u8::MAX).into());

@@ -28,6 +28,7 @@ mod inside;
 mod installation;
 mod listing;
 mod only_here;
+mod pauses;
 mod plan;
 mod requester;
 mod sharing;

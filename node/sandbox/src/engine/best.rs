@@ -73,4 +73,8 @@ impl Engine for BestEngine {
             Err(_) => self.run(job),
         }
     }
+
+    fn freeze_guests(&self, is_frozen: bool) {
+        self.working().into_iter().for_each(|engine| engine.freeze_guests(is_frozen));
+    }
 }

@@ -63,6 +63,8 @@ pub(super) struct LauncherConfig {
     pub(super) control_groups: bool,
     /// Niceness that is added for jobs.
     pub(super) nice: u8,
+    /// True if the launcher and its children have the lowest priority.
+    pub(super) is_idle: bool,
     /// Maximum total size of the files in a sandbox.
     pub(super) files_bytes: u64,
     /// Maximum memory of all jobs together.
@@ -87,6 +89,17 @@ pub(super) enum LauncherReply {
     },
     /// A step failed, and the launcher ends.
     No(StepError),
+}
+
+/// Message of the engine to an init process whose program has started.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum Order {
+    /// The time is up; or, after outputs, the next ones may follow.
+    Proceed,
+    /// Stop all processes of the job.
+    Freeze,
+    /// Let them continue.
+    Thaw,
 }
 
 /// Event of one job, sent to the engine.
@@ -158,6 +171,8 @@ pub(super) struct SandboxSpec {
     /// Maximum total length of the outputs, holes included.
     pub(super) outputs_bytes: u64,
     pub(super) processes: u64,
+    /// True if the program runs at idle priority, in the session of the launcher.
+    pub(super) is_idle: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

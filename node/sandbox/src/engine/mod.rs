@@ -13,6 +13,7 @@ mod best;
 mod cgroup;
 mod container;
 mod filter;
+mod guests;
 mod init;
 pub(crate) mod ipc;
 mod launcher;
@@ -36,6 +37,7 @@ use mesh_store::Store;
 use mesh_watch::helper;
 use parking_lot::Mutex;
 
+use self::guests::Guests;
 use self::ipc::{LauncherConfig, LauncherReply};
 use self::supervise::cache::CachedStore;
 use self::supervise::{Running, spec};
@@ -65,6 +67,8 @@ pub struct SandboxOptions {
     pub processes_max: u64,
     /// Niceness that is added to that of the engine, from 0 to 19 (nice(2)).
     pub nice: u8,
+    /// True to run [guests](SandboxJob::is_guest) at idle priority, which takes a second launcher.
+    pub has_idle_guests: bool,
     /// Number of init processes that are created ahead, for jobs to come.
     pub ready: u32,
     /// Isolation of the jobs.
@@ -83,6 +87,7 @@ impl Default for SandboxOptions {
             memory_bytes: None,
             processes_max: 4096,
             nice: 0,
+            has_idle_guests: false,
             ready: 0,
             engine: EngineChoice::Auto,
             device_directories: devices::directories(),
@@ -100,10 +105,19 @@ struct EngineState {
     options: SandboxOptions,
     control_groups: Vec<String>,
     launcher: LauncherHandle,
+    /// Launcher of guests, if they have idle priority.
+    idle_launcher: Option<LauncherHandle>,
+    guests: Arc<Guests>,
     isolation: Isolation,
     devices: DevicePool,
     /// Reason why sandboxes were tried first and not chosen.
     sandbox_failure: Option<String>,
+}
+
+impl Drop for EngineState {
+    fn drop(&mut self) {
+        self.guests.close();
+    }
 }
 
 /// Failure to start any engine.
@@ -138,20 +152,21 @@ impl SandboxEngine {
         };
         let SandboxOptions { control_groups, files_bytes, memory_bytes, nice, ready, .. } = options;
         let mut devices = DevicePool::read(&options.device_directories);
+        let config = |isolation| LauncherConfig {
+            store: root.to_owned(),
+            control_groups,
+            nice,
+            is_idle: false,
+            files_bytes,
+            memory_bytes,
+            ready,
+            isolation,
+            // A node must not claim thunks that it cannot run.
+            is_tried: ready > 0 || options.engine == EngineChoice::Auto,
+            host_files: devices.host_files.clone(),
+        };
         let start = |isolation| {
-            let config = LauncherConfig {
-                store: root.to_owned(),
-                control_groups,
-                nice,
-                files_bytes,
-                memory_bytes,
-                ready,
-                isolation,
-                // A node must not claim thunks that it cannot run.
-                is_tried: ready > 0 || options.engine == EngineChoice::Auto,
-                host_files: devices.host_files.clone(),
-            };
-            LauncherHandle::start(&config).map(|started| (isolation, started))
+            LauncherHandle::start(&config(isolation)).map(|started| (isolation, started))
         };
         let ((isolation, (launcher, control_groups)), sandbox_failure) = match options.engine {
             EngineChoice::Only(isolation) => (start(isolation)?, None),
@@ -173,6 +188,10 @@ impl SandboxEngine {
                 },
             },
         };
+        let guests = Arc::new(Guests::default());
+        let idle_config = LauncherConfig { is_idle: true, is_tried: false, ..config(isolation) };
+        let idle_launcher =
+            options.has_idle_guests.then(|| start_for_guests(&idle_config, &guests)).transpose()?;
         if isolation != Isolation::Sandbox && !std::mem::take(&mut devices).host_files.is_empty() {
             devices
                 .notes
@@ -184,6 +203,8 @@ impl SandboxEngine {
             options,
             control_groups,
             launcher,
+            idle_launcher,
+            guests,
             isolation,
             devices,
             sandbox_failure,
@@ -204,6 +225,7 @@ impl SandboxEngine {
     /// the jobs count as that of this process's children, for time(1).
     pub fn stop(&self) {
         self.0.launcher.stop();
+        self.0.idle_launcher.iter().for_each(LauncherHandle::stop);
     }
 
     /// Returns the limits that control groups enforce here. mesh polls the others.
@@ -255,6 +277,21 @@ impl Engine for SandboxEngine {
             blocking(move || running?.finish(state.store.inner(), &cancelled, start)).await
         })
     }
+
+    fn freeze_guests(&self, is_frozen: bool) {
+        self.0.guests.freeze(is_frozen);
+    }
+}
+
+/// Starts the launcher of guests, and the thread that watches its jobs.
+fn start_for_guests(
+    config: &LauncherConfig,
+    guests: &Arc<Guests>,
+) -> Result<LauncherHandle, EngineError> {
+    let (launcher, _) = LauncherHandle::start(config)?;
+    let (guests, pid) = (Arc::clone(guests), launcher.pid);
+    std::thread::Builder::new().name("mesh-guests".to_owned()).spawn(move || guests.watch(pid))?;
+    Ok(launcher)
 }
 
 /// Returns the two ends of a pipe. The future of a run owns the second one; when the future is dropped, the
@@ -285,16 +322,21 @@ fn launch(
     if demanded > state.isolation {
         return Err(EngineError::Isolation(demanded));
     }
-    let spec = spec::prepare(&job.thunk, &state.store, &state.options, devices)?;
+    let idle_launcher = state.idle_launcher.as_ref().filter(|_| job.is_guest);
+    let launcher = idle_launcher.unwrap_or(&state.launcher);
+    let spec =
+        spec::prepare(&job.thunk, &state.store, &state.options, devices, idle_launcher.is_some())?;
+    let guest = job.is_guest.then(|| state.guests.admit()).transpose().map_err(system)?;
     let send = |fds: &[BorrowedFd<'_>]| {
         let pipes = job.pipes.iter().flat_map(|pipes| pipes.iter().map(AsFd::as_fd));
-        ipc::send(&state.launcher.control, &(), &Vec::from_iter(fds.iter().copied().chain(pipes)))
+        ipc::send(&launcher.control, &(), &Vec::from_iter(fds.iter().copied().chain(pipes)))
     };
-    Running::launch(spec, Arc::clone(&job.thunk), state.options.memory_bytes, send)
+    Running::launch(spec, Arc::clone(&job.thunk), state.options.memory_bytes, guest, send)
 }
 
 /// The engine's handle of the launcher.
 struct LauncherHandle {
+    pid: u32,
     control: OwnedFd,
     monitor: Mutex<Option<JoinHandle<()>>>,
 }
@@ -310,10 +352,10 @@ impl LauncherHandle {
 
     fn start(config: &LauncherConfig) -> Result<(Self, Vec<String>), EngineError> {
         let (near, far) = ipc::socket_pair().map_err(system)?;
-        let monitor = spawn_launcher(far)?;
+        let (pid, monitor) = spawn_launcher(far)?;
         ipc::send(&near, config, &[]).map_err(|_| EngineError::Died)?;
         let reply = ipc::receive::<LauncherReply>(&near).map_err(system)?;
-        let launcher = Self { control: near, monitor: Mutex::new(Some(monitor)) };
+        let launcher = Self { pid, control: near, monitor: Mutex::new(Some(monitor)) };
         match reply {
             Some((LauncherReply::Yes { control_groups }, _)) => Ok((launcher, control_groups)),
             Some((LauncherReply::No(error), _)) => Err(EngineError::Start(error.into())),
@@ -324,7 +366,7 @@ impl LauncherHandle {
 
 /// Starts the launcher on a thread that waits for its end. `PR_SET_PDEATHSIG` kills a process when the thread
 /// that created it ends, not only when the process of that thread does.
-fn spawn_launcher(socket: OwnedFd) -> Result<JoinHandle<()>, EngineError> {
+fn spawn_launcher(socket: OwnedFd) -> Result<(u32, JoinHandle<()>), EngineError> {
     let (sender, receiver) = mpsc::sync_channel(1);
     let thread = std::thread::Builder::new().name("mesh-launcher".to_owned()).spawn(move || {
         let spawned = helper::spawn(
@@ -333,7 +375,7 @@ fn spawn_launcher(socket: OwnedFd) -> Result<JoinHandle<()>, EngineError> {
             helper::Environment::Empty,
         );
         let (spawned, child) = match spawned {
-            Ok(child) => (Ok(()), Some(child)),
+            Ok(child) => (Ok(child.id()), Some(child)),
             Err(error) => (Err(error), None),
         };
         // Cannot fail: the receiver waits for this message.
@@ -344,7 +386,7 @@ fn spawn_launcher(socket: OwnedFd) -> Result<JoinHandle<()>, EngineError> {
         }
     })?;
     match receiver.recv() {
-        Ok(Ok(())) => Ok(thread),
+        Ok(Ok(pid)) => Ok((pid, thread)),
         Ok(Err(error)) => Err(EngineError::Start(format!("start the launcher: {error}").into())),
         Err(_) => Err(EngineError::Died),
     }

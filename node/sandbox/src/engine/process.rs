@@ -14,7 +14,7 @@ use mesh_protocol::time::Span;
 pub(super) use mesh_watch::errno::check;
 use mesh_watch::errno::last_errno;
 use rustix::io::Errno;
-use rustix::process::{Pid, WaitOptions};
+use rustix::process::{Pid, Signal, WaitOptions};
 
 use super::ipc::{self, Step, StepError};
 
@@ -168,8 +168,37 @@ pub(super) fn reap(block: bool) -> Result<Option<Reaped>, Errno> {
 /// Kills every process that this one may signal. Meant for the init process of a pid namespace, where these
 /// are all other processes of the namespace, and for a process with the user of one job.
 pub(super) fn kill_all_others() {
+    signal_all_others(Signal::KILL);
+}
+
+/// Sends a signal to the processes that [`kill_all_others`] kills.
+pub(super) fn signal_all_others(signal: Signal) {
     // SAFETY: the call takes no pointers. It fails if there are no other processes, which is fine.
-    unsafe { libc::kill(-1, libc::SIGKILL) };
+    unsafe { libc::kill(-1, signal.as_raw()) };
+}
+
+/// Niceness of guests: the highest. `/proc/stat` counts their time apart from that of normal processes.
+pub(super) const IDLE_NICENESS: i32 = 19;
+
+/// Gives this process and its children the highest niceness, and the idle class of ioprio_set(2). Jobs also run
+/// where a container refuses that.
+pub(super) fn lower_priority() {
+    // linux/ioprio.h
+    const WHO_PROCESS: libc::c_long = 1;
+    const CLASS_IDLE: libc::c_long = 3 << 13;
+    let _ = rustix::process::setpriority_process(None, IDLE_NICENESS);
+    // SAFETY: the call takes no pointers.
+    unsafe { libc::syscall(libc::SYS_ioprio_set, WHO_PROCESS, 0, CLASS_IDLE) };
+}
+
+/// Gives this process and its children the policy `SCHED_IDLE`, where that is allowed. They cannot leave it, because
+/// their limit on priority is 0 (sched(7)).
+pub(super) fn schedule_when_idle() {
+    let priority: libc::c_int = 0;
+    // SAFETY: the kernel reads one int through the pointer. The function of musl always fails.
+    unsafe {
+        libc::syscall(libc::SYS_sched_setscheduler, 0, libc::SCHED_IDLE, &raw const priority)
+    };
 }
 
 /// Returns a descriptor that is readable when a child has ended, or after SIGTERM: signalfd(2).

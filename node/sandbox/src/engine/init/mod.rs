@@ -29,12 +29,15 @@ use self::program::Program;
 use super::cgroup::JobCgroup;
 use super::container::broker::Broker;
 use super::filter::JobFilter;
-use super::ipc::{self, OomCause, ProgramExit, SandboxEvent, SandboxSpec, Step, StepError};
+use super::ipc::{self, OomCause, Order, ProgramExit, SandboxEvent, SandboxSpec, Step, StepError};
 use super::launcher::namespaces;
 use super::process::{self, SingleThreaded};
 
 /// Interval at which memory is measured if no control group limits it.
 const WATCH_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Interval at which the processes of a frozen job are stopped again.
+const FREEZE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A directory of the file system in memory that every sandbox has.
 const FILES: &str = "/tmp";
@@ -241,9 +244,15 @@ impl<'a> Init<'a> {
     /// has cancelled the job, or if the broker has declined it.
     fn wait(&mut self, socket: &OwnedFd, spec: &SandboxSpec) -> Result<Option<ProgramExit>, Errno> {
         let watched = spec.watched_bytes.filter(|_| !self.group.bounds_memory());
-        let pause = watched.and_then(|_| Timespec::try_from(WATCH_INTERVAL).ok());
-        let mut measured = Instant::now();
+        let (mut measured, mut is_frozen) = (Instant::now(), false);
         let status = loop {
+            if is_frozen {
+                // Again and again, because a process can have a timer that continues it.
+                process::signal_all_others(Signal::STOP);
+            }
+            let pause =
+                if is_frozen { Some(FREEZE_INTERVAL) } else { watched.and(Some(WATCH_INTERVAL)) };
+            let pause = pause.and_then(|pause| Timespec::try_from(pause).ok());
             let sources = [&self.events, socket]
                 .into_iter()
                 .chain(self.broker.iter().flat_map(Broker::sources));
@@ -262,11 +271,14 @@ impl<'a> Init<'a> {
                 return ipc::send(socket, &SandboxEvent::Declined(what), &[]).map(|()| None);
             }
             if engine {
-                // A message means that the time is up. The end of the socket means that the job is cancelled.
-                if ipc::receive::<()>(socket)?.is_none() {
-                    return Ok(None);
+                // The end of the socket means that the job is cancelled.
+                let Some((order, _)) = ipc::receive(socket)? else { return Ok(None) };
+                is_frozen = order == Order::Freeze;
+                match order {
+                    Order::Proceed => process::kill_all_others(),
+                    Order::Thaw => process::signal_all_others(Signal::CONT),
+                    Order::Freeze => {}
                 }
-                process::kill_all_others();
             }
             if child && let Some(status) = self.reap_children()? {
                 break status;

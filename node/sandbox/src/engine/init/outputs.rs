@@ -123,9 +123,14 @@ pub(super) fn send_outputs(socket: &OwnedFd, spec: &SandboxSpec) -> Result<(), E
         let last = batches.peek().is_none();
         let borrowed: Vec<_> = fds.iter().map(AsFd::as_fd).collect();
         ipc::send(socket, &SandboxEvent::Outputs { found, last }, &borrowed)?;
-        // The end of the socket means that the job is cancelled.
-        if ipc::receive::<()>(socket)?.is_none() {
-            return Ok(());
+        loop {
+            match ipc::receive(socket)? {
+                // The job is cancelled.
+                None => return Ok(()),
+                Some((ipc::Order::Proceed, _)) => break,
+                // The engine sent it before it knew of the program's end.
+                Some((ipc::Order::Freeze | ipc::Order::Thaw, _)) => {}
+            }
         }
     }
     Ok(())

@@ -30,6 +30,7 @@ pub(in crate::engine) struct Program {
     environment: Vec<CString>,
     directory: CString,
     processes: u64,
+    is_idle: bool,
 }
 
 impl Program {
@@ -43,6 +44,7 @@ impl Program {
             environment: all(&spec.environment)?,
             directory: text(&spec.working_directory)?,
             processes: if group.bounds_processes() { NO_LIMIT } else { spec.processes },
+            is_idle: spec.is_idle,
         })
     }
 
@@ -84,7 +86,13 @@ impl Program {
         rustix::stdio::dup2_stderr(stderr).step("set up standard error")?;
         rustix::stdio::dup2_stdin(stdin).step("set up standard input")?;
         rustix::stdio::dup2_stdout(stdout).step("set up standard output")?;
-        rustix::process::setsid().step("create a session")?;
+        if self.is_idle {
+            // A new session would have the weight of a normal one.
+            rustix::process::setpgid(None, None).step("create a process group")?;
+            process::schedule_when_idle();
+        } else {
+            rustix::process::setsid().step("create a session")?;
+        }
         rustix::process::umask(Mode::from_raw_mode(0o022));
         rustix::process::chdir(&self.directory).step("enter the working directory")?;
         self.set_limits()?;

@@ -78,14 +78,18 @@ pub(super) fn begin() -> Result<(SingleThreaded, OwnedFd), Errno> {
 
 fn run() -> i32 {
     let Ok((single, control)) = begin() else { return 2 };
-    let accept = |control: &OwnedFd, control_groups| {
+    let accept = |control: &OwnedFd, config: &LauncherConfig, control_groups| {
+        // Only now, so that a busy machine does not delay the start of a node.
+        if config.is_idle {
+            process::lower_priority();
+        }
         ipc::send(control, &LauncherReply::Yes { control_groups }, &[])
     };
     let error = match configure(&control) {
         Ok(config) if config.isolation == Isolation::Sandbox => {
             match Launcher::set_up(&config, single) {
                 Ok(it) => {
-                    return accept(&control, it.groups.names())
+                    return accept(&control, &config, it.groups.names())
                         .and_then(|()| it.serve(control))
                         .is_err()
                         .into();
@@ -95,7 +99,7 @@ fn run() -> i32 {
         }
         Ok(config) => match ContainerLauncher::set_up(config.isolation, single) {
             Ok(it) => {
-                return accept(&control, Vec::new())
+                return accept(&control, &config, Vec::new())
                     .and_then(|()| it.serve(control))
                     .is_err()
                     .into();

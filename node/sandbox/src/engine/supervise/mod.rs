@@ -24,13 +24,17 @@ use rustix::io::Errno;
 use rustix::pipe::PipeFlags;
 use rustix::process::Signal;
 
-use super::ipc::{self, OomCause, ProgramExit, SandboxEvent, StepError};
+use super::guests::GuestJob;
+use super::ipc::{self, OomCause, Order, ProgramExit, SandboxEvent, StepError};
 use super::launcher::namespaces::NOBODY;
 use crate::plan::PlanError;
 use crate::{EngineError, Excess, Exit, Outcome, collect};
 
 /// Time that the init process has to kill the others at the time limit.
 const GRACE: Duration = Duration::from_secs(5);
+
+/// Time for which a job must have been frozen so that its failure does not count: it may have time limits of its own.
+const DISTURBING: Duration = Duration::from_secs(1);
 
 /// One of the job's output streams.
 struct Stream {
@@ -91,7 +95,11 @@ pub(super) struct Running {
     /// Memory limit of all jobs together.
     memory_bytes: Option<u64>,
     socket: OwnedFd,
-    pidfd: Option<OwnedFd>,
+    pidfd: Option<Arc<OwnedFd>>,
+    guest: Option<GuestJob>,
+    frozen_since: Option<Instant>,
+    /// Total time for which the job was frozen before that.
+    frozen: Duration,
     stdout: Stream,
     stderr: Stream,
     started: Instant,
@@ -107,6 +115,7 @@ pub(super) struct Running {
 struct PollResult {
     cancelled: bool,
     event: bool,
+    guest: bool,
     stdout: bool,
     stderr: bool,
 }
@@ -117,6 +126,7 @@ impl Running {
         (spec, small_files): (OwnedFd, Arc<cache::SmallFiles>),
         thunk: Arc<Thunk>,
         memory_bytes: Option<u64>,
+        guest: Option<GuestJob>,
         send: impl FnOnce(&[BorrowedFd<'_>]) -> Result<(), Errno>,
     ) -> Result<Self, EngineError> {
         let (near, far) = ipc::socket_pair().map_err(std::io::Error::from)?;
@@ -138,6 +148,9 @@ impl Running {
             memory_bytes,
             socket: near,
             pidfd: None,
+            guest,
+            frozen_since: None,
+            frozen: Duration::ZERO,
             stdout,
             stderr,
             started: Instant::now(),
@@ -180,9 +193,42 @@ impl Running {
             if found.event {
                 self.apply(&outputs, store, cancelled)?;
             }
+            if found.guest {
+                self.follow_owner();
+            }
             self.enforce_deadline();
         }
         self.outcome(&outputs, store)
+    }
+
+    /// Freezes or thaws a guest whose program runs.
+    fn follow_owner(&mut self) {
+        let must_stop = self.guest.as_ref().is_some_and(GuestJob::must_stop);
+        let runs = self.program_exit.is_none() && !self.timed_out;
+        if runs && must_stop != self.frozen_since.is_some() {
+            let order = if must_stop { Order::Freeze } else { Order::Thaw };
+            // A send fails only if init has ended.
+            let _ = ipc::send(&self.socket, &order, &[]);
+            self.end_freeze();
+            self.frozen_since = must_stop.then(Instant::now);
+        }
+    }
+
+    /// Moves the deadline by the time for which the job has been frozen.
+    fn end_freeze(&mut self) {
+        let frozen = self.frozen_since.take().map_or(Duration::ZERO, |since| since.elapsed());
+        self.frozen += frozen;
+        self.postpone(frozen);
+    }
+
+    fn postpone(&mut self, time: Duration) {
+        self.deadline = self.deadline.and_then(|deadline| deadline.checked_add(time));
+    }
+
+    /// Returns the time for which the program has run.
+    fn run_time(&mut self) -> Duration {
+        self.end_freeze();
+        self.started.elapsed().saturating_sub(self.frozen)
     }
 
     fn is_done(&self) -> bool {
@@ -190,7 +236,7 @@ impl Running {
     }
 
     fn wait(&self, cancelled: &OwnedFd) -> Result<PollResult, EngineError> {
-        let deadline = self.deadline.filter(|_| !self.complete);
+        let deadline = self.deadline.filter(|_| !self.complete && self.frozen_since.is_none());
         let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
         let left = left.and_then(|left| Timespec::try_from(left).ok());
         let mut polled = vec![
@@ -203,6 +249,7 @@ impl Running {
         for stream in [&self.stdout, &self.stderr] {
             polled.extend(stream.pipe.as_ref().map(|pipe| PollFd::new(pipe, PollFlags::IN)));
         }
+        polled.extend(self.guest.as_ref().map(|guest| PollFd::new(guest, PollFlags::IN)));
         rustix::io::retry_on_intr(|| rustix::event::poll(&mut polled, left.as_ref()))
             .map_err(std::io::Error::from)?;
         let mut ready = polled.iter().map(|fd| !fd.revents().is_empty());
@@ -210,7 +257,7 @@ impl Running {
         let (cancelled, event) = (next(), next());
         let stdout = self.stdout.pipe.is_some() && next();
         let stderr = self.stderr.pipe.is_some() && next();
-        Ok(PollResult { cancelled, event: event && !self.complete, stdout, stderr })
+        Ok(PollResult { cancelled, event: event && !self.complete, guest: next(), stdout, stderr })
     }
 
     fn apply(
@@ -229,10 +276,13 @@ impl Running {
             return Ok(());
         };
         match event {
-            SandboxEvent::Started => self.pidfd = fds.into_iter().next(),
+            SandboxEvent::Started => {
+                self.pidfd = fds.into_iter().next().map(Arc::new);
+                self.guest.iter().for_each(|guest| guest.set_init(self.pidfd.clone()));
+            }
             SandboxEvent::Failed(error) => return Err(build_error(error)),
             SandboxEvent::Declined(what) => return Err(EngineError::NeedsSandbox(what)),
-            SandboxEvent::Ended(exit) => self.program_exit = Some((exit, self.started.elapsed())),
+            SandboxEvent::Ended(exit) => self.program_exit = Some((exit, self.run_time())),
             SandboxEvent::Overwhelmed(out_of_memory) => self.record_kill(out_of_memory),
             SandboxEvent::Excess(excess) => {
                 self.excess = Some(excess);
@@ -269,7 +319,7 @@ impl Running {
                     }
                 }
                 self.complete = last;
-                match ipc::send(&self.socket, &(), &[]) {
+                match ipc::send(&self.socket, &Order::Proceed, &[]) {
                     Err(error) if !last => return Err(EngineError::System(error.into())),
                     _ => {}
                 }
@@ -283,7 +333,8 @@ impl Running {
         let status = Signal::KILL.as_raw();
         let exit =
             ProgramExit { status, out_of_memory, cpu_time: Span::ZERO, memory_peak_bytes: 0 };
-        self.program_exit.get_or_insert((exit, self.started.elapsed()));
+        let run_time = self.run_time();
+        self.program_exit.get_or_insert((exit, run_time));
         if let Some((exit, _)) = &mut self.program_exit
             && out_of_memory != OomCause::No
         {
@@ -297,12 +348,15 @@ impl Running {
     /// do so in time. If the program has already ended and only its outputs are missing, init is killed at
     /// once, and the outputs are dropped.
     fn enforce_deadline(&mut self) {
-        if self.complete || !is_over(self.deadline) {
+        if let Some(guest) = self.guest.as_ref().filter(|_| !self.timed_out) {
+            self.postpone(guest.take_lost_time());
+        }
+        if self.complete || self.frozen_since.is_some() || !is_over(self.deadline) {
             return;
         }
         let is_asked = !self.timed_out && self.program_exit.is_none();
         self.timed_out = true;
-        if is_asked && ipc::send(&self.socket, &(), &[]).is_ok() {
+        if is_asked && ipc::send(&self.socket, &Order::Proceed, &[]).is_ok() {
             self.deadline = Instant::now().checked_add(GRACE);
             return;
         }
@@ -362,6 +416,9 @@ impl Running {
         }
         if let Some(excess) = self.excess {
             return Ok(Exit::TooLarge(excess));
+        }
+        if program_exit.status != 0 && self.frozen >= DISTURBING {
+            return Err(EngineError::Disturbed);
         }
         // The encoding of wait(2): the signal is in the low seven bits, the exit status in the second byte.
         Ok(match program_exit.status & 0x7f {

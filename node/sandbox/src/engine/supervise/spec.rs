@@ -25,6 +25,7 @@ pub(crate) fn prepare(
     store: &CachedStore,
     options: &SandboxOptions,
     devices: &DeviceEdits,
+    is_idle: bool,
 ) -> Result<(OwnedFd, Arc<SmallFiles>), EngineError> {
     let limits = &thunk.spec().limits;
     if Platform::host() != Some(limits.platform) {
@@ -60,6 +61,7 @@ pub(crate) fn prepare(
         files_bytes,
         outputs_bytes: options.files_bytes,
         processes: options.processes_max,
+        is_idle,
     };
     let encoded = ipc::encode_spec(&spec).map_err(PlanError::Spec)?;
     Ok((ipc::write_spec(&encoded)?, builder.small_files))
