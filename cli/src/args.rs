@@ -19,6 +19,7 @@ mod leave;
 mod log;
 mod ls;
 mod manual;
+mod owner;
 mod pool;
 mod put;
 mod reach;
@@ -59,6 +60,7 @@ pub(crate) use leave::LeaveArgs;
 pub(crate) use log::LogArgs;
 pub(crate) use ls::LsArgs;
 pub(crate) use manual::ManualArgs;
+pub(crate) use owner::{Cap, GuestPriority, OwnerArgs, PauseArgs, parse_disk_cap, parse_rate_cap};
 pub(crate) use pool::PoolArgs;
 pub(crate) use put::PutArgs;
 pub(crate) use reach::{ANNOUNCED, CIRCUITS, RELAYED_MEMBERS, ReachArgs, RelayRate};
@@ -75,7 +77,7 @@ pub(crate) use submit::{CancelArgs, ResultArgs, SubmitArgs};
 pub(crate) use test::TestArgs;
 pub(crate) use thunk::{ThunkCommand, ThunkCreateArgs, ThunkGraphArgs, ThunkShowArgs};
 pub(crate) use toolchain::{ToolchainCommand, ToolchainExportArgs, ToolchainImportArgs};
-pub(crate) use values::{PERCENT_MAX, SLOTS, is_stream, parse_size};
+pub(crate) use values::{PERCENT_MAX, SLOTS, is_stream, parse_size, parse_span};
 pub(crate) use withdraw::WithdrawArgs;
 pub(crate) use xargs::XargsArgs;
 
@@ -349,8 +351,12 @@ pub(crate) enum Command {
     ///
     /// Thunks that run for other members have half a minute to finish.
     Stop,
-    /// Accept no more thunks from other members until `mesh resume`; running thunks continue
-    Pause,
+    /// Accept no more thunks from other members, for a time or until `mesh resume`
+    ///
+    /// The pause survives a restart. Running thunks continue, unless the machine is shared only when idle: then they
+    /// are frozen, and move to other machines.
+    #[command(after_help = "Examples:\n  mesh pause\n  mesh pause 2h")]
+    Pause(PauseArgs),
     /// Accept thunks from other members again after `mesh pause`
     Resume,
     /// Show busy cores, running builds, and the work exchanged with each member
@@ -380,7 +386,7 @@ pub(crate) enum Command {
   mesh forget T…              the same for a thunk
   mesh forget attic           remove the member attic from the list")]
     Forget(ForgetArgs),
-    /// End this machine's membership, and notify the other members
+    /// End this machine's membership, notify the other members, and remove their data
     Leave(LeaveArgs),
     /// Check the configuration file, and print the settings in effect
     #[command(subcommand)]

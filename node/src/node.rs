@@ -39,15 +39,12 @@ use crate::net::identity::{Ed25519, Key};
 use crate::net::membership::Membership;
 use crate::net::swarm::{self, StartError, Started, SwarmConfig, SwarmHandle};
 use crate::net::{BoxStream, NetworkEvent, Service, Topic};
-use crate::owner::SharingController;
+use crate::owner::{OwnerOptions, SharingController};
 use crate::records::{MembersAndKademlia, Records, RecordsParts, SwarmRegistry};
 use crate::submissions::{SubmissionError, Submissions, SubmissionsParts};
-use crate::transfer::Transfers;
+use crate::transfer::{CapOptions, Caps, Transfers};
 use mesh_sandbox::engine::memory_bytes;
 use mesh_sandbox::{BestEngine, EngineChoice, EngineError, SandboxEngine, SandboxOptions};
-
-/// Niceness of thunks on a machine that shares only when idle (nice(2)).
-const IDLE_NICENESS: u8 = 10;
 
 /// Maximum number of queued events for people. Further ones are dropped.
 const EVENTS_MAX: usize = 1024;
@@ -63,8 +60,12 @@ pub struct NodeOptions {
     pub memory_bytes: u64,
     /// Maximum size of the files and outputs of one thunk, in bytes.
     pub files_bytes: u64,
-    /// True to share only while nobody else uses the machine, and to run thunks at low priority.
+    /// True to share only while nobody else uses the machine.
     pub only_when_idle: bool,
+    /// Further choices of the owner.
+    pub owner: OwnerOptions,
+    /// Limits on the bandwidth and the disk that other members' work takes.
+    pub caps: CapOptions,
     /// Share of remote results that are verified by running the thunk again here, in thousandths.
     pub check_permille: u32,
     /// Policies for leasing the thunks of this machine's builds.
@@ -90,6 +91,8 @@ impl Default for NodeOptions {
             memory_bytes: memory_bytes(),
             files_bytes: SandboxOptions::default().files_bytes,
             only_when_idle: false,
+            owner: OwnerOptions::default(),
+            caps: CapOptions::default(),
             check_permille: 0,
             policies: PolicyNames::default(),
             engine: EngineChoice::Auto,
@@ -106,8 +109,8 @@ impl NodeOptions {
         SandboxOptions {
             files_bytes: self.files_bytes,
             memory_bytes: Some(self.memory_bytes.min(memory_bytes() / 16 * 15)),
-            // At normal priority, thunks would count as the owner's use of the machine.
-            nice: if self.only_when_idle { IDLE_NICENESS } else { 0 },
+            // At normal priority, guests would count as the owner's use of the machine.
+            has_idle_guests: self.slots > 0 && (self.owner.has_idle_guests || self.only_when_idle),
             ready: self.slots,
             engine: self.engine,
             huge_pages: self.huge_pages,
@@ -215,7 +218,9 @@ impl Node {
             SwarmConfig { profile: Some(profile.clone()), ..options.network },
         )?;
         let Started { network, events, handle, task } = started;
-        let transfers = Transfers::new(store.clone(), Arc::clone(&network));
+        let caps = Caps::new(options.caps);
+        let network = caps.network(network);
+        let transfers = Transfers::with_caps(store.clone(), Arc::clone(&network), caps);
         let own = network.own();
         let slots = options.slots.max(cores());
         let signer: Arc<dyn Signer> = Arc::new(NodeKey(key));
@@ -256,7 +261,9 @@ impl Node {
             only_when_idle: options.only_when_idle,
             can_isolate,
         };
-        let owner = SharingController::start(settings, leasing.clone(), store.clone());
+        let home = jobs_directory.parent().unwrap_or(&jobs_directory);
+        let owner =
+            SharingController::start(settings, options.owner, home, leasing.clone(), store.clone());
         let submissions = Submissions::start(SubmissionsParts {
             directory: jobs_directory,
             store: store.clone(),
@@ -368,6 +375,7 @@ impl Node {
     async fn route(&self, event: NetworkEvent) -> Option<NodeEvent> {
         match event {
             NetworkEvent::Incoming { peer, service, stream } => {
+                let stream = self.transfers.caps().incoming(peer, service, stream);
                 self.on_stream(peer, service, stream).await
             }
             NetworkEvent::Gossip { from, topic: Topic::Offers, .. } => {

@@ -18,7 +18,7 @@ struct Machine {
     library: Option<PathBuf>,
 }
 
-fn libfaketime() -> Option<PathBuf> {
+pub(crate) fn libfaketime() -> Option<PathBuf> {
     let places = fs::read_dir("/usr/lib").unwrap().flatten();
     let found =
         places.map(|it| it.path().join("faketime/libfaketimeMT.so.1")).find(|it| it.exists());

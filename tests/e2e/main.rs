@@ -52,6 +52,7 @@ mod network_home;
 mod noticed;
 mod on_demand;
 mod outside;
+mod owner;
 mod parallel;
 mod pipes;
 mod priority;

@@ -163,7 +163,9 @@ impl MeshHome {
                 .into_iter()
                 .map(|argument| argument.as_ref().to_string_lossy().into_owned())
                 .collect();
-            return container.command(&binary(), &arguments, &[("MESH_HOME", self.home())]);
+            let variables =
+                [("MESH_HOME", self.home()), ("MESH_GUEST_PRIORITY", Path::new("normal"))];
+            return container.command(&binary(), &arguments, &variables);
         }
         let mut command = self.program("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);

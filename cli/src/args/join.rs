@@ -16,8 +16,8 @@ use mesh_protocol::time::Span;
 use mesh_protocol::typed::units::UnitError;
 use mesh_sandbox::EngineChoice;
 
-use super::ReachArgs;
 use super::values::{PERCENT_MAX, parse_size, parse_span, slots};
+use super::{OwnerArgs, ReachArgs};
 
 #[derive(Args, Default, Debug)]
 pub(crate) struct JoinArgs {
@@ -43,7 +43,7 @@ pub(crate) struct JoinArgs {
     /// Number of cores that thunks from other members may use (default: all)
     #[arg(long, value_name = "N", value_parser = slots())]
     pub(crate) slots: Option<u32>,
-    /// Run thunks from other members only while the machine is idle and not on battery, at low priority
+    /// Run thunks from other members only while the machine is idle and not on battery; freeze them when you return
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) only_when_idle: Option<bool>,
     /// Verify this percentage of other members' results by running them again here [default: 0]
@@ -100,6 +100,8 @@ pub(crate) struct JoinArgs {
     /// Set by --detach for the process that it starts
     #[arg(long, hide = true, conflicts_with = "detach")]
     pub(crate) detached: bool,
+    #[command(flatten)]
+    pub(crate) owner: OwnerArgs,
 }
 
 /// Values of `--engine`.

@@ -36,7 +36,7 @@ pub(super) fn parse_seconds(text: &str) -> Result<Span, UnitError> {
 }
 
 /// Parses a time with a unit, and rounds up to whole seconds, which tickets and workers count.
-pub(super) fn parse_span(text: &str) -> Result<Span, UnitError> {
+pub(crate) fn parse_span(text: &str) -> Result<Span, UnitError> {
     const TEN_YEARS_S: f64 = 10.0 * 365.0 * 86_400.0;
     // Zero is out of range with every unit, so asking for one would not help.
     let is_zero = units::seconds(text).is_ok_and(|seconds| seconds == 0.0);

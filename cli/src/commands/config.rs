@@ -20,7 +20,7 @@ pub(crate) fn check(args: &ConfigCheckArgs) -> Result<(), CliError> {
         Some(file) => Config::read(file)?,
         None => Config::of_project()?,
     };
-    let rows = rows(&config, command(&args.command)?)?;
+    let rows = rows(config.clone(), command(&args.command)?)?;
     warn_of_tiny_sizes(&rows);
     if args.json {
         return print_line(json!({ "file": config.path, "settings": settings(&rows) }));
@@ -57,7 +57,7 @@ fn command(words: &[OsString]) -> Result<Option<Command>, CliError> {
     }
 }
 
-fn rows(config: &Config, command: Option<Command>) -> Result<Vec<Row>, CliError> {
+fn rows(config: Config, command: Option<Command>) -> Result<Vec<Row>, CliError> {
     let (mut join, mut build, mut quota_bytes) = (JoinArgs::default(), BuildFlags::default(), None);
     match command {
         Some(Command::Join(args)) => join = args,
@@ -80,6 +80,7 @@ fn rows(config: &Config, command: Option<Command>) -> Result<Vec<Row>, CliError>
             ));
         }
     }
+    let config = &config.with_choices(&join)?;
     let log = log_filter(config);
     logging::parse(&log)?;
     let mut rows = vec![
@@ -112,7 +113,7 @@ fn settings(rows: &[Row]) -> Value {
             Origin::Environment(variable) => {
                 drop(setting.insert("variable".to_owned(), json!(variable)));
             }
-            Origin::Default | Origin::Flag => {}
+            Origin::Default | Origin::Remembered | Origin::Flag => {}
         }
         (row.key.to_owned(), Value::Object(setting))
     };

@@ -42,7 +42,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         let message = format_args!("a node announces at most {ANNOUNCED} addresses");
         return Err(CliError::new(exit::USAGE, message).hint("use --announce less often"));
     }
-    let config = Config::of_home()?;
+    let config = Config::of_home()?.with_choices(args)?;
     let settings = JoinSettings::of(&config, args);
     let filter = logging::parse(&config::log_filter(&config))?;
     if !args.detached {
@@ -65,7 +65,18 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let quota_bytes = config::quota(&config, None).value;
     let runtime = runtime::start()?;
     let lifetime = args.ephemeral.then(|| args.max_lifetime.unwrap_or(limits::EPHEMERAL_LIFE));
-    let prepare = |home: &Path| membership(home, ticket, (&name, lifetime), args.name.as_deref());
+    let prepare = |home: &Path| {
+        let membership = membership(home, ticket, (&name, lifetime), args.name.as_deref())?;
+        // Only now, when no other node runs with other choices.
+        if membership.is_some()
+            && let Err(error) = settings.remember(home)
+        {
+            stderr::write_line(format_args!(
+                "mesh: warning: the next start forgets these options: {error}"
+            ));
+        }
+        Ok(membership)
+    };
     let console = console(args.detached)?;
     let log = start_log(&filter, &console);
     let (mut is_joined, mut listens) = (false, false);

@@ -1,15 +1,26 @@
 //! `mesh leave`
 
+use std::path::Path;
+
 use mesh_node::control::{ServeError, with_home_locked};
 use mesh_node::net::membership::Membership;
 use mesh_node::net::swarm;
+use mesh_node::owner::{self, credit};
+use mesh_node::{records, submissions};
+use mesh_protocol::wire::admission::Roles;
+use mesh_store::Store;
+use mesh_store::gc::GcOptions;
 
-use super::runtime;
+use super::{counted, runtime, size};
 use crate::args::LeaveArgs;
 use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
+use crate::ui::node_log::NodeLog;
 use crate::ui::stderr;
+
+/// Note of the pins that protect the user's objects while the store is emptied.
+const PIN_NOTE: &str = "put here before `mesh leave`";
 
 pub(crate) fn run(args: &LeaveArgs) -> Result<(), CliError> {
     let home = home::directory()?;
@@ -22,7 +33,7 @@ pub(crate) fn run(args: &LeaveArgs) -> Result<(), CliError> {
     }
     super::stop::end(&home)?;
     let mesh = membership.mesh();
-    let (notified, is_shared) = with_home_locked(&home, || {
+    let (notified, is_shared, removed) = with_home_locked(&home, || {
         // Read again, because the node may have saved changes before it ended.
         let last = Membership::open(&home)?;
         let is_shared = last.as_ref().is_some_and(|it| it.may_be_shared(it.place()));
@@ -32,7 +43,8 @@ pub(crate) fn run(args: &LeaveArgs) -> Result<(), CliError> {
         if is_shared {
             Membership::discard_key(&home)?;
         }
-        Ok((notified, is_shared))
+        // Last, because a damaged store must not keep a machine in the mesh.
+        Ok((notified, is_shared, remove_data_of_others(&home, &membership, args)))
     })?;
     stderr::write_line(format_args!("mesh: left {mesh}"));
     if is_shared {
@@ -44,6 +56,56 @@ pub(crate) fn run(args: &LeaveArgs) -> Result<(), CliError> {
             "mesh: no member could be notified; they list this machine as away for 30 days",
         );
     }
+    removed.map_err(|error| {
+        error.hint("data of other members may remain; `mesh gc --clear` empties the store")
+    })
+}
+
+/// Removes the jobs and records that the node keeps for others, and all traces of their thunks.
+fn remove_data_of_others(
+    home: &Path,
+    membership: &Membership,
+    args: &LeaveArgs,
+) -> Result<(), CliError> {
+    let store = home::open_store()?;
+    let directory = home.join(submissions::DIRECTORY);
+    let jobs = submissions::remove_jobs_of_others(&directory, &store, membership.own())
+        .map_err(|error| CliError::new(exit::IO, error))?;
+    let only_works =
+        membership.certificate().is_some_and(|it| !it.member.grant.roles.include(Roles::SUBMITTER));
+    let had_guests =
+        jobs > 0 || only_works || credit::read(home).map_or(true, |it| it.has_had_guests());
+    let mut files = vec![
+        home.join(records::KEPT_FILE),
+        home.join(owner::DIRECTORY).join(owner::PAUSE_FILE),
+        credit::path(home),
+    ];
+    if had_guests && !args.keep_store {
+        empty(&store)?;
+        // The log has their commands.
+        files.extend([NodeLog::path(home), NodeLog::path(home).with_extension("log.old")]);
+    }
+    files.retain(|file| file.exists());
+    files.iter().try_for_each(|file| std::fs::remove_file(file).map_err(CliError::io(file)))?;
+    Ok(store.close()?)
+}
+
+/// Removes all objects and results that the user has not put or pinned. The store does not know whose the others are.
+fn empty(store: &Store) -> Result<(), CliError> {
+    let pins = store.pins()?;
+    let mut own = store.puts()?.into_iter().filter(|object| !pins.contains_key(object));
+    own.try_for_each(|object| store.pin(object, PIN_NOTE))?;
+    let results = store.clear_memo(false)?;
+    let report = store.gc(&GcOptions { quota_bytes: 0, dry_run: false })?;
+    let mut protected = store.pins()?.into_iter().filter(|(_, note)| note == PIN_NOTE);
+    protected.try_for_each(|(object, _)| store.unpin(object))?;
+    stderr::write_line(format_args!(
+        "mesh: the store had data of other members; removed {} and {} ({}), kept {} that you put, pinned or use",
+        counted(results, "result"),
+        counted(report.removed, "object"),
+        size(report.removed_bytes),
+        report.kept,
+    ));
     Ok(())
 }
 

@@ -5,6 +5,7 @@ pub(crate) mod burst;
 pub(crate) mod cat;
 pub(crate) mod completions;
 pub(crate) mod config;
+mod credit;
 mod detach;
 mod devices;
 pub(crate) mod doctor;

@@ -1,4 +1,4 @@
-//! `mesh stats`: totals of all builds and watched commands in this home.
+//! `mesh stats`: totals of all builds and watched commands in this home, and its credit.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -11,6 +11,7 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
+use super::credit::CreditReport;
 use super::{print_line, size};
 use crate::args::StatsArgs;
 use crate::config::home;
@@ -284,12 +285,14 @@ pub(crate) fn run(args: &StatsArgs) -> Result<(), CliError> {
         let bytes = stats.blob_bytes + stats.derived_bytes;
         Ok(StoreSize { bytes, quota_bytes: store.quota_bytes() })
     })?;
+    let credit = CreditReport::of(&home::directory()?);
     if args.json {
         let mut json = serde_json::json!(statistics);
         json["store"] = serde_json::json!(store);
+        json["credit"] = credit.json();
         return print_line(json);
     }
-    statistics.lines(store).into_iter().try_for_each(print_line)
+    statistics.lines(store).into_iter().chain(credit.lines()).try_for_each(print_line)
 }
 
 #[cfg(test)]

@@ -1,35 +1,60 @@
 //! `mesh status`
 
-use mesh_node::control::{NodeStatus, PeerStatus, RevokedBy};
+use mesh_node::control::{NodeStatus, PeerStatus, Reply, Request, RevokedBy, ask};
 use mesh_node::net::membership::Membership;
+use mesh_node::owner::Rest;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::wire::admission::PeerRegistry as _;
 use serde_json::{Value, json};
 
-use super::{counted, no_node_error, node_status, print_line, short, size};
+use super::{counted, no_node_error, node_status, print_line, short, size, time_until};
 use crate::args::JsonArgs;
 use crate::config::home;
 use crate::error::CliError;
 
 pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
-    let Some(status) = node_status()? else {
+    let Some(mut status) = node_status()? else {
         if args.json {
             return print_line(json!({ "running": false }));
         }
         return Err(no_node_error());
     };
     let details = super::members::details()?.unwrap_or_default();
+    let rest = rest()?.filter(|_| status.held.is_some());
+    status.held = rest.as_ref().map(|rest| rest.reason).or(status.held);
     if args.json {
         let mut json = json(&status);
+        json["cores"]["held_detail"] = json!(rest.as_ref().and_then(|rest| rest.detail.as_ref()));
+        json["cores"]["held_until_s"] = json!(rest.as_ref().and_then(|rest| rest.until_s));
+        json["cores"]["frozen"] =
+            json!(rest.is_some_and(|rest| rest.freezes && status.others_cores > 0));
         json["expires_s"] = json!(details.expires_s);
         json["warnings"] = json!(details.warnings);
         return print_line(json);
     }
     let warnings = details.warnings.iter().map(|warning| format!("warning: {warning}"));
-    lines(&status).into_iter().chain(warnings).try_for_each(print_line)
+    lines(&status, rest.as_ref()).into_iter().chain(warnings).try_for_each(print_line)
 }
 
-fn lines(status: &NodeStatus) -> Vec<String> {
+/// Returns the details of the reason why the node accepts no thunks. A node of release 0.1.0 has none.
+fn rest() -> Result<Option<Rest>, CliError> {
+    Ok(match ask(&home::directory()?, &Request::Rest) {
+        Ok(Some(Reply::Details(json))) => serde_json::from_str(&json).unwrap_or_default(),
+        _ => None,
+    })
+}
+
+/// Returns the words that follow the reason.
+fn rest_details(rest: &Rest, has_guests: bool) -> String {
+    let detail = rest.detail.as_ref().map(|detail| format!(" ({detail})"));
+    let until = rest
+        .until_s
+        .map(|until_s| format!("; resumes in {}", time_until(until_s.saturating_add(59))));
+    let frozen = (rest.freezes && has_guests).then(|| "; running ones are frozen".to_owned());
+    [detail, frozen, until].into_iter().flatten().collect()
+}
+
+fn lines(status: &NodeStatus, rest: Option<&Rest>) -> Vec<String> {
     let NodeStatus { own, name, slots, given, own_cores, others_cores, .. } = status;
     let mut lines = vec![
         format!("{name} ({}){}", short(*own), super::peers::peculiarities(&status.profile)),
@@ -38,7 +63,8 @@ fn lines(status: &NodeStatus) -> Vec<String> {
         ),
     ];
     lines.extend(status.revoked.map(|by| revocation_line(by, saved_membership().as_ref())));
-    lines.extend(status.held.map(|reason| format!("accepts no thunks from others: {reason}")));
+    let details = rest.map(|rest| rest_details(rest, *others_cores > 0)).unwrap_or_default();
+    lines.extend(status.held.map(|it| format!("accepts no thunks from others: {it}{details}")));
     lines.extend(status.metrics.map(|address| format!("metrics: http://{address}/metrics")));
     let NodeStatus { builds, leases, wanted, policies, .. } = status;
     if *policies != PolicyNames::default() {
@@ -241,9 +267,9 @@ mod tests {
                 "speed 0.87  received 2.0 KiB, sent 3.0 MiB compressed to 1.0 MiB  suspect: it lied: false bytes",
             ),
         ];
-        assert_eq!(lines(&status), expected);
+        assert_eq!(lines(&status, None), expected);
         let policies = PolicyNames { speculation: SpeculationName::Late, ..PolicyNames::default() };
-        let other = lines(&NodeStatus { policies, ..status });
+        let other = lines(&NodeStatus { policies, ..status }, None);
         assert_eq!(other[2], "policies: placement critical-path, speculation late");
     }
 }

@@ -1,6 +1,6 @@
 //! Settings in effect: flags override the environment, which overrides the file, which overrides defaults.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mesh_node::driver::Offload;
 use mesh_node::net::swarm::SwarmConfig;
@@ -14,12 +14,14 @@ use mesh_supervisor::ExecutionResources;
 use serde_json::{Value, json};
 
 use super::file::Config;
+use super::owner::OwnerSettings;
 use super::reach::ReachSettings;
 use super::send::SendSettings;
 use super::setting::{Origin, Row, Setting};
 use crate::args::{
     BuildArgs, ENGINES, ForceArgs, IdleExit, InferArgs, JoinArgs, Metrics, PoolArgs, RunArgs,
 };
+use crate::error::CliError;
 use crate::ui::{logging, stderr};
 
 /// Environment variable that has the effect of `--no-bind`, with any value but the empty one.
@@ -94,6 +96,7 @@ pub(crate) fn warn_of_tiny_sizes<'a>(rows: impl IntoIterator<Item = &'a Row>) {
 pub(crate) struct JoinSettings {
     pub(crate) listen: Setting<Vec<String>>,
     reach: ReachSettings,
+    owner: OwnerSettings,
     pub(crate) mdns: Setting<bool>,
     view: Setting<u32>,
     pub(crate) slots: Setting<u32>,
@@ -117,6 +120,9 @@ impl JoinSettings {
         let listen = Some(args.listen.clone()).filter(|listen| !listen.is_empty());
         let mdns = args.no_mdns.map(|no_mdns| !no_mdns);
         let addresses = if args.ephemeral { LISTEN_ANYWHERE } else { LISTEN };
+        let owner = OwnerSettings::of(keys, args);
+        let is_volunteer = owner.volunteer.value;
+        let share = |bytes: u64| if is_volunteer { bytes / 2 } else { bytes };
         Self {
             is_local: SendSettings::of(config).local.value,
             engine: Setting::pick(args.engine, &config.engine, || default.engine),
@@ -125,13 +131,20 @@ impl JoinSettings {
                 default.min_isolation
             }),
             listen: Setting::pick(listen, &keys.listen, || addresses.map(str::to_owned).into()),
-            reach: ReachSettings::of(keys, &args.reach),
+            reach: ReachSettings::of(keys, &args.reach, is_volunteer),
+            owner,
             mdns: Setting::pick(mdns, &keys.mdns, || !args.ephemeral),
             view: Setting::pick(args.view, &keys.view, || default.network.peers_wanted as u32),
             slots: Setting::pick(args.slots, &keys.slots, || default.slots),
-            memory_bytes: Setting::pick(args.memory, &keys.memory_bytes, || default.memory_bytes),
-            files_bytes: Setting::pick(args.files, &keys.files_bytes, || default.files_bytes),
-            only_when_idle: Setting::pick(args.only_when_idle, &keys.only_when_idle, || false),
+            memory_bytes: Setting::pick(args.memory, &keys.memory_bytes, || {
+                share(default.memory_bytes)
+            }),
+            files_bytes: Setting::pick(args.files, &keys.files_bytes, || {
+                share(default.files_bytes)
+            }),
+            only_when_idle: Setting::pick(args.only_when_idle, &keys.only_when_idle, || {
+                is_volunteer
+            }),
             check_percent: Setting::pick(args.check, &keys.check_percent, || 0),
             idle_exit: Setting::pick(args.idle_exit, &keys.idle_exit, || IdleExit::Never),
             metrics: Setting::pick(args.metrics, &keys.metrics, || Metrics::Off),
@@ -162,6 +175,8 @@ impl JoinSettings {
             memory_bytes: self.memory_bytes.value,
             files_bytes: self.files_bytes.value,
             only_when_idle: self.only_when_idle.value,
+            owner: self.owner.options(),
+            caps: self.owner.caps(),
             check_permille: 10 * self.check_percent.value,
             engine: self.engine.value,
             huge_pages: self.huge_pages.value && huge_pages::are_available(),
@@ -200,7 +215,13 @@ impl JoinSettings {
             self.min_isolation.row("join.min-isolation", |level| json!(level)),
         ];
         rows.extend(self.reach.rows());
+        rows.extend(self.owner.rows());
         rows
+    }
+
+    /// Saves the flags that later starts in this home remember.
+    pub(crate) fn remember(&self, home: &Path) -> Result<(), CliError> {
+        self.owner.remember(home, self.rows())
     }
 }
 

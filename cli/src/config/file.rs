@@ -9,6 +9,8 @@ use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::policy_name;
 use mesh_protocol::sched::speculation::SpeculationName;
 use mesh_protocol::thunk::Isolation;
+use mesh_protocol::time::Span;
+use mesh_protocol::typed::hours::Hours;
 use mesh_protocol::typed::units::UnitError;
 use mesh_sandbox::EngineChoice;
 use serde::Deserialize;
@@ -17,8 +19,9 @@ use super::send::SendKeys;
 use super::setting::{Origin, Setting};
 use super::syntax::{self, Key, choice, flag, number, parsed, readers, section, text, texts};
 use crate::args::{
-    ANNOUNCED, CIRCUITS, ENGINES, IdleExit, Metrics, PERCENT_MAX, RELAYED_MEMBERS, RelayRate,
-    SLOTS, parse_idle_exit, parse_size,
+    ANNOUNCED, CIRCUITS, Cap, ENGINES, GuestPriority, IdleExit, Metrics, PERCENT_MAX,
+    RELAYED_MEMBERS, RelayRate, SLOTS, parse_disk_cap, parse_idle_exit, parse_rate_cap, parse_size,
+    parse_span,
 };
 use crate::config::home;
 use crate::error::CliError;
@@ -100,6 +103,22 @@ pub(super) struct JoinKeys {
     pub(super) relay_circuits: Key<u32>,
     #[serde(deserialize_with = "relay_rate")]
     pub(super) relay_rate: Key<RelayRate>,
+    #[serde(deserialize_with = "flag")]
+    pub(super) volunteer: Key<bool>,
+    #[serde(deserialize_with = "hours")]
+    pub(super) hours: Key<Hours>,
+    #[serde(deserialize_with = "span")]
+    pub(super) freeze_grace: Key<Span>,
+    #[serde(deserialize_with = "priority")]
+    pub(super) guest_priority: Key<GuestPriority>,
+    #[serde(deserialize_with = "rate_cap")]
+    pub(super) download_rate: Key<Cap>,
+    #[serde(deserialize_with = "rate_cap")]
+    pub(super) upload_rate: Key<Cap>,
+    #[serde(deserialize_with = "disk_cap")]
+    pub(super) disk: Key<Cap>,
+    #[serde(deserialize_with = "flag")]
+    pub(super) fair_share: Key<bool>,
 }
 
 /// Section `[build]`.
@@ -154,6 +173,11 @@ readers! {
     relay_circuits: u32 = |it| number(it, CIRCUITS);
     size: u64 = |it| parsed(it, r#"bytes, or text such as "8G", "1.5 GiB" or "500MB""#, parse_size);
     relay_rate: RelayRate = |it| parsed(it, r#""unlimited", or a rate such as "20 Mbit/s""#, str::parse);
+    rate_cap: Cap = |it| parsed(it, r#""unlimited", or a rate such as "20 Mbit/s""#, parse_rate_cap);
+    disk_cap: Cap = |it| parsed(it, r#""unlimited", or a size such as "5G""#, parse_disk_cap);
+    hours: Hours = |it| parsed(it, r#""always", or hours such as "mon-fri 18:00-08:00; sat-sun""#, str::parse);
+    span: Span = |it| parsed(it, r#"a time such as "30s" or "5m""#, parse_span);
+    priority: GuestPriority = |it| choice(it, &GuestPriority::ALL);
     idle_exit: IdleExit = |it| {
         parsed(it, r#""never", or a time such as "90s", "10m" or "1h30m""#, parse_idle_exit)
     };

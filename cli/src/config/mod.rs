@@ -11,6 +11,7 @@
 mod effective;
 mod file;
 pub(crate) mod home;
+mod owner;
 mod reach;
 mod send;
 mod setting;

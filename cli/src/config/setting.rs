@@ -13,6 +13,8 @@ pub(crate) enum Origin {
     File(usize),
     /// This line of the project's file.
     Project(usize),
+    /// A flag of an earlier `mesh join`.
+    Remembered,
     /// This environment variable.
     Environment(&'static str),
     /// A flag on the command line.
@@ -26,6 +28,7 @@ impl Origin {
             Self::Default => "default",
             Self::File(_) => "file",
             Self::Project(_) => "project",
+            Self::Remembered => "remembered",
             Self::Environment(_) => "environment",
             Self::Flag => "flag",
         }
@@ -39,7 +42,7 @@ impl fmt::Display for Origin {
             Self::File(line) => write!(f, "line {line}"),
             Self::Project(line) => write!(f, "line {line} of {}", super::send::PROJECT_FILE),
             Self::Environment(variable) => f.write_str(variable),
-            Self::Default | Self::Flag => f.write_str(self.word()),
+            Self::Default | Self::Remembered | Self::Flag => f.write_str(self.word()),
         }
     }
 }

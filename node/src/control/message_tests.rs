@@ -78,6 +78,7 @@ fn requests() -> [Request; 19] {
         // Added since; see `additions`.
         Request::BuildKeeping | Request::Width | Request::Details | Request::Redeem(..) => {}
         Request::FindResults(_) | Request::FetchFrom(..) | Request::PublishResults { .. } => {}
+        Request::PauseFor(_) | Request::Rest | Request::Credit => {}
     }
     [
         Request::Peers,

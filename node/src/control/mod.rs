@@ -139,6 +139,12 @@ pub enum Request {
         /// True to reply only when other members keep them.
         is_urgent: bool,
     },
+    /// Stop running thunks for others for this time. A node of release 0.1.0 refuses it, and the next two.
+    PauseFor(Span),
+    /// Return the node's [`Rest`](crate::owner::Rest), if it has one, as [`Reply::Details`].
+    Rest,
+    /// Return the node's [`Ledger`](mesh_protocol::sched::credit::Ledger), as [`Reply::Details`].
+    Credit,
 }
 
 /// Reply of a node.
@@ -166,7 +172,7 @@ pub enum Reply {
     Submissions(Vec<SubmissionInfo>),
     /// Slots of the connected workers.
     Width(Slots),
-    /// The [`Details`], as JSON.
+    /// The [`Details`], or another answer that may grow, as JSON.
     Details(String),
     /// True if the ticket was redeemed, false if it had nothing new; or the reason for the failure.
     Redeemed(Result<bool, String>),

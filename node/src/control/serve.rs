@@ -152,6 +152,7 @@ pub async fn serve(
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(at(error)),
         _ => (),
     }
+    let quota_bytes = quota_bytes.min(node.caps.disk_bytes.unwrap_or(u64::MAX));
     let store = Store::open(StoreOptions::new(home.join("store")).quota_bytes(quota_bytes))?;
     let kept = records::open_kept(&home)?;
     let metrics = match metrics {
@@ -174,8 +175,11 @@ pub async fn serve(
     if let Some((_, listener)) = metrics {
         tasks.spawn(metrics::serve(listener, started.node.clone()));
     }
+    let credit = started.node.leasing().credit().clone();
+    tasks.spawn(credit.clone().keep_saved());
     let ended = watch(started, shutdown, &mut notify).await;
     tasks.shutdown().await;
+    credit.save();
     let _ = std::fs::remove_file(&socket);
     store.close()?;
     ended
@@ -431,9 +435,14 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             let known = node.leasing().status().await.worker_cores;
             Reply::Width(peers(handle).await.width(&known))
         }
-        Request::Details => match serde_json::to_string(&handle.details().await) {
-            Ok(details) => Reply::Details(details),
-            Err(error) => Reply::Failed(error.to_string()),
+        Request::Details => details(&handle.details().await),
+        Request::Rest => details(&node.owner().rest()),
+        Request::Credit => details(&node.leasing().credit().ledger()),
+        Request::PauseFor(time) => match node.owner().pause_for(time).await {
+            Ok(()) => Reply::Done,
+            Err(error) => {
+                Reply::Full(format!("the pause ends with the node: cannot save it: {error}"))
+            }
         },
         Request::Redeem(ticket, name) => Reply::Redeemed(handle.redeem(*ticket, name).await),
         Request::Pause(paused) => {
@@ -488,6 +497,10 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         }
         Request::Answer(_) | Request::Build | Request::BuildKeeping | Request::Stop => Reply::Done,
     }
+}
+
+fn details(answer: &impl serde::Serialize) -> Reply {
+    serde_json::to_string(answer).map_or_else(|it| Reply::Failed(it.to_string()), Reply::Details)
 }
 
 async fn peers(handle: &SwarmHandle) -> Peers {

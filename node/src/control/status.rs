@@ -147,7 +147,7 @@ impl NodeStatus {
             metrics,
             slots: status.slots.0,
             given: status.slots.1,
-            held: node.owner().reason(),
+            held: node.owner().reason().map(SharingLimit::released),
             revoked: node.swarm().revoked(),
             own_cores: status.cores.0,
             others_cores: status.cores.1,

@@ -27,11 +27,6 @@ const EVENTS_MAX: usize = 1024;
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(crate) struct ClientId(pub(super) u64);
 
-impl ClientId {
-    /// First id of the drivers of jobs that this node leads for other members.
-    pub(super) const FIRST_GUEST: Self = Self(1 << 63);
-}
-
 /// Message from a driver, which numbers its own runs.
 pub(crate) enum LeasingRequest {
     /// Runs a thunk.
@@ -163,6 +158,8 @@ pub(crate) enum LeasingSender {
 /// Channel to the leasing task of this process.
 pub(crate) struct LocalSender {
     id: ClientId,
+    /// Member whose job the driver leads, unless it is this one.
+    guest: Option<PeerId>,
     inbox: mpsc::Sender<LeasingMessage>,
     /// Sender for the driver's events, until the first message passes it to the task.
     event_sender: Option<mpsc::Sender<LeasingEvent>>,
@@ -177,12 +174,13 @@ pub(crate) enum SendPermit<'a> {
 impl Client {
     pub(super) fn new(
         id: ClientId,
+        guest: Option<PeerId>,
         inbox: mpsc::Sender<LeasingMessage>,
         load: watch::Receiver<Load>,
     ) -> Self {
         let (event_sender, events) = mpsc::channel(EVENTS_MAX);
         let event_sender = Some(event_sender);
-        let requests = LeasingSender::Local(LocalSender { id, inbox, event_sender });
+        let requests = LeasingSender::Local(LocalSender { id, guest, inbox, event_sender });
         Self { events, requests, load, can_keep: true }
     }
 }
@@ -202,7 +200,7 @@ impl LocalSender {
         if self.event_sender.is_some() {
             let permit = self.inbox.reserve().await.ok()?;
             if let Some(sender) = self.event_sender.take() {
-                permit.send(LeasingMessage::Join(self.id, sender));
+                permit.send(LeasingMessage::Join(self.id, self.guest, sender));
             }
         }
         let permit = self.inbox.reserve().await.ok()?;

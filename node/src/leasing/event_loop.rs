@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::codec::Message;
@@ -32,6 +33,7 @@ use super::{LeasingMessage, LeasingParts, LeasingStatus};
 use crate::deadline::sleep_until;
 use crate::driver::Load;
 use crate::net::{NetworkEvent, Service, Topic};
+use crate::owner::credit::Credit;
 
 pub(super) struct LeasingLoop {
     start: Instant,
@@ -46,6 +48,9 @@ pub(super) struct LeasingLoop {
     pub(super) requester: Requester,
     pub(super) worker: Worker,
     pub(super) tasks: Tasks,
+    pub(super) credit: Credit,
+    /// See [`Leasing::has_guests`](super::Leasing::has_guests).
+    pub(super) has_guests: Arc<AtomicBool>,
     /// Maximum number of busy cores.
     slots: u32,
     /// Maximum number of those that run others' work.
@@ -97,6 +102,7 @@ impl LeasingLoop {
                 reruns: Reruns::default(),
                 queries,
                 requester: Some(own),
+                is_guest: false,
             },
             watcher: parts.watcher,
             member: Member::new(&settings, parts.policy, first_offer),
@@ -106,6 +112,8 @@ impl LeasingLoop {
             requester: Requester::default(),
             worker: Worker::default(),
             tasks: Tasks::default(),
+            credit: Credit::default(),
+            has_guests: Arc::default(),
             slots: parts.slots,
             shared_slots: parts.slots,
             core_limits: CoreLimits::of(0),
@@ -170,12 +178,15 @@ impl LeasingLoop {
                 self.claim(claim::Input::Received(stream, message));
             }
             LeasingMessage::ClaimClosed(stream) => self.on_claim_closed(stream),
-            LeasingMessage::Join(client, sender) => {
+            LeasingMessage::Join(client, guest, sender) => {
+                guest.into_iter().for_each(|owner| self.requester.runs.add_guest(client, owner));
                 self.clients.insert(client, (sender, 0));
             }
             LeasingMessage::Client(client, message) => self.on_client(client, message),
             LeasingMessage::Slots(slots) => self.slots = slots,
             LeasingMessage::SharedSlots(slots) => self.shared_slots = slots,
+            LeasingMessage::Guests(treatment) => self.treat_guests(treatment),
+            LeasingMessage::Weights(weights) => self.claim(claim::Input::Weights(weights)),
             LeasingMessage::Drain(grace, drained) => self.on_drain(grace, drained),
             LeasingMessage::Watch(watcher) => self.worker.watchers.push(watcher),
             LeasingMessage::Trusted(sender) => {
@@ -309,6 +320,10 @@ impl LeasingLoop {
         }
     }
 
+    pub(super) fn is_draining(&self) -> bool {
+        !self.drains.is_empty()
+    }
+
     pub(super) fn on_drained(&mut self) {
         self.worker.is_drained = true;
         for drained in self.drains.drain(..) {
@@ -335,6 +350,8 @@ impl LeasingLoop {
         let mut effects = Vec::new();
         let wanted = self.member.process_pending(self.now(), &mut effects);
         self.carry_out(effects);
+        let has_guests = self.member.claims().load().1 > 0 || self.requester.runs.has_guests();
+        self.has_guests.store(has_guests, Ordering::Relaxed);
         let load = Load { running: self.requester.own_running(), wanted };
         self.load.send_if_modified(|known| std::mem::replace(known, load) != load);
     }

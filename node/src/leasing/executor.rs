@@ -44,6 +44,8 @@ pub(super) struct ThunkExecutor {
     pub(super) queries: Queries,
     /// Member that answers the queries of the jobs that this clone runs; `None` if it has disconnected.
     pub(super) requester: Option<PeerId>,
+    /// True if the jobs that this clone runs are the work of another member.
+    pub(super) is_guest: bool,
 }
 
 /// Thunks that a requester wants run again, until they start. The own result stays in the memo until there is a new
@@ -95,6 +97,7 @@ impl ThunkExecutor {
         lease: Lease,
         places: InputPlaces,
     ) -> Result<Arc<Thunk>, Failure> {
+        self.transfers.caps().settle().await;
         let fetch = self.fetch_inputs(requester, lease, places);
         let fetched = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await;
         fetched.map_err(|_| Failure::of_machine("its inputs did not arrive in time"))?
@@ -224,7 +227,8 @@ impl ThunkExecutor {
         thunk: Arc<Thunk>,
         gate: Option<StartGate>,
     ) -> LocalResult {
-        let ended = self.run_job(SandboxJob::new(name, thunk), gate).await;
+        let job = SandboxJob { is_guest: self.is_guest, ..SandboxJob::new(name, thunk) };
+        let ended = self.run_job(job, gate).await;
         let reduction = match &ended {
             Ok(outcome) => in_place(|| {
                 outcome::to_reduction(&self.store, name, outcome, &sign::executor(self.own))

@@ -35,7 +35,7 @@ mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use mesh_protocol::name::ThunkName;
@@ -43,6 +43,7 @@ use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::lease::{self, LeasePolicy};
 use mesh_protocol::sched::reputation::PeerReputation;
+use mesh_protocol::sched::sharing::Treatment;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::claim::{Capabilities, FromRequester, FromWorker, Open};
@@ -59,6 +60,7 @@ pub(crate) use self::sign::peer_of;
 pub use self::sign::{Signer, Verifier};
 use crate::driver::Load;
 use crate::net::{Network, NetworkEvent, Service};
+use crate::owner::credit::Credit;
 use crate::records::Records;
 use crate::transfer::Transfers;
 use mesh_sandbox::Engine;
@@ -179,8 +181,10 @@ pub struct Leasing {
     inbox: mpsc::Sender<LeasingMessage>,
     load: watch::Receiver<Load>,
     next_client: Arc<AtomicU64>,
-    /// Lowest id of the drivers that this handle creates.
-    first_client: ClientId,
+    /// Member whose jobs the drivers of this handle lead, unless it is this one.
+    guest: Option<PeerId>,
+    credit: Credit,
+    has_guests: Arc<AtomicBool>,
     pub(crate) queries: Queries,
 }
 
@@ -193,10 +197,12 @@ pub(crate) enum LeasingMessage {
     ServedClosed(StreamId),
     FromRequester(StreamId, FromRequester),
     ClaimClosed(StreamId),
-    Join(ClientId, mpsc::Sender<client::LeasingEvent>),
+    Join(ClientId, Option<PeerId>, mpsc::Sender<client::LeasingEvent>),
     Client(ClientId, LeasingRequest),
     Slots(u32),
     SharedSlots(u32),
+    Guests(Treatment),
+    Weights(BTreeMap<PeerId, u32>),
     Drain(Span, oneshot::Sender<()>),
     Status(oneshot::Sender<LeasingStatus>),
     Trusted(oneshot::Sender<Option<BTreeSet<PeerId>>>),
@@ -212,13 +218,34 @@ impl Leasing {
             Queries::new(parts.store.clone(), Arc::clone(&parts.network), parts.transfers.clone());
         let event_loop =
             event_loop::LeasingLoop::new(parts, queries.clone(), inbox.downgrade(), load_sender);
+        let (credit, has_guests) = (event_loop.credit.clone(), Arc::clone(&event_loop.has_guests));
         tokio::spawn(event_loop.serve(messages));
-        Self { inbox, load, next_client: Arc::default(), first_client: ClientId(0), queries }
+        Self { inbox, load, next_client: Arc::default(), guest: None, credit, has_guests, queries }
     }
 
     /// Returns a handle for a job of another member, whose thunks give way to those of this machine's owner.
-    pub(crate) fn for_guest(&self) -> Self {
-        Self { first_client: ClientId::FIRST_GUEST, ..self.clone() }
+    pub(crate) fn for_guest(&self, member: PeerId) -> Self {
+        Self { guest: Some(member), ..self.clone() }
+    }
+
+    /// Returns the work that this node has given and used.
+    pub(crate) fn credit(&self) -> &Credit {
+        &self.credit
+    }
+
+    /// Returns true if work of other members runs here, or may start at any moment.
+    pub(crate) fn has_guests(&self) -> bool {
+        self.has_guests.load(Ordering::Relaxed)
+    }
+
+    /// Freezes the running thunks of others, hands them back, or lets them continue.
+    pub(crate) async fn treat_guests(&self, treatment: Treatment) {
+        self.send(LeasingMessage::Guests(treatment)).await;
+    }
+
+    /// Sets the shares of requesters relative to each other.
+    pub(crate) async fn set_weights(&self, weights: BTreeMap<PeerId, u32>) {
+        self.send(LeasingMessage::Weights(weights)).await;
     }
 
     /// Processes a network event. Returns events that other components may need, too.
@@ -287,8 +314,8 @@ impl Leasing {
 
     /// Returns the channels for one more build.
     pub(crate) fn client(&self) -> Client {
-        let id = ClientId(self.first_client.0 + self.next_client.fetch_add(1, Ordering::Relaxed));
-        Client::new(id, self.inbox.clone(), self.load.clone())
+        let id = ClientId(self.next_client.fetch_add(1, Ordering::Relaxed));
+        Client::new(id, self.guest, self.inbox.clone(), self.load.clone())
     }
 
     async fn send(&self, message: LeasingMessage) {

@@ -8,6 +8,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::audit::AuditResult;
+use mesh_protocol::sched::credit;
 use mesh_protocol::sched::force::{Failure, RunId};
 use mesh_protocol::sched::lease::{Effect, Input, LeaseEvent, PendingResult};
 use mesh_protocol::thunk::{Reduction, Thunk};
@@ -25,6 +26,7 @@ use super::sign;
 use super::streams::{Outgoing, ToWorker};
 use super::worker::TaskResult;
 use crate::net::BoxStream;
+use crate::net::membership::now_s;
 
 /// Maximum number of claim streams of one peer: the current one, its replacement, and some that are
 /// closing.
@@ -68,6 +70,8 @@ struct ReceiptTimes {
     received: Time,
     /// Times at the worker, as it reports them.
     timeline: Timeline,
+    /// Number of cores that the thunk may keep busy.
+    cores: u16,
 }
 
 impl Requester {
@@ -119,7 +123,8 @@ impl LeasingLoop {
     /// receive them.
     fn fetch_outputs(&mut self, pending: PendingResult) {
         let PendingResult { lease, peer, thunk, reduction, granted, timeline } = pending;
-        let times = ReceiptTimes { granted, received: self.now(), timeline };
+        let cores = thunk.spec().limits.cpus;
+        let times = ReceiptTimes { granted, received: self.now(), timeline, cores };
         self.requester.receipt_times.insert(lease, times);
         let (name, reported) = (reduction.thunk, Arc::new(reduction.outputs.clone()));
         let kept = self.member.leases().and_then(|leases| leases.kept_outputs(lease)).cloned();
@@ -250,7 +255,9 @@ impl LeasingLoop {
 
     fn run_own(&mut self, lease: LeaseId, name: ThunkName, thunk: Arc<Thunk>) {
         self.requester.runs.record_start(name, None);
-        let executor = self.executor.clone();
+        let (owner, credit) = (self.requester.runs.guest_of(name), self.credit.clone());
+        let mut executor = self.executor.clone();
+        executor.is_guest = owner.is_some();
         let broken = (Err(executor::BROKEN.to_owned()), Err(executor::broken()));
         let broken = TaskResult::Own(lease, name, Box::new(broken));
         let absent = self.member.leases().map(|it| it.absent_among(compose::values(&thunk).0));
@@ -262,7 +269,12 @@ impl LeasingLoop {
                     return TaskResult::Own(lease, name, Box::new(end));
                 }
             }
+            let cores = thunk.spec().limits.cpus;
             let end = executor.reduce(name, thunk, None).await;
+            if let (Some(owner), Ok(Reduction { usage, .. })) = (owner, &end.1) {
+                let earned = credit::earned(usage.cpu_time, usage.wall_time, cores);
+                credit.change(|ledger| ledger.record_given(now_s(), owner, earned));
+            }
             TaskResult::Own(lease, name, Box::new(end))
         });
         self.requester.own.insert(lease, run);
@@ -280,6 +292,17 @@ impl LeasingLoop {
             recording.remembered = Some(Remembered { outputs, by: at, kept_for });
         } else {
             let times = self.requester.receipt_times.get(&lease);
+            if let (Some(worker), Some(it)) = (at, times) {
+                let earned =
+                    credit::earned(reduction.usage.cpu_time, it.received - it.granted, it.cores);
+                self.credit.change(|ledger| {
+                    ledger.record_used(now_s(), worker, earned);
+                    // The leader of a job passes the work on to the job's owner.
+                    if let Some(owner) = runs.guest_of(reduction.thunk) {
+                        ledger.record_given(now_s(), owner, earned);
+                    }
+                });
+            }
             let trip = times.map(|it| LeaseTimes::new([it.granted, it.received, now], it.timeline));
             runs.send_update(reduction.thunk, &ran(reduction, at, trip));
             runs.record_attempt(reduction.thunk, &Ok(runs::outcome(reduction)));

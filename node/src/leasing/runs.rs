@@ -26,6 +26,8 @@ pub(super) struct Runs {
     events: Vec<(ClientId, LeasingEvent)>,
     /// Drivers that know about kept outputs.
     policies: BTreeMap<ClientId, OutputPolicy>,
+    /// Drivers of the jobs that this node leads for other members, with those members.
+    guests: BTreeMap<ClientId, PeerId>,
 }
 
 /// Result that a worker had from an earlier run.
@@ -71,6 +73,7 @@ impl Runs {
     /// Removes all runs of a driver that ended, and returns their numbers.
     pub(super) fn leave(&mut self, client: ClientId) -> Vec<RunId> {
         self.policies.remove(&client);
+        self.guests.remove(&client);
         let range = (client, RunId(0))..=(client, RunId(u64::MAX));
         let runs: Vec<RunId> = self.by_client.range(range).map(|(_, id)| *id).collect();
         for id in &runs {
@@ -179,7 +182,23 @@ impl Runs {
 
     /// Returns true if a run belongs to a job that this node leads for another member.
     pub(super) fn is_of_guest(&self, id: RunId) -> bool {
-        self.runs.get(&id).is_some_and(|driver_run| driver_run.client >= ClientId::FIRST_GUEST)
+        self.runs.get(&id).is_some_and(|driver_run| self.guests.contains_key(&driver_run.client))
+    }
+
+    /// Marks a driver as that of another member's job.
+    pub(super) fn add_guest(&mut self, client: ClientId, owner: PeerId) {
+        self.guests.insert(client, owner);
+    }
+
+    /// Returns true if this node leads a job for another member.
+    pub(super) fn has_guests(&self) -> bool {
+        !self.guests.is_empty()
+    }
+
+    /// Returns the member whose job wants a thunk, unless the owner of this machine wants it too.
+    pub(super) fn guest_of(&self, thunk: ThunkName) -> Option<PeerId> {
+        let runs = self.by_name.get(&thunk)?.iter().filter_map(|id| self.runs.get(id));
+        runs.map(|driver_run| self.guests.get(&driver_run.client).copied()).min()?
     }
 
     pub(super) fn name(&self, id: RunId) -> Option<ThunkName> {

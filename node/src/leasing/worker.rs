@@ -8,10 +8,12 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::claim::{Effect, Input, JobKey};
+use mesh_protocol::sched::credit;
 use mesh_protocol::sched::force::Failure;
 use mesh_protocol::sched::lease::{self, OutputCopy};
+use mesh_protocol::sched::sharing::Treatment;
 use mesh_protocol::thunk::Thunk;
-use mesh_protocol::wire::claim::{FromWorker, Lease, LeaseId, Terms};
+use mesh_protocol::wire::claim::{FromWorker, Lease, LeaseId, SignedReduction, Terms};
 use mesh_protocol::wire::offer::Offer;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -25,6 +27,7 @@ use super::executor::{self, JobResult, LocalResult};
 use super::lookups::Found;
 use super::streams::ToRequester;
 use super::{JobCounts, JobEvent, compose};
+use crate::net::membership::now_s;
 use mesh_sandbox::StartGate;
 
 /// State that the claim machine's effects act on.
@@ -43,8 +46,10 @@ pub(super) struct Worker {
     /// Streams whose queue was full.
     pub(super) overflowed: Vec<StreamId>,
     pub(super) is_drained: bool,
-    /// Running thunks, for watchers.
-    running: BTreeMap<JobKey, (PeerId, ThunkName)>,
+    /// True if the owner has frozen the thunks of others.
+    is_frozen: bool,
+    /// Running thunks with their numbers of cores, for watchers and for the credit.
+    running: BTreeMap<JobKey, (PeerId, ThunkName, u16)>,
     pub(super) watchers: Vec<mpsc::Sender<JobEvent>>,
     /// Number of thunks that ended, by result.
     pub(super) counts: JobCounts,
@@ -95,12 +100,12 @@ impl Worker {
         let Some((peer, _)) = self.requesters.get(&job.stream) else { return };
         let peer = *peer;
         tracing::info!(%peer, thunk = %name, "a lease started");
-        self.running.insert(job, (peer, name));
+        self.running.insert(job, (peer, name, thunk.spec().limits.cpus));
         self.send_event(&JobEvent::Started { peer, name, thunk: Arc::clone(thunk) });
     }
 
     fn record_end(&mut self, job: JobKey, failure: Option<Arc<str>>) {
-        if let Some((peer, name)) = self.running.remove(&job) {
+        if let Some((peer, name, _)) = self.running.remove(&job) {
             match &failure {
                 Some(reason) => {
                     self.counts.failed += 1;
@@ -116,7 +121,7 @@ impl Worker {
     }
 
     fn record_withdrawal(&mut self, job: JobKey) {
-        if let Some((peer, name)) = self.running.remove(&job) {
+        if let Some((peer, name, _)) = self.running.remove(&job) {
             self.counts.withdrawn += 1;
             tracing::info!(%peer, thunk = %name, "a lease was stopped");
             let failure = Some("it was stopped before it ended".into());
@@ -157,6 +162,7 @@ impl LeasingLoop {
                     self.send_message(job.stream, FromWorker::Kept(job.lease, kept));
                 }
                 let failure = end.as_ref().err().map(|failure| Arc::clone(&failure.reason));
+                end.iter().for_each(|signed| self.record_given(job, signed));
                 self.worker.record_end(job, failure);
                 self.claim(Input::Ended(job, end, objects));
             }
@@ -166,6 +172,27 @@ impl LeasingLoop {
             TaskResult::Recorded(all) => self.on_recorded(all),
             TaskResult::LookedUp(client, name, known) => self.on_looked_up(client, name, known),
             TaskResult::OutputsFetched(lease, result) => self.on_outputs_fetched(lease, result),
+        }
+    }
+
+    /// Counts a receipt towards the credit, unless its result is from an earlier run.
+    fn record_given(&self, job: JobKey, signed: &SignedReduction) {
+        if let Some((peer, _, cores)) = self.worker.running.get(&job).filter(|_| !signed.remembered)
+        {
+            let usage = signed.reduction.usage;
+            let earned = credit::earned(usage.cpu_time, usage.wall_time, *cores);
+            self.credit.change(|ledger| ledger.record_given(now_s(), *peer, earned));
+        }
+    }
+
+    /// Applies the owner's policy to the thunks of others, and to those of the jobs that this node leads for them.
+    pub(super) fn treat_guests(&mut self, treatment: Treatment) {
+        self.worker.is_frozen = treatment != Treatment::Run;
+        self.executor.engine.freeze_guests(self.worker.is_frozen);
+        // A node that is ending does not wait for frozen thunks.
+        if treatment == Treatment::Evict || self.worker.is_frozen && self.is_draining() {
+            self.claim(Input::Evict);
+            self.lease(lease::Input::EvictGuests);
         }
     }
 
@@ -235,6 +262,7 @@ impl LeasingLoop {
     fn fetch(&mut self, job: JobKey, lease: Lease) {
         let Some((requester, _)) = self.worker.requesters.get(&job.stream) else { return };
         tracing::debug!(peer = %requester, thunk = %lease.thunk, "a lease arrived");
+        self.credit.change(credit::Ledger::record_lease);
         let terms = self.worker.terms.remove(&job.stream).filter(|it| it.lease == job.lease);
         let (keep_above, places) = terms.map(|it| (it.keep_above, it.places)).unwrap_or_default();
         self.worker.held.insert(job, HeldLease { since: Instant::now(), keep_above });
@@ -245,6 +273,7 @@ impl LeasingLoop {
 
     fn run(&mut self, job: JobKey, name: ThunkName, thunk: Arc<Thunk>, gate: Option<StartGate>) {
         let mut executor = self.executor.clone();
+        executor.is_guest = true;
         executor.requester = self.worker.requesters.get(&job.stream).map(|(peer, _)| *peer);
         let broken = TaskResult::Ran(job, Box::new(JobResult::failed(executor::broken())));
         let keep_above = self.worker.held.get(&job).and_then(|held| held.keep_above);

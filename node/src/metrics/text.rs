@@ -54,6 +54,8 @@ fn cores(page: &mut Page, sample: &Sample) {
         ("reason=\"on_battery\"", SharingLimit::OnBattery),
         ("reason=\"disk_full\"", SharingLimit::DiskFull),
         ("reason=\"no_isolation\"", SharingLimit::NoIsolation),
+        ("reason=\"outside_hours\"", SharingLimit::OutsideHours),
+        ("reason=\"low_memory\"", SharingLimit::LowMemory),
     ];
     let held = reasons.map(|(label, reason)| (label, flag(sample.held == Some(reason))));
     page.lines("mesh_held_back", "gauge", "1 if others may use no core for this reason.", &held);

@@ -24,6 +24,8 @@ mod streams;
 pub mod swarm;
 mod transport;
 
+pub(crate) use self::connector::meter::Meter;
+
 use std::future::Future;
 use std::pin::Pin;
 

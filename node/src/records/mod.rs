@@ -104,8 +104,11 @@ pub const KEPT: RecordLimits = RecordLimits {
 
 /// Opens the record store in a node's home.
 pub fn open_kept(home: &Path) -> Result<RecordStore, StoreError> {
-    RecordStore::open(&home.join("records"), KEPT, now_s())
+    RecordStore::open(&home.join(KEPT_FILE), KEPT, now_s())
 }
+
+/// File in a home with the records that its node keeps for others.
+pub const KEPT_FILE: &str = "records";
 
 /// Handle for records; clones share everything. Dropping the last one stops publishing and serving.
 #[derive(Clone)]

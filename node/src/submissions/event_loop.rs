@@ -303,7 +303,7 @@ impl<'a> JobLoop<'a> {
         let policy = ForcePolicy { keep_going: true, ..ForcePolicy::default() };
         let leasing = match self.saved.group.owner == self.own {
             true => parts.leasing.clone(),
-            false => parts.leasing.for_guest(),
+            false => parts.leasing.for_guest(self.saved.group.owner),
         };
         Driver::start_in_mesh(parts.store.clone(), &leasing, policy, self.slots(), watcher)
     }

@@ -39,7 +39,7 @@ use tokio::task::JoinSet;
 
 use self::links::Links;
 pub use self::objects::{SubmissionFailure, SubmissionResult, put_submission, read_submission};
-pub use self::saved::SavedSubmission;
+pub use self::saved::{SavedSubmission, remove_jobs_of_others};
 pub use self::variables::JobVariables;
 use crate::in_place::in_place;
 use crate::leasing::{Environments, Leasing};

@@ -3,10 +3,11 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mesh_protocol::codec::{CodecError, Format, Message};
 use mesh_protocol::name::Digest;
+use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::failover::{Group, Vote};
 use mesh_protocol::wire::submission::{SubmissionId, check_keepers};
 use mesh_store::{Store, StoreError, files};
@@ -56,7 +57,7 @@ impl SavedSubmission {
             parts.store.pin(object, &self.pin_note())?;
         }
         parts.store.flush()?;
-        let path = self.path(parts);
+        let path = self.path(&parts.directory);
         write_private(&path, &self.encode()?, Replace::Always)
             .map_err(|error| SubmissionError::File(path, error))
     }
@@ -64,15 +65,18 @@ impl SavedSubmission {
     /// Removes the state and the pins. What remains after an error goes when the job expires or the node starts.
     pub(super) fn remove(&self, parts: &SubmissionsParts) {
         super::variables::remove(parts, self.id);
-        let path = self.path(parts);
-        let removed = match fs::remove_file(&path) {
+        if let Err(error) = self.remove_from(&parts.directory, &parts.store) {
+            tracing::warn!(job = %self.id, %error, "cannot remove a job");
+        }
+    }
+
+    fn remove_from(&self, directory: &Path, store: &Store) -> Result<(), SubmissionError> {
+        let path = self.path(directory);
+        match fs::remove_file(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(SubmissionError::File(path, error))
             }
-            _ => unpin(&parts.store, |note| note == self.pin_note()).map_err(Into::into),
-        };
-        if let Err(error) = removed {
-            tracing::warn!(job = %self.id, %error, "cannot remove a job");
+            _ => unpin(store, |note| note == self.pin_note()).map_err(Into::into),
         }
     }
 
@@ -80,16 +84,36 @@ impl SavedSubmission {
         format!("{PIN_NOTE}{}", self.id.0)
     }
 
-    fn path(&self, parts: &SubmissionsParts) -> PathBuf {
-        parts.directory.join(self.id.0.to_string())
+    fn path(&self, directory: &Path) -> PathBuf {
+        directory.join(self.id.0.to_string())
     }
 }
 
 /// Reads all jobs, and removes unfinished files and the pins that belong to no job.
 pub(super) fn load_all(parts: &SubmissionsParts) -> Result<Vec<SavedSubmission>, SubmissionError> {
-    let failed = |error| SubmissionError::File(parts.directory.clone(), error);
-    remove_unfinished_in(&parts.directory).map_err(failed)?;
-    let entries = match fs::read_dir(&parts.directory) {
+    load_from(&parts.directory, &parts.store)
+}
+
+/// Removes the jobs that a node keeps for other members, while it is not running. Returns their number.
+pub fn remove_jobs_of_others(
+    directory: &Path,
+    store: &Store,
+    own: PeerId,
+) -> Result<usize, SubmissionError> {
+    let mut jobs = load_from(directory, store)?;
+    jobs.retain(|job| job.group.owner != own);
+    for job in &jobs {
+        // Most jobs have no variables on the disk.
+        let _ = fs::remove_file(super::variables::path_of(directory, job.id));
+        job.remove_from(directory, store)?;
+    }
+    Ok(jobs.len())
+}
+
+fn load_from(directory: &Path, store: &Store) -> Result<Vec<SavedSubmission>, SubmissionError> {
+    let failed = |error| SubmissionError::File(directory.to_owned(), error);
+    remove_unfinished_in(directory).map_err(failed)?;
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries.map_err(failed)?,
     };
@@ -105,7 +129,7 @@ pub(super) fn load_all(parts: &SubmissionsParts) -> Result<Vec<SavedSubmission>,
         );
     }
     let notes: BTreeSet<String> = all.iter().map(SavedSubmission::pin_note).collect();
-    unpin(&parts.store, |note| note.starts_with(PIN_NOTE) && !notes.contains(note))?;
+    unpin(store, |note| note.starts_with(PIN_NOTE) && !notes.contains(note))?;
     Ok(all)
 }
 

@@ -63,7 +63,7 @@ impl JobVariables {
 }
 
 /// Returns the file of a job's variables. It is beside `jobs`, in which every file is a job.
-fn path_of(jobs: &Path, id: SubmissionId) -> PathBuf {
+pub(super) fn path_of(jobs: &Path, id: SubmissionId) -> PathBuf {
     jobs.with_extension("variables").join(id.0.to_string())
 }
 

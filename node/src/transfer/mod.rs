@@ -28,6 +28,7 @@
 
 mod arriving;
 mod cache;
+mod caps;
 mod client;
 mod compression;
 mod fetch;
@@ -59,6 +60,8 @@ use mesh_store::{Store, StoreError};
 use thiserror::Error;
 use tokio::sync::{Semaphore, oneshot};
 
+pub use caps::CapOptions;
+pub(crate) use caps::Caps;
 pub use suspects::Suspicion;
 pub use traffic::Traffic;
 
@@ -121,6 +124,9 @@ pub enum FetchError {
     /// The object or tree exceeds a limit.
     #[error("{0} is {1}")]
     TooMuch(ValueName, &'static str),
+    /// The inputs of a lease exceed the size that the owner allows.
+    #[error("its inputs exceed the {0} bytes of disk that the owner of the machine allows")]
+    OverDiskCap(u64),
     /// The store failed.
     #[error("the store: {0}")]
     Store(#[from] StoreError),
@@ -136,7 +142,7 @@ impl FetchError {
         match self {
             Self::TooMuch(..) => true,
             Self::Store(error) => error.is_about_content(),
-            Self::Nowhere { .. } | Self::Closed => false,
+            Self::Nowhere { .. } | Self::OverDiskCap(_) | Self::Closed => false,
         }
     }
 }
@@ -155,11 +161,17 @@ struct TransferState {
     server: serve::Server,
     /// Bounds the fetches of trees that continue for cancelled leases.
     lingering: Semaphore,
+    caps: Caps,
 }
 
 impl Transfers {
     /// Returns a handle without any transfers.
     pub fn new(store: Store, network: Arc<dyn Network>) -> Self {
+        Self::with_caps(store, network, Caps::default())
+    }
+
+    /// Like [`Transfers::new`], for a network that has these caps.
+    pub(crate) fn with_caps(store: Store, network: Arc<dyn Network>, caps: Caps) -> Self {
         let traffic = Arc::new(traffic::Ledger::default());
         let suspects = Arc::new(suspects::Suspects::default());
         let in_flight = Arc::default();
@@ -178,7 +190,13 @@ impl Transfers {
             server,
             traffic,
             store,
+            caps,
         }))
+    }
+
+    /// Returns the caps that the owner has set.
+    pub(crate) fn caps(&self) -> &Caps {
+        &self.0.caps
     }
 
     /// Serves a member's requests on this stream. Closes streams in excess of
@@ -207,6 +225,7 @@ impl Transfers {
         names: BTreeSet<ValueName>,
         sources: &Sources,
     ) -> Result<(), FetchError> {
+        self.0.caps.count_inputs(&mut 0, &names)?;
         self.0.fetch(names, Route::relayed(sources)).await
     }
 
@@ -239,6 +258,7 @@ impl Transfers {
     ) -> Result<(), FetchError> {
         let state = &*self.0;
         let (files, trees) = values(thunk);
+        state.caps.count_inputs(&mut 0, &files)?;
         let places = thunk.spec().inputs.iter().filter_map(|(path, input)| {
             let Source::Value(name) = input.source else { return None };
             let path = PathBuf::from(path.as_str());

@@ -32,7 +32,7 @@ impl TransferState {
     ) -> Result<(), FetchError> {
         let mut level = self.incomplete(roots).await?;
         let mut seen = level.clone();
-        let mut objects = 0;
+        let (mut objects, mut bytes) = (0, 0);
         // The files of a level are fetched together with the directories of the next.
         let mut wanted = level.clone();
         for _ in 0..=limits::TREE_DEPTH {
@@ -44,6 +44,9 @@ impl TransferState {
             if let Some(tree) = level.iter().find(|tree| tree.digest().length > limits::TREE_BYTES)
             {
                 return Err(FetchError::TooMuch(*tree, "too large for a tree"));
+            }
+            if route.is_relayed {
+                self.caps.count_inputs(&mut bytes, &wanted)?;
             }
             self.fetch(wanted, route).await?;
             let children = self.children(level, places).await?;

@@ -75,3 +75,19 @@ pub const OWNER_QUIET_PERMILLE: u32 = 150;
 
 /// Quiet time required before the machine counts as idle again.
 pub const OWNER_QUIET: Span = Span::from_s(60);
+
+/// Time without a sign of the owner after which frozen guests continue. A terminal reports input
+/// only every 8 s.
+pub const OWNER_THAW: Span = Span::from_s(10);
+
+/// Default time for which guests are frozen before they are handed back.
+pub const FREEZE_GRACE: Span = Span::from_s(30);
+
+/// Maximum number of members whose credit a node keeps apart.
+pub const CREDIT_ACCOUNTS: usize = 1024;
+
+/// Time in which recent credit halves.
+pub const CREDIT_HALF_LIFE: Span = Span::from_s(7 * 24 * 60 * 60);
+
+/// Maximum ratio of the shares of two requesters, if a worker shares by credit.
+pub const CREDIT_WEIGHT: u32 = 4;

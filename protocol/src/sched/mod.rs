@@ -19,6 +19,7 @@ pub mod ahead;
 pub mod audit;
 pub mod burst;
 pub mod claim;
+pub mod credit;
 pub mod custody;
 pub mod estimate;
 pub mod failover;

@@ -1,12 +1,16 @@
-//! Owner policy: the number of slots that others may use now, and the reason why not all.
+//! Owner policy: the number of slots that others may use now, the reason why not all, and the
+//! treatment of the guests that run.
 //!
-//! Goals: when the owner returns, the machine is free within seconds; a short burst of use does not
-//! stop and restart work; people can see the reason. Non-goals: measuring the load (the node does),
-//! and stopping running jobs (they have the priority that the owner chose, and end by themselves).
+//! Goals: when the owner returns, guests stop at once; a short burst of use loses no work; a
+//! requester waits for a frozen guest no longer than the grace period; people can see the reason.
+//! Non-goal: measuring the machine (the node does).
 //!
 //! ```text
-//!            busy or on battery                        quiet for long
-//!  (shared) --------------------> (not shared) -----------------------------> (shared)
+//!           a sign of the owner              frozen for the grace period, in all
+//!  (shared) -------------------> (frozen) ----------------------------------> (evicted)
+//!      ^                           |  ^                                           |
+//!      |             none for 10 s v  | another sign                              |
+//!      '---- quiet for 60 s ---- (guests finish, no new ones) <-------------------'
 //! ```
 
 use std::fmt;
@@ -14,7 +18,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::limits;
-use crate::time::Time;
+use crate::time::{Span, Time};
 
 /// Resources that an owner wants to share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,6 +38,43 @@ pub struct MachineLoad {
     pub others_permille: u32,
     /// True if the machine runs on battery.
     pub on_battery: bool,
+    /// True if the machine is short of memory.
+    pub lacks_memory: bool,
+    /// Sign of a person at the machine since the last measurement.
+    pub activity: Option<Activity>,
+}
+
+/// Sign that the owner uses the machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Activity {
+    /// Processes of the owner are busy.
+    Load,
+    /// A terminal has received input.
+    Terminal,
+    /// The desktop does not report that it is idle.
+    Desktop,
+}
+
+/// Formats the sign for people.
+impl fmt::Display for Activity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Load => "busy processes",
+            Self::Terminal => "input on a terminal",
+            Self::Desktop => "an active desktop",
+        })
+    }
+}
+
+/// Treatment of the guests that run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Treatment {
+    /// They run.
+    Run,
+    /// Their processes are stopped.
+    Freeze,
+    /// They are stopped, and go back to their requesters.
+    Evict,
 }
 
 /// Reason why a machine shares fewer slots than its owner offered.
@@ -49,6 +90,21 @@ pub enum SharingLimit {
     DiskFull,
     /// The machine cannot separate thunks from its owner's files.
     NoIsolation,
+    /// The time is outside the hours that the owner chose.
+    OutsideHours,
+    /// The machine is short of memory.
+    LowMemory,
+}
+
+impl SharingLimit {
+    /// Returns the closest reason that a command of release 0.1.0 can decode.
+    pub fn released(self) -> Self {
+        match self {
+            Self::OutsideHours => Self::Paused,
+            Self::LowMemory => Self::InUse,
+            known => known,
+        }
+    }
 }
 
 /// Formats the reason for people.
@@ -60,6 +116,8 @@ impl fmt::Display for SharingLimit {
             Self::OnBattery => "on battery",
             Self::DiskFull => "disk nearly full",
             Self::NoIsolation => "cannot isolate thunks",
+            Self::OutsideHours => "outside its hours",
+            Self::LowMemory => "short of memory",
         })
     }
 }
@@ -74,6 +132,16 @@ pub struct Owner {
     limit: Option<SharingLimit>,
     /// Start of the current quiet period.
     quiet_since: Option<Time>,
+    /// Sign that last caused [`SharingLimit::InUse`].
+    activity: Option<Activity>,
+    is_outside_hours: bool,
+    /// Time until which the last sign of the owner freezes guests.
+    thaws_at: Time,
+    grace: Span,
+    /// Time for which guests have been frozen since the machine last accepted any.
+    frozen: Span,
+    /// Time of the last call of [`Owner::treat_guests`], if that froze them.
+    frozen_at: Option<Time>,
 }
 
 impl Owner {
@@ -81,7 +149,29 @@ impl Owner {
     /// it has been measured as quiet.
     pub fn new(settings: SharingSettings) -> Self {
         let limit = settings.only_when_idle.then_some(SharingLimit::InUse);
-        Self { settings, paused: false, is_disk_full: false, limit, quiet_since: None }
+        Self {
+            settings,
+            paused: false,
+            is_disk_full: false,
+            limit,
+            quiet_since: None,
+            activity: None,
+            is_outside_hours: false,
+            thaws_at: Time::ZERO,
+            grace: limits::FREEZE_GRACE,
+            frozen: Span::ZERO,
+            frozen_at: None,
+        }
+    }
+
+    /// Sets the time for which guests are frozen before they are evicted.
+    pub fn with_grace(self, grace: Span) -> Self {
+        Self { grace, ..self }
+    }
+
+    /// Stops sharing while the time is outside the owner's hours.
+    pub fn update_hours(&mut self, is_within: bool) {
+        self.is_outside_hours = !is_within;
     }
 
     /// Pauses sharing, or resumes it.
@@ -104,15 +194,20 @@ impl Owner {
             Some(_) => limits::OWNER_QUIET_PERMILLE,
             None => limits::OWNER_BUSY_PERMILLE,
         };
-        let limit = match load {
-            MachineLoad { on_battery: true, .. } => Some(SharingLimit::OnBattery),
-            MachineLoad { others_permille, .. } if others_permille > bound => {
-                Some(SharingLimit::InUse)
-            }
-            MachineLoad { .. } => None,
+        let limit_above = |bound| {
+            let activity =
+                load.activity.or((load.others_permille > bound).then_some(Activity::Load));
+            let limit = (load.on_battery.then_some(SharingLimit::OnBattery))
+                .or(load.lacks_memory.then_some(SharingLimit::LowMemory))
+                .or(activity.and(Some(SharingLimit::InUse)));
+            (limit, activity)
         };
+        if limit_above(limits::OWNER_BUSY_PERMILLE).0.is_some() {
+            self.thaws_at = now + limits::OWNER_THAW;
+        }
+        let (limit, activity) = limit_above(bound);
         if limit.is_some() {
-            self.limit = limit;
+            (self.limit, self.activity) = (limit, activity);
             self.quiet_since = None;
             return;
         }
@@ -122,12 +217,37 @@ impl Owner {
         }
     }
 
+    /// Returns the treatment of guests from now on. Must be called after each change, and regularly.
+    pub fn treat_guests(&mut self, now: Time) -> Treatment {
+        self.frozen += self.frozen_at.take().map_or(Span::ZERO, |at| now - at);
+        let is_shared = self.shared_slots().1.is_none();
+        if is_shared {
+            self.frozen = Span::ZERO;
+        }
+        // On a machine that is always shared, a pause lets running thunks finish.
+        let is_paused = self.paused && self.settings.only_when_idle;
+        if !(is_paused || self.is_outside_hours || now < self.thaws_at) {
+            return Treatment::Run;
+        }
+        debug_assert!(!is_shared, "a machine that freezes its guests accepts no more");
+        self.frozen_at = Some(now);
+        if self.frozen < self.grace { Treatment::Freeze } else { Treatment::Evict }
+    }
+
+    /// Returns the last sign of the owner if the machine is in use, and the quiet time that is still
+    /// required if it is quiet now.
+    pub fn waits_for(&self, now: Time) -> (Option<Activity>, Option<Span>) {
+        let left = |since: Time| limits::OWNER_QUIET.checked_sub(now - since);
+        (self.activity, self.quiet_since.and_then(left))
+    }
+
     /// Returns the number of slots shared now, and the reason if that is not all of them.
     pub fn shared_slots(&self) -> (u32, Option<SharingLimit>) {
         let full = || self.is_disk_full.then_some(SharingLimit::DiskFull);
         let unable = (!self.settings.can_isolate).then_some(SharingLimit::NoIsolation);
         let paused = self.paused.then_some(SharingLimit::Paused);
-        let limit = unable.or(paused).or_else(full).or(self.limit);
+        let outside = self.is_outside_hours.then_some(SharingLimit::OutsideHours);
+        let limit = unable.or(paused).or(outside).or_else(full).or(self.limit);
         (if limit.is_some() { 0 } else { self.settings.slots }, limit)
     }
 }
@@ -135,10 +255,11 @@ impl Owner {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::Span;
+    use crate::random::Random;
 
-    const QUIET: MachineLoad = MachineLoad { others_permille: 20, on_battery: false };
-    const BUSY: MachineLoad = MachineLoad { others_permille: 900, on_battery: false };
+    const QUIET: MachineLoad =
+        MachineLoad { others_permille: 20, on_battery: false, lacks_memory: false, activity: None };
+    const BUSY: MachineLoad = MachineLoad { others_permille: 900, ..QUIET };
 
     fn at(seconds: u64) -> Time {
         Time::ZERO + Span::from_s(seconds)
@@ -165,6 +286,7 @@ mod tests {
         assert_eq!(owner.shared_slots(), (4, None));
         owner.pause(true);
         assert_eq!(owner.shared_slots(), (0, Some(SharingLimit::Paused)));
+        assert_eq!(owner.treat_guests(at(1)), Treatment::Run);
         owner.pause(false);
         assert_eq!(owner.shared_slots(), (4, None));
         owner.update_disk(true);
@@ -198,9 +320,63 @@ mod tests {
     }
 
     #[test]
+    fn each_sign_freezes_guests_and_then_evicts_them() {
+        for (load, reason) in [
+            (BUSY, SharingLimit::InUse),
+            (MachineLoad { activity: Some(Activity::Terminal), ..QUIET }, SharingLimit::InUse),
+            (MachineLoad { activity: Some(Activity::Desktop), ..QUIET }, SharingLimit::InUse),
+            (MachineLoad { on_battery: true, ..QUIET }, SharingLimit::OnBattery),
+            (MachineLoad { lacks_memory: true, ..QUIET }, SharingLimit::LowMemory),
+        ] {
+            let mut owner = shared_owner();
+            let treatments = [200, 229, 230].map(|second| {
+                owner.update_load(at(second), load);
+                owner.treat_guests(at(second))
+            });
+            assert_eq!(treatments, [Treatment::Freeze, Treatment::Freeze, Treatment::Evict]);
+            assert_eq!(owner.shared_slots(), (0, Some(reason)));
+        }
+    }
+
+    #[test]
+    fn guests_finish_after_a_short_burst() {
+        let mut owner = shared_owner();
+        owner.update_load(at(200), BUSY);
+        assert_eq!(owner.treat_guests(at(200)), Treatment::Freeze);
+        owner.update_load(at(210), QUIET);
+        assert_eq!(owner.treat_guests(at(210)), Treatment::Run);
+        assert_eq!(owner.treat_guests(at(260)), Treatment::Run);
+        assert_eq!(owner.waits_for(at(260)), (Some(Activity::Load), Some(Span::from_s(10))));
+    }
+
+    #[test]
+    fn no_guest_is_frozen_for_longer_than_the_grace_period() {
+        for seed in 0..200 {
+            let (mut random, mut owner) = (Random::new(seed), shared_owner());
+            let mut frozen_s = 0;
+            for second in 100..1000 {
+                let mut is_rare = || random.bits().is_multiple_of(40);
+                owner.update_load(at(second), if is_rare() { BUSY } else { QUIET });
+                if is_rare() {
+                    owner.pause(second % 4 == 0);
+                }
+                if is_rare() {
+                    owner.update_hours(second % 4 > 0);
+                }
+                match owner.treat_guests(at(second)) {
+                    Treatment::Freeze => frozen_s += 1,
+                    Treatment::Run if owner.shared_slots().0 > 0 => frozen_s = 0,
+                    Treatment::Run | Treatment::Evict => {}
+                }
+                assert!(frozen_s <= limits::FREEZE_GRACE.s(), "seed {seed}");
+            }
+        }
+    }
+
+    #[test]
     fn a_little_load_changes_nothing() {
         let little = (limits::OWNER_QUIET_PERMILLE + limits::OWNER_BUSY_PERMILLE) / 2;
-        let little = MachineLoad { others_permille: little, on_battery: false };
+        let little = MachineLoad { others_permille: little, ..QUIET };
         let mut owner = shared_owner();
         owner.update_load(at(200), little);
         assert_eq!(owner.shared_slots(), (4, None), "it stays shared");

@@ -16,20 +16,20 @@ use tokio::time::{Instant, Sleep};
 /// Time for which an unused allowance is kept. Timers have a resolution of a millisecond.
 const BURST: Duration = Duration::from_millis(100);
 
-/// Allowance of all circuits together.
-pub(super) struct Meter {
+/// Allowance of several streams together.
+pub(crate) struct Meter {
     bytes_per_s: u64,
     /// Time at which all bytes so far are paid for.
     paid_at: Mutex<Instant>,
 }
 
 impl Meter {
-    pub(super) fn new(bytes_per_s: u64) -> Self {
+    pub(crate) fn new(bytes_per_s: u64) -> Self {
         Self { bytes_per_s: bytes_per_s.max(1), paid_at: Mutex::new(Instant::now()) }
     }
 
     /// Counts bytes, and returns the time until which their stream must pause.
-    fn charge(&self, bytes: usize, now: Instant) -> Instant {
+    pub(crate) fn charge(&self, bytes: usize, now: Instant) -> Instant {
         let mut paid_at = self.paid_at.lock();
         let cost = Duration::from_secs_f64(bytes as f64 / self.bytes_per_s as f64);
         *paid_at = (*paid_at).max(now.checked_sub(BURST).unwrap_or(now)) + cost;

@@ -4,7 +4,7 @@
 //! The swarm dials all addresses of a member at once, whichever part of it needs the member. The
 //! connector staggers these attempts, direct ones first (RFC 8305), and chooses their ports.
 
-mod meter;
+pub(super) mod meter;
 pub(super) mod openings;
 mod sockets;
 

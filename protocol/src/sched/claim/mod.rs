@@ -2,7 +2,7 @@
 //! allows.
 //!
 //! Goals: a free slot gets work within moments of an offer; the next jobs are fetched and prepared
-//! while others run; never more cores busy than there are slots; requesters share the slots evenly;
+//! while others run; never more cores busy than there are slots; requesters share the slots by weight;
 //! when a requester vanishes, its jobs are stopped within seconds. Non-goals: choosing thunks (the
 //! requester knows its graph), stopping running jobs for the sake of fairness, and delivering
 //! receipts after the stream broke.
@@ -67,6 +67,10 @@ pub enum Input {
     Ended(JobKey, Result<SignedReduction, Failure>, Vec<InlineObject>),
     /// Accept no more leases, and hand back the jobs that do not run, or do not end within this time.
     Drain(Span),
+    /// Hand back all jobs, including those that run.
+    Evict,
+    /// Sets the shares of requesters relative to each other. The others have the weight 1.
+    Weights(BTreeMap<PeerId, u32>),
 }
 
 /// Effect for the driver to perform.
@@ -107,6 +111,7 @@ pub struct Claims {
     slots: u32,
     holds: BTreeSet<ValueName>,
     offer_table: OfferTable,
+    weights: BTreeMap<PeerId, u32>,
     random: Random,
     streams: BTreeMap<StreamId, Stream>,
     jobs: BTreeMap<JobKey, JobState>,
@@ -130,6 +135,7 @@ impl Claims {
             slots: 0,
             holds: BTreeSet::new(),
             offer_table: OfferTable::default(),
+            weights: BTreeMap::new(),
             random: Random::new(seed),
             streams: BTreeMap::new(),
             jobs: BTreeMap::new(),
@@ -181,6 +187,8 @@ impl Claims {
             Input::Drain(grace) => {
                 self.drain = self.drain.into_iter().chain([now + grace]).min();
             }
+            Input::Evict => self.hand_back(now, |_| true, effects),
+            Input::Weights(weights) => self.weights = weights,
         }
         self.reschedule(now, effects);
         self.check_invariants();
@@ -344,7 +352,7 @@ impl Claims {
         };
         let used = (now - *since).saturating_mul(u64::from(*cores));
         if let Some(stream) = self.streams.get(&job.stream) {
-            self.offer_table.serve(stream.peer, used);
+            self.offer_table.serve(stream.peer, used / self.weight(stream.peer).into());
             self.offer_table.reset_backoff(&stream.peer);
         }
         self.finish(now, job, end, objects, effects);
@@ -394,7 +402,8 @@ impl Claims {
         if let (Stage::Running { since, cores }, Some(stream)) =
             (&stage, self.streams.get(&job.stream))
         {
-            self.offer_table.serve(stream.peer, (now - *since).saturating_mul(u64::from(*cores)));
+            let used = (now - *since).saturating_mul(u64::from(*cores));
+            self.offer_table.serve(stream.peer, used / self.weight(stream.peer).into());
         }
         if !matches!(stage, Stage::Queued { is_prepared: false, .. }) {
             effects.push(Effect::Stop(job));

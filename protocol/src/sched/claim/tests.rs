@@ -265,6 +265,16 @@ fn requesters_share_the_slots_evenly() {
 }
 
 #[test]
+fn a_requester_with_more_weight_gets_more_slots() {
+    let mut bench = Bench::new(5);
+    bench.offer(1).pass(limits::CLAIM_SPREAD);
+    bench.offer(2).pass(limits::CLAIM_SHARE + limits::CLAIM_SPREAD);
+    bench.take();
+    bench.handle(Input::Weights([(peer(2), 4)].into()));
+    assert_eq!(bench.windows(), [(0, 1), (1, 4)]);
+}
+
+#[test]
 fn leases_beyond_the_widest_window_are_handed_back() {
     let mut bench = Bench::new(2);
     bench.offer(1).pass(limits::CLAIM_SPREAD);

@@ -57,11 +57,14 @@ impl Claims {
         self.jobs.values().filter(is_prepared).count()
     }
 
-    /// Returns the oldest queued job of the requester with the fewest busy cores.
+    /// Returns the oldest queued job of the requester with the fewest busy cores for its weight.
     fn next_queued(&self) -> Option<(JobKey, ThunkName, Arc<Thunk>)> {
         let queued = self.jobs.iter().filter_map(|(job, state)| match &state.stage {
             Stage::Queued { thunk, .. } => {
-                let busy = self.streams.get(&job.stream).map_or(0, |stream| stream.running_cores);
+                let busy = self
+                    .streams
+                    .get(&job.stream)
+                    .map_or(0, |stream| stream.running_cores * 1000 / self.weight(stream.peer));
                 Some(((busy, state.order), (*job, state.name, thunk)))
             }
             _ => None,
@@ -70,12 +73,16 @@ impl Claims {
         Some((job, name, thunk.clone()))
     }
 
+    pub(super) fn weight(&self, requester: PeerId) -> u32 {
+        self.weights.get(&requester).map_or(1, |weight| (*weight).clamp(1, limits::CREDIT_WEIGHT))
+    }
+
     /// Sends every requester its new window, if it has changed.
     pub(super) fn send_windows(&mut self, now: Time, effects: &mut Vec<Effect>) {
         let changed: Vec<(StreamId, Window)> = self
             .streams
             .iter()
-            .map(|(id, stream)| (*id, self.window(Some(stream))))
+            .map(|(id, stream)| (*id, self.window(stream.peer, Some(stream))))
             .filter(|(id, window)| self.streams[id].window != *window)
             .collect();
         for (id, window) in changed {
@@ -87,18 +94,17 @@ impl Claims {
         }
     }
 
-    /// Returns an even share of the slots among requesters with work, and some prefetch, so that
+    /// Returns a share of the slots among requesters with work, and some prefetch, so that
     /// the next job is fetched when a slot becomes free. `None` stands for an additional requester.
-    fn window(&self, stream: Option<&Stream>) -> Window {
+    fn window(&self, peer: PeerId, stream: Option<&Stream>) -> Window {
         let leaving = stream.is_some_and(|stream| stream.leaving.is_some());
         let full = self.jobs.len() >= limits::CLAIM_LEASES;
         if self.slots == 0 || self.drain.is_some() || leaving || full {
             return Window::default();
         }
-        let active = self.streams.values().filter(|stream| stream.is_active()).count();
-        let others = active - usize::from(stream.is_some_and(Stream::is_active));
-        let sharers = u32::try_from(others + 1).unwrap_or(u32::MAX);
-        let slots = self.slots.div_ceil(sharers).max(1);
+        let active = self.streams.values().filter(|other| other.is_active() && other.peer != peer);
+        let (own, others) = (self.weight(peer), active.map(|other| self.weight(other.peer)));
+        let slots = self.slots.saturating_mul(own).div_ceil(own + others.sum::<u32>()).max(1);
         Window { slots, prefetch: slots / 4 + 1 }
     }
 
@@ -153,7 +159,7 @@ impl Claims {
         let id = StreamId(self.next_stream);
         self.next_stream += 1;
         self.last_claim = Some(now);
-        let window = self.window(None);
+        let window = self.window(peer, None);
         let holds = self.offer_table.held_of(&peer, &self.holds);
         self.streams.insert(id, Stream::new(now, peer, window));
         effects.push(Effect::Open(id, peer, Open { capabilities: self.me, window, holds }));

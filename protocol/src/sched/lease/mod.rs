@@ -104,6 +104,8 @@ pub enum Input {
     Claimed(u32),
     /// The run of the next input, an [`Input::Ready`], belongs to a job that this node leads for another member.
     Guest(RunId),
+    /// Stop the runs of guests on this machine, and requeue them.
+    EvictGuests,
     /// A run on this machine ended.
     OwnEnded(LeaseId, Result<Outputs, Failure>),
     /// A member opened a claim stream with this first message.
@@ -451,6 +453,7 @@ impl Leases {
                 self.own.guests.insert(run);
                 return;
             }
+            Input::EvictGuests => self.evict_guests(now, effects),
             Input::Others(others) => self.has_others = others,
             Input::Prefer(peers) => self.preference.set(peers),
             Input::OwnEnded(lease, end) => self.on_own_ended(now, lease, end, effects),

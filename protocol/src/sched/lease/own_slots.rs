@@ -5,8 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{ClaimantId, Leases};
+use super::{ClaimantId, Effect, Leases};
 use crate::sched::force::RunId;
+use crate::time::Time;
 use crate::wire::claim::Window;
 
 /// Limits of the thunks that run on this machine.
@@ -27,6 +28,17 @@ impl Leases {
         let leases = own.into_iter().flat_map(|own| &own.leases);
         let granted = leases.filter_map(|lease| self.granted.get(lease));
         granted.filter(|it| self.own.guests.contains(&it.run)).map(|it| it.cores).sum()
+    }
+
+    /// Stops the thunks of guests' jobs on this machine. That counts as no failure.
+    pub(super) fn evict_guests(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        let own = self.claimants.get(&ClaimantId::Own).into_iter().flat_map(|own| &own.leases);
+        let runs = own.filter_map(|lease| Some((*lease, self.granted.get(lease)?.run)));
+        let guests: Vec<_> = runs.filter(|(_, run)| self.own.guests.contains(run)).collect();
+        for (lease, run) in guests {
+            self.revoke(now, lease, effects);
+            self.requeue(run, None, "the owner needs the machine", effects);
+        }
     }
 
     /// Returns true if a run must not start on this claimant, because the owner needs the machine.

@@ -2,7 +2,7 @@
 //! (leases, offers), and runs theirs (claims).
 //!
 //! Goals: the owner's work never waits for others' work; others' work starts only on cores that are
-//! free, and is never stopped for the owner, so that both share the processors until it ends; no
+//! free, and keeps them until it ends or the [owner's policy](super::sharing) evicts it; no
 //! member gets slots that the owner withholds. The driver - the node, the simulator or the test
 //! cluster - decides nothing.
 //!

@@ -1,0 +1,170 @@
+//! Settings with which an owner limits the guests of the machine, and the file that remembers their flags.
+//!
+//! That file has the keys of the configuration file. Where both set a key, the one that was written later counts.
+//! mesh never writes the configuration file itself: it belongs to the user, and release 0.1.0 refuses unknown keys.
+
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use mesh_node::owner::OwnerOptions;
+use mesh_node::transfer::CapOptions;
+use mesh_protocol::limits;
+use mesh_protocol::sched::policy_name;
+use mesh_protocol::time::Span;
+use mesh_protocol::typed::hours::Hours;
+use mesh_store::files;
+use serde_json::json;
+
+use super::file::{Config, JoinKeys};
+use super::home;
+use super::setting::{Origin, Row, Setting};
+use super::syntax::{self, Key};
+use crate::args::{Cap, GuestPriority, JoinArgs};
+use crate::error::CliError;
+use crate::exit;
+
+/// Environment variable that selects the priority of guests.
+const PRIORITY_VARIABLE: &str = "MESH_GUEST_PRIORITY";
+
+/// Keys whose flags only a volunteer remembers. For other members, they hold for one call.
+const OF_VOLUNTEERS: [&str; 5] =
+    ["join.slots", "join.memory", "join.files", "join.only-when-idle", "join.relay"];
+
+/// Those settings of `mesh join`.
+#[derive(Clone, Debug)]
+pub(crate) struct OwnerSettings {
+    pub(super) volunteer: Setting<bool>,
+    hours: Setting<Hours>,
+    freeze_grace: Setting<Span>,
+    guest_priority: Setting<GuestPriority>,
+    download_rate: Setting<Cap>,
+    upload_rate: Setting<Cap>,
+    disk: Setting<Cap>,
+    fair_share: Setting<bool>,
+}
+
+impl OwnerSettings {
+    pub(super) fn of(keys: &JoinKeys, join: &JoinArgs) -> Self {
+        let args = &join.owner;
+        // An ephemeral worker has its cores to itself, and they are paid for.
+        let priority = if join.ephemeral { GuestPriority::Normal } else { GuestPriority::Idle };
+        Self {
+            volunteer: Setting::pick(args.volunteer, &keys.volunteer, || false),
+            hours: Setting::pick(args.hours.clone(), &keys.hours, Hours::always),
+            freeze_grace: Setting::pick(args.freeze_grace, &keys.freeze_grace, || {
+                limits::FREEZE_GRACE
+            }),
+            guest_priority: Setting::pick(args.guest_priority, &keys.guest_priority, || priority),
+            download_rate: Setting::pick(args.download_rate, &keys.download_rate, Cap::default),
+            upload_rate: Setting::pick(args.upload_rate, &keys.upload_rate, Cap::default),
+            disk: Setting::pick(args.disk, &keys.disk, Cap::default),
+            fair_share: Setting::pick(args.fair_share, &keys.fair_share, || false),
+        }
+    }
+
+    pub(super) fn options(&self) -> OwnerOptions {
+        OwnerOptions {
+            hours: self.hours.value.clone(),
+            freeze_grace: self.freeze_grace.value,
+            has_idle_guests: self.guest_priority.value == GuestPriority::Idle,
+            shares_by_credit: self.fair_share.value,
+        }
+    }
+
+    pub(super) fn caps(&self) -> CapOptions {
+        CapOptions {
+            download_bytes_per_s: self.download_rate.value.0,
+            upload_bytes_per_s: self.upload_rate.value.0,
+            disk_bytes: self.disk.value.0,
+        }
+    }
+
+    pub(super) fn rows(&self) -> [Row; 8] {
+        let cap = |Cap(cap): &Cap, unit| {
+            json!(cap.map_or("unlimited".to_owned(), |number| format!("{number} {unit}")))
+        };
+        [
+            self.volunteer.row("join.volunteer", |it| json!(it)),
+            self.hours.row("join.hours", |hours| json!(hours.to_string())),
+            self.freeze_grace.row("join.freeze-grace", |time| json!(format!("{}s", time.s()))),
+            self.guest_priority.row("join.guest-priority", |it| json!(it.to_string())),
+            self.download_rate.row("join.download-rate", |rate| cap(rate, "B/s")),
+            self.upload_rate.row("join.upload-rate", |rate| cap(rate, "B/s")),
+            self.disk.row("join.disk", |size| cap(size, "B")),
+            self.fair_share.row("join.fair-share", |it| json!(it)),
+        ]
+    }
+
+    /// Saves the choices among all `rows` of `mesh join` for later starts, if a flag has made one.
+    pub(super) fn remember(&self, home: &Path, rows: Vec<Row>) -> Result<(), CliError> {
+        let own = self.rows().map(|row| row.key);
+        let is_choice = |row: &Row| {
+            own.contains(&row.key) || self.volunteer.value && OF_VOLUNTEERS.contains(&row.key)
+        };
+        let is_chosen = |row: &Row| matches!(row.origin, Origin::Flag | Origin::Remembered);
+        let chosen: Vec<Row> = rows.into_iter().filter(is_choice).filter(is_chosen).collect();
+        if chosen.iter().all(|row| row.origin != Origin::Flag) {
+            return Ok(());
+        }
+        let lines = chosen.iter().map(|row| format!("{} = {}\n", row.key, row.value));
+        let text = format!("# Flags that `mesh join` remembers.\n{}", String::from_iter(lines));
+        let path = path(home);
+        replace(&path, &text).map_err(CliError::io(&path))
+    }
+}
+
+fn path(home: &Path) -> PathBuf {
+    home.join(mesh_node::owner::DIRECTORY).join("choices.toml")
+}
+
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    path.parent().map_or(Ok(()), files::create_private_directory)?;
+    let fresh = path.with_extension("new");
+    let mut file = fs::File::create(&fresh)?;
+    file.write_all(text.as_bytes())?;
+    file.sync_all()?;
+    fs::rename(&fresh, path)
+}
+
+impl Config {
+    /// Adds the flags that earlier calls of `mesh join` have left, and the variable that overrides one of them.
+    pub(crate) fn with_choices(mut self, args: &JoinArgs) -> Result<Self, CliError> {
+        let path = home::directory().ok().filter(|_| !args.ephemeral).map(|home| path(&home));
+        if let Some(path) = path.filter(|path| path.exists()) {
+            let modified = |path: &Path| fs::metadata(path).and_then(|it| it.modified()).ok();
+            let is_later = modified(&path) >= self.path.as_deref().and_then(modified);
+            let (keys, chosen) = (&mut self.join, syntax::read::<Self>(&path)?.join);
+            add(&mut keys.volunteer, chosen.volunteer, is_later);
+            add(&mut keys.hours, chosen.hours, is_later);
+            add(&mut keys.freeze_grace, chosen.freeze_grace, is_later);
+            add(&mut keys.guest_priority, chosen.guest_priority, is_later);
+            add(&mut keys.download_rate, chosen.download_rate, is_later);
+            add(&mut keys.upload_rate, chosen.upload_rate, is_later);
+            add(&mut keys.disk, chosen.disk, is_later);
+            add(&mut keys.fair_share, chosen.fair_share, is_later);
+            if OwnerSettings::of(keys, args).volunteer.value {
+                add(&mut keys.slots, chosen.slots, is_later);
+                add(&mut keys.memory_bytes, chosen.memory_bytes, is_later);
+                add(&mut keys.files_bytes, chosen.files_bytes, is_later);
+                add(&mut keys.only_when_idle, chosen.only_when_idle, is_later);
+                add(&mut keys.relay, chosen.relay, is_later);
+            }
+        }
+        if let Some(name) = std::env::var_os(PRIORITY_VARIABLE).filter(|it| !it.is_empty()) {
+            let value = policy_name::find(&GuestPriority::ALL, &name.to_string_lossy());
+            let value = value.map_err(|error| {
+                CliError::new(exit::DATA, format_args!("{PRIORITY_VARIABLE}: {error}"))
+            })?;
+            let origin = Origin::Environment(PRIORITY_VARIABLE);
+            self.join.guest_priority = Some(Setting { value, origin });
+        }
+        Ok(self)
+    }
+}
+
+fn add<T>(key: &mut Key<T>, chosen: Key<T>, is_later: bool) {
+    if let Some(Setting { value, .. }) = chosen.filter(|_| is_later || key.is_none()) {
+        *key = Some(Setting { value, origin: Origin::Remembered });
+    }
+}

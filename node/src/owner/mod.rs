@@ -1,0 +1,267 @@
+//! Owner policy: measures the owner's use of this machine for [`mesh_protocol::sched::sharing`], and applies
+//! its decisions. Keeps what has to survive a restart: a pause, and the [`credit`].
+
+pub mod credit;
+mod desktop;
+mod monitor;
+mod week;
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mesh_protocol::sched::sharing::{Owner, SharingLimit, SharingSettings, Treatment};
+use mesh_protocol::time::{Span, Time};
+use mesh_protocol::typed::hours::Hours;
+use mesh_store::{Store, files};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+pub use self::monitor::Monitor;
+use crate::in_place::in_place;
+use crate::leasing::Leasing;
+use crate::net::identity::{Replace, remove_unfinished_in, write_private};
+use crate::net::membership::now_s;
+
+/// Directory in a home with the owner's choices and the credit.
+pub const DIRECTORY: &str = "owner";
+
+/// File that exists during a pause. It contains the end in seconds since 1970, if the pause has one.
+pub const PAUSE_FILE: &str = "pause";
+
+/// Time between measurements on a machine that has to notice its owner, or the end of its hours.
+const MEASURE_EVERY: Duration = Duration::from_millis(500);
+
+/// Time between measurements on other machines.
+const MEASURE_RARELY: Duration = Duration::from_secs(2);
+
+/// Choices of the owner besides the resources that the machine shares.
+#[derive(Clone, Debug)]
+pub struct OwnerOptions {
+    /// Local times at which the machine is shared.
+    pub hours: Hours,
+    /// Time for which guests are frozen before they go back to their requesters.
+    pub freeze_grace: Span,
+    /// True to run guests at idle priority. They always do on a machine that shares only when idle.
+    pub has_idle_guests: bool,
+    /// True to give more slots to the members that have worked for this machine.
+    pub shares_by_credit: bool,
+}
+
+impl Default for OwnerOptions {
+    fn default() -> Self {
+        Self {
+            hours: Hours::always(),
+            freeze_grace: mesh_protocol::limits::FREEZE_GRACE,
+            has_idle_guests: true,
+            shares_by_credit: false,
+        }
+    }
+}
+
+/// State of a machine that accepts no thunks from others.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Rest {
+    /// The reason.
+    pub reason: SharingLimit,
+    /// The sign of the owner, or the hours.
+    pub detail: Option<String>,
+    /// Time at which the reason ends unless something happens, in seconds since 1970.
+    pub until_s: Option<u64>,
+    /// True if running thunks of others are frozen.
+    pub freezes: bool,
+}
+
+/// Sets the number of slots that this machine shares. Clones share one policy. Measurements end
+/// when the last handle is dropped.
+#[derive(Clone)]
+pub struct SharingController(Arc<SharingState>);
+
+struct SharingState {
+    policy: Mutex<Policy>,
+    /// Keeps decisions in order on their way to the leasing task.
+    applying: tokio::sync::Mutex<()>,
+    /// Last published reason for sharing nothing.
+    limit: watch::Sender<Option<SharingLimit>>,
+    began: Instant,
+    options: OwnerOptions,
+    pause_file: PathBuf,
+    leasing: Leasing,
+    store: Store,
+}
+
+struct Policy {
+    owner: Owner,
+    /// End of the pause, in seconds since 1970: 0 without one, and `u64::MAX` if it has no end.
+    paused_until_s: u64,
+    treatment: Treatment,
+}
+
+impl SharingController {
+    /// Starts on the current tokio runtime, with the state that was saved in `home`.
+    pub(crate) fn start(
+        settings: SharingSettings,
+        options: OwnerOptions,
+        home: &Path,
+        leasing: Leasing,
+        store: Store,
+    ) -> Self {
+        let directory = home.join(DIRECTORY);
+        // Such files are small, and the next start tries again.
+        let _ = remove_unfinished_in(&directory);
+        leasing.credit().open(home);
+        let pause_file = directory.join(PAUSE_FILE);
+        let is_watchful = settings.only_when_idle || options.hours != Hours::always();
+        let policy = Policy {
+            owner: Owner::new(settings).with_grace(options.freeze_grace),
+            paused_until_s: read_pause(&pause_file),
+            treatment: Treatment::Run,
+        };
+        let controller = Self(Arc::new(SharingState {
+            policy: Mutex::new(policy),
+            applying: tokio::sync::Mutex::default(),
+            limit: watch::Sender::new(None),
+            began: Instant::now(),
+            options,
+            pause_file,
+            leasing,
+            store,
+        }));
+        // Before a saved job asks for its slots.
+        controller.decide();
+        let watched = Arc::downgrade(&controller.0);
+        tokio::spawn(async move {
+            let mut monitor = settings.only_when_idle.then(Monitor::new);
+            while let Some(controller) = watched.upgrade().map(Self) {
+                controller.measure(monitor.as_mut());
+                controller.apply().await;
+                drop(controller);
+                tokio::time::sleep(if is_watchful { MEASURE_EVERY } else { MEASURE_RARELY }).await;
+            }
+        });
+        controller
+    }
+
+    /// Pauses sharing, or resumes it.
+    pub async fn pause(&self, paused: bool) {
+        if let Err(error) = self.pause_for(if paused { Span::MAX } else { Span::ZERO }).await {
+            tracing::warn!(%error, "cannot save the pause");
+        }
+    }
+
+    /// Pauses sharing for this time from now on; [`Span::MAX`] has no end. After an error, the change
+    /// holds only until the node ends.
+    pub async fn pause_for(&self, time: Span) -> io::Result<()> {
+        let until_s = match time {
+            Span::ZERO => 0,
+            Span::MAX => u64::MAX,
+            time => now_s() + time.s(),
+        };
+        self.0.policy.lock().paused_until_s = until_s;
+        self.apply().await;
+        in_place(|| write_pause(&self.0.pause_file, until_s))
+    }
+
+    /// Returns the number of cores that the machine shares now.
+    pub(crate) fn shared_slots(&self) -> u32 {
+        self.0.policy.lock().owner.shared_slots().0
+    }
+
+    /// Returns the reason why the machine shares nothing now, or `None` if it shares.
+    pub fn reason(&self) -> Option<SharingLimit> {
+        self.0.policy.lock().owner.shared_slots().1
+    }
+
+    /// Returns the reason with its details.
+    pub fn rest(&self) -> Option<Rest> {
+        let (policy, hours) = (self.0.policy.lock(), &self.0.options.hours);
+        let reason = policy.owner.shared_slots().1?;
+        let (activity, quiet) = policy.owner.waits_for(self.now());
+        let (detail, until_s) = match reason {
+            SharingLimit::Paused => (None, Some(policy.paused_until_s).filter(|it| *it < u64::MAX)),
+            SharingLimit::OutsideHours => {
+                let wait_s = 60 * u64::from(hours.wait_minutes(week::minute(now_s())));
+                (Some(hours.to_string()), Some(now_s() / 60 * 60 + wait_s))
+            }
+            SharingLimit::InUse | SharingLimit::OnBattery | SharingLimit::LowMemory => {
+                let activity = activity.filter(|_| reason == SharingLimit::InUse);
+                (activity.map(|it| it.to_string()), quiet.map(|left| now_s() + left.s()))
+            }
+            SharingLimit::DiskFull | SharingLimit::NoIsolation => (None, None),
+        };
+        Some(Rest { reason, detail, until_s, freezes: policy.treatment != Treatment::Run })
+    }
+
+    /// Waits until the reason differs from `known`, and returns it. Cancel-safe.
+    pub async fn reason_other_than(&self, known: Option<SharingLimit>) -> Option<SharingLimit> {
+        let mut limit = self.0.limit.subscribe();
+        // `self` owns the sender, so the channel stays open.
+        limit.wait_for(|reason| *reason != known).await.map_or(known, |reason| *reason)
+    }
+
+    fn measure(&self, monitor: Option<&mut Monitor>) {
+        let load = monitor.and_then(|monitor| {
+            monitor.set_urgent(self.0.leasing.has_guests());
+            in_place(|| monitor.look())
+        });
+        let is_full = in_place(|| self.0.store.is_disk_low());
+        let mut policy = self.0.policy.lock();
+        load.into_iter().for_each(|load| policy.owner.update_load(self.now(), load));
+        // Not each time, because a collection lists the whole store.
+        if policy.owner.update_disk(is_full) {
+            self.0.store.collect_in_background();
+        }
+    }
+
+    /// Passes the time to the policy, and returns its decisions.
+    fn decide(&self) -> (u32, Option<SharingLimit>, Treatment) {
+        let hours = &self.0.options.hours;
+        let is_within = *hours == Hours::always() || hours.wait_minutes(week::minute(now_s())) == 0;
+        let policy = &mut *self.0.policy.lock();
+        policy.owner.pause(now_s() < policy.paused_until_s);
+        policy.owner.update_hours(is_within);
+        policy.treatment = policy.owner.treat_guests(self.now());
+        let (slots, reason) = policy.owner.shared_slots();
+        (slots, reason, policy.treatment)
+    }
+
+    async fn apply(&self) {
+        let (_applying, leasing) = (self.0.applying.lock().await, &self.0.leasing);
+        let (slots, reason, treatment) = self.decide();
+        leasing.set_shared_slots(slots).await;
+        leasing.treat_guests(treatment).await;
+        if self.0.options.shares_by_credit {
+            leasing.set_weights(leasing.credit().ledger().weights(now_s())).await;
+        }
+        if self.0.limit.send_if_modified(|limit| std::mem::replace(limit, reason) != reason) {
+            match reason {
+                Some(reason) => tracing::info!(%reason, "sharing paused"),
+                None => tracing::info!(slots, "sharing resumed"),
+            }
+        }
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO + self.0.began.elapsed().into()
+    }
+}
+
+/// Returns the end of the saved pause. A file without a valid end pauses until `mesh resume`.
+fn read_pause(path: &Path) -> u64 {
+    match files::read(path, 64) {
+        Ok(text) => String::from_utf8_lossy(&text).trim().parse().unwrap_or(u64::MAX),
+        Err(_) if path.exists() => u64::MAX,
+        Err(_) => 0,
+    }
+}
+
+fn write_pause(path: &Path, until_s: u64) -> io::Result<()> {
+    match until_s {
+        0 if path.exists() => std::fs::remove_file(path),
+        0 => Ok(()),
+        u64::MAX => write_private(path, b"", Replace::Always),
+        _ => write_private(path, format!("{until_s}\n").as_bytes(), Replace::Always),
+    }
+}

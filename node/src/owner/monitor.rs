@@ -1,0 +1,235 @@
+//! Measures the owner's use of this machine: load, memory, battery, terminals and the desktop.
+
+use std::collections::VecDeque;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use mesh_protocol::sched::sharing::{Activity, MachineLoad};
+use mesh_protocol::time::Span;
+
+use super::desktop::Desktop;
+
+/// Time over which load and stalls are averaged, so that a brief burst does not count.
+const WINDOW: Duration = Duration::from_secs(2);
+
+/// Share of the time in which a process waits for memory from which the machine lacks it, in thousandths.
+const STALLED_PERMILLE: u64 = 200;
+
+/// Share of available memory below which the machine lacks it, in thousandths.
+const AVAILABLE_PERMILLE: u64 = 50;
+
+/// Processor time of processes with normal priority, in clock ticks. Guests run at lower priority
+/// (`nice`), and so do not count.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Ticks(u64);
+
+/// Counters of the kernel at one time.
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    at: Instant,
+    all: Ticks,
+    /// The node's part of them, which it spends on the transfers of guests.
+    own: Ticks,
+    stalled: Span,
+}
+
+/// Measures the load of the machine.
+#[derive(Debug)]
+pub struct Monitor {
+    /// Samples of the last [`WINDOW`], and one before.
+    samples: VecDeque<Sample>,
+    ticks_per_second: u64,
+    terminals: Terminals,
+    desktop: Desktop,
+}
+
+impl Monitor {
+    /// Returns a monitor without measurements.
+    pub fn new() -> Self {
+        Self {
+            samples: VecDeque::new(),
+            ticks_per_second: rustix::param::clock_ticks_per_second().max(1),
+            terminals: Terminals::read(Path::new("/dev")),
+            desktop: Desktop::follow(),
+        }
+    }
+
+    /// Asks the desktop more often, or less.
+    pub(super) fn set_urgent(&self, is_urgent: bool) {
+        self.desktop.set_urgent(is_urgent);
+    }
+
+    /// Returns the recent load; `None` for the first measurement, and if `/proc/stat` cannot be read.
+    pub fn look(&mut self) -> Option<MachineLoad> {
+        let read = |path| fs::read_to_string(path).unwrap_or_default();
+        let now = Sample {
+            at: Instant::now(),
+            all: ticks(&read("/proc/stat"))?,
+            own: own_ticks(&read("/proc/self/stat")).unwrap_or(Ticks(0)),
+            stalled: stalled(&read("/proc/pressure/memory")).unwrap_or_default(),
+        };
+        while self.samples.get(1).is_some_and(|second| now.at - second.at >= WINDOW) {
+            self.samples.pop_front();
+        }
+        let then = self.samples.front().copied();
+        self.samples.push_back(now);
+        let then = then?;
+        let ticks = now.all.0.saturating_sub(then.all.0 + now.own.0.saturating_sub(then.own.0));
+        let spent = Span::from_s(ticks) / self.ticks_per_second;
+        let passed = (now.at - then.at).into();
+        let before = std::mem::replace(&mut self.terminals, Terminals::read(Path::new("/dev")));
+        Some(MachineLoad {
+            others_permille: u32::try_from(spent.permille_of(passed)).unwrap_or(u32::MAX),
+            on_battery: is_on_battery(Path::new("/sys/class/power_supply")),
+            lacks_memory: (now.stalled - then.stalled).permille_of(passed) >= STALLED_PERMILLE
+                || available(&read("/proc/meminfo")).is_some_and(|it| it < AVAILABLE_PERMILLE),
+            activity: (self.terminals.have_input_since(&before).then_some(Activity::Terminal))
+                .or(self.desktop.is_active().then_some(Activity::Desktop)),
+        })
+    }
+}
+
+/// Times of the last input on all consoles and pseudoterminals, as w(1) reads them.
+#[derive(Debug)]
+struct Terminals(Vec<i64>);
+
+impl Terminals {
+    fn read(devices: &Path) -> Self {
+        // Desktops and getty use the first few of the 63 consoles.
+        let consoles = (1..=12).map(|number| devices.join(format!("tty{number}")));
+        let others = fs::read_dir(devices.join("pts")).into_iter().flatten().flatten();
+        // The other end of every pseudoterminal is `ptmx`, for which output counts as input.
+        let others = others.map(|entry| entry.path()).filter(|path| !path.ends_with("ptmx"));
+        Self(consoles.chain(others).filter_map(|it| Some(fs::metadata(it).ok()?.atime())).collect())
+    }
+
+    /// Compares no times with the clock, which may have been set.
+    fn have_input_since(&self, before: &Self) -> bool {
+        self.0.iter().any(|time| !before.0.contains(time))
+    }
+}
+
+/// Parses `utime` in proc_pid_stat(5).
+fn own_ticks(stat: &str) -> Option<Ticks> {
+    Some(Ticks(stat.rsplit_once(") ")?.1.split(' ').nth(11)?.parse().ok()?))
+}
+
+/// Parses the total time in which some process waited for memory (Documentation/accounting/psi.rst).
+fn stalled(pressure: &str) -> Option<Span> {
+    Some(Span::from_us(pressure.lines().next()?.rsplit_once("total=")?.1.parse().ok()?))
+}
+
+/// Returns the share of the memory that is available, in thousandths (proc_meminfo(5)).
+fn available(meminfo: &str) -> Option<u64> {
+    let kib = |name| {
+        let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
+        line.split_ascii_whitespace().next()?.parse::<u64>().ok()
+    };
+    kib("MemAvailable:")?.saturating_mul(1000).checked_div(kib("MemTotal:")?)
+}
+
+impl Default for Monitor {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+/// Parses `user` in the line `cpu` (proc_stat(5)): time of processes with normal priority in user
+/// mode. Their time in the kernel is left out, because it is counted together with that of thunks.
+fn ticks(stat: &str) -> Option<Ticks> {
+    let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
+    Some(Ticks(line.split_ascii_whitespace().next()?.parse().ok()?))
+}
+
+/// Returns true if a battery is discharging (Documentation/ABI/testing/sysfs-class-power).
+fn is_on_battery(supplies: &Path) -> bool {
+    let Ok(entries) = fs::read_dir(supplies) else { return false };
+    let has_value = |path: &Path, file: &str, value: &str| {
+        fs::read_to_string(path.join(file)).is_ok_and(|text| text.trim() == value)
+    };
+    entries.flatten().any(|entry| {
+        let path = entry.path();
+        // The batteries of mice and pens have the scope `Device`.
+        let is_peripheral = has_value(&path, "scope", "Device");
+        has_value(&path, "type", "Battery")
+            && !is_peripheral
+            && has_value(&path, "status", "Discharging")
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn normal_user_time_counts_and_nice_time_does_not() {
+        let stat = "cpu  100 999 50 4000 1 0 0 0 0 0\ncpu0 60 999 50 4000 1 0 0 0 0 0\n";
+        assert_eq!(ticks(stat), Some(Ticks(100)));
+        assert_eq!(ticks("cpu0 60\n"), None);
+        assert_eq!(ticks("cpu  x\n"), None);
+    }
+
+    #[test]
+    fn memory_and_the_time_of_the_node_are_read() {
+        let pressure = "some avg10=0.00 avg60=0.00 total=1500\nfull avg10=0.00 total=9\n";
+        assert_eq!(stalled(pressure), Some(Span::from_us(1500)));
+        assert_eq!(
+            available("MemTotal:  8000 kB\nMemFree: 1 kB\nMemAvailable: 320 kB\n"),
+            Some(40)
+        );
+        assert_eq!(own_ticks("7 (a) b) S 1 7 7 0 -1 0 10 0 0 0 42 5 0"), Some(Ticks(42)));
+        assert_eq!((stalled(""), available("")), (None, None));
+    }
+
+    #[test]
+    fn input_on_a_terminal_counts_and_its_end_does_not() {
+        let devices = tempfile::tempdir().unwrap();
+        fs::create_dir(devices.path().join("pts")).unwrap();
+        let type_at = |name: &str, seconds| {
+            let time = std::time::UNIX_EPOCH + Duration::from_secs(seconds);
+            let file = fs::File::create(devices.path().join(name)).unwrap();
+            file.set_times(fs::FileTimes::new().set_accessed(time)).unwrap();
+        };
+        let mut known = Terminals::read(devices.path());
+        let mut has_input = || {
+            let before = std::mem::replace(&mut known, Terminals::read(devices.path()));
+            known.have_input_since(&before)
+        };
+        for (name, seconds, counts) in
+            [("pts/3", 100, true), ("tty2", 50, true), ("pts/ptmx", 200, false)]
+        {
+            type_at(name, seconds);
+            assert_eq!((has_input(), has_input()), (counts, false), "{name}");
+        }
+        fs::remove_file(devices.path().join("pts/3")).unwrap();
+        assert!(!has_input());
+    }
+
+    #[test]
+    fn the_second_measurement_returns_a_load() {
+        let mut monitor = Monitor::new();
+        assert_eq!(monitor.look(), None);
+        assert!(monitor.look().is_some());
+    }
+
+    #[test]
+    fn a_discharging_battery_counts_unless_it_is_a_mouses() {
+        let directory = tempfile::tempdir().unwrap();
+        assert!(!is_on_battery(&directory.path().join("missing")));
+        let supply = |name: &str, files: &[(&str, &str)]| {
+            let supply = directory.path().join(name);
+            fs::create_dir_all(&supply).unwrap();
+            for (file, text) in files {
+                fs::write(supply.join(file), text).unwrap();
+            }
+        };
+        supply("AC", &[("type", "Mains\n"), ("online", "0\n")]);
+        supply("hid", &[("type", "Battery\n"), ("scope", "Device\n"), ("status", "Discharging\n")]);
+        supply("BAT0", &[("type", "Battery\n"), ("status", "Full\n")]);
+        assert!(!is_on_battery(directory.path()));
+        supply("BAT0", &[("status", "Discharging\n")]);
+        assert!(is_on_battery(directory.path()));
+    }
+}
