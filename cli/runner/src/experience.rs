@@ -1,6 +1,7 @@
 //! Prediction of the files that a command uses, from those that earlier ones with other items have used.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
@@ -25,6 +26,24 @@ enum Piece {
     Text(Vec<u8>),
     /// Part of the item at this position.
     Item(usize, Part),
+}
+
+/// The parts of the items of one command, which may have thousands.
+struct Texts(HashMap<Vec<u8>, Piece>);
+
+impl Texts {
+    fn of(items: &Items) -> Self {
+        let mut texts = HashMap::new();
+        for (position, item) in items.iter().enumerate() {
+            for part in PARTS {
+                let text = part.of(item).into_vec();
+                if !text.iter().all(|byte| *byte == b'.') {
+                    texts.entry(text).or_insert(Piece::Item(position, part));
+                }
+            }
+        }
+        Self(texts)
+    }
 }
 
 /// Everything that is known about the files of the commands.
@@ -62,9 +81,9 @@ impl Experience {
         if self.outputs.len() + self.rare.len() >= PATHS_MAX {
             (self.outputs, self.rare) = Default::default();
         }
-        let mut new = Vec::new();
+        let (mut new, texts) = (Vec::new(), Texts::of(items));
         for (path, used) in footprint {
-            let pattern = self.pattern(&path, items);
+            let pattern = self.pattern(&path, &texts);
             if self.common.len() + self.patterns.len() + new.len() >= PATHS_MAX {
                 break;
             }
@@ -111,7 +130,8 @@ impl Experience {
             });
         }
         let mut own = last.unwrap_or_default();
-        let is_of_item = |path: &Path| self.pattern(path, items).len() > 1;
+        let texts = LazyCell::new(|| Texts::of(items));
+        let is_of_item = |path: &Path| self.pattern(path, &texts).len() > 1;
         own.retain(|path, used| {
             self.common.get(path) != Some(used) && (*used != Use::Changed || is_of_item(path))
         });
@@ -124,28 +144,20 @@ impl Experience {
     }
 
     /// Replaces the items in a path. Outside of the working directory, only the whole path of an item counts.
-    fn pattern(&self, path: &Path, items: &Items) -> Pattern {
+    fn pattern(&self, path: &Path, Texts(texts): &Texts) -> Pattern {
         let is_near = path.starts_with(&self.directory);
-        let mut texts = Vec::new();
-        for (position, item) in items.iter().enumerate() {
-            for part in PARTS {
-                let text = part.of(item).into_vec();
-                let is_path = text.contains(&b'/');
-                if !text.iter().all(|byte| *byte == b'.') && (is_near || is_path) {
-                    texts.push((text, Piece::Item(position, part)));
-                }
-            }
-        }
-        texts.sort_by_key(|(text, _)| std::cmp::Reverse(text.len()));
         let (mut pattern, mut text) = (Vec::new(), Vec::new());
         let bytes = path.as_os_str().as_bytes();
+        let is_outside = |at: usize| !bytes.get(at).is_some_and(u8::is_ascii_alphanumeric);
+        let ends = Vec::from_iter((1..=bytes.len()).rev().filter(|end| is_outside(*end)));
         let mut at = 0;
         while at < bytes.len() {
-            let is_word = at == 0 || !bytes[at - 1].is_ascii_alphanumeric();
-            let found = texts.iter().find(|(text, _)| {
-                let end = bytes[at..].strip_prefix(&text[..]).map(<[u8]>::first);
-                is_word && matches!(end, Some(next) if !next.is_some_and(u8::is_ascii_alphanumeric))
-            });
+            let is_word = at == 0 || is_outside(at - 1);
+            let words =
+                ends.iter().take_while(|end| is_word && **end > at).map(|end| &bytes[at..*end]);
+            let found = words
+                .filter(|word| is_near || word.contains(&b'/'))
+                .find_map(|word| texts.get_key_value(word));
             match found {
                 Some((item, piece)) => {
                     pattern.push(Piece::Text(std::mem::take(&mut text)));

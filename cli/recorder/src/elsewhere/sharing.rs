@@ -88,12 +88,15 @@ impl Sharing {
     /// Adds the files that the words of a command name, and the installations of its programs.
     pub(crate) fn for_command(&self, command: &RecordedCommand, is_test: bool) -> Self {
         let mut rules = Self { directory: command.directory.clone(), ..self.clone() };
-        let mut mentions = BTreeSet::new();
+        let (mut mentions, mut next) = (BTreeSet::new(), 0);
         for word in &command.words {
             let path = command.directory.join(word);
             let (bytes, text) = (word.as_bytes(), word.to_string_lossy());
-            if !command.listed.iter().any(|item| text.contains(&*item.to_string_lossy())) {
-                rules.named.extend(path.canonicalize().ok().filter(|path| path.is_file()));
+            // There may be thousands of items, and words have them in their order.
+            let mut items = (next..command.listed.len()).chain(0..next);
+            match items.find(|at| text.contains(&*command.listed[*at].to_string_lossy())) {
+                Some(at) => next = at,
+                None => rules.named.extend(path.canonicalize().ok().filter(|path| path.is_file())),
             }
             let quoted = bytes.split(|byte| b"'\"".contains(byte)).skip(1).step_by(2);
             let parts = bytes.split(|byte| SEPARATORS.contains(byte)).chain(quoted).chain([bytes]);
