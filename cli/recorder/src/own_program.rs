@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{self, Read};
+use std::io::{self, Read, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -11,19 +11,21 @@ use mesh_frontend::{libraries_of, loaded_length, loader_of};
 /// Path of this program, even if its file has been replaced.
 pub const PATH: &str = "/proc/self/exe";
 
-/// Fields of a 64-bit ELF header that describe the sections (`e_shoff`, `e_shnum` and `e_shstrndx`; elf(5)). Nothing
+/// Size of a 64-bit ELF header.
+const HEADER_BYTES: usize = 64;
+
+/// Fields of that header that describe the sections (`e_shoff`, `e_shnum` and `e_shstrndx`; elf(5)). Nothing
 /// needs sections to run a program.
 const SECTIONS: [Range<usize>; 2] = [40..48, 60..64];
 
-/// Returns the program without debug information, which is most of it.
-pub fn stripped() -> io::Result<Vec<u8>> {
+/// Writes the program without debug information, which is most of it.
+pub fn write_stripped(to: &mut impl Write) -> io::Result<()> {
     let length = loaded_length(PATH.as_ref()).ok_or(io::ErrorKind::InvalidData)?;
-    let mut bytes = Vec::new();
-    File::open(PATH)?.take(length).read_to_end(&mut bytes)?;
-    for place in SECTIONS {
-        bytes.get_mut(place).ok_or(io::ErrorKind::InvalidData)?.fill(0);
-    }
-    Ok(bytes)
+    let (mut program, mut header) = (File::open(PATH)?.take(length), [0; HEADER_BYTES]);
+    program.read_exact(&mut header)?;
+    SECTIONS.into_iter().for_each(|place| header[place].fill(0));
+    to.write_all(&header)?;
+    io::copy(&mut program, to).map(drop)
 }
 
 /// Returns the dynamic loader; none if the program is static.

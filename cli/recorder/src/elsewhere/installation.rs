@@ -1,10 +1,9 @@
 //! The program that follows a command in a sandbox: this one, with its libraries.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use mesh_protocol::name::ValueName;
 use mesh_store::{Store, files};
@@ -64,12 +63,11 @@ fn without_debug_information(home: &Path) -> io::Result<PathBuf> {
     if path.exists() {
         return Ok(path);
     }
-    let bytes = own_program::stripped()?;
     // Other versions.
     let _ = fs::remove_dir_all(&directory);
     files::create_private_directory(&directory)?;
     let mut file = tempfile::NamedTempFile::new_in(&directory)?;
-    file.write_all(&bytes)?;
+    own_program::write_stripped(file.as_file_mut())?;
     file.persist(&path).map_err(|error| error.error)?;
     Ok(path)
 }

@@ -116,7 +116,9 @@ fn configuration(layer: Digest) -> Value {
 
 /// Returns this program, with its loader and libraries unless it is static.
 fn program_files() -> io::Result<Files> {
-    let mut files = Files::from([(PROGRAM[1..].into(), own_program::stripped()?)]);
+    let mut program = Vec::new();
+    own_program::write_stripped(&mut program)?;
+    let mut files = Files::from([(PROGRAM[1..].into(), program)]);
     for path in own_program::libraries()?.into_values().chain(own_program::loader()) {
         files.insert(path.iter().skip(1).collect(), fs::read(&path)?);
     }
