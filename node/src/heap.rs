@@ -16,19 +16,12 @@ const LARGE_BYTES: libc::c_int = 2 * 1024 * 1024;
 /// Number of heaps that all threads share. Few of them allocate at the same time.
 const HEAPS: libc::c_int = 2;
 
-/// Limits the number of heaps. By default there are eight for each core, and each keeps its free space.
-#[allow(unsafe_code)]
-pub fn limit_heaps(count: libc::c_int) {
-    // SAFETY: mallopt(3) only sets a number, under the allocator's lock.
-    unsafe { libc::mallopt(libc::M_ARENA_MAX, count) };
-}
-
 /// Tunes the allocator, and then returns its free pages at intervals until the runtime ends.
 #[allow(unsafe_code)]
-pub(crate) async fn return_freed_memory() {
-    limit_heaps(HEAPS);
+pub async fn return_freed_memory() {
     // SAFETY: mallopt(3) only sets numbers, under the allocator's lock.
     unsafe {
+        libc::mallopt(libc::M_ARENA_MAX, HEAPS);
         libc::mallopt(libc::M_MMAP_THRESHOLD, LARGE_BYTES);
         libc::mallopt(libc::M_TRIM_THRESHOLD, LARGE_BYTES);
     }

@@ -171,7 +171,7 @@ impl Dispatcher {
         *updated = Some(Instant::now());
         self.tell(Input::Slots(workers::width(&self.home)));
         let left = left();
-        (elsewhere.report_backlog)(self.look(|machine| machine.backlog(left)));
+        elsewhere.drivers.report_backlog(self.look(|machine| machine.backlog(left)));
     }
 
     /// Returns true if other members may run commands.

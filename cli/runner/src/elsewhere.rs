@@ -5,11 +5,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use mesh_node::control::{Answerer, BuildSession};
-use mesh_node::driver::{Driver, Progress, Watcher};
+use mesh_node::control::Answerer;
+use mesh_node::driver::{Progress, Watcher};
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::offload::{CommandId, Input, Return};
 use mesh_recorder::{
     BuildError, OnlyHere, Prediction, RecordOptions, RecordedCommand, RecordedEnd, Recorder,
@@ -20,6 +19,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::dispatcher::DispatchOptions;
+use crate::drivers::{Drivers, Opener};
 use crate::event::{Event, Observer};
 use crate::workers;
 
@@ -30,9 +30,8 @@ const ID_DIGITS: usize = 16;
 pub(crate) struct Elsewhere {
     store: Store,
     home: PathBuf,
-    driver: Driver,
+    pub(crate) drivers: Drivers,
     pub(crate) planner: RemotePlanner,
-    pub(crate) report_backlog: Box<dyn Fn(Backlog) + Send + Sync>,
     observer: Observer,
     offers: Arc<Mutex<BTreeMap<ThunkName, Holders>>>,
     names: Mutex<BTreeMap<PeerId, String>>,
@@ -65,24 +64,21 @@ impl Elsewhere {
     pub(crate) async fn open(
         store: &Store,
         options: &DispatchOptions,
-        tell: impl Fn(Input) + Send + 'static,
+        tell: impl Fn(Input) + Clone + Send + Sync + 'static,
     ) -> Option<Self> {
         let DispatchOptions { home, directory, shared, rule, prefer, observer, .. } = options;
-        let session = BuildSession::open(home).await.ok()??;
-        let session = prefer.iter().fold(session, |session, peer| session.preferring(*peer));
+        let offers = Arc::default();
+        let watched = Arc::clone(&offers);
+        let watcher = Box::new(move || watcher(Arc::clone(&watched), tell.clone()));
+        let opener = Opener { store: store.clone(), home: home.clone(), prefer: *prefer, watcher };
+        let drivers = Drivers::open(opener).await?;
         let planner =
             RemotePlanner::new(store.clone(), home, directory, shared, Arc::clone(rule)).ok()?;
-        let offers = Arc::default();
         Some(Self {
             store: store.clone(),
             home: home.clone(),
             planner,
-            report_backlog: Box::new(session.backlog_reporter()),
-            driver: Driver::start_elsewhere(
-                store.clone(),
-                session,
-                watcher(Arc::clone(&offers), tell),
-            ),
+            drivers,
             observer: Arc::clone(observer),
             offers,
             names: Mutex::default(),
@@ -92,7 +88,7 @@ impl Elsewhere {
 
     /// Ends all commands that other members run.
     pub(crate) async fn stop(&self) {
-        self.driver.cancel("it was interrupted").await;
+        self.drivers.cancel("it was interrupted").await;
     }
 
     /// Runs a command on another member, and makes its changes here.
@@ -147,17 +143,18 @@ impl Elsewhere {
         self.offers
             .lock()
             .insert(name, Holders { id: offer.id, leased: Vec::new(), started: None });
-        self.driver.add(name, Arc::clone(&command.thunk)).await;
+        let session = self.drivers.session_for(&command.thunk).await;
+        session.driver.add(name, Arc::clone(&command.thunk)).await;
         let withdraw = async {
             loop {
                 offer.withdrawal.notified().await;
-                self.driver.withdraw(name).await;
+                session.driver.withdraw(name).await;
             }
         };
         let answer = tokio::select! {
             // A withdrawal has no effect before the demand.
             biased;
-            answer = self.driver.demand(output) => answer.map_err(|error| error.reason.to_string()),
+            answer = session.driver.demand(output) => answer.map_err(|error| error.reason.to_string()),
             Err(error) = answerer.serve(|query| command.answer(query)) => Err(error.to_string()),
             never = withdraw => never,
         };

@@ -11,6 +11,7 @@
 
 mod deferring;
 mod dispatcher;
+mod drivers;
 mod elsewhere;
 mod event;
 mod experience;

@@ -18,9 +18,6 @@ use crate::item::Items;
 /// Exit status that a shell reports for signal 0.
 const SIGNALLED: u8 = 128;
 
-/// Number of heaps for the five threads of each command that runs here.
-const HEAPS: i32 = 16;
-
 /// A command to run.
 pub struct Task<T> {
     /// Data by which the caller knows it.
@@ -65,7 +62,8 @@ pub struct Runner<T> {
 impl<T: Send + 'static> Runner<T> {
     /// Creates a runner. From now on, SIGINT and SIGTERM halt it instead of ending this process.
     pub async fn open(store: &Store, options: DispatchOptions) -> Result<Self, BuildError> {
-        mesh_node::heap::limit_heaps(HEAPS);
+        // Each command has several threads, and each of these would keep free space in a heap of its own.
+        tokio::spawn(mesh_node::heap::return_freed_memory());
         let listen = |kind| signal(kind).map_err(BuildError::io("listening to signals"));
         Ok(Self {
             recorder: crate::recorder(store, &options.home, &options.rule),

@@ -3,15 +3,23 @@
 use std::convert::Infallible;
 use std::io;
 use std::path::Path;
+use std::time::Duration;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::time::Span;
 use tokio::net::UnixStream;
+use tokio::sync::Semaphore;
 
 use super::session::connect;
 use super::{AskError, Request};
 use crate::frame;
+
+/// Turns to answer. The first queries of a whole team arrive together, and each answer takes several MiB for a moment.
+static TURNS: Semaphore = Semaphore::const_new(2);
+
+/// Time after which a query is answered out of turn. Others may be hashing large files.
+const TURN_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Receiver of the queries of one thunk, on whichever members it runs.
 pub struct Answerer(UnixStream);
@@ -28,6 +36,7 @@ impl Answerer {
         mut answer: impl FnMut(&[u8]) -> Vec<u8>,
     ) -> io::Result<Infallible> {
         while let Some(query) = frame::read(&mut self.0, limits::QUERY_BYTES, Span::MAX).await? {
+            let _turn = tokio::time::timeout(TURN_PATIENCE, TURNS.acquire()).await;
             frame::send(&mut self.0, &answer(&query), Span::MAX).await?;
         }
         Err(io::Error::other("this machine's node has stopped"))

@@ -23,15 +23,14 @@ use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::thunk::Reduction;
 use parking_lot::RwLock;
 
-use self::index::{Change, Index, IndexError, MemoryIndex, SledIndex, Table};
+use self::index::{Change, Index, IndexError, MemoryIndex, RecentIndex, SledIndex, Table};
 use self::log::record::{self, Kind, Record};
 use self::log::{CompactedRecord, Location, Log, LogEvent};
 use crate::store::error::{Context, StoreError};
 use crate::store::layout::Layout;
 use crate::store::notice::{Notice, Notices, RebuildReason};
-use crate::sys::files;
 use crate::sys::lock::{self, SharedLock};
-use crate::sys::{self, Temporary};
+use crate::sys::{self, Temporary, files};
 
 /// Key in [`Table::Meta`]: generation and position of the log that the index reflects.
 const POSITION: &[u8] = b"log";
@@ -69,6 +68,8 @@ struct MemoState {
     index: Option<Arc<dyn Index>>,
     /// Lock on the index on disk, if this process owns it.
     ownership: Option<File>,
+    /// An index in memory needs only the latest reductions.
+    is_recent: bool,
 }
 
 #[derive(Debug)]
@@ -101,8 +102,13 @@ impl Memo {
         if ownership.is_some() {
             files.drop_if_unsafe(&notices)?;
         }
-        let state = RwLock::new(MemoState { log, index: None, ownership });
+        let state = RwLock::new(MemoState { log, index: None, ownership, is_recent: false });
         Ok(Self { state, lock, notices, files })
+    }
+
+    /// Bounds the index, if this process will have it in memory.
+    pub(crate) fn find_only_recent(&self) {
+        self.state.write().is_recent = true;
     }
 
     /// Reads records that other processes appended.
@@ -160,8 +166,10 @@ impl Memo {
     }
 
     fn open_index(&self, state: &mut MemoState) -> Result<Arc<dyn Index>, StoreError> {
-        if state.ownership.is_none() {
-            return Ok(Arc::new(MemoryIndex::default()));
+        match (&state.ownership, state.is_recent) {
+            (None, true) => return Ok(Arc::new(RecentIndex::default())),
+            (None, false) => return Ok(Arc::new(MemoryIndex::default())),
+            (Some(_), _) => {}
         }
         // The index is open now: the missing file shows this to other processes.
         sys::remove(&self.files.clean)?;
@@ -189,7 +197,9 @@ impl Memo {
     /// Replaces an index that failed by one in memory. Nothing marks the old one as closed, so its
     /// next owner deletes it.
     fn replace_index(&self, state: &mut MemoState, error: &IndexError) -> Result<(), StoreError> {
-        self.notices.push(Notice::IndexRebuilt(RebuildReason::Failed(error.to_string())));
+        if !std::mem::take(&mut state.is_recent) || state.ownership.is_some() {
+            self.notices.push(Notice::IndexRebuilt(RebuildReason::Failed(error.to_string())));
+        }
         let index: Arc<dyn Index> = Arc::new(MemoryIndex::default());
         state.index = Some(Arc::clone(&index));
         state.log.rewind();

@@ -18,6 +18,8 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::thunk::Reduction;
 
+use self::layout::Layout;
+use self::notice::Notices;
 use crate::blob::Blobs;
 use crate::durability::commit::{Committer, Parts};
 use crate::durability::mark::DurableMark;
@@ -30,9 +32,6 @@ use crate::memo::log::record::Kind;
 use crate::memo::recorded::Recorded;
 use crate::sys::{self, open_files};
 use crate::{ExportOptions, Notice, ObjectReader, ReceiveResult, StoreError, StoreOptions};
-
-use self::layout::Layout;
-use self::notice::Notices;
 
 /// A handle to an open store. Clones share it, and dropping the last one commits and closes it.
 #[derive(Clone, Debug)]
@@ -266,6 +265,12 @@ impl Store {
     /// another member has a result.
     pub fn is_forgotten(&self, thunk: ThunkName) -> Result<bool, StoreError> {
         self.0.memo.is_forgotten(thunk)
+    }
+
+    /// Lets this process miss all but the latest reductions, so that its memory does not grow with the memo. Has an
+    /// effect only before the first look-up.
+    pub fn find_only_recent(&self) {
+        self.0.memo.find_only_recent();
     }
 
     /// Revokes the reduction of a thunk. A later one is valid again.

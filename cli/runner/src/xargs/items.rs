@@ -8,6 +8,7 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use mesh_protocol::typed::text::MARKS;
 use mesh_recorder::{BuildError, ErrorKind};
 use regex::bytes::Regex;
+use rustix::process::{Resource, getrlimit};
 
 use super::spool::Spool;
 use super::template::Template;
@@ -23,8 +24,9 @@ const LINE_BYTES_MAX: u64 = 4 << 20;
 /// Maximum size of a command that is filled with items. The text for a shell is a single argument.
 const COMMAND_BYTES_MAX: usize = 120 << 10;
 
-/// Number of items that filled commands may have together, and the number that each may have in any case.
-const FILLING_ITEMS: (usize, usize) = (32_768, 256);
+/// Number of items that filled commands may have together, and the number that each may have in any case. On its way to
+/// another member, an item needs about 1 KiB.
+const FILLING_ITEMS: (usize, usize) = (8192, 64);
 
 /// Items in groups, read when they are needed.
 pub(super) type Records = Box<dyn Iterator<Item = Result<Items, BuildError>> + Send>;
@@ -249,9 +251,11 @@ impl Size {
             return Box::new(records.map(|record| record.map(|_| Items::new())));
         }
         if !self.fills {
+            let room = arguments_bytes_max();
             return Box::new(from_fn(move || {
-                let taken: Result<Vec<Items>, _> = records.by_ref().take(self.count).collect();
-                taken.map(|taken| (!taken.is_empty()).then(|| taken.concat())).transpose()
+                let mut taken = records.by_ref().take(self.count).peekable();
+                taken.peek()?;
+                Some(joined(taken, if self.count > 1 { room } else { usize::MAX }))
             }));
         }
         let (template, mut records) = (template.clone(), records.peekable());
@@ -276,6 +280,30 @@ impl Size {
         });
         Box::new(filled.flatten())
     }
+}
+
+/// Returns the space that Linux has for the arguments of a program, and their addresses (execve(2)).
+fn arguments_bytes_max() -> usize {
+    let stack = getrlimit(Resource::Stack).current.unwrap_or(u64::MAX);
+    (stack / 4).clamp(128 << 10, 6 << 20) as usize
+}
+
+/// Joins records, unless they are larger than `room`.
+fn joined(
+    records: impl Iterator<Item = Result<Items, BuildError>>,
+    mut room: usize,
+) -> Result<Items, BuildError> {
+    let mut items = Items::new();
+    for record in records {
+        let record = record?;
+        let bytes = record.iter().map(|item| item.len() + 1 + size_of::<usize>()).sum();
+        room = room.checked_sub(bytes).ok_or_else(|| {
+            let text = format!("no more than {} of these items fit into a command", items.len());
+            refused(ErrorKind::Data, text, "-X gives each command as many as fit")
+        })?;
+        items.extend(record);
+    }
+    Ok(items)
 }
 
 #[cfg(test)]
@@ -320,6 +348,13 @@ mod tests {
         let endless = || (ListContent::Bytes(stream(std::io::repeat(b'\n'))), false);
         assert!(records([endless(), (words("1 2"), false)]).take(3).eq(["1", "2", "1"]));
         assert_eq!(records([endless(), (words(""), false)]).next(), None);
+    }
+
+    #[test]
+    fn items_that_fit_into_no_command_are_refused_early() {
+        let endless = || std::iter::repeat_with(|| Ok(vec![OsString::from("a")]));
+        assert_eq!(joined(endless().take(10), 100).unwrap().len(), 10);
+        assert!(joined(endless(), 100).unwrap_err().to_string().contains("no more than 10 of"));
     }
 
     #[test]

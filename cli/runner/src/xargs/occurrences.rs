@@ -6,8 +6,8 @@ use mesh_protocol::name::Digest;
 
 use super::spool::Spool;
 
-/// Number of chains. Their heads take at most 4 MiB, and a look-up reads one entry for each million commands.
-const CHAINS: usize = 1 << 20;
+/// Number of chains. Their heads take at most 1 MiB, and a look-up reads four entries for each million commands.
+const CHAINS: usize = 1 << 18;
 
 /// Size of an entry: a count, the number of the next entry, and a hash.
 const ENTRY_BYTES: usize = 8 + 4 + 32;

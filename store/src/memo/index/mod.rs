@@ -2,13 +2,14 @@
 //!
 //! An [`Index`] stores small values with small keys in a few tables. Its contract, which the tests
 //! below check for every implementation:
-//! - Every later call, from any thread, sees applied changes.
+//! - Every later call, from any thread, sees applied changes. Only a [`RecentIndex`] loses some.
 //! - Nothing is guaranteed after a failed call, a killed process or a power failure. The store
 //!   drops the index then.
 //!
 //! Non-goals: sharing an index between processes, transactions across calls, large values.
 
 mod memory;
+mod recent;
 mod sled;
 
 use std::fmt::Debug;
@@ -16,6 +17,7 @@ use std::fmt::Debug;
 use thiserror::Error;
 
 pub(crate) use self::memory::MemoryIndex;
+pub(crate) use self::recent::RecentIndex;
 pub(crate) use self::sled::SledIndex;
 
 /// Tables of the index.
