@@ -179,6 +179,9 @@ fn a_member_at_another_path_reuses_commands_that_do_not_depend_on_it() {
     for script in ["cat ../beside", "cat in"] {
         assert_ne!(alice.run(script).1.stdout, robert.run(script).1.stdout);
     }
+    assert!(alice.run("echo ${USER}").1.stderr.contains("the command gets no USER: [team]"));
+    alice.write("list", "exit 77\n");
+    assert!(alice.mesh("test lines list").stderr.contains("fixes the environment"));
     let words = ["run", "--", "sh", "-c", "echo $WANTED"];
     alice.mesh_with(&words, &[("WANTED", "a")]).ok();
     assert_eq!(robert.mesh_with(&words, &[("WANTED", "b")]).ok(), "b");

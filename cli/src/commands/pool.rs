@@ -1,8 +1,10 @@
 //! The places at which `mesh run`, `mesh xargs` and `mesh test` run commands, from arguments and settings.
 
+use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 
+use mesh_protocol::disclosure::{Environment, Rule};
 use mesh_runner::{DispatchOptions, OffloadPolicy, Reach};
 
 use super::members;
@@ -12,6 +14,27 @@ use crate::error::CliError;
 use crate::ui::journal::Journal;
 use crate::ui::report::check_destinations;
 use crate::ui::stderr;
+
+/// Explanation for a user whose variables may be missing.
+pub(super) const FIXED_ENVIRONMENT: &str =
+    "[team] in .mesh.toml fixes the environment; team.env and --env NAME pass a variable on";
+
+/// Makes an environment that of a command. Warns if its words use a variable that the project withholds.
+pub(super) fn prepare(rule: &Rule, environment: &mut Environment, words: &[OsString]) {
+    let names = Vec::from_iter(environment.keys().filter(|_| rule.team.is_some()).cloned());
+    rule.prepare(environment);
+    let used = words.iter().filter_map(|word| word.to_str()).flat_map(|it| it.split('$').skip(1));
+    let is_of_name = |it: char| it.is_ascii_alphanumeric() || it == '_';
+    let mut used =
+        used.filter_map(|it| it.trim_start_matches('{').split(|it| !is_of_name(it)).next());
+    // Each shell sets `PWD` anew.
+    let is_withheld = |name: &&str| {
+        *name != "PWD" && names.iter().any(|it| it == name && !environment.contains_key(it))
+    };
+    if let Some(name) = used.find(is_withheld) {
+        stderr::write_line(format_args!("mesh: the command gets no {name}: {FIXED_ENVIRONMENT}"));
+    }
+}
 
 /// Returns the options of a runner for commands in `directory`, and the journal that receives its events.
 pub(super) fn options(

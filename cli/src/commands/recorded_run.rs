@@ -25,7 +25,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         true => settings.send.rule(&args.variables())?,
         false => settings.send.watched_rule(&args.variables(), settings.local.value)?,
     });
-    rule.prepare(&mut command.environment);
+    super::pool::prepare(&rule, &mut command.environment, &command.words);
     let options = RecordOptions {
         is_new: args.no_memo,
         has_network: args.network,

@@ -41,6 +41,10 @@ pub(crate) fn run(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<
 
 fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, CliError> {
     let is_resumed = matches!(stage, Stage::Resume(..));
+    if matches!(stage, Stage::Whole) {
+        // Each command on another member leaves a reduction. Its result is remembered without that.
+        store.find_only_recent();
+    }
     let xargs = Xargs::new(options_of(args, is_resumed)?)?;
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
     let (mut options, journal) = super::pool::options(&directory, &args.pool)?;
@@ -59,7 +63,7 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     }
     let log = args.joblog.as_deref().map(|path| job_log(path, args, is_resumed)).transpose()?;
     let mut model = RecordedCommand::new(Vec::new(), directory);
-    options.rule.prepare(&mut model.environment);
+    super::pool::prepare(&options.rule, &mut model.environment, &args.command);
     let runtime = runtime::start()?;
     let mut runner = runtime.block_on(Runner::open(store, options))?;
     let verbosity = if args.quiet && !args.bar { Verbosity::Quiet } else { Verbosity::Normal };

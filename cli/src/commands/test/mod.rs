@@ -15,6 +15,7 @@ use super::runtime;
 use crate::args::TestArgs;
 use crate::error::CliError;
 use crate::exit;
+use crate::ui::stderr;
 
 /// Exit status of a program that SIGPIPE has ended.
 const BROKEN_PIPE: u8 = exit::SIGNALLED + 13;
@@ -41,16 +42,22 @@ fn run_suites(
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
     let (places, journal) = super::pool::options(&directory, &args.pool)?;
     let (options, mut printed) = (options_of(args), Ok(()));
+    let (is_fixed, mut have_passed) = (places.rule.team.is_some(), true);
     let ended =
         runtime::start()?.block_on(test::run(store, &options, places, stage, &mut |event| {
             if let TestEvent::Concluded(result) = &event {
                 journal.count_test(result.cached, result.worker.is_some());
+                have_passed &= result.verdict == test::Verdict::Passed;
             }
             printed = report.render(event);
             if printed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         }));
     if report.is_closed && !args.quiet {
         journal.explain_returns();
+        // A test may have been skipped, or have failed, for lack of a variable.
+        if is_fixed && !have_passed {
+            stderr::write_line(format_args!("mesh: {}", super::pool::FIXED_ENVIRONMENT));
+        }
     }
     journal.finish(store, args.pool.report.as_deref())?;
     match ended {
