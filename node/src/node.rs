@@ -34,7 +34,7 @@ use thiserror::Error;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
-use crate::leasing::{Leasing, LeasingParts, Signer, Verifier};
+use crate::leasing::{Leasing, LeasingParts, Oversight, Signer, Verifier};
 use crate::net::identity::{Ed25519, Key};
 use crate::net::membership::Membership;
 use crate::net::swarm::{self, StartError, Started, SwarmConfig, SwarmHandle};
@@ -205,6 +205,7 @@ impl Node {
         let engine = options.start_engine(store.clone())?;
         let platform = Platform::host().ok_or(NodeError::Platform)?;
         let key = membership.key().clone();
+        let standing = membership.standing_file();
         let profile = Profile {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             // The protocol has no weaker level. A node without an engine claims nothing.
@@ -234,7 +235,7 @@ impl Node {
             registry: Arc::new(SwarmRegistry(handle.clone())),
             seed: seed(own),
         });
-        let leasing = Leasing::start(LeasingParts {
+        let parts = LeasingParts {
             store: store.clone(),
             engine: Arc::new(engine),
             network: Arc::clone(&network),
@@ -255,7 +256,9 @@ impl Node {
             seed: chance(),
             check_permille: options.check_permille,
             watcher: Box::new(log),
-        });
+        };
+        let leasing =
+            Leasing::start_with(parts, Some(Oversight { swarm: handle.clone(), file: standing }));
         let settings = SharingSettings {
             slots: options.slots,
             only_when_idle: options.only_when_idle,
@@ -379,7 +382,7 @@ impl Node {
                 self.on_stream(peer, service, stream).await
             }
             NetworkEvent::Gossip { from, topic: Topic::Offers, .. } => {
-                if self.swarm.has_roles(self.own, Roles::WORKER)
+                if self.swarm.roles(self.own).is_some_and(Roles::can_work)
                     && self.swarm.has_roles(from, Roles::SUBMITTER)
                 {
                     self.leasing.deliver(event).await;
@@ -417,15 +420,26 @@ impl Node {
         service: Service,
         stream: BoxStream,
     ) -> Option<NodeEvent> {
+        // One look at the role decides, because a volunteer may be excluded at any moment.
+        let grant = self.swarm.grant_of(peer)?;
         match service {
+            Service::Transfer if grant.roles == Roles::VOLUNTEER => {
+                self.transfers.serve_volunteer(peer, stream);
+                None
+            }
             Service::Claim | Service::Queries => {
-                if !(self.swarm.has_roles(self.own, Roles::SUBMITTER)
-                    && self.swarm.has_roles(peer, Roles::WORKER))
-                {
+                if !(self.swarm.has_roles(self.own, Roles::SUBMITTER) && grant.roles.can_work()) {
                     tracing::debug!(%peer, ?service, "declined");
                     return Some(NodeEvent::Declined(peer, service));
                 }
-                self.leasing.deliver(NetworkEvent::Incoming { peer, service, stream }).await;
+                match service {
+                    Service::Claim => self.leasing.serve_claim(grant, stream).await,
+                    _ => drop(
+                        self.leasing
+                            .deliver(NetworkEvent::Incoming { peer, service, stream })
+                            .await,
+                    ),
+                }
                 None
             }
             Service::Transfer => {

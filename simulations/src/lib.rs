@@ -104,4 +104,5 @@ pub mod platform;
 pub mod policy;
 pub mod report;
 pub mod simulation;
+pub mod volunteers;
 pub mod workload;

@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 
 use mesh_node::control::BuildSession;
 use mesh_node::driver::{Driver, Watcher};
+use mesh_protocol::disclosure::Audience;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::thunk::Thunk;
@@ -32,12 +33,13 @@ pub(crate) struct Opener {
     pub(crate) store: Store,
     pub(crate) home: PathBuf,
     pub(crate) prefer: Option<PeerId>,
+    pub(crate) audience: Audience,
     pub(crate) watcher: Box<dyn Fn() -> Watcher + Send + Sync>,
 }
 
 impl Opener {
     async fn open(&self) -> Option<Arc<Session>> {
-        let session = BuildSession::open(&self.home).await.ok()??;
+        let session = BuildSession::open_for(&self.home, &self.audience).await.ok()??;
         let session = self.prefer.iter().fold(session, |session, peer| session.preferring(*peer));
         let report_backlog = Box::new(session.backlog_reporter());
         let driver = Driver::start_elsewhere(self.store.clone(), session, (self.watcher)());

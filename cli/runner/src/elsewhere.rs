@@ -70,7 +70,13 @@ impl Elsewhere {
         let offers = Arc::default();
         let watched = Arc::clone(&offers);
         let watcher = Box::new(move || watcher(Arc::clone(&watched), tell.clone()));
-        let opener = Opener { store: store.clone(), home: home.clone(), prefer: *prefer, watcher };
+        let opener = Opener {
+            store: store.clone(),
+            home: home.clone(),
+            prefer: *prefer,
+            audience: rule.audience.clone(),
+            watcher,
+        };
         let drivers = Drivers::open(opener).await?;
         let planner =
             RemotePlanner::new(store.clone(), home, directory, shared, Arc::clone(rule)).ok()?;

@@ -9,8 +9,8 @@ use super::values::{parse_address, parse_span};
 
 #[derive(Args, Debug)]
 pub(crate) struct InviteArgs {
-    /// Role of the new member: worker (runs thunks), submitter (sends thunks), member (both) or admin (both,
-    /// and may invite and revoke)
+    /// Role of the new member: worker (runs thunks), submitter (sends thunks), member (both), admin (both,
+    /// and may invite and revoke) or volunteer (a stranger that runs thunks of projects that opt in)
     ///
     /// Only the machine that ran `mesh init` can invite admins.
     #[arg(long, default_value = "member")]

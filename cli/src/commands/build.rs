@@ -174,6 +174,10 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
     {
         console.note(warning);
     }
+    if let Some(warning) = members::unknown_in(&options.rule.audience) {
+        console.note(warning);
+    }
+    let started_s = mesh_node::net::membership::now_s();
     if console.is_live() && options.resources.mesh {
         // Without the names, ids appear.
         console.name_members(members::names().unwrap_or_default());
@@ -200,6 +204,11 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
         Err(_) => Ok(()),
     };
     let mut ended = ended?;
+    for withdrawal in members::withdrawals_since(&options.rule.audience, started_s) {
+        // The outputs of this build may be false.
+        console.note(format_args!("error: {withdrawal}"));
+        ended.code = ended.code.map(|code| if code == exit::SUCCESS { exit::DATA } else { code });
+    }
     let is_shown = verbosity == Verbosity::Normal || records.report.is_some();
     let idle = is_shown.then(|| idle_cause(options, &summary, &ended)).flatten();
     // Scripts read the closing line from the end of the output.

@@ -48,7 +48,7 @@ pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
     }
     let runtime = runtime::start()?;
     let done = runtime.block_on(async {
-        let context = start(store, &settings, &console).await?;
+        let context = start(store, &settings, &console, &args.names).await?;
         let context = ForceContext { contents: args.contents, ..context };
         if args.names == ["-"] {
             json_lines::run(&context).await
@@ -69,13 +69,18 @@ async fn start(
     store: &Store,
     settings: &BuildSettings,
     console: &BuildConsole,
+    names: &[String],
 ) -> Result<ForceContext, CliError> {
     let engine = super::engine::start(store, settings, console)?;
     let (resources, home) = (settings.resources(), home::directory()?);
     let policy = ForcePolicy { keep_going: settings.keep_going.value, ..ForcePolicy::default() };
     let failures = RunFailures::default();
     let watcher = watcher(store.clone(), console.clone(), failures.clone());
-    let options = DriverOptions { store, engine, home: &home, console, resources };
+    let mut audience = settings.send.audience();
+    // A placeholder outside the project belongs to one that may not have opted in.
+    let mut files = names.iter().filter_map(|name| std::fs::canonicalize(name).ok());
+    audience.has_volunteers &= files.all(|file| file.starts_with(&audience.project));
+    let options = DriverOptions { store, engine, home: &home, console, resources, audience };
     let driver = options.driver(policy, resources.slots, watcher).await;
     let (store, console) = (store.clone(), console.clone());
     let (slots, node) = (settings.slots.value, resources.mesh.then_some(home));

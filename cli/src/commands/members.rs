@@ -3,18 +3,17 @@
 use std::collections::BTreeMap;
 
 use mesh_node::control::{Details, MemberInfo, Peers, Reply, Request, ask};
+use mesh_node::leasing::Withdrawal;
 use mesh_node::net::membership::Membership;
+use mesh_protocol::disclosure::{Audience, names_member};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Isolation;
 use mesh_protocol::wire::admission::Roles;
 
 use super::{request_node, unexpected_reply};
-use crate::config::{BuildSettings, home};
+use crate::config::{self, BuildSettings, home};
 use crate::error::CliError;
 use crate::exit;
-
-/// Minimum number of digits of an id, because a revocation by mistake is permanent.
-const DIGITS_MIN: usize = 8;
 
 /// Returns this machine's node and the members that it knows.
 pub(super) fn peers() -> Result<Peers, CliError> {
@@ -45,9 +44,14 @@ pub(crate) fn names() -> Result<BTreeMap<PeerId, String>, CliError> {
     Ok(peers()?.members.into_iter().map(|member| (member.peer, member.name)).collect())
 }
 
-/// Returns the members that run thunks for others, and are connected or connect on demand.
+/// Returns the members that run thunks for this project, and are connected or connect on demand.
 pub(super) fn connected_workers() -> Result<Vec<MemberInfo>, CliError> {
-    let is_worker = |it: &MemberInfo| it.is_available() && it.roles.include(Roles::WORKER);
+    let audience = config::audience();
+    let is_worker = |it: &MemberInfo| {
+        it.is_available()
+            && it.roles.can_work()
+            && audience.admits(it.peer, &it.name, it.roles == Roles::VOLUNTEER)
+    };
     Ok(peers()?.members.into_iter().filter(is_worker).collect())
 }
 
@@ -74,29 +78,48 @@ pub(super) fn preferred_in(settings: &BuildSettings) -> Result<Option<PeerId>, C
 /// Returns the member that `--prefer` names, or `None` for this machine, which is first anyway.
 pub(super) fn preferred(meant: &str) -> Result<Option<PeerId>, CliError> {
     match find(meant) {
-        Err(_) if peers().is_ok_and(|own| is_meant(meant, own.own, &own.name)) => Ok(None),
+        Err(_) if peers().is_ok_and(|own| names_member(meant, own.own, &own.name)) => Ok(None),
         found => found.map(|member| Some(member.peer)),
     }
 }
 
-fn is_meant(meant: &str, peer: PeerId, name: &str) -> bool {
-    name == meant || meant.len() >= DIGITS_MIN && peer.to_string().starts_with(meant)
+/// Returns a warning if an entry of `workers.allow` or `workers.deny` matches no member.
+pub(super) fn unknown_in(audience: &Audience) -> Option<String> {
+    let known = audience.has_lists().then(peers)?.ok()?;
+    let all =
+        || known.members.iter().map(|it| (it.peer, &it.name)).chain([(known.own, &known.name)]);
+    let mut entries = audience.allowed.iter().flatten().chain(&audience.denied);
+    let unknown =
+        entries.find(|entry| !all().any(|(peer, name)| names_member(entry, peer, name)))?;
+    Some(format!(
+        "warning: the section [workers] names {unknown:?}, but no member has that name or id; `mesh peers` lists them"
+    ))
+}
+
+/// Returns the withdrawals since this time that concern builds of a project.
+pub(super) fn withdrawals_since(audience: &Audience, since_s: u64) -> Vec<Withdrawal> {
+    let details = audience.accepts_unconfirmed().then(details).and_then(|it| it.ok().flatten());
+    let mut all = details.unwrap_or_default().withdrawals;
+    all.retain(|it| {
+        it.at_s >= since_s && it.builds.iter().any(|build| build.project == audience.project)
+    });
+    all
 }
 
 /// Returns the one other member with this name or id.
 pub(super) fn find(meant: &str) -> Result<MemberInfo, CliError> {
     let mut all = peers()?.members;
-    all.retain(|member| is_meant(meant, member.peer, &member.name));
+    all.retain(|member| names_member(meant, member.peer, &member.name));
     only(all, meant)
 }
 
 /// Returns the id and the name of the one member with this name or id. An absent member counts if no listed one matches.
 pub(super) fn find_known(meant: &str) -> Result<(PeerId, String), CliError> {
     let mut all: Vec<_> =
-        names()?.into_iter().filter(|(peer, name)| is_meant(meant, *peer, name)).collect();
+        names()?.into_iter().filter(|(peer, name)| names_member(meant, *peer, name)).collect();
     if all.is_empty() {
         let known = details()?.unwrap_or_default().members.into_iter().map(|it| (it.peer, it.name));
-        all.extend(known.filter(|(peer, name)| is_meant(meant, *peer, name)));
+        all.extend(known.filter(|(peer, name)| names_member(meant, *peer, name)));
     }
     only(all, meant)
 }

@@ -60,6 +60,9 @@ pub(super) fn options(
         true => settings.send.rule(&args.variables)?,
         false => settings.send.watched_rule(&args.variables, is_local)?,
     };
+    if let Some(warning) = members::unknown_in(&rule.audience) {
+        stderr::write_line(format_args!("mesh: {warning}"));
+    }
     let journal = Journal::new(args.report.is_some());
     args.trace.iter().for_each(|path| journal.trace_to(path, jobs as u32));
     let options = DispatchOptions {

@@ -299,7 +299,8 @@ async fn execute(
     let watcher = watcher(console.clone(), Arc::clone(&outcome));
     let policy = ForcePolicy::default();
     let (resources, home) = (settings.resources(), home::directory()?);
-    let options = DriverOptions { store, engine, home: &home, console, resources };
+    let audience = settings.send.audience();
+    let options = DriverOptions { store, engine, home: &home, console, resources, audience };
     let driver = options.driver(policy, 1, watcher).await;
     let Some(tag) = planned.thunk.spec().outputs.keys().next() else {
         return Err(CliError::new(exit::INTERNAL, "the thunk has no outputs"));

@@ -17,6 +17,7 @@ mod send;
 mod setting;
 mod syntax;
 mod team;
+mod workers;
 
 pub(crate) use effective::{
     BuildFlags, BuildSettings, CALL_VARIABLES, JoinSettings, is_remote_only, log_filter,
@@ -25,3 +26,9 @@ pub(crate) use effective::{
 pub(crate) use file::{Config, ENGINE_VARIABLE};
 pub(crate) use send::SendSettings;
 pub(crate) use setting::{Origin, Row, Setting};
+
+/// Returns the choice of workers by the project around the working directory. Commands that depend on it report an
+/// invalid file themselves.
+pub(crate) fn audience() -> mesh_protocol::disclosure::Audience {
+    Config::of_project().map(|config| SendSettings::of(&config).audience()).unwrap_or_default()
+}

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use mesh_protocol::disclosure::{Names, Rule};
+use mesh_protocol::disclosure::{Audience, Names, Rule};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -12,6 +12,7 @@ use super::file::Config;
 use super::setting::{Origin, Row, Setting};
 use super::syntax::{self, Key, flag, readers, section, texts};
 use super::team::TeamKeys;
+use super::workers::WorkerKeys;
 use crate::args::VariableArgs;
 use crate::error::CliError;
 use crate::exit;
@@ -36,6 +37,8 @@ struct Project {
     send: SendKeys,
     #[serde(deserialize_with = "section")]
     team: TeamKeys,
+    #[serde(deserialize_with = "section")]
+    workers: WorkerKeys,
 }
 
 /// Section `[send]`.
@@ -53,6 +56,9 @@ pub(super) struct SendKeys {
     /// The section `[team]` of the project.
     #[serde(skip)]
     team: TeamKeys,
+    /// The section `[workers]` of the project.
+    #[serde(skip)]
+    workers: WorkerKeys,
 }
 
 readers! {
@@ -78,8 +84,9 @@ impl SendKeys {
     /// Adds the settings of the project around a directory.
     pub(super) fn add_project(&mut self, directory: &Path) -> Result<(), CliError> {
         let Some(path) = project_file(directory) else { return Ok(()) };
-        let Project { send: mut project, team } = syntax::read(&path)?;
+        let Project { send: mut project, team, workers } = syntax::read(&path)?;
         self.team = team.of_file(&path)?;
+        self.workers = workers.of_file(&path)?;
         project.resolve(&path);
         // A project cannot send what the user keeps here.
         let local = project.local.filter(|it| it.value);
@@ -137,6 +144,7 @@ pub(crate) struct SendSettings {
     allow: Setting<Vec<String>>,
     public: Setting<Vec<PathBuf>>,
     team: TeamKeys,
+    workers: WorkerKeys,
 }
 
 impl SendSettings {
@@ -148,7 +156,13 @@ impl SendSettings {
             allow: Setting::pick(None, &keys.allow, Vec::new),
             public: Setting::pick(None, &keys.public, Vec::new),
             team: keys.team.clone(),
+            workers: keys.workers.clone(),
         }
+    }
+
+    /// Returns the members that may run the work of the project.
+    pub(crate) fn audience(&self) -> Audience {
+        self.workers.audience()
     }
 
     /// Returns the rule for watched commands, which has the team of the project. With `is_local`, they share no result.
@@ -168,6 +182,7 @@ impl SendSettings {
             allowed: Names(self.allow.value.clone()),
             inherited: Some(std::env::vars_os().collect()),
             public: self.public.value.iter().filter_map(|it| it.canonicalize().ok()).collect(),
+            audience: self.audience(),
             ..Rule::default()
         };
         if args.env_only {
@@ -200,6 +215,6 @@ impl SendSettings {
             self.allow.row("send.allow", |names| json!(names)),
             self.public.row("send.public", paths),
         ];
-        rows.into_iter().chain(self.team.rows()).collect()
+        rows.into_iter().chain(self.team.rows()).chain(self.workers.rows()).collect()
     }
 }

@@ -79,6 +79,7 @@ fn requests() -> [Request; 19] {
         Request::BuildKeeping | Request::Width | Request::Details | Request::Redeem(..) => {}
         Request::FindResults(_) | Request::FetchFrom(..) | Request::PublishResults { .. } => {}
         Request::PauseFor(_) | Request::Rest | Request::Credit => {}
+        Request::BuildFor(_) => {}
     }
     [
         Request::Peers,

@@ -24,6 +24,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::codec::{self, CodecError, Format};
+use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
@@ -145,6 +146,8 @@ pub enum Request {
     Rest,
     /// Return the node's [`Ledger`](mesh_protocol::sched::credit::Ledger), as [`Reply::Details`].
     Credit,
+    /// Like [`Request::BuildKeeping`], for a build that chooses its workers. A node of release 0.1.0 refuses it.
+    BuildFor(Box<Audience>),
 }
 
 /// Reply of a node.

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use mesh_protocol::codec::{self, CodecError};
+use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::sched::sharing::SharingLimit;
@@ -24,7 +25,8 @@ use tokio::task::JoinSet;
 
 use super::shutdown::{EndReason, Lifetime, Shutdown};
 use super::{
-    NodeStatus, PATIENCE, Peers, REPLY, REQUEST, Reply, Request, bounded, find, frame, session,
+    Details, NodeStatus, PATIENCE, Peers, REPLY, REQUEST, Reply, Request, bounded, find, frame,
+    session,
 };
 use crate::leasing::JobEvent;
 use crate::listener::accept_with_retry;
@@ -358,8 +360,8 @@ async fn answer(
                 return tracing::debug!("cannot answer a request on the socket");
             };
             drop(permit);
-            if let Some((stream, _session)) = build
-                && let Err(error) = session::serve(stream, node.leasing()).await
+            if let Some((stream, audience, _session)) = build
+                && let Err(error) = session::serve(stream, node.leasing(), audience).await
             {
                 tracing::debug!(%error, "the session of a build failed");
             }
@@ -374,7 +376,7 @@ async fn serve_connection(
     metrics: Option<SocketAddr>,
     stop: &mpsc::Sender<()>,
     sessions: Arc<Semaphore>,
-) -> io::Result<Option<(UnixStream, OwnedSemaphorePermit)>> {
+) -> io::Result<Option<(UnixStream, Option<Audience>, OwnedSemaphorePermit)>> {
     let request = match within(PATIENCE, read_request(&mut stream)).await? {
         Ok(request) => request,
         Err(error) => {
@@ -391,14 +393,14 @@ async fn serve_connection(
     }
     let patience = request.patience();
     let is_last = request == Request::Stop;
-    let session = match request {
-        Request::Build | Request::BuildKeeping => sessions.try_acquire_owned().ok(),
-        _ => None,
+    let (is_build, audience) = match &request {
+        Request::Build | Request::BuildKeeping => (true, None),
+        Request::BuildFor(audience) => (true, Some((**audience).clone())),
+        _ => (false, None),
     };
-    let reply = match (&request, &session) {
-        (Request::Build | Request::BuildKeeping, None) => {
-            Reply::Failed("this node serves as many builds as it can".to_owned())
-        }
+    let session = is_build.then(|| sessions.try_acquire_owned().ok()).flatten();
+    let reply = match (is_build, &session) {
+        (true, None) => Reply::Failed("this node serves as many builds as it can".to_owned()),
         _ => within(patience, async { Ok(reply(request, node, metrics).await) }).await?,
     };
     let bytes = frame(REPLY, &reply)?;
@@ -407,7 +409,7 @@ async fn serve_connection(
         // If the channel is full, the node is stopping already.
         let _ = stop.try_send(());
     }
-    Ok(session.map(|session| (stream, session)))
+    Ok(session.map(|session| (stream, audience, session)))
 }
 
 async fn read_request(stream: &mut UnixStream) -> io::Result<Result<Request, CodecError>> {
@@ -435,7 +437,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             let known = node.leasing().status().await.worker_cores;
             Reply::Width(peers(handle).await.width(&known))
         }
-        Request::Details => details(&handle.details().await),
+        Request::Details => details(&membership_details(node).await),
         Request::Rest => details(&node.owner().rest()),
         Request::Credit => details(&node.leasing().credit().ledger()),
         Request::PauseFor(time) => match node.owner().pause_for(time).await {
@@ -495,12 +497,23 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             handle.dismiss(peer).await;
             Reply::Done
         }
-        Request::Answer(_) | Request::Build | Request::BuildKeeping | Request::Stop => Reply::Done,
+        Request::Answer(_)
+        | Request::Build
+        | Request::BuildKeeping
+        | Request::BuildFor(_)
+        | Request::Stop => Reply::Done,
     }
 }
 
 fn details(answer: &impl serde::Serialize) -> Reply {
     serde_json::to_string(answer).map_or_else(|it| Reply::Failed(it.to_string()), Reply::Details)
+}
+
+async fn membership_details(node: &Node) -> Details {
+    let mut details = node.swarm().details().await;
+    details.withdrawals = node.leasing().withdrawals().await;
+    details.warnings.extend(details.withdrawals.iter().map(ToString::to_string));
+    details
 }
 
 async fn peers(handle: &SwarmHandle) -> Peers {

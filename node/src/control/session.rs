@@ -19,6 +19,7 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use mesh_protocol::codec::{self, CodecError, Format, Message};
+use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
@@ -101,6 +102,27 @@ impl BuildSession {
             Ok(stream) => Ok(stream.map(|stream| Self::over(stream, true))),
             Err(AskError::Io(error)) if error.kind() == io::ErrorKind::Other => {
                 Ok(connect(home, &Request::Build).await?.map(|stream| Self::over(stream, false)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Like [`BuildSession::open`], for a build that chooses its workers.
+    pub async fn open_for(home: &Path, audience: &Audience) -> Result<Option<Self>, AskError> {
+        if !audience.has_lists() && !audience.has_volunteers {
+            return Self::open(home).await;
+        }
+        match connect(home, &Request::BuildFor(Box::new(audience.clone()))).await {
+            Ok(stream) => Ok(stream.map(|stream| Self::over(stream, true))),
+            // A node of release 0.1.0 has no volunteers, but it would ignore the lists.
+            Err(AskError::Io(error)) if error.kind() == io::ErrorKind::Other => {
+                match audience.has_lists() {
+                    true => Err(io::Error::other(format!(
+                        "it may be too old for workers.allow and workers.deny ({error})"
+                    ))
+                    .into()),
+                    false => Self::open(home).await,
+                }
             }
             Err(error) => Err(error),
         }
@@ -244,8 +266,15 @@ fn encode_for_node(request: LeasingRequest) -> Result<Vec<u8>, CodecError> {
 }
 
 /// Serves the node's end of a session, until the build ends.
-pub(super) async fn serve(stream: UnixStream, leasing: &Leasing) -> io::Result<()> {
-    let Client { events, requests, load, .. } = leasing.client();
+pub(super) async fn serve(
+    stream: UnixStream,
+    leasing: &Leasing,
+    audience: Option<Audience>,
+) -> io::Result<()> {
+    let Client { events, requests, load, .. } = match audience {
+        Some(audience) => leasing.client_for(audience).await,
+        None => leasing.client(),
+    };
     let (read, write) = stream.into_split();
     // A build of release 0.1.0 cannot decode the receivers of leases. Later ones begin with an empty list of levels.
     let wants_receivers = OnceLock::new();

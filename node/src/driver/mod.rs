@@ -559,7 +559,14 @@ impl DriverLoop {
 
     fn alias(&self, thunk: ThunkName, same_as: ThunkName) -> Result<(), StoreError> {
         in_place(|| match find_available(&self.store, &self.custody, same_as)? {
-            Some(known) => self.store.record(&Reduction { thunk, ..(*known).clone() }),
+            Some(known) => {
+                let mut alias = Reduction { thunk, ..(*known).clone() };
+                if self.store.accepts_unconfirmed() {
+                    // It is true only if the results that gave the thunk its inputs are.
+                    alias.mark_unconfirmed(&[]);
+                }
+                self.store.record(&alias)
+            }
             None => Ok(()),
         })
     }

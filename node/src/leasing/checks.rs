@@ -1,13 +1,16 @@
-//! Audits: verify the result of another member by running the thunk on this machine.
+//! Audits and trials: verify the result of another member by running the thunk on this machine.
 
 use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::graph::Outputs;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::audit::{AuditResult, compare};
+use mesh_protocol::sched::audit::{Answer, AuditResult, Trial, TrialStep, compare};
 use mesh_protocol::sched::force::FailureClass;
+use mesh_protocol::sched::lease::Dispute;
 use mesh_protocol::thunk::Thunk;
+use mesh_protocol::time::Span;
 use tokio::sync::Semaphore;
 
 use super::executor::ThunkExecutor;
@@ -63,6 +66,26 @@ impl Audit {
                 tracing::info!(name = %self.name, reason = %failure.reason, "cannot audit a result");
                 None
             }
+        }
+    }
+}
+
+/// Holds the trial of a volunteer whose lease began `age` ago. Returns `None` if it proves nothing.
+pub(super) async fn hold_trial(
+    executor: ThunkExecutor,
+    permits: Arc<Semaphore>,
+    dispute: Dispute,
+    age: Span,
+) -> Option<AuditResult> {
+    let now = || Span::from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let mut trial = Trial::new(dispute.expected, now() - age, now());
+    loop {
+        let permit = permits.acquire().await.ok()?;
+        let (_, reduced) = executor.execute(dispute.name, Arc::clone(&dispute.thunk), None).await;
+        drop(permit);
+        match trial.record(reduced.ok().as_ref().map(Answer::of), now()) {
+            TrialStep::Run(pause) => tokio::time::sleep(pause.into()).await,
+            TrialStep::End(result) => return result,
         }
     }
 }

@@ -11,7 +11,7 @@ use mesh_protocol::thunk::{InputMode, OutputObject, Reduction, Source, Thunk};
 use mesh_protocol::wire::claim::{InlineObject, Lease, LeaseId, Terms};
 use mesh_store::Store;
 
-use crate::transfer::Transfers;
+use crate::transfer::{Readable, Transfers};
 
 /// Lease without encoded thunk and inputs.
 pub(super) struct LeaseDraft {
@@ -26,14 +26,21 @@ pub(super) struct Composer {
     store: Store,
     transfers: Transfers,
     worker: PeerId,
+    /// Set if the worker is a volunteer.
+    readable: Option<Readable>,
     sent: BTreeSet<ValueName>,
     /// Inputs of the next lease that the worker gets from other workers.
     placed: BTreeSet<ValueName>,
 }
 
 impl Composer {
-    pub(super) fn new(store: Store, transfers: Transfers, worker: PeerId) -> Self {
-        Self { store, transfers, worker, sent: BTreeSet::new(), placed: BTreeSet::new() }
+    pub(super) fn new(
+        store: Store,
+        transfers: Transfers,
+        worker: PeerId,
+        readable: Option<Readable>,
+    ) -> Self {
+        Self { store, transfers, worker, readable, sent: BTreeSet::new(), placed: BTreeSet::new() }
     }
 
     /// Sets the terms of the next lease.
@@ -69,7 +76,11 @@ impl Composer {
             files(&thunk).into_iter().filter(|it| !self.sent.contains(it) && !placed.contains(it));
         let small = fitting(new, limits::LEASE_INLINE_BYTES);
         self.sent.extend(&small);
-        let carried = self.transfers.to_inline(self.worker, small);
+        let carried = match &self.readable {
+            // A volunteer neither has relays nor is one.
+            Some(readable) => readable.add(&self.store, name, &thunk).map(|()| small)?,
+            None => self.transfers.to_inline(self.worker, small),
+        };
         let objects = inline(&self.store, carried, limits::LEASE_INLINE_BYTES);
         let rerun = self.store.is_forgotten(name).map_err(|error| error.to_string())?;
         Ok(Lease { lease, thunk: name, bytes, sources, objects, rerun })

@@ -28,6 +28,7 @@ use super::queries::Queries;
 use super::requester::Requester;
 use super::streams::ClaimStreams;
 use super::tasks::Tasks;
+use super::volunteers::VolunteerState;
 use super::worker::{TaskResult, Worker};
 use super::{LeasingMessage, LeasingParts, LeasingStatus};
 use crate::deadline::sleep_until;
@@ -45,6 +46,7 @@ pub(super) struct LeasingLoop {
     pub(super) audits: Audits,
     pub(super) audit_permits: Arc<Semaphore>,
     pub(super) liars: Vec<PeerId>,
+    pub(super) volunteers: VolunteerState,
     pub(super) requester: Requester,
     pub(super) worker: Worker,
     pub(super) tasks: Tasks,
@@ -109,6 +111,7 @@ impl LeasingLoop {
             audits: Audits::new(parts.check_permille, parts.seed),
             audit_permits: Arc::new(Semaphore::new(parts.slots.max(1) as usize)),
             liars: Vec::new(),
+            volunteers: VolunteerState::new(first_offer),
             requester: Requester::default(),
             worker: Worker::default(),
             tasks: Tasks::default(),
@@ -150,7 +153,8 @@ impl LeasingLoop {
     }
 
     fn next_deadline(&self) -> Option<Instant> {
-        let next = self.member.next_deadline()?;
+        let next =
+            self.member.next_deadline().into_iter().chain(self.volunteers.next_deadline()).min()?;
         Some(self.start + (next - Time::ZERO).into())
     }
 
@@ -163,12 +167,11 @@ impl LeasingLoop {
     fn on_message(&mut self, message: LeasingMessage) {
         match message {
             LeasingMessage::Network(event) => self.on_network(event),
-            LeasingMessage::Opened(stream, peer, open) => {
-                self.requester
-                    .worker_cores
-                    .insert(peer, (open.capabilities.cores, open.window.slots));
-                self.lease(lease::Input::Opened(stream, peer, open));
+            LeasingMessage::Claim(grant, stream) => {
+                self.on_incoming(grant.peer, Some(grant), stream)
             }
+            LeasingMessage::Volunteers(event) => self.on_volunteer_event(event),
+            LeasingMessage::Opened(stream, peer, open) => self.on_opened(stream, peer, open),
             LeasingMessage::FromWorker(stream, message) => self.on_worker(stream, message),
             LeasingMessage::ServedClosed(stream) => self.on_served_closed(stream),
             LeasingMessage::FromRequester(stream, message) => {
@@ -202,7 +205,7 @@ impl LeasingLoop {
     fn on_network(&mut self, event: NetworkEvent) {
         match event {
             NetworkEvent::Incoming { peer, service: Service::Claim, stream } => {
-                self.on_incoming(peer, stream);
+                self.on_incoming(peer, None, stream);
             }
             NetworkEvent::Gossip { from, topic: Topic::Offers, message } => {
                 self.on_gossip(from, &message);
@@ -296,6 +299,7 @@ impl LeasingLoop {
     fn on_leave(&mut self, client: ClientId) {
         self.clients.remove(&client);
         self.backlogs.remove(&client);
+        self.volunteers.leave(client);
         if self.preferred.remove(&client).is_some() {
             self.update_preferred();
         }
@@ -346,12 +350,14 @@ impl LeasingLoop {
             CoreLimits { slots: self.slots, guest: self.shared_slots, own: self.own_slots() };
         if std::mem::replace(&mut self.core_limits, core_limits) != core_limits {
             self.handle_input(member::Input::Share(core_limits));
+            self.lease(lease::Input::CheckSlots(core_limits.slots));
         }
         let mut effects = Vec::new();
         let wanted = self.member.process_pending(self.now(), &mut effects);
         self.carry_out(effects);
         let has_guests = self.member.claims().load().1 > 0 || self.requester.runs.has_guests();
         self.has_guests.store(has_guests, Ordering::Relaxed);
+        self.tend_volunteers();
         let load = Load { running: self.requester.own_running(), wanted };
         self.load.send_if_modified(|known| std::mem::replace(known, load) != load);
     }

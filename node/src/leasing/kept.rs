@@ -81,10 +81,11 @@ impl LeasingLoop {
         });
     }
 
-    /// Returns the policy for a driver's outputs. An audit needs the inputs of its thunk here.
+    /// Returns the policy for a driver's outputs. Audits and volunteers need the inputs of their thunks here.
     pub(super) fn output_policy(&self, client: ClientId) -> OutputPolicy {
         let wanted = self.requester.runs.output_policy(client);
-        wanted.filter(|_| !self.audits.is_on()).unwrap_or_default()
+        let has_volunteers = self.volunteers.audience(client).is_some_and(|it| it.has_volunteers);
+        wanted.filter(|_| !self.audits.is_on() && !has_volunteers).unwrap_or_default()
     }
 
     /// Returns the connected worker that has kept the outputs of a thunk for an earlier build, if
@@ -99,7 +100,14 @@ impl LeasingLoop {
 
     /// Passes a ready thunk to the lease machine.
     pub(super) fn lease_ready(&mut self, client: ClientId, ready: Input, known_at: Option<PeerId>) {
-        if let Input::Ready { run, name, .. } = &ready {
+        if let Input::Ready { run, name, thunk, .. } = &ready {
+            if let Some(mut audience) = self.volunteers.audience(client).cloned() {
+                if audience.has_volunteers && mesh_sandbox::query::has_queries(thunk) {
+                    // Such a job reads files of this machine on demand, and no second run would have its outputs.
+                    Arc::make_mut(&mut audience).has_volunteers = false;
+                }
+                self.lease(Input::Audience(*run, audience));
+            }
             let known_at = known_at.or_else(|| self.keeper_of(client, *name));
             let wish = Wish { outputs: self.output_policy(client), known_at };
             self.lease(Input::Wish(*run, wish));

@@ -198,12 +198,16 @@ impl LeasingLoop {
             let held = self.lookups.held.get(&(client, name));
             let first = held.and_then(|lookup| lookup.first);
             let is_found = held.map(|lookup| Arc::clone(&lookup.is_found)).unwrap_or_default();
+            let admits = self.volunteers.admission(client);
             self.tasks.spawn(TaskResult::LookedUp(client, name, Found::Nothing), async move {
                 let Some((reduction, publisher)) =
                     records.find_reduction(name, first, from.as_ref()).await
                 else {
                     return TaskResult::LookedUp(client, name, Found::Nothing);
                 };
+                if !sign::peer_of(&reduction.executor).into_iter().chain([publisher]).all(admits) {
+                    return TaskResult::LookedUp(client, name, Found::Nothing);
+                }
                 if keepers.contains(&publisher)
                     && sign::peer_of(&reduction.executor) == Some(publisher)
                 {

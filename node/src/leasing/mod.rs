@@ -31,6 +31,8 @@ mod runs;
 mod sign;
 mod streams;
 mod tasks;
+mod volunteers;
+mod withdrawals;
 mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +40,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+use mesh_protocol::disclosure::Audience;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::burst::Backlog;
@@ -46,6 +49,7 @@ use mesh_protocol::sched::reputation::PeerReputation;
 use mesh_protocol::sched::sharing::Treatment;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
+use mesh_protocol::wire::admission::Grant;
 use mesh_protocol::wire::claim::{Capabilities, FromRequester, FromWorker, Open};
 use mesh_store::Store;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -58,8 +62,11 @@ pub use self::queries::Environments;
 use self::queries::Queries;
 pub(crate) use self::sign::peer_of;
 pub use self::sign::{Signer, Verifier};
+pub(crate) use self::volunteers::Oversight;
+use self::volunteers::VolunteerEvent;
+pub use self::withdrawals::{BuildStart, Withdrawal};
 use crate::driver::Load;
-use crate::net::{Network, NetworkEvent, Service};
+use crate::net::{BoxStream, Network, NetworkEvent, Service};
 use crate::owner::credit::Credit;
 use crate::records::Records;
 use crate::transfer::Transfers;
@@ -191,6 +198,9 @@ pub struct Leasing {
 /// Message to the task.
 pub(crate) enum LeasingMessage {
     Network(NetworkEvent),
+    /// A member with this name and role has opened a claim stream.
+    Claim(Box<Grant>, BoxStream),
+    Volunteers(VolunteerEvent),
     /// A worker's claim stream has received its first message.
     Opened(StreamId, PeerId, Open),
     FromWorker(StreamId, FromWorker),
@@ -212,13 +222,23 @@ pub(crate) enum LeasingMessage {
 impl Leasing {
     /// Starts the task on the current tokio runtime.
     pub fn start(parts: LeasingParts) -> Self {
+        Self::start_with(parts, None)
+    }
+
+    /// Like [`Leasing::start`], for a node that works with volunteers and remembers its audits.
+    pub(crate) fn start_with(parts: LeasingParts, oversight: Option<Oversight>) -> Self {
+        let (check_permille, seed) = (parts.check_permille, parts.seed);
         let (inbox, messages) = mpsc::channel(INBOX_MAX);
         let (load_sender, load) = watch::channel(Load::default());
         let queries =
             Queries::new(parts.store.clone(), Arc::clone(&parts.network), parts.transfers.clone());
-        let event_loop =
+        let mut event_loop =
             event_loop::LeasingLoop::new(parts, queries.clone(), inbox.downgrade(), load_sender);
         let (credit, has_guests) = (event_loop.credit.clone(), Arc::clone(&event_loop.has_guests));
+        if let Some(oversight) = oversight {
+            tokio::spawn(report_exclusions(oversight.swarm.exclusions(), inbox.downgrade()));
+            event_loop.oversee(oversight, check_permille, seed);
+        }
         tokio::spawn(event_loop.serve(messages));
         Self { inbox, load, next_client: Arc::default(), guest: None, credit, has_guests, queries }
     }
@@ -274,6 +294,18 @@ impl Leasing {
         }
     }
 
+    /// Serves the claim stream of a member whose name and role are known.
+    pub(crate) async fn serve_claim(&self, grant: Grant, stream: BoxStream) {
+        self.send(LeasingMessage::Claim(Box::new(grant), stream)).await;
+    }
+
+    /// Returns the recent withdrawals of volunteers' results.
+    pub(crate) async fn withdrawals(&self) -> Vec<Withdrawal> {
+        let (sender, withdrawals) = oneshot::channel();
+        self.send(LeasingMessage::Volunteers(VolunteerEvent::Withdrawals(sender))).await;
+        withdrawals.await.unwrap_or_default()
+    }
+
     /// Sets the number of cores that may be in use. Running thunks continue.
     pub async fn set_slots(&self, slots: u32) {
         self.send(LeasingMessage::Slots(slots)).await;
@@ -314,12 +346,34 @@ impl Leasing {
 
     /// Returns the channels for one more build.
     pub(crate) fn client(&self) -> Client {
-        let id = ClientId(self.next_client.fetch_add(1, Ordering::Relaxed));
+        Client::new(self.next_id(), self.guest, self.inbox.clone(), self.load.clone())
+    }
+
+    /// Like [`Leasing::client`], for a build that chooses its workers.
+    pub(crate) async fn client_for(&self, audience: Audience) -> Client {
+        let id = self.next_id();
+        self.send(LeasingMessage::Volunteers(VolunteerEvent::Audience(id, audience))).await;
         Client::new(id, self.guest, self.inbox.clone(), self.load.clone())
+    }
+
+    fn next_id(&self) -> ClientId {
+        ClientId(self.next_client.fetch_add(1, Ordering::Relaxed))
     }
 
     async fn send(&self, message: LeasingMessage) {
         // A task that has ended needs no messages.
         let _ = self.inbox.send(message).await;
+    }
+}
+
+/// Reports new verdicts and revocations to the task, until the network or the task ends.
+async fn report_exclusions(
+    mut exclusions: watch::Receiver<()>,
+    inbox: mpsc::WeakSender<LeasingMessage>,
+) {
+    while exclusions.changed().await.is_ok()
+        && let Some(inbox) = inbox.upgrade()
+    {
+        let _ = inbox.send(LeasingMessage::Volunteers(VolunteerEvent::Exclusions)).await;
     }
 }

@@ -13,7 +13,8 @@ use mesh_protocol::sched::force::{Failure, RunId};
 use mesh_protocol::sched::lease::{Effect, Input, LeaseEvent, PendingResult};
 use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::time::Time;
-use mesh_protocol::wire::claim::{FromWorker, LeaseId, SignedReduction, Timeline};
+use mesh_protocol::wire::admission::Grant;
+use mesh_protocol::wire::claim::{FromWorker, LeaseId, Open, SignedReduction, Timeline};
 use tokio::task::AbortHandle;
 
 use super::checks::{Audit, AuditOutcome, ReceiptResult};
@@ -37,6 +38,8 @@ const STREAMS_PER_PEER: usize = 4;
 pub(super) struct Requester {
     pub(super) runs: Runs,
     workers: BTreeMap<StreamId, (PeerId, ToWorker)>,
+    /// Names and roles of the workers whose streams have not had their first message.
+    grants: BTreeMap<StreamId, Box<Grant>>,
     /// Number of cores that each connected member has reported in a claim, and of the slots that it has given.
     pub(super) worker_cores: BTreeMap<PeerId, (u32, u32)>,
     next_stream: u64,
@@ -51,7 +54,7 @@ pub(super) struct Requester {
     /// Reductions to record next. Only one task records at a time: several would wait for each
     /// other, and occupy threads that other tasks need.
     unrecorded: Vec<Reduction>,
-    is_recording: bool,
+    pub(super) is_recording: bool,
 }
 
 #[derive(Default)]
@@ -91,7 +94,12 @@ impl Requester {
 }
 
 impl LeasingLoop {
-    pub(super) fn on_incoming(&mut self, peer: PeerId, stream: BoxStream) {
+    pub(super) fn on_incoming(
+        &mut self,
+        peer: PeerId,
+        grant: Option<Box<Grant>>,
+        stream: BoxStream,
+    ) {
         let workers = &mut self.requester.workers;
         let of_peer = workers.values().filter(|(other, _)| *other == peer).count();
         if of_peer >= STREAMS_PER_PEER || workers.len() >= limits::CLAIMANTS + STREAMS_PER_PEER {
@@ -99,12 +107,24 @@ impl LeasingLoop {
         }
         let id = StreamId(self.requester.next_stream);
         self.requester.next_stream += 1;
-        let queue = self.streams.serve(id, peer, stream);
+        let is_volunteer = grant.as_ref().is_some_and(|it| it.cohort().is_some());
+        let readable = is_volunteer.then(|| self.executor.transfers.readable_by(peer));
+        let queue = self.streams.serve(id, (peer, readable), stream);
         self.requester.workers.insert(id, (peer, queue));
+        self.requester.grants.extend(grant.map(|grant| (id, grant)));
+    }
+
+    pub(super) fn on_opened(&mut self, stream: StreamId, peer: PeerId, open: Open) {
+        self.requester.worker_cores.insert(peer, (open.capabilities.cores, open.window.slots));
+        match self.requester.grants.remove(&stream) {
+            Some(grant) => self.lease(Input::OpenedBy(stream, grant, open)),
+            None => self.lease(Input::Opened(stream, peer, open)),
+        }
     }
 
     pub(super) fn on_served_closed(&mut self, stream: StreamId) {
         self.requester.workers.remove(&stream);
+        self.requester.grants.remove(&stream);
         self.lease(Input::Closed(stream));
     }
 
@@ -131,7 +151,9 @@ impl LeasingLoop {
         let fetch = self.executor.clone().fetch_outputs(peer, reduction, kept.unwrap_or_default());
         let (executor, permits) = (self.executor.clone(), Arc::clone(&self.audit_permits));
         // The outputs of a job with queries describe its sandbox, so that no two runs agree.
-        let is_audited = !mesh_sandbox::query::has_queries(&thunk) && self.audits.wants(peer);
+        let is_audited = !mesh_sandbox::query::has_queries(&thunk)
+            && !self.is_of_volunteer(lease)
+            && self.audits.wants(peer);
         let audit = is_audited.then(|| Audit { peer, name, thunk, reported, executor, permits });
         let broken = TaskResult::OutputsFetched(lease, Err(executor::BROKEN.to_owned()));
         self.tasks.spawn(broken, async move {
@@ -141,6 +163,10 @@ impl LeasingLoop {
             };
             TaskResult::OutputsFetched(lease, fetched)
         });
+    }
+
+    fn is_of_volunteer(&self, lease: LeaseId) -> bool {
+        self.member.leases().is_some_and(|leases| leases.is_of_volunteer(lease))
     }
 
     pub(super) fn on_outputs_fetched(&mut self, lease: LeaseId, fetched: ReceiptResult) {
@@ -156,6 +182,9 @@ impl LeasingLoop {
         &mut self,
         AuditOutcome { peer, name, result }: AuditOutcome,
     ) -> Result<(), String> {
+        // Further successes of a proven member change nothing that matters after a restart.
+        self.volunteers.has_unsaved |=
+            result == AuditResult::FalseResult || !self.audits.proven().contains(&peer);
         self.audits.record(peer, result);
         self.requester.runs.send_update(name, &LeaseUpdate::Checked(name));
         match result {
@@ -180,8 +209,10 @@ impl LeasingLoop {
         if let Ok(reduction) = &reduction {
             self.requester.runs.send_update(name, &ran(reduction, None, None));
         }
-        let outputs = reduction.map(|reduction| Arc::new(reduction.outputs));
-        self.lease(Input::OwnEnded(lease, outputs));
+        self.lease(match reduction {
+            Ok(reduction) => Input::OwnReduced(lease, Box::new(reduction)),
+            Err(failure) => Input::OwnEnded(lease, Err(failure)),
+        });
     }
 
     pub(super) fn lease_effect(&mut self, effect: Effect) {
@@ -207,6 +238,7 @@ impl LeasingLoop {
                 let clients = self.requester.runs.record_kept(thunk, &kept);
                 self.requester.recording.entry(thunk).or_default().kept_for = Some(clients);
             }
+            Effect::Verify(effect) => self.on_verification(effect),
             Effect::Copy(copy) => self.copy_outputs(copy),
             Effect::Arrived(names) => self.requester.runs.broadcast(&names, LeasingEvent::Arrived),
             Effect::Lost(names) => self.requester.runs.broadcast(&names, LeasingEvent::Lost),
@@ -215,7 +247,12 @@ impl LeasingLoop {
 
     fn grant(&mut self, stream: StreamId, lease: LeaseId, name: ThunkName, thunk: Arc<Thunk>) {
         let Some(&(worker, _)) = self.requester.workers.get(&stream) else { return };
-        let sources = self.sources(worker, &thunk, lease);
+        // A volunteer gets everything from this node, which alone knows what it may read.
+        let sources = if self.is_of_volunteer(lease) {
+            Vec::new()
+        } else {
+            self.sources(worker, &thunk, lease)
+        };
         if mesh_sandbox::query::has_queries(&thunk) {
             self.executor.queries.admit(name, worker, |other| self.requester.runs.is_wanted(other));
         }
@@ -282,12 +319,14 @@ impl LeasingLoop {
 
     fn record(&mut self, lease: LeaseId, signed: &SignedReduction) {
         let (now, reduction) = (self.now(), &signed.reduction);
-        let at = sign::peer_of(&reduction.executor);
+        let volunteer = reduction.unconfirmed_by().and_then(|mut ids| ids.next());
+        let at = sign::peer_of(volunteer.unwrap_or(&reduction.executor));
         let runs = &mut self.requester.runs;
         let recording = self.requester.recording.entry(reduction.thunk).or_default();
         recording.writes += 1;
         let kept_for = recording.kept_for.take();
-        if signed.remembered {
+        // All builds that want the thunk receive a remembered result, also those that have not opted in.
+        if signed.remembered && volunteer.is_none() {
             let outputs = Arc::new(reduction.outputs.clone());
             recording.remembered = Some(Remembered { outputs, by: at, kept_for });
         } else {

@@ -201,6 +201,10 @@ impl Runs {
         runs.map(|driver_run| self.guests.get(&driver_run.client).copied()).min()?
     }
 
+    pub(super) fn client_of(&self, id: RunId) -> Option<ClientId> {
+        self.runs.get(&id).map(|driver_run| driver_run.client)
+    }
+
     pub(super) fn name(&self, id: RunId) -> Option<ThunkName> {
         self.runs.get(&id).map(|driver_run| driver_run.name)
     }

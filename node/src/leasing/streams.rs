@@ -22,7 +22,7 @@ use super::compose::{Composer, LeaseDraft};
 use super::{LeasingMessage, Verifier, sign};
 use crate::frame;
 use crate::net::{BoxStream, Network, Service};
-use crate::transfer::Transfers;
+use crate::transfer::{Readable, Transfers};
 
 /// Maximum number of queued messages: granting, with terms, and cancelling all leases at once, and a reserve. A
 /// queued message is small, because leases are composed when they are sent.
@@ -56,8 +56,13 @@ pub(super) struct ClaimStreams {
 }
 
 impl ClaimStreams {
-    /// Serves a stream that a worker opened.
-    pub(super) fn serve(&self, id: StreamId, peer: PeerId, stream: BoxStream) -> ToWorker {
+    /// Serves a stream that a worker opened. The leases of a volunteer add to the objects that it may read.
+    pub(super) fn serve(
+        &self,
+        id: StreamId,
+        (peer, readable): (PeerId, Option<Readable>),
+        stream: BoxStream,
+    ) -> ToWorker {
         let (sender, queue) = mpsc::channel(QUEUE_MAX);
         let streams = self.clone();
         tokio::spawn(async move {
@@ -65,7 +70,7 @@ impl ClaimStreams {
             let open = OpenLeases::default();
             let ended = tokio::select! {
                 ended = streams.read_worker(id, peer, &open, read) => ended,
-                ended = streams.write_worker(peer, &open, queue, write) => ended,
+                ended = streams.write_worker((peer, readable), &open, queue, write) => ended,
             };
             if let Err(error) = ended {
                 streams.transfers.record_stream_error(peer, &error);
@@ -222,12 +227,13 @@ impl ClaimStreams {
 
     async fn write_worker(
         &self,
-        peer: PeerId,
+        (peer, readable): (PeerId, Option<Readable>),
         open_leases: &OpenLeases,
         mut queue: mpsc::Receiver<Outgoing>,
         mut write: WriteHalf<BoxStream>,
     ) -> io::Result<()> {
-        let mut composer = Composer::new(self.store.clone(), self.transfers.clone(), peer);
+        let mut composer =
+            Composer::new(self.store.clone(), self.transfers.clone(), peer, readable);
         while let Some(outgoing) = queue.recv().await {
             let message = match outgoing {
                 Outgoing::Message(message) => {

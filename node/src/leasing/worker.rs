@@ -77,6 +77,7 @@ pub(super) enum TaskResult {
     Copied(OutputCopy, BTreeSet<ValueName>),
     /// A thunk has waited long enough for its look-up.
     Waited(ClientId, ThunkName),
+    Volunteers(super::VolunteerEvent),
 }
 
 impl Worker {
@@ -167,6 +168,7 @@ impl LeasingLoop {
                 self.claim(Input::Ended(job, end, objects));
             }
             TaskResult::Own(lease, name, end) => self.on_own_ended(lease, name, *end),
+            TaskResult::Volunteers(event) => self.on_volunteer_event(event),
             TaskResult::Waited(client, name) => self.on_waited(client, name),
             TaskResult::Copied(copy, missing) => self.lease(lease::Input::Copied(copy, missing)),
             TaskResult::Recorded(all) => self.on_recorded(all),

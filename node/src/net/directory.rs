@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mesh_protocol::overlay::cards::Cards;
 use mesh_protocol::overlay::differences::{Fingerprint, Held};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::admission::Revocation;
+use mesh_protocol::wire::admission::{PeerRegistry as _, Revocation, Verdict};
 use mesh_protocol::wire::card::{Card, CardFace};
 use mesh_protocol::wire::roster::{Profile, Roster, RosterMember};
 use parking_lot::Mutex;
@@ -58,6 +58,11 @@ pub(super) fn listed(membership: &Membership) -> impl Iterator<Item = (PeerId, &
 /// Returns the revocations that other nodes would accept. The rest must not hide their replacements.
 fn convincing(membership: &Membership) -> impl Iterator<Item = &Revocation> {
     membership.revocations().filter(|it| membership.has_revocation(it.peer))
+}
+
+/// Returns the verdicts that other nodes would accept.
+fn valid_verdicts(membership: &Membership) -> impl Iterator<Item = &Verdict> {
+    membership.verdicts().filter(|it| !membership.excludes(&it.judge))
 }
 
 impl Directory {
@@ -169,10 +174,26 @@ impl Directory {
             .chain(cards.listed_own().map(|(print, _)| print))
             .chain(convincing(&membership).map(Fingerprint::of_revocation))
             .chain(membership.farewells().map(Fingerprint::of_farewell))
+            .chain(valid_verdicts(&membership).map(Fingerprint::of_verdict))
             .collect()
     }
 
-    /// Returns the entries that another node lacks.
+    /// Returns the verdicts that another node lacks.
+    pub(super) fn missing_verdicts(&self, held: &Held) -> Vec<Verdict> {
+        valid_verdicts(&self.membership.lock())
+            .filter(|it| held.lacks(Fingerprint::of_verdict(it)))
+            .cloned()
+            .collect()
+    }
+
+    /// Checks a verdict, and applies it. Returns true if it is new.
+    pub(super) fn learn_verdict(&self, verdict: &Verdict) -> bool {
+        let mesh = self.membership.lock().mesh();
+        verdict.verify(mesh, now_s(), &Ed25519).is_ok()
+            && self.membership.lock().learn_verdict(verdict)
+    }
+
+    /// Returns the other entries that another node lacks.
     pub(super) fn missing(&self, held: &Held) -> (Roster, Vec<Card>) {
         let (membership, cards) = (self.membership.lock(), self.cards.lock());
         let revocations =

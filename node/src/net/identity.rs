@@ -126,7 +126,7 @@ impl Key {
     }
 
     /// Returns the key in the form that libp2p needs.
-    pub(super) fn keypair(&self) -> Keypair {
+    pub fn keypair(&self) -> Keypair {
         self.0.clone().into()
     }
 

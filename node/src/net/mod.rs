@@ -68,13 +68,15 @@ pub enum Topic {
     Offers,
     /// Revocations of members.
     Revocations,
+    /// Offers of the work that volunteers may do. Only they receive these, as [`Topic::Offers`].
+    PublicOffers,
 }
 
 impl Topic {
     /// Returns the maximum size of a message, in bytes. Longer ones are dropped.
     pub fn bytes_max(self) -> usize {
         match self {
-            Self::Offers => limits::OFFER_BYTES as usize,
+            Self::Offers | Self::PublicOffers => limits::OFFER_BYTES as usize,
             Self::Revocations => limits::REVOCATION_BYTES as usize,
         }
     }

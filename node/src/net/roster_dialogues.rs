@@ -74,6 +74,11 @@ impl Dialogue {
                     &self.directory.membership,
                 )),
                 Some(RosterMessage::Cards(cards)) => RosterEvent::Changed(self.apply_cards(cards)),
+                Some(RosterMessage::Verdicts(verdicts)) => {
+                    let verdicts =
+                        verdicts.iter().filter(|it| self.directory.learn_verdict(it)).count();
+                    RosterEvent::Changed(RosterChanges { verdicts, ..Default::default() })
+                }
                 Some(RosterMessage::Total(total)) => RosterEvent::Total(self.peer, total),
                 Some(RosterMessage::Pull) => return self.serve_pull().await,
                 Some(RosterMessage::Release) => return self.serve_release().await,
@@ -85,7 +90,10 @@ impl Dialogue {
         Ok(())
     }
 
-    fn apply_cards(&self, cards: Vec<Card>) -> RosterChanges {
+    fn apply_cards(&self, mut cards: Vec<Card>) -> RosterChanges {
+        if self.directory.membership.lock().is_volunteer(self.peer) {
+            cards.retain(|card| card.certificate.peer() == self.peer);
+        }
         let learn = |card: Card| {
             let peer = card.certificate.peer();
             matches!(self.directory.learn_card(card, peer == self.peer), Ok(true)).then_some(peer)
@@ -103,7 +111,12 @@ impl Dialogue {
             return Err(out_of_turn());
         };
         let (roster, cards) = self.directory.missing(&held);
-        self.push(messages(roster, &cards)).await
+        let verdicts = self.directory.missing_verdicts(&held);
+        let mut all = messages(roster, &cards);
+        all.extend(
+            verdicts.chunks(limits::ROSTER_ENTRIES).map(|it| RosterMessage::Verdicts(it.to_vec())),
+        );
+        self.push(all).await
     }
 
     async fn serve_release(self) -> io::Result<()> {

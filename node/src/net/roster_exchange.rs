@@ -33,6 +33,8 @@ pub(super) struct RosterChanges {
     pub(super) revocations: Vec<Revocation>,
     /// New farewells.
     pub(super) farewells: Vec<Farewell>,
+    /// Number of new verdicts.
+    pub(super) verdicts: usize,
     /// Note of the sender.
     pub(super) note: Option<(PeerId, RosterNote)>,
 }
@@ -75,9 +77,14 @@ pub(super) async fn receive_roster(
 /// Applies the signed statements of a roster to the membership, and returns the new ones.
 pub(super) fn apply_roster(
     from: PeerId,
-    roster: Roster,
+    mut roster: Roster,
     membership: &SharedMembership,
 ) -> RosterChanges {
+    if membership.lock().is_volunteer(from) {
+        // Addresses are not signed, and any new key can sign a farewell.
+        roster.members.clear();
+        roster.farewells.retain(|farewell| farewell.peer == from);
+    }
     let mesh = membership.lock().mesh();
     let now_s = now_s();
     let mut changes =

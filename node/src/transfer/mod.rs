@@ -4,8 +4,8 @@
 //! one is fetched from several members at once, and others continue when one fails; only objects
 //! that match their names enter the store; a member that sends false bytes is named and not asked
 //! again; every wait has a deadline. Non-goals: finding members that have an object (the caller
-//! names sources), and access control (members may read everything whose name they know, and names
-//! cannot be guessed).
+//! names sources), and access control among trusted members (they may read everything whose name
+//! they know, and names cannot be guessed). A volunteer may read only the inputs of its leases.
 //!
 //! ```text
 //!   fetch ── in the store? ──────────────────────────────────────▶ done
@@ -32,6 +32,7 @@ mod caps;
 mod client;
 mod compression;
 mod fetch;
+mod grants;
 mod in_flight;
 mod installed;
 mod large;
@@ -62,6 +63,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 pub use caps::CapOptions;
 pub(crate) use caps::Caps;
+pub(crate) use grants::Readable;
 pub use suspects::Suspicion;
 pub use traffic::Traffic;
 
@@ -159,6 +161,7 @@ struct TransferState {
     suspects: Arc<suspects::Suspects>,
     traffic: Arc<traffic::Ledger>,
     server: serve::Server,
+    grants: Arc<grants::Grants>,
     /// Bounds the fetches of trees that continue for cancelled leases.
     lingering: Semaphore,
     caps: Caps,
@@ -188,6 +191,7 @@ impl Transfers {
             installed: Arc::new(installed::Installed::of_system()),
             suspects,
             server,
+            grants: Arc::default(),
             traffic,
             store,
             caps,
@@ -202,12 +206,22 @@ impl Transfers {
     /// Serves a member's requests on this stream. Closes streams in excess of
     /// [`TRANSFER_SERVED_PER_PEER`](mesh_protocol::limits::TRANSFER_SERVED_PER_PEER).
     pub fn serve(&self, peer: PeerId, stream: BoxStream) {
-        self.0.server.accept(peer, Service::Transfer, stream);
+        self.0.server.accept(peer, Service::Transfer, stream, None);
+    }
+
+    /// Like [`Transfers::serve`], for a volunteer: all objects but its [readable](Self::readable_by) ones are missing.
+    pub(crate) fn serve_volunteer(&self, peer: PeerId, stream: BoxStream) {
+        self.0.server.accept(peer, Service::Transfer, stream, Some(Arc::clone(&self.0.grants)));
+    }
+
+    /// Returns the objects that a volunteer may fetch.
+    pub(crate) fn readable_by(&self, volunteer: PeerId) -> Readable {
+        self.0.grants.of(volunteer)
     }
 
     /// Like [`Transfers::serve`], for a stream of [`Service::Relay`].
     pub fn serve_relayed(&self, peer: PeerId, stream: BoxStream) {
-        self.0.server.accept(peer, Service::Relay, stream);
+        self.0.server.accept(peer, Service::Relay, stream, None);
     }
 
     /// Fetches these objects into the store. Dropping the future stops its transfers.

@@ -22,6 +22,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::compression::{Pace, Packer, Packing};
+use super::grants::Grants;
 use super::in_flight::InFlightFetches;
 use super::outboards::Outboards;
 use super::suspects::Suspects;
@@ -75,7 +76,13 @@ impl Server {
         self.served.outboards.keep(digest, outboard);
     }
 
-    pub(super) fn accept(&self, peer: PeerId, service: Service, stream: BoxStream) {
+    pub(super) fn accept(
+        &self,
+        peer: PeerId,
+        service: Service,
+        stream: BoxStream,
+        grants: Option<Arc<Grants>>,
+    ) {
         let streams = if service == Service::Relay { &self.relay_streams } else { &self.streams };
         let Some(slot) = streams.acquire(peer) else {
             return tracing::debug!(%peer, "refusing a transfer stream: the peer has too many");
@@ -83,7 +90,7 @@ impl Server {
         let mut alive = self.alive.subscribe();
         let (served, traffic) = (Arc::clone(&self.served), Arc::clone(&self.traffic));
         let suspects = Arc::clone(&self.suspects);
-        let mut serving = Serving { peer, stream, served, traffic, pace: Pace::default() };
+        let mut serving = Serving { peer, grants, stream, served, traffic, pace: Pace::default() };
         tokio::spawn(async move {
             let _slot = slot;
             tokio::select! {
@@ -122,6 +129,8 @@ impl ServedStore {
 
 struct Serving {
     peer: PeerId,
+    /// Set if the peer is a volunteer.
+    grants: Option<Arc<Grants>>,
     stream: BoxStream,
     served: Arc<ServedStore>,
     traffic: Arc<Ledger>,
@@ -164,7 +173,8 @@ impl Serving {
     /// Answers a request. Reads the next pieces while it writes the previous ones.
     async fn answer(&mut self, cursor: RequestCursor) -> io::Result<()> {
         let mut changes = self.served.in_flight.arrivals.changes();
-        let mut reader = Reader { served: Arc::clone(&self.served), cursor };
+        let volunteer = self.grants.clone().map(|grants| (self.peer, grants));
+        let mut reader = Reader { served: Arc::clone(&self.served), cursor, volunteer };
         let mut reading = read_next(reader);
         let mut notice_at = Instant::now() + limits::RELAY_NOTICE.into();
         loop {
@@ -292,6 +302,7 @@ impl RequestCursor {
 struct Reader {
     served: Arc<ServedStore>,
     cursor: RequestCursor,
+    volunteer: Option<(PeerId, Arc<Grants>)>,
 }
 
 fn read_next(mut reader: Reader) -> JoinHandle<(Reader, Vec<Piece>)> {
@@ -327,6 +338,10 @@ impl Reader {
 
     /// Returns the answer for the next bytes of an item; `None` if they are still to arrive.
     fn content(&self, wanted: WantedRange, start: u64, length: u64) -> Option<Content> {
+        if self.volunteer.as_ref().is_some_and(|(peer, grants)| !grants.allows(*peer, wanted.name))
+        {
+            return Some(Content::Missing);
+        }
         if let Some(referral) = self.cursor.referrals.get(self.cursor.item).copied().flatten() {
             let root = wanted.is_proven().then(|| self.root(wanted, start, length));
             return Some(match root {

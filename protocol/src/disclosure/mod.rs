@@ -13,6 +13,7 @@
 //!
 //! Non-goal: recognising every secret. That is impossible, and an exact list needs no guess.
 
+mod audience;
 mod files;
 mod secrets;
 mod team;
@@ -26,6 +27,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+pub use self::audience::{Audience, names_member};
 pub use self::files::{
     assignments, has_credentials, is_closed, is_private, is_secret_name, may_have_credentials,
 };
@@ -119,6 +121,8 @@ pub struct Rule {
     pub public: Vec<PathBuf>,
     /// Set if the project fixes the environment of its watched commands, so that members can share their results.
     pub team: Option<TeamRule>,
+    /// Members that may run the work.
+    pub audience: Audience,
 }
 
 /// Leaves out the values of variables.

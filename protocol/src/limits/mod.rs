@@ -19,6 +19,7 @@ mod store;
 mod submission;
 mod thunk;
 mod transfer;
+mod volunteer;
 
 pub use self::admission::*;
 pub use self::claim::*;
@@ -36,3 +37,4 @@ pub use self::store::*;
 pub use self::submission::*;
 pub use self::thunk::*;
 pub use self::transfer::*;
+pub use self::volunteer::*;

@@ -49,7 +49,10 @@ impl<K: SigningKey> Registry<K> {
 
     /// Records that a member has refused this node as revoked. Returns true if that is new.
     pub fn record_refusal(&mut self, by: PeerId) -> bool {
-        let is_new = self.refusers.len() < limits::MEMBERS_KEPT && self.refusers.insert(by);
+        // A stranger must not make this node avoid its admin.
+        let is_new = !self.is_volunteer(by)
+            && self.refusers.len() < limits::MEMBERS_KEPT
+            && self.refusers.insert(by);
         self.changes.state |= is_new;
         is_new
     }

@@ -31,7 +31,7 @@ impl Member {
         &self.certificate.member.grant.name
     }
 
-    /// Returns true for an ephemeral worker.
+    /// Returns true for an ephemeral worker or a volunteer.
     pub fn is_guest(&self) -> bool {
         self.certificate.member.grant.is_guest()
     }

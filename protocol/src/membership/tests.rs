@@ -295,3 +295,34 @@ proptest! {
         witness.assert_invariants();
     }
 }
+
+#[test]
+fn a_verdict_of_a_trusted_member_excludes_only_a_volunteer() {
+    let mut founder = founder();
+    let roles =
+        [(1, Roles::MEMBER), (2, Roles::WORKER), (3, Roles::VOLUNTEER), (4, Roles::VOLUNTEER)];
+    let [mut judge, mut worker, mut liar, other] =
+        roles.map(|(key, it)| admit(&mut founder, key, it));
+    assert_ne!(own(&liar).member.grant.cohort(), own(&other).member.grant.cohort());
+    assert!(!founder.record_refusal(liar.own), "the word of a volunteer counts");
+    let mesh = founder.mesh();
+    let is_valid = |verdict: &Verdict| verdict.verify(mesh, day(900), &TestKey(0)).is_ok();
+    assert!(!is_valid(&liar.convict(other.own, day(1)).unwrap()));
+    assert!(!is_valid(&worker.convict(other.own, day(1)).unwrap()));
+    for peer in [worker.own, liar.own] {
+        let verdict = judge.convict(peer, day(1)).unwrap();
+        assert!(is_valid(&verdict) && founder.learn_verdict(&verdict));
+        assert!(!is_valid(&Verdict { peer: other.own, ..verdict }));
+    }
+    founder.assert_invariants();
+    let listed =
+        [worker.own, liar.own, other.own].map(|peer| founder.roles(peer, day(1)).is_some());
+    assert_eq!(listed, [true, false, true]);
+    assert!(
+        founder
+            .roster(Vec::new(), day(1))
+            .members
+            .iter()
+            .all(|it| it.certificate.peer() != other.own)
+    );
+}

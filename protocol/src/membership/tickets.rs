@@ -9,7 +9,7 @@ use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Span;
 use crate::wire::admission::{
-    Certificate, Credentials, Refusal, Roles, Secret, Ticket, TicketId, clean_name,
+    Certificate, Cohort, Credentials, Refusal, Roles, Secret, Ticket, TicketId, clean_name,
 };
 
 /// A ticket that can still admit machines.
@@ -107,6 +107,10 @@ impl<K: SigningKey> Registry<K> {
         now_s: u64,
     ) -> Result<Certificate, Refusal> {
         let issued = self.state.issued.get(&ticket).ok_or(Refusal::UnknownTicket)?;
+        let is_volunteer = issued.roles == Roles::VOLUNTEER;
+        if is_volunteer && self.is_convicted(peer) {
+            return Err(Refusal::Revoked);
+        }
         let left = self.state.farewells.get(&peer);
         if let Some(certificate) = issued.redeemed.get(&peer)
             && !self.has_left(certificate)
@@ -120,7 +124,8 @@ impl<K: SigningKey> Registry<K> {
         let uses_left = issued.uses_left.checked_sub(1).ok_or(Refusal::TicketUsedUp)?;
         let life = lifetime
             .map_or(life(issued.roles), |it| (it + limits::CLOCK_SKEW).min(limits::EPHEMERAL_LIFE));
-        let mut grant = self.grant(peer, issued.roles, name, now_s, life);
+        let name = if is_volunteer { Cohort::name(ticket, name) } else { name.to_owned() };
+        let mut grant = self.grant(peer, issued.roles, &name, now_s, life);
         // Must be later than the farewell, even within the same second.
         grant.issued_s = grant.issued_s.max(left.map_or(0, |farewell| farewell.at_s + 1));
         // Must also be later than an earlier admission, which it replaces, unless a wrong clock dated that.

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::codec::{Format, Message};
 use crate::limits;
 use crate::name::{Tag, ThunkName, ValueName};
+use crate::peer::PeerId;
 use crate::time::Span;
 
 /// Result of a thunk that ran successfully, and how it ran.
@@ -78,6 +79,20 @@ impl Reduction {
 
     /// The same if the user has kept the work on this machine. No other member learns of the result.
     pub const PRIVATE: &str = "private";
+    /// Beginning of the executor of a result that no trusted member has computed. The ids of the volunteers follow. None
+    /// follows if the result may depend on that of any volunteer.
+    pub const UNCONFIRMED: &str = "unconfirmed:";
+
+    /// Marks the result as one that depends on the word of these volunteers, or of any if there are none.
+    pub fn mark_unconfirmed(&mut self, volunteers: &[PeerId]) {
+        let ids = Vec::from_iter(volunteers.iter().map(PeerId::to_string));
+        self.executor = format!("{}{}", Self::UNCONFIRMED, ids.join(","));
+    }
+
+    /// Returns the ids of the volunteers, if the result is unconfirmed.
+    pub fn unconfirmed_by(&self) -> Option<std::str::SplitTerminator<'_, char>> {
+        Some(self.executor.strip_prefix(Self::UNCONFIRMED)?.split_terminator(','))
+    }
 
     /// Returns every value that must be available for the reduction to be useful.
     pub fn values(&self) -> impl Iterator<Item = ValueName> + '_ {

@@ -11,7 +11,9 @@ use crate::time::Span;
 /// The type separates the compiles of a compiler from its links, which may take a hundred times as long.
 ///
 /// It is a hash. Two kinds with the same hash would only share their estimates.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, serde::Serialize, serde::Deserialize,
+)]
 pub struct Kind(u64);
 
 impl Kind {

@@ -103,11 +103,12 @@ pub trait MemberRegistry: Verifier {
     /// Returns the current roles of a peer; `None` if it is not a member.
     fn roles(&self, peer: PeerId) -> Option<Roles>;
 
-    /// Checks that a peer may publish a record with this key. Every member may list its own
+    /// Checks that a peer may publish a record with this key. Every trusted member may list its own
     /// objects. Only members that may run thunks for others may publish reductions.
     fn may_publish(&self, peer: PeerId, key: &RecordKey) -> Result<(), RecordError> {
         let roles = self.roles(peer).ok_or(RecordError::NotMember)?;
         match key {
+            _ if roles == Roles::VOLUNTEER => Err(RecordError::Role),
             RecordKey::Reduction(_) if !roles.include(Roles::WORKER) => Err(RecordError::Role),
             _ => Ok(()),
         }

@@ -352,6 +352,7 @@ impl Node {
             | lease::Effect::Copy(_)
             | lease::Effect::Arrived(_)
             | lease::Effect::Lost(_) => panic!("no run wishes for kept outputs: {effect:?}"),
+            lease::Effect::Verify(_) => panic!("the cluster has no volunteers: {effect:?}"),
         }
     }
 

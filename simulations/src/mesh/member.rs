@@ -179,6 +179,7 @@ fn action_of_lease(effect: lease::Effect) -> Option<Action> {
         lease::Effect::Kept(..)
         | lease::Effect::Copy(_)
         | lease::Effect::Arrived(_)
+        | lease::Effect::Verify(_)
         | lease::Effect::Lost(_) => return None,
     })
 }

@@ -11,6 +11,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use mesh_protocol::codec::Message;
@@ -47,6 +48,7 @@ pub(crate) struct StoreInner {
     pub(crate) complete_trees: CompleteTrees,
     pub(crate) notices: Arc<Notices>,
     pub(crate) quota_bytes: u64,
+    accepts_unconfirmed: AtomicBool,
     // The last field, because the session must outlive everything above.
     pub(crate) session: StoreSession,
 }
@@ -99,6 +101,7 @@ impl Store {
             complete_trees: CompleteTrees::default(),
             notices,
             quota_bytes: options.quota_bytes,
+            accepts_unconfirmed: AtomicBool::new(false),
             session,
         })))
     }
@@ -237,13 +240,39 @@ impl Store {
     /// Returns the reduction of a thunk, if it is known and all its values are in the store, with
     /// the entries of trees.
     pub fn find_reduction(&self, thunk: ThunkName) -> Result<Option<Arc<Reduction>>, StoreError> {
-        let found = self.0.memo.reduction(thunk)?;
+        let found = self.find_recorded(thunk)?;
         Ok(found.filter(|reduction| self.is_complete(reduction)).map(Arc::new))
     }
 
     /// Returns the reduction of a thunk, even if some of its values are not in the store.
     pub fn find_recorded(&self, thunk: ThunkName) -> Result<Option<Reduction>, StoreError> {
-        self.0.memo.reduction(thunk)
+        let found = self.0.memo.reduction(thunk)?;
+        Ok(found.filter(|it| it.unconfirmed_by().is_none() || self.accepts_unconfirmed()))
+    }
+
+    /// Sets whether this handle and its clones find [unconfirmed](Reduction::UNCONFIRMED) reductions. At first they do not,
+    /// so that a node never publishes one, and only projects that have opted in use them.
+    pub fn accept_unconfirmed(&self, accepts: bool) {
+        self.0.accepts_unconfirmed.store(accepts, Ordering::Relaxed);
+    }
+
+    /// Returns the value of [`Store::accept_unconfirmed`].
+    pub fn accepts_unconfirmed(&self) -> bool {
+        self.0.accepts_unconfirmed.load(Ordering::Relaxed)
+    }
+
+    /// Revokes all unconfirmed reductions, except those that name only volunteers whose ids are still valid.
+    pub fn withdraw_unconfirmed(&self, is_valid: impl Fn(&str) -> bool) -> Result<(), StoreError> {
+        for thunk in self.reduced_thunks()? {
+            let Some(reduction) = self.0.memo.reduction(thunk)? else { continue };
+            let Some(mut volunteers) = reduction.unconfirmed_by().map(Iterator::peekable) else {
+                continue;
+            };
+            if volunteers.peek().is_none() || !volunteers.all(&is_valid) {
+                self.forget(thunk)?;
+            }
+        }
+        self.flush()
     }
 
     /// Returns all thunks with known reductions, whether or not their values are in the store.

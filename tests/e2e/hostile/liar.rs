@@ -75,7 +75,7 @@ impl Entered {
 
 /// A worker that lies. It stops on drop.
 pub(crate) struct Liar {
-    entered: Entered,
+    pub(crate) entered: Entered,
     lie: Lie,
     /// Gets an entry for each lease that it receives.
     leased: mpsc::Sender<Lie>,

@@ -6,6 +6,7 @@ mod peer;
 mod sabotage;
 mod saboteur;
 mod thunks;
+mod volunteers;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -332,4 +333,9 @@ fn checks_detect_false_outputs() {
     let suspicion = of(&Lie::Outputs.name()).json["suspicion"].to_string();
     assert!(suspicion.contains("gave other outputs"), "{suspicion}");
     assert!(of(&name(1)).json["suspicion"].is_null(), "{}", of(&name(1)).json);
+    members.take(0).interrupt();
+    members.start(0);
+    let liar =
+        members.seen_by(0).into_iter().find(|seen| seen.name == Lie::Outputs.name()).unwrap();
+    assert!(liar.json["suspicion"].is_string(), "a restart has cleared the liar: {}", liar.json);
 }

@@ -33,15 +33,27 @@ pub(crate) struct Knowledge {
     address: Multiaddr,
     pub(crate) mesh: MeshId,
     mesh_key: Key,
+    /// Roles in the certificates that it makes.
+    roles: Roles,
 }
 
 impl Knowledge {
     /// Returns the facts about the first of these members.
     pub(crate) fn of(members: &TestMesh) -> Self {
+        Self::of_member(members, 0)
+    }
+
+    /// Returns the facts about one of these members.
+    pub(crate) fn of_member(members: &TestMesh, number: usize) -> Self {
         let path = members.home(0).home().join("identity/mesh.key");
         let mesh_key = Key::load(&path).unwrap().unwrap();
-        let address = members.address(0).parse().unwrap();
-        Self { address, mesh: MeshId(mesh_key.public()), mesh_key }
+        let address = members.address(number).parse().unwrap();
+        Self { address, mesh: MeshId(mesh_key.public()), mesh_key, roles: Roles::MEMBER }
+    }
+
+    /// Sets the roles with which it enters.
+    pub(crate) fn with_roles(self, roles: Roles) -> Self {
+        Self { roles, ..self }
     }
 
     /// Opens a connection and sends nothing.
@@ -71,7 +83,7 @@ impl Knowledge {
         let mut grant = Grant {
             mesh: self.mesh,
             peer: PeerId(public),
-            roles: Roles::MEMBER,
+            roles: self.roles,
             name: "hostile".to_owned(),
             issued_s: now_s - HOUR_S,
             expires_s: now_s + HOUR_S,
@@ -83,14 +95,23 @@ impl Knowledge {
 
     /// Opens a connection and completes the admission.
     pub(crate) async fn enter(&self) -> io::Result<Secured> {
-        let keypair = Keypair::generate_ed25519();
-        let mut io = self.secure(&keypair).await?;
+        Ok(self.show(&Keypair::generate_ed25519()).await?.0)
+    }
+
+    /// Returns true if the victim admits the holder of a key that has a valid certificate.
+    pub(crate) async fn is_admitted(&self, keypair: &Keypair) -> bool {
+        matches!(self.show(keypair).await.unwrap().1, FromListener::Welcome { .. })
+    }
+
+    /// Shows a certificate for a key, and returns the connection with the answer.
+    async fn show(&self, keypair: &Keypair) -> io::Result<(Secured, FromListener)> {
+        let mut io = self.secure(keypair).await?;
         hear(&mut io).await?;
-        let certificate = Box::new(self.certificate(&keypair, |_| ()));
+        let certificate = Box::new(self.certificate(keypair, |_| ()));
         say(&mut io, &FromDialer::Certificate(certificate).encode().unwrap()).await?;
         let welcome = FromListener::decode(&hear(&mut io).await?).map_err(io::Error::other)?;
         assert!(!matches!(welcome, FromListener::Challenge { .. }), "no welcome: {welcome:?}");
-        Ok(io)
+        Ok((io, welcome))
     }
 
     /// Opens an admitted connection. The channel returns new streams until the other side refuses them.

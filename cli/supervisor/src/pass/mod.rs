@@ -155,7 +155,9 @@ impl Pass {
         // failure.
         let policy = ForcePolicy { keep_going: true, ..ForcePolicy::default() };
         let (engine, console) = (Arc::clone(&context.engine), &*context.console);
-        let options = DriverOptions { store: &context.store, engine, home, console, resources };
+        let audience = context.rule.audience.of_build(&context.root);
+        let options =
+            DriverOptions { store: &context.store, engine, home, console, resources, audience };
         (options.driver(policy, 0, watcher).await, failed)
     }
 

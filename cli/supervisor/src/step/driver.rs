@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use mesh_node::control::BuildSession;
 use mesh_node::driver::{Driver, Offload, Watcher};
+use mesh_protocol::disclosure::Audience;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_sandbox::BestEngine;
@@ -37,18 +38,22 @@ pub struct DriverOptions<'a> {
     pub console: &'a dyn Console,
     /// Resources for the thunks.
     pub resources: ExecutionResources,
+    /// Members that may run them.
+    pub audience: Audience,
 }
 
 impl DriverOptions<'_> {
     /// Starts a driver that keeps `slots` cores of this machine busy.
     pub async fn driver(self, policy: ForcePolicy, slots: u32, watcher: Watcher) -> Driver {
-        let Self { store, engine, home, console, resources } = self;
+        let Self { store, engine, home, console, resources, audience } = self;
+        store.accept_unconfirmed(audience.accepts_unconfirmed());
         let (policy, elsewhere) = match engine.working() {
             Some(_) => (policy, resources.elsewhere),
             // The node has tried other members already.
             None => (ForcePolicy { machine_attempts: 1, ..policy }, Offload::Only),
         };
-        let session = if resources.mesh { BuildSession::open(home).await } else { Ok(None) };
+        let session =
+            if resources.mesh { BuildSession::open_for(home, &audience).await } else { Ok(None) };
         match session {
             Ok(Some(mut session)) => {
                 if let Some(peer) = resources.prefer {

@@ -1,15 +1,16 @@
-//! The files of a membership. The two with revocations and sponsors end in the SHA-256 of what precedes it, because a
+//! The files of a membership. Those with revocations, sponsors and verdicts end in the SHA-256 of what precedes it, because a
 //! damaged file could readmit a revoked member. All functions take the path of the main file.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read as _};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use mesh_protocol::codec::{self, CodecError, Format};
 use mesh_protocol::limits;
 use mesh_protocol::membership::{Annex, State};
 use mesh_protocol::name::Digest;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::wire::admission::Verdict;
 use mesh_store::files;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -29,6 +30,10 @@ const UNSEALED_FORMAT: Format = Format { magic: *b"\x89MBOOK\0\x02", ..FILE_FORM
 const ANNEX: &str = "annex";
 const ANNEX_FORMAT: Format = Format { magic: *b"\x89MANNEX\x01", ..FILE_FORMAT };
 
+const VERDICTS: &str = "verdicts";
+const VERDICTS_FORMAT: Format = Format { magic: *b"\x89MVERDS\x01", ..FILE_FORMAT };
+const STANDING: &str = "standing";
+const STANDING_FORMAT: Format = Format { magic: *b"\x89MSTAND\x01", ..FILE_FORMAT };
 const REFUSERS: &str = "refusers";
 const REFUSERS_FORMAT: Format =
     Format { magic: *b"\x89MREFUS\x01", bytes_max: 64 * (limits::MEMBERS_KEPT as u64 + 1) };
@@ -70,6 +75,40 @@ pub(super) fn write_annex(path: &Path, annex: &Annex) -> Result<(), MembershipEr
     write(&path.with_file_name(ANNEX), seal(ANNEX_FORMAT, annex))
 }
 
+pub(super) fn read_verdicts(path: &Path) -> Result<Vec<Verdict>, MembershipError> {
+    let decode = |bytes: &[u8]| unseal(VERDICTS_FORMAT, bytes);
+    Ok(read(&path.with_file_name(VERDICTS), VERDICTS_FORMAT, decode)?.unwrap_or_default())
+}
+
+/// Writes the verdicts. Without any, there is no file.
+pub(super) fn write_verdicts(path: &Path, verdicts: &[&Verdict]) -> Result<(), MembershipError> {
+    match verdicts.is_empty() {
+        true => Ok(()),
+        false => write(&path.with_file_name(VERDICTS), seal(VERDICTS_FORMAT, &verdicts)),
+    }
+}
+
+/// The file with this node's judgement of its workers.
+#[derive(Clone)]
+pub(crate) struct StandingFile(PathBuf);
+
+impl StandingFile {
+    pub(super) fn beside(path: &Path) -> Self {
+        Self(path.with_file_name(STANDING))
+    }
+
+    /// Reads the file; `None` if there is none.
+    pub(crate) fn read<T: Serialize + DeserializeOwned>(
+        &self,
+    ) -> Result<Option<T>, MembershipError> {
+        read(&self.0, STANDING_FORMAT, |bytes| unseal(STANDING_FORMAT, bytes))
+    }
+
+    pub(crate) fn write(&self, content: &impl Serialize) -> Result<(), MembershipError> {
+        write(&self.0, seal(STANDING_FORMAT, content))
+    }
+}
+
 /// Reads the members that refuse this node.
 pub(super) fn read_refusers(path: &Path) -> Result<BTreeSet<PeerId>, MembershipError> {
     let decode = |bytes: &[u8]| codec::decode(REFUSERS_FORMAT, bytes);
@@ -90,7 +129,9 @@ pub(super) fn write_refusers(
 
 /// Removes the files beside the main one.
 pub(super) fn remove_companions(path: &Path) -> Result<(), MembershipError> {
-    [ANNEX, REFUSERS].into_iter().try_for_each(|name| remove(&path.with_file_name(name)))
+    [ANNEX, REFUSERS, VERDICTS, STANDING]
+        .into_iter()
+        .try_for_each(|name| remove(&path.with_file_name(name)))
 }
 
 /// Removes the file with this very path, if it exists.

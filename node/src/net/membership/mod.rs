@@ -6,6 +6,8 @@
 //! MESH_HOME/identity/membership     certificate, members, revocations, farewells and tickets
 //! MESH_HOME/identity/annex          facts that release 0.1.0 does not know: sponsors, absent members
 //! MESH_HOME/identity/refusers       members that refuse this node as revoked, if there are any
+//! MESH_HOME/identity/verdicts       verdicts against volunteers, if there are any
+//! MESH_HOME/identity/standing       results of the checks of workers, if there were any
 //! MESH_HOME/identity/membership.vN  copy of a membership of the earlier format N
 //! ```
 
@@ -31,6 +33,7 @@ use mesh_protocol::wire::admission::{
 };
 
 pub use self::error::{MembershipError, Unsaved};
+pub(crate) use self::file::StandingFile;
 pub(super) use self::shared::SharedMembership;
 use super::identity::{IdentityError, Key};
 use crate::fault::{self, FaultPoint};
@@ -94,7 +97,8 @@ impl Membership {
             return Err(MembershipError::WrongKey(node_path));
         }
         let (annex, refusers) = (file::read_annex(&path)?, file::read_refusers(&path)?);
-        Ok(Some(Self { registry: Registry::restore(node, mesh_key, state, annex, refusers), path }))
+        let registry = Registry::restore(node, mesh_key, state, annex, refusers);
+        Ok(Some(Self { registry: registry.with_verdicts(file::read_verdicts(&path)?), path }))
     }
 
     /// Returns true if a home has the key of a mesh.
@@ -174,6 +178,15 @@ impl Membership {
         self.registry.revoke(peer, now_s).map_err(MembershipError::denied(&self.path))
     }
 
+    /// Performs [`Registry::convict`].
+    pub(crate) fn convict(&mut self, peer: PeerId, now_s: u64) -> Result<(), MembershipError> {
+        self.registry.convict(peer, now_s).map(drop).map_err(MembershipError::denied(&self.path))
+    }
+
+    pub(crate) fn standing_file(&self) -> StandingFile {
+        StandingFile::beside(&self.path)
+    }
+
     /// Performs [`Registry::forget`].
     pub fn forget(&mut self, peer: PeerId, now_s: u64) -> Result<(), MembershipError> {
         self.registry.forget(peer, now_s).map_err(MembershipError::denied(&self.path))
@@ -205,6 +218,7 @@ impl Membership {
     fn write(&self) -> Result<(), MembershipError> {
         if self.changes().annex {
             file::write_annex(&self.path, self.annex())?;
+            file::write_verdicts(&self.path, &Vec::from_iter(self.verdicts()))?;
         }
         file::write_state(&self.path, self.state())
     }

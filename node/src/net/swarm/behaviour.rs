@@ -19,7 +19,9 @@ use mesh_protocol::wire::admission::MeshId;
 use super::super::Topic;
 use super::super::streams::Streams;
 use super::reach::Circuits;
+use super::trusted_only::TrustedOnly;
 use super::{StartError, SwarmConfig};
+use crate::net::membership::SharedMembership;
 
 /// Gossipsub, restricted to our topics.
 pub(super) type Gossip =
@@ -58,8 +60,8 @@ const SUBJECTS: [(Subject, &str); 3] = [
 pub(super) struct Behaviour {
     limits: connection_limits::Behaviour,
     pub(super) streams: Streams,
-    pub(super) gossip: Gossip,
-    pub(super) kad: Routing,
+    pub(super) gossip: TrustedOnly<Gossip>,
+    pub(super) kad: TrustedOnly<Routing>,
     pub(super) circuits: Circuits,
     mdns: Toggle<mdns::tokio::Behaviour>,
 }
@@ -67,10 +69,11 @@ pub(super) struct Behaviour {
 impl Behaviour {
     pub(super) fn new(
         keypair: &Keypair,
-        mesh: MeshId,
+        membership: &SharedMembership,
         config: &SwarmConfig,
         circuits: Circuits,
     ) -> Result<Self, StartError> {
+        let mesh = membership.lock().mesh();
         let limits = ConnectionLimits::default()
             .with_max_pending_incoming(Some(2 * limits::ADMISSIONS as u32))
             .with_max_established_per_peer(Some(CONNECTIONS_PER_PEER))
@@ -82,8 +85,8 @@ impl Behaviour {
         Ok(Self {
             limits: connection_limits::Behaviour::new(limits),
             streams: Streams::new(mesh, config.patience),
-            gossip: gossip(keypair, mesh, config)?,
-            kad: kad(keypair.public().to_peer_id(), mesh)?,
+            gossip: TrustedOnly::new(gossip(keypair, mesh, config)?, membership),
+            kad: TrustedOnly::new(kad(keypair.public().to_peer_id(), mesh)?, membership),
             circuits,
             mdns: mdns.into(),
         })

@@ -26,6 +26,9 @@ pub struct Details {
     pub members: Vec<MemberDetails>,
     /// Relays and routes; `None` unless a node of this version runs.
     pub reach: Option<ReachReport>,
+    /// Recent withdrawals of the results of volunteers. Each has a warning too.
+    #[serde(default)]
+    pub withdrawals: Vec<crate::leasing::Withdrawal>,
 }
 
 /// Details of another member.
@@ -64,7 +67,7 @@ pub enum Presence {
 }
 
 /// Formats a duration in seconds, rounded to its largest unit.
-fn rough(span_s: u64) -> String {
+pub(crate) fn rough(span_s: u64) -> String {
     let rounded = |unit_s: u64| span_s.saturating_add(unit_s / 2) / unit_s;
     match span_s {
         0..120 => format!("{span_s} s"),
@@ -194,6 +197,7 @@ impl Details {
             warnings,
             members,
             reach: None,
+            withdrawals: Vec::new(),
         }
     }
 }
@@ -247,6 +251,9 @@ impl SwarmLoop {
                     (Presence::Away, Some("it may be revoked together with this machine"))
                 }
                 (Some(why), _) => (Presence::Away, Some(why)),
+                (None, _) if membership.is_volunteer(peer) => {
+                    (Presence::Away, Some("a volunteer connects by itself"))
+                }
                 (None, _) if is_large || self.view.is_present(peer) => (Presence::Idle, None),
                 (None, _) => (Presence::Away, Some("this node is still dialling it")),
             };

@@ -53,6 +53,8 @@ pub(super) enum Command {
     },
     Publish(Topic, Vec<u8>),
     Revoked(Box<Revocation>),
+    /// This node has signed a verdict.
+    Convicted,
     /// Announce that this node leaves, and return the number of members that received it.
     Part(Box<Farewell>, oneshot::Sender<usize>),
     /// The owner removed this member from the list.
@@ -80,6 +82,8 @@ pub(super) struct Parts {
     pub(super) dismissed: watch::Sender<bool>,
     /// Problems of the membership, for people.
     pub(super) warnings: watch::Sender<Vec<String>>,
+    /// Changes with each verdict and revocation.
+    pub(super) exclusions: watch::Sender<()>,
     pub(super) seed: u64,
     pub(super) mesh: MeshId,
 }
@@ -130,6 +134,9 @@ pub(super) struct SwarmLoop {
     pub(super) external: Vec<String>,
     pub(super) profile: Option<Profile>,
     pub(super) last_offer: Option<Vec<u8>>,
+    pub(super) last_public_offer: Option<Vec<u8>>,
+    /// True if the volunteers have not been told of a change of the roster.
+    pub(super) has_news_for_volunteers: bool,
     /// Members whose last connection failed because of their version.
     pub(super) incompatible: BTreeMap<PeerId, Refusal>,
     roster_events: mpsc::Receiver<RosterEvent>,
@@ -201,6 +208,8 @@ impl SwarmLoop {
             external: config.external.clone(),
             profile: config.profile.clone(),
             last_offer: None,
+            last_public_offer: None,
+            has_news_for_volunteers: false,
             incompatible: BTreeMap::new(),
             started: Instant::now(),
             ticks: 0,
@@ -211,6 +220,7 @@ impl SwarmLoop {
     pub(super) async fn run(mut self) {
         let mut housekeeping = tokio::time::interval(HOUSEKEEPING);
         housekeeping.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        self.recall_volunteers();
         loop {
             let event = self.wait(&mut housekeeping).await;
             if !self.apply(event) {
@@ -319,6 +329,7 @@ impl SwarmLoop {
         self.update_card(false);
         self.tend_view();
         self.spread_silent_news();
+        self.tend_volunteers();
         for peer in std::mem::take(&mut self.roster_retries) {
             if self.connected.contains_key(&peer) {
                 self.introduce(peer);

@@ -82,6 +82,7 @@ impl SwarmLoop {
             // The author may be a member that this node does not know yet.
             Subject::Plain(_) if self.roles(from).is_none() => MessageAcceptance::Ignore,
             Subject::Plain(Topic::Revocations) => self.on_revocation(&message.data),
+            Subject::Plain(Topic::PublicOffers) => MessageAcceptance::Reject,
         }
     }
 

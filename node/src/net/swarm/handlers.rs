@@ -5,28 +5,33 @@ use libp2p::swarm::{ConnectionId, SwarmEvent};
 use libp2p::{gossipsub, mdns};
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::admission::Roles;
+
 use mesh_protocol::wire::roster::{Roster, RosterNote};
 
 use super::super::identity::{from_libp2p, to_libp2p};
 use super::super::member_stream::MemberStream;
 use super::super::membership::now_s;
 use super::super::streams::{Channel, IncomingStream, OpenError, OpenRequest};
-use super::super::{NetworkEvent, Service};
+use super::super::{NetworkEvent, Service, Topic};
 use super::behaviour::BehaviourEvent;
 use super::event_loop::{Command, Connected, SwarmLoop};
 
 impl SwarmLoop {
     pub(super) fn on_command(&mut self, command: Command) {
         match command {
+            Command::Open { peer, service, reply } if !self.may_open(self.own(), peer, service) => {
+                let _ = reply.send(Err(OpenError::Refused));
+            }
             Command::Open { peer, service, reply } => {
                 self.open(
                     peer,
                     OpenRequest { channel: Channel::Service(service), user: None, reply },
                 );
             }
+            Command::Publish(Topic::PublicOffers, offer) => self.offer_to_volunteers(offer),
             Command::Publish(topic, message) => self.publish(topic, message),
             Command::Revoked(revocation) => self.on_own_revocation(*revocation),
+            Command::Convicted => self.on_verdicts(),
             Command::Part(farewell, reply) => self.part(*farewell, reply),
             Command::Forgotten(peer) => self.remove_member(peer),
             Command::Dismiss(peer) => self.send_roster(
@@ -205,9 +210,8 @@ impl SwarmLoop {
             Channel::Service(service) => {
                 let roles = self.parts.membership.lock().roles(peer, now_s());
                 // Only workers may claim. A dropped stream is reset.
-                let may = roles
-                    .is_some_and(|roles| service != Service::Claim || roles.include(Roles::WORKER));
-                if may {
+                let may = roles.is_some_and(|roles| service != Service::Claim || roles.can_work());
+                if may && self.may_open(peer, self.own(), service) {
                     let user = self.connected.get(&peer).map(|connected| connected.usage.user());
                     self.on_used(peer);
                     let stream = Box::new(MemberStream::new(stream, user));

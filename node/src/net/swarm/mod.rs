@@ -19,8 +19,10 @@ mod removals;
 mod renewals;
 mod rosters;
 mod routing;
+mod trusted_only;
 mod upkeep;
 mod view;
+mod volunteers;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU8;
@@ -43,6 +45,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use self::behaviour::Behaviour;
+pub(crate) use self::details::rough;
 pub use self::details::{Details, MemberDetails, Presence, certificate_warning};
 use self::event_loop::{Command, Parts, SwarmLoop};
 pub use self::listeners::{can_announce, check_address};
@@ -244,6 +247,7 @@ pub struct SwarmHandle {
     revoked_by: watch::Receiver<Option<RevokedBy>>,
     dismissed: watch::Receiver<bool>,
     warnings: watch::Receiver<Vec<String>>,
+    exclusions: watch::Receiver<()>,
 }
 
 /// Result of [`start`].
@@ -279,7 +283,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
     let (mut reach, connector, circuits) =
         ReachState::new((peer, seed), admission, inviter_requests, &config);
     let reach_seen = reach.report.subscribe();
-    let behaviour = Behaviour::new(&keypair, mesh, &config, circuits)?;
+    let behaviour = Behaviour::new(&keypair, &membership, &config, circuits)?;
     let settings = libp2p::swarm::Config::with_tokio_executor()
         .with_idle_connection_timeout(Duration::from_secs(60 * 60))
         .with_dial_concurrency_factor(ADDRESSES_DIALLED)
@@ -293,6 +297,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
     let (addresses, addresses_seen) = watch::channel(config.external.clone());
     let (revoked_by, revoked_seen) = watch::channel(membership.lock().revoked_by());
     let (dismissed, dismissed_seen) = watch::channel(false);
+    let (exclusions, exclusions_seen) = watch::channel(());
     let shared_membership = membership.clone();
     let parts = Parts {
         swarm,
@@ -304,6 +309,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
         revoked_by,
         dismissed,
         warnings,
+        exclusions,
         seed,
         mesh,
     };
@@ -319,6 +325,7 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
         revoked_by: revoked_seen,
         dismissed: dismissed_seen,
         warnings: warnings_seen,
+        exclusions: exclusions_seen,
     };
     let patience = config.patience;
     let network = Arc::new(SwarmNetwork { own, commands: command_sender, patience });

@@ -84,6 +84,7 @@ impl SwarmLoop {
             return;
         }
         self.report_own_revocation();
+        self.parts.exclusions.send_replace(());
         for Revocation { peer, .. } in revocations {
             tracing::info!("{peer} was revoked");
             self.stop_dialling(*peer);
@@ -124,7 +125,7 @@ impl SwarmLoop {
         self.parts.revoked_by.send_if_modified(|known| std::mem::replace(known, by) != by);
     }
 
-    fn connected_without_roles(&self) -> Vec<PeerId> {
+    pub(super) fn connected_without_roles(&self) -> Vec<PeerId> {
         let (membership, now_s) = (self.parts.membership.lock(), now_s());
         let connected = self.connected.keys().copied();
         connected.filter(|peer| membership.roles(*peer, now_s).is_none()).collect()

@@ -38,8 +38,7 @@ impl SwarmLoop {
     /// the whole roster.
     pub(super) fn introduce(&mut self, peer: PeerId) {
         self.update_card(false);
-        let note =
-            self.profile.clone().map(|it| RosterNote::Introduction(it, self.last_offer.clone()));
+        let note = self.introduction_for(peer);
         let (opened, addresses) = (self.open_dialogue(peer), self.own_addresses());
         self.track_delivery(peer, async move {
             let greeting = async {
@@ -144,6 +143,8 @@ impl SwarmLoop {
     pub(super) fn on_roster_event(&mut self, event: RosterEvent) {
         match event {
             RosterEvent::Changed(changes) => self.on_roster_changes(changes),
+            // Whatever a volunteer knows, it has from trusted members.
+            RosterEvent::Total(peer, _) if self.is_volunteer(peer) => {}
             RosterEvent::Total(peer, total) => {
                 self.pulls.waiting.insert(peer, total);
                 self.pull_due();
@@ -191,11 +192,14 @@ impl SwarmLoop {
     }
 
     fn on_roster_changes(&mut self, changes: RosterChanges) {
-        let RosterChanges { members, revocations, farewells, note } = changes;
-        self.has_unsaved_news |= members.len() + revocations.len() + farewells.len() > 0;
+        let RosterChanges { members, revocations, farewells, verdicts, note } = changes;
+        self.has_unsaved_news |= members.len() + revocations.len() + farewells.len() + verdicts > 0;
         self.has_silent_news |= members.iter().any(|peer| !self.directory.has_card(*peer));
         note.into_iter().for_each(|(from, note)| self.on_note(from, note));
         self.announce_removals(revocations, farewells);
+        if verdicts > 0 {
+            self.on_verdicts();
+        }
         self.on_news_of(&members, self.now());
     }
 

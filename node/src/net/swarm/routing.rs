@@ -20,6 +20,9 @@ impl SwarmLoop {
     /// Returns the members closest to a key that this node takes to be running.
     pub(super) fn closest_known(&self, target: Target) -> Closest {
         let (mut peers, now) = (self.others(), self.now());
+        if self.is_volunteer(self.own()) {
+            return Closest { target, peers: Vec::new(), are_all: true };
+        }
         if self.view.fits(peers.len()) || self.view.is_alone() {
             peers.retain(|peer| self.view.is_present(*peer));
             return Closest { target, peers, are_all: true };
@@ -28,7 +31,11 @@ impl SwarmLoop {
     }
 
     pub(super) fn closest(&mut self, target: Target, reply: oneshot::Sender<Closest>) {
-        if self.fits_view || self.view.is_alone() || self.queries.len() >= QUERIES {
+        if self.fits_view
+            || self.view.is_alone()
+            || self.queries.len() >= QUERIES
+            || self.is_volunteer(self.own())
+        {
             // The caller may have stopped waiting.
             return drop(reply.send(self.closest_known(target)));
         }
@@ -67,7 +74,8 @@ impl SwarmLoop {
     /// Adds a member with known addresses to the routing table.
     pub(super) fn add_route(&mut self, peer: PeerId) {
         let Some(name) = to_libp2p(peer) else { return };
-        if self.parts.membership.lock().member(peer).is_some_and(|it| it.is_guest()) {
+        let is_guest = self.parts.membership.lock().member(peer).is_some_and(|it| it.is_guest());
+        if is_guest || self.is_volunteer(self.own()) {
             return;
         }
         for address in self.addresses_of(peer) {

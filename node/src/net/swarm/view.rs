@@ -32,6 +32,7 @@ impl SwarmLoop {
         if peers.is_empty() {
             return;
         }
+        self.has_news_for_volunteers |= peers.iter().any(|peer| !self.is_volunteer(*peer));
         self.fill_view(at);
         for &peer in peers {
             // Drops its former addresses.
@@ -149,6 +150,8 @@ impl SwarmLoop {
         connected.usage.is_used()
             || connected.is_upgraded != Some(true)
             || is_ephemeral
+// Offers reach a volunteer only over its connections.
+|| self.is_volunteer(peer) || self.is_volunteer(self.own())
             || self.is_pinned(peer)
     }
 

@@ -7,6 +7,7 @@ use crate::limits;
 use crate::name::ValueName;
 use crate::peer::{PeerId, StreamId};
 use crate::time::Time;
+use crate::wire::admission::Cohort;
 use crate::wire::claim::{Capabilities, LeaseId, Window};
 
 /// Identifies a claimant. The requester's own slots are a claimant like any other.
@@ -23,6 +24,10 @@ pub enum ClaimantId {
 pub(super) struct Claimant {
     /// `None` for this machine.
     pub(super) peer: Option<PeerId>,
+    /// Name of the member; empty if it is unknown.
+    pub(super) name: String,
+    /// Its ticket, if it is a volunteer.
+    pub(super) cohort: Option<Cohort>,
     pub(super) capabilities: Capabilities,
     pub(super) window: Window,
     pub(super) leases: BTreeSet<LeaseId>,
@@ -52,6 +57,8 @@ impl Claimant {
     ) -> Self {
         Self {
             peer,
+            name: String::new(),
+            cohort: None,
             capabilities,
             window,
             leases: BTreeSet::new(),

@@ -57,6 +57,7 @@ impl Leases {
         if has_withheld.get() && !self.ready_queues.is_empty() {
             self.next_grant = self.next_grant.into_iter().chain([now + CHECK_INTERVAL]).min();
         }
+        self.grant_checks(now, effects);
         if self.granted.is_empty() {
             self.overdue.clear();
             self.in_transfer = 0;
@@ -124,6 +125,8 @@ impl Leases {
             Trust::Probe => window.min(u32::from(claimant.leases.is_empty())),
             Trust::Nothing(_) => 0,
         };
+        let volunteer = claimant.cohort.and(claimant.peer);
+        let bound = volunteer.map_or(bound, |peer| bound.min(self.volunteers.allowance(peer)));
         let room = bound.saturating_sub(claimant.cores);
         (room > 0).then_some((room, bound))
     }
@@ -148,6 +151,7 @@ impl Leases {
             return false;
         };
         task.class.fits(&claimant.capabilities)
+            && self.admits(task, claimant)
             && claimant.has_room(claimant.cores_of(task.class.cores), bound)
             && self.has_devices(claimant, task.class)
             && !self.is_avoided(now, run, claimant_id)
@@ -175,10 +179,12 @@ impl Leases {
             claimant.has_room(claimant.cores_of(class.cores), bound)
                 && self.has_devices(claimant, class)
                 && !self.is_avoided(now, run, claimant_id)
+                && self.tasks.get(&run).is_some_and(|task| self.admits(task, claimant))
                 && !is_withheld(run)
                 && !self.yields(run, claimant_id)
         };
-        let positions = self.ready_queues.first_for(&claimant.capabilities, suits);
+        let positions =
+            self.ready_queues.first_for(&claimant.capabilities, claimant.cohort.is_some(), suits);
         let tasks = positions.iter().filter_map(|(_, _, run)| self.tasks.get(run));
         let candidates: Vec<Candidate> = tasks
             .map(|task| {
@@ -219,11 +225,7 @@ impl Leases {
         let Some(task) = self.tasks.get(&run) else { return false };
         let Some(peers) = self.avoid.get(&task.name) else { return false };
         let peer = self.claimants.get(&claimant_id).and_then(|claimant| claimant.peer);
-        let could = |claimant: &Claimant| {
-            let trusted = !matches!(self.reputations.trust(now, claimant.peer), Trust::Nothing(_));
-            let machine = &claimant.capabilities;
-            trusted && claimant.window.slots > 0 && task.class.fits(machine)
-        };
+        let could = |claimant| self.could_run(now, task, claimant);
         peers.contains(&peer)
             && self.claimants.values().any(|other| !peers.contains(&other.peer) && could(other))
     }
@@ -237,6 +239,7 @@ impl Leases {
     ) {
         let lease = LeaseId(self.next_lease);
         let parties = self.tasks.get(&run).zip(self.claimants.get(&claimant_id));
+        debug_assert!(parties.is_none_or(|(task, claimant)| self.admits(task, claimant)));
         if let Some(terms) = parties.and_then(|(task, claimant)| self.terms(lease, task, claimant))
         {
             self.send(now, claimant_id, FromRequester::Terms(terms), effects);
@@ -262,6 +265,7 @@ impl Leases {
             run,
             claimant: claimant_id,
             cores,
+            cohort: claimant.cohort,
             at: now,
             started,
             listed: now,

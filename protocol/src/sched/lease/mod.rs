@@ -5,7 +5,7 @@
 //! window, and one that fails, vanishes or is slow does not delay the build; the cost of a lease
 //! does not grow with the number of ready thunks. Non-goals: keeping leases across a broken stream
 //! (the worker drops them, too, and the memo has its finished results), and checking that a
-//! reduction is true.
+//! trusted member's reduction is true. Those of volunteers go through [`Verification`].
 //!
 //! One thunk:
 //!
@@ -43,6 +43,7 @@ mod run_statistics;
 #[cfg(test)]
 mod tests;
 mod transfer_time;
+mod verification;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,10 +59,14 @@ use self::ready_queues::{QueuePosition, ReadyQueues, SharedInputs};
 use self::run_statistics::ThunkBatch;
 use self::transfer_time::InputPlaces;
 pub use self::transfer_time::Wish;
+use self::verification::Case;
+pub use self::verification::{Dispute, Verification};
+use crate::disclosure::Audience;
 use crate::graph::Outputs;
 use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
+use crate::sched::audit::{AuditResult, Volunteers, Work};
 use crate::sched::estimate::{Kind, RunTimeTable};
 use crate::sched::force::{Failure, FailureClass, RunId};
 use crate::sched::level::Level;
@@ -70,6 +75,7 @@ use crate::sched::reputation::{Reputations, Trust};
 use crate::sched::speculation::{Speculation, Stragglers};
 use crate::thunk::{Isolation, OutputObject, Reduction, Thunk};
 use crate::time::{Span, Time};
+use crate::wire::admission::{Cohort, Grant};
 use crate::wire::claim::{
     Capabilities, FromRequester, FromWorker, KeptOutputs, LeaseFailure, LeaseId, Open, Receipt,
     SignedReduction, Timeline, Window,
@@ -129,6 +135,20 @@ pub enum Input {
     Left(PeerId),
     /// Sets whether the connection to a member passes through a relay.
     Relayed(PeerId, bool),
+    /// Like [`Input::Opened`], for a member whose name and role are known. A volunteer must be reported this way.
+    OpenedBy(StreamId, Box<Grant>, Open),
+    /// Members that may get the run of the next [`Input::Ready`]. Without this, all trusted ones may.
+    Audience(RunId, Arc<Audience>),
+    /// Like [`Input::OwnEnded`] after a success, with the streams that results of volunteers are compared with.
+    OwnReduced(LeaseId, Box<Reduction>),
+    /// Sets the standing of the volunteers, before the first one claims.
+    Volunteers(Box<Volunteers>),
+    /// Sets the number of cores of this machine that may check results, even if the builds want none.
+    CheckSlots(u32),
+    /// The answer to [`Verification::Dispute`]; `None` if the trial has proved nothing.
+    Decided(PeerId, Work, Option<AuditResult>),
+    /// The mesh has excluded this volunteer.
+    Excluded(PeerId),
 }
 
 /// Effect for the driver to perform.
@@ -180,6 +200,8 @@ pub enum Effect {
     Arrived(Vec<ValueName>),
     /// Report that no machine has these kept outputs any more.
     Lost(Vec<ValueName>),
+    /// An effect of the verification of volunteers.
+    Verify(Verification),
 }
 
 /// A lease whose result is being fetched.
@@ -251,6 +273,7 @@ struct Task {
     leases: Vec<LeaseId>,
     failures: u32,
     losses: u32,
+    case: Case,
 }
 
 /// An active lease.
@@ -258,6 +281,8 @@ struct ActiveLease {
     run: RunId,
     claimant: ClaimantId,
     cores: u32,
+    /// Ticket of the claimant, if it is a volunteer.
+    cohort: Option<Cohort>,
     at: Time,
     started: Option<Time>,
     /// Last time that the worker listed the lease.
@@ -329,6 +354,11 @@ pub struct Leases {
     /// Moving averages of the size of outputs.
     output_bytes: BTreeMap<Kind, u64>,
     next_wish: Option<(RunId, Wish)>,
+    next_audience: Option<(RunId, Arc<Audience>)>,
+    volunteers: Volunteers,
+    /// Runs that a volunteer has left to others, with the time of that.
+    doubted: BTreeMap<RunId, Time>,
+    check_slots: u32,
     counts: LeaseCounters,
 }
 
@@ -365,6 +395,10 @@ impl Leases {
             relayed: BTreeSet::new(),
             output_bytes: BTreeMap::new(),
             next_wish: None,
+            next_audience: None,
+            volunteers: Volunteers::default(),
+            doubted: BTreeMap::new(),
+            check_slots: 0,
             counts: LeaseCounters::default(),
         }
     }
@@ -393,10 +427,10 @@ impl Leases {
         is_theirs.then(|| self.tasks.get(&granted.run).map(|task| task.name))?
     }
 
-    /// Returns the claimants that have a value, as far as known: sources for a lease.
+    /// Returns the trusted claimants that have a value, as far as known: sources for a lease.
     pub fn peers_with_value(&self, name: &ValueName) -> impl Iterator<Item = PeerId> {
         let with_value = self.claimants.values().filter(|claimant| claimant.holds.contains(name));
-        with_value.filter_map(|claimant| claimant.peer)
+        with_value.filter(|claimant| claimant.cohort.is_none()).filter_map(|claimant| claimant.peer)
     }
 
     /// Returns the number of this machine's cores that its own leases keep busy.
@@ -457,7 +491,30 @@ impl Leases {
             Input::Others(others) => self.has_others = others,
             Input::Prefer(peers) => self.preference.set(peers),
             Input::OwnEnded(lease, end) => self.on_own_ended(now, lease, end, effects),
-            Input::Opened(stream, peer, open) => self.on_opened(now, stream, peer, open, effects),
+            Input::Opened(stream, peer, open) => {
+                self.on_opened(now, stream, (peer, None), open, effects)
+            }
+            Input::OpenedBy(stream, grant, open) => {
+                self.on_opened(now, stream, (grant.peer, Some(*grant)), open, effects);
+            }
+            Input::Audience(run, audience) => return self.next_audience = Some((run, audience)),
+            Input::OwnReduced(lease, reduction) => {
+                if let Some(granted) =
+                    self.granted.get(&lease).filter(|it| it.claimant == ClaimantId::Own)
+                {
+                    self.compare_ballots(granted.run, &reduction, effects);
+                }
+                self.on_own_ended(now, lease, Ok(Arc::new(reduction.outputs)), effects);
+            }
+            Input::Volunteers(volunteers) => self.volunteers = *volunteers,
+            Input::CheckSlots(slots) => self.check_slots = slots,
+            Input::Decided(peer, work, result) => {
+                self.on_decided(now, (peer, work), result, effects)
+            }
+            Input::Excluded(peer) => {
+                self.volunteers.exclude(peer);
+                self.on_false_result(now, peer, effects);
+            }
             Input::Received(stream, message) => {
                 // This most frequent message frees no slots.
                 let is_start = matches!(message, FromWorker::Started(_));
@@ -534,7 +591,10 @@ impl Leases {
         let (leases, failures, losses) = (Vec::new(), 0, 0);
         let inputs = self.input_places(&thunk);
         let wish = self.next_wish.take().filter(|(of, _)| *of == run).map(|(_, wish)| wish);
+        let audience = self.next_audience.take().filter(|(of, _)| *of == run).map(|(_, it)| it);
+        let case = Case::new(audience, &thunk, &self.volunteers);
         let task = Task {
+            case,
             name,
             thunk,
             level,
@@ -549,8 +609,8 @@ impl Leases {
             failures,
             losses,
         };
-        self.ready_queues.insert(class, queue_position);
         self.tasks.insert(run, task);
+        self.enqueue(run);
     }
 
     fn on_levels(&mut self, levels: Vec<(RunId, Level)>) {
@@ -564,7 +624,7 @@ impl Leases {
                 (self.policy.placement.key(level, order, task.input_bytes), order, run);
             if task.leases.is_empty() {
                 self.ready_queues.remove(task.class, task.queue_position);
-                self.ready_queues.insert(task.class, queue_position);
+                self.ready_queues.insert(task.class, queue_position, task.case.is_public());
             }
             (task.level, task.queue_position) = (level, queue_position);
         }
@@ -574,6 +634,7 @@ impl Leases {
         self.cancel_copies(now, run, effects);
         self.own.guests.remove(&run);
         if let Some(task) = self.tasks.remove(&run) {
+            self.close_case(run, &task.case, false);
             self.shared_inputs.remove_uses(&task.heavy);
             self.ready_queues.remove(task.class, task.queue_position);
             self.batch.empty = now;

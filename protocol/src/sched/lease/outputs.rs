@@ -66,7 +66,10 @@ impl Leases {
 
     /// Returns the terms for a lease of a task, unless they are those of a plain lease.
     pub(super) fn terms(&self, lease: LeaseId, task: &Task, claimant: &Claimant) -> Option<Terms> {
-        let (peer, line) = (claimant.peer.filter(|peer| self.is_keeper(*peer))?, claimant.line);
+        let (peer, line) = (
+            claimant.peer.filter(|peer| claimant.cohort.is_none() && self.is_keeper(*peer))?,
+            claimant.line,
+        );
         let keep_above = match task.wish.outputs {
             OutputPolicy::Keep => Some(0),
             OutputPolicy::Copy if line.is_slow() => Some(limits::KEPT_BYTES_MIN),
@@ -111,6 +114,7 @@ impl Leases {
         let is_printed = |name: &ValueName| [reduction.stdout, reduction.stderr].contains(name);
         let kept: KeptOutputs = files.filter(|(name, _)| !is_printed(name)).collect();
         let is_accepted = match task.wish.outputs {
+            _ if granted.cohort.is_some() => false,
             _ if !claimant.peer.is_some_and(|peer| self.is_keeper(peer)) => false,
             OutputPolicy::Fetch => false,
             OutputPolicy::Keep => true,
@@ -134,13 +138,17 @@ impl Leases {
     ) {
         let Some(task) = self.tasks.get(&granted.run) else { return };
         let (kind, policy) = (Kind::of(&task.thunk), task.wish.outputs);
-        task.inputs.products.iter().for_each(|name| self.places.add_reader(name, peer));
+        // Other workers never fetch from a volunteer.
+        let holder = granted.cohort.is_none().then_some(peer);
+        if let Some(peer) = holder {
+            task.inputs.products.iter().for_each(|name| self.places.add_reader(name, peer));
+        }
         let files = file_names(reduction.outputs.values());
         for name in &files {
             let is_kept = granted.kept.contains_key(name);
             let presence = if is_kept { Presence::Absent } else { Presence::Here };
             let made = (!is_remembered).then_some(now);
-            self.places.insert(*name, Place { holders: vec![peer], presence, made });
+            self.places.insert(*name, Place { holders: Vec::from_iter(holder), presence, made });
         }
         self.record_output_bytes(kind, total_bytes(&files));
         if let (Some(claimant), Some(ended)) =

@@ -15,8 +15,28 @@ pub(super) type QueuePosition = (u64, u64, RunId);
 /// Queues by resource class.
 #[derive(Debug, Default)]
 pub(super) struct ReadyQueues {
-    queues: BTreeMap<ResourceClass, BTreeSet<QueuePosition>>,
+    queues: Queues,
+    /// The part of `queues` that volunteers may lease. They neither search the rest nor learn its size.
+    public: Queues,
     len: usize,
+}
+
+type Queues = BTreeMap<ResourceClass, BTreeSet<QueuePosition>>;
+
+/// Removes a thunk, and returns true if it was queued.
+fn remove(queues: &mut Queues, class: ResourceClass, position: QueuePosition) -> bool {
+    let Some(queue) = queues.get_mut(&class) else { return false };
+    let was_queued = queue.remove(&position);
+    if queue.is_empty() {
+        queues.remove(&class);
+    }
+    was_queued
+}
+
+fn counts(queues: &Queues) -> BTreeMap<ResourceClass, u32> {
+    let count = |queue: &BTreeSet<QueuePosition>| u32::try_from(queue.len()).unwrap_or(u32::MAX);
+    let counts = queues.iter().map(|(class, queue)| (*class, count(queue)));
+    counts.take(limits::OFFER_CLASSES).collect()
 }
 
 impl ReadyQueues {
@@ -32,24 +52,40 @@ impl ReadyQueues {
         self.queues.get(&class).is_some_and(|queue| queue.contains(&position))
     }
 
-    pub(super) fn insert(&mut self, class: ResourceClass, position: QueuePosition) {
+    pub(super) fn public_len(&self) -> usize {
+        self.public.values().map(BTreeSet::len).sum()
+    }
+
+    pub(super) fn insert(
+        &mut self,
+        class: ResourceClass,
+        position: QueuePosition,
+        is_public: bool,
+    ) {
+        if is_public {
+            self.public.entry(class).or_default().insert(position);
+        }
         self.len += usize::from(self.queues.entry(class).or_default().insert(position));
     }
 
     pub(super) fn remove(&mut self, class: ResourceClass, position: QueuePosition) {
-        let Some(queue) = self.queues.get_mut(&class) else { return };
-        self.len -= usize::from(queue.remove(&position));
-        if queue.is_empty() {
-            self.queues.remove(&class);
-        }
+        self.len -= usize::from(remove(&mut self.queues, class, position));
+        self.make_private(class, position);
+    }
+
+    /// Hides a thunk from volunteers.
+    pub(super) fn make_private(&mut self, class: ResourceClass, position: QueuePosition) {
+        remove(&mut self.public, class, position);
     }
 
     /// Returns the number of thunks in each of the first [`limits::OFFER_CLASSES`] classes.
     pub(super) fn counts(&self) -> BTreeMap<ResourceClass, u32> {
-        let count =
-            |queue: &BTreeSet<QueuePosition>| u32::try_from(queue.len()).unwrap_or(u32::MAX);
-        let counts = self.queues.iter().map(|(class, queue)| (*class, count(queue)));
-        counts.take(limits::OFFER_CLASSES).collect()
+        counts(&self.queues)
+    }
+
+    /// Like [`Self::counts`], for the thunks that volunteers may lease.
+    pub(super) fn public_counts(&self) -> BTreeMap<ResourceClass, u32> {
+        counts(&self.public)
     }
 
     /// Returns the first thunk of each class, in the order of the classes.
@@ -62,10 +98,11 @@ impl ReadyQueues {
     pub(super) fn first_for(
         &self,
         machine: &Capabilities,
+        is_volunteer: bool,
         wanted: impl Fn(ResourceClass, RunId) -> bool,
     ) -> Vec<QueuePosition> {
         let mut found: Vec<QueuePosition> = Vec::new();
-        for (class, queue) in &self.queues {
+        for (class, queue) in if is_volunteer { &self.public } else { &self.queues } {
             if class.fits(machine) {
                 // Unwanted thunks are rare (they failed there before). The search is bounded
                 // nevertheless.

@@ -11,7 +11,7 @@ impl Leases {
         &mut self,
         now: Time,
         stream: StreamId,
-        peer: PeerId,
+        (peer, grant): (PeerId, Option<Grant>),
         open: Open,
         effects: &mut Vec<Effect>,
     ) {
@@ -25,7 +25,12 @@ impl Leases {
             _ => {
                 let mut claimant = Claimant::new(now, Some(peer), open.capabilities, open.window);
                 claimant.line.is_relayed = self.relayed.contains(&peer);
-                if open.holds.contains(&keeper_mark()) && !self.keepers.contains(&peer) {
+                if let Some(grant) = grant {
+                    (claimant.cohort, claimant.name) = (grant.cohort(), grant.name);
+                }
+                // Nobody fetches from a volunteer, which would show it the names of other objects.
+                let can_keep = claimant.cohort.is_none() && open.holds.contains(&keeper_mark());
+                if can_keep && !self.keepers.contains(&peer) {
                     Arc::make_mut(&mut self.keepers).insert(peer);
                 }
                 open.holds.into_iter().for_each(|name| claimant.holds.insert(name));
@@ -207,12 +212,14 @@ impl Leases {
         effects: &mut Vec<Effect>,
     ) {
         let Some(granted) = self.granted.get_mut(&lease) else { return };
-        let Some((peer, signed)) = granted.pending.take() else { return };
+        let Some((peer, mut signed)) = granted.pending.take() else { return };
         let claimant_id = granted.claimant;
         match fetched {
             Ok(()) => {
                 let Some(granted) = self.remove_lease(claimant_id, lease) else { return };
-                self.on_reduced(now, peer, (lease, granted), signed, effects);
+                if self.verify(now, (peer, &granted), &mut signed.reduction, effects) {
+                    self.on_reduced(now, peer, (lease, granted), signed, effects);
+                }
             }
             Err(reason) => {
                 let failure = LeaseFailure { class: FailureClass::Machine, reason };
@@ -275,6 +282,19 @@ impl Leases {
         }
     }
 
+    /// Records that a thunk has failed on a machine, and returns the number of such machines.
+    pub(super) fn avoid_peer(&mut self, name: ThunkName, peer: Option<PeerId>) -> usize {
+        let peers = self.avoid.entry(name).or_default();
+        if peers.len() < limits::LEASE_SOURCES {
+            peers.insert(peer);
+        }
+        let count = peers.len();
+        if self.avoid.len() > limits::LEASE_AVOIDED {
+            self.avoid.pop_first();
+        }
+        count
+    }
+
     /// Handles a failed run. `peer` is `None` for this machine.
     pub(super) fn on_failed(
         &mut self,
@@ -284,6 +304,9 @@ impl Leases {
         failure: LeaseFailure,
         effects: &mut Vec<Effect>,
     ) {
+        if granted.cohort.is_some() {
+            return self.on_volunteer_failed(now, (peer, granted.run), failure, effects);
+        }
         // The worker may have failed because an input is gone, or because it cannot reach its holder.
         let lacks_inputs = failure.class == FailureClass::Machine
             && peer.is_some()
@@ -299,20 +322,19 @@ impl Leases {
         {
             // It is in no queue while it has a lease.
             task.class.isolation = Isolation::Sandbox;
-            let could = |it: &Claimant| it.window.slots > 0 && task.class.fits(&it.capabilities);
+            let task = &self.tasks[&granted.run];
+            let could = |it: &Claimant| {
+                it.window.slots > 0 && task.class.fits(&it.capabilities) && self.admits(task, it)
+            };
             if !task.leases.is_empty() || self.claimants.values().any(could) {
                 return self.requeue(granted.run, peer, &failure.reason, effects);
             }
             let failure = Failure { class: failure.class, reason: failure.reason.into() };
             return self.finish(now, granted.run, Err(failure), effects);
         }
-        let peers = self.avoid.entry(task.name).or_default();
-        if peers.len() < limits::LEASE_SOURCES {
-            peers.insert(peer);
-        }
-        if self.avoid.len() > limits::LEASE_AVOIDED {
-            self.avoid.pop_first();
-        }
+        let name = task.name;
+        self.avoid_peer(name, peer);
+        let Some(task) = self.tasks.get_mut(&granted.run) else { return };
         let LeaseFailure { class, reason } = failure;
         if class != FailureClass::Program {
             task.failures += 1;

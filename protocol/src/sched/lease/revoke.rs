@@ -12,6 +12,7 @@ impl Leases {
         if cfg!(debug_assertions) && self.tasks.len() <= CHECKED_MAX {
             self.check_leases();
             self.check_tasks();
+            self.check_cases();
         }
         if cfg!(debug_assertions) && self.places.len() <= CHECKED_MAX {
             self.places.check_invariants();
@@ -69,6 +70,11 @@ impl Leases {
         self.cancel_copies(now, run, effects);
         self.own.guests.remove(&run);
         if let Some(task) = self.tasks.remove(&run) {
+            self.close_case(
+                run,
+                &task.case,
+                end.as_ref().is_err_and(|it| it.class == FailureClass::Program),
+            );
             self.shared_inputs.remove_uses(&task.heavy);
             self.batch.empty = now;
             effects.push(Effect::Ended(run, end));
@@ -154,10 +160,8 @@ impl Leases {
         reason: &str,
         effects: &mut Vec<Effect>,
     ) {
+        self.enqueue(run);
         let Some(task) = self.tasks.get(&run) else { return };
-        if task.leases.is_empty() {
-            self.ready_queues.insert(task.class, task.queue_position);
-        }
         self.counts.requeued += 1;
         effects.push(Effect::Event(LeaseEvent::Requeued(task.name, peer, reason.into())));
     }

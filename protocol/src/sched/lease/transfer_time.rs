@@ -20,7 +20,7 @@ use crate::name::ValueName;
 use crate::peer::PeerId;
 use crate::sched::custody::OutputPolicy;
 use crate::sched::estimate::Kind;
-use crate::sched::reputation::Trust;
+
 use crate::thunk::{InputMode, Source, Thunk};
 use crate::time::{Span, Time};
 use crate::wire::claim::LeaseId;
@@ -139,10 +139,8 @@ impl Leases {
         let avoided = self.avoid.get(&task.name);
         let could = |it: &Claimant| {
             it.peer.is_some()
-                && it.window.slots > 0
-                && task.class.fits(&it.capabilities)
                 && avoided.is_none_or(|peers| !peers.contains(&it.peer))
-                && !matches!(self.reputations.trust(now, it.peer), Trust::Nothing(_))
+                && self.could_run(now, task, it)
         };
         now < task.ready_at + limits::HOLDER_WAIT || self.claimants.values().any(could)
     }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::Refusal;
+use super::{Refusal, TicketId};
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
 use crate::peer::PeerId;
@@ -46,7 +46,7 @@ pub trait Verifier {
     fn verify(&self, key: &[u8; 32], message: &[u8], signature: &Signature) -> bool;
 }
 
-/// Roles of a member: any combination of worker, submitter and admin.
+/// Roles of a member: any combination of worker, submitter and admin, or volunteer alone.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Roles(u8);
 
@@ -59,6 +59,14 @@ impl Roles {
     pub const MEMBER: Self = Self(3);
     /// Worker and submitter that also admits and revokes members.
     pub const ADMIN: Self = Self(7);
+    /// Stranger that runs the thunks of projects that opt in. It includes no other role, so that no check for one
+    /// passes. Release 0.1.0 refuses its certificate as malformed, and so never talks to it.
+    pub const VOLUNTEER: Self = Self(8);
+
+    /// Returns true if the member may claim thunks.
+    pub fn can_work(self) -> bool {
+        self.include(Self::WORKER) || self == Self::VOLUNTEER
+    }
 
     /// Returns true if these roles include all of `all`.
     pub fn include(self, all: Self) -> bool {
@@ -66,7 +74,7 @@ impl Roles {
     }
 
     fn are_known(self) -> bool {
-        (1..=7).contains(&self.0)
+        (1..=Self::VOLUNTEER.0).contains(&self.0)
     }
 }
 
@@ -77,6 +85,7 @@ impl fmt::Display for Roles {
             Self::WORKER => "worker",
             Self::SUBMITTER => "submitter",
             Self::MEMBER => "member",
+            Self::VOLUNTEER => "volunteer",
             roles if roles.include(Self::ADMIN) => "admin",
             _ => "other",
         })
@@ -87,15 +96,32 @@ impl std::str::FromStr for Roles {
     type Err = UnknownRole;
 
     fn from_str(text: &str) -> Result<Self, UnknownRole> {
-        let all = [Self::WORKER, Self::SUBMITTER, Self::MEMBER, Self::ADMIN];
+        let all = [Self::WORKER, Self::SUBMITTER, Self::MEMBER, Self::ADMIN, Self::VOLUNTEER];
         all.into_iter().find(|roles| roles.to_string() == text).ok_or(UnknownRole)
     }
 }
 
 /// Error of parsing a role.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("unknown role; use worker, submitter, member (both) or admin")]
+#[error("unknown role; use worker, submitter, member (both), admin or volunteer")]
 pub struct UnknownRole;
+
+/// The volunteers of one ticket, which count as one. The issuer writes it at the end of their names, as in
+/// `attic@1f0c9a3e`: a grant has no other place for it, and no volunteer can then take the name of a trusted member.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Cohort(pub u32);
+
+impl Cohort {
+    /// Returns the name of a volunteer that has this ticket, and requests that name.
+    pub fn name(ticket: TicketId, requested: &str) -> String {
+        let suffix = format!("@{:08x}", u32::from_be_bytes(std::array::from_fn(|at| ticket.0[at])));
+        let mut name = clean_name(requested.split('@').next().unwrap_or_default());
+        while name.len() + suffix.len() > limits::MEMBER_NAME_BYTES {
+            name.pop();
+        }
+        name + &suffix
+    }
+}
 
 /// A statement: "this peer is a member of that mesh".
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -203,10 +229,16 @@ impl Grant {
         self.expires_s.saturating_sub(self.issued_s) <= limits::EPHEMERAL_LIFE.s()
     }
 
-    /// Returns true for an ephemeral worker. It dials the members itself, and stores no records, so
-    /// that a hundred of them need no connections among each other.
+    /// Returns the ticket of a volunteer; `None` for a trusted member.
+    pub fn cohort(&self) -> Option<Cohort> {
+        let number = || u32::from_str_radix(self.name.rsplit_once('@')?.1, 16).ok();
+        (self.roles == Roles::VOLUNTEER).then(|| Cohort(number().unwrap_or(0)))
+    }
+
+    /// Returns true for an ephemeral worker or a volunteer. It dials the members itself, is in no roster, and stores no
+    /// records, so that a hundred of them need no connections among each other.
     pub fn is_guest(&self) -> bool {
-        self.is_ephemeral() && self.roles == Roles::WORKER
+        self.is_ephemeral() && self.roles == Roles::WORKER || self.roles == Roles::VOLUNTEER
     }
 
     /// Checks that the grant is for this mesh and valid now.

@@ -24,17 +24,19 @@ mod handshake;
 #[cfg(test)]
 mod tests;
 mod ticket;
+mod verdict;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 pub use certificate::{
-    Certificate, Farewell, Grant, MeshId, Revocation, Roles, Signature, SignedGrant, UnknownRole,
-    Verifier, clean_name,
+    Certificate, Cohort, Farewell, Grant, MeshId, Revocation, Roles, Signature, SignedGrant,
+    UnknownRole, Verifier, clean_name,
 };
 pub use handshake::{Admission, AdmissionContext, Credentials, Input, Output, PeerRegistry};
 pub(crate) use ticket::is_address;
 pub use ticket::{Secret, Ticket, TicketError, TicketId};
+pub use verdict::Verdict;
 
 use super::upkeep::RenewalRequest;
 use crate::codec::{self, CodecError, Format, Message};

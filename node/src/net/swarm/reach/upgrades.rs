@@ -85,7 +85,8 @@ impl SwarmLoop {
             self.dial_again(peer, false);
         }
         self.on_routes_changed(peer);
-        if !is_relayed && !is_local {
+        // A stranger is neither a witness nor a relay.
+        if !is_relayed && !is_local && !self.is_volunteer(peer) {
             self.handle_reach(Input::Connected(peer, approach));
         }
     }

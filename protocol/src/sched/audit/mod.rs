@@ -6,6 +6,9 @@
 //! author was detected, and peers that return false results only when they are not audited. The
 //! share of audits is the probability that each of those is detected.
 //!
+//! [`Audits`] is for trusted members, whose results count unless the owner asks for checks. [`Volunteers`] is for
+//! strangers, whose results do not.
+//!
 //! ```text
 //!  a peer:     New -- agrees, PROVEN times in a row --> Proven    audited at random, by the share
 //!               |  each result is audited                |
@@ -16,8 +19,15 @@
 //!                                            `--other-------> Varies
 //! ```
 
+mod trial;
+mod volunteers;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use serde::{Deserialize, Serialize};
+
+pub use self::trial::{Trial, TrialStep};
+pub use self::volunteers::{Answer, Ballot, Need, Standings, Volunteers, Work};
 use crate::graph::Outputs;
 use crate::limits;
 use crate::peer::PeerId;
@@ -35,12 +45,16 @@ pub enum AuditResult {
 }
 
 /// Audit record of one peer.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 enum Standing {
     /// Number of consecutive audits that agreed.
     Agreed(u32),
     Liar,
 }
+
+/// The facts about trusted members that survive a restart.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct AuditRecords(BTreeMap<PeerId, Standing>);
 
 /// State machine for audits. One per node.
 #[derive(Debug)]
@@ -55,6 +69,22 @@ impl Audits {
     /// seed must be secret, so that peers cannot predict their audits.
     pub fn new(share_permille: u32, seed: u64) -> Self {
         Self { share_permille, random: Random::new(seed), peers: BTreeMap::new() }
+    }
+
+    /// Continues with saved facts.
+    pub fn with_records(self, AuditRecords(peers): AuditRecords) -> Self {
+        Self { peers, ..self }
+    }
+
+    /// Returns the facts to save.
+    pub fn records(&self) -> AuditRecords {
+        AuditRecords(self.peers.clone())
+    }
+
+    /// Returns the peers that have returned a false result, if anything is audited.
+    pub fn liars(&self) -> Vec<PeerId> {
+        let liars = self.peers.iter().filter(|(_, it)| self.is_on() && **it == Standing::Liar);
+        liars.map(|(peer, _)| *peer).collect()
     }
 
     /// Returns true if anything is audited.

@@ -1,0 +1,109 @@
+//! The members that may run the work of a project.
+
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::is_secret;
+use crate::limits;
+use crate::peer::PeerId;
+use crate::relocation::COMMON_ROOT;
+use crate::thunk::Thunk;
+
+/// Choice of workers by a project. The default admits all trusted members and no volunteer.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Audience {
+    /// Names or ids of the only trusted members that get work; `None` for all.
+    pub allowed: Option<Vec<String>>,
+    /// Names or ids of members and volunteers that get no work.
+    pub denied: Vec<String>,
+    /// True if volunteers get work.
+    pub has_volunteers: bool,
+    /// True if a trusted member computes each result of a volunteer again.
+    pub confirms_all: bool,
+    /// Directory of the project, without links.
+    pub project: PathBuf,
+    /// Directories in which a thunk must run to go to a volunteer; `None` for any.
+    pub directories: Option<Vec<PathBuf>>,
+}
+
+/// Returns true if a text is the name of a member, or the beginning of its id.
+pub fn names_member(text: &str, peer: PeerId, name: &str) -> bool {
+    text == name || text.len() >= limits::ID_DIGITS_MIN && peer.to_string().starts_with(text)
+}
+
+impl Audience {
+    /// Returns true if some trusted members get no work.
+    pub fn has_lists(&self) -> bool {
+        self.allowed.is_some() || !self.denied.is_empty()
+    }
+
+    /// Returns true if the project uses results that no trusted member has computed.
+    pub fn accepts_unconfirmed(&self) -> bool {
+        self.has_volunteers && !self.confirms_all
+    }
+
+    /// Returns true if a member may get work.
+    pub fn admits(&self, peer: PeerId, name: &str, is_volunteer: bool) -> bool {
+        let is_in = |list: &Vec<String>| list.iter().any(|it| names_member(it, peer, name));
+        !is_in(&self.denied)
+            && match is_volunteer {
+                true => self.has_volunteers,
+                false => self.allowed.as_ref().is_none_or(is_in),
+            }
+    }
+
+    /// Returns true if a volunteer may see a thunk, and another run can confirm its result.
+    pub fn is_public(&self, thunk: &Thunk) -> bool {
+        let spec = thunk.spec();
+        let place = Path::new(spec.function.working_directory.as_str());
+        self.has_volunteers
+            && self.directories.as_ref().is_none_or(|all| all.iter().any(|it| place.starts_with(it)))
+            && spec.limits.devices.is_empty()
+            // A false result could be a thunk that reads any object.
+            && !spec.outputs.values().any(|output| output.dynamic)
+            // The user has allowed such a variable for the team, not for strangers.
+            && !spec.function.environment.iter().any(|(name, value)| is_secret(name, value))
+    }
+
+    /// Returns the audience for the steps of a build with this root. A build command can enter the directory of
+    /// another project, as `make -C` does, and the steps there must not go to volunteers.
+    pub fn of_build(&self, root: &Path) -> Self {
+        let relocated = match self.project.strip_prefix(root) {
+            Ok(below) => Some(Path::new(COMMON_ROOT).join(below)),
+            Err(_) => root.starts_with(&self.project).then(|| COMMON_ROOT.into()),
+        };
+        let directories = Some(relocated.into_iter().chain([self.project.clone()]).collect());
+        Self { directories: directories.filter(|_| self.has_volunteers), ..self.clone() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_match_names_and_ids_and_no_list_admits_a_volunteer() {
+        let (lab, other) = (PeerId([0xab; 32]), PeerId([1; 32]));
+        let texts = |text: &str| vec![text.to_owned()];
+        let only = Audience { allowed: Some(texts("lab")), ..Audience::default() };
+        assert!(only.admits(lab, "lab", false) && !only.admits(other, "lab2", false));
+        assert!(!only.admits(other, "lab", true) && !Audience::default().admits(other, "x", true));
+        let open = Audience { denied: texts("abababab"), has_volunteers: true, ..only };
+        assert!(!open.admits(lab, "lab", false) && !open.admits(lab, "x", true));
+        assert!(open.admits(other, "x", true));
+        assert!(!names_member("abab", lab, "lab"), "too few digits");
+    }
+
+    #[test]
+    fn only_directories_of_the_project_are_public_in_a_build() {
+        let project = PathBuf::from("/src/all/open");
+        let audience = Audience { has_volunteers: true, project, ..Audience::default() };
+        let of = |root: &str| audience.of_build(root.as_ref()).directories.unwrap();
+        let (common, own) = (Path::new(COMMON_ROOT), audience.project.as_path());
+        assert_eq!(of("/src/all/open"), [common, own]);
+        assert_eq!(of("/src/all/open/part"), [common, own]);
+        assert_eq!(of("/src/all"), [&common.join("open"), own]);
+        assert_eq!(of("/src/all/closed"), [own]);
+    }
+}

@@ -1,0 +1,338 @@
+//! Volunteers get only the work of projects that opt in, and are excluded if they lie.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::process::Command;
+
+use libp2p::futures::{AsyncReadExt as _, AsyncWriteExt as _};
+use mesh_node::net::membership::Membership;
+use mesh_node::net::{NetworkEvent, Service};
+use mesh_protocol::codec::Message;
+use mesh_protocol::name::ValueName;
+use mesh_protocol::thunk::Platform;
+use mesh_protocol::wire::admission::Roles;
+use mesh_protocol::wire::claim::{Capabilities, FromRequester, FromWorker, Open, Window};
+use mesh_protocol::wire::offer::Offer;
+use mesh_protocol::wire::transfer::{Answer, Want, WantedRange};
+use mesh_tests::{
+    Finished, MeshHome, NodeProcess, Project, TestMesh, With, binary, finished, wait_until,
+};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc;
+
+use super::liar::{Entered, Liar, Lie, hear, say, say_bytes};
+use super::peer::{Knowledge, ask_for};
+
+/// Settings of a project whose work goes to volunteers, and to no trusted member.
+const ONLY_VOLUNTEERS: &str = "[workers]\nvolunteers = true\nallow = []\n";
+
+fn ticket(members: &TestMesh) -> String {
+    members.home(0).ok(["invite", "--role", "volunteer", "--uses", "5"])
+}
+
+/// A real node that has joined with a volunteer's ticket.
+struct Volunteer {
+    _node: NodeProcess,
+    home: MeshHome,
+}
+
+impl Volunteer {
+    fn join(members: &TestMesh, name: &str) -> Self {
+        let home = MeshHome::new();
+        let mut node = NodeProcess::join(&home, &[&ticket(members), "--name", name]);
+        node.wait_for_line("n0 connected");
+        Self { _node: node, home }
+    }
+
+    fn has_stored(&self, text: &str) -> bool {
+        let mut grep = Command::new("grep");
+        grep.args(["-rqF", "--devices=skip", text])
+            .arg(self.home.home())
+            .status()
+            .unwrap()
+            .success()
+    }
+}
+
+/// A directory with the settings of a project.
+struct Place(TempDir);
+
+impl Place {
+    fn new(settings: &str) -> Self {
+        let place = TempDir::new().unwrap();
+        fs::create_dir(place.path().join(".git")).unwrap();
+        fs::write(place.path().join(".mesh.toml"), settings).unwrap();
+        Self(place)
+    }
+
+    /// Runs a line of shell here, as the owner of the first member.
+    fn shell(&self, members: &TestMesh, line: &str) -> Finished {
+        let mut command = Command::new("sh");
+        command.args(["-c", line]).current_dir(&self.0).env_clear();
+        command.env("PATH", format!("{}:/usr/bin:/bin", binary().parent().unwrap().display()));
+        command.env("MESH_HOME", members.home(0).home()).env("HOME", "/nonexistent");
+        finished(command.output().unwrap())
+    }
+
+    /// Compiles sources with this text on other members, and returns the report.
+    fn compile(&self, members: &TestMesh, text: &str, count: usize) -> serde_json::Value {
+        let units = Vec::from_iter((0..count).map(|number| format!("u{number}")));
+        for unit in &units {
+            fs::write(
+                self.0.path().join(format!("{unit}.c")),
+                format!("char *{unit} = \"{text}\";\n"),
+            )
+            .unwrap();
+        }
+        let line = format!(
+            "rm -f *.o; mesh build --slots 0 --report report -- make -s {}.o",
+            units.join(".o ")
+        );
+        self.shell(members, &line).ok();
+        serde_json::from_slice(&fs::read(self.0.path().join("report")).unwrap()).unwrap()
+    }
+}
+
+/// Returns the names of the members that got leases, without the tickets of volunteers.
+fn receivers(report: &serde_json::Value) -> Vec<&str> {
+    let names = report["sent"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["name"].as_str().unwrap_or("excluded"));
+    names.map(|name| name.split('@').next().unwrap()).collect()
+}
+
+fn verdicts(home: &MeshHome) -> usize {
+    Membership::open(home.home()).unwrap().unwrap().verdicts().count()
+}
+
+/// The liars return the same well-formed outputs, and have different tickets.
+#[test]
+fn two_colluders_among_five_volunteers_change_nothing_and_are_excluded_everywhere() {
+    let Some(project) = Project::source("lua5.4") else { return };
+    let project = project.configured(&format!("printf '{ONLY_VOLUNTEERS}' > .mesh.toml"));
+    let plain = project.build(With::Plain, "make linux").ok();
+    let mut members = TestMesh::on_loopback(3);
+    members.take(2).interrupt();
+    let honest = ["a", "b", "c"].map(|name| Volunteer::join(&members, name));
+    let (runtime, (leased, _leases)) = (Runtime::new().unwrap(), mpsc::channel(1024));
+    let tickets = [ticket(&members), ticket(&members)];
+    let liars = tickets.each_ref().map(|ticket| {
+        let liar = runtime.block_on(Liar::join(ticket, Lie::Outputs, leased.clone()));
+        let key = liar.entered.key.clone();
+        runtime.spawn(liar.work());
+        key
+    });
+    project.reset();
+    let built = project.build(With::Elsewhere(members.home(0)), "make linux").ok();
+    plain.snapshot.differences(&built.snapshot, &[]).assert_none("among colluders");
+    let sent = receivers(&built.report().json);
+    assert!(sent.len() == 5 && !sent.contains(&"n1"), "{sent:?}");
+    wait_until("both verdicts", || (0..2).all(|number| verdicts(members.home(number)) == 2));
+
+    // The third member was off during the build.
+    members.start(2);
+    wait_until("the verdicts to spread", || verdicts(members.home(2)) == 2);
+    for number in 0..3 {
+        members.take(number).interrupt();
+        members.start(number);
+        members.wait_until_all_connected();
+    }
+    for number in 0..3 {
+        let door = Knowledge::of_member(&members, number).with_roles(Roles::VOLUNTEER);
+        runtime.block_on(async {
+            assert!(door.is_admitted(&libp2p::identity::Keypair::generate_ed25519()).await);
+            for liar in &liars {
+                assert!(!door.is_admitted(&liar.keypair()).await, "n{number} admits a liar");
+            }
+        });
+    }
+    let listed = BTreeSet::from_iter(members.seen_by(0).into_iter().map(|it| it.name));
+    assert_eq!(listed.iter().filter(|name| name.contains('@')).count(), honest.len(), "{listed:?}");
+    let again = MeshHome::new().run([
+        "join",
+        &tickets[0],
+        "--no-mdns",
+        "--listen",
+        "/ip4/127.0.0.1/tcp/0",
+        "--max-lifetime",
+        "1s",
+        "--ephemeral",
+    ]);
+    assert_ne!(again.code, Some(0), "the ticket of a liar still admits machines");
+}
+
+/// The spy claims without an offer, and asks for an object whose name it knows.
+#[test]
+fn a_volunteer_gets_nothing_of_a_private_project() {
+    let members = TestMesh::on_loopback(2);
+    let (volunteer, runtime) = (Volunteer::join(&members, "v"), Runtime::new().unwrap());
+    let (spy, mut events) = runtime.block_on(Entered::join(&ticket(&members), "spy"));
+    let mut claim = runtime.block_on(async {
+        let mut claim = spy.network.open(spy.requester, Service::Claim).await.unwrap();
+        let capabilities = Capabilities::new(Platform::host().unwrap(), 4, 1 << 16);
+        let open =
+            Open { capabilities, window: Window { slots: 4, prefetch: 4 }, holds: BTreeSet::new() };
+        say(&mut claim, &FromWorker::Open(open)).await.unwrap();
+        claim
+    });
+    let claiming = runtime.spawn(async move {
+        while let Ok(bytes) = hear(&mut claim).await {
+            let message = FromRequester::decode(&bytes).unwrap();
+            assert!(matches!(message, FromRequester::Dry | FromRequester::Alive), "{message:?}");
+            let _ = say(&mut claim, &FromWorker::Heartbeat(BTreeSet::new())).await;
+        }
+    });
+    let private = Place::new("[team]\nproject = \"private\"\n");
+    assert_eq!(receivers(&private.compile(&members, "canary-of-a-private-project", 2)), ["n1"]);
+    private
+        .shell(
+            &members,
+            "mesh xargs --remote-only cat ::: u0.c && mesh run --remote-only -i u1.c -- cat u1.c",
+        )
+        .ok();
+    private.shell(&members, "mesh submit -- mesh xargs cksum ::: u0.c u1.c && mesh attach").ok();
+    let source = ValueName::of(&fs::read(private.0.path().join("u0.c")).unwrap());
+    runtime.block_on(async {
+        let mut stream = spy.network.open(spy.requester, Service::Transfer).await.unwrap();
+        say_bytes(&mut stream, &Want { items: vec![WantedRange::whole(source)] }.encode().unwrap())
+            .await
+            .unwrap();
+        assert_eq!(
+            Answer::decode(&hear(&mut stream).await.unwrap()).unwrap(),
+            Answer::Missing { item: 0 }
+        );
+    });
+    while let Ok(event) = events.try_recv() {
+        match event {
+            NetworkEvent::Gossip { message, .. } => {
+                panic!("it received {:?}", Offer::decode(&message))
+            }
+            NetworkEvent::Incoming { service, .. } => {
+                panic!("it received a stream for {service:?}")
+            }
+            _ => {}
+        }
+    }
+    claiming.abort();
+    assert!(runtime.block_on(claiming).is_err_and(|it| it.is_cancelled()), "the claim has ended");
+    drop((spy, events));
+
+    let public = Place::new(ONLY_VOLUNTEERS);
+    assert_eq!(receivers(&public.compile(&members, "for everyone", 1)), ["v"]);
+    assert!(
+        volunteer.has_stored("for everyone")
+            && !volunteer.has_stored("canary-of-a-private-project")
+    );
+}
+
+/// The peer ignores the rules that a volunteer's own node keeps.
+#[test]
+fn a_member_serves_a_volunteer_no_other_protocol() {
+    let members = TestMesh::on_loopback(1);
+    let closed = ["records/1", "submissions/1", "queries/1", "variables/1", "relay/1"];
+    Runtime::new().unwrap().block_on(async {
+        for (roles, has_gossip) in [(Roles::MEMBER, true), (Roles::VOLUNTEER, false)] {
+            let victim = Knowledge::of(&members).with_roles(roles);
+            let mut streams = victim.streams().await.unwrap();
+            for name in ["gossip/1.1.0", "kad"]
+                .into_iter()
+                .chain(closed.into_iter().filter(|_| !has_gossip))
+            {
+                let mut stream = streams.recv().await.unwrap();
+                ask_for(&mut stream, &format!("/mesh/{}/{name}", victim.mesh)).await.unwrap();
+                if closed.contains(&name) {
+                    // A service would wait for the rest of this frame.
+                    let _ = stream.write_all(&[16, 0, 0, 0]).await;
+                    let mut answer = Vec::new();
+                    let end = tokio::time::timeout(
+                        std::time::Duration::from_secs(4),
+                        stream.read_to_end(&mut answer),
+                    );
+                    assert!(end.await.is_ok(), "{name} is served");
+                } else {
+                    // The header of multistream-select, and the beginning of the answer.
+                    let mut answer = [0; 23];
+                    stream.read_exact(&mut answer).await.unwrap();
+                    assert_eq!(!answer.ends_with(b"na"), has_gossip, "{name} for a {roles}");
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn a_project_allows_and_denies_members() {
+    let members = TestMesh::on_loopback(3);
+    for (number, settings) in ["allow = [\"n2\"]", "deny = [\"n1\"]"].into_iter().enumerate() {
+        let place = Place::new(&format!("[workers]\n{settings}\n"));
+        assert_eq!(receivers(&place.compile(&members, &number.to_string(), 4)), ["n2"]);
+        let watched = place
+            .shell(
+                &members,
+                "mesh xargs --remote-only --report report cat ::: u*.c >&2; cat report",
+            )
+            .ok();
+        assert_eq!(receivers(&serde_json::from_str(&watched).unwrap()), ["n2"]);
+        let submitted = place.shell(&members, "mesh submit -- true");
+        assert!(submitted.stderr.contains("any member may keep"), "{submitted:?}");
+    }
+    let typo = Place::new("[workers]\ndeny = [\"m1\"]\n").shell(&members, "mesh build -- true");
+    assert!(typo.stderr.contains("names \"m1\", but no member"), "{typo:?}");
+}
+
+#[test]
+fn a_program_that_is_not_deterministic_blames_nobody_and_stays_on_trusted_members() {
+    let mut members = TestMesh::on_loopback(1);
+    let (_volunteer, place) =
+        (Volunteer::join(&members, "v"), Place::new("[workers]\nvolunteers = true\n"));
+    let run = |members: &TestMesh, input: &str| {
+        let line = format!(
+            "echo {input} > in; mesh run --remote-only --report report -i in -- od -N16 /dev/urandom >&2; cat report"
+        );
+        serde_json::from_str::<serde_json::Value>(&place.shell(members, &line).ok()).unwrap()
+    };
+    assert_eq!(receivers(&run(&members, "1")), ["v"]);
+    // The volunteer gets no thunk during its trial.
+    assert_eq!(receivers(&place.compile(&members, "after the trial", 1)), ["v"]);
+    members.take(0).interrupt();
+    members.start(0);
+    members.admit_another();
+    assert_eq!(receivers(&run(&members, "2")), ["n1"]);
+    assert_eq!(verdicts(members.home(0)), 0);
+}
+
+#[test]
+fn unconfirmed_results_are_not_shared_and_are_withdrawn_with_their_volunteer() {
+    const UNITS: usize = 24;
+    let members = TestMesh::on_loopback(1);
+    let (_volunteer, place) = (Volunteer::join(&members, "v"), Place::new(ONLY_VOLUNTEERS));
+    let report = place.compile(&members, "text", UNITS);
+    let checked = report["checked"].as_u64().unwrap() as usize;
+    assert!((10..UNITS).contains(&checked), "{checked} were checked");
+    assert_eq!(receivers(&place.compile(&members, "text", UNITS)), [""; 0]);
+    let store = mesh_store::Store::open(mesh_store::StoreOptions::new(
+        members.home(0).home().join("store"),
+    ))
+    .unwrap();
+    let hidden = || {
+        store
+            .reduced_thunks()
+            .unwrap()
+            .into_iter()
+            .filter(|it| store.find_recorded(*it).unwrap().is_none())
+            .count()
+    };
+    assert!(hidden() >= UNITS - checked, "a node would publish unconfirmed results");
+
+    members.home(0).ok(["revoke", &members.seen_by(0)[0].name]);
+    wait_until("the withdrawal", || hidden() == 0);
+    let warnings = members.home(0).run(["peers"]).stderr;
+    let project = place.0.path().canonicalize().unwrap();
+    assert!(
+        warnings.contains(&format!("builds in {} have used them", project.display())),
+        "{warnings}"
+    );
+}
