@@ -163,9 +163,7 @@ impl MeshHome {
                 .into_iter()
                 .map(|argument| argument.as_ref().to_string_lossy().into_owned())
                 .collect();
-            let variables =
-                [("MESH_HOME", self.home()), ("MESH_GUEST_PRIORITY", Path::new("normal"))];
-            return container.command(&binary(), &arguments, &variables);
+            return container.command(&binary(), &arguments, &[("MESH_HOME", self.home())]);
         }
         let mut command = self.program("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]);

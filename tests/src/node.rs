@@ -39,9 +39,7 @@ impl NodeProcess {
         };
         let listen = format!("/ip4/{ip}/tcp/{port}");
         let first = ["join", "--no-mdns", "--listen", &listen];
-        let mut command = mesh.command_with_parent(first.iter().chain(arguments));
-        // All members share the cores of one machine. Guests would wait for every other member and test.
-        Self::start(command.env("MESH_GUEST_PRIORITY", "normal"))
+        Self::start(&mut mesh.command_with_parent(first.iter().chain(arguments)))
     }
 
     /// Starts any long-running command, so that it can be used like a node.

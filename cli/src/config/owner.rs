@@ -47,15 +47,15 @@ pub(crate) struct OwnerSettings {
 impl OwnerSettings {
     pub(super) fn of(keys: &JoinKeys, join: &JoinArgs) -> Self {
         let args = &join.owner;
-        // An ephemeral worker has its cores to itself, and they are paid for.
-        let priority = if join.ephemeral { GuestPriority::Normal } else { GuestPriority::Idle };
         Self {
             volunteer: Setting::pick(args.volunteer, &keys.volunteer, || false),
             hours: Setting::pick(args.hours.clone(), &keys.hours, Hours::always),
             freeze_grace: Setting::pick(args.freeze_grace, &keys.freeze_grace, || {
                 limits::FREEZE_GRACE
             }),
-            guest_priority: Setting::pick(args.guest_priority, &keys.guest_priority, || priority),
+            guest_priority: Setting::pick(args.guest_priority, &keys.guest_priority, || {
+                GuestPriority::Normal
+            }),
             download_rate: Setting::pick(args.download_rate, &keys.download_rate, Cap::default),
             upload_rate: Setting::pick(args.upload_rate, &keys.upload_rate, Cap::default),
             disk: Setting::pick(args.disk, &keys.disk, Cap::default),

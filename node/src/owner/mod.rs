@@ -55,7 +55,7 @@ impl Default for OwnerOptions {
         Self {
             hours: Hours::always(),
             freeze_grace: mesh_protocol::limits::FREEZE_GRACE,
-            has_idle_guests: true,
+            has_idle_guests: false,
             shares_by_credit: false,
         }
     }
