@@ -94,6 +94,14 @@ fn a_block_is_part_of_the_key_here_and_on_other_members() {
 }
 
 #[test]
+fn other_members_run_more_commands_than_one_driver_keeps() {
+    let (project, members) = (Project::made([("in", "")]), TestMesh::on_loopback(2));
+    let line = "seq -f %0100000.0f 25 > in; mesh xargs --remote-only echo < in | cmp - in";
+    let done = bash(&project, members.home(0), line);
+    assert!(done.code == Some(0) && done.stderr.contains("25 by other members"), "{done:?}");
+}
+
+#[test]
 fn in_a_team_each_block_has_its_own_result() {
     let project = Project::made([(".mesh.toml", "[team]\nproject = \"p\"\n")]);
     let members = TestMesh::on_loopback(2);

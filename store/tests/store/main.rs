@@ -591,6 +591,23 @@ fn a_verification_removes_a_damaged_tree_that_another_process_trusts() {
 }
 
 #[test]
+fn a_handle_that_finds_only_recent_reductions_still_lists_all() {
+    let home = tempfile::tempdir().unwrap();
+    let (node, command) = (open(home.path()), open(home.path()));
+    command.find_only_recent();
+    let (old, mut later) = (reduction(&node, "old"), reduction(&node, "later"));
+    node.record(&old).unwrap();
+    for number in 0..17_000_u32 {
+        later.thunk = ThunkName(Digest::of(&number.to_le_bytes()));
+        node.record(&later).unwrap();
+    }
+    let finds = |thunk| command.find_reduction(thunk).unwrap().is_some();
+    assert_eq!([old.thunk, later.thunk].map(finds), [false, true]);
+    assert_eq!(command.reduced_thunks().unwrap().len(), 17_001);
+    assert!(finds(old.thunk) && command.take_notices().is_empty());
+}
+
+#[test]
 fn two_handles_of_one_store_share_their_records() {
     let home = tempfile::tempdir().unwrap();
     let (one, two) = (open(home.path()), open(home.path()));
