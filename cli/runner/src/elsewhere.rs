@@ -204,7 +204,10 @@ fn watcher(
                 holders.started = at;
                 tell(Input::Started(holders.id));
             }
-            Progress::Sent(_, _, to) => holders.leased.push(to),
+            Progress::Sent(_, _, to) => {
+                holders.leased.push(to);
+                tell(Input::Sent(holders.id));
+            }
             _ => tell(Input::Stopped(holders.id)),
         }
     })

@@ -43,6 +43,9 @@ const OFFERED_MAX: usize = 400;
 /// Time for which a wide command may wait for a worker. Slots that are too few for it may be idle meanwhile.
 const WIDE_PATIENCE: Span = Span::from_s(2);
 
+/// The same once a worker has it, and may have to fetch its programs.
+const FETCH_PATIENCE: Span = Span::from_s(30);
+
 /// Number of commands that may be refused besides one for each that was accepted.
 const REFUSALS_MAX: u64 = 4;
 
@@ -117,7 +120,9 @@ pub enum Input {
     Submit(CommandId, Need),
     /// Workers have these slots.
     Slots(Slots),
-    /// A worker has started an offered command.
+    /// A worker has received an offered command.
+    Sent(CommandId),
+    /// A worker has started it.
     Started(CommandId),
     /// That worker has failed, and another one may start it.
     Stopped(CommandId),
@@ -153,6 +158,7 @@ struct Offered {
     cores: usize,
     /// Time since which no worker runs it; none while one does.
     idle_since: Option<Time>,
+    was_sent: bool,
     was_started: bool,
     is_withdrawn: bool,
 }
@@ -164,7 +170,8 @@ impl Offered {
 
     /// Returns the time at which a wide command is taken back.
     fn due(&self) -> Option<Time> {
-        Some(self.idle_since.filter(|_| self.cores > 1 && !self.is_withdrawn)? + WIDE_PATIENCE)
+        let patience = if self.was_sent { FETCH_PATIENCE } else { WIDE_PATIENCE };
+        Some(self.idle_since.filter(|_| self.cores > 1 && !self.is_withdrawn)? + patience)
     }
 }
 
@@ -216,6 +223,9 @@ impl Offloader {
             Input::Slots(slots) => {
                 self.paused_until = self.paused_until.filter(|_| slots.total <= self.slots.total);
                 self.slots = slots;
+            }
+            Input::Sent(id) => {
+                self.offered.entry(id).and_modify(|it| it.was_sent = true);
             }
             Input::Started(id) => {
                 self.offered.entry(id).and_modify(|it| {
@@ -365,8 +375,10 @@ impl Offloader {
 
     fn offer(&mut self, id: CommandId, cores: usize, effects: &mut Vec<Effect>) {
         let idle_since = Some(self.now);
-        self.offered
-            .insert(id, Offered { cores, idle_since, was_started: false, is_withdrawn: false });
+        self.offered.insert(
+            id,
+            Offered { cores, idle_since, was_sent: false, was_started: false, is_withdrawn: false },
+        );
         effects.push(Effect::Offer(id));
     }
 

@@ -252,9 +252,11 @@ fn a_wide_command_without_a_worker_is_dropped_and_counts_against_nobody() {
     for id in [a, b] {
         effects_of(&mut machine, 0, Input::Submit(id, Need::Wide(4)));
     }
-    effects_of(&mut machine, 5, Input::Started(a));
+    effects_of(&mut machine, 5, Input::Sent(a));
     assert_eq!(machine.next_deadline(), Some(Time::ZERO + WIDE_PATIENCE));
     assert_eq!(effects_of(&mut machine, 2000, Input::Tick), [Effect::Withdraw(b)]);
+    assert_eq!(machine.next_deadline(), Some(Time::ZERO + FETCH_PATIENCE));
+    effects_of(&mut machine, 2000, Input::Started(a));
     assert_eq!(machine.next_deadline(), None);
     for (id, way) in [(b, Return::NoResult), (a, Return::Refused)] {
         assert_eq!(effects_of(&mut machine, 2001, Input::Returned(id, way)), [Effect::Drop(id)]);
