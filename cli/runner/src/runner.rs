@@ -63,6 +63,7 @@ impl<T: Send + 'static> Runner<T> {
     /// Creates a runner. From now on, SIGINT and SIGTERM halt it instead of ending this process.
     pub async fn open(store: &Store, options: DispatchOptions) -> Result<Self, BuildError> {
         // Each command has several threads, and each of these would keep free space in a heap of its own.
+        #[cfg(target_env = "gnu")]
         tokio::spawn(mesh_node::heap::return_freed_memory());
         let listen = |kind| signal(kind).map_err(BuildError::io("listening to signals"));
         Ok(Self {
