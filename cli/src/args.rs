@@ -4,6 +4,7 @@ mod build;
 mod burst;
 mod completions;
 mod config;
+mod dashboard;
 mod find;
 mod force;
 mod forget;
@@ -39,12 +40,12 @@ mod xargs;
 
 use std::path::{Path, PathBuf};
 
-use clap::{Args as ClapArgs, Parser, Subcommand};
-
 pub(crate) use build::{BuildArgs, InferArgs, MakeArgs};
 pub(crate) use burst::{Budget, BurstArgs, Target};
+use clap::{Args as ClapArgs, Parser, Subcommand};
 pub(crate) use completions::CompletionsArgs;
 pub(crate) use config::{ConfigCheckArgs, ConfigCommand};
+pub(crate) use dashboard::DashboardArgs;
 pub(crate) use find::FindArgs;
 pub(crate) use force::ForceArgs;
 pub(crate) use forget::ForgetArgs;
@@ -361,6 +362,17 @@ pub(crate) enum Command {
     Resume,
     /// Show busy cores, running builds, and the work exchanged with each member
     Status(JsonArgs),
+    /// Watch the pool in the terminal: whose work runs where, queues, transfers, and why steps wait
+    ///
+    /// The arrow keys scroll, and q ends the command. With --json, or if the output is no terminal, it prints the
+    /// state once.
+    Top(JsonArgs),
+    /// Serve a read-only page with the pool, contributions and recent builds, and print its address
+    ///
+    /// Only this machine can reach the page, and only with the secret that is part of the address. The command runs
+    /// until it is interrupted.
+    #[command(after_help = "Examples:\n  mesh dashboard\n  mesh dashboard --listen 127.0.0.1:9475")]
+    Dashboard(DashboardArgs),
     /// List the members of the mesh
     Peers(JsonArgs),
     /// Revoke a member permanently and announce it to the mesh
@@ -483,8 +495,9 @@ pub(crate) struct StatsArgs {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
     use clap::CommandFactory;
+
+    use super::*;
 
     #[test]
     fn the_definition_is_consistent() {

@@ -147,23 +147,28 @@ pub(crate) fn relocatable(
     Ok(thunks)
 }
 
-/// Adds the steps and other calls of a build to the history of its project.
+/// Adds the steps and other calls of a build to the history of its project. Returns the thunks that ran, each with
+/// the one that had made its file, if there was one.
 pub(crate) fn record(
     root: &Path,
     mut steps: Vec<FinishedStep>,
     Summary { calls: local, watched_calls, reused_thunks, .. }: &Summary,
-) -> Result<(), CliError> {
+) -> Result<Vec<(ThunkName, ThunkName)>, CliError> {
     if steps.is_empty() && local.is_empty() && watched_calls.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let path = place(&home::directory()?.join(DIRECTORY), root);
     let mut history: History = read(&path);
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
     // Some results are found only after the call: at other members, or when the inputs exist.
     steps.iter_mut().for_each(|step| step.reused |= reused_thunks.contains(&step.thunk));
+    let causes = steps.iter().filter(|step| !step.reused).filter_map(|step| {
+        Some((step.thunk, step.outputs.iter().find_map(|path| history.outputs.get(path))?.thunk))
+    });
+    let causes = causes.collect();
     history.add(steps, local, now);
     history.add_watched(watched_calls);
-    write(&path, &history)
+    write(&path, &history).map(|()| causes)
 }
 
 /// Reads a file about earlier runs. A missing or damaged one counts as empty.

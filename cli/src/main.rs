@@ -6,6 +6,7 @@ mod config;
 mod error;
 mod exit;
 mod history;
+mod step_log;
 mod tool_call;
 mod ui;
 
@@ -141,6 +142,8 @@ fn dispatch(command: Command) -> Result<u8, CliError> {
         Command::Resume => commands::pause::resume(),
         Command::Stop => commands::stop::run(),
         Command::Status(args) => commands::status::run(&args),
+        Command::Top(args) => commands::top::run(&args),
+        Command::Dashboard(args) => commands::dashboard::run(&args),
         Command::Peers(args) => commands::peers::run(&args),
         Command::Revoke(args) => commands::revoke::run(&args),
         Command::Tickets(args) => commands::tickets::list(&args),

@@ -11,10 +11,13 @@
 //! | [`node`] | starts one node with all of these |
 //! | [`control`] | serves the commands of the machine's owner |
 //! | [`metrics`] | serves metrics |
+//! | [`activity`] | shows what the pool is doing |
+//! | [`http`] | serves read-only pages on this machine |
 //! | [`owner`] | applies the owner's policy |
 //! | [`doctor`] | checks what sandboxes can do on this machine |
 //! | [`ansi`] | removes colours from the output of programs |
 
+pub mod activity;
 pub mod ansi;
 pub mod control;
 mod deadline;
@@ -28,6 +31,7 @@ mod fault;
 mod frame;
 #[cfg(target_env = "gnu")]
 pub mod heap;
+pub mod http;
 mod in_place;
 pub mod metrics;
 pub mod net;

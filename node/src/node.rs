@@ -6,6 +6,7 @@
 //!                             ├─ Transfer ───────▶ transfer
 //!                             ├─ Records ────────▶ records
 //!                             ├─ Submissions ────▶ submissions
+//!                             ├─ Activity ───────▶ activity
 //!                             └─ events for people ──▶ NodeEvents
 //! ```
 //!
@@ -27,6 +28,8 @@ use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Verifier as _};
 use mesh_protocol::wire::claim::Capabilities;
 use mesh_protocol::wire::roster::Profile;
+use mesh_sandbox::engine::memory_bytes;
+use mesh_sandbox::{BestEngine, EngineChoice, EngineError, SandboxEngine, SandboxOptions};
 use mesh_store::Store;
 use mesh_store::record_store::RecordStore;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -34,6 +37,7 @@ use thiserror::Error;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
+use crate::activity::Activity;
 use crate::leasing::{Leasing, LeasingParts, Oversight, Signer, Verifier};
 use crate::net::identity::{Ed25519, Key};
 use crate::net::membership::Membership;
@@ -43,8 +47,6 @@ use crate::owner::{OwnerOptions, SharingController};
 use crate::records::{MembersAndKademlia, Records, RecordsParts, SwarmRegistry};
 use crate::submissions::{SubmissionError, Submissions, SubmissionsParts};
 use crate::transfer::{CapOptions, Caps, Transfers};
-use mesh_sandbox::engine::memory_bytes;
-use mesh_sandbox::{BestEngine, EngineChoice, EngineError, SandboxEngine, SandboxOptions};
 
 /// Maximum number of queued events for people. Further ones are dropped.
 const EVENTS_MAX: usize = 1024;
@@ -171,6 +173,7 @@ pub struct Node {
     transfers: Transfers,
     records: Records,
     submissions: Submissions,
+    activity: Activity,
     swarm: SwarmHandle,
     own: PeerId,
     owner: SharingController,
@@ -267,6 +270,7 @@ impl Node {
         let home = jobs_directory.parent().unwrap_or(&jobs_directory);
         let owner =
             SharingController::start(settings, options.owner, home, leasing.clone(), store.clone());
+        let activity = Activity::new(Arc::clone(&network));
         let submissions = Submissions::start(SubmissionsParts {
             directory: jobs_directory,
             store: store.clone(),
@@ -286,6 +290,7 @@ impl Node {
             transfers,
             records,
             submissions,
+            activity,
             swarm: handle,
             own,
             owner,
@@ -326,6 +331,11 @@ impl Node {
     /// Returns the handle for submitted jobs.
     pub(crate) fn submissions(&self) -> &Submissions {
         &self.submissions
+    }
+
+    /// Returns the handle for those who watch the pool.
+    pub(crate) fn activity(&self) -> &Activity {
+        &self.activity
     }
 
     /// Returns the handle for the network.
@@ -456,6 +466,10 @@ impl Node {
             }
             Service::Variables => {
                 self.submissions.serve_variables(peer, stream);
+                None
+            }
+            Service::Activity => {
+                self.activity.serve_follower(peer, stream);
                 None
             }
             Service::Records => {

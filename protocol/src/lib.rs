@@ -19,6 +19,7 @@ pub mod link_probe;
 pub mod membership;
 mod model;
 pub mod overlay;
+pub mod pool;
 pub mod random;
 pub mod reach;
 pub mod records;

@@ -93,6 +93,7 @@ mod variables;
 mod versions;
 mod views;
 mod watched;
+mod watching;
 mod width;
 mod xargs;
 mod xargs_habits;

@@ -36,7 +36,7 @@ fn number(page: &str, name: &str) -> f64 {
 
 #[test]
 fn metrics_show_work_for_others_and_the_reason_for_a_pause() {
-    let mut members = TestMesh::on_loopback(1);
+    let mut members = TestMesh::of(vec![MeshHome::new()], &["--metrics", "127.0.0.1:0"]);
     members.pass(&["--metrics", "127.0.0.1:0", "--slots", "1"]);
     members.admit_another();
     members.wait_until_all_connected();
@@ -53,12 +53,21 @@ fn metrics_show_work_for_others_and_the_reason_for_a_pause() {
         ("mesh_cores_busy{work=\"others\"}", 0.0),
         ("mesh_held_back{reason=\"paused\"}", 0.0),
         ("mesh_leases_total", 0.0),
+        ("mesh_served_run_seconds_count", 1.0),
+        ("mesh_served_run_seconds_bucket{le=\"3600\"}", 1.0),
+        ("mesh_queue_seconds_count", 0.0),
     ] {
         assert_eq!(number(&seen, name), expected, "{name}: {seen}");
     }
     assert!(number(&seen, "mesh_executed_total{outcome=\"failed\"}") >= 1.0, "{seen}");
     for name in ["mesh_received_bytes_total", "mesh_store_bytes", "mesh_store_objects"] {
         assert!(number(&seen, name) > 0.0, "{name}: {seen}");
+    }
+    let asked = page(requester);
+    assert!(number(&asked, "mesh_queue_seconds_count") >= 2.0, "{asked}");
+    for name in ["mesh_own_run_seconds", "mesh_transfer_seconds"] {
+        assert_eq!(number(&asked, &format!("{name}_count")), 1.0, "{asked}");
+        assert!(number(&asked, &format!("{name}_sum")) > 0.0, "{asked}");
     }
     worker.ok(["pause"]);
     let paused = page(worker);

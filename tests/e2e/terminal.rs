@@ -28,30 +28,39 @@ struct Terminal {
     column: usize,
 }
 
+/// Returns the two ends of a new terminal of 80 columns and 24 lines, the program's last.
+pub(super) fn open_terminal() -> (File, File) {
+    let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
+    grantpt(&master).unwrap();
+    unlockpt(&master).unwrap();
+    let name = ptsname(&master, Vec::new()).unwrap();
+    let path = std::ffi::OsStr::from_bytes(name.to_bytes());
+    let slave = OpenOptions::new().read(true).write(true).open(path).unwrap();
+    resize(&slave, 80);
+    (OwnedFd::into(master), slave)
+}
+
+fn resize(terminal: &File, columns: u16) {
+    let size = Winsize { ws_row: 24, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
+    tcsetwinsize(terminal, size).unwrap();
+}
+
 impl Terminal {
     fn new() -> (Self, File) {
-        let master =
-            openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC).unwrap();
-        grantpt(&master).unwrap();
-        unlockpt(&master).unwrap();
-        let name = ptsname(&master, Vec::new()).unwrap();
-        let path = std::ffi::OsStr::from_bytes(name.to_bytes());
-        let slave = OpenOptions::new().read(true).write(true).open(path).unwrap();
+        let (master, slave) = open_terminal();
         let terminal = Self {
-            master: OwnedFd::into(master),
+            master,
             unread: Vec::new(),
             raw: String::new(),
             lines: vec![String::new()],
             row: 0,
             column: 0,
         };
-        terminal.resize(80);
         (terminal, slave)
     }
 
     fn resize(&self, columns: u16) {
-        let size = Winsize { ws_row: 24, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 };
-        tcsetwinsize(&self.master, size).unwrap();
+        resize(&self.master, columns);
     }
 
     /// Shows output until the screen satisfies the condition. Returns false if the program ends before that.

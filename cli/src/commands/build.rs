@@ -16,6 +16,7 @@ use super::{members, node_status, runtime, stats};
 use crate::args::{BuildArgs, InferArgs, MakeArgs, ServeCallsArgs, VariableArgs};
 use crate::config::{self, BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
+use crate::step_log::StepLog;
 use crate::ui::idle::{self, Circumstances, IdleCause};
 use crate::ui::journal::Journal;
 use crate::ui::report::{Ahead, Peer, Report, check_destinations};
@@ -186,6 +187,15 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
     // Without a store, the build runs as if mesh were absent.
     let limits = mesh_supervisor::check_limits().map_err(CliError::from);
     let store = limits.and_then(|()| home::open_store());
+    // Single calls belong to no build.
+    let log = home::directory()
+        .ok()
+        .filter(|_| store.is_ok() && options.service.is_none())
+        .map(StepLog::new);
+    if let Some(log) = &log {
+        console.log_to(log);
+        tools.log_to(log);
+    }
     let ended = supervise(options, store.as_ref(), &console);
     let summary = console.finish();
     let trace = console.take_trace(store.as_ref().ok());
@@ -225,18 +235,19 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
             "planned {thunks} for later; `mesh force FILE` runs those that a file needs"
         ));
     }
-    summary
-        .local_reasons()
-        .iter()
-        .chain(&tools.lines_of_build())
-        .for_each(|reason| console.note(reason));
+    let mut notes = [summary.local_reasons(), tools.lines_of_build()].concat();
+    notes.iter().for_each(|note| console.note(note));
+    let mut causes = Vec::new();
     if store.is_ok() {
         // The build itself is complete.
         let _ = stats::record(&summary, u64::from(options.service.is_none()));
-        let _ = ended
-            .root
-            .as_deref()
-            .map(|root| history::record(root, std::mem::take(&mut ended.steps), &summary));
+        let record = |root| history::record(root, std::mem::take(&mut ended.steps), &summary).ok();
+        causes = ended.root.as_deref().and_then(record).unwrap_or_default();
+    }
+    if let Some(log) = log {
+        notes.extend(idle.as_ref().map(IdleCause::to_string));
+        log.add_causes(&causes);
+        log.finish(ended.code, (summary.reused + summary.watched_reused, summary.local), &notes);
     }
     if let (Some(path), Some(before)) = (records.report, before) {
         let peers = peers(&summary, &before, &peer_statuses(options));

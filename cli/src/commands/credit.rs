@@ -40,11 +40,6 @@ impl CreditReport {
         Self { total: ledger.total(), members, cores: mesh_node::node::cores(), now_s: now_s() }
     }
 
-    /// Returns the time that all cores of this machine would have needed for the work of others.
-    fn saved(&self) -> Span {
-        self.total.used.core_time / self.cores.max(1).into()
-    }
-
     /// Formats the credit as a table, unless there is none.
     pub(super) fn lines(&self) -> Vec<String> {
         let Account { given, used } = self.total;
@@ -69,7 +64,7 @@ impl CreditReport {
         }
         lines.push(row("  recently, per day", [String::new(), gives, String::new(), uses]));
         if used.thunks > 0 {
-            lines.push(format!("{:<20}{:>8}", "time saved", time(self.saved())));
+            lines.push(format!("{:<20}{:>8}", "time saved", time(self.total.saved(self.cores))));
         }
         lines
     }
@@ -85,7 +80,7 @@ impl CreditReport {
         json!({
             "given": tally(&self.total.given),
             "used": tally(&self.total.used),
-            "saved_ms": self.saved().ms(),
+            "saved_ms": self.total.saved(self.cores).ms(),
             "members": Vec::from_iter(members),
         })
     }

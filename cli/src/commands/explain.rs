@@ -284,7 +284,7 @@ pub(super) fn absolute(file: &Path) -> Result<PathBuf, CliError> {
 }
 
 /// Returns one line for each difference between two thunks.
-fn differences(store: &Store, old: &Thunk, new: &Thunk) -> Vec<String> {
+pub(super) fn differences(store: &Store, old: &Thunk, new: &Thunk) -> Vec<String> {
     let mut lines = Vec::new();
     let (before, after) = (&old.spec().function, &new.spec().function);
     let words = |words: &[String]| words.iter().cloned().collect::<BTreeSet<_>>();

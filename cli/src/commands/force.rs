@@ -12,17 +12,17 @@ use mesh_protocol::sched::force::{ForceError, ForcePolicy, ThunkEvent};
 use mesh_sandbox::{Exit, Outcome};
 use mesh_store::Store;
 use mesh_supervisor::DriverOptions;
+pub(super) use names::{ForceTarget, fill_placeholder};
 use serde_json::{Map, Value, json};
 
-use super::output_streams;
 use super::run_result::RunResult;
-use super::runtime;
+use super::{output_streams, runtime};
 use crate::args::ForceArgs;
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
+use crate::step_log::StepLog;
 use crate::ui::{BuildConsole, Verbosity};
-pub(super) use names::{ForceTarget, fill_placeholder};
 
 /// State that both forms of the command share.
 #[derive(Clone)]
@@ -46,6 +46,8 @@ pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
     if args.trace.is_some() {
         console.record(settings.resources().slots);
     }
+    let log = StepLog::new(home::directory()?);
+    console.log_to(&log);
     let runtime = runtime::start()?;
     let done = runtime.block_on(async {
         let context = start(store, &settings, &console, &args.names).await?;
@@ -58,6 +60,8 @@ pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
     });
     let summary = console.finish();
     let trace = console.take_trace(Some(store));
+    let code = done.as_ref().map_or_else(CliError::code, |()| exit::SUCCESS);
+    log.finish(Some(code), (summary.reused, 0), &[]);
     console.note(summary);
     if let (Some(path), Some(trace)) = (&args.trace, trace) {
         trace.write(path)?;

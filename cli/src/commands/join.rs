@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use mesh_node::control::{
-    EndReason, Lifetime, NodeNotice, Reply, Request, RevokedBy, ServeOptions, ask, serve,
+    EndReason, Lifetime, NodeNotice, Reply, Request, RevokedBy, ServeOptions, ask, serve_describing,
 };
 use mesh_node::leasing::JobEvent;
 use mesh_node::net::membership::{Membership, MembershipError, Standing, now_s};
@@ -100,8 +100,12 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     if args.ephemeral {
         console.print_line(&format!("mesh: the state of this node is in {}", home.display()));
     }
-    let ended =
-        runtime.block_on(serve(options(args, &settings, home, quota_bytes), prepare, on_notice));
+    let ended = runtime.block_on(serve_describing(
+        options(args, &settings, home, quota_bytes),
+        crate::ui::describe,
+        prepare,
+        on_notice,
+    ));
     drop(log);
     console.finish();
     ended?;

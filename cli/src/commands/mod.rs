@@ -6,6 +6,7 @@ pub(crate) mod cat;
 pub(crate) mod completions;
 pub(crate) mod config;
 mod credit;
+pub(crate) mod dashboard;
 mod detach;
 mod devices;
 pub(crate) mod doctor;
@@ -38,6 +39,7 @@ mod output_writer;
 pub(crate) mod pause;
 pub(crate) mod peers;
 mod pool;
+mod pool_feed;
 pub(crate) mod put;
 mod recorded_run;
 mod resolve;
@@ -57,6 +59,7 @@ pub(crate) mod test;
 pub(crate) mod thunk;
 pub(crate) mod tickets;
 pub(crate) mod toolchain;
+pub(crate) mod top;
 pub(crate) mod withheld;
 pub(crate) mod xargs;
 
@@ -66,7 +69,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_node::control::{NodeStatus, Reply, Request, ask};
 use mesh_protocol::peer::PeerId;
-
 use mesh_protocol::wire::records::RecordKey;
 
 use crate::config::home;
@@ -109,7 +111,7 @@ pub(crate) fn unexpected_reply() -> CliError {
 
 /// Returns the first 16 digits of a peer's id, for display.
 pub(crate) fn short(peer: PeerId) -> String {
-    peer.to_string().chars().take(16).collect()
+    peer.short()
 }
 
 /// Has this machine's node fetch an object or a reduction. Returns false if no node runs.
@@ -169,6 +171,6 @@ pub(crate) fn size(bytes: u64) -> String {
 }
 
 /// Replaces control characters, so that the output of others' programs cannot control the terminal.
-fn one_line(text: &str) -> String {
+pub(crate) fn one_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

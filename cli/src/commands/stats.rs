@@ -78,7 +78,7 @@ struct Statistics {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct CommandCounts {
-    reused: u64,
+    pub(crate) reused: u64,
     here: u64,
     pub(crate) elsewhere: u64,
 }

@@ -20,6 +20,7 @@ use super::{counted, input, output_file, print_bytes, runtime};
 use crate::args::XargsArgs;
 use crate::error::CliError;
 use crate::exit;
+use crate::step_log::StepLog;
 use crate::ui::{JobLine, Verbosity, escaped, stderr};
 
 /// Maximum exit code that counts failures, as in GNU parallel.
@@ -54,6 +55,7 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
         }
         return Ok(exit::SUCCESS);
     }
+    journal.log_to(&StepLog::new(options.home.clone()));
     if xargs.has_slots() && options.policy.reach == Reach::Rest {
         // A slot stands for something of this machine, such as a port or a GPU.
         options.policy.reach = Reach::Here;
@@ -82,7 +84,9 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
         (Halt::Soon(1) | Halt::Now(1), Some(code)) => code,
         _ => u8::try_from(counts.failed.min(FAILURES_MAX)).unwrap_or(u8::MAX),
     };
-    Ok(runner.signalled.unwrap_or(code))
+    let code = runner.signalled.unwrap_or(code);
+    journal.finish_log(code);
+    Ok(code)
 }
 
 /// Converts the arguments, and opens the files that they name. A job that `is_resumed` has its items already.

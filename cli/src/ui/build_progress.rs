@@ -6,23 +6,23 @@
 //! to the other name. When that thunk ends, one share counts as its result, and the others as reused, because
 //! they ran nothing.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::{Path, PathBuf};
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use mesh_frontend::Frontends;
 use mesh_node::driver::Progress;
 use mesh_node::leasing::{LeaseTimes, LeaseUpdate};
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::ThunkEvent;
 use mesh_protocol::thunk::Thunk;
-use mesh_recorder::command_of;
 
+use super::description::{describe, printable};
 use super::summary::{LocalCall, Retry, Summary, ToolCounts, WatchedCall};
 use super::trace::Trace;
 use crate::commands;
+use crate::step_log::StepLog;
 
 /// Maximum number of local calls whose arguments are kept; all are counted.
 const CALLS_KEPT: usize = 10_000;
@@ -34,8 +34,6 @@ const RETRIES_KEPT: usize = 20;
 const TOOLS_KEPT: usize = 100;
 /// Maximum number of reasons for path-bound thunks that are kept.
 const REASONS_KEPT: usize = 1000;
-/// Maximum length of a description, which is more than the width of a terminal.
-const DESCRIPTION_CHARS: usize = 400;
 /// Interval between lines of progress where there is no live block.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
@@ -60,6 +58,8 @@ struct Entry {
     end: Option<ThunkEnd>,
     /// The thunk that has taken its place.
     variant: Option<ThunkName>,
+    /// The first thunk whose place it has taken.
+    planned: Option<ThunkName>,
     description: Option<Arc<str>>,
     /// Name of the tool.
     tool: Option<Arc<str>>,
@@ -92,6 +92,7 @@ pub(super) struct BuildProgress {
     summary: Summary,
     calls_bytes: usize,
     trace: Option<Trace>,
+    pub(super) log: Option<StepLog>,
     news: Vec<String>,
     /// Names of other members.
     members: BTreeMap<PeerId, String>,
@@ -112,6 +113,7 @@ impl BuildProgress {
             summary: Summary::default(),
             calls_bytes: 0,
             trace: None,
+            log: None,
             news: Vec::new(),
             members: BTreeMap::new(),
         }
@@ -125,7 +127,11 @@ impl BuildProgress {
     /// Returns the counts since the last call, and starts again. Nothing may be running.
     pub(super) fn take_summary(&mut self, now: Instant) -> Summary {
         let summary = self.finish(now);
-        *self = Self { members: std::mem::take(&mut self.members), ..Self::new(now) };
+        *self = Self {
+            members: std::mem::take(&mut self.members),
+            log: self.log.take(),
+            ..Self::new(now)
+        };
         summary
     }
 
@@ -254,9 +260,11 @@ impl BuildProgress {
                         self.summary.activity.add_run(outcome.usage.wall_time);
                     }
                 }
+                let end = outcome.as_ref().map_err(String::as_str);
                 if let Some(trace) = &mut self.trace {
-                    trace.ended(now, *name, outcome.as_ref().map_err(String::as_str));
+                    trace.ended(now, *name, end);
                 }
+                self.log.iter().for_each(|log| log.ended(now, *name, end));
             }
             Progress::Event(event) => self.event(now, event),
             Progress::News(news) => self.mesh(news),
@@ -372,6 +380,10 @@ impl BuildProgress {
         if let Some(trace) = &mut self.trace {
             trace.started(now, name, thunk, description.clone());
         }
+        if let Some(log) = &self.log {
+            let planned = self.entries.get(&name).and_then(|entry| entry.planned).unwrap_or(name);
+            log.started(now, (name, planned), (thunk, description.clone()), at);
+        }
         let place = at.map(|peer| match self.members.get(&peer) {
             Some(name) => printable(name),
             None => commands::short(peer),
@@ -400,10 +412,11 @@ impl BuildProgress {
         self.need(name);
         let Some(entry) = self.entries.get_mut(&name) else { return };
         let (shares, description) = (std::mem::take(&mut entry.shares), entry.description.take());
-        let tool = entry.tool.clone();
+        let (tool, planned) = (entry.tool.clone(), entry.planned.unwrap_or(name));
         entry.variant = Some(by);
         let other = self.entries.entry(by).or_default();
         other.tool = other.tool.take().or(tool);
+        other.planned.get_or_insert(planned);
         if other.end.is_none() && other.description.is_none() {
             other.description = description;
         }
@@ -497,55 +510,6 @@ fn counts_of<'t>(
 ) -> Option<&'t mut ToolCounts> {
     let has_room = tools.len() < TOOLS_KEPT || tools.contains_key(tool);
     has_room.then(|| tools.entry(tool.to_owned()).or_default())
-}
-
-/// Returns the default description of a thunk: its command line, or `cc src/a.c` for a tool with a model, because
-/// its options would hide the file.
-pub(crate) fn describe(name: ThunkName, thunk: &Thunk) -> String {
-    if let Some(short) = describe_tool(thunk) {
-        return printable(&short);
-    }
-    let mut line = String::new();
-    for argument in command_of(thunk) {
-        if line.len() > DESCRIPTION_CHARS {
-            break;
-        }
-        if !line.is_empty() {
-            line.push(' ');
-        }
-        line.extend(argument.chars().take(DESCRIPTION_CHARS));
-    }
-    let line = printable(&line);
-    if line.trim().is_empty() { format!("{name:?}") } else { line }
-}
-
-/// Returns a tool with the one file that it reads, or else the first one that it writes.
-fn describe_tool(thunk: &Thunk) -> Option<String> {
-    let spec = thunk.spec();
-    let tool = spec.function.arguments.first()?.rsplit('/').next()?;
-    if !Frontends::is_modelled(tool) {
-        return None;
-    }
-    let directory = Path::new(spec.function.working_directory.as_str());
-    let inputs: BTreeSet<PathBuf> = spec.inputs.keys().map(|path| path.as_str().into()).collect();
-    let words = spec.function.arguments.iter().skip(1).map(String::as_str);
-    let mut read = words.filter(|word| {
-        !word.starts_with('-') && inputs.contains(&directory.join(word.trim_start_matches("./")))
-    });
-    let subject = match (read.next(), read.next()) {
-        (Some(only), None) => only.to_owned(),
-        _ => {
-            let written = Path::new(spec.outputs.values().next()?.path.as_str());
-            written.strip_prefix(directory).unwrap_or(written).to_string_lossy().into_owned()
-        }
-    };
-    Some(format!("{tool} {subject}"))
-}
-
-/// Shortens text and replaces control characters, so that it fits on a line and cannot control the terminal.
-fn printable(text: &str) -> String {
-    let plain = |c: char| if c.is_control() { ' ' } else { c };
-    text.chars().take(DESCRIPTION_CHARS).map(plain).collect()
 }
 
 #[cfg(test)]

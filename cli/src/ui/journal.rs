@@ -16,6 +16,7 @@ use super::{escaped, stderr};
 use crate::commands::counted;
 use crate::commands::stats::{self, CommandCounts, add_reason};
 use crate::error::CliError;
+use crate::step_log::StepLog;
 
 /// Maximum number of different reasons for which commands came back that are printed.
 const REASONS_MAX: usize = 8;
@@ -38,6 +39,7 @@ struct Totals {
     sent: Option<SentLedger>,
     /// Set if the runs have to be written to this file.
     trace: Option<(PathBuf, Trace)>,
+    log: Option<StepLog>,
 }
 
 impl Totals {
@@ -54,6 +56,9 @@ impl Totals {
             Event::Ended { command, options, end, member, time } => {
                 if let Some((_, trace)) = &mut self.trace {
                     trace.command(Instant::now(), time, (&command.words, end), member);
+                }
+                if let Some(log) = self.log.as_ref().filter(|_| !end.is_reused) {
+                    log.command(time, (&command.words, end), member);
                 }
                 // Tests count one by one, and run again if a signal has made them fail.
                 if !options.is_test() {
@@ -94,6 +99,19 @@ impl Journal {
     /// Has [`Self::finish`] also write a trace of the runs to this file.
     pub(crate) fn trace_to(&self, path: &Path, slots: u32) {
         self.0.lock().trace = Some((path.to_owned(), Trace::new(Instant::now(), slots)));
+    }
+
+    /// Adds all runs to a log from now on.
+    pub(crate) fn log_to(&self, log: &StepLog) {
+        self.0.lock().log = Some(log.clone());
+    }
+
+    /// Ends that log.
+    pub(crate) fn finish_log(&self, code: u8) {
+        let totals = self.0.lock();
+        let (reused, notes) =
+            (totals.commands.reused + totals.tests.reused, Vec::from_iter(totals.returns()));
+        totals.log.iter().for_each(|log| log.finish(Some(code), (reused, 0), &notes));
     }
 
     /// Counts a test.

@@ -5,6 +5,7 @@
 //! `progress_text` formats the counts with pure functions, and `screen` writes to the terminal.
 
 mod build_progress;
+mod description;
 mod gain;
 pub(crate) mod idle;
 mod job_line;
@@ -33,7 +34,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use build_progress::BuildProgress;
-pub(crate) use build_progress::describe;
+pub(crate) use description::{command_line, describe};
 pub(crate) use job_line::JobLine;
 use mesh_node::driver::Progress;
 use mesh_protocol::name::ThunkName;
@@ -46,6 +47,8 @@ use sent::SentLedger;
 pub(crate) use summary::Summary;
 use ticker::Ticker;
 use trace::Trace;
+
+use crate::step_log::StepLog;
 
 /// Amount of output on standard error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -128,6 +131,11 @@ impl BuildConsole {
     /// Starts recording a trace. `slots` is the number of cores of this machine.
     pub(crate) fn record(&self, slots: u32) {
         self.0.state.lock().record(slots);
+    }
+
+    /// Adds all runs to a log from now on.
+    pub(crate) fn log_to(&self, log: &StepLog) {
+        self.0.state.lock().log = Some(log.clone());
     }
 
     /// Returns the recorded trace, with the contents of the trees that the store has.

@@ -14,20 +14,19 @@ use mesh_protocol::sched::force::FailureClass;
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::sched::sharing::SharingLimit;
-use mesh_protocol::thunk::Isolation;
-use mesh_protocol::thunk::{OutputObject, Usage};
+use mesh_protocol::thunk::{Isolation, OutputObject, Usage};
 use mesh_protocol::time::Time;
 use mesh_protocol::wire::admission::Refusal;
 use mesh_protocol::wire::claim::Timeline;
 use mesh_protocol::wire::roster::Profile;
 use mesh_protocol::wire::submission::ThunkCounts;
+use mesh_sandbox::{Excess, Exit, Outcome};
 use mesh_tests::Fuzz;
 
 use super::session::{TO_BUILD, TO_NODE, ToBuild, ToNode};
 use super::*;
 use crate::leasing::{LeaseTimes, LeaseUpdate};
 use crate::submissions::SavedSubmission;
-use mesh_sandbox::{Excess, Exit, Outcome};
 
 const PEER: PeerId = PeerId([7; 32]);
 const TICKET: TicketId = TicketId([8; 16]);
@@ -79,7 +78,7 @@ fn requests() -> [Request; 19] {
         Request::BuildKeeping | Request::Width | Request::Details | Request::Redeem(..) => {}
         Request::FindResults(_) | Request::FetchFrom(..) | Request::PublishResults { .. } => {}
         Request::PauseFor(_) | Request::Rest | Request::Credit => {}
-        Request::BuildFor(_) => {}
+        Request::BuildFor(_) | Request::Watch => {}
     }
     [
         Request::Peers,

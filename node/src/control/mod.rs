@@ -17,12 +17,14 @@ mod serve;
 mod session;
 mod shutdown;
 mod status;
+mod subscription;
 
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+pub use answerer::Answerer;
 use mesh_protocol::codec::{self, CodecError, Format};
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
@@ -40,18 +42,17 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+pub use serve::{NodeNotice, ServeError, ServeOptions, serve, serve_describing, with_home_locked};
+pub use session::BuildSession;
+pub use shutdown::{EndReason, Lifetime};
+pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};
+pub use subscription::Subscription;
 use thiserror::Error;
 
 use crate::net::membership::Membership;
 pub use crate::net::membership::TicketInfo;
 pub use crate::net::swarm::{Details, MemberDetails, MemberInfo, Presence, RevokedBy};
 use crate::submissions::SubmissionInfo;
-
-pub use answerer::Answerer;
-pub use serve::{NodeNotice, ServeError, ServeOptions, serve, with_home_locked};
-pub use session::BuildSession;
-pub use shutdown::{EndReason, Lifetime};
-pub use status::{LeaseCounts, NodeStatus, PeerStatus, RecordCounts};
 
 /// Version of the messages. Must be raised whenever one changes, which a test of their bytes
 /// detects.
@@ -148,6 +149,8 @@ pub enum Request {
     Credit,
     /// Like [`Request::BuildKeeping`], for a build that chooses its workers. A node of release 0.1.0 refuses it.
     BuildFor(Box<Audience>),
+    /// Watch the pool. The connection continues as a [`Subscription`]. A node of release 0.1.0 refuses it.
+    Watch,
 }
 
 /// Reply of a node.

@@ -26,8 +26,9 @@ use tokio::task::JoinSet;
 use super::shutdown::{EndReason, Lifetime, Shutdown};
 use super::{
     Details, NodeStatus, PATIENCE, Peers, REPLY, REQUEST, Reply, Request, bounded, find, frame,
-    session,
+    session, subscription,
 };
+use crate::activity::{self, Describe};
 use crate::leasing::JobEvent;
 use crate::listener::accept_with_retry;
 use crate::metrics::{self, Loopback};
@@ -140,6 +141,16 @@ pub enum ServeError {
 pub async fn serve(
     options: ServeOptions,
     prepare: impl FnOnce(&Path) -> Result<Option<Membership>, MembershipError>,
+    notify: impl FnMut(NodeNotice),
+) -> Result<(), ServeError> {
+    serve_describing(options, |name, _| name.to_string(), prepare, notify).await
+}
+
+/// Like [`serve`], with the function that describes thunks to users who watch the pool.
+pub async fn serve_describing(
+    options: ServeOptions,
+    describe: Describe,
+    prepare: impl FnOnce(&Path) -> Result<Option<Membership>, MembershipError>,
     mut notify: impl FnMut(NodeNotice),
 ) -> Result<(), ServeError> {
     let ServeOptions { home, quota_bytes, node, lifetime, metrics } = options;
@@ -173,6 +184,7 @@ pub async fn serve(
     let mut tasks = JoinSet::new();
     let at = metrics.as_ref().map(|(at, _)| *at);
     tasks.spawn(answer(listener, started.node.clone(), at, stop));
+    tasks.spawn(activity::sample_on_demand(started.node.clone(), describe));
     tasks.spawn(store_renewal::serve(started.node.clone()));
     if let Some((_, listener)) = metrics {
         tasks.spawn(metrics::serve(listener, started.node.clone()));
@@ -391,6 +403,16 @@ async fn serve_connection(
         tokio::spawn(queries.serve_command(thunk, stream, frame(REPLY, &Reply::Done)?));
         return Ok(None);
     }
+    if request == Request::Watch {
+        let snapshots = node.activity().subscribe();
+        let refusal = || Reply::Failed("too many commands watch this node already".to_owned());
+        let reply = snapshots.as_ref().map_or_else(refusal, |_| Reply::Done);
+        within(PATIENCE, stream.write_all(&frame(REPLY, &reply)?)).await?;
+        if let Some(snapshots) = snapshots {
+            tokio::spawn(subscription::serve(stream, snapshots));
+        }
+        return Ok(None);
+    }
     let patience = request.patience();
     let is_last = request == Request::Stop;
     let (is_build, audience) = match &request {
@@ -501,6 +523,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         | Request::Build
         | Request::BuildKeeping
         | Request::BuildFor(_)
+        | Request::Watch
         | Request::Stop => Reply::Done,
     }
 }

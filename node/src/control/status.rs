@@ -184,8 +184,8 @@ fn peers(node: &Node, status: &leasing::LeasingStatus) -> Vec<PeerStatus> {
     }
     for (peer, traffic) in node.transfers().traffic() {
         of(peer, &|known| {
-            known.received_bytes = traffic.received_bytes + traffic.inline_received_bytes;
-            known.sent_bytes = traffic.sent_bytes + traffic.inline_sent_bytes;
+            known.received_bytes = traffic.all_received_bytes();
+            known.sent_bytes = traffic.all_sent_bytes();
             known.sent_wire_bytes = traffic.sent_wire_bytes + traffic.inline_sent_bytes;
         });
     }

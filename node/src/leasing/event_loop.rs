@@ -33,6 +33,7 @@ use super::worker::{TaskResult, Worker};
 use super::{LeasingMessage, LeasingParts, LeasingStatus};
 use crate::deadline::sleep_until;
 use crate::driver::Load;
+use crate::metrics::Durations;
 use crate::net::{NetworkEvent, Service, Topic};
 use crate::owner::credit::Credit;
 
@@ -51,6 +52,7 @@ pub(super) struct LeasingLoop {
     pub(super) worker: Worker,
     pub(super) tasks: Tasks,
     pub(super) credit: Credit,
+    pub(super) durations: Durations,
     /// See [`Leasing::has_guests`](super::Leasing::has_guests).
     pub(super) has_guests: Arc<AtomicBool>,
     /// Maximum number of busy cores.
@@ -116,6 +118,7 @@ impl LeasingLoop {
             worker: Worker::default(),
             tasks: Tasks::default(),
             credit: Credit::default(),
+            durations: Durations::default(),
             has_guests: Arc::default(),
             slots: parts.slots,
             shared_slots: parts.slots,
@@ -195,6 +198,7 @@ impl LeasingLoop {
             LeasingMessage::Trusted(sender) => {
                 let _ = sender.send(self.audits.is_on().then(|| self.audits.proven()));
             }
+            LeasingMessage::Steps(sender) => drop(sender.send(self.steps())),
             LeasingMessage::Status(sender) => {
                 // The caller may have stopped waiting.
                 let _ = sender.send(self.status());
@@ -423,6 +427,9 @@ impl LeasingLoop {
         let backlog = leases.map(|leases| leases.backlog(self.now())).unwrap_or_default();
         LeasingStatus {
             backlog: self.backlogs.values().copied().fold(backlog, Backlog::and),
+            waiting: (self.backlogs.values().map(|it| it.thunks))
+                .fold(leases.map_or(0, Leases::queued) as u64, u64::saturating_add),
+            durations: self.durations,
             recalls: self.lookups.counts(),
             counts: leases.map(Leases::counts).unwrap_or_default(),
             leases: leases.map(Leases::load).unwrap_or_default(),

@@ -29,6 +29,7 @@ mod queries;
 mod requester;
 mod runs;
 mod sign;
+mod steps;
 mod streams;
 mod tasks;
 mod volunteers;
@@ -51,6 +52,7 @@ use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Grant;
 use mesh_protocol::wire::claim::{Capabilities, FromRequester, FromWorker, Open};
+use mesh_sandbox::Engine;
 use mesh_store::Store;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -62,15 +64,16 @@ pub use self::queries::Environments;
 use self::queries::Queries;
 pub(crate) use self::sign::peer_of;
 pub use self::sign::{Signer, Verifier};
+pub(crate) use self::steps::Steps;
 pub(crate) use self::volunteers::Oversight;
 use self::volunteers::VolunteerEvent;
 pub use self::withdrawals::{BuildStart, Withdrawal};
 use crate::driver::Load;
+use crate::metrics::Durations;
 use crate::net::{BoxStream, Network, NetworkEvent, Service};
 use crate::owner::credit::Credit;
 use crate::records::Records;
 use crate::transfer::Transfers;
-use mesh_sandbox::Engine;
 
 /// Maximum number of queued messages. Further senders wait. A peer's message contains at most one
 /// reduction (1 MiB); most messages have some hundred bytes.
@@ -138,6 +141,10 @@ pub struct LeasingStatus {
     pub ended: JobCounts,
     /// Reputation of workers; `None` is this machine.
     pub scores: Vec<(Option<PeerId>, PeerReputation)>,
+    /// Distributions of the durations of thunks.
+    pub durations: Durations,
+    /// Number of thunks and commands of this machine that wait for a slot.
+    pub waiting: u64,
 }
 
 impl LeasingStatus {
@@ -215,6 +222,7 @@ pub(crate) enum LeasingMessage {
     Weights(BTreeMap<PeerId, u32>),
     Drain(Span, oneshot::Sender<()>),
     Status(oneshot::Sender<LeasingStatus>),
+    Steps(oneshot::Sender<Steps>),
     Trusted(oneshot::Sender<Option<BTreeSet<PeerId>>>),
     Watch(mpsc::Sender<JobEvent>),
 }
@@ -335,6 +343,13 @@ impl Leasing {
         let (sender, status) = oneshot::channel();
         self.send(LeasingMessage::Status(sender)).await;
         status.await.unwrap_or_default()
+    }
+
+    /// Returns some of the unfinished thunks.
+    pub(crate) async fn steps(&self) -> Steps {
+        let (sender, steps) = oneshot::channel();
+        self.send(LeasingMessage::Steps(sender)).await;
+        steps.await.unwrap_or_default()
     }
 
     /// Returns the only members whose published results count, if results are audited.

@@ -207,6 +207,7 @@ impl LeasingLoop {
         let (outcome, reduction) = end;
         self.requester.runs.record_attempt(name, &outcome);
         if let Ok(reduction) = &reduction {
+            self.durations.own_runs.record(reduction.usage.wall_time);
             self.requester.runs.send_update(name, &ran(reduction, None, None));
         }
         self.lease(match reduction {
@@ -343,6 +344,8 @@ impl LeasingLoop {
                 });
             }
             let trip = times.map(|it| LeaseTimes::new([it.granted, it.received, now], it.timeline));
+            self.durations.own_runs.record(reduction.usage.wall_time);
+            trip.iter().for_each(|it| self.durations.transfers.record(it.transfer_time()));
             runs.send_update(reduction.thunk, &ran(reduction, at, trip));
             runs.record_attempt(reduction.thunk, &Ok(runs::outcome(reduction)));
         }
@@ -409,6 +412,10 @@ impl LeasingLoop {
                     &LeaseUpdate::PutBack { thunk, at, reason: reason.clone() },
                 );
                 runs.record_attempt(thunk, &Err(reason));
+            }
+            LeaseEvent::Leased(lease, ..) => {
+                let waited = self.member.leases().and_then(|leases| leases.queue_time(*lease));
+                waited.into_iter().for_each(|it| self.durations.queue.record(it));
             }
             LeaseEvent::Speculated(thunk, _) => {
                 runs.send_update(*thunk, &LeaseUpdate::Speculated(*thunk))

@@ -15,6 +15,7 @@ use mesh_protocol::sched::sharing::Treatment;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::wire::claim::{FromWorker, Lease, LeaseId, SignedReduction, Terms};
 use mesh_protocol::wire::offer::Offer;
+use mesh_sandbox::StartGate;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
@@ -28,7 +29,6 @@ use super::lookups::Found;
 use super::streams::ToRequester;
 use super::{JobCounts, JobEvent, compose};
 use crate::net::membership::now_s;
-use mesh_sandbox::StartGate;
 
 /// State that the claim machine's effects act on.
 #[derive(Default)]
@@ -48,11 +48,19 @@ pub(super) struct Worker {
     pub(super) is_drained: bool,
     /// True if the owner has frozen the thunks of others.
     is_frozen: bool,
-    /// Running thunks with their numbers of cores, for watchers and for the credit.
-    running: BTreeMap<JobKey, (PeerId, ThunkName, u16)>,
+    /// Running thunks, for watchers and for the credit.
+    running: BTreeMap<JobKey, RunningJob>,
     pub(super) watchers: Vec<mpsc::Sender<JobEvent>>,
     /// Number of thunks that ended, by result.
     pub(super) counts: JobCounts,
+}
+
+/// A thunk of another member that runs here.
+pub(super) struct RunningJob {
+    pub(super) peer: PeerId,
+    pub(super) name: ThunkName,
+    pub(super) thunk: Arc<Thunk>,
+    pub(super) since: Instant,
 }
 
 struct HeldLease {
@@ -86,6 +94,10 @@ impl Worker {
         self.held.values().map(|held| held.since.elapsed()).max()
     }
 
+    pub(super) fn running(&self) -> impl Iterator<Item = &RunningJob> {
+        self.running.values()
+    }
+
     pub(super) fn set_terms(&mut self, stream: StreamId, terms: Terms) {
         self.terms.retain(|stream, _| self.requesters.contains_key(stream));
         self.terms.insert(stream, terms);
@@ -101,12 +113,15 @@ impl Worker {
         let Some((peer, _)) = self.requesters.get(&job.stream) else { return };
         let peer = *peer;
         tracing::info!(%peer, thunk = %name, "a lease started");
-        self.running.insert(job, (peer, name, thunk.spec().limits.cpus));
+        self.running.insert(
+            job,
+            RunningJob { peer, name, thunk: Arc::clone(thunk), since: Instant::now() },
+        );
         self.send_event(&JobEvent::Started { peer, name, thunk: Arc::clone(thunk) });
     }
 
     fn record_end(&mut self, job: JobKey, failure: Option<Arc<str>>) {
-        if let Some((peer, name, _)) = self.running.remove(&job) {
+        if let Some(RunningJob { peer, name, .. }) = self.running.remove(&job) {
             match &failure {
                 Some(reason) => {
                     self.counts.failed += 1;
@@ -122,7 +137,7 @@ impl Worker {
     }
 
     fn record_withdrawal(&mut self, job: JobKey) {
-        if let Some((peer, name, _)) = self.running.remove(&job) {
+        if let Some(RunningJob { peer, name, .. }) = self.running.remove(&job) {
             self.counts.withdrawn += 1;
             tracing::info!(%peer, thunk = %name, "a lease was stopped");
             let failure = Some("it was stopped before it ended".into());
@@ -178,11 +193,13 @@ impl LeasingLoop {
     }
 
     /// Counts a receipt towards the credit, unless its result is from an earlier run.
-    fn record_given(&self, job: JobKey, signed: &SignedReduction) {
-        if let Some((peer, _, cores)) = self.worker.running.get(&job).filter(|_| !signed.remembered)
+    fn record_given(&mut self, job: JobKey, signed: &SignedReduction) {
+        if let Some(RunningJob { peer, thunk, .. }) =
+            self.worker.running.get(&job).filter(|_| !signed.remembered)
         {
             let usage = signed.reduction.usage;
-            let earned = credit::earned(usage.cpu_time, usage.wall_time, *cores);
+            let earned = credit::earned(usage.cpu_time, usage.wall_time, thunk.spec().limits.cpus);
+            self.durations.served_runs.record(usage.wall_time);
             self.credit.change(|ledger| ledger.record_given(now_s(), *peer, earned));
         }
     }

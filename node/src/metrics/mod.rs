@@ -4,7 +4,8 @@
 //! Non-goals: HTTP beyond one GET per connection, and the names of members, thunks or files: labels
 //! have a few fixed values.
 
-mod http;
+mod endpoint;
+mod histogram;
 mod sample;
 mod text;
 
@@ -15,6 +16,7 @@ use std::str::FromStr;
 use thiserror::Error;
 use tokio::net::TcpListener;
 
+pub use self::histogram::Durations;
 use self::sample::Sampler;
 use crate::node::Node;
 
@@ -29,7 +31,7 @@ pub enum NotLoopback {
     #[error("not an address and a port, such as 127.0.0.1:9474")]
     Form,
     /// Other machines could reach the address.
-    #[error("metrics are for this machine only; use a loopback address, such as 127.0.0.1:9474")]
+    #[error("the page is for this machine only; use a loopback address, such as 127.0.0.1:9474")]
     Reachable,
 }
 
@@ -65,7 +67,7 @@ pub(crate) async fn serve(listener: TcpListener, node: Node) {
         let sampler = sampler.clone();
         async move { text::page(&sampler.sample().await) }
     };
-    http::serve(listener, page).await;
+    endpoint::serve(listener, page).await;
 }
 
 #[cfg(test)]

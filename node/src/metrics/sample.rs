@@ -67,8 +67,6 @@ impl Sampler {
         let sum = |count: fn(&Traffic) -> u64| -> u64 {
             traffic.iter().map(|(_, traffic)| count(traffic)).sum()
         };
-        let (inline_received, inline_sent) =
-            (sum(|of| of.inline_received_bytes), sum(|of| of.inline_sent_bytes));
         Sample {
             start_s: self.start_s,
             members: members.len() as f64,
@@ -79,9 +77,9 @@ impl Sampler {
             warnings: details.warnings.len() as f64,
             held: node.owner().reason(),
             status: node.leasing().status().await,
-            received_bytes: (sum(|of| of.received_bytes) + inline_received) as f64,
-            sent_bytes: (sum(|of| of.sent_bytes) + inline_sent) as f64,
-            sent_wire_bytes: (sum(|of| of.sent_wire_bytes) + inline_sent) as f64,
+            received_bytes: sum(Traffic::all_received_bytes) as f64,
+            sent_bytes: sum(Traffic::all_sent_bytes) as f64,
+            sent_wire_bytes: sum(|of| of.sent_wire_bytes + of.inline_sent_bytes) as f64,
             store: self.measure().await,
         }
     }

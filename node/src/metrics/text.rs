@@ -5,6 +5,7 @@ use std::fmt::{Display, Write};
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
 
+use super::histogram::Histogram;
 use super::sample::Sample;
 
 /// Labels of a line, as written between the braces, and its value.
@@ -18,6 +19,7 @@ pub(super) fn page(sample: &Sample) -> String {
     requester(&mut page, sample);
     worker(&mut page, sample);
     objects(&mut page, sample);
+    durations(&mut page, sample);
     page.0
 }
 
@@ -121,6 +123,15 @@ fn objects(page: &mut Page, sample: &Sample) {
     }
 }
 
+fn durations(page: &mut Page, sample: &Sample) {
+    let all = &sample.status.durations;
+    page.histogram("mesh_queue_seconds", "Time that own thunks waited for a lease.", &all.queue);
+    page.histogram("mesh_own_run_seconds", "Run time of own thunks, anywhere.", &all.own_runs);
+    page.histogram("mesh_served_run_seconds", "Run time of others' thunks here.", &all.served_runs);
+    let help = "Time that own leases spent on the transfer of inputs and outputs.";
+    page.histogram("mesh_transfer_seconds", help, &all.transfers);
+}
+
 #[derive(Default)]
 struct Page(String);
 
@@ -131,6 +142,16 @@ impl Page {
 
     fn counter(&mut self, name: &str, help: &str, value: impl Into<f64>) {
         self.lines(name, "counter", help, &[("", value.into())]);
+    }
+
+    fn histogram(&mut self, name: &str, help: &str, histogram: &Histogram) {
+        self.lines(name, "histogram", help, &[]);
+        for (bound, count) in histogram.buckets() {
+            self.line(format_args!("{name}_bucket{{le=\"{}\"}} {count}", seconds(bound)));
+        }
+        self.line(format_args!("{name}_bucket{{le=\"+Inf\"}} {}", histogram.count()));
+        self.line(format_args!("{name}_sum {}", seconds(histogram.sum)));
+        self.line(format_args!("{name}_count {}", histogram.count()));
     }
 
     fn lines(&mut self, name: &str, kind: &str, help: &str, lines: &[Line]) {
@@ -162,10 +183,16 @@ fn seconds(span: Span) -> f64 {
 mod tests {
     use super::*;
     use crate::leasing::{JobCounts, LeasingStatus};
+    use crate::metrics::Durations;
 
     #[test]
     fn a_page_is_in_the_text_format() {
+        let mut durations = Durations::default();
+        for ms in [0, 25, 26, 7_200_000] {
+            durations.queue.record(Span::from_ms(ms));
+        }
         let status = LeasingStatus {
+            durations,
             slots: (4, 0),
             cores: (1, 2),
             jobs: (3, 1),

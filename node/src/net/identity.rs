@@ -3,10 +3,9 @@
 //! A key file contains the 32 bytes of an ed25519 secret key (RFC 8032) in hexadecimal, so that
 //! people can copy it by hand. Only its owner may read it.
 
-use std::fmt;
-use std::io;
 use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use libp2p::identity::{Keypair, PublicKey, ed25519};
 use mesh_protocol::membership::SigningKey;
@@ -172,7 +171,7 @@ fn from_hex(text: &str) -> Option<[u8; 32]> {
 }
 
 /// Returns random bytes that nobody can predict.
-pub(super) fn random<const N: usize>() -> io::Result<[u8; N]> {
+pub fn random<const N: usize>() -> io::Result<[u8; N]> {
     let mut bytes = [0; N];
     let mut filled = 0;
     while filled < N {

@@ -24,8 +24,6 @@ mod streams;
 pub mod swarm;
 mod transport;
 
-pub(crate) use self::connector::meter::Meter;
-
 use std::future::Future;
 use std::pin::Pin;
 
@@ -33,6 +31,8 @@ use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
+
+pub(crate) use self::connector::meter::Meter;
 
 /// A stream between two members: ordered bytes in both directions, closed by either end.
 pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -59,6 +59,8 @@ pub enum Service {
     Variables,
     /// Transfers with referrals ([`mesh_protocol::wire::relay`]). Release 0.1.0 does not have it.
     Relay,
+    /// Reports for users who watch the pool ([`mesh_protocol::wire::activity`]). Release 0.1.0 does not have it.
+    Activity,
 }
 
 /// Topic of gossip: soft state that may be lost.

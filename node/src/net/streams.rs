@@ -71,7 +71,7 @@ impl Channel {
     }
 }
 
-const CHANNELS: [(Channel, &str); 12] = [
+const CHANNELS: [(Channel, &str); 13] = [
     (Channel::Service(Service::Claim), "claim"),
     (Channel::Service(Service::Transfer), "transfer"),
     (Channel::Service(Service::Records), "records"),
@@ -79,6 +79,7 @@ const CHANNELS: [(Channel, &str); 12] = [
     (Channel::Service(Service::Queries), "queries"),
     (Channel::Service(Service::Variables), "variables"),
     (Channel::Service(Service::Relay), "relay"),
+    (Channel::Service(Service::Activity), "activity"),
     (Channel::Roster, "roster"),
     (Channel::Probe, "probe"),
     (Channel::Reach, "reach"),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mesh_protocol::limits;
-use mesh_protocol::sched::credit::Ledger;
+use mesh_protocol::sched::credit::{Account, Ledger};
 use mesh_store::files;
 use parking_lot::Mutex;
 
@@ -57,6 +57,10 @@ impl Credit {
 
     pub(crate) fn ledger(&self) -> Ledger {
         self.0.ledger.lock().clone()
+    }
+
+    pub(crate) fn total(&self) -> Account {
+        self.0.ledger.lock().total()
     }
 
     pub(crate) fn change(&self, change: impl FnOnce(&mut Ledger)) {

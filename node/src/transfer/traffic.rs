@@ -21,6 +21,18 @@ pub struct Traffic {
     pub inline_sent_bytes: u64,
 }
 
+impl Traffic {
+    /// Returns the bytes received from the peer in any way.
+    pub fn all_received_bytes(&self) -> u64 {
+        self.received_bytes + self.inline_received_bytes
+    }
+
+    /// Returns the bytes sent to the peer in any way.
+    pub fn all_sent_bytes(&self) -> u64 {
+        self.sent_bytes + self.inline_sent_bytes
+    }
+}
+
 /// Traffic of the first [`limits::SCORES_KEPT`] peers. Later ones are not counted.
 #[derive(Default)]
 pub(super) struct Ledger(Mutex<BTreeMap<PeerId, Traffic>>);

@@ -3,6 +3,7 @@
 //! Input from outside (a file, a peer, a program's output) is measured against these before memory is
 //! allocated for it. All limits are re-exported here, so that other code names `limits::TAG_BYTES`.
 
+mod activity;
 mod admission;
 mod claim;
 mod lease;
@@ -21,6 +22,7 @@ mod thunk;
 mod transfer;
 mod volunteer;
 
+pub use self::activity::*;
 pub use self::admission::*;
 pub use self::claim::*;
 pub use self::lease::*;

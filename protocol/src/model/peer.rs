@@ -8,6 +8,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PeerId(pub [u8; 32]);
 
+impl PeerId {
+    /// Returns the first 16 digits, for display.
+    pub fn short(self) -> String {
+        self.to_string().chars().take(16).collect()
+    }
+}
+
 /// Formats the key in hexadecimal.
 impl std::fmt::Display for PeerId {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

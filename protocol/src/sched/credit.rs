@@ -63,6 +63,13 @@ pub struct Account {
     pub used: Tally,
 }
 
+impl Account {
+    /// Returns the time that a machine with this number of cores would have needed for the work of the other side.
+    pub fn saved(&self, cores: u32) -> Span {
+        self.used.core_time / cores.max(1).into()
+    }
+}
+
 /// The credit of one node.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Ledger {

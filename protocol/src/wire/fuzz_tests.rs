@@ -9,6 +9,7 @@ use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
 
+use super::activity::Report;
 use super::admission::{
     Certificate, Farewell, FromDialer, FromListener, Grant, MeshId, Refusal, Revocation, Roles,
     SignedGrant, TicketId,
@@ -32,6 +33,7 @@ use crate::limits;
 use crate::name::{OutputRef, ThunkName};
 use crate::overlay::differences::{Fingerprint, Held};
 use crate::peer::PeerId;
+use crate::pool::tests::reports;
 use crate::sched::failover::{Role, Status, Vote};
 use crate::thunk::{Reduction, Thunk};
 use crate::tree::{Tree, TreeEntry};
@@ -47,6 +49,7 @@ const fn kind<M: Message>(name: &'static str) -> Kind {
 /// messages must be added here.
 const KINDS: &[Kind] = &[
     kind::<Offer>("offer"),
+    kind::<Report>("report"),
     kind::<FromWorker>("from worker"),
     kind::<FromRequester>("from requester"),
     kind::<Want>("want"),
@@ -304,6 +307,7 @@ fn encoded(message: impl Message) -> Vec<u8> {
 fn messages() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![
         offers().prop_map(encoded),
+        reports().prop_map(encoded),
         from_workers().prop_map(encoded),
         from_requesters().prop_map(encoded),
         wants().prop_map(encoded),

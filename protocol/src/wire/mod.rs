@@ -4,6 +4,7 @@
 //! [`crate::codec`] decodes it and accepts only what an encoder writes. Then the message is checked
 //! against its own rules, before any other code sees it.
 
+pub mod activity;
 pub mod admission;
 pub mod card;
 pub mod claim;

@@ -15,6 +15,7 @@ use super::runtime;
 use crate::args::TestArgs;
 use crate::error::CliError;
 use crate::exit;
+use crate::step_log::StepLog;
 use crate::ui::stderr;
 
 /// Exit status of a program that SIGPIPE has ended.
@@ -41,6 +42,7 @@ fn run_suites(
 ) -> Result<u8, CliError> {
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
     let (places, journal) = super::pool::options(&directory, &args.pool)?;
+    journal.log_to(&StepLog::new(places.home.clone()));
     let (options, mut printed) = (options_of(args), Ok(()));
     let (is_fixed, mut have_passed) = (places.rule.team.is_some(), true);
     let ended =
@@ -59,6 +61,7 @@ fn run_suites(
             stderr::write_line(format_args!("mesh: {}", super::pool::FIXED_ENVIRONMENT));
         }
     }
+    journal.finish_log(ended.as_ref().copied().unwrap_or(exit::FOUND_WRONG));
     journal.finish(store, args.pool.report.as_deref())?;
     match ended {
         Ok(code) => Ok(code),

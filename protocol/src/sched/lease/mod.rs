@@ -40,6 +40,7 @@ mod ready_queues;
 mod receive;
 mod revoke;
 mod run_statistics;
+mod stages;
 #[cfg(test)]
 mod tests;
 mod transfer_time;
@@ -57,6 +58,7 @@ use self::places::Places;
 use self::preference::Preference;
 use self::ready_queues::{QueuePosition, ReadyQueues, SharedInputs};
 use self::run_statistics::ThunkBatch;
+pub use self::stages::{Stage, StepState, WaitReason};
 use self::transfer_time::InputPlaces;
 pub use self::transfer_time::Wish;
 use self::verification::Case;

@@ -93,6 +93,13 @@ impl ReadyQueues {
         self.queues.values().filter_map(|queue| queue.first()).map(|(_, _, run)| *run)
     }
 
+    /// Returns at most `max` thunks: the first of each class, then the second of each, and so on.
+    pub(super) fn first(&self, max: usize) -> impl Iterator<Item = RunId> {
+        let ranked =
+            self.queues.values().take(max).flat_map(|queue| queue.iter().take(max).enumerate());
+        BTreeSet::from_iter(ranked).into_iter().take(max).map(|(_, (_, _, run))| *run)
+    }
+
     /// Returns the first [`limits::LEASE_CHOICE`] thunks that the machine can run and that `wanted`
     /// accepts, in the order of the policy.
     pub(super) fn first_for(

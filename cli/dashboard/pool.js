@@ -1,0 +1,137 @@
+// The pool at this moment, and the contributions of its members.
+
+import { byId, clipped, count, duration, element, rate, showAll, showFigures, showText, sum } from "./page.js";
+
+/** Number of colours in the style sheet. */
+const COLOURS = 8;
+
+/** Maximum number of slots that a bar shows as separate cells. */
+const CELLS_MAX = 32;
+
+/** Maximum number of listed steps that have a lease. */
+const LEASED_MAX = 20;
+
+/** @type {(mark: number) => string} */
+const colour = (mark) => `mark-${mark % COLOURS}`;
+
+/** @type {(member: Pick<Member, "busy">) => number} */
+const busy = (member) => sum(member.busy, ([, cores]) => cores);
+
+/**
+ * Shows a snapshot, or hides the last one.
+ * @param {Pool | undefined} pool
+ * @returns {void}
+ */
+export function showPool(pool) {
+  for (const id of ["pool", "contributions"]) byId(id).toggleAttribute("hidden", !pool);
+  if (!pool) return;
+  const { members } = pool;
+  const present = members.filter((it) => it.state !== "away").length;
+  showText("own", `on ${members[0].name}`);
+  showFigures("totals", [
+    ["Members present", `${count(present)} of ${count(members.length + pool.omitted_members)}`],
+    ["Slots busy", `${count(sum(members, busy))} of ${count(sum(members, (it) => it.slots))}`],
+    ["Steps waiting", count(sum(members, (it) => it.waiting))],
+    ["Transfers", rate(sum(members, (it) => it.received_per_s))],
+    ["Time saved here", duration(pool.saved_ms)],
+  ]);
+  showAll("requesters", pool.requesters, requester, "No member has work.");
+  showAll("members", members.map(cardOf), card);
+  showText("omitted", pool.omitted_members ? `and ${count(pool.omitted_members)} more` : "");
+  showAll("steps", stepRows(pool.steps), step, "None at the moment.");
+  showCredits(members);
+}
+
+/** @type {(it: Pool["requesters"][number]) => HTMLElement} */
+function requester({ mark, name, cores, waiting }) {
+  const work = count(cores, "core") + (waiting ? `, ${count(waiting)} waiting` : "");
+  return element("li", "", element("i", colour(mark)), clipped(name), element("span", "faint", work));
+}
+
+/** @typedef {Pick<Member, "name" | "state" | "slots" | "busy"> & { note: string }} Card */
+
+/**
+ * Returns the part of a member that its card shows, so that other changes do not redraw it.
+ * @param {Member} member
+ * @returns {Card}
+ */
+function cardOf({ name, role, state, reason, slots, busy, waiting, received_per_s, sent_per_s }) {
+  const traffic = received_per_s > sent_per_s ? `↓ ${rate(received_per_s)}` : sent_per_s && `↑ ${rate(sent_per_s)}`;
+  const parts = [reason, waiting && `${count(waiting)} waiting`, traffic].filter(Boolean);
+  const plain = state === "unknown" ? "sends no reports" : state === "idle" && !slots ? "offers no slots" : state;
+  const note = [role === "volunteer" && role, ...(parts.length ? parts : [plain])].filter(Boolean).join(" · ");
+  return { name, state, slots, busy, note };
+}
+
+/** @type {(it: Card) => HTMLElement} */
+function card(it) {
+  const figure = element("span", "faint", it.slots ? `${busy(it)}/${it.slots}` : "");
+  const slots = bar(it.busy.map(([mark, cores]) => [mark, cores / it.slots]));
+  if (it.slots > 1 && it.slots <= CELLS_MAX) {
+    slots.classList.add("cells");
+    slots.style.setProperty("--slots", String(it.slots));
+  }
+  const note = element("div", "line", clipped(it.note, "faint"));
+  return element("li", it.state, element("div", "line", clipped(it.name), figure), slots, note);
+}
+
+/**
+ * Returns a bar with a part for each mark and share.
+ * @param {number[][]} parts
+ * @returns {HTMLElement}
+ */
+function bar(parts) {
+  const spans = parts.map(([mark, share]) => {
+    const span = element("span", colour(mark));
+    span.style.width = `${100 * share}%`;
+    return span;
+  });
+  return element("div", "bar", ...spans);
+}
+
+/**
+ * Returns the oldest step for each reason to wait, and then the steps that have a lease.
+ * @param {OpenStep[]} steps
+ * @returns {OpenStep[]}
+ */
+function stepRows(steps) {
+  const oldest = [...steps].sort((a, b) => b.age_s - a.age_s);
+  const waiting = oldest.filter((it) => it.stage === "waits");
+  const reasons = [...new Set(waiting.map((it) => it.reason))].map((reason) => {
+    const [first, other] = waiting.filter((it) => it.reason === reason);
+    return { ...first, reason: `${other ? "waits, with others" : "waits"}: ${reason}` };
+  });
+  const leased = oldest.filter((it) => it.stage !== "waits");
+  leased.sort((a, b) => Number(b.stage === "runs") - Number(a.stage === "runs"));
+  return [...reasons, ...leased.slice(0, LEASED_MAX)];
+}
+
+/** @type {(it: OpenStep) => HTMLElement} */
+function step({ text, mark, member, reason, age_s }) {
+  const what = element("div", "grow", element("div", "line", clipped(text, "code")));
+  if (reason) what.append(element("div", "why", reason));
+  const age = element("span", "faint", `${count(age_s)} s`);
+  return element("li", "", element("i", colour(mark)), what, clipped(member ?? "", "faint"), age);
+}
+
+/**
+ * Shows the members that have given or used core time, those that have given most first.
+ * @param {Member[]} members
+ * @returns {void}
+ */
+function showCredits(members) {
+  const all = members.flatMap(({ name, credit }) => (credit ? [{ name, ...credit }] : []));
+  all.sort((a, b) => b.given_ms - a.given_ms);
+  const rows = all.map((it) => ({
+    name: it.name + (it.partial ? " *" : ""),
+    share: Math.round((100 * it.given_ms) / Math.max(all[0].given_ms, 1)) / 100,
+    times: [it.given_ms, it.given_daily_ms, it.used_ms].map(duration),
+  }));
+  showAll("credits", rows, ({ name, share, times }) => {
+    const cells = [element("td", "cut", clipped(name)), element("td", "share", bar([[0, share]]))];
+    return element("tr", "", ...cells, ...times.map((it) => element("td", "", it)));
+  });
+  const partial = all.some((it) => it.partial) ? " * Only the work with this machine." : "";
+  const note = `Core time from signed receipts; per day is a recent average.${partial}`;
+  showText("credit-note", all.length ? note : "No member has run steps for another one yet.");
+}

@@ -1,0 +1,86 @@
+//! Explains why the steps of a logged build ran, as `mesh explain` does for one file.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use mesh_protocol::name::ThunkName;
+use mesh_store::Store;
+use serde_json::{Value, json};
+
+use crate::commands::explain::differences;
+use crate::commands::resolve::thunk;
+use crate::config::home::open_store;
+use crate::step_log::{Redaction, Timeline};
+
+/// Maximum number of steps that are compared with their predecessors. Each comparison reads all input trees.
+const COMPARED: usize = 100;
+
+/// Maximum number of reasons for a step, and for a build.
+const REASONS_MAX: usize = 12;
+
+/// Returns the most frequent reasons, each with its number of steps, and the number of steps that were not compared.
+pub(super) fn of_build(timeline: &Timeline) -> Value {
+    let (explainer, stride) = (Explainer::new(timeline), timeline.causes.len().div_ceil(COMPARED));
+    let mut skipped = timeline.causes.clone();
+    timeline.causes.keys().step_by(stride.max(1)).for_each(|it| _ = skipped.remove(it));
+    let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+    for number in (0..timeline.steps.len()).filter(|it| !skipped.contains_key(it)) {
+        explainer.reasons(number).into_iter().for_each(|it| *counts.entry(it).or_default() += 1);
+    }
+    let mut reasons = Vec::from_iter(counts);
+    reasons.sort_by_key(|(_, steps)| Reverse(*steps));
+    reasons.truncate(REASONS_MAX);
+    json!({ "reasons": reasons, "skipped": skipped.len() })
+}
+
+/// Returns the reasons of one step; `None` if there is no such step.
+pub(super) fn of_step(timeline: &Timeline, number: usize) -> Option<Vec<String>> {
+    (number < timeline.steps.len()).then(|| Explainer::new(timeline).reasons(number))
+}
+
+struct Explainer<'a> {
+    timeline: &'a Timeline,
+    /// Open only for one request, because an open store protects objects from garbage collection.
+    store: Option<Store>,
+    redaction: Redaction,
+}
+
+impl<'a> Explainer<'a> {
+    fn new(timeline: &'a Timeline) -> Self {
+        let store = (!timeline.causes.is_empty()).then(open_store).and_then(Result::ok);
+        Self { timeline, store, redaction: Redaction::of_environment() }
+    }
+
+    fn reasons(&self, number: usize) -> Vec<String> {
+        let reason = match (self.timeline.causes.get(&number), &self.timeline.steps[number].doubt) {
+            (_, Some(doubt)) => return vec![format!("it is never remembered: {doubt}")],
+            (None, None) => "no stored result had the same command and inputs",
+            (Some(cause), _) if cause.thunk == cause.previous => {
+                "the memo no longer had its result"
+            }
+            (Some(cause), _) => match self.compare(cause.previous, cause.thunk) {
+                Some(lines) if lines.is_empty() => "the memo no longer had its result",
+                Some(lines) => {
+                    return lines
+                        .iter()
+                        .take(REASONS_MAX)
+                        .map(|it| self.redaction.apply(it))
+                        .collect();
+                }
+                None => "it has changed, and the store no longer has the details",
+            },
+        };
+        vec![reason.to_owned()]
+    }
+
+    fn compare(&self, old: ThunkName, new: ThunkName) -> Option<Vec<String>> {
+        let store = self.store.as_ref()?;
+        Some(differences(store, &thunk(store, old).ok()?, &thunk(store, new).ok()?))
+    }
+}
+
+impl Drop for Explainer<'_> {
+    fn drop(&mut self) {
+        self.store.iter().for_each(Store::close_quickly);
+    }
+}

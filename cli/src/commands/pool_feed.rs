@@ -1,0 +1,36 @@
+//! Follows the snapshots of this machine's node across its restarts, for `mesh top` and `mesh dashboard`.
+
+use std::convert::Infallible;
+use std::path::Path;
+use std::time::Duration;
+
+use mesh_node::control::Subscription;
+
+use super::no_node_error;
+use crate::error::CliError;
+
+/// Interval between attempts to reach the node.
+const RETRY_EVERY: Duration = Duration::from_secs(1);
+
+/// Subscribes at the node of a home.
+pub(super) async fn subscribe(home: &Path) -> Result<Subscription, CliError> {
+    Subscription::open(home).await?.ok_or_else(no_node_error)
+}
+
+/// Passes on each snapshot as JSON, or the reason why there is none, until the future is dropped.
+pub(super) async fn follow(
+    home: &Path,
+    mut receive: impl FnMut(Result<String, String>),
+) -> Infallible {
+    loop {
+        match subscribe(home).await {
+            Ok(mut subscription) => {
+                while let Some(json) = subscription.next().await {
+                    receive(Ok(json));
+                }
+            }
+            Err(error) => receive(Err(error.text().to_owned())),
+        }
+        tokio::time::sleep(RETRY_EVERY).await;
+    }
+}

@@ -1,0 +1,47 @@
+//! Removes likely secrets from commands before they are logged or shown.
+
+use mesh_protocol::disclosure::is_secret;
+
+use crate::commands::one_line;
+
+/// Minimum size of a value that is looked for in text. Shorter ones occur by chance.
+const VALUE_BYTES_MIN: usize = 8;
+
+/// Maximum length of a text.
+const TEXT_CHARS: usize = 200;
+
+/// The likely secrets of an environment: names and values.
+pub(crate) struct Redaction(Vec<(String, String)>);
+
+impl Redaction {
+    pub(crate) fn of_environment() -> Self {
+        let variables = std::env::vars_os();
+        Self::of(
+            variables
+                .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok())),
+        )
+    }
+
+    pub(super) fn of(variables: impl Iterator<Item = (String, String)>) -> Self {
+        Self(
+            variables
+                .filter(|(name, value)| value.len() >= VALUE_BYTES_MIN && is_secret(name, value))
+                .collect(),
+        )
+    }
+
+    /// Returns a text as one short line, without these values and those of words such as `TOKEN=…`.
+    pub(crate) fn apply(&self, text: &str) -> String {
+        let mut line = String::new();
+        for word in one_line(text).split(' ').take(TEXT_CHARS) {
+            match word.split_once('=').filter(|(name, value)| is_secret(name, value)) {
+                Some((name, _)) => line.extend([name, "=… "]),
+                None => line.extend([word, " "]),
+            }
+        }
+        for (name, value) in &self.0 {
+            line = line.replace(&one_line(value), &format!("${name}"));
+        }
+        line.trim_end().chars().take(TEXT_CHARS).collect()
+    }
+}

@@ -1,0 +1,72 @@
+//! Short texts for thunks and commands.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use mesh_frontend::Frontends;
+use mesh_protocol::name::ThunkName;
+use mesh_protocol::thunk::Thunk;
+use mesh_recorder::command_of;
+
+/// Maximum length of a description, which is more than the width of a terminal.
+pub(super) const DESCRIPTION_CHARS: usize = 400;
+
+/// Number of lines above which a word would hide the rest of its command.
+const SCRIPT_LINES: usize = 20;
+
+/// Returns the default description of a thunk: its command line, or `cc src/a.c` for a tool with a model, because
+/// its options would hide the file.
+pub(crate) fn describe(name: ThunkName, thunk: &Thunk) -> String {
+    if let Some(short) = describe_tool(thunk) {
+        return printable(&short);
+    }
+    let line = command_line(command_of(thunk).iter());
+    if line.trim().is_empty() { format!("{name:?}") } else { line }
+}
+
+/// Returns the beginning of a command as one line. A long script among its words appears as `(script)`.
+pub(crate) fn command_line(words: impl Iterator<Item = impl AsRef<str>>) -> String {
+    let mut line = String::new();
+    for word in words {
+        if line.len() > DESCRIPTION_CHARS {
+            break;
+        }
+        if !line.is_empty() {
+            line.push(' ');
+        }
+        let is_script = word.as_ref().lines().nth(SCRIPT_LINES).is_some();
+        line.extend(
+            if is_script { "(script)" } else { word.as_ref() }.chars().take(DESCRIPTION_CHARS),
+        );
+    }
+    printable(&line)
+}
+
+/// Returns a tool with the one file that it reads, or else the first one that it writes.
+fn describe_tool(thunk: &Thunk) -> Option<String> {
+    let spec = thunk.spec();
+    let tool = spec.function.arguments.first()?.rsplit('/').next()?;
+    if !Frontends::is_modelled(tool) {
+        return None;
+    }
+    let directory = Path::new(spec.function.working_directory.as_str());
+    let inputs: BTreeSet<PathBuf> = spec.inputs.keys().map(|path| path.as_str().into()).collect();
+    let words = spec.function.arguments.iter().skip(1).map(String::as_str);
+    let mut read = words.filter(|word| {
+        !word.starts_with('-') && inputs.contains(&directory.join(word.trim_start_matches("./")))
+    });
+    let subject = match (read.next(), read.next()) {
+        (Some(only), None) => only.to_owned(),
+        _ => {
+            let written = Path::new(spec.outputs.values().next()?.path.as_str());
+            written.strip_prefix(directory).unwrap_or(written).to_string_lossy().into_owned()
+        }
+    };
+    Some(format!("{tool} {subject}"))
+}
+
+/// Shortens text and replaces control characters, so that it fits on a line and cannot control the terminal.
+pub(super) fn printable(text: &str) -> String {
+    let plain = |c: char| if c.is_control() { ' ' } else { c };
+    text.chars().take(DESCRIPTION_CHARS).map(plain).collect()
+}

@@ -1,0 +1,139 @@
+//! Describes the unfinished thunks for people: where each is, or why it waits.
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::{ActiveLease, Claimant, Leases, Task};
+use crate::name::ThunkName;
+use crate::peer::PeerId;
+use crate::sched::force::RunId;
+use crate::thunk::Thunk;
+use crate::time::{Span, Time};
+use crate::wire::claim::LeaseId;
+
+/// An unfinished thunk.
+#[derive(Clone, Debug)]
+pub struct StepState {
+    /// Name of the thunk.
+    pub name: ThunkName,
+    /// Content of the thunk.
+    pub thunk: Arc<Thunk>,
+    /// Its stage.
+    pub stage: Stage,
+    /// Time in this stage.
+    pub age: Span,
+}
+
+/// Stage of an unfinished thunk. A member of `None` is this machine.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Stage {
+    /// It has no lease.
+    Waits(WaitReason),
+    /// The member fetches its inputs, or has queued it.
+    Leased(Option<PeerId>),
+    /// It runs on the member.
+    Runs(Option<PeerId>),
+    /// Its outputs are being fetched from the member, or verified.
+    Returns(Option<PeerId>),
+}
+
+/// Reason why a ready thunk has no lease.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum WaitReason {
+    /// A preferred member may still claim it.
+    Preferred,
+    /// No machine offers slots.
+    NoSlots,
+    /// No machine that offers slots has what it needs.
+    Unfit,
+    /// The project or the verification excludes all machines that fit.
+    Excluded,
+    /// All machines that may run it have failed recently.
+    Backoff,
+    /// A free machine would have to fetch more than is worthwhile.
+    Inputs,
+    /// A result of a volunteer needs a second run, and the machines for that are busy.
+    SecondRun,
+    /// All machines that may run it are busy.
+    Busy,
+}
+
+impl fmt::Display for WaitReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Preferred => "the preferred member has not answered",
+            Self::NoSlots => "no member offers a slot",
+            Self::Unfit => "no member has its platform, memory, isolation or devices",
+            Self::Excluded => "no member that fits is allowed to run it",
+            Self::Backoff => "the members that fit have failed recently",
+            Self::Inputs => "its inputs are far from the free slots",
+            Self::SecondRun => "a volunteer's result needs a second run",
+            Self::Busy => "all slots that fit are busy",
+        })
+    }
+}
+
+impl Leases {
+    /// Returns the oldest leases and the first thunks in the queue, at most `max` of each.
+    pub fn steps(&self, now: Time, max: usize) -> Vec<StepState> {
+        let leased = self.granted.values().take(max).map(|it| (it.run, Some(it)));
+        let queued = self.ready_queues.first(max).map(|run| (run, None));
+        let state = |(run, lease): (RunId, Option<&ActiveLease>)| {
+            let task = self.tasks.get(&run)?;
+            let (stage, since) = match lease {
+                Some(lease) => self.stage_of(lease),
+                None => (Stage::Waits(self.wait_reason(now, run, task)), task.ready_at),
+            };
+            Some(StepState {
+                name: task.name,
+                thunk: Arc::clone(&task.thunk),
+                stage,
+                age: now - since,
+            })
+        };
+        leased.chain(queued).filter_map(state).collect()
+    }
+
+    /// Returns the number of ready thunks without a lease.
+    pub fn queued(&self) -> usize {
+        self.ready_queues.len()
+    }
+
+    /// Returns the time from the moment when a thunk was ready until this lease, unless it is a second copy.
+    pub fn queue_time(&self, lease: LeaseId) -> Option<Span> {
+        let granted = self.granted.get(&lease)?;
+        let task =
+            self.tasks.get(&granted.run).filter(|task| task.leases.first() == Some(&lease))?;
+        Some(granted.at - task.ready_at)
+    }
+
+    /// Returns the stage of a lease, and the time at which that began.
+    fn stage_of(&self, lease: &ActiveLease) -> (Stage, Time) {
+        let at = self.claimants.get(&lease.claimant).and_then(|claimant| claimant.peer);
+        match (&lease.pending, lease.started) {
+            (Some((peer, _)), _) => (Stage::Returns(Some(*peer)), lease.ended.unwrap_or(lease.at)),
+            (None, Some(started)) => (Stage::Runs(at), started),
+            (None, None) => (Stage::Leased(at), lease.at),
+        }
+    }
+
+    /// Returns the first condition of a lease that no claimant meets.
+    fn wait_reason(&self, now: Time, run: RunId, task: &Task) -> WaitReason {
+        let any = |is_so: &dyn Fn(&Claimant) -> bool| {
+            self.claimants.values().any(|it| it.window.slots > 0 && is_so(it))
+        };
+        let fits = |it: &Claimant| task.class.fits(&it.capabilities);
+        let could_run = |it: &Claimant| self.could_run(now, task, it);
+        let is_free = |it: &Claimant| it.cores < it.window.slots && could_run(it);
+        match () {
+            () if self.preference_deadline.is_some() => WaitReason::Preferred,
+            () if !any(&|_| true) => WaitReason::NoSlots,
+            () if !any(&fits) => WaitReason::Unfit,
+            () if !any(&|it| fits(it) && self.admits(task, it)) => WaitReason::Excluded,
+            () if !any(&could_run) => WaitReason::Backoff,
+            () if any(&|it| is_free(it) && self.is_withheld(now, task, it)) => WaitReason::Inputs,
+            () if self.doubted.contains_key(&run) => WaitReason::SecondRun,
+            () => WaitReason::Busy,
+        }
+    }
+}
