@@ -31,3 +31,16 @@ pub const ANSWER_BYTES_MAX: usize = 1 << 24;
 pub const WORDS_MAX: usize = 1_000;
 /// Maximum number of leases that a host accepts beyond its cores. Each costs one bit per host.
 pub const AHEAD_MAX: u64 = 64;
+/// Maximum number of host groups. A platform file has a route for each pair of them.
+pub const GROUPS_MAX: usize = 1_000;
+/// Maximum number of links on a route. A path stores them, and those of the way back, in place.
+pub const HOPS_MAX: usize = 32;
+/// Maximum number of hosts, routers and zones of a platform file, without the hosts of clusters.
+/// Each of them that is the start of a route stores its shortest routes to the others.
+pub const POINTS_MAX: usize = 10_000;
+/// Maximum number of elements of an XML file. Their tree takes about 1 GB.
+pub const XML_ELEMENTS_MAX: usize = 2_000_000;
+/// Maximum depth of XML elements and of DOT subgraphs, which readers visit recursively.
+pub const NESTING_MAX: usize = 64;
+/// Maximum number of edges of a DOT graph, in which one statement can make millions.
+pub const EDGES_MAX: usize = 8_000_000;

@@ -1,5 +1,6 @@
 //! Compares the simulator with SimGrid for the same workflows, hosts, placements and network
-//! models. `validation/simgrid_golden.py` computes the expected values.
+//! models. `validation/simgrid_golden.py` and `validation/compare_files.py` compute the expected
+//! values.
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::path::Path;
@@ -83,4 +84,28 @@ fn makespans_equal_those_of_simgrid() {
     }
     assert_eq!(count, 27);
     assert!(worst <= 1e-6, "relative error {worst:.1e}");
+}
+
+#[test]
+fn makespans_on_platform_files_equal_those_of_simgrid() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("validation");
+    let mut golden = csv::Reader::from_path(directory.join("files_golden.csv")).unwrap();
+    let rows = golden.deserialize::<(String, String, String, f64)>().map(Result::unwrap);
+    let errors = Vec::from_iter(rows.map(|(platform, graph, network, expected)| {
+        let keys = match network.strip_suffix("-plain") {
+            Some(model) => format!("network = '{model}'\nwindow = 0\ncross_traffic = false"),
+            None => format!("network = '{network}'"),
+        };
+        let text = format!(
+            "title = 'golden'\nfidelity = 'flow'\ndata = 'edges'\n[platform]\nfile = '{platform}'\n\
+             {keys}\n[workload]\nkind = 'workflow'\nfile = '{graph}'\n[policy]\nname = 'fifo'\n"
+        );
+        let document = Document::parse(&text, "golden", &directory.join("files")).unwrap();
+        let scenario = Scenario::read(&document).unwrap();
+        let seen = scenario.run_with(1, &mut RoundRobin::default()).unwrap().summary.makespan_s;
+        println!("{platform} {graph} {network}: {seen} {expected}");
+        (seen / expected - 1.0).abs()
+    }));
+    assert_eq!(errors.len(), 12);
+    assert!(errors.iter().all(|&error| error <= 1e-6), "{errors:?}");
 }

@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::error::{ConfigError, Origin};
 use super::section::Section;
-use crate::input::read_text;
+use crate::input::{Format, read_text};
 use crate::limits::SCENARIO_BYTES_MAX;
 
 #[derive(Clone, Debug)]
@@ -67,7 +67,14 @@ impl Document {
             file: file.to_owned(),
             origin: error.span().map(|span| Origin::Line(lines.of(span.start))),
             key: String::new(),
-            problem: error.message().to_owned(),
+            problem: match Format::of(text) {
+                Format::Unknown => error.message().to_owned(),
+                // A comment in the style of these formats is more likely a slip in a scenario.
+                Format::Dot | Format::Swf if text.contains("[workload]") => {
+                    error.message().to_owned()
+                }
+                other => other.misplaced(),
+            },
             allowed: String::new(),
         })?;
         let line = |at: usize| Origin::Line(lines.of(at));

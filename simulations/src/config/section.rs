@@ -4,12 +4,14 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use mesh_protocol::typed::units::{self, UnitError};
 
 use super::document::{ConfigValue, Document, Value};
 use super::error::{ConfigError, Origin};
+use crate::input::Notes;
 
 /// Quantity that a number measures, which determines the texts that are accepted in its place.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,6 +54,8 @@ pub struct Section<'a> {
     table: &'a BTreeMap<String, ConfigValue>,
     origin: Origin,
     read_keys: RefCell<Vec<&'static str>>,
+    /// Shared with the tables around and inside this one.
+    warnings: Arc<Mutex<Vec<String>>>,
 }
 
 impl<'a> Section<'a> {
@@ -61,7 +65,54 @@ impl<'a> Section<'a> {
         table: &'a BTreeMap<String, ConfigValue>,
         origin: Origin,
     ) -> Self {
-        Self { document, path, table, origin, read_keys: RefCell::new(Vec::new()) }
+        Self {
+            document,
+            path,
+            table,
+            origin,
+            read_keys: RefCell::default(),
+            warnings: Arc::default(),
+        }
+    }
+
+    fn child(
+        &self,
+        path: String,
+        table: &'a BTreeMap<String, ConfigValue>,
+        origin: Origin,
+    ) -> Self {
+        Self {
+            warnings: Arc::clone(&self.warnings),
+            ..Self::new(self.document, path, table, origin)
+        }
+    }
+
+    /// Records that the simulation does not use the value of `key` as it is written.
+    pub fn warn(&self, key: &str, problem: impl Display) {
+        let warning = format!("{}: {problem}", self.path_of(key));
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).push(warning);
+    }
+
+    /// Returns the warnings so far about all tables that share a root with this one.
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Reads the file that a key names. Errors and warnings of `read` get the key and the path.
+    pub(crate) fn load<T>(
+        &self,
+        key: &'static str,
+        allowed: &str,
+        read: impl FnOnce(&Path, &mut Notes) -> Result<T, String>,
+    ) -> Result<Option<T>, ConfigError> {
+        let Some(path) = self.file(key)? else { return Ok(None) };
+        let (mut notes, file) = (Notes::default(), path.display());
+        let value = read(&path, &mut notes)
+            .map_err(|problem| self.wrong(key, format_args!("{file}: {problem}"), allowed))?;
+        for warning in notes.into_warnings() {
+            self.warn(key, format_args!("{file}: {warning}"));
+        }
+        Ok(Some(value))
     }
 
     /// Returns whether the key exists.
@@ -203,7 +254,7 @@ impl<'a> Section<'a> {
         match self.get(key) {
             None => Ok(None),
             Some(ConfigValue { origin, value: Value::Table(table) }) => {
-                Ok(Some(Section::new(self.document, self.path_of(key), table, *origin)))
+                Ok(Some(self.child(self.path_of(key), table, *origin)))
             }
             Some(other) => Err(self.wrong(key, other.value.kind(), "a table")),
         }
@@ -220,7 +271,7 @@ impl<'a> Section<'a> {
         let tables = items.iter().enumerate().map(|(n, entry)| match &entry.value {
             Value::Table(table) => {
                 let path = format!("{}.{n}", self.path_of(key));
-                Ok(Section::new(self.document, path, table, entry.origin))
+                Ok(self.child(path, table, entry.origin))
             }
             other => Err(self.wrong(key, other.kind(), allowed)),
         });

@@ -30,6 +30,8 @@ pub struct Scenario {
     pub workload: Workload,
     /// Scheduling policy.
     pub policy: PolicyChoice,
+    /// Settings and contents of files that the simulation does not model.
+    pub warnings: Vec<String>,
     /// Policies of the mesh engine; `None` selects the oracle engine.
     protocol: Option<ProtocolPolicies>,
     estimates: Estimates,
@@ -51,7 +53,7 @@ pub enum SimulationError {
     Run(#[from] RunError),
 }
 
-/// Default horizon, in seconds: one year.
+/// Default horizon, in seconds: one year, after the last arrival in a log of jobs.
 const HORIZON_S: f64 = 365.0 * 86_400.0;
 
 impl Scenario {
@@ -68,13 +70,18 @@ impl Scenario {
         let (network, is_protocol) = fidelity.unwrap_or((Model::Constant, false));
         let data = [("objects", DataModel::Objects), ("edges", DataModel::Edges)];
         let platform = root.section("platform")?;
-        let platform = Platform::read(&root.need("platform", platform, "a table [platform]")?)?;
+        let mut platform =
+            Platform::read(&root.need("platform", platform, "a table [platform]")?)?;
         let workload = root.section("workload")?;
-        let workload = Workload::read(&root.need("workload", workload, "a table [workload]")?)?;
-        let (policy, ways, estimates, ahead) = read_policy(&root, is_protocol)?;
+        let mut workload =
+            Workload::read(&root.need("workload", workload, "a table [workload]")?)?;
+        workload.fit(&mut platform, is_protocol, &root)?;
+        let (policy, ways, estimates, ahead) = read_policy(&root, is_protocol, &workload)?;
         let protocol = is_protocol.then(|| read_protocol(&root, &policy, ways)).transpose()?;
-        let horizon = root.number("horizon", Unit::Seconds, 1.0..=1e9)?.unwrap_or(HORIZON_S);
+        let horizon = root.number("horizon", Unit::Seconds, 1.0..=1e9)?;
+        let horizon = horizon.unwrap_or(workload.recorded_s() + HORIZON_S);
         let scenario = Self {
+            warnings: root.warnings(),
             title: root.need("title", title, "one line of text")?.to_owned(),
             about: root.text("about")?.unwrap_or_default().trim().to_owned(),
             seeds: root.integer("seeds", 1..=100_000)?.unwrap_or(10) as u32,
@@ -161,6 +168,7 @@ impl Scenario {
 fn read_policy(
     root: &Section<'_>,
     is_protocol: bool,
+    workload: &Workload,
 ) -> Result<(PolicyChoice, (ClaimProtocol, u32), Estimates, u32), ConfigError> {
     let section = root.section("policy")?;
     let section = root.need("policy", section, "a table [policy]")?;
@@ -174,8 +182,17 @@ fn read_policy(
         ("noisy", Estimates::Noisy(0.5)),
         ("class-mean", Estimates::ClassMean),
         ("blind", Estimates::Blind),
+        ("requested", Estimates::Requested),
     ];
-    let estimates = section.choice("estimates", &kinds)?.unwrap_or(Estimates::Exact);
+    let usual = if workload.is_batch() { Estimates::Requested } else { Estimates::Exact };
+    let estimates = section.choice("estimates", &kinds)?.unwrap_or(usual);
+    if estimates == Estimates::Requested && !workload.is_batch() {
+        return Err(section.wrong(
+            "estimates",
+            "only batch jobs request a time",
+            "another kind of estimates",
+        ));
+    }
     let cv = section.number("cv", Unit::Plain, 0.0..=100.0)?;
     let estimates = match (estimates, cv) {
         (Estimates::Noisy(_), Some(cv)) => Estimates::Noisy(cv),

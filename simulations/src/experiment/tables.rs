@@ -88,6 +88,8 @@ pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Re
         "finished_s",
         "received_s",
         "fetched_bytes",
+        "name",
+        "cores",
     ])?;
     for (id, record) in outcome.records() {
         let task = graph.task(id);
@@ -104,6 +106,8 @@ pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Re
             record.finished.seconds().to_string(),
             record.received.seconds().to_string(),
             record.fetched.to_string(),
+            graph.name(id).to_owned(),
+            graph.cores(id).to_string(),
         ])?;
     }
     writer.flush()?;

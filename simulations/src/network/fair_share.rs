@@ -15,7 +15,8 @@ pub struct FlowId(pub u32);
 /// Rates are max-min fair: raising the rate of a flow would lower the rate of another one that is
 /// no higher (Bertsekas and Gallager, "Data Networks", 6.5.2). Progressive filling finds them: the
 /// link with the least bandwidth per flow fixes the rates of its flows, and the same step repeats
-/// with the bandwidth that remains.
+/// with the bandwidth that remains. Flows with weights rise in proportion to them, and a flow with a
+/// limit stops there.
 ///
 /// When flows start or end, only the links and flows connected to them are recomputed, once per
 /// simulated instant.
@@ -25,8 +26,8 @@ pub struct FairShare {
     flows: Vec<Flow>,
     free: Vec<FlowId>,
     dirty: Vec<u32>,
-    /// New flows whose path has no link with a finite bandwidth.
-    unbounded: Vec<FlowId>,
+    /// New flows whose path has no shared link.
+    unshared: Vec<FlowId>,
     /// Number of the current recomputation, for marks.
     round: u64,
     component: Component,
@@ -38,14 +39,27 @@ struct LinkState {
     flows: Vec<FlowId>,
     mark: u64,
     left: f64,
+    /// Number of flows without a fixed rate, and the sum of their loads times their weights.
     unfixed: u32,
+    demand: f64,
 }
 
-#[derive(Clone, Debug)]
+/// Use of a link by a flow.
+#[derive(Clone, Copy, Debug)]
+struct Crossing {
+    link: u32,
+    /// Position of the flow in the list of the link.
+    place: u32,
+    /// Bytes that cross the link per byte of the flow.
+    load: f64,
+}
+
+#[derive(Debug, Default)]
 struct Flow {
-    path: Path,
-    /// Position of the flow in the list of each link.
-    places: [u32; 5],
+    /// One for each link.
+    crossings: Vec<Crossing>,
+    limit: f64,
+    weight: f64,
     left: f64,
     rate: f64,
     /// Rate that the current recomputation found.
@@ -60,6 +74,8 @@ struct Flow {
 struct Component {
     links: Vec<u32>,
     flows: Vec<FlowId>,
+    /// Levels at which links are full, with their numbers, and levels at which flows reach their
+    /// limits, with their numbers plus the number of links.
     queue: BinaryHeap<Reverse<(u64, u32)>>,
 }
 
@@ -72,13 +88,14 @@ impl FairShare {
             mark: 0,
             left: 0.0,
             unfixed: 0,
+            demand: 0.0,
         };
         Self {
             links: bandwidths.iter().map(link).collect(),
             flows: Vec::new(),
             free: Vec::new(),
             dirty: Vec::new(),
-            unbounded: Vec::new(),
+            unshared: Vec::new(),
             round: 0,
             component: Component::default(),
         }
@@ -87,56 +104,52 @@ impl FairShare {
     /// Starts a flow of `bytes` along a path. Its rate is 0 until [`Self::update_rates`].
     pub fn add_flow(&mut self, now: SimTime, path: Path, bytes: f64) -> FlowId {
         let id = self.free.pop().unwrap_or(FlowId(self.flows.len() as u32));
-        let mut places = [0; 5];
-        for (place, &link) in places.iter_mut().zip(path.links()) {
+        if id.0 as usize == self.flows.len() {
+            self.flows.push(Flow::default());
+        }
+        let flow = &mut self.flows[id.0 as usize];
+        let mut crossings = std::mem::take(&mut flow.crossings);
+        crossings.clear();
+        for (link, load) in path.loads() {
+            if let Some(known) = crossings.iter_mut().find(|known| known.link == link) {
+                known.load += load;
+                continue;
+            }
             let flows = &mut self.links[link as usize].flows;
-            *place = flows.len() as u32;
+            crossings.push(Crossing { link, place: flows.len() as u32, load });
             flows.push(id);
             self.dirty.push(link);
         }
-        let flow = Flow {
-            path,
-            places,
-            left: bytes,
-            rate: 0.0,
-            next_rate: 0.0,
-            updated: now,
-            mark: 0,
-            fixed: false,
-        };
-        match self.flows.get_mut(id.0 as usize) {
-            Some(slot) => *slot = flow,
-            None => self.flows.push(flow),
+        if crossings.is_empty() {
+            self.unshared.push(id);
         }
-        if path.links().is_empty() {
-            self.unbounded.push(id);
-        }
+        let Path { limit, weight, .. } = path;
+        *flow = Flow { crossings, limit, weight, left: bytes, updated: now, ..Flow::default() };
         id
     }
 
     /// Ends a flow, complete or not, and returns the number of bytes that it did not move.
     pub fn remove_flow(&mut self, now: SimTime, id: FlowId) -> f64 {
-        let flow = self.flows[id.0 as usize].clone();
-        for (&link, &place) in flow.path.links().iter().zip(&flow.places) {
+        for at in 0..self.flows[id.0 as usize].crossings.len() {
+            let Crossing { link, place, .. } = self.flows[id.0 as usize].crossings[at];
             self.dirty.push(link);
             let flows = &mut self.links[link as usize].flows;
             flows.swap_remove(place as usize);
             if let Some(&moved) = flows.get(place as usize) {
-                let moved = &mut self.flows[moved.0 as usize];
-                let at = moved.path.links().iter().position(|&other| other == link);
-                if let Some(at) = at {
-                    moved.places[at] = place;
+                let crossings = &mut self.flows[moved.0 as usize].crossings;
+                if let Some(crossing) = crossings.iter_mut().find(|other| other.link == link) {
+                    crossing.place = place;
                 }
             }
         }
-        self.unbounded.retain(|&other| other != id);
+        self.unshared.retain(|&other| other != id);
         self.free.push(id);
-        flow.bytes_left_at(now)
+        self.flows[id.0 as usize].bytes_left_at(now)
     }
 
     /// Returns whether rates are out of date.
     pub fn is_dirty(&self) -> bool {
-        !self.dirty.is_empty() || !self.unbounded.is_empty()
+        !self.dirty.is_empty() || !self.unshared.is_empty()
     }
 
     /// Recomputes the rates, and appends the new end of every flow whose rate changed to `done_at`.
@@ -152,11 +165,14 @@ impl FairShare {
                 done_at.push((id, now + SimDuration::from_seconds(flow.left / flow.rate)));
             }
         }
-        // Flows without a finite link end at once.
-        done_at.extend(self.unbounded.drain(..).map(|id| (id, now)));
+        for id in self.unshared.drain(..) {
+            let flow = &mut self.flows[id.0 as usize];
+            flow.rate = flow.limit.min(f64::MAX);
+            done_at.push((id, now + SimDuration::from_seconds(flow.left / flow.limit)));
+        }
     }
 
-    /// Collects the links and flows that are connected to a changed link.
+    /// Collects the links and flows that are connected to a changed link, and sums their demands.
     fn collect_component(&mut self) {
         let Self { links, flows, dirty, component, round, .. } = self;
         *round += 1;
@@ -166,6 +182,7 @@ impl FairShare {
             let link = &mut links[at as usize];
             if link.mark != *round {
                 link.mark = *round;
+                link.demand = 0.0;
                 found.push(at);
             }
         };
@@ -182,8 +199,9 @@ impl FairShare {
                     flow.mark = *round;
                     flow.fixed = false;
                     component.flows.push(id);
-                    for &link in flow.path.links() {
-                        reach(links, link, &mut component.links);
+                    for crossing in &flow.crossings {
+                        reach(links, crossing.link, &mut component.links);
+                        links[crossing.link as usize].demand += crossing.load * flow.weight;
                     }
                 }
             }
@@ -202,10 +220,21 @@ impl FairShare {
                 component.queue.push(Reverse((link.share().to_bits(), at)));
             }
         }
+        for &id in &component.flows {
+            let flow = &flows[id.0 as usize];
+            if flow.limit.is_finite() {
+                let level = flow.limit / flow.weight;
+                component.queue.push(Reverse((level.to_bits(), links.len() as u32 + id.0)));
+            }
+        }
         // Rounding must not lower the level.
         let mut level = 0.0_f64;
         while let Some(Reverse((share, at))) = component.queue.pop() {
-            let link = &links[at as usize];
+            let Some(link) = links.get(at as usize) else {
+                let flow = &mut flows[at as usize - links.len()];
+                flow.fix(flow.limit, links);
+                continue;
+            };
             if link.unfixed == 0 {
                 continue;
             }
@@ -217,29 +246,35 @@ impl FairShare {
             level = level.max(f64::from_bits(share));
             for place in 0..links[at as usize].flows.len() {
                 let flow = &mut flows[links[at as usize].flows[place].0 as usize];
-                if !flow.fixed {
-                    flow.fixed = true;
-                    flow.next_rate = level;
-                    for &crossed in flow.path.links() {
-                        let link = &mut links[crossed as usize];
-                        link.unfixed -= 1;
-                        link.left = (link.left - level).max(0.0);
-                    }
-                }
+                flow.fix(level * flow.weight, links);
             }
         }
     }
 }
 
 impl LinkState {
-    /// Returns the bandwidth for each flow without a fixed rate. It is never negative, so its bits
-    /// sort like the number.
+    /// Returns the bandwidth per unit of weight for the flows without a fixed rate. It is never
+    /// negative, so its bits sort like the number.
     fn share(&self) -> f64 {
-        self.left / f64::from(self.unfixed)
+        self.left / self.demand.max(f64::MIN_POSITIVE)
     }
 }
 
 impl Flow {
+    /// Fixes the rate, unless it is fixed already, and takes it from the links.
+    fn fix(&mut self, rate: f64, links: &mut [LinkState]) {
+        if std::mem::replace(&mut self.fixed, true) {
+            return;
+        }
+        self.next_rate = rate;
+        for crossing in &self.crossings {
+            let link = &mut links[crossing.link as usize];
+            link.unfixed -= 1;
+            link.demand -= crossing.load * self.weight;
+            link.left = (link.left - crossing.load * rate).max(0.0);
+        }
+    }
+
     fn bytes_left_at(&self, now: SimTime) -> f64 {
         (self.left - self.rate * (now - self.updated).seconds()).max(0.0)
     }
@@ -295,22 +330,23 @@ mod tests {
     }
 
     proptest! {
-        /// After any sequence of starts and ends, no link is overloaded, and every flow has a
-        /// bottleneck: a saturated link on which no other flow is faster.
+        /// After any sequence of starts and ends, no link is overloaded, and every flow is at its
+        /// limit or has a bottleneck: a saturated link on which no flow is faster for its weight.
         #[test]
         fn rates_are_max_min_fair(
             bandwidths in prop::collection::vec(1.0_f64..1000.0, 4),
-            actions in prop::collection::vec((prop::collection::btree_set(0_u32..4, 1..4), any::<bool>(), 0_usize..8), 1..60),
+            actions in prop::collection::vec((prop::collection::btree_set(0_u32..4, 1..4), any::<bool>(), 0_usize..8, prop::option::of((0.01_f64..100.0, 1.0_f64..500.0))), 1..60),
         ) {
             let mut net = FairShare::new(&bandwidths);
             let mut alive: Vec<FlowId> = Vec::new();
-            for (n, (links, leave, which)) in actions.into_iter().enumerate() {
+            for (n, (links, leave, which, tcp)) in actions.into_iter().enumerate() {
                 let now = SimTime::from_ns(n as u64 * 1000);
                 if leave && !alive.is_empty() {
                     net.remove_flow(now, alive.swap_remove(which % alive.len()));
                 } else {
                     let links: Vec<u32> = links.into_iter().collect();
-                    alive.push(net.add_flow(now, path(&links), 1e12));
+                    let (weight, limit) = tcp.unwrap_or((1.0, f64::INFINITY));
+                    alive.push(net.add_flow(now, Path { weight, limit, ..path(&links) }, 1e12));
                 }
                 net.update_rates(now, &mut Vec::new());
                 let rate = |id: &FlowId| net.flows[id.0 as usize].rate;
@@ -319,11 +355,14 @@ mod tests {
                     prop_assert!(load(link as u32) <= bandwidth * (1.0 + 1e-9));
                 }
                 for id in &alive {
-                    let bottleneck = net.flows[id.0 as usize].path.links().iter().any(|&link| {
+                    let flow = &net.flows[id.0 as usize];
+                    let level = |id: &FlowId| rate(id) / net.flows[id.0 as usize].weight;
+                    prop_assert!(flow.rate <= flow.limit * (1.0 + 1e-9));
+                    let bottleneck = flow.crossings.iter().any(|&Crossing { link, .. }| {
                         load(link) >= bandwidths[link as usize] * (1.0 - 1e-9)
-                            && net.links[link as usize].flows.iter().all(|other| rate(other) <= rate(id) * (1.0 + 1e-9))
+                            && net.links[link as usize].flows.iter().all(|other| level(other) <= level(id) * (1.0 + 1e-9))
                     });
-                    prop_assert!(bottleneck, "{id:?} could be faster");
+                    prop_assert!(bottleneck || flow.rate == flow.limit, "{id:?} could be faster");
                 }
             }
         }

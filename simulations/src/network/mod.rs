@@ -9,15 +9,25 @@
 //!   host appear a thousand times as fast as they are.
 //! - [`Model::Fair`]: links are shared by max-min fairness ([`FairShare`]), which long TCP flows of
 //!   equal round-trip times approximate. Slow start, packet loss, the bias of TCP against long
-//!   round trips and protocol overhead are not modelled.
+//!   round trips and protocol overhead are left to the models of TCP below.
 //!
-//! Neither model fetches one object from several sources, or ranges of it.
+//! A platform file replaces these links by its own routes. With a model of TCP (`network = "cm02"` or
+//! `"lv08"`), shares are weighted by latency, a window limits each transfer, and acknowledgements
+//! load the way back, as in SimGrid.
+//!
+//! No model fetches one object from several sources, or ranges of it.
 
 mod fair_share;
 
 pub use fair_share::{FairShare, FlowId};
 
-use crate::platform::{HostId, Hosts, Platform};
+use std::sync::Arc;
+
+use crate::limits::HOPS_MAX;
+use crate::platform::{HostId, Hosts, Link, Platform, RoutedLink, Routes, Tcp};
+
+/// Bytes of acknowledgements for each byte of data.
+const ACKNOWLEDGEMENTS: f64 = 0.05;
 
 /// Network model.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -28,11 +38,26 @@ pub enum Model {
     Fair,
 }
 
-/// Links that a transfer crosses and that have a finite bandwidth, as numbers of [`Topology`].
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+/// Shared links that a transfer crosses, as numbers of [`Topology`], and its claim on them.
+#[derive(Clone, Copy, PartialEq, Debug)]
 pub struct Path {
-    links: [u32; 5],
+    /// Links of the data, then links of the acknowledgements.
+    links: [u32; 2 * HOPS_MAX],
     length: u8,
+    back_length: u8,
+    /// Rate that the transfer cannot exceed, whatever its share of the links.
+    limit: f64,
+    /// Share of a link, relative to that of other transfers.
+    weight: f64,
+}
+
+// The limit and the weight are never NaN.
+impl Eq for Path {}
+
+impl Default for Path {
+    fn default() -> Self {
+        Self { links: [0; _], length: 0, back_length: 0, limit: f64::INFINITY, weight: 1.0 }
+    }
 }
 
 impl Path {
@@ -41,35 +66,66 @@ impl Path {
         &self.links[..usize::from(self.length)]
     }
 
-    /// Appends a link, unless the path has its maximum length of five.
+    /// Appends a link, unless the path has its maximum length of [`HOPS_MAX`].
     pub fn push(&mut self, link: u32) {
-        if let Some(place) = self.links.get_mut(usize::from(self.length)) {
+        if let Some(place) = self.links[..HOPS_MAX].get_mut(usize::from(self.length)) {
             *place = link;
             self.length += 1;
         }
     }
+
+    /// Appends a link of the acknowledgements.
+    fn push_back(&mut self, link: u32) {
+        self.links[HOPS_MAX + usize::from(self.back_length)] = link;
+        self.back_length += 1;
+    }
+
+    /// Returns the links of both directions, each with the bytes that cross it per byte of data.
+    fn loads(&self) -> impl Iterator<Item = (u32, f64)> {
+        let back = &self.links[HOPS_MAX..][..usize::from(self.back_length)];
+        let back = back.iter().map(|&link| (link, ACKNOWLEDGEMENTS));
+        self.links().iter().map(|&link| (link, 1.0)).chain(back)
+    }
 }
 
-/// Links of a platform. Their numbers are: two per host (out, in), two per group (out, in), the
-/// backbone.
+/// Links of a platform. Without a platform file, their numbers are: two per host (out, in), two per
+/// group (out, in), the backbone.
 #[derive(Debug)]
 pub struct Topology {
+    /// Bandwidths that are left for data.
     bandwidth: Vec<f64>,
     latencies_s: Vec<f64>,
+    is_shared: Vec<bool>,
     groups_at: usize,
+    routes: Option<Arc<Routes>>,
+    tcp: Option<Tcp>,
 }
 
 impl Topology {
     /// Collects the links of these hosts.
     pub fn new(platform: &Platform, hosts: &Hosts) -> Self {
-        let accesses = (0..hosts.len() as u32).map(|h| hosts.group(platform, HostId(h)).access);
-        let uplinks = platform.groups.iter().map(|group| group.uplink);
-        let both_ways = accesses.chain(uplinks).flat_map(|link| [link, link]);
-        let (bandwidth, latencies_s) = both_ways
-            .chain([platform.backbone])
-            .map(|link| link.map_or((f64::INFINITY, 0.0), |link| (link.bandwidth, link.latency_s)))
-            .unzip();
-        Self { bandwidth, latencies_s, groups_at: 2 * hosts.len() }
+        let (routes, tcp) = (platform.simgrid.routes.clone(), platform.simgrid.tcp);
+        let factor = tcp.map_or(1.0, |tcp| tcp.bandwidth_factor);
+        let parts =
+            |RoutedLink { link, is_shared }| (link.bandwidth * factor, link.latency_s, is_shared);
+        let (bandwidth, latencies_s, is_shared) = match &routes {
+            Some(routes) => routes.links.iter().copied().map(parts).collect(),
+            None => {
+                let accesses =
+                    (0..hosts.len() as u32).map(|h| hosts.group(platform, HostId(h)).access);
+                let uplinks = platform.groups.iter().map(|group| group.uplink);
+                let links = accesses
+                    .chain(uplinks)
+                    .flat_map(|link| [link, link])
+                    .chain([platform.backbone]);
+                let links = links
+                    .map(|link| link.unwrap_or(Link { latency_s: 0.0, bandwidth: f64::INFINITY }));
+                links
+                    .map(|link| parts(RoutedLink { link, is_shared: link.bandwidth.is_finite() }))
+                    .collect()
+            }
+        };
+        Self { bandwidth, latencies_s, is_shared, groups_at: 2 * hosts.len(), routes, tcp }
     }
 
     /// Returns the bandwidth of every link, in bytes per second.
@@ -77,39 +133,83 @@ impl Topology {
         &self.bandwidth
     }
 
-    /// Returns the path of a transfer, and the sum of its latencies in seconds.
+    /// Visits the links from one host to another.
+    fn walk(&self, hosts: &Hosts, from: HostId, to: HostId, mut cross: impl FnMut(usize)) {
+        if from == to {
+            return;
+        }
+        let (source, target) = (hosts.group_index(from), hosts.group_index(to));
+        if let Some(routes) = &self.routes {
+            return routes
+                .between((source, from.0), (target, to.0))
+                .for_each(|link| cross(link as usize));
+        }
+        cross(2 * from.index());
+        if source != target {
+            cross(self.groups_at + 2 * source);
+        }
+        cross(self.bandwidth.len() - 1);
+        if source != target {
+            cross(self.groups_at + 2 * target + 1);
+        }
+        cross(2 * to.index() + 1);
+    }
+
+    /// Returns the seconds until the first byte arrives, and the rate that the window of TCP allows,
+    /// for the sum of the latencies of a path.
+    fn delay_and_limit(&self, latency_s: f64) -> (f64, f64) {
+        self.tcp.map_or((latency_s, f64::INFINITY), |tcp| {
+            (latency_s * tcp.latency_factor, tcp.bandwidth_factor * tcp.window / (2.0 * latency_s))
+        })
+    }
+
+    /// Returns the path of a transfer, and its latency in seconds.
     pub fn path(&self, hosts: &Hosts, from: HostId, to: HostId) -> (Path, f64) {
         let mut path = Path::default();
-        let mut latency = 0.0;
-        let mut cross = |link: usize| {
-            latency += self.latencies_s[link];
-            if self.bandwidth[link].is_finite() {
+        let (mut latency_s, mut queued_s) = (0.0, 0.0);
+        self.walk(hosts, from, to, |link| {
+            latency_s += self.latencies_s[link];
+            if let Some(tcp) = &self.tcp {
+                queued_s += tcp.queued_bytes * tcp.bandwidth_factor / self.bandwidth[link];
+            }
+            if self.is_shared[link] {
                 path.push(link as u32);
+            } else {
+                path.limit = path.limit.min(self.bandwidth[link]);
             }
-        };
-        if from != to {
-            let (source, target) = (hosts.group_index(from), hosts.group_index(to));
-            cross(2 * from.index());
-            if source != target {
-                cross(self.groups_at + 2 * source);
-            }
-            cross(self.bandwidth.len() - 1);
-            if source != target {
-                cross(self.groups_at + 2 * target + 1);
-            }
-            cross(2 * to.index() + 1);
+        });
+        let (delay_s, limit) = self.delay_and_limit(latency_s);
+        path.limit = path.limit.min(limit);
+        // Without latency, SimGrid leaves the weight at 1.
+        if self.tcp.is_some() && latency_s > 0.0 {
+            path.weight = 1.0 / (latency_s + queued_s);
         }
-        (path, latency)
+        if self.tcp.is_some_and(|tcp| tcp.cross_traffic) {
+            self.walk(hosts, to, from, |link| {
+                if self.is_shared[link] {
+                    path.push_back(link as u32);
+                } else {
+                    path.limit = path.limit.min(self.bandwidth[link] / ACKNOWLEDGEMENTS);
+                }
+            });
+        }
+        (path, delay_s)
     }
 
     /// Returns the smallest bandwidth on the path, in bytes per second.
     pub fn bottleneck(&self, path: &Path) -> f64 {
-        path.links().iter().map(|&link| self.bandwidth[link as usize]).fold(f64::INFINITY, f64::min)
+        path.links().iter().map(|&link| self.bandwidth[link as usize]).fold(path.limit, f64::min)
     }
 
-    /// Returns the seconds that a transfer takes without other transfers.
+    /// Returns the seconds that a transfer takes without other transfers, and without its
+    /// acknowledgements.
     pub fn uncontended_s(&self, hosts: &Hosts, from: HostId, to: HostId, bytes: u64) -> f64 {
-        let (path, latency) = self.path(hosts, from, to);
-        latency + bytes as f64 / self.bottleneck(&path)
+        let (mut latency_s, mut rate) = (0.0, f64::INFINITY);
+        self.walk(hosts, from, to, |link| {
+            latency_s += self.latencies_s[link];
+            rate = rate.min(self.bandwidth[link]);
+        });
+        let (delay_s, limit) = self.delay_and_limit(latency_s);
+        delay_s + bytes as f64 / rate.min(limit)
     }
 }

@@ -12,6 +12,10 @@ use crate::workload::{ObjectId, TaskId};
 pub(super) struct Lease {
     pub(super) task: TaskId,
     pub(super) host: HostId,
+    /// Number of cores that the task occupies on `host`.
+    pub(super) cores: u32,
+    /// Further hosts of a batch job, with the cores that it occupies on each until its receipt.
+    pub(super) partners: Vec<(HostId, u32)>,
     pub(super) stage: Stage,
     /// Number of inputs that the host is still fetching.
     pub(super) pending: u32,
@@ -21,6 +25,13 @@ pub(super) struct Lease {
     pub(super) started: SimTime,
     finished: SimTime,
     pub(super) fetched: u64,
+}
+
+impl Lease {
+    /// Returns all hosts of the lease, each with its cores.
+    pub(super) fn shares(&self) -> impl Iterator<Item = (HostId, u32)> {
+        std::iter::once((self.host, self.cores)).chain(self.partners.iter().copied())
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -39,19 +50,17 @@ impl OracleSim<'_> {
         if !self.tasks.get(task.index()).is_some_and(|state| state.phase == Phase::Ready) {
             return Err("the task is not ready");
         }
-        let memory = self.setup.graph.task(task).memory;
-        let Some(node) = self.host_states.get_mut(host.index()) else { return Err("no such host") };
-        if node.free_leases() == 0 {
-            return Err("the host has no room");
+        if host.index() >= self.host_states.len() {
+            return Err("no such host");
         }
-        if node.memory_free < memory {
-            return Err("the host has too little free memory");
-        }
-        node.room -= 1;
-        node.memory_free -= memory;
+        let cores = self.share(task, host)?;
+        let partners = self.partners(host, self.setup.graph.cores(task) - cores);
+        self.host_states[host.index()].memory_free -= self.setup.graph.task(task).memory;
         let key = self.leases.insert(Lease {
             task,
             host,
+            cores,
+            partners: partners.clone(),
             stage: Stage::Preparing,
             pending: 0,
             event: None,
@@ -60,13 +69,58 @@ impl OracleSim<'_> {
             finished: SimTime::ZERO,
             fetched: 0,
         });
-        node.leases.push(key);
-        self.update_free(host);
+        for (host, cores) in std::iter::once((host, cores)).chain(partners.iter().copied()) {
+            let node = &mut self.host_states[host.index()];
+            node.room -= cores;
+            node.leases.push(key);
+            self.update_free(host);
+        }
+        for (partner, cores) in partners {
+            self.host_states[partner.index()].cores_free -= cores;
+        }
         let state = &mut self.tasks[task.index()];
         state.phase = Phase::Leased(key);
         state.attempts += 1;
         self.send_control(key, OracleEvent::LeaseReceived(key));
         Ok(())
+    }
+
+    /// Returns the number of a task's cores that a host would give, or the reason why it cannot
+    /// accept the task now.
+    pub(super) fn share(&self, task: TaskId, host: HostId) -> Result<u32, &'static str> {
+        let (graph, node) = (self.setup.graph, &self.host_states[host.index()]);
+        let cores = graph.cores(task);
+        if node.free_leases() == 0 {
+            return Err("the host has no room");
+        }
+        if node.memory_free < graph.task(task).memory {
+            return Err("the host has too little free memory");
+        }
+        if cores == 1 {
+            return Ok(1);
+        }
+        if graph.is_batch() {
+            let fits = node.idle > 0 && u64::from(cores) <= self.idle_cores;
+            return fits.then_some(cores.min(node.idle)).ok_or("too few cores are idle");
+        }
+        let fits = cores <= node.room.min(self.hosts.group(self.setup.platform, host).cores);
+        fits.then_some(cores).ok_or("the host has too few free cores")
+    }
+
+    /// Chooses idle cores on the fastest hosts other than `host`.
+    fn partners(&self, host: HostId, mut cores: u32) -> Vec<(HostId, u32)> {
+        if cores == 0 {
+            return Vec::new();
+        }
+        let others = super::View(self).free_hosts().filter(|&other| other != host);
+        let shares = others.map_while(|other| {
+            let share = cores.min(self.host_states[other.index()].idle);
+            cores -= share;
+            (share > 0).then_some((other, share))
+        });
+        let shares = shares.collect();
+        debug_assert_eq!(cores, 0, "the idle cores are miscounted");
+        shares
     }
 
     /// Schedules an event of a lease after the control latency.
@@ -132,15 +186,28 @@ impl OracleSim<'_> {
     }
 
     /// Executes queued tasks while cores are free.
-    fn start_next(&mut self, host: HostId) {
-        while self.host_states[host.index()].cores_free > 0 {
-            let Some(key) = self.host_states[host.index()].queue.pop_front() else { return };
-            let Some(lease) = self.leases.get(key) else { continue };
+    pub(super) fn start_next(&mut self, host: HostId) {
+        while let Some(&key) = self.host_states[host.index()].queue.front() {
+            let node = &mut self.host_states[host.index()];
+            let Some(lease) = self.leases.get(key).filter(|lease| lease.cores <= node.cores_free)
+            else {
+                return;
+            };
+            node.queue.pop_front();
+            node.cores_free -= lease.cores;
             let attempt = self.tasks[lease.task.index()].attempts;
-            let duration = self.setup.duration(&self.hosts, lease.task, host, attempt);
             let now = self.queue.now();
-            let event = self.queue.schedule(now + duration, OracleEvent::Executed(key));
-            self.host_states[host.index()].cores_free -= 1;
+            let durations = lease.shares().map(|(host, _)| {
+                let duration = self.setup.duration(&self.hosts, lease.task, host, attempt);
+                match self.setup.platform.simgrid.speeds.get(self.hosts.group_index(host)) {
+                    Some(Some(profile)) => SimDuration::from_seconds(
+                        profile.stretch(now.seconds(), duration.seconds()),
+                    ),
+                    _ => duration,
+                }
+            });
+            let end = now + durations.max().unwrap_or_default();
+            let event = self.queue.schedule(end, OracleEvent::Executed(key));
             if let Some(lease) = self.leases.get_mut(key) {
                 lease.event = Some(event);
                 lease.stage = Stage::Running;
@@ -157,8 +224,9 @@ impl OracleSim<'_> {
         lease.stage = Stage::Reporting;
         lease.finished = now;
         let (task, host) = (lease.task, lease.host);
-        self.totals.busy_core_s += (now - lease.started).seconds();
-        self.host_states[host.index()].cores_free += 1;
+        self.totals.busy_core_s +=
+            (now - lease.started).seconds() * f64::from(self.setup.graph.cores(task));
+        self.host_states[host.index()].cores_free += lease.cores;
         for output in self.setup.graph.outputs(task) {
             match self.setup.data {
                 DataModel::Edges => self.made_at[output.index()] = host,
@@ -247,13 +315,20 @@ impl OracleSim<'_> {
     /// Removes a lease and frees its resources.
     pub(super) fn release(&mut self, key: Key<Lease>) -> Option<Lease> {
         let lease = self.leases.remove(key)?;
-        let node = &mut self.host_states[lease.host.index()];
-        node.room += 1;
-        node.memory_free += self.setup.graph.task(lease.task).memory;
-        if let Some(at) = node.leases.iter().position(|&other| other == key) {
-            node.leases.swap_remove(at);
+        self.host_states[lease.host.index()].memory_free +=
+            self.setup.graph.task(lease.task).memory;
+        for (host, cores) in lease.shares() {
+            let node = &mut self.host_states[host.index()];
+            node.room += cores;
+            if let Some(at) = node.leases.iter().position(|&other| other == key) {
+                node.leases.swap_remove(at);
+            }
+            self.update_free(host);
         }
-        self.update_free(lease.host);
+        for &(partner, cores) in &lease.partners {
+            self.host_states[partner.index()].cores_free += cores;
+            self.start_next(partner);
+        }
         Some(lease)
     }
 }

@@ -6,6 +6,9 @@
 //! for a core, starts a sandbox and executes the task. The receipt travels back, and the outputs
 //! exist.
 //!
+//! A task may occupy several cores of its host. A batch job may occupy cores of several hosts, and
+//! is lost if any of them goes down.
+//!
 //! A host that goes down loses its running tasks. After `detection_delay` these tasks are ready
 //! again. If the only replica of an object is on a host that is down, the task that made the object
 //! runs again once another task needs it. Outputs that no task reads are results: they are sent to

@@ -44,6 +44,7 @@ impl OracleSim<'_> {
         self.update_free(host);
         self.totals.departures += 1;
         self.replicas.host_down(host);
+        self.host_states[host.index()].queue.clear();
         for key in self.host_states[host.index()].leases.clone() {
             self.abort(key, host);
         }
@@ -55,10 +56,6 @@ impl OracleSim<'_> {
             self.stop_transfer(key);
             self.host_states[host.index()].stalled.push(key);
         }
-        let cores = self.hosts.group(self.setup.platform, host).cores;
-        let node = &mut self.host_states[host.index()];
-        node.cores_free = cores;
-        node.queue.clear();
         let noticed = self.queue.now() + self.setup.platform.detection_delay;
         self.queue.schedule(noticed, OracleEvent::OutageDetected(host));
     }
@@ -67,20 +64,26 @@ impl OracleSim<'_> {
     fn abort(&mut self, key: Key<Lease>, host: HostId) {
         let now = self.queue.now();
         let Some(lease) = self.leases.get(key) else { return };
+        // The lease of a batch job may belong to another host, which stays up.
+        let holder = lease.host;
+        let node = &mut self.host_states[holder.index()];
         match lease.stage {
             Stage::Reporting => return,
             Stage::Running => {
-                let ran = (now - lease.started).seconds();
+                let ran =
+                    (now - lease.started).seconds() * f64::from(self.setup.graph.cores(lease.task));
                 self.totals.busy_core_s += ran;
                 self.totals.wasted_core_s += ran;
+                node.cores_free += lease.cores;
             }
-            Stage::Preparing => {}
+            Stage::Preparing => node.queue.retain(|&other| other != key),
         }
         if let Some(lease) = self.revoke(key) {
             self.tasks[lease.index()].phase = Phase::Orphaned;
             self.host_states[host.index()].orphans.push(lease);
             self.totals.aborted += 1;
         }
+        self.start_next(holder);
     }
 
     /// Removes a lease and its next event; returns its task.
@@ -195,7 +198,8 @@ impl OracleSim<'_> {
     fn rerun(&mut self, task: TaskId) {
         let graph = self.setup.graph;
         let record = &self.records[task.index()];
-        self.totals.wasted_core_s += (record.finished - record.started).seconds();
+        self.totals.wasted_core_s +=
+            (record.finished - record.started).seconds() * f64::from(graph.cores(task));
         self.totals.repeated += 1;
         let missing = graph.inputs(task).iter().filter(|input| !self.exists[input.index()]).count();
         let state = &mut self.tasks[task.index()];

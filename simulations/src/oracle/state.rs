@@ -73,8 +73,11 @@ pub(super) struct HostState {
     /// Whether the owner uses the host.
     pub(super) owner_active: bool,
     pub(super) cores_free: u32,
-    /// Number of further leases that the host accepts while it is available.
+    /// Number of further leases that the host accepts while it is available. A lease counts once for
+    /// each of its cores.
     pub(super) room: u32,
+    /// Number of cores without a lease; 0 while the host is not available.
+    pub(super) idle: u32,
     /// Entry of the host in `OracleSim::free`.
     pub(super) place: Option<u32>,
     pub(super) memory_free: u64,
@@ -130,6 +133,8 @@ pub(super) struct OracleSim<'a> {
     /// Available hosts with room, each as level x number of hosts + rank by speed. Level 0 has an
     /// idle core; a host on level n accepts its n-th lease beyond its cores.
     pub(super) free: RankSet,
+    /// Sum of the idle cores of all hosts.
+    pub(super) idle_cores: u64,
     pub(super) is_home: Vec<bool>,
     pub(super) home_start: u32,
     pub(super) replicas: Replicas,
@@ -171,6 +176,7 @@ impl<'a> OracleSim<'a> {
             host_states: Vec::with_capacity(hosts.len()),
             availability: Availability::default(),
             free: RankSet::new((setup.ahead as usize + 1) * hosts.len()),
+            idle_cores: 0,
             is_home: vec![false; hosts.len()],
             home_start: platform.groups[..setup.home].iter().map(|group| group.count).sum(),
             replicas: Replicas::new(graph.objects().len(), hosts.len()),
@@ -217,7 +223,7 @@ impl<'a> OracleSim<'a> {
     fn start_hosts(&mut self) {
         for job in 0..self.setup.graph.jobs().len() {
             let home = self.home(JobId(job as u32));
-            self.is_home[home.index()] = true;
+            self.is_home[home.index()] = !self.setup.graph.is_batch();
         }
         for host in (0..self.hosts.len() as u32).map(HostId) {
             let group = self.hosts.group(self.setup.platform, host);
@@ -299,6 +305,9 @@ impl<'a> OracleSim<'a> {
         let (ahead, hosts) = (self.setup.ahead, self.hosts.len() as u32);
         let rank = self.hosts.rank(host);
         let node = &mut self.host_states[host.index()];
+        let idle = node.free_leases().saturating_sub(ahead);
+        self.idle_cores = self.idle_cores + u64::from(idle) - u64::from(node.idle);
+        node.idle = idle;
         let has_room = node.free_leases() > 0;
         let level = (ahead + 1).saturating_sub(node.room);
         let place = has_room.then_some(level * hosts + rank);

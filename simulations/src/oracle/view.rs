@@ -96,10 +96,25 @@ impl<'a> View<'a> {
         self.0.host_states[host.index()].free_leases()
     }
 
-    /// Returns whether a host has room and memory for a task.
+    /// Returns whether a host has room, cores and memory for a task. A batch job takes the cores
+    /// that the host lacks from the fastest other hosts.
     pub fn fits(&self, host: HostId, task: TaskId) -> bool {
-        let node = &self.0.host_states[host.index()];
-        self.room(host) > 0 && node.memory_free >= self.graph().task(task).memory
+        self.0.share(task, host).is_ok()
+    }
+
+    /// Returns the number of cores that a task needs on a single host.
+    pub fn cores_needed(&self, task: TaskId) -> u32 {
+        if self.graph().is_batch() { 1 } else { self.graph().cores(task) }
+    }
+
+    /// Returns the number of cores without a lease on all hosts that accept leases.
+    pub fn idle_cores(&self) -> u64 {
+        self.0.idle_cores
+    }
+
+    /// Returns the speed of the slowest host.
+    pub fn slowest_speed(&self) -> f64 {
+        self.speed(self.0.hosts.at_rank(self.hosts() as u32 - 1))
     }
 
     /// Returns whether a host has a core without a lease.
@@ -138,13 +153,15 @@ impl<'a> View<'a> {
         let mut waiting = Vec::new();
         for lease in leases {
             let work = self.estimate_s(lease.task) / self.speed(host);
+            let share = lease.shares().find(|&(other, _)| other == host);
+            let cores = share.map_or(1, |(_, cores)| cores as usize);
             match lease.stage {
                 Stage::Running => {
                     let ran = (sim.queue.now() - lease.started).seconds();
-                    ends[busy] = (work - ran).max(0.0);
-                    busy += 1;
+                    ends[busy..busy + cores].fill((work - ran).max(0.0));
+                    busy += cores;
                 }
-                Stage::Preparing => waiting.push(work),
+                Stage::Preparing => waiting.extend(std::iter::repeat_n(work, cores)),
                 Stage::Reporting => {}
             }
         }

@@ -2,8 +2,11 @@
 
 use std::sync::Arc;
 
-use super::{HostId, Hosts, Platform};
+use super::{HostId, Hosts, Platform, Profile};
 use crate::kernel::{Distribution, EventQueue, Purpose, RandomStream, SimDuration, SimTime};
+
+/// End of an outage that never ends: later than any horizon.
+pub(super) const NEVER: SimTime = SimTime::from_ns(u64::MAX / 2);
 
 /// Model of the outages of a group's hosts. A host loses its running tasks when it goes down and
 /// keeps its disk. The hosts from which users submit never go down.
@@ -22,6 +25,8 @@ pub enum Churn {
     /// Recorded outages. Host n of the group follows node n of the trace, modulo the number of
     /// nodes.
     Trace(Arc<OutageTrace>),
+    /// State profile of SimGrid: all hosts of the group are down while its value is 0.
+    Profile(Arc<Profile>),
 }
 
 /// Recorded outages.
@@ -104,7 +109,7 @@ impl<'a> HostOutages<'a> {
     /// Creates the generator for host `within` of its group.
     fn new(churn: &'a Churn, rng: RandomStream, within: u32) -> Self {
         let node = match churn {
-            Churn::Random { .. } => 0,
+            Churn::Random { .. } | Churn::Profile(_) => 0,
             Churn::Trace(outages) => within as usize % outages.nodes.len().max(1),
         };
         Self { churn, rng, node, next: 0 }
@@ -123,6 +128,12 @@ impl<'a> HostOutages<'a> {
                 let absence = outages.nodes.get(self.node)?.get(self.next).copied();
                 self.next += 1;
                 absence
+            }
+            Churn::Profile(profile) => {
+                let at = |seconds| {
+                    (SimTime::ZERO + SimDuration::from_seconds(seconds)).min(NEVER).max(now)
+                };
+                profile.outage(&mut self.next).map(|(gone, back)| (at(gone), at(back)))
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Hosts of one simulation, with the speeds that the seed determines.
 
 use super::{HostGroup, Platform};
-use crate::kernel::{Purpose, RandomStream};
+use crate::kernel::{Distribution, Purpose, RandomStream};
 
 /// Number of a host. Hosts are numbered over all groups, in the order of the file.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -25,7 +25,7 @@ pub struct Hosts {
     rank: Vec<u32>,
 }
 
-/// Minimum speed. A slower host would make no progress.
+/// Minimum of a random speed, and of a speed of 0. A slower host would make no progress.
 const SPEED_MIN: f64 = 1e-3;
 
 impl Hosts {
@@ -36,7 +36,10 @@ impl Hosts {
         for (index, kind) in platform.groups.iter().enumerate() {
             for _ in 0..kind.count {
                 let mut rng = RandomStream::new(seed, Purpose::Speed, speed.len() as u64);
-                speed.push(kind.speed.sample(&mut rng).max(SPEED_MIN));
+                speed.push(match kind.speed {
+                    Distribution::Constant(speed) if speed > 0.0 => speed,
+                    other => other.sample(&mut rng).max(SPEED_MIN),
+                });
                 group.push(index as u16);
             }
         }

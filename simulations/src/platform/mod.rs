@@ -8,15 +8,24 @@ mod churn;
 mod hosts;
 mod link;
 mod machine;
+mod outages;
+mod profile;
 mod read;
+mod simgrid;
 
 pub(crate) use churn::{Availability, OutageKind};
 pub use churn::{Churn, OutageTrace};
 pub use hosts::{HostId, Hosts};
 pub use link::Link;
 pub use machine::{CpuCosts, SharedMachine};
+pub use profile::Profile;
+pub use simgrid::SimGrid;
+pub(crate) use simgrid::{RoutedLink, Routes, Tcp};
 
 use crate::kernel::{Distribution, SimDuration};
+
+/// Floating-point operations per second of a core of speed 1.
+pub const UNIT_FLOPS: f64 = 1e9;
 
 /// Contents of a scenario's `[platform]`.
 #[derive(Clone, Debug)]
@@ -31,6 +40,8 @@ pub struct Platform {
     pub control_latency: SimDuration,
     /// Time from the start of a host's outage until others detect it.
     pub detection_delay: SimDuration,
+    /// Routes and speed profiles of a platform file, and the model of TCP.
+    pub simgrid: SimGrid,
 }
 
 /// Group of equal hosts.
@@ -71,6 +82,29 @@ pub struct HostGroup {
     pub liars: Option<Liars>,
     /// Limits of hosts that run only when a burst starts them.
     pub burst: Option<OnDemand>,
+}
+
+impl HostGroup {
+    /// Creates a group with the defaults of a scenario.
+    fn named(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            count: 1,
+            cores: 1,
+            speed: Distribution::Constant(1.0),
+            memory: u64::MAX,
+            cache: CacheState::Cold,
+            start: Distribution::Constant(0.0),
+            access: None,
+            uplink: None,
+            churn: None,
+            owner: None,
+            stragglers: None,
+            machine: None,
+            liars: None,
+            burst: None,
+        }
+    }
 }
 
 /// Hosts that start without objects when `mesh burst` asks for them.

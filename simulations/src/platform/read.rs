@@ -1,36 +1,40 @@
 //! Reads `[platform]` of a scenario.
 
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 
 use super::{
-    CacheState, Churn, CpuCosts, HostGroup, Liars, Lie, Link, OnDemand, OutageTrace, Platform,
-    SharedMachine, Stragglers,
+    CacheState, Churn, CpuCosts, HostGroup, Liars, Lie, Link, OnDemand, Platform, SharedMachine,
+    SimGrid, Stragglers, Tcp, outages, simgrid,
 };
 use crate::config::{ConfigError, Section, Unit};
-use crate::input::{read_columns, read_first_columns, read_text};
-use crate::kernel::{Distribution, SimDuration, SimTime};
-use crate::limits::{CORES_MAX, HOSTS_MAX, INPUT_BYTES_MAX};
+use crate::input::{SECONDS_MAX, read_text};
+use crate::kernel::{Distribution, SimDuration};
+use crate::limits::{CORES_MAX, GROUPS_MAX, HOSTS_MAX, INPUT_BYTES_MAX};
 
 const POSITIVE: std::ops::RangeInclusive<f64> = f64::MIN_POSITIVE..=f64::MAX;
-/// Accepted times, in seconds. Times beyond 30 years are mistakes.
-const SECONDS: std::ops::RangeInclusive<f64> = 0.0..=1e9;
+/// Accepted times, in seconds.
+const SECONDS: std::ops::RangeInclusive<f64> = 0.0..=SECONDS_MAX;
 
 impl Platform {
     /// Reads `[platform]`.
     pub fn read(section: &Section<'_>) -> Result<Self, ConfigError> {
         let tables = section.sections("machines")?;
         let machines = tables.iter().map(read_machine).collect::<Result<Vec<_>, _>>()?;
-        let tables = section.sections("hosts")?;
-        let groups = tables.iter().map(|table| read_group(table, &machines));
-        let groups = groups.collect::<Result<Vec<_>, _>>()?;
+        let (groups, simgrid) = match read_file(section, &machines)? {
+            Some(found) => found,
+            None => {
+                let tables = section.sections("hosts")?;
+                let groups =
+                    tables.iter().map(|table| read_group(table, &machines, &HostGroup::named("")));
+                (groups.collect::<Result<_, _>>()?, SimGrid::default())
+            }
+        };
         let hosts: u64 = groups.iter().map(|group| u64::from(group.count)).sum();
-        if groups.is_empty() || groups.len() > 1_000 {
+        if groups.is_empty() || groups.len() > GROUPS_MAX {
             return Err(section.wrong(
                 "hosts",
                 format!("{} groups", groups.len()),
-                "1 to 1000 [[platform.hosts]]",
+                format!("1 to {GROUPS_MAX} [[platform.hosts]], or the key file"),
             ));
         }
         if hosts > HOSTS_MAX {
@@ -47,10 +51,45 @@ impl Platform {
             backbone: read_link(section, "backbone")?,
             control_latency: span("control", 0.0)?,
             detection_delay: span("detection", 2.0)?,
+            simgrid: SimGrid { tcp: Tcp::read(section)?, ..simgrid },
         };
         section.finish()?;
         Ok(platform)
     }
+}
+
+/// Reads the platform file, if there is one. Each `[[platform.hosts]]` then adds settings to one of
+/// its groups.
+fn read_file(
+    section: &Section<'_>,
+    machines: &[SharedMachine],
+) -> Result<Option<(Vec<HostGroup>, SimGrid)>, ConfigError> {
+    let found = section.load("file", "a SimGrid platform in XML", |path, notes| {
+        let directory = path.parent().unwrap_or(Path::new(""));
+        let open = |name: &str| read_text(&directory.join(name), INPUT_BYTES_MAX);
+        simgrid::parse(&read_text(path, INPUT_BYTES_MAX)?, &open, notes)
+    })?;
+    let Some((mut groups, simgrid)) = found else { return Ok(None) };
+    let refuse = |table: &Section<'_>, keys: &[&'static str]| match keys
+        .iter()
+        .find(|key| table.has(key))
+    {
+        Some(key) => {
+            Err(table.wrong(key, "the platform file determines this", "only without platform.file"))
+        }
+        None => Ok(()),
+    };
+    refuse(section, &["backbone"])?;
+    for table in section.sections("hosts")? {
+        refuse(&table, &["count", "access", "uplink"])?;
+        let allowed = "the id of a <host> or <cluster> of the platform file";
+        let name = table.need("name", table.text("name")?, allowed)?;
+        let group = groups.iter_mut().find(|group| group.name == name);
+        let group =
+            group.ok_or_else(|| table.wrong("name", format!("no group {name:?}"), allowed))?;
+        *group = read_group(&table, machines, group)?;
+    }
+    Ok(Some((groups, simgrid)))
 }
 
 fn read_machine(section: &Section<'_>) -> Result<SharedMachine, ConfigError> {
@@ -74,21 +113,30 @@ fn read_machine(section: &Section<'_>) -> Result<SharedMachine, ConfigError> {
     Ok(machine)
 }
 
-fn read_group(section: &Section<'_>, machines: &[SharedMachine]) -> Result<HostGroup, ConfigError> {
+/// Reads a group. Its size, speed and outages default to those of `base`.
+fn read_group(
+    section: &Section<'_>,
+    machines: &[SharedMachine],
+    base: &HostGroup,
+) -> Result<HostGroup, ConfigError> {
     let name = section.text("name")?;
     let caches =
         [("cold", CacheState::Cold), ("common", CacheState::Common), ("warm", CacheState::Warm)];
     let group = HostGroup {
         name: section.need("name", name, "the name of the group")?.to_owned(),
-        count: section.integer("count", 1..=HOSTS_MAX)?.unwrap_or(1) as u32,
-        cores: section.integer("cores", 1..=CORES_MAX)?.unwrap_or(1) as u32,
-        speed: section.distribution("speed", Unit::Plain)?.unwrap_or(Distribution::Constant(1.0)),
+        count: section.integer("count", 1..=HOSTS_MAX)?.map_or(base.count, |count| count as u32),
+        cores: section.integer("cores", 1..=CORES_MAX)?.map_or(base.cores, |cores| cores as u32),
+        speed: section.distribution("speed", Unit::Plain)?.unwrap_or(base.speed),
         memory: section.number("memory", Unit::Bytes, POSITIVE)?.map_or(u64::MAX, |b| b as u64),
         cache: section.choice("cache", &caches)?.unwrap_or(CacheState::Cold),
         start: section.distribution("start", Unit::Seconds)?.unwrap_or(Distribution::Constant(0.0)),
         access: read_link(section, "access")?,
         uplink: read_link(section, "uplink")?,
-        churn: section.section("churn")?.map(|it| read_churn(&it, ["up", "down"])).transpose()?,
+        churn: section
+            .section("churn")?
+            .map(|it| read_churn(&it, ["up", "down"]))
+            .transpose()?
+            .or_else(|| base.churn.clone()),
         owner: section.section("owner")?.map(|it| read_churn(&it, ["idle", "busy"])).transpose()?,
         stragglers: section.section("stragglers")?.map(|s| read_stragglers(&s)).transpose()?,
         machine: section
@@ -167,12 +215,11 @@ fn read_churn(
     section: &Section<'_>,
     [there, away]: [&'static str; 2],
 ) -> Result<Churn, ConfigError> {
-    let churn = if let Some(path) = section.file("trace")? {
-        let outages = read_outages(&path).map_err(|problem| {
-            let form = "a CSV file with the columns node, gone_s, back_s";
-            section.wrong("trace", format!("{}: {problem}", path.display()), form)
-        })?;
-        Churn::Trace(Arc::new(outages))
+    let form = "a CSV file with the columns node, gone_s, back_s; or a state profile of SimGrid";
+    let read =
+        |path: &Path, notes: &mut _| outages::parse(&read_text(path, INPUT_BYTES_MAX)?, notes);
+    let churn = if let Some(recorded) = section.load("trace", form, read)? {
+        recorded
     } else {
         let up = section.distribution(there, Unit::Seconds)?;
         let down = section.distribution(away, Unit::Seconds)?;
@@ -191,31 +238,4 @@ fn read_churn(
     };
     section.finish()?;
     Ok(churn)
-}
-
-/// Reads recorded outages: rows of (node, gone_s, back_s). Nodes may have any names, and the rows
-/// of a node any order.
-fn read_outages(path: &Path) -> Result<OutageTrace, String> {
-    let text = read_text(path, INPUT_BYTES_MAX)?;
-    let names = ["node", "gone_s", "back_s"];
-    let rows: Vec<(String, f64, f64)> =
-        read_columns(&text, &names).unwrap_or_else(|| read_first_columns(&text, &names))?;
-    let mut nodes: BTreeMap<String, Vec<(SimTime, SimTime)>> = BTreeMap::new();
-    for (node, gone, back) in rows {
-        if !(0.0 <= gone && gone < back && back <= *SECONDS.end()) {
-            return Err(format!("node {node}: outage from {gone} s to {back} s"));
-        }
-        let at = |seconds| SimTime::ZERO + SimDuration::from_seconds(seconds);
-        nodes.entry(node).or_default().push((at(gone), at(back)));
-    }
-    for (node, absences) in &mut nodes {
-        absences.sort_unstable();
-        if absences.windows(2).any(|pair| pair[1].0 < pair[0].1) {
-            return Err(format!("node {node}: outages overlap"));
-        }
-    }
-    if nodes.is_empty() {
-        return Err("no rows".to_owned());
-    }
-    Ok(OutageTrace { nodes: nodes.into_values().collect() })
 }

@@ -1,7 +1,7 @@
 //! Estimates of run times that policies use.
 
 use crate::kernel::{Distribution, Purpose, RandomStream};
-use crate::workload::Graph;
+use crate::workload::{Graph, Task, TaskId};
 
 /// Accuracy of estimates.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -15,6 +15,8 @@ pub enum Estimates {
     ClassMean,
     /// One second for every task.
     Blind,
+    /// The time that the user of a batch job requested, or else the true run time.
+    Requested,
 }
 
 impl Estimates {
@@ -42,6 +44,11 @@ impl Estimates {
                 tasks.iter().map(|task| mean(task.class)).collect()
             }
             Self::Blind => vec![1.0; tasks.len()],
+            Self::Requested => {
+                let requested =
+                    |(at, task): (u32, &Task)| graph.requested_s(TaskId(at)).unwrap_or(task.work_s);
+                (0..).zip(tasks).map(requested).collect()
+            }
         }
     }
 }

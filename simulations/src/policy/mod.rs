@@ -16,14 +16,16 @@
 //! | `delay` | first job first; a job without a local task waits (Zaharia et al., 2010) | host that has the input bytes; after `wait` the fastest host with an idle core |
 //! | `stealing` | newest task of the own queue, oldest task of a victim's (Blumofe and Leiserson, 1999) | host that `push` selects, or an idle host that steals the task |
 //! | `power-of-two` | reservations in the order in which they were drawn (Sparrow: Ousterhout et al., 2013) | first of `probes` random hosts with an idle core |
+//! | `fcfs`, `easy` | first ready first, strictly or with backfilling (Lifka, 1995) | fastest hosts with idle cores |
 //!
 //! [`external`] delegates decisions to a program in any language.
 //!
 //! With `ahead`, hosts accept leases beyond their cores. All policies lease to idle cores first;
-//! `stealing` and `power-of-two` lease to no others.
+//! `stealing`, `power-of-two`, `fcfs` and `easy` lease to no others.
 //!
 //! To add a policy, implement [`Policy`]; `examples/policy.rs` does so in under 60 lines.
 
+mod backfill;
 pub mod batch;
 mod cost_table;
 mod delay;

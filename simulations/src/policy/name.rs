@@ -5,6 +5,7 @@ use std::time::Duration;
 use mesh_protocol::sched::placement::PlacementName;
 
 use super::Policy;
+use super::backfill::Queue;
 use super::batch::{Batch, Rule};
 use super::delay::Delay;
 use super::external::{External, Invocation};
@@ -47,6 +48,10 @@ pub enum PolicyName {
     Stealing(Push),
     /// First of this many random hosts with an idle core.
     PowerOfTwo(u32),
+    /// First ready first, and no task overtakes another.
+    Fcfs,
+    /// First ready first, but tasks that do not delay the first one overtake it.
+    Easy,
 }
 
 /// Keys that belong to one policy, with its name.
@@ -69,7 +74,7 @@ const TIMEOUT_MAX_S: f64 = 86_400.0;
 
 impl PolicyName {
     /// All policies by their names in scenarios, with their default settings.
-    pub const ALL: [(&'static str, Self); 14] = [
+    pub const ALL: [(&'static str, Self); 16] = [
         (PlacementName::Fifo.name(), Self::Fifo),
         (PlacementName::Lifo.name(), Self::Lifo),
         (PlacementName::Random.name(), Self::Random),
@@ -84,6 +89,8 @@ impl PolicyName {
         ("delay", Self::Delay(SimDuration::from_ns(3_000_000_000))),
         ("stealing", Self::Stealing(Push::Origin)),
         ("power-of-two", Self::PowerOfTwo(2)),
+        ("fcfs", Self::Fcfs),
+        ("easy", Self::Easy),
     ];
 
     /// Creates the policy.
@@ -105,6 +112,8 @@ impl PolicyName {
             Self::Delay(wait) => Box::new(Delay::new(wait)),
             Self::Stealing(push) => Box::new(Stealing::new(push)),
             Self::PowerOfTwo(probes) => Box::new(PowerOfTwo::new(probes)),
+            Self::Fcfs => Box::new(Queue::new(false)),
+            Self::Easy => Box::new(Queue::new(true)),
         }
     }
 

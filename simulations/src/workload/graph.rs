@@ -1,6 +1,6 @@
 //! Graph of a simulation: tasks, the objects that connect them, and the jobs to which they belong.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use crate::kernel::SimTime;
@@ -42,7 +42,7 @@ impl JobId {
 /// Task.
 #[derive(Clone, Debug)]
 pub struct Task {
-    /// Seconds of work on one core of speed 1.
+    /// Seconds that it takes on [its cores](Graph::cores) at speed 1.
     pub work_s: f64,
     /// Memory while it runs, in bytes.
     pub memory: u64,
@@ -98,6 +98,22 @@ pub struct Graph {
     consumers: Lists<TaskId>,
     /// Tasks that the completion of each task reveals.
     reveals: Lists<TaskId>,
+    /// Names and demands of the first tasks. Generated workloads have none, which saves memory.
+    names: Vec<Box<str>>,
+    demands: Vec<Demand>,
+    is_batch: bool,
+}
+
+/// Resources that a task of a file asks for.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) struct Demand {
+    pub(super) cores: u32,
+    /// Run time that its user declared, in seconds.
+    pub(super) requested_s: Option<f64>,
+}
+
+impl Demand {
+    const USUAL: Self = Self { cores: 1, requested_s: None };
 }
 
 /// Lists that are stored one after the other in a single vector.
@@ -142,6 +158,32 @@ impl Graph {
     /// Returns a task.
     pub fn task(&self, id: TaskId) -> &Task {
         &self.tasks[id.index()]
+    }
+
+    /// Returns the id that a task has in its file; empty for generated tasks.
+    pub fn name(&self, task: TaskId) -> &str {
+        self.names.get(task.index()).map_or("", |name| name)
+    }
+
+    /// Returns the number of cores that a task occupies.
+    pub fn cores(&self, task: TaskId) -> u32 {
+        self.demands.get(task.index()).map_or(1, |demand| demand.cores)
+    }
+
+    /// Returns the seconds of a task, times its cores.
+    pub fn core_s(&self, task: TaskId) -> f64 {
+        self.task(task).work_s * f64::from(self.cores(task))
+    }
+
+    /// Returns the run time that the user of a batch job declared, in seconds.
+    pub fn requested_s(&self, task: TaskId) -> Option<f64> {
+        self.demands.get(task.index())?.requested_s
+    }
+
+    /// Returns whether the tasks are batch jobs, whose cores may be on several hosts. Their users
+    /// have no host.
+    pub fn is_batch(&self) -> bool {
+        self.is_batch
     }
 
     /// Returns all objects.
@@ -277,8 +319,13 @@ impl Builder {
             lists.starts.push(0);
         }
         let from = lists.items.len();
+        // A search of the list would take minutes for a task that joins a million others.
+        let mut seen = (inputs.len() > 32).then(BTreeSet::new);
         for &input in inputs {
-            if !lists.items[from..].contains(&input) {
+            if seen
+                .as_mut()
+                .map_or_else(|| !lists.items[from..].contains(&input), |seen| seen.insert(input))
+            {
                 lists.items.push(input);
             }
         }
@@ -297,6 +344,27 @@ impl Builder {
             job.tasks.end = id.0 + 1;
         }
         id
+    }
+
+    /// Names the latest task.
+    pub fn name(&mut self, task: TaskId, name: &str) {
+        if !self.overflow {
+            self.graph.names.resize(task.index(), Box::default());
+            self.graph.names.push(name.into());
+        }
+    }
+
+    /// Sets the demand of the latest task.
+    pub(super) fn demand(&mut self, task: TaskId, demand: Demand) {
+        if !self.overflow && demand != Demand::USUAL {
+            self.graph.demands.resize(task.index(), Demand::USUAL);
+            self.graph.demands.push(demand);
+        }
+    }
+
+    /// Marks all tasks as batch jobs.
+    pub(super) fn mark_batch(&mut self) {
+        self.graph.is_batch = true;
     }
 
     /// Returns the first output of a task.

@@ -4,16 +4,17 @@
 //! consists of one job, or of many that arrive over time ([`Arrivals`]). Data are content-addressed
 //! objects: a host fetches the common input of two tasks once.
 //!
-//! Not modelled: tasks that use several cores; outputs that are thunks of unknown shape (the tasks
-//! that a task reveals are drawn when the graph is built, although no policy sees them earlier);
-//! and failures of programs.
+//! Not modelled: outputs that are thunks of unknown shape (the tasks that a task reveals are drawn
+//! when the graph is built, although no policy sees them earlier), and failures of programs.
 
 mod arrivals;
+mod fit;
 mod generate;
 mod graph;
+mod jobs;
 mod recording;
 mod trace;
-mod wfformat;
+mod workflow;
 
 use crate::config::{ConfigError, Section};
 use crate::kernel::{Purpose, RandomStream};
@@ -22,9 +23,11 @@ pub use arrivals::Arrivals;
 pub use graph::{Builder, Graph, Job, JobId, Object, ObjectId, ObjectOrigin, Spec, Task, TaskId};
 pub use recording::Recording;
 pub use trace::{RecordedBuild, Trace};
-pub use wfformat::Workflow;
+pub use workflow::Workflow;
 
 use generate::{Bag, Fan, Fibonacci, Make, Video};
+use graph::Demand;
+use jobs::Jobs;
 
 /// Contents of a scenario's `[workload]`.
 #[derive(Debug)]
@@ -43,6 +46,7 @@ enum Kind {
     Recording(Recording),
     Trace(Trace),
     Workflow(Workflow),
+    Jobs(Jobs),
 }
 
 /// The workload exceeds the limits on tasks or objects.
@@ -64,9 +68,10 @@ enum Name {
     Recording,
     Trace,
     Workflow,
+    Jobs,
 }
 
-const NAMES: [(&str, Name); 8] = [
+const NAMES: [(&str, Name); 9] = [
     ("bag", Name::Bag),
     ("fan", Name::Fan),
     ("fibonacci", Name::Fibonacci),
@@ -75,6 +80,7 @@ const NAMES: [(&str, Name); 8] = [
     ("recording", Name::Recording),
     ("trace", Name::Trace),
     ("workflow", Name::Workflow),
+    ("jobs", Name::Jobs),
 ];
 
 impl Workload {
@@ -91,6 +97,7 @@ impl Workload {
             Name::Recording => Kind::Recording(Recording::read(section)?),
             Name::Trace => Kind::Trace(Trace::read(section)?),
             Name::Workflow => Kind::Workflow(Workflow::read(section)?),
+            Name::Jobs => Kind::Jobs(Jobs::read(section)?),
         };
         let arrivals = Arrivals::read(section)?;
         section.finish()?;
@@ -99,12 +106,23 @@ impl Workload {
 
     /// Builds the graph for a seed.
     pub fn build(&self, seed: u64) -> Result<Graph, TooLarge> {
+        let tasks = match &self.kind {
+            Kind::Bag(bag) => bag.len(),
+            Kind::Workflow(workflow) => workflow.len(),
+            _ => 1,
+        };
+        // The builder would notice this only after it has filled gigabytes.
+        if tasks.saturating_mul(self.arrivals.count as usize) > crate::limits::TASKS_MAX {
+            return Err(TooLarge);
+        }
         let mut builder = Builder::default();
         for (n, (arrival, user)) in self.arrivals.draw(seed).into_iter().enumerate() {
             if builder.is_full() {
                 return Err(TooLarge);
             }
-            builder.job(arrival, user);
+            if !self.is_batch() {
+                builder.job(arrival, user);
+            }
             let mut rng = RandomStream::new(seed, Purpose::Workload, n as u64);
             match &self.kind {
                 Kind::Bag(bag) => bag.generate(&mut builder, &mut rng),
@@ -115,6 +133,7 @@ impl Workload {
                 Kind::Recording(recording) => recording.generate(&mut builder, &mut rng),
                 Kind::Trace(trace) => trace.generate(&mut builder),
                 Kind::Workflow(workflow) => workflow.generate(&mut builder),
+                Kind::Jobs(jobs) => jobs.generate(&mut builder),
             }
         }
         builder.finish().ok_or(TooLarge)
@@ -234,6 +253,8 @@ mod tests {
             OLD.replace("VERSION", version).replace("RUNTIME", runtime).replace("SIZE", size)
         };
         let texts = [
+            old("1.0", "runtime", "size").replace("tasks", "jobs"),
+            old("1.2", "runtime", "size").replace("tasks", "jobs"),
             old("1.3", "runtime", "size"),
             old("1.4", "runtimeInSeconds", "sizeInBytes"),
             NEW.replace("VERSION", "1.5"),
@@ -262,7 +283,7 @@ mod tests {
     #[test]
     fn invalid_workflows_are_rejected() {
         let error = |text: String| Workflow::parse(&text).unwrap_err();
-        assert!(error(NEW.replace("VERSION", "2.0")).contains("supported: 1.3 to 1.6"));
+        assert!(error(NEW.replace("VERSION", "2.0")).contains("supported: 1.0 to 1.6"));
         let known = NEW.replace("VERSION", "1.5");
         assert!(error(known.replace("[\"a_1\"]", "[\"c_3\"]")).contains("cycle"));
         assert!(error(known.replace("[\"a_1\"]", "[\"z\"]")).contains("unknown parent"));

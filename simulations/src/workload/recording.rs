@@ -19,7 +19,7 @@ use serde::Deserialize;
 use super::generate::{bytes, distribution_or};
 use super::{Builder, ObjectId, Spec};
 use crate::config::{ConfigError, Section, Unit};
-use crate::input::{read_columns, read_text};
+use crate::input::{Notes, read_columns, read_text};
 use crate::kernel::{Distribution, RandomStream};
 use crate::limits::INPUT_BYTES_MAX;
 
@@ -54,16 +54,15 @@ const OBJECTS: Distribution = Distribution::LogNormal { mean: 123e3, cv: 0.98 };
 
 impl Recording {
     pub(super) fn read(section: &Section<'_>) -> Result<Self, ConfigError> {
-        let calls = match section.file("file")? {
-            Some(path) => Self::open(&path).map_err(|problem| {
-                let form = "a CSV file with the columns kind, source, output, cpu_s, max_rss_kib";
-                section.wrong("file", format!("{}: {problem}", path.display()), form)
-            })?,
+        let form = "a CSV file with the columns kind, source, output, cpu_s, max_rss_kib";
+        let calls = match section.load("file", form, Self::open)? {
+            Some(calls) => calls,
             None => {
                 let text = section.choice("build", &BUILTIN)?;
                 let names = BUILTIN.map(|(name, _)| name).join(", ");
                 let text = section.need("build", text, &format!("{names}; or the key file"))?;
-                parse(text).map_err(|problem| section.wrong("build", problem, ""))?
+                parse(text, &mut Notes::default())
+                    .map_err(|problem| section.wrong("build", problem, ""))?
             }
         };
         let toolchain = section.number("toolchain", Unit::Bytes, 0.0..=f64::MAX)?;
@@ -76,8 +75,8 @@ impl Recording {
         })
     }
 
-    fn open(path: &Path) -> Result<Vec<Call>, String> {
-        parse(&read_text(path, INPUT_BYTES_MAX)?)
+    fn open(path: &Path, notes: &mut Notes) -> Result<Vec<Call>, String> {
+        parse(&read_text(path, INPUT_BYTES_MAX)?, notes)
     }
 
     pub(super) fn generate(&self, builder: &mut Builder, rng: &mut RandomStream) {
@@ -178,10 +177,10 @@ fn sharers(calls: &[Call]) -> usize {
     run.filter(|call| call.kind == "ar").count()
 }
 
-fn parse(text: &str) -> Result<Vec<Call>, String> {
+fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Call>, String> {
     // In the order of the fields.
     let names = ["kind", "source", "output", "cpu_s", "max_rss_kib"];
-    let calls: Vec<Call> = read_columns(text, &names).ok_or("no header has all columns")??;
+    let calls: Vec<Call> = read_columns(text, (&names, 3), notes)?;
     if let Some(call) = calls.iter().find(|call| !(0.0..=1e9).contains(&call.cpu_s)) {
         return Err(format!("{}: {} CPU seconds", call.source, call.cpu_s));
     }

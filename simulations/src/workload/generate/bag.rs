@@ -29,6 +29,11 @@ impl Bag {
         })
     }
 
+    /// Returns the number of tasks.
+    pub(in crate::workload) fn len(&self) -> usize {
+        self.tasks as usize
+    }
+
     pub(in crate::workload) fn generate(&self, builder: &mut Builder, rng: &mut RandomStream) {
         let common = (self.common > 0).then(|| builder.common("common", self.common));
         for _ in 0..self.tasks {

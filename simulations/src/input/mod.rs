@@ -1,0 +1,119 @@
+//! Text files that people give to the simulator.
+
+mod format;
+mod table;
+pub(crate) mod xml;
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::Read;
+use std::path::Path;
+
+use flate2::read::MultiGzDecoder;
+use mesh_protocol::typed::text;
+
+pub(crate) use format::Format;
+pub(crate) use table::{Table, read_columns};
+
+/// Maximum time in a file, in seconds. Times beyond 30 years are mistakes.
+pub(crate) const SECONDS_MAX: f64 = 1e9;
+
+/// Reads a text file of at most `bytes_max` bytes, which is a multiple of a mebibyte.
+pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
+    text::decode(&read_bytes(path, bytes_max)?).map_err(|e| e.to_string())
+}
+
+/// Reads a file like [`read_text`], but replaces bytes that are not UTF-8.
+pub(crate) fn read_lossy(path: &Path, bytes_max: u64) -> Result<String, String> {
+    let bytes = read_bytes(path, bytes_max)?;
+    Ok(String::from_utf8_lossy(&text::unmarked(&bytes).map_err(|e| e.to_string())?).into_owned())
+}
+
+/// Reads a file, and unpacks it if gzip packed it.
+fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
+    let too_large = || match bytes_max >> 30 {
+        0 => format!("larger than {} MiB", bytes_max >> 20),
+        gibibytes => format!("larger than {gibibytes} GiB"),
+    };
+    let read = |source: &mut dyn Read| {
+        let mut bytes = Vec::new();
+        match source.take(bytes_max + 1).read_to_end(&mut bytes) {
+            Ok(length) if length as u64 > bytes_max => Err(too_large()),
+            Ok(_) => Ok(bytes),
+            Err(error) => Err(error.to_string()),
+        }
+    };
+    let mut file = File::open(path).map_err(|e| e.to_string())?;
+    // A pipe has no length, so `read` checks the size again.
+    if file.metadata().map_err(|e| e.to_string())?.len() > bytes_max {
+        return Err(too_large());
+    }
+    let bytes = read(&mut file)?;
+    let packed: [(&[u8], &str); 4] = [
+        (b"PK\x03\x04", "a ZIP archive or a spreadsheet; unpack it, or save it as CSV"),
+        (b"\xfd7zXZ", "packed by xz; unpack it"),
+        (b"BZh91AY", "packed by bzip2; unpack it"),
+        (b"\x28\xb5\x2f\xfd", "packed by zstd; unpack it"),
+    ];
+    match packed.iter().find(|(magic, _)| bytes.starts_with(magic)) {
+        Some((_, problem)) => Err(format!("the file is {problem}")),
+        None if bytes.starts_with(b"\x1f\x8b") => read(&mut MultiGzDecoder::new(bytes.as_slice())),
+        None => Ok(bytes),
+    }
+}
+
+/// Parses a finite number from 0 to `max`. The error calls it `name`.
+pub(crate) fn number(name: &str, text: &str, max: f64) -> Result<f64, String> {
+    match text.trim().parse() {
+        Ok(number) if (0.0..=max).contains(&number) => Ok(number),
+        _ => Err(format!("{name} is {text:?}, not a number from 0 to {max:e}")),
+    }
+}
+
+/// Warnings about a file: what it contains and the simulation does not use as written.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    /// Each kind of event, with its first place and the number of places.
+    counted: Vec<(&'static str, String, usize)>,
+    ignored: BTreeSet<String>,
+    texts: Vec<String>,
+}
+
+/// Maximum number of ignored fields that a warning lists.
+const IGNORED_MAX: usize = 40;
+
+impl Notes {
+    /// Adds a warning.
+    pub(crate) fn add(&mut self, text: impl Into<String>) {
+        self.texts.push(text.into());
+    }
+
+    /// Counts one more place at which `what` applies. All places share one warning.
+    pub(crate) fn count(&mut self, what: &'static str, place: impl std::fmt::Display) {
+        match self.counted.iter_mut().find(|(known, ..)| *known == what) {
+            Some((.., count)) => *count += 1,
+            None => self.counted.push((what, place.to_string(), 1)),
+        }
+    }
+
+    /// Records a field that is not modelled.
+    pub(crate) fn ignore(&mut self, field: &str) {
+        if self.ignored.len() <= IGNORED_MAX && !self.ignored.contains(field) {
+            self.ignored.insert(field.to_owned());
+        }
+    }
+
+    /// Returns the warnings, one sentence each.
+    pub(crate) fn into_warnings(mut self) -> Vec<String> {
+        self.texts.extend(self.counted.into_iter().map(|(what, first, count)| match count - 1 {
+            0 => format!("{what} ({first})"),
+            more => format!("{what} ({first}, and {more} more)"),
+        }));
+        if !self.ignored.is_empty() {
+            let more = if self.ignored.len() > IGNORED_MAX { ", and others" } else { "" };
+            self.texts
+                .push(format!("not modelled: {}{more}", Vec::from_iter(self.ignored).join(", ")));
+        }
+        self.texts
+    }
+}

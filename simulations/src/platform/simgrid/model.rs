@@ -1,0 +1,120 @@
+//! Routes of a platform file, and models of TCP.
+
+use std::sync::Arc;
+
+use crate::config::{ConfigError, Section, Unit};
+use crate::platform::{Link, Profile};
+
+/// Parts of a platform that follow SimGrid's models.
+#[derive(Clone, Debug, Default)]
+pub struct SimGrid {
+    /// Routes of a platform file, which replace the links of the groups.
+    pub(crate) routes: Option<Arc<Routes>>,
+    /// Model of TCP; `None` for equal shares.
+    pub(crate) tcp: Option<Tcp>,
+    /// Share of their speed that the hosts of each group have over time; empty without a file.
+    pub(crate) speeds: Vec<Option<Arc<Profile>>>,
+}
+
+/// Links of a platform file, and those that a transfer between two hosts crosses. Each group is a
+/// site: a single host, or a cluster.
+#[derive(Debug)]
+pub(crate) struct Routes {
+    pub(crate) links: Vec<RoutedLink>,
+    pub(crate) sites: Vec<Site>,
+    /// Start in `hops` of the route for each ordered pair of sites, and the end of the last one.
+    pub(super) starts: Vec<u32>,
+    pub(super) hops: Vec<u32>,
+    /// Description of a pair of sites without a route. No data may move on such a platform.
+    pub(crate) missing: Option<String>,
+}
+
+/// Link in one direction, or in both if they share its bandwidth.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RoutedLink {
+    pub(crate) link: Link,
+    /// False if each transfer may use the whole bandwidth.
+    pub(crate) is_shared: bool,
+}
+
+/// Hosts that reach all others by the same routes. A single host has no links of its own.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Site {
+    pub(super) first_host: u32,
+    /// Links that the site's first host crosses to send, and to receive. Those of host n have
+    /// numbers that are larger by n.
+    pub(super) own: [Vec<u32>; 2],
+    pub(super) backbone: Option<u32>,
+}
+
+impl Routes {
+    /// Returns the links between two different hosts, each given as its site and its number.
+    pub(crate) fn between(
+        &self,
+        from: (usize, u32),
+        to: (usize, u32),
+    ) -> impl Iterator<Item = u32> {
+        let own = |(site, host): (usize, u32), way: usize| {
+            let site = &self.sites[site];
+            site.own[way].iter().map(move |link| link + host - site.first_host)
+        };
+        let pair = from.0 * self.sites.len() + to.0;
+        let hops = &self.hops[self.starts[pair] as usize..self.starts[pair + 1] as usize];
+        let second_backbone = self.sites[to.0].backbone.filter(|_| from.0 != to.0);
+        let out = own(from, 0).chain(self.sites[from.0].backbone);
+        out.chain(hops.iter().copied()).chain(second_backbone).chain(own(to, 1))
+    }
+}
+
+/// Flow model of TCP, in which a transfer's share of a link is inversely proportional to its
+/// latency.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Tcp {
+    /// Bytes in flight per round trip; infinite if unlimited.
+    pub(crate) window: f64,
+    /// Whether acknowledgements use bandwidth on the way back.
+    pub(crate) cross_traffic: bool,
+    pub(crate) latency_factor: f64,
+    pub(crate) bandwidth_factor: f64,
+    /// Bytes whose time on each link counts as latency when shares are computed.
+    pub(crate) queued_bytes: f64,
+}
+
+impl Tcp {
+    /// Model of Casanova and Marchal (2002), with the defaults of SimGrid.
+    const CM02: Self = Self {
+        window: 4_194_304.0,
+        cross_traffic: true,
+        latency_factor: 1.0,
+        bandwidth_factor: 1.0,
+        queued_bytes: 0.0,
+    };
+    /// SimGrid's default model, which corrects CM02 by measured factors.
+    const LV08: Self = Self {
+        latency_factor: 13.01,
+        bandwidth_factor: 0.97,
+        queued_bytes: 20_537.0,
+        ..Self::CM02
+    };
+
+    /// Reads the keys of `[platform]` that select the model.
+    pub(crate) fn read(section: &Section<'_>) -> Result<Option<Self>, ConfigError> {
+        let models = [("max-min", None), ("cm02", Some(Self::CM02)), ("lv08", Some(Self::LV08))];
+        let Some(model) = section.choice("network", &models)?.flatten() else {
+            return match ["window", "cross_traffic"].into_iter().find(|key| section.has(key)) {
+                Some(key) => Err(section.wrong(
+                    key,
+                    "without a model of TCP",
+                    "only with network = \"cm02\" or \"lv08\"",
+                )),
+                None => Ok(None),
+            };
+        };
+        let window = section.number("window", Unit::Bytes, 0.0..=f64::MAX)?.unwrap_or(model.window);
+        Ok(Some(Self {
+            window: if window > 0.0 { window } else { f64::INFINITY },
+            cross_traffic: section.bool("cross_traffic")?.unwrap_or(model.cross_traffic),
+            ..model
+        }))
+    }
+}

@@ -1,0 +1,238 @@
+//! Workflows in WfFormat, DAX or DOT.
+//!
+//! A task depends on its parents and on the makers of its files. A parent that makes none of the
+//! task's files is a dependency without data.
+
+mod dax;
+mod dot;
+mod wfformat;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+
+use super::{Builder, Demand, ObjectId, Spec};
+use crate::config::{ConfigError, Section, Unit};
+use crate::input::{Format, Notes, SECONDS_MAX, read_text};
+use crate::limits::{CORES_MAX, INPUT_BYTES_MAX};
+use crate::platform::{Platform, UNIT_FLOPS};
+
+/// Speed of the machine on which SimGrid assumes that the times of a DAX file were measured.
+const DAX_FLOPS: f64 = 4.2e9;
+/// Maximum size of a file of a workflow, in bytes. Sums of many such sizes fit into 64 bits.
+const FILE_BYTES_MAX: f64 = 1e15;
+
+/// Workload of `kind = "workflow"`: the tasks of a file, in topological order.
+#[derive(Debug)]
+pub struct Workflow {
+    /// Tasks, each with the positions of the parents that make none of its files.
+    steps: Vec<(Step, Vec<usize>)>,
+    format: Format,
+    /// Speed of the machine on which the times were measured, if it is not 1.
+    flops: Option<f64>,
+}
+
+/// Task of any format.
+#[derive(Debug, Default)]
+struct Step {
+    id: String,
+    class: String,
+    work_s: f64,
+    memory: Option<u64>,
+    cores: Option<u32>,
+    parents: Vec<String>,
+    /// Files by name, with their sizes in bytes.
+    inputs: Vec<(String, u64)>,
+    outputs: Vec<(String, u64)>,
+}
+
+impl Workflow {
+    pub(super) fn read(section: &Section<'_>) -> Result<Self, ConfigError> {
+        let allowed = "the path of a workflow in WfFormat, DAX or DOT";
+        let read = |path: &Path, notes: &mut _| {
+            Self::parse_noting(&read_text(path, INPUT_BYTES_MAX)?, notes)
+        };
+        let workflow = section.need("file", section.load("file", allowed, read)?, allowed)?;
+        let flops = section.number("flops", Unit::Plain, 1.0..=1e18)?;
+        if flops.is_some() && workflow.format == Format::Dot {
+            return Err(section.wrong(
+                "flops",
+                "a DOT graph has operations, not times",
+                "only with WfFormat or DAX",
+            ));
+        }
+        Ok(Self { flops, ..workflow })
+    }
+
+    /// Reads a file.
+    pub fn open(path: &Path) -> Result<Self, String> {
+        Self::parse(&read_text(path, INPUT_BYTES_MAX)?)
+    }
+
+    /// Parses a text.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        Self::parse_noting(text, &mut Notes::default())
+    }
+
+    fn parse_noting(text: &str, notes: &mut Notes) -> Result<Self, String> {
+        let format = Format::of(text);
+        let steps = match format {
+            Format::WfFormat => wfformat::parse(text, notes)?,
+            Format::Dax => dax::parse(text, notes)?,
+            Format::Dot => dot::parse(text, notes)?,
+            other => return Err(other.misplaced()),
+        };
+        if steps.is_empty() {
+            return Err("the workflow has no task".to_owned());
+        }
+        Ok(Self { steps: order(steps, notes)?, format, flops: None })
+    }
+
+    /// Adapts the tasks to a platform on which a task has at most `cores_max` cores.
+    pub(super) fn fit(&mut self, platform: &Platform, cores_max: u32, notes: &mut Notes) {
+        if platform.simgrid.routes.is_some() && self.flops.is_none() && self.format != Format::Dot {
+            let flops = if self.format == Format::Dax { DAX_FLOPS } else { UNIT_FLOPS };
+            notes.add(format!(
+                "run times count as measured at {flops:e} flop/s; flops sets another speed"
+            ));
+            self.flops = Some(flops);
+        }
+        let has_limits = platform.groups.iter().any(|group| group.memory < u64::MAX);
+        for (step, _) in &mut self.steps {
+            if has_limits && step.memory.is_none() {
+                notes.count("tasks whose memory is unknown fit on every host", &step.id);
+            }
+            let Some(cores) = step.cores.as_mut() else { continue };
+            let groups = platform.groups.iter().filter(|group| Some(group.memory) >= step.memory);
+            let most = groups.map(|group| group.cores.min(cores_max)).max().unwrap_or(1);
+            if *cores > most {
+                let what = match cores_max {
+                    1 => "the protocol gives each task one core, whatever its core count",
+                    _ => {
+                        "tasks with more cores than any host has take a whole host, for their recorded time"
+                    }
+                };
+                notes.count(what, &step.id);
+                *cores = most;
+            }
+        }
+    }
+
+    /// Returns whether a task uses several cores.
+    pub(super) fn has_wide_tasks(&self) -> bool {
+        self.steps.iter().any(|(step, _)| step.cores > Some(1))
+    }
+
+    /// Returns the number of tasks.
+    pub(super) fn len(&self) -> usize {
+        self.steps.len()
+    }
+
+    pub(super) fn generate(&self, builder: &mut Builder) {
+        let scale = self.flops.map_or(1.0, |flops| flops / UNIT_FLOPS);
+        let mut files: BTreeMap<&str, ObjectId> = BTreeMap::new();
+        let mut done: Vec<ObjectId> = Vec::with_capacity(self.steps.len());
+        for (step, parents) in &self.steps {
+            let mut inputs: Vec<ObjectId> = Vec::with_capacity(step.inputs.len());
+            for (name, bytes) in &step.inputs {
+                let known = files.entry(name.as_str());
+                inputs.push(*known.or_insert_with(|| builder.source(*bytes)));
+            }
+            inputs.extend(parents.iter().map(|&parent| done[parent]));
+            // The last output represents the completion of the task.
+            let sizes: Vec<u64> = step.outputs.iter().map(|(_, bytes)| *bytes).chain([0]).collect();
+            let memory = step.memory.unwrap_or(0);
+            let spec = Spec { class: &step.class, work_s: step.work_s * scale, memory };
+            let task = builder.task(spec, &inputs, &sizes);
+            builder.name(task, &step.id);
+            builder.demand(task, Demand { cores: step.cores.unwrap_or(1), requested_s: None });
+            let first = builder.output(task).0;
+            for (n, (name, _)) in step.outputs.iter().enumerate() {
+                files.insert(name, ObjectId(first + n as u32));
+            }
+            done.push(ObjectId(first + step.outputs.len() as u32));
+        }
+    }
+}
+
+/// Returns the class of a task: `mProject` for `mProject_00000004` and for `mProject_ID04`.
+fn class_of(name: &str) -> String {
+    let stem = name.trim_end_matches(|c: char| c.is_ascii_digit());
+    match stem.strip_suffix("_ID").unwrap_or(stem).trim_end_matches('_') {
+        "" => "task".to_owned(),
+        class => class.to_owned(),
+    }
+}
+
+/// Returns the cores that a recorded count occupies.
+fn whole_cores(count: f64) -> Result<u32, String> {
+    if !(0.0..=CORES_MAX as f64).contains(&count) {
+        return Err(format!("the core count is {count}, not a number up to {CORES_MAX}"));
+    }
+    Ok((count.ceil() as u32).max(1))
+}
+
+/// Returns the position of the task that makes each file: the first one that lists it.
+fn makers(steps: &[Step], notes: &mut Notes) -> BTreeMap<String, usize> {
+    let mut makers = BTreeMap::new();
+    for (at, step) in steps.iter().enumerate() {
+        for (file, _) in &step.outputs {
+            if *makers.entry(file.clone()).or_insert(at) != at {
+                notes.count("a file that several tasks make belongs to the first", file);
+            }
+        }
+    }
+    makers
+}
+
+/// Sorts tasks topologically by parents and files. Independent tasks keep their order.
+fn order(mut steps: Vec<Step>, notes: &mut Notes) -> Result<Vec<(Step, Vec<usize>)>, String> {
+    let mut index = BTreeMap::new();
+    for (at, step) in steps.iter().enumerate() {
+        if index.insert(step.id.clone(), at).is_some() {
+            return Err(format!("two tasks have the id {:?}", step.id));
+        }
+        if !(0.0..=SECONDS_MAX).contains(&step.work_s) {
+            return Err(format!("task {:?} takes {} s", step.id, step.work_s));
+        }
+    }
+    let makers = makers(&steps, notes);
+    let mut after: Vec<Vec<usize>> = vec![Vec::new(); steps.len()];
+    let (mut missing, mut bare_parents) = (Vec::new(), Vec::new());
+    for (at, step) in steps.iter_mut().enumerate() {
+        // A task does not read its own outputs.
+        step.inputs.retain(|(file, _)| makers.get(file) != Some(&at));
+        let mut listed = BTreeSet::new();
+        step.outputs
+            .retain(|(file, _)| makers.get(file) == Some(&at) && listed.insert(file.clone()));
+        let parents = std::mem::take(&mut step.parents).into_iter().map(|name| {
+            let unknown = || format!("task {:?} has the unknown parent {name:?}", step.id);
+            index.get(&name).copied().ok_or_else(unknown)
+        });
+        let parents = parents.collect::<Result<BTreeSet<usize>, String>>()?;
+        let by_file: BTreeSet<usize> =
+            step.inputs.iter().filter_map(|(file, _)| makers.get(file).copied()).collect();
+        parents.union(&by_file).for_each(|&parent| after[parent].push(at));
+        missing.push(parents.union(&by_file).count());
+        bare_parents.push(&parents - &by_file);
+    }
+    let mut ready: BTreeSet<usize> = (0..steps.len()).filter(|&at| missing[at] == 0).collect();
+    let mut places = vec![0; steps.len()];
+    let mut sorted = Vec::with_capacity(steps.len());
+    while let Some(at) = ready.pop_first() {
+        places[at] = sorted.len();
+        let parents = bare_parents[at].iter().map(|&parent| places[parent]).collect();
+        sorted.push((std::mem::take(&mut steps[at]), parents));
+        for &next in &after[at] {
+            missing[next] -= 1;
+            if missing[next] == 0 {
+                ready.insert(next);
+            }
+        }
+    }
+    match missing.iter().position(|&count| count > 0) {
+        Some(at) => {
+            Err(format!("the dependencies form a cycle, for which task {:?} waits", steps[at].id))
+        }
+        None => Ok(sorted),
+    }
+}
