@@ -233,7 +233,7 @@ fn logs_are_read_as_systems_write_them() {
 fn batsim_profiles_take_their_time() {
     let workload = |profile: &str| {
         format!(
-            r#"{{"nb_res": 4, "jobs": [{{"id": "j", "subtime": 0, "walltime": 9, "res": 4, "profile": "p"}}],
+            r#"{{"nb_res": 4, "jobs": [{{"id": "j", "subtime": 0, "walltime": 9, "res": 4.0, "profile": "p"}}],
                 "profiles": {{"p": {profile}, "q": {{"type": "delay", "delay": 2}}}}}}"#
         )
     };
@@ -267,11 +267,14 @@ fn outages_have_the_same_effect_in_every_form() {
         ",back_s,gone_s,node\n0,65.0,5.0,a\nTotal,65.0,5.0,a",
         "node,gone_s,back_s\na,20,65\na,5,30\na,70,70\na,6,7",
         "0 1\n5 0\n65 1",
+        "0 1\r5 0\r65 1\r",
     ] {
         assert_eq!(makespan(&read(input, &OUTAGES).unwrap()), 75.0, "{input}");
     }
     let scenario = read("node,gone_s,back_s,cause\na,5,,fire\na,2,2,\na,6,7,", &OUTAGES).unwrap();
     assert_warns(&scenario, &["last for ever", "without length", "overlap", "column cause"]);
+    let scenario = read("node,gone_s,back_s\na,5,6\nA.,7,8", &OUTAGES).unwrap();
+    assert_warns(&scenario, &["similar names", "only 1 of the 2 nodes"]);
     assert_refused(
         &OUTAGES,
         &[

@@ -20,7 +20,6 @@ import sys
 import tempfile
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
 from xml.etree import ElementTree
 
 PLAIN = ["--cfg=network/TCP-gamma:0", "--cfg=network/crosstraffic:0"]
@@ -129,7 +128,8 @@ def topological(tasks: dict[str, Task]) -> list[str]:
 def simgrid_makespan(platform: Path, graph: Path, network: str) -> float:
     import simgrid  # type: ignore[import-not-found]
 
-    precision = ["--cfg=surf/precision:1e-12", "--cfg=maxmin/precision:1e-12"]
+    # With a finer precision, the solver of SimGrid can crash.
+    precision = ["--cfg=surf/precision:1e-12", "--cfg=maxmin/precision:1e-9"]
     engine = simgrid.Engine(["compare", "--log=root.thresh:error", *precision, *NETWORKS[network][1]])
     engine.load_platform(str(platform))
     hosts = [engine.host_by_name(name) for name in host_names(platform)]
@@ -141,30 +141,30 @@ def simgrid_makespan(platform: Path, graph: Path, network: str) -> float:
     order = topological(tasks)
     places = {name: hosts[n % len(hosts)] for n, name in enumerate(order)}
     done = {name: simgrid.Semaphore(0) for name in tasks}
+    cores = {host.name: simgrid.Semaphore(host.core_count) for host in hosts}
     widest = max(host.core_count for host in hosts)
+    turns = [simgrid.Semaphore(int(n < len(hosts))) for n in range(len(order) + len(hosts))]
 
-    def execute(name: str, cores: Any) -> None:
-        task, host = tasks[name], places[name]
-        made = [(places[makers[file]], sizes[file]) for file in task.inputs if file in makers]
-        remote = [(source, int(size)) for source, size in made if source.name != host.name and size > 0]
-        simgrid.Comm.wait_all([simgrid.Comm.sendto_async(source, host, size) for source, size in remote])
+    def execute(n: int) -> None:
+        task, host = tasks[order[n]], places[order[n]]
+        turns[n].acquire()
+        for parent in task.parents:
+            done[parent].acquire()
+            done[parent].release()
+        for _ in range(min(task.cores, widest)):
+            cores[host.name].acquire()
+        turns[n + len(hosts)].release()
+        made = [(places[makers[file]], int(sizes[file])) for file in task.inputs if file in makers]
+        remote = [(source, size) for source, size in made if source.name != host.name and size > 0]
+        for transfer in [simgrid.Comm.sendto_async(source, host, size) for source, size in remote]:
+            transfer.wait()
         simgrid.this_actor.execute(task.flops)
         for _ in range(min(task.cores, widest)):
-            cores.release()
-        done[name].release()
+            cores[host.name].release()
+        done[order[n]].release()
 
-    def dispatch(names: list[str], cores: Any) -> None:
-        for name in names:
-            for parent in tasks[name].parents:
-                done[parent].acquire()
-                done[parent].release()
-            for _ in range(min(tasks[name].cores, widest)):
-                cores.acquire()
-            simgrid.Actor.create(name, places[name], execute, name, cores)
-
-    for n, host in enumerate(hosts[: len(order)]):
-        cores = simgrid.Semaphore(host.core_count)
-        simgrid.Actor.create(host.name, host, dispatch, order[n :: len(hosts)], cores)
+    for n, name in enumerate(order):
+        simgrid.Actor.create(name, places[name], execute, n)
     engine.run()
     return float(simgrid.Engine.clock)
 

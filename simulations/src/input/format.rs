@@ -19,12 +19,13 @@ impl Format {
     /// Recognises the format. Its reader may still find the text invalid.
     pub(crate) fn of(text: &str) -> Self {
         let text = text.trim_start();
-        let is_comment = |line: &&str| line.is_empty() || line.starts_with(['#', ';']);
+        let is_comment =
+            |line: &&str| line.is_empty() || line.starts_with(['#', ';']) || line.starts_with("//");
         let line = text.lines().map(str::trim).find(|line| !is_comment(line)).unwrap_or("");
         let begins =
             |word: &str| line.get(..word.len()).is_some_and(|it| it.eq_ignore_ascii_case(word));
         let numbers = line.split_whitespace().take_while(|word| word.parse::<f64>().is_ok());
-        match text.chars().next() {
+        match line.chars().next() {
             Some('<') if text.contains("<adag") || text.contains(":adag") => Self::Dax,
             Some('<') if text.contains("<platform") => Self::SimGrid,
             Some('<') => Self::OtherXml,
@@ -33,7 +34,7 @@ impl Format {
                 Self::Batsim
             }
             Some('{') => Self::OtherJson,
-            _ if ["digraph", "strict", "graph ", "graph{", "//", "/*"].into_iter().any(begins) => {
+            _ if ["digraph", "strict", "graph ", "graph{", "/*"].into_iter().any(begins) => {
                 Self::Dot
             }
             _ if numbers.count() > 4 || text.starts_with("; ") => Self::Swf,

@@ -20,13 +20,19 @@ pub(crate) const SECONDS_MAX: f64 = 1e9;
 
 /// Reads a text file of at most `bytes_max` bytes, which is a multiple of a mebibyte.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
-    text::decode(&read_bytes(path, bytes_max)?).map_err(|e| e.to_string())
+    text::decode(&read_bytes(path, bytes_max)?).map(with_line_feeds).map_err(|e| e.to_string())
 }
 
 /// Reads a file like [`read_text`], but replaces bytes that are not UTF-8.
 pub(crate) fn read_lossy(path: &Path, bytes_max: u64) -> Result<String, String> {
     let bytes = read_bytes(path, bytes_max)?;
-    Ok(String::from_utf8_lossy(&text::unmarked(&bytes).map_err(|e| e.to_string())?).into_owned())
+    let bytes = text::unmarked(&bytes).map_err(|e| e.to_string())?;
+    Ok(with_line_feeds(String::from_utf8_lossy(&bytes).into_owned()))
+}
+
+/// Converts a text whose lines end in carriage returns alone.
+fn with_line_feeds(text: String) -> String {
+    if text.contains('\n') { text } else { text.replace('\r', "\n") }
 }
 
 /// Reads a file, and unpacks it if gzip packed it.

@@ -95,6 +95,16 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Churn, String> {
     if nodes.is_empty() {
         return Err("no rows".to_owned());
     }
+    let mut spellings = BTreeMap::new();
+    for name in nodes.keys() {
+        let plain = name.trim_matches(|c: char| !c.is_alphanumeric()).to_lowercase();
+        if let Some(other) = spellings.insert(plain, name) {
+            notes.count(
+                "similar names count as different nodes",
+                format_args!("{other:?} and {name:?}"),
+            );
+        }
+    }
     let nodes = nodes.into_values().map(|outages| merged(outages, notes)).collect();
     Ok(Churn::Trace(Arc::new(OutageTrace { nodes })))
 }

@@ -152,6 +152,17 @@ fn read_group(
         liars: section.section("liars")?.map(|liars| read_liars(&liars)).transpose()?,
         burst: section.section("burst")?.map(|burst| read_burst(&burst)).transpose()?,
     };
+    for (key, churn) in [("churn", &group.churn), ("owner", &group.owner)] {
+        if let Some(Churn::Trace(trace)) = churn
+            && let (nodes, hosts) = (trace.nodes.len(), group.count)
+            && nodes > hosts as usize
+        {
+            section.warn(
+                key,
+                format_args!("the hosts follow only {hosts} of the {nodes} nodes of the trace"),
+            );
+        }
+    }
     if group.burst.is_some() && group.churn.is_some() {
         return Err(section.wrong(
             "churn",

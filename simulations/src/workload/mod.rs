@@ -109,6 +109,7 @@ impl Workload {
         let tasks = match &self.kind {
             Kind::Bag(bag) => bag.len(),
             Kind::Workflow(workflow) => workflow.len(),
+            Kind::Jobs(jobs) => jobs.len(),
             _ => 1,
         };
         // The builder would notice this only after it has filled gigabytes.

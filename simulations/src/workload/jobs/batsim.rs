@@ -14,7 +14,7 @@ use crate::platform::UNIT_FLOPS;
 
 #[derive(Deserialize)]
 struct WorkloadFile {
-    nb_res: Option<u64>,
+    nb_res: Option<f64>,
     jobs: Vec<Job>,
     profiles: BTreeMap<String, Profile>,
 }
@@ -24,7 +24,7 @@ struct Job {
     id: Value,
     subtime: f64,
     walltime: Option<f64>,
-    res: u32,
+    res: f64,
     profile: Value,
     #[serde(flatten)]
     others: BTreeMap<String, IgnoredAny>,
@@ -67,17 +67,17 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Jobs, String> {
             .map_err(|problem| format!("job {}: {problem}", name(&job.id)))
     };
     let jobs = file.jobs.iter().map(read).collect::<Result<_, _>>()?;
-    Ok(Jobs { jobs, processors: file.nb_res, counts_hosts: true })
+    Ok(Jobs { jobs, processors: file.nb_res.map(|count| count as u64), counts_hosts: true })
 }
 
 fn read_job(job: &Job, profiles: &mut Profiles<'_>, notes: &mut Notes) -> Result<BatchJob, String> {
     job.others.keys().for_each(|field| notes.ignore(field));
     let (id, class) = (name(&job.id), name(&job.profile));
-    if job.res == 0 {
-        return Err("res is 0".to_owned());
+    if job.res < 1.0 || job.res.fract() != 0.0 {
+        return Err(format!("res is {}, not a whole number above 0", job.res));
     }
     let cost = profiles.cost(&class, 0, notes)?;
-    let computing_s = cost.each_s + cost.total_s / f64::from(job.res);
+    let computing_s = cost.each_s + cost.total_s / job.res;
     if cost.delay_s > 0.0 && computing_s > 0.0 {
         return Err(format!(
             "profile {class}: a sequence of delays and computations is not supported"
@@ -97,7 +97,7 @@ fn read_job(job: &Job, profiles: &mut Profiles<'_>, notes: &mut Notes) -> Result
     {
         return Err(format!("the time {time} s is not from 0 to {SECONDS_MAX:e}"));
     }
-    let (demand, is_delay) = (Demand { cores: job.res, requested_s }, delay_s > 0.0);
+    let (demand, is_delay) = (Demand { cores: job.res as u32, requested_s }, delay_s > 0.0);
     Ok(BatchJob { id, class, user: 0, submit_s: job.subtime, work_s, is_delay, demand })
 }
 

@@ -12,7 +12,7 @@ use super::{Builder, Demand, Spec};
 use crate::config::{ConfigError, Section};
 use crate::input::{Format, Notes, read_lossy};
 use crate::kernel::{Distribution, SimDuration, SimTime};
-use crate::limits::{INPUT_BYTES_MAX, TASKS_MAX};
+use crate::limits::INPUT_BYTES_MAX;
 use crate::platform::Platform;
 
 /// Workload of `kind = "jobs"`.
@@ -60,8 +60,8 @@ impl Jobs {
             Format::Swf | Format::Unknown => swf::parse(text, notes)?,
             other => return Err(other.misplaced()),
         };
-        if !(1..=TASKS_MAX).contains(&found.jobs.len()) {
-            return Err(format!("{} jobs can run, not 1 to {TASKS_MAX}", found.jobs.len()));
+        if found.jobs.is_empty() {
+            return Err("the file has no job with a submit time, a run time and processors".into());
         }
         found.jobs.sort_by(|a, b| a.submit_s.total_cmp(&b.submit_s));
         for job in found.jobs.iter().filter(|job| job.demand.requested_s.is_none()) {
@@ -108,6 +108,11 @@ impl Jobs {
             speeds.clear();
         }
         Ok(())
+    }
+
+    /// Returns the number of jobs.
+    pub(super) fn len(&self) -> usize {
+        self.jobs.len()
     }
 
     /// Returns the time of the last arrival, in seconds.

@@ -104,12 +104,12 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Step>, String> 
         }
         _ => return Err(format!("schemaVersion {version} is unknown; supported: 1.0 to 1.6")),
     };
-    connect(&mut steps, &tasks)?;
+    connect(&mut steps, &tasks, notes);
     Ok(steps)
 }
 
 /// Sets the parents. Either end may declare a dependency, and old versions use names or ids.
-fn connect(steps: &mut [Step], tasks: &[Task]) -> Result<(), String> {
+fn connect(steps: &mut [Step], tasks: &[Task], notes: &mut Notes) {
     let ids = tasks.iter().enumerate().filter_map(|(at, task)| Some((task.id.clone()?, at)));
     let used = steps.iter().enumerate().map(|(at, step)| (step.id.clone(), at));
     let positions: BTreeMap<String, usize> = ids.chain(used).collect();
@@ -120,11 +120,12 @@ fn connect(steps: &mut [Step], tasks: &[Task]) -> Result<(), String> {
         }
         for child in &task.children {
             let id = steps[at].id.clone();
-            let unknown = || format!("task {id:?} has the unknown child {child:?}");
-            steps[*positions.get(child).ok_or_else(unknown)?].parents.push(id);
+            match positions.get(child) {
+                Some(&child) => steps[child].parents.push(id),
+                None => notes.count("children that are not in the file are skipped", child),
+            }
         }
     }
-    Ok(())
 }
 
 fn old_steps(tasks: &[Task], notes: &mut Notes) -> Result<Vec<Step>, String> {
