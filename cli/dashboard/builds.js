@@ -17,7 +17,8 @@ import { lengthOf, TimelineView } from "./timeline.js";
 /** Maximum number of steps in a list. */
 const LISTED_MAX = 100;
 
-/** Time for each step after which the timeline of a running build is fetched again, in milliseconds. */
+/** The timeline of a running build is fetched again after this time, and some more for each step. */
+const REFRESH_MS = 15_000;
 const REFRESH_MS_PER_STEP = 2;
 
 /** @type {Build[]} */
@@ -66,7 +67,7 @@ async function showCurrent() {
   );
   if (!build) byId("build").hidden = true;
   const isKnown = build?.id === timeline?.build.id && build?.state === timeline?.build.state;
-  const isDue = performance.now() - fetchedAt > REFRESH_MS_PER_STEP * (timeline?.steps.length ?? 0);
+  const isDue = performance.now() - fetchedAt > REFRESH_MS + REFRESH_MS_PER_STEP * (timeline?.steps.length ?? 0);
   if (!build || (isKnown && !(build.state === "running" && isDue))) return;
   /** @type {Timeline} */
   const fetched = await request(`builds/${build.id}`);
@@ -142,7 +143,7 @@ function showLongest() {
   const length = (/** @type {number} */ it) => steps[it][1] - steps[it][0];
   showSteps(
     "longest",
-    numbers.sort((a, b) => length(b) - length(a)),
+    numbers.sort((a, b) => Number(!steps[a][5]) - Number(!steps[b][5]) || length(b) - length(a)),
   );
 }
 
@@ -153,6 +154,7 @@ function showSteps(id, numbers) {
   /** @type {(it: { number: number, step: Step }) => HTMLElement} */
   const row = ({ number, step }) => {
     const button = element("button", "", clipped(step[4], "code grow"), element("span", "faint", lengthOf(step)));
+    if (step[5]) button.prepend(element("span", "state-failed", "failed"));
     button.onclick = () => select(number);
     return element("li", "", button);
   };

@@ -5,7 +5,7 @@ import { byId, request, showText } from "./page.js";
 import { showPool } from "./pool.js";
 
 /** Pauses between two updates, in milliseconds. */
-const POOL_PAUSE = 2000;
+const POOL_PAUSE = 3000;
 const BUILDS_PAUSE = 4000;
 
 /** @type {number | undefined} Number of the snapshot that is shown. */

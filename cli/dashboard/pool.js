@@ -8,8 +8,11 @@ const COLOURS = 8;
 /** Maximum number of slots that a bar shows as separate cells. */
 const CELLS_MAX = 32;
 
+/** Number of members above which each gets a small card, so that hundreds fit on the screen. */
+const LARGE_CARDS_MAX = 24;
+
 /** Maximum number of listed steps that have a lease. */
-const LEASED_MAX = 20;
+const LEASED_MAX = 12;
 
 /** @type {(mark: number) => string} */
 const colour = (mark) => `mark-${mark % COLOURS}`;
@@ -36,6 +39,7 @@ export function showPool(pool) {
     ["Time saved here", duration(pool.saved_ms)],
   ]);
   showAll("requesters", pool.requesters, requester, "No member has work.");
+  byId("members").classList.toggle("dense", members.length > LARGE_CARDS_MAX);
   showAll("members", members.map(cardOf), card);
   showText("omitted", pool.omitted_members ? `and ${count(pool.omitted_members)} more` : "");
   showAll("steps", stepRows(pool.steps), step, "None at the moment.");
@@ -58,7 +62,7 @@ function requester({ mark, name, cores, waiting }) {
 function cardOf({ name, role, state, reason, slots, busy, waiting, received_per_s, sent_per_s }) {
   const traffic = received_per_s > sent_per_s ? `↓ ${rate(received_per_s)}` : sent_per_s && `↑ ${rate(sent_per_s)}`;
   const parts = [reason, waiting && `${count(waiting)} waiting`, traffic].filter(Boolean);
-  const plain = state === "unknown" ? "sends no reports" : state === "idle" && !slots ? "offers no slots" : state;
+  const plain = state === "unknown" ? "no report" : state === "idle" && !slots ? "offers no slots" : state;
   const note = [role === "volunteer" && role, ...(parts.length ? parts : [plain])].filter(Boolean).join(" · ");
   return { name, state, slots, busy, note };
 }
@@ -72,7 +76,8 @@ function card(it) {
     slots.style.setProperty("--slots", String(it.slots));
   }
   const note = element("div", "line", clipped(it.note, "faint"));
-  return element("li", it.state, element("div", "line", clipped(it.name), figure), slots, note);
+  const name = element("div", "line", element("bdi", "cut", it.name), figure);
+  return Object.assign(element("li", it.state, name, slots, note), { title: `${it.name}: ${it.note}` });
 }
 
 /**

@@ -8,7 +8,7 @@ const PLOT_HEIGHT = 420;
 const ROW_HEIGHT_MAX = 16;
 const LABEL_HEIGHT = 12;
 const LABELS_WIDTH = 96;
-const TICK_DISTANCE = 90;
+const TICK_DISTANCE = 64;
 const DRAG_MIN = 6;
 
 /** A canvas on which the user can point at steps, select one, and zoom. */

@@ -66,7 +66,7 @@ pub(crate) struct Step {
     failure: Option<String>,
     /// Earlier step whose output it reads, and which ends the longest chain of such steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    after: Option<u32>,
+    pub(crate) after: Option<u32>,
     /// Reason why a command is not remembered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) doubt: Option<String>,

@@ -86,6 +86,11 @@ impl Timeline {
         Some(timeline)
     }
 
+    /// Returns the directory in which the build was started.
+    pub(crate) fn directory(&self) -> &str {
+        &self.build.start.directory
+    }
+
     /// Adds a step, without the references that a damaged file may have.
     fn add(&mut self, mut step: Step) {
         step.after = step.after.filter(|it| (*it as usize) < self.steps.len());

@@ -12,10 +12,14 @@ use mesh_protocol::wire::activity::Report;
 use mesh_protocol::wire::admission::Roles;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use crate::control::MemberInfo;
 use crate::frame;
 use crate::net::{Network, Service};
+
+/// Maximum delay of the first snapshot.
+const FIRST_REPORTS: Span = Span::from_ms(500);
 
 /// The members that this node follows.
 pub(super) struct Followed {
@@ -49,8 +53,18 @@ impl Followed {
         Self { network, members: BTreeMap::new() }
     }
 
-    /// Follows those of these members that can send reports, the connected ones first, and no others.
-    pub(super) fn follow(&mut self, members: &[MemberInfo]) {
+    /// Follows these members and no others. At the beginning, it waits a moment for their reports.
+    pub(super) async fn follow(&mut self, members: &[MemberInfo]) {
+        let is_beginning = self.members.is_empty();
+        self.select(members);
+        let deadline = Instant::now() + FIRST_REPORTS.into();
+        while is_beginning && !self.have_answered() && Instant::now() < deadline {
+            tokio::time::sleep((FIRST_REPORTS / 10).into()).await;
+        }
+    }
+
+    /// Keeps a follower for each member that can send reports, the connected ones first.
+    fn select(&mut self, members: &[MemberInfo]) {
         // Relays have few circuits, and those are for work.
         let is_direct =
             |it: &MemberInfo| !it.addresses.iter().any(|at| at.contains("/p2p-circuit"));

@@ -134,7 +134,7 @@ pub(crate) async fn sample_on_demand(node: Node, describe: Describe) {
                 let pool = Pool::of(&node, report, (&mut followed, &mut marks), describe).await;
                 serde_json::to_string(&pool).ok().map(Arc::from)
             } else {
-                followed.follow(&[]);
+                followed.follow(&[]).await;
                 None
             };
             publish(&shared.snapshot, json);

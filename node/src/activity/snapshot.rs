@@ -132,7 +132,7 @@ impl Pool {
         let own = node.swarm().own();
         let (members, steps) = (node.swarm().peers().await, node.leasing().steps().await);
         let is_volunteer = node.swarm().roles(own) == Some(Roles::VOLUNTEER);
-        followed.follow(if is_volunteer { &[] } else { &members });
+        followed.follow(if is_volunteer { &[] } else { &members }).await;
         let (complete, mut reports) = (followed.have_answered(), followed.reports());
         reports.insert(own, report);
         let occupancies = occupancies(&reports);

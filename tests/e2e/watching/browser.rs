@@ -3,6 +3,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{self, Receiver};
+use std::time::Instant;
 
 use mesh_tests::{PATIENCE, skip};
 use serde_json::{Value, json};
@@ -95,8 +96,10 @@ impl Browser {
         let mut command = json!({"id": self.next_id, "method": method, "params": params});
         self.session.iter().for_each(|it| command["sessionId"] = it.clone());
         self.commands.write_all(format!("{command}\0").as_bytes()).unwrap();
+        let began = Instant::now();
         loop {
-            let Ok(mut message) = self.messages.recv_timeout(PATIENCE) else {
+            let left = PATIENCE.saturating_sub(began.elapsed());
+            let Ok(mut message) = self.messages.recv_timeout(left) else {
                 panic!("no answer to {command}; errors of the page: {:?}", self.errors)
             };
             let event = &message["params"];

@@ -115,13 +115,18 @@ fn chromium_shows_the_pool_during_a_build_and_then_its_critical_path_and_causes(
     let mut again = project.ready(With::Elsewhere(home), "make");
     finished(again.arg(format!("NOTE={MARKUP}")).output().unwrap()).ok();
     browser.wait_for("text('#causes li').includes('common.h has changed6 steps')");
+    let causes = browser.evaluate("text('#causes li')");
+    assert_eq!(
+        causes,
+        "common.h has changed6 steps\nit reads the output of a step that ran2 steps"
+    );
     let states = browser.evaluate("text('#build-list button > :first-child')");
     assert_eq!(states, "succeeded\nsucceeded\ninterrupted");
     let path = browser.evaluate("text('#critical bdi').replace(/\\d/, '')");
     assert_eq!(path, "cc unit.c\nar units.a\nlink program");
     assert!(pixels(&mut browser, "critical") > 0 && pixels(&mut browser, "mark-0") > 0);
     browser.drag("#critical button", [0.5, 0.5]);
-    browser.wait_for("/on n1Why it ran: .*common.h has changed/.test(text('#step'))");
+    browser.wait_for("/on n1Why it ran: common.h has changed/.test(text('#step'))");
     browser.wait_for("text('#credits tr:first-child').startsWith('n1')");
     let texts = browser.evaluate("[text('#members'), text('#build-list'), all('img').length]");
     assert!(
@@ -162,7 +167,7 @@ fn chromium_shows_50_000_steps() {
         home.run_with(["xargs", "--network", "-q", "-j4", "test", "31415", "!="], items.as_bytes());
     assert_eq!(ended.code, Some(1), "{ended:?}");
     let Some(mut browser) = Browser::open(&dashboard.address) else { return };
-    browser.wait_for("text('#build-totals').includes('Steps run50,000') && text('#causes').includes('50,000 steps')");
+    browser.wait_for("text('#build-totals').includes('Steps run50,000') && text('#causes').includes('49,999 steps')");
     assert!(pixels(&mut browser, "failed") > 0, "one failure is visible among all steps");
     assert!(browser.evaluate("all('*').length").as_u64() < Some(2000));
     dashboard.check_looks(&mut browser, "many-steps");

@@ -20,17 +20,24 @@ const REASONS_MAX: usize = 12;
 
 /// Returns the most frequent reasons, each with its number of steps, and the number of steps that were not compared.
 pub(super) fn of_build(timeline: &Timeline) -> Value {
-    let (explainer, stride) = (Explainer::new(timeline), timeline.causes.len().div_ceil(COMPARED));
-    let mut skipped = timeline.causes.clone();
-    timeline.causes.keys().step_by(stride.max(1)).for_each(|it| _ = skipped.remove(it));
+    // The changed inputs of a link would hide the edit that has caused them.
+    let (follow, mut changed): (Vec<usize>, Vec<usize>) =
+        timeline.causes.keys().partition(|it| timeline.steps[**it].after.is_some());
+    let all_changed = changed.len();
+    changed = changed.into_iter().step_by(all_changed.div_ceil(COMPARED).max(1)).collect();
+    let others = (0..timeline.steps.len()).filter(|it| !timeline.causes.contains_key(it));
+    let (explainer, skipped) = (Explainer::new(timeline), all_changed - changed.len());
+    let reasons = changed.into_iter().chain(others).flat_map(|it| explainer.reasons(it));
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-    for number in (0..timeline.steps.len()).filter(|it| !skipped.contains_key(it)) {
-        explainer.reasons(number).into_iter().for_each(|it| *counts.entry(it).or_default() += 1);
+    for reason in
+        reasons.chain(follow.iter().map(|_| "it reads the output of a step that ran".to_owned()))
+    {
+        *counts.entry(reason).or_default() += 1;
     }
     let mut reasons = Vec::from_iter(counts);
     reasons.sort_by_key(|(_, steps)| Reverse(*steps));
     reasons.truncate(REASONS_MAX);
-    json!({ "reasons": reasons, "skipped": skipped.len() })
+    json!({ "reasons": reasons, "skipped": skipped })
 }
 
 /// Returns the reasons of one step; `None` if there is no such step.
@@ -75,7 +82,9 @@ impl<'a> Explainer<'a> {
 
     fn compare(&self, old: ThunkName, new: ThunkName) -> Option<Vec<String>> {
         let store = self.store.as_ref()?;
-        Some(differences(store, &thunk(store, old).ok()?, &thunk(store, new).ok()?))
+        let lines = differences(store, &thunk(store, old).ok()?, &thunk(store, new).ok()?);
+        let directory = format!("{}/", self.timeline.directory());
+        Some(lines.iter().map(|it| it.strip_prefix(&directory).unwrap_or(it).to_owned()).collect())
     }
 }
 

@@ -204,7 +204,7 @@ fn slots(member: &MemberRow, width: u64) -> Line<'static> {
     let state = match (&member.reason, member.state.as_str()) {
         (Some(reason), _) => one_line(reason),
         (None, "away") => "away".to_owned(),
-        (None, "unknown") => "sends no reports".to_owned(),
+        (None, "unknown") => "no report".to_owned(),
         (None, _) if slots == 0 => "offers no slots".to_owned(),
         (None, _) => return line,
     };
