@@ -20,6 +20,7 @@ mod leave;
 mod log;
 mod ls;
 mod manual;
+mod overview;
 mod owner;
 mod pool;
 mod put;
@@ -61,6 +62,7 @@ pub(crate) use leave::LeaveArgs;
 pub(crate) use log::LogArgs;
 pub(crate) use ls::LsArgs;
 pub(crate) use manual::ManualArgs;
+pub(crate) use overview::OVERVIEW;
 pub(crate) use owner::{Cap, GuestPriority, OwnerArgs, PauseArgs, parse_disk_cap, parse_rate_cap};
 pub(crate) use pool::PoolArgs;
 pub(crate) use put::PutArgs;
@@ -101,6 +103,7 @@ pub(crate) use xargs::XargsArgs;
 #[command(name = "mesh", version, max_term_width = 100)]
 #[command(after_help = "Examples:
   mesh make -j4                   run make with cached, distributed compiles
+  make CC='mesh cc'               the same for single calls of a compiler
   mesh init && mesh join          create a mesh, and run its first node
   mesh invite                     print a ticket for another machine
   mesh join TICKET                join the mesh on that machine")]

@@ -34,7 +34,20 @@ fn main() -> std::process::ExitCode {
         return code.into();
     }
     mesh_supervisor::unmask_tools();
-    let args = match Args::try_parse_from(words()) {
+    let words = words();
+    match &words[words.len().min(1)..] {
+        [] => {
+            ui::stderr::write_line(args::OVERVIEW);
+            return exit::USAGE.into();
+        }
+        [only] if only == "-h" || only == "--help" => {
+            // As for all other help, an error of the output does not count.
+            let _ = commands::print_line(args::OVERVIEW);
+            return exit::SUCCESS.into();
+        }
+        _ => {}
+    }
+    let args = match Args::try_parse_from(words) {
         Ok(args) => args,
         Err(error) => {
             // Help and version are data, not errors.

@@ -1,0 +1,51 @@
+//! The help on one screen. clap cannot group commands, and lists all of them in `mesh help`.
+
+/// Text of `mesh --help`.
+pub(crate) const OVERVIEW: &str = "\
+Run builds and other commands on the idle machines of a team, and reuse results
+
+Usage: mesh [-C DIR] COMMAND [OPTIONS]
+
+Build     make, build              run make, or any build, on all members
+          cc, install-links        send single compiler calls through mesh
+          explain, stats, forget   see why steps ran, or have one run again
+Run       run, xargs, test         run one command, one per item, or a suite
+          submit, attach, result   hand over a job, and fetch its files later
+          jobs, cancel             list and stop such jobs
+Team      init, invite, join       create a mesh, and add machines to it
+          peers, tickets           list the members and the open tickets
+          revoke, withdraw, leave  remove a member, a ticket, or this machine
+          burst                    start temporary workers
+Watch     top, dashboard, status   see the pool, or this machine's node
+Machine   pause, resume, stop      control this machine's node
+          service, config, doctor  run it under systemd, and check the set-up
+          gc                       free disk space
+Research  sim                      simulate how a workload is scheduled
+
+Start with `mesh make`. For a team: `mesh init`, `mesh join`, `mesh invite`.
+`mesh COMMAND --help` has the options, and `mesh help` all commands.";
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    use super::*;
+    use crate::args::Args;
+
+    #[test]
+    fn the_overview_fits_on_a_screen_and_has_all_commands_but_the_plumbing() {
+        assert!(OVERVIEW.lines().count() < 24 && OVERVIEW.lines().all(|line| line.len() < 80));
+        let table = OVERVIEW.split("\n\n").nth(2).unwrap().lines();
+        let mut listed = Vec::from_iter(table.flat_map(|line| line[10..35].trim().split(", ")));
+        listed
+            .extend(["infer", "force", "thunk", "log", "put", "get", "find", "cat", "ls", "store"]);
+        listed.extend(["toolchain", "image", "function", "completions", "manual"]);
+        let command = Args::command();
+        let shown = command.get_subcommands().filter(|it| !it.is_hide_set());
+        // The name of any tool is a command, which clap never sees.
+        let mut all = Vec::from_iter(shown.map(|it| it.get_name()).chain(["cc"]));
+        listed.sort_unstable();
+        all.sort_unstable();
+        assert_eq!(listed, all);
+    }
+}
