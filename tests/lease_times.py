@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Prints the times of the phases of leases in the trace of a build (docs/trace.md): tests/lease_times.py TRACE"""
+"""Prints the times of the phases of leases in the trace of a build (docs/reference/trace.md): tests/lease_times.py TRACE"""
 
 import json
 import sys

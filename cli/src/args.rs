@@ -137,9 +137,8 @@ pub(crate) enum Command {
     /// Thunks run in parallel even if make has no -j. --slots limits how many cores of this machine they use,
     /// and -j lets make run its other commands in parallel too, on the same cores.
     ///
-    /// If mesh does not know a tool or an option, the call runs without mesh. The last line of the output
-    /// counts such calls as local, and --report gives the reason for each. The option --local is something
-    /// else: it runs thunks only on this machine.
+    /// If mesh does not know a tool or an option, the call stays on this machine and runs without mesh. The
+    /// last line of the output counts these local calls, and --report gives the reason for each.
     ///
     /// With MESH_RECACHE=1, every step runs again and replaces the stored result.
     #[command(after_help = "Examples:
@@ -172,10 +171,10 @@ pub(crate) enum Command {
     ///
     /// The items are the lines of standard input, those of files (-a), or the words after `:::`. In the
     /// command, {} stands for the item, {.} for the item without extension, {/} for its file name, {//} for its
-    /// directory, {/.} for its file name without extension, {#} for the number of the command, {%} for that of its
-    /// slot, and {1}, {2.} … for one of several items. Without any of them, the item follows at the end. If the
-    /// command is one word with spaces or other special characters, a shell runs it. Without a command, a shell runs
-    /// each item.
+    /// directory, {/.} for its file name without extension, {#} for the number of the command, {%} for the lowest
+    /// number that no running command has, and {1}, {2.} … for one of several items. Without any of them, the item
+    /// follows at the end. If the command is one word with spaces or other special characters, a shell runs it.
+    /// Without a command, a shell runs each item.
     ///
     /// The exit status is the number of commands that failed, and 101 if there were more than 100.
     #[command(after_help = "Examples:
@@ -389,17 +388,17 @@ pub(crate) enum Command {
     /// Invalidate a ticket; machines that it has admitted stay members
     #[command(after_help = "Example:\n  mesh withdraw 5f3a")]
     Withdraw(WithdrawArgs),
-    /// Forget the stored result of a step, so that it runs again; or remove an absent member from the list
+    /// Drop what this machine remembers about a step, so that it runs again, or about an absent member
     ///
     /// For a file, mesh forgets the step that has made it, and everything that was made from its result. The file
     /// stays, but gets an old modification time, so that make and ninja make it again.
     ///
-    /// A member that was removed from the list of this node is listed again when it comes back. After 30 days
-    /// without contact with any node, a member is removed automatically.
+    /// A forgotten member stays a member, and is listed again when it comes back; `mesh revoke` excludes one.
+    /// After 30 days without contact with any node, a member leaves the list automatically.
     #[command(after_help = "Examples:
   mesh forget src/main.o      run the step that made this file again
   mesh forget T…              the same for a thunk
-  mesh forget attic           remove the member attic from the list")]
+  mesh forget attic           omit attic from `mesh peers` until it returns")]
     Forget(ForgetArgs),
     /// End this machine's membership, notify the other members, and remove their data
     Leave(LeaveArgs),

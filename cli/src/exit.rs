@@ -24,7 +24,7 @@
 //! | 128 + N | signal N ended the command; 137 also if it exceeded its memory limit |
 //! | 153 | the output of the command is too large |
 //!
-//! docs/cli.md shows these tables to users.
+//! docs/reference/cli.md shows these tables to users.
 
 /// Success.
 pub(crate) const SUCCESS: u8 = 0;

@@ -1,4 +1,4 @@
-//! Prints the table of docs/overlay.md: `cargo run --release -p mesh-simulations --example overlay`.
+//! Prints the table of docs/internals/overlay.md: `cargo run --release -p mesh-simulations --example overlay`.
 
 use mesh_protocol::limits;
 use mesh_protocol::time::Span;

@@ -1,4 +1,4 @@
-//! Verification of volunteers' results. With `--no-capture`, the tests print the figures of docs/threats.md.
+//! Verification of volunteers' results. With `--no-capture`, the tests print the figures of docs/reference/threats.md.
 
 #![allow(clippy::print_stdout)] // the figures are a result
 

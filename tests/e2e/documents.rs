@@ -1,13 +1,13 @@
 //! Checks the documents: the tests that they name, and their links.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// Each row of `docs/threats.md` names its tests: a file, and functions in it.
+/// Each row of `docs/reference/threats.md` names its tests: a file, and functions in it.
 #[test]
 fn the_tests_named_in_the_table_of_threats_exist() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let text = fs::read_to_string(root.join("docs/threats.md")).unwrap();
+    let text = fs::read_to_string(root.join("docs/reference/threats.md")).unwrap();
     let (mut rows, mut found) = (0, 0);
     for row in text.lines().filter(|line| line.starts_with("| ")) {
         let tried = row.trim_end_matches(" |").rsplit(" | ").next().unwrap();
@@ -30,11 +30,16 @@ fn the_tests_named_in_the_table_of_threats_exist() {
 #[test]
 fn links_between_documents_lead_somewhere() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let pages = fs::read_dir(root.join("docs")).unwrap().map(|entry| entry.unwrap().path());
-    let others = ["README.md", "CHANGELOG.md", "tests/README.md", "simulations/data/README.md"];
-    let pages = pages.filter(|path| path.extension().is_some_and(|it| it == "md"));
+    let others = [
+        "README.md",
+        "CHANGELOG.md",
+        "CONTRIBUTING.md",
+        "cli/python/README.md",
+        "simulations/data/README.md",
+        "tests/README.md",
+    ];
     let mut found = 0;
-    for page in pages.chain(others.map(|path| root.join(path))) {
+    for page in pages(&root.join("docs")).into_iter().chain(others.map(|path| root.join(path))) {
         let text = prose(&fs::read_to_string(&page).unwrap());
         let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         for target in targets.filter(|target| !target.contains("://")) {
@@ -47,6 +52,20 @@ fn links_between_documents_lead_somewhere() {
         }
     }
     assert!(found > 50, "{found} links");
+}
+
+/// Returns the Markdown files in a directory and below it.
+fn pages(directory: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            found.extend(pages(&path));
+        } else if path.extension().is_some_and(|it| it == "md") {
+            found.push(path);
+        }
+    }
+    found
 }
 
 /// Returns a Markdown text without its blocks of code.

@@ -17,7 +17,7 @@ fn the_examples_of_the_readme_work() {
 
 #[test]
 fn the_examples_for_ephemeral_workers_work() {
-    run_examples("docs/elastic.md");
+    run_examples("docs/reference/elastic.md");
 }
 
 fn run_examples(page: &str) {

@@ -79,7 +79,7 @@ fn phrases_are_found_in_names_and_across_lines() {
 /// A crate may use each crate that the arrows of the picture lead to, directly or not.
 #[test]
 fn crates_depend_on_each_other_as_drawn_in_the_architecture() {
-    let text = read("docs/architecture.md").unwrap();
+    let text = read("docs/internals/architecture.md").unwrap();
     let picture = text.split("```mermaid\n").nth(1).unwrap().split("```").next().unwrap();
     let mut arrows: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let mut solid = Vec::new();
@@ -98,7 +98,7 @@ fn crates_depend_on_each_other_as_drawn_in_the_architecture() {
     for member in members.split('"').skip(1).step_by(2) {
         let manifest = read(Path::new(member).join("Cargo.toml")).unwrap();
         let name = manifest.split('"').nth(1).unwrap();
-        assert!(arrows.contains_key(name), "docs/architecture.md does not draw {name}");
+        assert!(arrows.contains_key(name), "docs/internals/architecture.md does not draw {name}");
         let mut reached = vec![name];
         let mut next = 0;
         while let Some(at) = reached.get(next) {
@@ -110,14 +110,14 @@ fn crates_depend_on_each_other_as_drawn_in_the_architecture() {
             let is_harness = section == "dev-dependencies" && used == "mesh-tests";
             assert!(
                 is_harness || reached.contains(&used),
-                "{name} uses {used}, but docs/architecture.md has no such arrow"
+                "{name} uses {used}, but docs/internals/architecture.md has no such arrow"
             );
             solid.retain(|arrow| *arrow != (name, used));
         }
         crates.push(name.to_owned());
     }
     crates.sort();
-    assert_eq!(solid, [], "docs/architecture.md has arrows without a dependency");
+    assert_eq!(solid, [], "docs/internals/architecture.md has arrows without a dependency");
     assert_eq!(crates, arrows.into_keys().collect::<Vec<_>>(), "crates, and those drawn");
 }
 

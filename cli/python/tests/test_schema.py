@@ -10,7 +10,7 @@ from jsonschema import Draft202012Validator
 
 DOCS = Path(__file__).parents[3] / "docs"
 SCHEMA = Draft202012Validator(json.loads((DOCS / "thunk.schema.json").read_text()))
-EXAMPLE = json.loads((DOCS / "thunk.md").read_text().split("```json")[1].split("```")[0])
+EXAMPLE = json.loads((DOCS / "reference/thunk.md").read_text().split("```json")[1].split("```")[0])
 
 
 def mesh(*words, text=""):

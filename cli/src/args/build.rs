@@ -37,7 +37,7 @@ pub(crate) struct BuildArgs {
     /// After a failure, continue with the steps that do not depend on it (for make and ninja)
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) keep_going: Option<bool>,
-    /// Number of cores of this machine to use (default: all); with 0, thunks run only on other members
+    /// Cores of this machine that run your thunks (default: all); with 0, thunks run only on other members
     #[arg(long, value_name = "N", value_parser = slots())]
     pub(crate) slots: Option<u32>,
     /// Run thunks only on this machine, even if a node could send them to other members

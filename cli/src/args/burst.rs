@@ -15,7 +15,7 @@ pub(crate) struct BurstArgs {
     /// Maximum number of workers at the same time
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub(crate) max: u32,
-    /// Number of cores of each worker
+    /// Cores of each worker that run thunks
     #[arg(long, value_name = "N", default_value = "1", value_parser = clap::value_parser!(u32).range(1..=i64::from(limits::CLAIM_CORES)))]
     pub(crate) slots: u32,
     /// Memory of each worker, such as 8G (default: 2G for each core with k8s and slurm, else no limit)

@@ -17,7 +17,7 @@ pub(crate) struct ForceArgs {
     /// output within its thunk; `mesh thunk show T…` lists the tags.
     #[arg(required = true, value_name = "NAME|FILE")]
     pub(crate) names: Vec<String>,
-    /// Number of cores of this machine to use (default: all); with 0, thunks run only on other members
+    /// Cores of this machine that run your thunks (default: all); with 0, thunks run only on other members
     #[arg(long, value_name = "N", value_parser = slots())]
     pub(crate) slots: Option<u32>,
     /// Run thunks only on this machine, even if a node could send them to other members

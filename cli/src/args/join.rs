@@ -40,7 +40,7 @@ pub(crate) struct JoinArgs {
     /// Number of idle connections to keep; other members are dialled when work needs them [default: 48]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(limits::VIEW_MIN as i64..=limits::VIEW_MAX as i64))]
     pub(crate) view: Option<u32>,
-    /// Number of cores that thunks from other members may use (default: all)
+    /// Cores of this machine that run the thunks of other members (default: all)
     #[arg(long, value_name = "N", value_parser = slots())]
     pub(crate) slots: Option<u32>,
     /// Run thunks from other members only while the machine is idle and not on battery; freeze them when you return

@@ -15,7 +15,7 @@ pub(crate) struct PutArgs {
     /// Also store the private files in directories: those that other users may not read, .env and the like
     #[arg(long)]
     pub(crate) private: bool,
-    /// Tell no other member of the objects
+    /// Keep the objects on this machine: announce them to no other member
     #[arg(long, conflicts_with = "pin")]
     pub(crate) local: bool,
 }

@@ -9,7 +9,7 @@ pub(crate) enum ThunkCommand {
     /// Store a thunk that is described in JSON, and print its name
     ///
     /// A thunk that copies a file: {"function": {"executable": "/bin/cp", "arguments": ["cp", "/in",
-    /// "/out"]}, "inputs": {"/in": "V…", …}, "outputs": {"out": "/out"}}. docs/thunk.md describes all keys.
+    /// "/out"]}, "inputs": {"/in": "V…", …}, "outputs": {"out": "/out"}}. docs/reference/thunk.md describes all keys.
     #[command(after_help = "Example:\n  mesh force $(mesh thunk create copy.json)")]
     Create(ThunkCreateArgs),
     /// Print a thunk as JSON

@@ -81,10 +81,10 @@ pub(crate) struct XargsArgs {
     /// Write a line for each command to this file, in the format of GNU parallel; +FILE appends
     #[arg(long, value_name = "FILE")]
     pub(crate) joblog: Option<PathBuf>,
-    /// Leave out commands that the job log already contains
+    /// Leave out commands that the file of --joblog already contains
     #[arg(long, requires = "joblog")]
     pub(crate) resume: bool,
-    /// Leave out only those commands that have succeeded according to the job log
+    /// Leave out only those commands that have succeeded according to the file of --joblog
     #[arg(long, requires = "joblog")]
     pub(crate) resume_failed: bool,
     /// Maximum number of attempts for a command that fails

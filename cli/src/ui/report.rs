@@ -15,7 +15,7 @@ use crate::commands::output_file;
 use crate::error::CliError;
 use crate::exit;
 
-/// Report of one build. docs/cli.md describes the keys.
+/// Report of one build. docs/reference/cli.md describes the keys.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Report {
     /// Sum of `executed`, `reused` and `failed`.

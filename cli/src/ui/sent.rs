@@ -29,7 +29,7 @@ struct Received {
     trees: BTreeSet<(String, ValueName)>,
 }
 
-/// Entry of a report. docs/privacy.md describes the keys.
+/// Entry of a report. docs/reference/privacy.md describes the keys.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Sent {
     peer: String,

@@ -1,6 +1,6 @@
 //! `--trace FILE`: times and places of all runs, for chrome://tracing, Perfetto and the simulator.
 //!
-//! The format is the JSON object variant of Chrome's Trace Event Format; `docs/trace.md` has the schema.
+//! The format is the JSON object variant of Chrome's Trace Event Format; `docs/reference/trace.md` has the schema.
 //! Dependencies follow from the names: a thunk that reads an object depends on the one that wrote it. The
 //! contents of trees are added at the end of the build, so that a reader can compute the size of each thunk's
 //! inputs.

@@ -82,7 +82,7 @@ pub struct LeaseCounts {
     pub wasted: Span,
 }
 
-/// Counts of a node's records: see `docs/routing.md`.
+/// Counts of a node's records: see `docs/internals/routing.md`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RecordCounts {
     /// Records that it publishes.

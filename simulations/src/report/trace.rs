@@ -1,4 +1,4 @@
-//! Simulation as a build trace (`docs/trace.md`), for Perfetto and for replays.
+//! Simulation as a build trace (`docs/reference/trace.md`), for Perfetto and for replays.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};

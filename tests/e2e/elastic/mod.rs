@@ -1,4 +1,4 @@
-//! Workers that come and go: containers, functions and batch systems. docs/elastic.md describes them.
+//! Workers that come and go: containers, functions and batch systems. docs/reference/elastic.md describes them.
 
 mod archives;
 mod burst;

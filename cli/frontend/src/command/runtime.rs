@@ -20,7 +20,7 @@ struct Runtime {
     query: &'static [&'static str],
 }
 
-/// Known interpreters. docs/run.md has the same list.
+/// Known interpreters. docs/reference/run.md has the same list.
 const RUNTIMES: &[Runtime] = &[
     Runtime {
         name: "python",

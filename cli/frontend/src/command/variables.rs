@@ -27,7 +27,7 @@ const ZONES_ELSEWHERE: &[&str] = &["/share/zoneinfo", "/etc/zoneinfo"];
 const TERMINALS: &[&str] =
     &["/etc/terminfo", "/lib/terminfo", "/usr/lib/terminfo", "/usr/share/terminfo"];
 
-/// Variables with lists of files and directories, and the separators of their entries. docs/run.md
+/// Variables with lists of files and directories, and the separators of their entries. docs/reference/run.md
 /// lists the names.
 const SEARCH_PATHS: &[(&str, char)] = &[
     ("PYTHONPATH", ':'),

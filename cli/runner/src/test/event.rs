@@ -87,7 +87,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Final result of a test. docs/test.md describes the keys.
+/// Final result of a test. docs/reference/test.md describes the keys.
 #[derive(Debug, Serialize)]
 pub struct TestResult {
     /// Name of its suite.

@@ -96,7 +96,11 @@ fn paths() -> Check {
         name: "tools called by path".to_owned(),
         status: if works { Status::Works } else { Status::Limited },
         detail: detail.to_owned(),
-        hint: if works { "" } else { "needs x86-64, and permission for ptrace; see docs/build.md" },
+        hint: if works {
+            ""
+        } else {
+            "needs x86-64, and permission for ptrace; see docs/reference/build.md"
+        },
     }
 }
 

@@ -3,7 +3,7 @@
 //! Goals: a job sees only what its thunk names; no process or file of a job outlives it; root and ordinary
 //! users get the same sandbox; a job costs a few milliseconds.
 //! Non-goals: hiding the processor model and the kernel version, and protection against kernel bugs.
-//! `docs/sandbox.md` describes what a job can see of its host, and how the processes work together.
+//! `docs/internals/sandbox.md` describes what a job can see of its host, and how the processes work together.
 //!
 //! The engine (in the user's program) starts one `launcher`. The launcher creates an `init` process per job,
 //! which builds the file system and becomes the parent of the program. Where namespaces are refused, the

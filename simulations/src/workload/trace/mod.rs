@@ -1,4 +1,4 @@
-//! Builds recorded by `mesh build --trace` (`docs/trace.md`), with real times, sizes and
+//! Builds recorded by `mesh build --trace` (`docs/reference/trace.md`), with real times, sizes and
 //! dependencies.
 //!
 //! Each run of the recording becomes a task with the same duration, inputs and outputs. A task
