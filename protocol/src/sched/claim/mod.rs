@@ -30,6 +30,7 @@ use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
 use crate::random::Random;
 use crate::sched::force::{Failure, FailureClass};
+use crate::sched::member::Simulation;
 use crate::sched::offer::OfferTable;
 use crate::thunk::Thunk;
 use crate::time::{Span, Time};
@@ -125,6 +126,7 @@ pub struct Claims {
     last_claim: Option<Time>,
     drain: Option<Time>,
     is_drained: bool,
+    simulation: Option<Simulation>,
 }
 
 impl Claims {
@@ -147,6 +149,7 @@ impl Claims {
             last_claim: None,
             drain: None,
             is_drained: false,
+            simulation: None,
         }
     }
 
@@ -154,6 +157,21 @@ impl Claims {
     /// [`limits::CLAIM_SPREAD`].
     pub fn with_spread(self, claim_spread: Span) -> Self {
         Self { claim_spread, ..self }
+    }
+
+    pub(crate) fn simulate(&mut self, simulation: Simulation) {
+        self.simulation = Some(simulation);
+        self.offer_table.keeps_offers = simulation.keeps_offers;
+        // A node draws once when it gets its slots, so its first claim has the same delay.
+        self.random.bits();
+    }
+
+    /// Returns the time when a stream needs attention.
+    fn deadline(&self, stream: &Stream) -> Option<Time> {
+        match self.simulation {
+            Some(Simulation { is_quiet: true, .. }) => stream.lingers_until(),
+            _ => Some(stream.deadline()),
+        }
     }
 
     /// Returns the number of cores busy for others.
@@ -213,7 +231,7 @@ impl Claims {
 
     /// Returns the time when [`Claims::handle_timeout`] must be called.
     pub fn next_deadline(&self) -> Option<Time> {
-        let streams = self.streams.values().map(Stream::deadline);
+        let streams = self.streams.values().filter_map(|stream| self.deadline(stream));
         let drain = self.drain.filter(|_| !self.is_drained);
         streams.chain(self.next_claim).chain(self.next_prepare()).chain(drain).min()
     }
@@ -223,7 +241,7 @@ impl Claims {
         let due: Vec<StreamId> = self
             .streams
             .iter()
-            .filter(|(_, stream)| stream.deadline() <= now)
+            .filter(|(_, stream)| self.deadline(stream).is_some_and(|due| due <= now))
             .map(|(id, _)| *id)
             .collect();
         for stream in due {
@@ -242,7 +260,8 @@ impl Claims {
 
     fn on_stream_due(&mut self, now: Time, id: StreamId, effects: &mut Vec<Effect>) {
         let Some(stream) = self.streams.get_mut(&id) else { return };
-        if stream.last_received + limits::CLAIM_TIMEOUT <= now {
+        let is_quiet = self.simulation.is_some_and(|simulation| simulation.is_quiet);
+        if stream.last_received + limits::CLAIM_TIMEOUT <= now && !is_quiet {
             self.drop_stream(now, id, effects);
             return effects.push(Effect::Close(id));
         }

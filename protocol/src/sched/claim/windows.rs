@@ -118,7 +118,12 @@ impl Claims {
         }
         let share = self.last_claim.map_or(now, |last| last + limits::CLAIM_SHARE);
         let at = if idle { now } else { share.max(now) };
-        let spread = at + self.random.span_below(self.claim_spread);
+        let mut random = self.random.clone();
+        let spread = at + random.span_below(self.claim_spread);
+        // In a simulation only claims advance the generator, so that omitted events change no delay.
+        if self.simulation.is_none() {
+            self.random = random;
+        }
         let attached = self.attached();
         let choice = self.offer_table.choose(
             now,

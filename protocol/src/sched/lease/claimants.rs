@@ -21,6 +21,8 @@ pub(super) struct Claimants {
     /// Time of the next check of each claimant. It is never after the claimant's deadline, because
     /// deadlines only move forward.
     due: BTreeSet<(Time, ClaimantId)>,
+    /// True if claimants have no deadlines but those of [`Claimants::expire_at`].
+    pub(super) is_quiet: bool,
 }
 
 impl Claimants {
@@ -28,7 +30,14 @@ impl Claimants {
     pub(super) fn new(own: Claimant) -> Self {
         let all = BTreeMap::from([(ClaimantId::Own, own)]);
         let (with_free, changed) = (BTreeSet::from([ClaimantId::Own]), BTreeSet::new());
-        Self { all, by_peer: BTreeMap::new(), with_free, changed, due: BTreeSet::new() }
+        Self {
+            all,
+            by_peer: BTreeMap::new(),
+            with_free,
+            changed,
+            due: BTreeSet::new(),
+            is_quiet: false,
+        }
     }
 
     pub(super) fn len(&self) -> usize {
@@ -61,7 +70,7 @@ impl Claimants {
         if let Some(peer) = claimant.peer {
             self.by_peer.insert(peer, id);
         }
-        if let Some(deadline) = claimant.deadline() {
+        if let Some(deadline) = claimant.deadline().filter(|_| !self.is_quiet) {
             self.due.insert((deadline, id));
         }
         self.all.insert(id, claimant);
@@ -100,6 +109,11 @@ impl Claimants {
         self.due.iter().take_while(|(at, _)| *at <= now).map(|(_, id)| *id).collect()
     }
 
+    /// Sets the deadline of a claimant whose stream is quiet.
+    pub(super) fn expire_at(&mut self, stream: StreamId, at: Time) {
+        self.due.insert((at, ClaimantId::Stream(stream)));
+    }
+
     /// Returns the first deadline of all claimants.
     pub(super) fn next_deadline(&self) -> Option<Time> {
         self.due.first().map(|(at, _)| *at)
@@ -110,7 +124,7 @@ impl Claimants {
     pub(super) fn update_deadlines(&mut self) {
         while let Some((at, id)) = self.due.first().copied() {
             let deadline = self.all.get(&id).and_then(Claimant::deadline);
-            if deadline == Some(at) {
+            if deadline == Some(at) || (self.is_quiet && deadline.is_some()) {
                 return;
             }
             self.due.pop_first();

@@ -36,8 +36,11 @@ impl Leases {
         let must_wait =
             !self.ready_queues.is_empty() && self.preference.must_wait(now, &self.claimants);
         self.preference_deadline = self.preference.deadline().filter(|_| must_wait);
-        let targets: &[FillTarget] =
-            if must_wait { &[] } else { &[FillTarget::Slots, FillTarget::Queues] };
+        let targets: &[FillTarget] = if must_wait || self.simulation.is_directed {
+            &[]
+        } else {
+            &[FillTarget::Slots, FillTarget::Queues]
+        };
         let has_withheld = Cell::new(false);
         for target in targets.iter().copied() {
             let mut passed = BTreeSet::new();
@@ -134,7 +137,10 @@ impl Leases {
     /// Grants a thunk that has just become ready to a free worker that has its inputs.
     pub(super) fn grant_near_inputs(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) {
         let Some(task) = self.tasks.get(&run) else { return };
-        if task.inputs.products.is_empty() || !self.preference.is_empty() {
+        if task.inputs.products.is_empty()
+            || !self.preference.is_empty()
+            || self.simulation.is_directed
+        {
             return;
         }
         let holders = self.holders_of_inputs(now, task);

@@ -40,6 +40,7 @@ mod ready_queues;
 mod receive;
 mod revoke;
 mod run_statistics;
+mod simulated;
 mod stages;
 #[cfg(test)]
 mod tests;
@@ -58,6 +59,7 @@ use self::places::Places;
 use self::preference::Preference;
 use self::ready_queues::{QueuePosition, ReadyQueues, SharedInputs};
 use self::run_statistics::ThunkBatch;
+pub use self::simulated::Room;
 pub use self::stages::{Stage, StepState, WaitReason};
 use self::transfer_time::InputPlaces;
 pub use self::transfer_time::Wish;
@@ -72,6 +74,7 @@ use crate::sched::audit::{AuditResult, Volunteers, Work};
 use crate::sched::estimate::{Kind, RunTimeTable};
 use crate::sched::force::{Failure, FailureClass, RunId};
 use crate::sched::level::Level;
+use crate::sched::member::Simulation;
 use crate::sched::placement::{CriticalPath, Placement};
 use crate::sched::reputation::{Reputations, Trust};
 use crate::sched::speculation::{Speculation, Stragglers};
@@ -127,6 +130,11 @@ pub enum Input {
     OutputsFetched(LeaseId, Result<(), String>),
     /// A peer returned false results. It gets no more work.
     FalseResult(PeerId),
+    /// Leases a queued run to a claimant that has [room](Leases::rooms), if the driver
+    /// [places all runs](Simulation::is_directed). `None` is this machine.
+    Place(RunId, Option<PeerId>),
+    /// The worker of a [quiet](Simulation::is_quiet) stream is gone, and will have been silent for too long at this time.
+    Silent(StreamId, Time),
     /// Wishes for the run of the next [`Input::Ready`].
     Wish(RunId, Wish),
     /// A build needs these [kept](Effect::Kept) outputs on this machine.
@@ -331,6 +339,7 @@ pub struct Leases {
     /// Peers where a thunk failed. It runs elsewhere, if possible.
     avoid: BTreeMap<ThunkName, BTreeSet<Option<PeerId>>>,
     has_others: bool,
+    simulation: Simulation,
     own: OwnSlots,
     preference: Preference,
     /// Time until which ready thunks wait for a preferred member.
@@ -381,6 +390,7 @@ impl Leases {
             run_times: RunTimeTable::default(),
             avoid: BTreeMap::new(),
             has_others: false,
+            simulation: Simulation::default(),
             own: OwnSlots::default(),
             preference: Preference::default(),
             preference_deadline: None,
@@ -466,7 +476,8 @@ impl Leases {
 
     /// Applies one input and appends its effects.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) {
-        if !matches!(input, Input::Received(_, FromWorker::Heartbeat(_))) {
+        self.skip_checks(now + Span::from_us(1));
+        if !matches!(input, Input::Received(_, FromWorker::Heartbeat(_)) | Input::Silent(..)) {
             self.steady_until = Time::ZERO;
         }
         match input {
@@ -476,6 +487,8 @@ impl Leases {
                 self.on_ready(now, run, name, thunk, level);
                 self.grant_near_inputs(now, run, effects);
             }
+            Input::Place(run, peer) => self.on_place(now, run, peer, effects),
+            Input::Silent(stream, at) => return self.claimants.expire_at(stream, at),
             Input::Bring(names) => self.copy(now, names, None, effects),
             Input::Copied(copy, missing) => self.on_copied(now, copy, &missing, effects),
             Input::Left(peer) => self.on_left(peer, effects),
@@ -542,15 +555,19 @@ impl Leases {
     pub fn next_deadline(&self) -> Option<Time> {
         let claimants = self.claimants.next_deadline().into_iter();
         let waits = self.next_grant.into_iter().chain(self.preference_deadline);
-        claimants.chain(waits).chain(self.next_check).min()
+        claimants.chain(waits).chain(self.check_deadline()).min()
     }
 
     /// Performs all actions that are due.
     pub fn handle_timeout(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        self.skip_checks(now);
         let due = self.claimants.due(now);
         let is_silent = |claimant_id: &ClaimantId| {
             let claimant = self.claimants.get(claimant_id);
-            claimant.is_some_and(|claimant| claimant.last_received + limits::CLAIM_TIMEOUT <= now)
+            // A quiet machine has no other deadlines of claimants.
+            claimant.is_some_and(|it| {
+                self.simulation.is_quiet || it.last_received + limits::CLAIM_TIMEOUT <= now
+            })
         };
         let (silent, quiet): (Vec<ClaimantId>, Vec<ClaimantId>) =
             due.into_iter().partition(is_silent);

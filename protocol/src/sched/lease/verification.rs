@@ -50,6 +50,8 @@ pub struct Dispute {
     pub ballot: Ballot,
     /// Result of the trusted member.
     pub expected: Answer,
+    /// Program of the thunk.
+    pub work: Work,
     /// Name of the thunk.
     pub name: ThunkName,
     /// Content of the thunk.
@@ -206,8 +208,13 @@ impl Leases {
         let (Some(work), expected) = (task.case.work, Answer::of(trusted)) else { return };
         for &ballot in &task.case.ballots {
             if self.volunteers.compare(work, &ballot, expected) {
-                let dispute =
-                    Dispute { ballot, expected, name: task.name, thunk: Arc::clone(&task.thunk) };
+                let dispute = Dispute {
+                    ballot,
+                    expected,
+                    work,
+                    name: task.name,
+                    thunk: Arc::clone(&task.thunk),
+                };
                 effects.push(Effect::Verify(Verification::Dispute(Box::new(dispute))));
             }
         }

@@ -96,6 +96,19 @@ impl Settings {
     }
 }
 
+/// Options for a simulator, whose streams and gossip lose nothing.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Simulation {
+    /// True if the member sends no heartbeats and expects none. The driver reports workers that are
+    /// [gone](lease::Input::Silent), and calls [`Member::handle_timeout`] before any input of the same
+    /// microsecond.
+    pub is_quiet: bool,
+    /// True if the member keeps an offer until it is withdrawn, so that the driver may omit repetitions.
+    pub keeps_offers: bool,
+    /// True if the driver places every ready thunk, with [`lease::Input::Place`].
+    pub is_directed: bool,
+}
+
 /// The half that leases work to others.
 struct Requester {
     leases: Leases,
@@ -148,6 +161,16 @@ impl Member {
     /// would slow no job down.
     pub fn with_exclusive_cores(self) -> Self {
         Self { has_exclusive_cores: true, ..self }
+    }
+
+    /// Prepares a new member for a simulator. Its random delays then do not depend on the number of
+    /// heartbeats and offers that it receives.
+    pub fn simulated(mut self, simulation: Simulation) -> Self {
+        self.claims.simulate(simulation);
+        if let Some(requester) = &mut self.requester {
+            requester.leases.simulate(simulation);
+        }
+        self
     }
 
     /// Returns the leases of the node's own work; `None` if it never has any.

@@ -163,6 +163,8 @@ pub struct OfferTable {
     /// Core time spent on each requester. A new one begins with the minimum of the others, so that
     /// nobody can save up time.
     served: BTreeMap<PeerId, Span>,
+    /// True if offers of work are valid without being repeated.
+    pub(crate) keeps_offers: bool,
 }
 
 #[derive(Debug)]
@@ -192,7 +194,12 @@ impl OfferTable {
         if known.is_none() {
             *served = floor.max(*served);
         }
-        self.offers.insert(peer, Listed { offer, expires: now + limits::OFFER_LIFE });
+        let life = if self.keeps_offers && !offer.is_withdrawal() {
+            Span::MAX
+        } else {
+            limits::OFFER_LIFE
+        };
+        self.offers.insert(peer, Listed { offer, expires: now + life });
         true
     }
 
