@@ -26,6 +26,7 @@
 //! | [`overlay`] | connections and traffic of idle members |
 //! | [`simulation`] | input and output of both engines |
 //! | [`experiment`], [`report`] | many seeds, sweeps, comparisons; HTML and traces |
+//! | [`provenance`] | version, and hashes of the files on which results depend |
 //! | [`kernel`], [`limits`] | virtual time, event queue, random streams; all bounds |
 //!
 //! [`oracle`] describes the life of a task, and [`policy`] how to add a policy.
@@ -73,9 +74,9 @@
 //!   equal SimGrid's within 1e-6 (`validation/`);
 //! - a thousand sleeps on 33 real nodes, all on one machine, take the measured time within a tenth,
 //!   if the cost of the machine is calibrated with a recording of other thunks
-//!   ([`experiment::Calibration`]).
-//!
-//! No test compares the simulator with a mesh of several machines.
+//!   ([`experiment::Calibration`]);
+//! - three recorded runs of real nodes, on a fast link, on a home line and with a killed worker, replay
+//!   within a tenth ([`experiment::Replay`]).
 //!
 //! # Cost
 //! Measured on one core of a 2-core virtual machine (`cargo bench -p mesh-simulations`):
@@ -102,6 +103,7 @@ pub mod oracle;
 pub mod overlay;
 pub mod platform;
 pub mod policy;
+pub mod provenance;
 pub mod report;
 pub mod simulation;
 pub mod volunteers;

@@ -27,6 +27,8 @@ pub const CELLS_MAX: usize = 10_000;
 pub const MESSAGE_BYTES_MAX: usize = 1 << 28;
 /// Maximum size of an answer of an external policy, in bytes: half a million placements.
 pub const ANSWER_BYTES_MAX: usize = 1 << 24;
+/// Maximum number of processes of an external policy in one simulation of the protocol.
+pub const PROGRAMS_MAX: usize = 128;
 /// Maximum number of words in the command of an external policy.
 pub const WORDS_MAX: usize = 1_000;
 /// Maximum number of leases that a host accepts beyond its cores. Each costs one bit per host.

@@ -207,6 +207,6 @@ fn a_missing_program_is_reported_when_the_simulation_starts() {
     assert!(text.contains("policy.command: text; allowed: an array"), "{text}");
     let other = read("policy.name=fifo");
     assert!(other.contains("policy.command: belongs to policy external"), "{other}");
-    let protocol = read("fidelity=protocol");
-    assert!(protocol.contains("critical-path"), "{protocol}");
+    let error = run(SMALL, &[missing[0], "fidelity=protocol"], directory.path(), 1).unwrap_err();
+    assert!(error.contains("./no-such-policy x does not start: "), "{error}");
 }

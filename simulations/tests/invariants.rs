@@ -211,8 +211,10 @@ fn random_numbers_do_not_depend_on_the_policy() {
 #[test]
 fn a_simulation_that_cannot_complete_reports_why() {
     let error = |settings: &[&str]| scenario(ROUGH, settings).run(1).unwrap_err().to_string();
-    let forever = error(&["workload.compile=1e6", "platform.hosts.0.cores=1", "horizon=1 d"]);
-    assert!(forever.contains("never end"), "{forever}");
+    let long = ["workload.compile=1e6", "platform.hosts.0.cores=1", "horizon=1 d"];
+    assert!(error(&long).contains("not done at the horizon of 86400 s"), "{}", error(&long));
+    let reason = scenario(ROUGH, &long).simulate(1).unwrap().cutoff.unwrap();
+    assert!(reason.contains("never end"), "{reason}");
     let huge = error(&[
         "workload.memory=2 GB",
         "platform.hosts.0.memory=1 GB",

@@ -103,6 +103,38 @@ fn a_sweep_writes_a_table_and_a_report() {
 }
 
 #[test]
+fn a_run_that_reaches_its_horizon_writes_its_results_and_fails() {
+    let place = Place::new();
+    let out = place.directory.path().join("out");
+    let more =
+        ["--set", "horizon=1.5", "--set", "policy.estimates=blind", "--out", out.to_str().unwrap()];
+    let said = place.sim("run", &place.scenario(SCENARIO), &more);
+    assert_eq!(said.code, Some(1), "{said:?}");
+    for part in
+        ["8 tasks are not done at the horizon of 1.5 s", "warning: policy.estimates has no effect"]
+    {
+        assert!(said.stderr.contains(part), "{part:?} in {said:?}");
+    }
+    let run: Value = serde_json::from_slice(&fs::read(out.join("run.json")).unwrap()).unwrap();
+    assert_eq!(run["columns"]["unfinished_tasks"]["mean"], 8.0);
+    assert_eq!(run["provenance"]["seeds"], serde_json::json!([1, 2, 3]));
+    assert_eq!(run["provenance"]["version"], env!("CARGO_PKG_VERSION"));
+}
+
+#[test]
+fn a_simulation_that_does_not_fit_into_memory_is_refused() {
+    let place = Place::new();
+    let script =
+        "ulimit -v 1500000 && exec \"$0\" sim run \"$1\" --seeds 1 --set workload.tasks=7000000";
+    let mut command = std::process::Command::new("sh");
+    command.args(["-c", script]).arg(binary()).arg(place.scenario(SCENARIO));
+    let said = finished(
+        command.env("MESH_HOME", place.mesh.home()).env("RAYON_NUM_THREADS", "1").output().unwrap(),
+    );
+    assert!(matches!(said.code, Some(1 | 65)) && said.stderr.contains("memory"), "{said:?}");
+}
+
+#[test]
 fn validate_counts_hosts_and_tasks() {
     let place = Place::new();
     let found = place.sim("validate", &place.scenario(SCENARIO), &["--json"]).ok();

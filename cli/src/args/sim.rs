@@ -13,11 +13,11 @@ pub(crate) enum SimCommand {
     Run(SimRunArgs),
     /// Simulate a recorded build on other machines
     ///
-    /// Reads a file that mesh build --trace wrote. The simulated mesh consists of the machine that
-    /// recorded the build, and of --hosts further machines. These are like the first one, but start
-    /// without sources and tools. Transfers share links (fidelity = "flow"), and policies do not know
-    /// run times in advance. Use --set to change these settings, as in a scenario: platform.hosts.0
-    /// is the recording machine, and platform.hosts.1 are the others.
+    /// Reads a file that mesh build --trace or mesh force --trace wrote. The simulated mesh consists
+    /// of the machines in the recording, and of --hosts further machines. These are like the first
+    /// one that executed steps, but start without sources and tools. Transfers share links, and
+    /// policies do not know run times in advance. Use --set to change these settings, as in a
+    /// scenario: platform.hosts.0 is the recording machine, and platform.hosts.1 are the further ones.
     #[command(after_help = "Example:
   mesh build --trace trace.json -- make && mesh sim replay trace.json --hosts 8")]
     Replay(SimReplayArgs),
@@ -54,7 +54,7 @@ pub(crate) struct SimRunArgs {
     pub(crate) scenario: PathBuf,
     #[command(flatten)]
     pub(crate) settings: Settings,
-    /// Directory for report.html, summary.csv (one row per seed), and tasks.csv and trace.json (for
+    /// Directory for report.html, run.json, summary.csv (one row per seed), and tasks.csv and trace.json (for
     /// Perfetto) of the first seed
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
@@ -71,18 +71,18 @@ pub(crate) struct SimReplayArgs {
     #[arg(long, value_name = "N", default_value_t = 4,
         value_parser = clap::value_parser!(u64).range(0..1_000_000))]
     pub(crate) hosts: u64,
-    /// Bandwidth of each machine's link in each direction
-    #[arg(long, value_name = "RATE", default_value = "1 Gbit/s")]
-    pub(crate) bandwidth: String,
-    /// Latency of each machine's link, and of leases and receipts
-    #[arg(long, value_name = "TIME", default_value = "1 ms")]
-    pub(crate) latency: String,
+    /// Bandwidth of each machine's link in each direction (default: as recorded, or 1 Gbit/s)
+    #[arg(long, value_name = "RATE")]
+    pub(crate) bandwidth: Option<String>,
+    /// Latency of each machine's link, and of leases and receipts (default: as recorded, or 1 ms)
+    #[arg(long, value_name = "TIME")]
+    pub(crate) latency: Option<String>,
     /// Scheduling policy of the simulator
     #[arg(long, value_name = "NAME", default_value = "critical-path")]
     pub(crate) policy: String,
     #[command(flatten)]
     pub(crate) settings: Settings,
-    /// Directory for report.html, summary.csv (one row per seed), and tasks.csv and trace.json (for
+    /// Directory for report.html, run.json, summary.csv (one row per seed), and tasks.csv and trace.json (for
     /// Perfetto) of the first seed
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
@@ -115,7 +115,7 @@ pub(crate) struct SimSweepArgs {
     pub(crate) over: Vec<String>,
     #[command(flatten)]
     pub(crate) settings: Settings,
-    /// Directory for summary.csv, report.html and the files from which a sweep resumes
+    /// Directory for summary.csv, report.html, run.json and the files from which a sweep resumes
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
 }

@@ -12,19 +12,20 @@ mod scenario;
 mod statistics;
 mod sweep;
 mod tables;
+mod warnings;
 
 pub use calibrate::{Calibration, machine_toml};
 pub use compare::{Comparison, Difference};
 pub use inventory::Inventory;
-pub use replay::Replay;
+pub use replay::{Measured, Replay};
 pub use scenario::{Scenario, SimulationError};
 pub use statistics::{Interval, mean_interval};
-pub use sweep::{Grid, Progress, Sweep, SweepError};
+pub use sweep::{Grid, Progress, Sweep, SweepError, SweepResult};
 pub use tables::{write_summaries, write_tasks};
 
 use rayon::prelude::*;
 
-use crate::simulation::Summary;
+use crate::simulation::{Summary, counted};
 
 /// Simulates a scenario under each seed.
 pub fn run_seeds(
@@ -35,4 +36,51 @@ pub fn run_seeds(
         seeds.par_iter().map(|&seed| Ok((seed, scenario.run(seed)?.summary))).collect();
     // Returns the error of the first seed, even if another one failed earlier.
     runs.into_iter().collect()
+}
+
+/// Simulations of one scenario under some seeds.
+#[derive(Debug, Default)]
+pub struct Runs {
+    /// Metrics of each seed that did not fail, including those that reached the horizon.
+    pub summaries: Vec<(u64, Summary)>,
+    /// Warnings of the scenario and of its simulations, each once.
+    pub warnings: Vec<String>,
+    /// Seeds that reached the horizon, with the reason.
+    pub cutoffs: Vec<(u64, String)>,
+    /// Seeds that failed.
+    pub errors: Vec<(u64, SimulationError)>,
+}
+
+impl Runs {
+    /// Simulates a scenario under each seed, until all jobs are done or until the horizon.
+    pub fn new(scenario: &Scenario, seeds: &[u64]) -> Self {
+        let simulate =
+            |seed| scenario.simulate(seed).map(|it| (it.summary, it.warnings, it.cutoff));
+        let ends: Vec<_> = seeds.par_iter().map(|&seed| (seed, simulate(seed))).collect();
+        let mut runs = Self { warnings: scenario.warnings.clone(), ..Self::default() };
+        for (seed, end) in ends {
+            match end {
+                Ok((summary, mut warnings, cutoff)) => {
+                    runs.summaries.push((seed, summary));
+                    warnings.retain(|warning| !runs.warnings.contains(warning));
+                    runs.warnings.extend(warnings);
+                    runs.cutoffs.extend(cutoff.map(|reason| (seed, reason)));
+                }
+                Err(error) => runs.errors.push((seed, error)),
+            }
+        }
+        runs
+    }
+
+    /// Describes the seeds that reached the horizon, if there are any.
+    pub fn cutoff(&self) -> Option<String> {
+        let (seed, reason) = self.cutoffs.first()?;
+        let others = match self.cutoffs.len() as u64 - 1 {
+            0 => String::new(),
+            more => format!(" (also under {})", counted(more, "other seed", "other seeds")),
+        };
+        Some(format!(
+            "seed {seed}{others}: {reason}. The metrics end there; set a later horizon for the rest"
+        ))
+    }
 }

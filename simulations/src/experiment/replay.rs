@@ -1,11 +1,17 @@
 //! Replays: scenarios that execute a recorded build on other machines.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::config::{ConfigError, Document};
-use crate::workload::{RecordedBuild, Trace};
+use mesh_protocol::sched::placement::PlacementName;
+use mesh_protocol::typed::units;
 
-/// Recorded build on machines like the one that recorded it.
+use crate::config::{ConfigError, Document};
+use crate::simulation::counted;
+use crate::workload::{RecordedBuild, RecordedMesh, Trace};
+
+/// Recorded build on the machines that executed it, and on more like them.
 #[derive(Clone, Copy, Debug)]
 pub struct Replay<'a> {
     /// Number of additional machines.
@@ -18,41 +24,123 @@ pub struct Replay<'a> {
     pub policy: &'a str,
 }
 
+/// Properties of the network that a replay takes from a recording of several machines, if it shows them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Measured {
+    /// True for the bandwidths of the recording machine's link.
+    pub bandwidth: bool,
+    /// True for the latency.
+    pub latency: bool,
+}
+
 impl Replay<'_> {
     /// Returns the scenario, and facts about the recorded build.
     ///
-    /// The machine that recorded the build has every source; the others start with empty caches.
-    /// All have the same number of cores, the same speed and the same sandbox start time.
+    /// The scenario has the machines of the recording, and the additional ones. The machine that
+    /// recorded the build has every source; the others start with empty caches. All have the same
+    /// speed and the same sandbox start time. Additional machines have the cores of the first
+    /// machine that executed runs.
     pub fn document(&self, trace: &Path) -> Result<(Document, RecordedBuild), ConfigError> {
-        let wrong = |problem: String| ConfigError::file(trace.display(), problem);
-        let recorded = Trace::open(trace).map_err(wrong)?.recorded();
-        let file = trace.to_str().ok_or_else(|| wrong("the path is not valid UTF-8".to_owned()))?;
-        let text = self.text(file, &recorded);
-        Ok((Document::parse(&text, "the replay", Path::new(""))?, recorded))
+        let (document, trace) =
+            self.measured(trace, Measured { bandwidth: false, latency: false })?;
+        Ok((document, trace.recorded()))
     }
 
-    fn text(&self, file: &str, recorded: &RecordedBuild) -> String {
-        let RecordedBuild { slots, start_s, .. } = recorded;
-        let Self { hosts, bandwidth, latency, policy } = self;
-        let [file, bandwidth, latency, policy] = [file, bandwidth, latency, policy].map(quoted);
-        let machine = format!(
-            "cores = {slots}\nstart = {start_s:?}\n\
-             access = {{ bandwidth = {bandwidth}, latency = {latency} }}\n"
-        );
-        let mut text = format!(
-            "title = \"A recorded build on {} machines\"\n\
-             fidelity = \"flow\"\nseeds = 1\n\n\
-             [platform]\ncontrol = {latency}\n\n\
-             [[platform.hosts]]\nname = \"here\"\n{machine}\n",
-            hosts + 1
-        );
-        if *hosts > 0 {
-            text += &format!("[[platform.hosts]]\nname = \"others\"\ncount = {hosts}\n{machine}\n");
+    /// Like [`Self::document`], with the network of the recording. Returns the recording too.
+    pub fn measured(
+        &self,
+        path: &Path,
+        measured: Measured,
+    ) -> Result<(Document, Trace), ConfigError> {
+        let wrong = |problem: String| ConfigError::file(path.display(), problem);
+        let trace = Trace::open(path).map_err(wrong)?;
+        let file = path.to_str().ok_or_else(|| wrong("the path is not valid UTF-8".to_owned()))?;
+        let mesh = trace.mesh();
+        let mesh = RecordedMesh {
+            latency_s: mesh.latency_s.filter(|_| measured.latency),
+            upload: mesh.upload.filter(|_| measured.bandwidth),
+            download: mesh.download.filter(|_| measured.bandwidth),
+            ..mesh.clone()
+        };
+        let text = self.text(file, &trace.recorded(), &mesh);
+        Ok((Document::parse(&text, "the replay", Path::new(""))?, trace))
+    }
+
+    fn text(&self, file: &str, recorded: &RecordedBuild, mesh: &RecordedMesh) -> String {
+        let RecordedBuild { slots, start_s, .. } = *recorded;
+        let [file, bandwidth, latency, policy] =
+            [file, self.bandwidth, self.latency, self.policy].map(quoted);
+        let or_given = |measured: Option<f64>, given: &str| {
+            measured.map_or(given.to_owned(), |it| format!("{it:?}"))
+        };
+        let control = or_given(mesh.latency_s, &latency);
+        let mut own_link =
+            format!("bandwidth = {}, latency = {control}", or_given(mesh.download, &bandwidth));
+        if mesh.upload.or(mesh.download).is_some() {
+            own_link += &format!(", upload = {}", or_given(mesh.upload, &bandwidth));
         }
-        text += &format!(
-            "[workload]\nkind = \"trace\"\nfile = {file}\n\n[policy]\nname = {policy}\nestimates = \"blind\"\nahead = 1\n"
+        // What was measured covers the whole path, so the other end must add nothing to it.
+        let fastest = mesh.upload.into_iter().chain(mesh.download).reduce(f64::max);
+        let fastest = fastest
+            .filter(|it| units::bytes_per_second(self.bandwidth).is_ok_and(|given| given < *it));
+        let other_link = format!(
+            "bandwidth = {}, latency = {}",
+            or_given(fastest, &bandwidth),
+            or_given(mesh.latency_s.map(|_| 0.0), &latency)
         );
-        text
+        let group = |name: &str, count: u64, cores: u32, link: &str| {
+            format!(
+                "\n[[platform.hosts]]\nname = \"{name}\"\ncount = {count}\ncores = {cores}\nstart = {start_s:?}\n\
+                 access = {{ {link} }}\n"
+            )
+        };
+        let is_protocol = !mesh.members.is_empty() && self.policy.parse::<PlacementName>().is_ok();
+        let mut text = format!(
+            "title = \"A recorded build on {}\"\nfidelity = \"{}\"\nseeds = 1\n\n[platform]\ncontrol = {control}\n",
+            counted(self.hosts + 1 + mesh.members.len() as u64, "machine", "machines"),
+            if is_protocol { "protocol" } else { "flow" }
+        );
+        if mesh.members.iter().any(|member| !member.outages.is_empty()) {
+            text += "detection = 0 # a recording has the times at which outages were detected\n";
+        }
+        text += &group("here", 1, slots, &own_link);
+        let first_member = mesh.members.first().filter(|_| !mesh.runs_here);
+        if first_member.is_some() {
+            text += "memory = 1 # this machine executed no runs\n";
+        }
+        if self.hosts > 0 {
+            text += &group(
+                "others",
+                self.hosts,
+                first_member.map_or(slots, |member| member.cores),
+                &other_link,
+            );
+        }
+        let mut kinds: BTreeMap<(Reverse<u32>, String), u64> = BTreeMap::new();
+        for member in &mesh.members {
+            *kinds.entry((Reverse(member.cores), churn(&member.outages))).or_default() += 1;
+        }
+        for (number, ((Reverse(cores), churn), count)) in (1..).zip(kinds) {
+            text += &(group(&format!("recorded-{number}"), count, cores, &other_link) + &churn);
+        }
+        text + &format!(
+            "\n[workload]\nkind = \"trace\"\nfile = {file}\n\n[policy]\nname = {policy}\nestimates = \"blind\"\nahead = 1\n"
+        )
+    }
+}
+
+/// Formats the line of a group with these outages; none if there are none.
+fn churn(outages: &[(f64, Option<f64>)]) -> String {
+    let outage = |(gone, back): &(f64, Option<f64>)| match back {
+        Some(back) => format!("{{ gone = {gone:?}, back = {back:?} }}"),
+        None => format!("{{ gone = {gone:?} }}"),
+    };
+    match outages {
+        [] => String::new(),
+        _ => format!(
+            "churn = {{ outages = [{}] }}\n",
+            Vec::from_iter(outages.iter().map(outage)).join(", ")
+        ),
     }
 }
 
@@ -111,8 +199,11 @@ mod tests {
 
     #[test]
     fn special_characters_in_paths_and_settings_are_escaped() {
-        let text = ALONE
-            .text("a\"b\\c\n\u{7f}.json", &RecordedBuild { slots: 2, ..RecordedBuild::default() });
+        let text = ALONE.text(
+            "a\"b\\c\n\u{7f}.json",
+            &RecordedBuild { slots: 2, ..RecordedBuild::default() },
+            &RecordedMesh::default(),
+        );
         let document = Document::parse(&text, "a", Path::new("")).unwrap();
         let workload = document.root().section("workload").unwrap().unwrap();
         assert_eq!(workload.text("file").unwrap(), Some("a\"b\\c\n\u{7f}.json"));

@@ -4,14 +4,16 @@ use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::policy_name::{PolicyNames, allowed};
 use mesh_protocol::sched::speculation::SpeculationName;
 
+use super::warnings::unused_settings;
 use crate::config::{ConfigError, Document, Section, Unit};
 use crate::kernel::{SimDuration, SimTime};
 use crate::limits::AHEAD_MAX;
-use crate::mesh::{self, ClaimProtocol, ProtocolPolicies};
+use crate::mesh::{self, ClaimProtocol, Options, ProtocolPolicies};
 use crate::network::Model;
-use crate::oracle::run;
-use crate::platform::Platform;
+use crate::oracle;
+use crate::platform::{HostGroup, Platform};
 use crate::policy::{Estimates, PROBES_MAX, Policy, PolicyChoice};
+use crate::provenance::{self, InputFile};
 use crate::simulation::{DataModel, Outcome, RunError, Setup};
 use crate::workload::{Graph, TooLarge, Workload};
 
@@ -32,13 +34,15 @@ pub struct Scenario {
     pub policy: PolicyChoice,
     /// Settings and contents of files that the simulation does not model.
     pub warnings: Vec<String>,
+    /// Files that the scenario names, directly or through other files.
+    pub inputs: Vec<InputFile>,
     /// Policies of the mesh engine; `None` selects the oracle engine.
-    protocol: Option<ProtocolPolicies>,
+    pub(super) protocol: Option<(ProtocolPolicies, Options)>,
     estimates: Estimates,
     network: Model,
-    data: DataModel,
-    ahead: u32,
-    home: usize,
+    pub(super) data: DataModel,
+    pub(super) ahead: u32,
+    pub(super) home: usize,
     horizon: SimTime,
 }
 
@@ -59,6 +63,11 @@ const HORIZON_S: f64 = 365.0 * 86_400.0;
 impl Scenario {
     /// Reads and validates a document.
     pub fn read(document: &Document) -> Result<Self, ConfigError> {
+        let (scenario, inputs) = provenance::collect(|| Self::read_root(document));
+        Ok(Self { inputs, ..scenario? })
+    }
+
+    fn read_root(document: &Document) -> Result<Self, ConfigError> {
         let root = document.root();
         let title = root.text("title")?;
         let fidelities = [
@@ -77,10 +86,15 @@ impl Scenario {
             Workload::read(&root.need("workload", workload, "a table [workload]")?)?;
         workload.fit(&mut platform, is_protocol, &root)?;
         let (policy, ways, estimates, ahead) = read_policy(&root, is_protocol, &workload)?;
-        let protocol = is_protocol.then(|| read_protocol(&root, &policy, ways)).transpose()?;
+        let protocol =
+            is_protocol.then(|| read_protocol(&root, &platform, &policy, ways)).transpose()?;
         let horizon = root.number("horizon", Unit::Seconds, 1.0..=1e9)?;
         let horizon = horizon.unwrap_or(workload.recorded_s() + HORIZON_S);
-        let scenario = Self {
+        if let PolicyChoice::External(invocation) = &policy {
+            invocation.record_files();
+        }
+        let mut scenario = Self {
+            inputs: Vec::new(),
             warnings: root.warnings(),
             title: root.need("title", title, "one line of text")?.to_owned(),
             about: root.text("about")?.unwrap_or_default().trim().to_owned(),
@@ -101,16 +115,19 @@ impl Scenario {
             let problem = "edges do not support churn or fidelity = \"protocol\"";
             return Err(root.wrong("data", problem, "objects"));
         }
-        let lies = scenario.platform.groups.iter().any(|group| group.liars.is_some());
-        if lies && !is_protocol {
-            let problem = "hosts have liars, which only the protocol simulates";
+        let any = |is_set: fn(&HostGroup) -> bool| scenario.platform.groups.iter().any(is_set);
+        let of_protocol = [
+            ("hosts have liars", any(|group| group.liars.is_some())),
+            ("hosts are a burst", any(|group| group.burst.is_some())),
+            ("hosts have a store with a quota", any(|group| group.store.is_some())),
+            ("hosts are volunteers", any(|group| group.tickets.is_some())),
+            ("the platform has machines", !scenario.platform.machines.is_empty()),
+        ];
+        if let Some((what, _)) = of_protocol.iter().find(|(_, is_set)| *is_set && !is_protocol) {
+            let problem = format!("{what}, which only the protocol simulates");
             return Err(root.wrong("fidelity", problem, "protocol"));
         }
         let bursts = scenario.platform.groups.iter().filter(|group| group.burst.is_some()).count();
-        if bursts > 0 && !is_protocol {
-            let problem = "hosts are a burst, which only the protocol simulates";
-            return Err(root.wrong("fidelity", problem, "protocol"));
-        }
         if bursts > 1 || scenario.platform.groups[scenario.home].burst.is_some() {
             return Err(root.wrong(
                 "platform",
@@ -118,20 +135,25 @@ impl Scenario {
                 "one group, in which no user is",
             ));
         }
-        if !scenario.platform.machines.is_empty() && !is_protocol {
-            let problem = "the platform has machines, which only the protocol simulates";
-            return Err(root.wrong("fidelity", problem, "protocol"));
-        }
         root.finish()?;
+        if let Some(policy) = root.section("policy")? {
+            scenario.warnings.extend(unused_settings(&scenario, &policy));
+        }
         Ok(scenario)
     }
 
-    /// Simulates the scenario under a seed.
+    /// Simulates the scenario under a seed. Reaching the horizon is an error.
     pub fn run(&self, seed: u64) -> Result<Outcome, SimulationError> {
+        Ok(self.simulate(seed)?.before(self.horizon)?)
+    }
+
+    /// Simulates the scenario under a seed, until all jobs are done or until the horizon.
+    pub fn simulate(&self, seed: u64) -> Result<Outcome, SimulationError> {
         let graph = self.workload.build(seed)?;
-        Ok(match self.protocol {
-            Some(policies) => mesh::run(self.setup(&graph, seed), policies)?,
-            None => self.run_graph(&graph, seed, self.policy.make().as_mut())?,
+        let setup = self.setup(&graph, seed);
+        Ok(match &self.protocol {
+            Some((policies, options)) => mesh::simulate(setup, *policies, options)?,
+            None => oracle::simulate(setup, self.policy.make().as_mut())?,
         })
     }
 
@@ -147,7 +169,7 @@ impl Scenario {
         seed: u64,
         policy: &mut dyn Policy,
     ) -> Result<Outcome, RunError> {
-        run(self.setup(graph, seed), policy)
+        oracle::run(self.setup(graph, seed), policy)
     }
 
     fn setup<'a>(&'a self, graph: &'a Graph, seed: u64) -> Setup<'a> {
@@ -165,15 +187,30 @@ impl Scenario {
     }
 }
 
+/// Keys of `[policy]` that only the protocol has.
+struct ProtocolKeys {
+    claims: ClaimProtocol,
+    check_permille: u32,
+    confirms_all: bool,
+}
+
 fn read_policy(
     root: &Section<'_>,
     is_protocol: bool,
     workload: &Workload,
-) -> Result<(PolicyChoice, (ClaimProtocol, u32), Estimates, u32), ConfigError> {
+) -> Result<(PolicyChoice, ProtocolKeys, Estimates, u32), ConfigError> {
     let section = root.section("policy")?;
     let section = root.need("policy", section, "a table [policy]")?;
     let claims = read_claims(&section, is_protocol)?;
     let check_permille = read_check(&section, is_protocol)?;
+    let confirms_all = section.bool("confirm")?;
+    if confirms_all.is_some() && !is_protocol {
+        return Err(section.wrong(
+            "confirm",
+            "without the protocol",
+            "only with fidelity = \"protocol\"",
+        ));
+    }
     let probing: &[&str] =
         if matches!(claims, ClaimProtocol::Probing(_)) { &["probes"] } else { &[] };
     let name = PolicyChoice::read(&section, probing)?;
@@ -214,7 +251,12 @@ fn read_policy(
     };
     let ahead = section.integer("ahead", 0..=AHEAD_MAX)?.unwrap_or(0) as u32;
     section.finish()?;
-    Ok((name, (claims, check_permille), estimates, ahead))
+    Ok((
+        name,
+        ProtocolKeys { claims, check_permille, confirms_all: confirms_all.unwrap_or(false) },
+        estimates,
+        ahead,
+    ))
 }
 
 /// Reads the claim protocol.
@@ -247,17 +289,36 @@ fn read_check(section: &Section<'_>, is_protocol: bool) -> Result<u32, ConfigErr
 /// requester.
 fn read_protocol(
     root: &Section<'_>,
+    platform: &Platform,
     policy: &PolicyChoice,
-    (claims, check_permille): (ClaimProtocol, u32),
-) -> Result<ProtocolPolicies, ConfigError> {
-    let Some(placement) = policy.placement() else {
-        let problem = "the protocol does not support this policy";
-        let allowed = allowed(&PlacementName::ALL);
-        let allowed = format!("one of the policies {allowed}, or another fidelity");
-        return Err(root.wrong("fidelity", problem, allowed));
+    ProtocolKeys { claims, check_permille, confirms_all }: ProtocolKeys,
+) -> Result<(ProtocolPolicies, Options), ConfigError> {
+    let (placement, external) = match (policy, policy.placement()) {
+        (PolicyChoice::External(_), _)
+            if platform.groups.iter().any(|group| group.tickets.is_some()) =>
+        {
+            let problem = "an external policy cannot place the replicas that volunteers need";
+            return Err(root.wrong(
+                "policy",
+                problem,
+                "a policy of real nodes, or hosts without role = \"volunteer\"",
+            ));
+        }
+        (PolicyChoice::External(invocation), _) => (PlacementName::Fifo, Some(invocation.clone())),
+        (_, Some(placement)) => (placement, None),
+        (_, None) => {
+            let problem = "the protocol does not support this policy";
+            let allowed = allowed(&PlacementName::ALL);
+            let allowed = format!("one of the policies {allowed}, external, or another fidelity");
+            return Err(root.wrong("fidelity", problem, allowed));
+        }
     };
     let speculation = root.choice("speculation", &SpeculationName::ALL)?.unwrap_or_default();
-    Ok(ProtocolPolicies { names: PolicyNames { placement, speculation }, claims, check_permille })
+    let sends_heartbeats =
+        root.choice("heartbeats", &[("computed", false), ("sent", true)])?.unwrap_or(false);
+    let policies =
+        ProtocolPolicies { names: PolicyNames { placement, speculation }, claims, check_permille };
+    Ok((policies, Options { sends_heartbeats, confirms_all, external }))
 }
 
 /// Returns the position of the group from which users submit: the first one, or the one that `home`

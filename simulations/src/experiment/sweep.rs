@@ -4,13 +4,16 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use mesh_protocol::name::Digest;
 use rayon::prelude::*;
 
-use super::run_seeds;
+use super::Runs;
 use super::scenario::{Scenario, SimulationError};
 use super::tables::write_summaries;
 use crate::config::{ConfigError, Document};
 use crate::limits::CELLS_MAX;
+use crate::policy::PolicyChoice;
+use crate::provenance::{InputFile, VERSION};
 
 /// Keys of a scenario, with the values of each.
 #[derive(Clone, Debug, Default)]
@@ -43,6 +46,56 @@ pub struct Progress {
     pub run: usize,
     /// Number of cells whose results existed.
     pub found: usize,
+}
+
+/// Result of a sweep, with the problems of its cells.
+#[derive(Debug)]
+pub struct SweepResult {
+    /// Numbers of cells.
+    pub progress: Progress,
+    /// Warnings of all cells, each once.
+    pub warnings: Vec<String>,
+    /// Cells that reached the horizon, with the reason. The table has their rows.
+    pub cutoffs: Vec<String>,
+    /// First error of each cell that failed. The table lacks the rows of the seeds that failed.
+    pub errors: Vec<SweepError>,
+}
+
+/// Result of a cell.
+#[derive(Default)]
+struct CellResult {
+    /// Rows, below their header.
+    table: String,
+    warnings: Vec<String>,
+    cutoff: Option<String>,
+    error: Option<SimulationError>,
+    is_found: bool,
+}
+
+/// Beginnings of the lines that stand between the identity and the table in the file of a cell.
+const WARNING: &str = "# warning: ";
+const CUTOFF: &str = "# horizon: ";
+
+impl CellResult {
+    fn parse(mut text: &str) -> Self {
+        let mut result = Self { is_found: true, ..Self::default() };
+        while let Some((line, rest)) = text.split_once('\n') {
+            match (line.strip_prefix(WARNING), line.strip_prefix(CUTOFF)) {
+                (Some(warning), _) => result.warnings.push(warning.to_owned()),
+                (_, Some(cutoff)) => result.cutoff = Some(cutoff.to_owned()),
+                (None, None) => break,
+            }
+            text = rest;
+        }
+        Self { table: text.to_owned(), ..result }
+    }
+
+    fn text(&self) -> String {
+        let warnings = self.warnings.iter().map(|warning| (WARNING, warning));
+        let notes = warnings.chain(self.cutoff.iter().map(|cutoff| (CUTOFF, cutoff)));
+        let lines = notes.map(|(kind, note)| format!("{kind}{}\n", note.replace('\n', " ")));
+        lines.collect::<String>() + &self.table
+    }
 }
 
 /// Reason why a sweep stopped.
@@ -110,12 +163,14 @@ impl Sweep {
             for ((key, _), value) in grid.axes.iter().zip(&values) {
                 document.set(&format!("{key}={value}"))?;
             }
+            let scenario = Scenario::read(&document)?;
+            let hashes: String = scenario.inputs.iter().map(|file| file.sha256.as_str()).collect();
             let identity = format!(
-                "# mesh {} scenario {:016x} seeds {seeds:?}",
-                env!("CARGO_PKG_VERSION"),
-                document.fingerprint()
+                "# mesh {VERSION} scenario {:016x} inputs {} seeds {seeds:?}",
+                document.fingerprint(),
+                Digest::of(hashes.as_bytes()).hex()
             );
-            Ok(Cell { scenario: Scenario::read(&document)?, values, identity })
+            Ok(Cell { scenario, values, identity })
         };
         let cells = grid.combinations().into_iter().map(cell).collect::<Result<_, _>>()?;
         let names = grid.axes.iter().map(|(key, _)| key.clone()).collect();
@@ -132,14 +187,27 @@ impl Sweep {
         self.cells.is_empty()
     }
 
-    /// Simulates every cell and writes `summary.csv`. Each cell writes a file in `cells/`, from
-    /// which an interrupted sweep resumes. The files identify the scenario, its settings and the
-    /// seeds. They do not identify the contents of other files that the scenario names, or the
-    /// version of an external policy: after such a change, remove the directory.
+    /// Returns the files that the cells have read, each once.
+    pub fn inputs(&self) -> Vec<InputFile> {
+        let mut files: Vec<_> = self.cells.iter().flat_map(|cell| &cell.scenario.inputs).collect();
+        files.sort_by_key(|file| &file.path);
+        files.dedup();
+        files.into_iter().cloned().collect()
+    }
+
+    /// Like [`Self::simulate`], but returns the error of the first cell that failed.
     pub fn run(&self, directory: &Path) -> Result<Progress, SweepError> {
+        let SweepResult { progress, errors, .. } = self.simulate(directory)?;
+        errors.into_iter().next().map_or(Ok(progress), Err)
+    }
+
+    /// Simulates every cell and writes `summary.csv`, whatever happens in single cells. Each cell
+    /// writes a file in `cells/`, from which an interrupted sweep resumes. The files identify the
+    /// scenario, its settings, the seeds, and the contents of the files that the scenario names.
+    pub fn simulate(&self, directory: &Path) -> Result<SweepResult, SweepError> {
         let cells = directory.join("cells");
         fs::create_dir_all(&cells).map_err(at(&cells))?;
-        let done: Vec<Result<(String, bool), SweepError>> = self
+        let done: Vec<Result<CellResult, SweepError>> = self
             .cells
             .par_iter()
             .enumerate()
@@ -147,42 +215,60 @@ impl Sweep {
             .collect();
         let mut summary = String::new();
         let mut progress = Progress { run: 0, found: 0 };
-        for cell in done {
-            let (rows, is_found) = cell?;
-            *(if is_found { &mut progress.found } else { &mut progress.run }) += 1;
+        let (mut warnings, mut cutoffs, mut errors) = (Vec::new(), Vec::new(), Vec::new());
+        for (cell, result) in self.cells.iter().zip(done) {
+            let mut result = result?;
+            *(if result.is_found { &mut progress.found } else { &mut progress.run }) += 1;
+            if result.is_found && matches!(cell.scenario.policy, PolicyChoice::External(_)) {
+                result.warnings.push(RESUMED_EXTERNAL.to_owned());
+            }
+            result.warnings.retain(|warning| !warnings.contains(warning));
+            warnings.extend(result.warnings);
+            let settings = self.names.iter().zip(&cell.values);
+            let name =
+                Vec::from_iter(settings.map(|(key, value)| format!("{key}={value}"))).join(" ");
+            cutoffs.extend(result.cutoff.map(|cutoff| format!("{name}: {cutoff}")));
+            errors.extend(result.error.map(|source| SweepError::Simulation { cell: name, source }));
             // Every cell has a header; the table needs one.
-            let skip = if summary.is_empty() { 0 } else { rows.find('\n').map_or(0, |at| at + 1) };
-            summary.push_str(&rows[skip..]);
+            let rows = result.table.split_once('\n').map_or("", |(_, rows)| rows);
+            summary.push_str(if summary.is_empty() { &result.table } else { rows });
         }
         write_whole(&directory.join("summary.csv"), &summary)?;
-        Ok(progress)
+        Ok(SweepResult { progress, warnings, cutoffs, errors })
     }
 
-    /// Returns the rows of a cell, and whether they existed.
-    fn run_cell(&self, cell: &Cell, path: &Path) -> Result<(String, bool), SweepError> {
+    fn run_cell(&self, cell: &Cell, path: &Path) -> Result<CellResult, SweepError> {
         let head = format!("{}\n", cell.identity);
         match fs::read_to_string(path) {
             Ok(text) if text.starts_with(&head) => {
-                return Ok((text[head.len()..].to_owned(), true));
+                return Ok(CellResult::parse(&text[head.len()..]));
             }
             Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => return Err(at(path)(error)),
         }
-        let summaries = run_seeds(&cell.scenario, &self.seeds).map_err(|source| {
-            let settings = self.names.iter().zip(&cell.values);
-            let settings: Vec<_> = settings.map(|(key, value)| format!("{key}={value}")).collect();
-            SweepError::Simulation { cell: settings.join(" "), source }
-        })?;
+        let runs = Runs::new(&cell.scenario, &self.seeds);
         let names: Vec<&str> = self.names.iter().map(String::as_str).collect();
-        let rows = summaries.iter().map(|(seed, s)| (cell.values.as_slice(), *seed, s));
-        let mut text = Vec::new();
-        write_summaries(&mut text, &names, rows).map_err(|e| at(path)(io::Error::other(e)))?;
-        let text = String::from_utf8_lossy(&text).into_owned();
-        write_whole(path, &format!("{head}{text}"))?;
-        Ok((text, false))
+        let rows = runs.summaries.iter().map(|(seed, s)| (cell.values.as_slice(), *seed, s));
+        let mut table = Vec::new();
+        write_summaries(&mut table, &names, rows).map_err(|e| at(path)(io::Error::other(e)))?;
+        let result = CellResult {
+            table: String::from_utf8_lossy(&table).into_owned(),
+            cutoff: runs.cutoff(),
+            warnings: runs.warnings,
+            error: runs.errors.into_iter().next().map(|(_, error)| error),
+            is_found: false,
+        };
+        // An error may have a cause outside of the scenario, so the next sweep tries again.
+        if result.error.is_none() {
+            write_whole(path, &(head + &result.text()))?;
+        }
+        Ok(result)
     }
 }
+
+const RESUMED_EXTERNAL: &str = "results of an external policy come from an earlier sweep: the files that its command \
+    names and the scripts beside them are unchanged; if it reads other files that have changed, use a new directory";
 
 /// Replaces a file atomically, so that an interrupted sweep leaves no partial file.
 fn write_whole(path: &Path, text: &str) -> Result<(), SweepError> {

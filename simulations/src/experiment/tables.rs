@@ -46,6 +46,10 @@ impl Summary {
             ("slowdown_p99", self.slowdown.p99),
             ("fairness", self.fairness),
             ("events", self.events as f64),
+            ("evicted_bytes", self.evicted_bytes as f64),
+            ("replicated", self.replicated as f64),
+            ("unfinished_tasks", self.unfinished_tasks as f64),
+            ("unfinished_jobs", self.unfinished_jobs as f64),
         ]
     }
 }
@@ -90,24 +94,28 @@ pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Re
         "fetched_bytes",
         "name",
         "cores",
+        "user",
     ])?;
     for (id, record) in outcome.records() {
         let task = graph.task(id);
+        // An unfinished task has no host and no times.
+        let if_done = |text: String| if outcome.is_done(id) { text } else { String::new() };
         writer.write_record([
             id.0.to_string(),
             task.job.0.to_string(),
             graph.classes()[usize::from(task.class)].clone(),
-            record.host.0.to_string(),
+            if_done(record.host.0.to_string()),
             record.attempts.to_string(),
             task.work_s.to_string(),
-            record.ready.seconds().to_string(),
-            record.placed.seconds().to_string(),
-            record.started.seconds().to_string(),
-            record.finished.seconds().to_string(),
-            record.received.seconds().to_string(),
-            record.fetched.to_string(),
+            if_done(record.ready.seconds().to_string()),
+            if_done(record.placed.seconds().to_string()),
+            if_done(record.started.seconds().to_string()),
+            if_done(record.finished.seconds().to_string()),
+            if_done(record.received.seconds().to_string()),
+            if_done(record.fetched.to_string()),
             graph.name(id).to_owned(),
             graph.cores(id).to_string(),
+            graph.jobs()[task.job.index()].user.to_string(),
         ])?;
     }
     writer.flush()?;

@@ -55,6 +55,7 @@ fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
         return Err(too_large());
     }
     let bytes = read(&mut file)?;
+    crate::provenance::record(path, &bytes);
     let packed: [(&[u8], &str); 4] = [
         (b"PK\x03\x04", "a ZIP archive or a spreadsheet; unpack it, or save it as CSV"),
         (b"\xfd7zXZ", "packed by xz; unpack it"),

@@ -65,6 +65,11 @@ impl RandomStream {
         Self::new(seed, purpose, (u64::from(a) << 32) | u64::from(b))
     }
 
+    /// Returns a copy of the stream that begins after this many pairs of 64-bit numbers.
+    pub(crate) fn after_pairs(&self, pairs: u64) -> Self {
+        Self { block: pairs, spare: None, ..*self }
+    }
+
     /// Draws a uniform 64-bit number.
     pub fn next_u64(&mut self) -> u64 {
         if let Some(spare) = self.spare.take() {

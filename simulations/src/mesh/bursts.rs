@@ -8,6 +8,7 @@ use mesh_protocol::time::Span;
 
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::host_of;
+use super::store::Store;
 use crate::kernel::{Purpose, RandomStream, SimDuration, SimTime};
 use crate::platform::{HostId, OnDemand, Platform};
 
@@ -114,7 +115,8 @@ impl MeshSim<'_> {
                 member.on_timer(now, actions);
             });
             self.on_host_down(host);
-            self.stored[host.index()].clear();
+            self.stores[host.index()] =
+                Store::new(self.hosts.group(self.setup.platform, host).store);
             burst.free.push(host);
             ended.push(Input::Ended(worker.id));
         }

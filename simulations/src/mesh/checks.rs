@@ -15,8 +15,7 @@ use mesh_protocol::wire::claim::LeaseId;
 
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::peer;
-use super::tasks;
-use crate::kernel::{Purpose, RandomStream, SimDuration};
+use crate::kernel::{Purpose, RandomStream, SimDuration, SimTime};
 use crate::platform::HostId;
 use crate::workload::TaskId;
 
@@ -30,6 +29,10 @@ pub(super) struct PendingReceipt {
     pub(super) outputs: Outputs,
     /// Whether to check the result once its outputs have arrived.
     pub(super) is_checked: bool,
+    /// Time at which the lease was granted.
+    pub(super) granted: SimTime,
+    /// Time at which the receipt arrived.
+    pub(super) since: SimTime,
 }
 
 /// Receipt that is being checked.
@@ -91,19 +94,16 @@ impl MeshSim<'_> {
     }
 
     fn start_check(&mut self, mut check: Box<Check>) {
-        let task = check.receipt.task;
-        self.executions[task.index()] += 1;
-        let execution = self.executions[task.index()];
-        check.took = self.setup.duration(&self.hosts, task, check.receipt.home, execution);
+        check.took = self.draw_duration(check.receipt.task, check.receipt.home);
         self.queue.schedule(self.queue.now() + check.took, MeshEvent::CheckDone(check));
     }
 
     /// Evaluates an execution of a check. The requester's own host always produces the true
     /// outputs.
     pub(super) fn on_check_done(&mut self, mut check: Box<Check>) {
-        self.totals.busy_core_s += check.took.seconds();
-        self.totals.checked_core_s += check.took.seconds();
-        let (reported, here) = (&check.receipt.outputs, Arc::new(tasks::outputs(false)));
+        self.count_check_time(check.took);
+        let (reported, here) =
+            (&check.receipt.outputs, Arc::new(self.tasks.outputs(check.receipt.task, false)));
         let result = match &check.first {
             None => compare(reported, Some(&here), None),
             Some(first) => compare(reported, Some(first), Some(Some(&here))),
@@ -131,6 +131,11 @@ impl MeshSim<'_> {
         );
         let input = lease::Input::FalseResult(peer(worker));
         self.drive(home, |member, now, actions| member.lease(now, input, actions));
+    }
+
+    pub(super) fn count_check_time(&mut self, took: SimDuration) {
+        self.totals.busy_core_s += took.seconds();
+        self.totals.checked_core_s += took.seconds();
     }
 
     fn record_liar(&mut self, home: HostId, worker: HostId) {

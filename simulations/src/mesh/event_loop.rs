@@ -1,33 +1,41 @@
 //! Event loop of the mesh engine.
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use mesh_protocol::peer::PeerId;
+use mesh_protocol::limits;
+use mesh_protocol::name::ValueName;
+use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::force::RunId;
+use mesh_protocol::sched::member::Simulation;
 use mesh_protocol::sched::{claim, lease, member};
 use mesh_protocol::thunk::Thunk;
-use mesh_protocol::time::Time;
-use mesh_protocol::wire::claim::{Capabilities, FromRequester, Lease};
+use mesh_protocol::time::{Span, Time};
+use mesh_protocol::wire::claim::{FromRequester, Lease, keeper_mark};
 use mesh_protocol::wire::offer::{Offer, ResourceClass};
 
 use super::bursts::SimBurst;
 use super::checks::{Check, Checks, PendingReceipt};
 use super::cpu::SharedCpus;
+use super::directors::Directors;
+use super::downloads::{DownloadId, Downloads};
 use super::liars::LiarTracker;
+use super::links::Links;
 use super::member::{Action, Execution, Fetched, SimMember, host_of};
+use super::node_limits::{self, Limit};
+use super::offers::Offers;
+use super::roles::{Hearing, Membership};
+use super::store::Store;
 use super::streams::{ClaimStream, Message, StreamEnd};
-use super::tasks::{self, PLATFORM, TaskTable};
-use super::{ClaimProtocol, ProtocolPolicies};
-use crate::kernel::{EventQueue, Purpose, RandomStream, SimDuration, SimTime};
+use super::tasks::{self, TaskTable};
+use super::{ClaimProtocol, Options, ProtocolPolicies};
+use crate::kernel::{EventQueue, SimDuration, SimTime};
 use crate::network::Topology;
-use crate::platform::{Availability, HostId, Hosts, OutageKind};
-use crate::simulation::{FinalState, Outcome, RunError, Setup, TaskRecord, Totals};
-use crate::workload::{JobId, ObjectId, TaskId};
-
-/// Unit of the memory in a member's capabilities.
-const MIB: u64 = 1 << 20;
+use crate::platform::{Availability, HostId, Hosts};
+use crate::simulation::memory::Gauge;
+use crate::simulation::{FinalState, Outcome, Remainder, RunError, Setup, TaskRecord, Totals};
+use crate::workload::{JobId, TaskId};
 
 pub(super) enum MeshEvent {
     JobArrived(JobId),
@@ -55,7 +63,22 @@ pub(super) enum MeshEvent {
     /// The owner of a host starts or stops using it.
     OwnerActive(HostId, bool),
     HostUp(HostId),
+    /// Other hosts detect the outage of a host.
+    OutageDetected(HostId),
+    /// The last message of a worker has reached a requester, which will drop it at this time.
+    WorkerSilent(HostId, StreamId, Time),
     BurstPoll,
+    /// The sender of a download begins to send a part.
+    PartRequested(DownloadId),
+    PartReceived(DownloadId),
+    /// The receiver of a download detects that its sender is down.
+    SenderLost(DownloadId),
+    /// An execution of a trial has ended after this time.
+    TrialRan(Box<Hearing>, SimDuration),
+    /// The verdict against a volunteer reaches all members.
+    Excluded(PeerId),
+    /// The external policy of a requester asked for a message at this time.
+    PolicyWake(HostId),
 }
 
 pub(super) struct MeshSim<'a> {
@@ -73,12 +96,21 @@ pub(super) struct MeshSim<'a> {
     /// Hosts of users, in the order of their numbers.
     pub(super) homes: Vec<HostId>,
     pub(super) machines: SharedCpus,
-    /// Objects on the disks of the hosts, which survive outages.
-    pub(super) stored: Vec<HashSet<ObjectId>>,
+    pub(super) simulation: Simulation,
+    pub(super) membership: Membership,
+    pub(super) stores: Vec<Store>,
+    pub(super) links: Links,
+    pub(super) downloads: Downloads,
+    /// Name with which workers show that they fetch inputs from each other.
+    pub(super) keeper_mark: ValueName,
+    pub(super) directors: Directors,
+    /// Limits of real nodes that the simulation has reached.
+    pub(super) limits: BTreeSet<Limit>,
+    memory: Gauge,
     pub(super) streams: Vec<ClaimStream>,
     pub(super) free_streams: Vec<u32>,
-    availability: Availability<'a>,
-    owner_active: Vec<bool>,
+    pub(super) availability: Availability<'a>,
+    pub(super) owner_active: Vec<bool>,
     pub(super) tasks: TaskTable<'a>,
     pub(super) thunks: Vec<Option<Arc<Thunk>>>,
     pub(super) records: Vec<TaskRecord>,
@@ -86,7 +118,7 @@ pub(super) struct MeshSim<'a> {
     pub(super) executions: Vec<u32>,
     job_done_at: Vec<SimTime>,
     pub(super) totals: Totals,
-    pub(super) offers: u64,
+    pub(super) offers: Offers,
     /// Whether the placement policy uses updated levels.
     follows_levels: bool,
     pub(super) liars: LiarTracker,
@@ -95,9 +127,18 @@ pub(super) struct MeshSim<'a> {
     error: Option<RunError>,
 }
 
+/// Converts a time of the state machines.
+pub(super) fn sim_time(time: Time) -> SimTime {
+    SimTime::ZERO + (time - Time::ZERO).into()
+}
+
 impl<'a> MeshSim<'a> {
-    pub(super) fn new(setup: Setup<'a>, policies: ProtocolPolicies) -> Result<Self, RunError> {
-        setup.check_memory()?;
+    pub(super) fn new(
+        setup: Setup<'a>,
+        policies: ProtocolPolicies,
+        options: &Options,
+    ) -> Result<Self, RunError> {
+        node_limits::check_tasks(&setup)?;
         let hosts = Hosts::new(setup.platform, setup.seed);
         let tasks = setup.graph.tasks().len();
         let mut is_home = vec![false; hosts.len()];
@@ -105,16 +146,40 @@ impl<'a> MeshSim<'a> {
             is_home[setup.home(job).index()] = true;
         }
         let liars = LiarTracker::new(&setup, &hosts, &is_home);
+        let all = || (0..is_home.len() as u32).map(HostId);
+        let homes = Vec::from_iter(all().filter(|host| is_home[host.index()]));
+        let quota = |host: HostId| {
+            hosts.group(setup.platform, host).store.filter(|_| !is_home[host.index()])
+        };
+        let stores = all().map(|host| Store::new(quota(host))).collect();
+        // Heartbeats use the CPU of a shared machine, and a very long latency makes them late.
+        let is_quiet = !options.sends_heartbeats
+            && setup.platform.machines.is_empty()
+            && Span::from(setup.platform.control_latency) <= limits::HEARTBEAT;
+        let topology = Topology::new(setup.platform, &hosts);
         let mut sim = Self {
-            topology: Topology::new(setup.platform, &hosts),
+            simulation: Simulation {
+                is_quiet,
+                // Each repetition of an offer probes other hosts.
+                keeps_offers: is_quiet && !matches!(policies.claims, ClaimProtocol::Probing(_)),
+                is_directed: options.external.is_some(),
+            },
+            membership: Membership::new(&setup, options.confirms_all),
+            stores,
+            links: Links::new(&topology),
+            downloads: Downloads::default(),
+            keeper_mark: keeper_mark(),
+            directors: Directors::new(&setup, &homes, options.external.as_ref())?,
+            limits: BTreeSet::new(),
+            memory: Gauge::default(),
+            topology,
             queue: EventQueue::default(),
             members: (0..hosts.len()).map(|_| None).collect(),
             incarnations: vec![0; hosts.len()],
             detected_at: vec![SimTime::ZERO; hosts.len()],
             is_home,
-            homes: Vec::new(),
+            homes,
             machines: SharedCpus::new(setup.platform),
-            stored: vec![HashSet::new(); hosts.len()],
             streams: Vec::new(),
             free_streams: Vec::new(),
             availability: Availability::default(),
@@ -125,7 +190,7 @@ impl<'a> MeshSim<'a> {
             executions: vec![0; tasks],
             job_done_at: vec![SimTime::ZERO; setup.graph.jobs().len()],
             totals: Totals::default(),
-            offers: 0,
+            offers: Offers::default(),
             follows_levels: policies.names.make(0).placement.follows_levels(),
             liars,
             checks: Checks::new(policies.check_permille, setup.seed),
@@ -135,8 +200,9 @@ impl<'a> MeshSim<'a> {
             setup,
             policies,
         };
-        let all = (0..sim.hosts.len() as u32).map(HostId);
-        sim.homes = all.filter(|host| sim.is_home[host.index()]).collect();
+        sim.offers =
+            Offers::new((0..sim.hosts.len() as u32).map(|host| sim.is_volunteer(HostId(host))));
+        sim.check_static_limits();
         for host in (0..sim.hosts.len() as u32).map(HostId) {
             if sim.hosts.group(setup.platform, host).burst.is_none() {
                 sim.start_host(host);
@@ -156,22 +222,58 @@ impl<'a> MeshSim<'a> {
                 return Err(RunError::Stuck { policy: "protocol", left: self.tasks.tasks_left });
             };
             if now > self.setup.horizon {
-                let left = self.tasks.tasks_left;
-                return Err(RunError::Horizon { horizon: self.setup.horizon, left });
+                let left = self.remainder();
+                return Ok(self.into_outcome(Some(left)));
             }
+            self.memory.step()?;
             self.apply_after_cpu_time(event);
             if let Some(error) = self.error.take() {
                 return Err(error);
             }
+            if self.queue.next_time() != Some(now) {
+                self.direct()?;
+                self.links.update(&mut self.queue);
+            }
+        }
+        Ok(self.into_outcome(None))
+    }
+
+    /// Returns the state at the horizon, and counts the core time of the executions in progress.
+    fn remainder(&mut self) -> Remainder {
+        let tasks =
+            (0..self.records.len() as u32).map(TaskId).filter(|task| !self.tasks.is_done(*task));
+        let mut left = Remainder {
+            tasks: tasks.collect(),
+            transfers: self.downloads.len(),
+            ..Remainder::default()
+        };
+        for (host, member) in (0..).map(HostId).zip(&self.members) {
+            let Some(member) = member else { continue };
+            left.available.extend((!self.owner_active[host.index()]).then_some(host));
+            left.running += member.running.len();
+            for running in member.running.values() {
+                self.totals.busy_core_s += (self.setup.horizon - running.since).seconds();
+            }
+        }
+        left
+    }
+
+    fn into_outcome(mut self, left: Option<Remainder>) -> Outcome {
+        let end = Time::ZERO + (self.queue.now().min(self.setup.horizon) - SimTime::ZERO).into();
+        for beats in self.streams.iter_mut().filter_map(|stream| stream.heartbeats.as_mut()) {
+            self.totals.messages +=
+                beats.close(end, StreamEnd::Worker) + beats.close(end, StreamEnd::Requester);
         }
         let state = FinalState {
             setup: &self.setup,
             hosts: &self.hosts,
             job_done_at: &self.job_done_at,
+            job_left: &self.tasks.job_left,
             totals: self.totals,
             events: self.queue.fired(),
         };
-        Ok(state.outcome(self.records))
+        let warnings = self.limits.iter().map(|limit| limit.warning()).collect();
+        Outcome { warnings, ..state.outcome(self.records, left) }
     }
 
     pub(super) fn time(&self) -> Time {
@@ -191,10 +293,8 @@ impl<'a> MeshSim<'a> {
             MeshEvent::JobArrived(job) => self.on_arrival(job),
             MeshEvent::Timer(host, incarnation) => {
                 if self.incarnations[host.index()] == incarnation {
-                    self.drive(host, |member, now, actions| {
-                        member.timer = None;
-                        member.on_timer(now, actions);
-                    });
+                    self.member(host).and_then(|member| member.timer.take());
+                    self.drive(host, SimMember::on_timer);
                 }
             }
             MeshEvent::OfferReceived(to, from, offer) => {
@@ -235,6 +335,21 @@ impl<'a> MeshSim<'a> {
                 self.start_host(host);
                 self.schedule_outage(host);
             }
+            MeshEvent::OutageDetected(host) => self.on_outage_detected(host),
+            MeshEvent::WorkerSilent(home, stream, at) => {
+                self.drive(home, |member, now, actions| {
+                    member.lease(now, lease::Input::Silent(stream, at), actions)
+                });
+            }
+            MeshEvent::PartRequested(download) => self.on_part_requested(download),
+            MeshEvent::PartReceived(download) => self.on_part_received(download),
+            MeshEvent::SenderLost(download) => self.on_sender_lost(download),
+            MeshEvent::TrialRan(hearing, took) => {
+                self.count_check_time(took);
+                self.on_trial_ran(hearing);
+            }
+            MeshEvent::Excluded(liar) => self.on_excluded(liar),
+            MeshEvent::PolicyWake(home) => self.directors.wake(self.queue.now(), home),
         }
     }
 
@@ -258,6 +373,13 @@ impl<'a> MeshSim<'a> {
         let now = self.time();
         let mut actions = Vec::new();
         if let Some(member) = &mut self.members[host.index()] {
+            // A deadline precedes the inputs of its instant, whenever its timer was scheduled.
+            let instant = self.queue.now();
+            let is_first = std::mem::replace(&mut member.driven_at, instant) < instant;
+            if is_first && member.timer.is_some_and(|(at, _)| at <= instant) {
+                member.on_timer(now, &mut actions);
+                member.process_pending(now, &mut actions);
+            }
             act(member, now, &mut actions);
             member.process_pending(now, &mut actions);
         }
@@ -268,9 +390,10 @@ impl<'a> MeshSim<'a> {
         for action in actions {
             self.perform(host, action);
         }
+        self.directors.touch(host);
         let Some(member) = &mut self.members[host.index()] else { return };
         let Some(deadline) = member.next_deadline() else { return };
-        let at = (SimTime::ZERO + (deadline - Time::ZERO).into()).max(self.queue.now());
+        let at = sim_time(deadline).max(self.queue.now());
         if member.timer.is_some_and(|(timer, _)| timer <= at) {
             return;
         }
@@ -284,7 +407,7 @@ impl<'a> MeshSim<'a> {
 
     fn perform(&mut self, host: HostId, action: Action) {
         match action {
-            Action::Publish(offer) => self.publish(host, offer),
+            Action::Publish(offer, is_public) => self.publish(host, offer, is_public),
             Action::Open(stream, to, open) => self.open(host, stream, host_of(to), open),
             Action::SendToRequester(stream, message) => {
                 let index =
@@ -292,6 +415,11 @@ impl<'a> MeshSim<'a> {
                 self.send(index, StreamEnd::Requester, Message::FromWorker(message));
             }
             Action::SendToWorker(stream, message) => {
+                let is_full =
+                    self.member(host).is_some_and(|member| member.served.len() > limits::CLAIMANTS);
+                if is_full && matches!(message, FromRequester::Refuse(_)) {
+                    self.limits.insert(Limit::Claimants);
+                }
                 let index =
                     self.member(host).and_then(|member| member.served.get(&stream).copied());
                 self.send(index, StreamEnd::Worker, Message::FromRequester(message));
@@ -325,6 +453,8 @@ impl<'a> MeshSim<'a> {
             Action::Stop(run) => self.stop(host, run),
             Action::TaskEnded(run, succeeded) => self.on_ended(host, TaskId(run as u32), succeeded),
             Action::Wasted(ran) => self.totals.wasted_core_s += ran.us() as f64 / 1e6,
+            Action::Requeued(name) => self.offer_to_director(host, tasks::task_of(name)),
+            Action::Verify(verification) => self.on_verification(host, verification),
             Action::Speculated => self.totals.speculated += 1,
         }
     }
@@ -333,107 +463,29 @@ impl<'a> MeshSim<'a> {
         self.members[host.index()].as_deref_mut()
     }
 
-    /// Starts a host with new state machines. Objects on its disk remain.
-    pub(super) fn start_host(&mut self, host: HostId) {
-        let group = self.hosts.group(self.setup.platform, host);
-        let me = Capabilities {
-            speed_permille: (self.hosts.speed(host) * 1000.0) as u32,
-            ..Capabilities::new(PLATFORM, group.cores, group.memory / MIB)
-        };
-        let policies = (self.policies, self.is_home[host.index()]);
-        let seed =
-            RandomStream::new(self.setup.seed, Purpose::Policy, u64::from(host.0)).next_u64();
-        let now = self.time();
-        let member = SimMember::new(now, me, policies, (seed, group.cores));
-        let owner_active = self.owner_active[host.index()];
-        self.members[host.index()] = Some(Box::new(member));
-        self.drive(host, |member, now, actions| {
-            member.set_owner_active(now, owner_active, actions);
-            member.lease(now, lease::Input::Others(true), actions);
-        });
-        if self.queue.fired() > 0 {
-            // Requesters repeat their offers for a new member.
-            for at in 0..self.homes.len() {
-                self.drive(self.homes[at], |member, now, actions| {
-                    member.handle(now, member::Input::Joined, actions);
-                });
-            }
-        }
-    }
-
-    fn start_outages(&mut self) {
-        let Setup { platform, seed, .. } = self.setup;
-        self.availability = Availability::new(platform, &self.hosts, seed, &self.is_home);
-        for host in (0..self.hosts.len() as u32).map(HostId) {
-            self.schedule_outage(host);
-            self.schedule_owner(host);
-        }
-    }
-
-    fn schedule_owner(&mut self, host: HostId) {
-        let events = [true, false].map(|owner_active| MeshEvent::OwnerActive(host, owner_active));
-        self.availability.schedule(OutageKind::OwnerActive, host, &mut self.queue, events);
-    }
-
-    fn on_owner_active(&mut self, host: HostId, owner_active: bool) {
-        self.owner_active[host.index()] = owner_active;
-        self.drive(host, |member, now, actions| {
-            member.set_owner_active(now, owner_active, actions)
-        });
-        if !owner_active {
-            self.schedule_owner(host);
-        }
-    }
-
-    fn schedule_outage(&mut self, host: HostId) {
-        let events = [MeshEvent::HostDown(host), MeshEvent::HostUp(host)];
-        self.availability.schedule(OutageKind::HostDown, host, &mut self.queue, events);
-    }
-
-    /// Takes a host down without notice, like a power failure. Its streams break when others detect
-    /// the outage.
-    pub(super) fn on_host_down(&mut self, host: HostId) {
-        let Some(member) = self.members[host.index()].take() else { return };
-        self.totals.departures += 1;
-        self.incarnations[host.index()] += 1;
-        for running in member.running.values() {
-            if let Some(event) = running.event {
-                self.queue.cancel(event);
-            }
-            let ran = (self.queue.now() - running.since).seconds();
-            self.totals.busy_core_s += ran;
-            self.totals.wasted_core_s += ran;
-            self.totals.aborted += 1;
-        }
-        let detected_at = self.queue.now() + self.setup.platform.detection_delay;
-        self.detected_at[host.index()] = detected_at;
-        for index in member.claimed.into_values() {
-            self.streams[index as usize].break_off();
-            self.queue
-                .schedule(detected_at, MeshEvent::MessageReceived(index, StreamEnd::Requester));
-        }
-    }
-
     fn on_arrival(&mut self, job: JobId) {
         let next = JobId(job.0 + 1);
         if let Some(following) = self.setup.graph.jobs().get(next.index()) {
             self.queue.schedule(following.arrival, MeshEvent::JobArrived(next));
         }
-        for task in self.tasks.reveal_job(job) {
-            self.ready(task);
-        }
+        let ready = self.tasks.reveal_job(job);
+        self.submit_all(ready);
     }
 
-    fn ready(&mut self, task: TaskId) {
-        self.records[task.index()].ready = self.queue.now();
-        match self.tasks.thunk(task) {
-            Ok(thunk) => self.thunks[task.index()] = Some(thunk),
-            Err(reason) => {
-                self.error = Some(RunError::Thunk { task, reason });
-                return;
-            }
+    /// Submits tasks that have become ready.
+    fn submit_all(&mut self, ready: Vec<TaskId>) {
+        for task in self.tasks.revealed.drain(..) {
+            self.directors.report_known(&self.setup, task);
         }
-        self.apply_after_cpu_time(MeshEvent::TaskSubmitted(task));
+        for task in ready {
+            self.records[task.index()].ready = self.queue.now();
+            let thunk = self.tasks.thunk(task).map_err(|reason| RunError::Thunk { task, reason });
+            match self.memory.step().and(thunk) {
+                Ok(thunk) => self.thunks[task.index()] = Some(thunk),
+                Err(error) => return self.error = Some(error),
+            }
+            self.apply_after_cpu_time(MeshEvent::TaskSubmitted(task));
+        }
     }
 
     fn submit(&mut self, task: TaskId) {
@@ -446,10 +498,13 @@ impl<'a> MeshSim<'a> {
             let expect = member::Input::Expect(Some(class));
             self.drive(home, |member, now, actions| member.handle(now, expect, actions));
         }
+        let audience =
+            self.membership.audience.clone().map(|audience| lease::Input::Audience(run, audience));
         self.drive(home, |member, now, actions| {
             member.handle(now, member::Input::Expect(None), actions);
-            member.lease(now, input, actions);
+            audience.into_iter().chain([input]).for_each(|input| member.lease(now, input, actions));
         });
+        self.offer_to_director(home, task);
     }
 
     fn on_ended(&mut self, home: HostId, task: TaskId, succeeded: bool) {
@@ -472,16 +527,14 @@ impl<'a> MeshSim<'a> {
             self.update_estimates(home, task);
         }
         self.thunks[task.index()] = None;
-        let outputs: Vec<ObjectId> = self.setup.graph.outputs(task).collect();
-        self.stored[home.index()].extend(outputs);
+        self.store_outputs(home, task);
+        self.directors.report_done(self.queue.now(), home, task, self.records[task.index()].host);
         let (ready, is_last) = self.tasks.complete(task);
         if is_last {
             let job = self.setup.graph.task(task).job;
             self.job_done_at[job.index()] = self.queue.now();
         }
-        for task in ready {
-            self.ready(task);
-        }
+        self.submit_all(ready);
     }
 
     /// Records the duration of an accepted execution.

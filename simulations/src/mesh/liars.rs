@@ -80,7 +80,7 @@ impl LiarTracker {
         outputs: &Outputs,
     ) -> Result<(), String> {
         let lies_about_bytes = self.lies[worker.index()].is_some_and(|it| it.lie == Lie::Bytes);
-        if !(lies_about_bytes && is_lie(outputs)) {
+        if !(lies_about_bytes && tasks::is_lie(outputs)) {
             return Ok(());
         }
         self.block(now, home, worker);
@@ -105,9 +105,4 @@ impl LiarTracker {
         self.is_false[task.index()] = is_false;
         is_false
     }
-}
-
-/// Returns whether outputs differ from those that the program produces.
-pub(super) fn is_lie(outputs: &Outputs) -> bool {
-    **outputs != tasks::outputs(false)
 }

@@ -1,27 +1,30 @@
 //! Member of the simulated mesh: the state machines of one host, and the actions that they request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::claim::{self, JobKey};
 use mesh_protocol::sched::force::Failure;
-use mesh_protocol::sched::lease::{self, PendingResult};
-use mesh_protocol::sched::member::{self, CoreLimits, Member, Settings};
+use mesh_protocol::sched::lease::{self, PendingResult, Verification};
+use mesh_protocol::sched::member::{self, CoreLimits, Member, Settings, Simulation};
+use mesh_protocol::sched::offer::{self, Offerer};
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::claim::{Capabilities, FromRequester, FromWorker, Lease, LeaseId, Open};
 use mesh_protocol::wire::offer::Offer;
 
 use super::ProtocolPolicies;
+use super::fetches::Fetch;
 use crate::kernel::{EventId, Purpose, RandomStream, SimTime};
 use crate::platform::HostId;
 
 /// Action that a member requests from the simulation.
 #[derive(Debug)]
 pub(super) enum Action {
-    Publish(Offer),
+    /// An offer; the flag is true if it is for volunteers.
+    Publish(Offer, bool),
     Open(StreamId, PeerId, Open),
     SendToRequester(StreamId, FromWorker),
     SendToWorker(StreamId, FromRequester),
@@ -36,6 +39,8 @@ pub(super) enum Action {
     TaskEnded(u64, bool),
     Wasted(Span),
     Speculated,
+    Requeued(ThunkName),
+    Verify(Verification),
 }
 
 /// Identifies an execution on a host.
@@ -59,6 +64,11 @@ pub(super) struct RunningTask {
 pub(super) struct SimMember {
     slots: u32,
     machine: Member,
+    /// Publishes the offers for volunteers, if this member is a requester in a mesh that has any.
+    public_offerer: Option<Box<Offerer>>,
+    /// Time of the last input.
+    pub(super) driven_at: SimTime,
+    pub(super) fetches: BTreeMap<JobKey, Fetch>,
     pub(super) timer: Option<(SimTime, EventId)>,
     pub(super) running: BTreeMap<Execution, RunningTask>,
     /// Streams that this member opened to requesters, with their positions in `MeshSim::streams`.
@@ -87,6 +97,7 @@ impl SimMember {
         me: Capabilities,
         (policies, is_home): (ProtocolPolicies, bool),
         (seed, slots): (u64, u32),
+        (simulation, has_volunteers): (Simulation, bool),
     ) -> Self {
         let (delays, claim_spread) = policies.claims.timing();
         let settings = Settings { me, seed, delays, claim_spread };
@@ -99,7 +110,11 @@ impl SimMember {
         };
         Self {
             slots,
-            machine,
+            machine: machine.simulated(simulation),
+            public_offerer: (is_home && has_volunteers)
+                .then(|| Box::new(Offerer::new(now.us()).with_delays(delays))),
+            driven_at: SimTime::ZERO,
+            fetches: BTreeMap::new(),
             timer: None,
             running: BTreeMap::new(),
             claimed: BTreeMap::new(),
@@ -125,7 +140,22 @@ impl SimMember {
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
-        self.machine.next_deadline()
+        let public = self.public_offerer.as_ref().and_then(|offerer| offerer.next_deadline());
+        self.machine.next_deadline().into_iter().chain(public).min()
+    }
+
+    pub(super) fn offer_to_volunteers(
+        &mut self,
+        now: Time,
+        input: offer::Input,
+        actions: &mut Vec<Action>,
+    ) {
+        let Some(offerer) = &mut self.public_offerer else { return };
+        let mut effects = Vec::new();
+        offerer.handle(now, input, &mut effects);
+        actions.extend(
+            effects.into_iter().map(|offer::Effect::Publish(offer)| Action::Publish(offer, true)),
+        );
     }
 
     pub(super) fn handle(&mut self, now: Time, input: member::Input, actions: &mut Vec<Action>) {
@@ -152,6 +182,11 @@ impl SimMember {
         let mut effects = Vec::new();
         self.machine.process_pending(now, &mut effects);
         collect_actions(effects, actions);
+        if let Some(leases) = self.leases().filter(|_| self.public_offerer.is_some()) {
+            // This input also publishes an offer that is due.
+            let input = offer::Input::UnleasedThunks(leases.public_thunks(), BTreeSet::new());
+            self.offer_to_volunteers(now, input, actions);
+        }
     }
 }
 
@@ -159,7 +194,7 @@ fn collect_actions(effects: Vec<member::Effect>, actions: &mut Vec<Action>) {
     actions.extend(effects.into_iter().filter_map(|effect| match effect {
         member::Effect::Lease(effect) => action_of_lease(effect),
         member::Effect::Claim(effect) => action_of_claim(effect),
-        member::Effect::Publish(offer) => Some(Action::Publish(offer)),
+        member::Effect::Publish(offer) => Some(Action::Publish(offer, false)),
     }));
 }
 
@@ -174,12 +209,13 @@ fn action_of_lease(effect: lease::Effect) -> Option<Action> {
         lease::Effect::Ended(run, end) => Action::TaskEnded(run.0, end.is_ok()),
         lease::Effect::Event(lease::LeaseEvent::Wasted(_, ran)) => Action::Wasted(ran),
         lease::Effect::Event(lease::LeaseEvent::Speculated(..)) => Action::Speculated,
+        lease::Effect::Event(lease::LeaseEvent::Requeued(name, ..)) => Action::Requeued(name),
+        lease::Effect::Verify(verification) => Action::Verify(verification),
         lease::Effect::Record(..) | lease::Effect::Event(_) => return None,
         // Simulated jobs fetch all their outputs.
         lease::Effect::Kept(..)
         | lease::Effect::Copy(_)
         | lease::Effect::Arrived(_)
-        | lease::Effect::Verify(_)
         | lease::Effect::Lost(_) => return None,
     })
 }

@@ -3,15 +3,17 @@
 //!
 //! Every host has the state machines of a worker; the hosts of users also have those of a
 //! requester. Offers travel by gossip, everything else on claim streams, in order and without loss.
-//! A worker fetches missing inputs from the requester, over the network without contention, waits
-//! for a core and executes the task. A receipt counts once its outputs have reached the requester.
+//! A worker fetches missing inputs over shared links (`fetches`, `downloads`), keeps them in its store
+//! (`store`), waits for a core and executes the task. A receipt counts once its outputs have reached
+//! the requester.
 //!
-//! Hosts may return false results. Requesters detect them as real nodes do (`liars`, `checks`).
+//! Hosts may return false results. Requesters detect them as real nodes do (`liars`, `checks`), and
+//! replicate the results of volunteers (`roles`). An external program may place the tasks
+//! (`directors`). Heartbeats and repeated offers cost no events (`heartbeats`, `offers`).
 //!
-//! Not modelled: admission, provider records, transfers between workers (leases name no other
-//! sources), and the CPU time of the state machines, unless hosts share a machine (`cpu`). Fetches
-//! of one worker do not share its link ([`crate::network::Model::Constant`]). Tasks never share a
-//! core, so that a user's task waits for those of others, beside which a real node would start it.
+//! Not modelled: the handshake of admission, provider records, outputs that stay on workers, and the
+//! CPU time of the state machines, unless hosts share a machine (`cpu`). Tasks never share a core, so
+//! that a user's task waits for those of others, beside which a real node would start it.
 //!
 //! [`ClaimProtocol`] selects how offers travel and who receives them. The state machines decide
 //! what follows.
@@ -23,11 +25,20 @@
 mod bursts;
 mod checks;
 mod cpu;
+mod directors;
+mod downloads;
 mod event_loop;
 mod execution;
+mod fetches;
+mod heartbeats;
 mod liars;
+mod links;
 mod member;
+mod node_limits;
 mod offers;
+mod outages;
+mod roles;
+mod store;
 mod streams;
 mod tasks;
 
@@ -35,6 +46,7 @@ use mesh_protocol::sched::policy_name::PolicyNames;
 
 pub use self::offers::{ClaimProtocol, GOSSIP_DEGREE};
 
+use crate::policy::external::Invocation;
 use crate::simulation::{Outcome, RunError, Setup};
 
 /// Policies of all requesters and workers.
@@ -49,8 +61,29 @@ pub struct ProtocolPolicies {
     pub check_permille: u32,
 }
 
-/// Simulates the setup. The fields `network`, `data`, `estimates` and `ahead` have no effect, since
-/// the state machines decide these matters themselves.
+/// Further settings of the mesh engine.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Options {
+    /// True if every heartbeat and every repetition of an offer is an event.
+    pub sends_heartbeats: bool,
+    /// True if a trusted member executes every result of a volunteer again.
+    pub confirms_all: bool,
+    /// Program that places the tasks, in place of the placement policy.
+    pub external: Option<Invocation>,
+}
+
+/// Simulates the setup with the default options. Reaching the horizon is an error.
 pub fn run(setup: Setup<'_>, policies: ProtocolPolicies) -> Result<Outcome, RunError> {
-    event_loop::MeshSim::new(setup, policies)?.run()
+    simulate(setup, policies, &Options::default())?.before(setup.horizon)
+}
+
+/// Simulates the setup until all jobs are done, or until the horizon. Transfers always share links, so
+/// the fields `network` and `data` have no effect. Only an external policy uses `estimates` and `ahead`.
+pub fn simulate(
+    setup: Setup<'_>,
+    policies: ProtocolPolicies,
+    options: &Options,
+) -> Result<Outcome, RunError> {
+    let _memory = setup.reserve([200, 60, 1_500])?;
+    event_loop::MeshSim::new(setup, policies, options)?.run()
 }

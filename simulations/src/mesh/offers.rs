@@ -23,17 +23,21 @@
 //! after [`OFFER_REFRESH`](mesh_protocol::limits::OFFER_REFRESH); and it does not cancel
 //! reservations when no task is left, so a late claim finds nothing.
 //!
+//! Volunteers receive offers of their own. If workers keep offers until they are withdrawn, an offer
+//! with the classes of the previous one is news only to hosts that have started since. It counts as
+//! messages to all hosts, and only those receive it.
+//!
 //! [`Offerer`]: mesh_protocol::sched::offer::Offerer
 //! [`Claims`]: mesh_protocol::sched::claim::Claims
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use mesh_protocol::limits;
 use mesh_protocol::sched::claim;
 use mesh_protocol::sched::offer::OfferDelays;
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::offer::Offer;
+use mesh_protocol::wire::offer::{Offer, ResourceClass};
 
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::peer;
@@ -77,60 +81,111 @@ impl ClaimProtocol {
     }
 }
 
+/// Recipients of offers. Pairs have the trusted members first, and the volunteers second.
+#[derive(Default)]
+pub(super) struct Offers {
+    /// Number of offers so far.
+    count: u64,
+    hosts: [Rc<[HostId]>; 2],
+    /// Classes of each requester's last offer, and the hosts that have started since.
+    last: [BTreeMap<HostId, (Vec<ResourceClass>, BTreeSet<HostId>)>; 2],
+}
+
+impl Offers {
+    /// Creates the table from the role of each host.
+    pub(super) fn new(is_volunteer: impl Iterator<Item = bool> + Clone) -> Self {
+        let hosts = [false, true].map(|role| {
+            (0..)
+                .map(HostId)
+                .zip(is_volunteer.clone())
+                .filter(|(_, it)| *it == role)
+                .map(|(host, _)| host)
+                .collect()
+        });
+        Self { hosts, ..Self::default() }
+    }
+
+    /// Records that a host has started, and knows no offers.
+    pub(super) fn note_start(&mut self, host: HostId, is_volunteer: bool) {
+        for (_, started) in self.last[usize::from(is_volunteer)].values_mut() {
+            started.insert(host);
+        }
+    }
+
+    /// Records an offer. Returns the hosts that lack it, if it repeats the previous one.
+    fn repetition(
+        &mut self,
+        from: HostId,
+        offer: &Offer,
+        is_public: bool,
+    ) -> Option<BTreeSet<HostId>> {
+        let classes = Vec::from_iter(offer.ready.keys().copied());
+        let previous = self.last[usize::from(is_public)].insert(from, (classes, BTreeSet::new()));
+        let is_same = |classes: &[ResourceClass]| {
+            !classes.is_empty() && classes.iter().eq(offer.ready.keys())
+        };
+        previous.filter(|(classes, _)| is_same(classes)).map(|(_, started)| started)
+    }
+}
+
 impl MeshSim<'_> {
-    /// Sends an offer to the hosts that the protocol selects.
-    pub(super) fn publish(&mut self, from: HostId, offer: Offer) {
-        let hosts = self.hosts.len() as u64;
-        let others = hosts.saturating_sub(1);
-        let mut rng = RandomStream::new(self.setup.seed, Purpose::Gossip, self.offers);
-        self.offers += 1;
+    /// Sends an offer to the hosts that the protocol selects: volunteers if it is public.
+    pub(super) fn publish(&mut self, from: HostId, offer: Offer, is_public: bool) {
+        let hosts = Rc::clone(&self.offers.hosts[usize::from(is_public)]);
+        // Positions count the hosts without the sender.
+        let sender = hosts.binary_search(&from).unwrap_or(usize::MAX);
+        let others = hosts.len() - usize::from(sender != usize::MAX);
+        let host_at = |at: usize| hosts[at + usize::from(at >= sender)];
+        let mut rng = RandomStream::new(self.setup.seed, Purpose::Gossip, self.offers.count);
+        self.offers.count += 1;
+        let started = self
+            .offers
+            .repetition(from, &offer, is_public)
+            .filter(|_| self.simulation.keeps_offers);
+        let positions: Vec<usize> = match (self.policies.claims, started) {
+            (ClaimProtocol::Probing(probes), _) => {
+                let thunks: usize = offer.ready.values().map(|count| *count as usize).sum();
+                sample(others, others.min(thunks.saturating_mul(probes as usize)), &mut rng)
+                    .into_iter()
+                    .collect()
+            }
+            (_, Some(started)) => {
+                let found = started.iter().filter_map(|host| hosts.binary_search(host).ok());
+                found.map(|at| at - usize::from(at > sender)).collect()
+            }
+            (_, None) => (0..others).collect(),
+        };
+        let (offer, latency, all) =
+            (Rc::new(offer), self.setup.platform.control_latency, others as u64);
         let (messages, sent) = match self.policies.claims {
             ClaimProtocol::Pull => {
-                self.gossip(from, offer, &mut rng);
-                (others * GOSSIP_DEGREE / 2, others.min(GOSSIP_DEGREE))
-            }
-            ClaimProtocol::Broadcast => {
-                let all = (0..hosts as u32).map(HostId).filter(|to| *to != from);
-                self.send_offer(from, offer, all);
-                (others, others)
+                let hops_max =
+                    f64::log2((others + 1).max(2) as f64) / f64::log2(GOSSIP_DEGREE as f64);
+                for at in positions {
+                    let mut rng = rng.after_pairs(at as u64);
+                    // Most hosts are leaves of the tree along which a message spreads.
+                    let hops = (hops_max * rng.unit_positive().sqrt()).ceil().max(1.0);
+                    let delay = latency.seconds() * hops * (1.0 + rng.unit() / 2.0);
+                    self.deliver(host_at(at), from, &offer, SimDuration::from_seconds(delay));
+                }
+                (all * GOSSIP_DEGREE / 2, all.min(GOSSIP_DEGREE))
             }
             ClaimProtocol::Central => {
-                self.deliver_instantly(from, &offer);
+                self.deliver_instantly(from, &offer, positions.into_iter().map(host_at));
                 (0, 0)
             }
-            ClaimProtocol::Probing(probes) => {
-                let thunks: u64 = offer.ready.values().map(|count| u64::from(*count)).sum();
-                let probes = others.min(thunks.saturating_mul(u64::from(probes)));
-                let probed = sample(others as usize, probes as usize, &mut rng);
-                // The sender is not among those drawn.
-                let skip = |at: usize| HostId(at as u32 + u32::from(at as u32 >= from.0));
-                self.send_offer(from, offer, probed.into_iter().map(skip));
-                (probes, probes)
+            claims @ (ClaimProtocol::Broadcast | ClaimProtocol::Probing(_)) => {
+                let sent =
+                    if claims == ClaimProtocol::Broadcast { all } else { positions.len() as u64 };
+                positions
+                    .into_iter()
+                    .for_each(|at| self.deliver(host_at(at), from, &offer, latency));
+                (sent, sent)
             }
         };
         self.totals.messages += messages;
         self.totals.offer_messages += messages;
         self.totals.offers_sent += sent;
-    }
-
-    fn gossip(&mut self, from: HostId, offer: Offer, rng: &mut RandomStream) {
-        let offer = Rc::new(offer);
-        let hosts = self.hosts.len();
-        let hops_max = f64::log2(hosts.max(2) as f64) / f64::log2(GOSSIP_DEGREE as f64);
-        for to in (0..hosts as u32).map(HostId).filter(|to| *to != from) {
-            // Most hosts are leaves of the tree along which a message spreads.
-            let hops = (hops_max * rng.unit_positive().sqrt()).ceil().max(1.0);
-            let delay =
-                self.setup.platform.control_latency.seconds() * hops * (1.0 + rng.unit() / 2.0);
-            self.deliver(to, from, &offer, SimDuration::from_seconds(delay));
-        }
-    }
-
-    /// Sends an offer to each host directly.
-    fn send_offer(&mut self, from: HostId, offer: Offer, to: impl Iterator<Item = HostId>) {
-        let offer = Rc::new(offer);
-        let delay = self.setup.platform.control_latency;
-        to.for_each(|to| self.deliver(to, from, &offer, delay));
     }
 
     fn deliver(&mut self, to: HostId, from: HostId, offer: &Rc<Offer>, delay: SimDuration) {
@@ -142,8 +197,12 @@ impl MeshSim<'_> {
 
     /// Delivers an offer to all hosts at once. All of them decide before any decision takes effect,
     /// since an effect may be the next offer.
-    fn deliver_instantly(&mut self, from: HostId, offer: &Offer) {
-        let others = (0..self.hosts.len() as u32).map(HostId).filter(|to| *to != from);
+    fn deliver_instantly(
+        &mut self,
+        from: HostId,
+        offer: &Offer,
+        others: impl Iterator<Item = HostId>,
+    ) {
         let mut decided = Vec::new();
         for to in others {
             let input = claim::Input::Offer(peer(from), offer.clone());

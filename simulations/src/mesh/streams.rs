@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 
 use mesh_protocol::peer::StreamId;
 use mesh_protocol::sched::{claim, lease};
-use mesh_protocol::wire::claim::{FromRequester, FromWorker, Open};
+use mesh_protocol::wire::claim::{FromRequester, FromWorker, Open, Terms};
 
 use super::ClaimProtocol;
 use super::event_loop::{MeshEvent, MeshSim};
-use super::member::peer;
+use super::heartbeats::Heartbeats;
 use crate::platform::HostId;
 
 /// Message on a claim stream.
@@ -32,6 +32,10 @@ pub(super) struct ClaimStream {
     requester: (HostId, u32, StreamId),
     open: [bool; 2],
     queue: [VecDeque<Message>; 2],
+    /// Terms of the next lease, once the worker has them.
+    pub(super) terms: Option<Terms>,
+    /// `None` if the members send their heartbeats.
+    pub(super) heartbeats: Option<Heartbeats>,
 }
 
 impl ClaimStream {
@@ -69,11 +73,15 @@ impl MeshSim<'_> {
         };
         let served = StreamId(member.next_served);
         member.next_served += 1;
+        let mut heartbeats = Heartbeats::default();
+        heartbeats.open(self.time(), StreamEnd::Worker);
         let index = ClaimStream {
             worker: (worker, self.incarnations[worker.index()], stream),
             requester: (requester, self.incarnations[requester.index()], served),
             open: [true; 2],
             queue: Default::default(),
+            terms: None,
+            heartbeats: self.simulation.is_quiet.then_some(heartbeats),
         };
         let number = match self.free_streams.pop() {
             Some(number) => {
@@ -100,7 +108,9 @@ impl MeshSim<'_> {
 
     pub(super) fn send(&mut self, index: Option<u32>, to: StreamEnd, message: Message) {
         let Some(index) = index else { return };
-        self.totals.messages += 1;
+        let now = self.time();
+        let heartbeats = self.streams[index as usize].heartbeats.as_mut();
+        self.totals.messages += 1 + heartbeats.map_or(0, |beats| beats.send(now, to.other()));
         self.apply_after_cpu_time(MeshEvent::SendMessage(index, to, Box::new(message)));
     }
 
@@ -121,6 +131,14 @@ impl MeshSim<'_> {
         let Some(index) = index else { return };
         self.streams[index as usize].open[by as usize] = false;
         self.send(Some(index), by.other(), Message::Closed);
+        self.count_heartbeats(index, by);
+    }
+
+    /// Counts the heartbeats of an end that is closed now.
+    pub(super) fn count_heartbeats(&mut self, index: u32, end: StreamEnd) {
+        let now = self.time();
+        let heartbeats = self.streams[index as usize].heartbeats.as_mut();
+        self.totals.messages += heartbeats.map_or(0, |beats| beats.close(now, end));
     }
 
     pub(super) fn on_message(&mut self, index: u32, end: StreamEnd) {
@@ -130,9 +148,13 @@ impl MeshSim<'_> {
         let is_there = state.open[end as usize] && self.incarnations[host.index()] == incarnation;
         let is_last = matches!(message, Message::Closed);
         if is_there {
+            if let Message::FromRequester(FromRequester::Terms(terms)) = &message {
+                state.terms = Some(terms.clone());
+            }
             self.receive(host, stream, end, message);
         }
         if is_last {
+            self.count_heartbeats(index, end);
             let state = &mut self.streams[index as usize];
             state.open[end as usize] = false;
             if state.open == [false; 2] && state.queue.iter().all(VecDeque::is_empty) {
@@ -147,8 +169,11 @@ impl MeshSim<'_> {
                 let worker =
                     self.member(host).and_then(|member| member.served.get(&stream).copied());
                 let Some(index) = worker else { return };
-                let peer = peer(self.streams[index as usize].worker.0);
-                let input = lease::Input::Opened(stream, peer, open);
+                let now = self.time();
+                let state = &mut self.streams[index as usize];
+                state.heartbeats.iter_mut().for_each(|beats| beats.open(now, StreamEnd::Requester));
+                let worker = state.worker.0;
+                let input = self.claim_input(stream, worker, open);
                 self.drive(host, |member, now, actions| member.lease(now, input, actions));
             }
             Message::FromWorker(message) => {

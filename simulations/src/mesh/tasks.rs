@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use mesh_protocol::graph::Outputs;
+use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, Tag, ThunkName, ValueName};
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::sched::estimate::{Estimates, Kind};
@@ -14,12 +16,13 @@ use mesh_protocol::thunk::{
 use mesh_protocol::time::Span;
 
 use crate::simulation::Setup;
-use crate::workload::{JobId, ObjectId, ObjectOrigin, TaskId};
+use crate::workload::{Graph, JobId, ObjectId, ObjectOrigin, TaskId};
 
 /// Platform of all simulated hosts.
 pub(super) const PLATFORM: Platform = Platform::X86_64Linux;
 
-const MIB: u64 = 1 << 20;
+/// Unit of the memory of thunks and members.
+pub(super) const MIB: u64 = 1 << 20;
 
 /// Converts tasks into thunks and tracks which tasks are ready.
 pub(super) struct TaskTable<'a> {
@@ -32,8 +35,10 @@ pub(super) struct TaskTable<'a> {
     estimates: Vec<Estimates>,
     missing: Vec<u32>,
     known: Vec<bool>,
+    /// Tasks that were revealed since the caller emptied this list.
+    pub(super) revealed: Vec<TaskId>,
     done: Vec<bool>,
-    job_left: Vec<u32>,
+    pub(super) job_left: Vec<u32>,
     pub(super) jobs_left: usize,
     pub(super) tasks_left: u64,
 }
@@ -56,11 +61,24 @@ pub(super) fn task_of(name: ThunkName) -> TaskId {
     TaskId(u32::from_le_bytes([bytes[1], bytes[2], bytes[3], bytes[4]]))
 }
 
-/// Returns the outputs that a receipt names: those of the program, or false ones.
-pub(super) fn outputs(is_false: bool) -> BTreeMap<Tag, OutputObject> {
-    let name = name(3, u32::from(is_false), 0);
-    let object = OutputObject::File { name: ValueName(name), executable: false };
-    "out".parse().map_or_else(|_| BTreeMap::new(), |tag| BTreeMap::from([(tag, object)]))
+/// Returns the name of an object.
+pub(super) fn value_name(graph: &Graph, object: ObjectId) -> ValueName {
+    ValueName(name(2, object.0, graph.object(object).bytes))
+}
+
+/// Returns the name of the empty output that shows whether a result is false.
+fn verdict_name(is_false: bool) -> ValueName {
+    ValueName(name(3, u32::from(is_false), 0))
+}
+
+/// Returns whether outputs differ from those that the program produces.
+pub(super) fn is_lie(outputs: &Outputs) -> bool {
+    outputs.values().any(|output| output.object() == verdict_name(true))
+}
+
+/// Returns a size in MiB, rounded up.
+pub(super) fn mib(bytes: u64) -> u64 {
+    bytes.div_ceil(MIB)
 }
 
 impl<'a> TaskTable<'a> {
@@ -77,6 +95,7 @@ impl<'a> TaskTable<'a> {
             estimates: graph.jobs().iter().map(|_| Estimates::default()).collect(),
             missing: missing.collect(),
             known: vec![false; graph.tasks().len()],
+            revealed: Vec::new(),
             done: vec![false; graph.tasks().len()],
             job_left: graph.jobs().iter().map(|job| job.tasks.len() as u32).collect(),
             jobs_left: 0,
@@ -143,6 +162,7 @@ impl<'a> TaskTable<'a> {
     /// Reveals a task and returns whether it is ready.
     fn reveal(&mut self, task: TaskId) -> bool {
         let is_new = !std::mem::replace(&mut self.known[task.index()], true);
+        self.revealed.extend(is_new.then_some(task));
         is_new && self.missing[task.index()] == 0
     }
 
@@ -170,6 +190,23 @@ impl<'a> TaskTable<'a> {
         (ready, is_last)
     }
 
+    /// Returns the outputs of a task that have bytes, with their tags, as many as a thunk may have.
+    fn tagged_outputs(&self, task: TaskId) -> impl Iterator<Item = (Tag, ValueName)> {
+        let graph = self.setup.graph;
+        let made = graph.outputs(task).filter(|object| graph.object(*object).bytes > 0);
+        let made = made.take(limits::THUNK_OUTPUTS - 1).enumerate();
+        made.filter_map(|(at, object)| {
+            Some((format!("o{at}").parse().ok()?, value_name(graph, object)))
+        })
+    }
+
+    /// Returns the outputs that a receipt names: those of the program, or false ones.
+    pub(super) fn outputs(&self, task: TaskId, is_false: bool) -> BTreeMap<Tag, OutputObject> {
+        let verdict = "out".parse().ok().map(|tag| (tag, verdict_name(is_false)));
+        let all = self.tagged_outputs(task).chain(verdict);
+        all.map(|(tag, name)| (tag, OutputObject::File { name, executable: false })).collect()
+    }
+
     /// Converts a task into a thunk with its class, the sizes of its inputs, and its memory.
     /// Returns a message if the task cannot be a thunk.
     pub(super) fn thunk(&self, task: TaskId) -> Result<Arc<Thunk>, String> {
@@ -182,11 +219,15 @@ impl<'a> TaskTable<'a> {
         let executable = self.executables.get(usize::from(what.class)).ok_or("it has no class")?;
         let mut inputs = BTreeMap::new();
         for object in graph.inputs(task) {
-            let bytes = graph.object(*object).bytes;
             let path = format!("/in/{}", object.0).parse::<AbsPath>()?;
-            inputs.insert(path, Input::file(ValueName(name(2, object.0, bytes))));
+            inputs.insert(path, Input::file(value_name(graph, *object)));
         }
-        let memory = (what.memory > 0).then_some(what.memory.div_ceil(MIB) * MIB);
+        let mut outputs = BTreeMap::new();
+        for tag in self.outputs(task, false).into_keys() {
+            let path = format!("/out/{tag}").parse()?;
+            outputs.insert(tag, Output::required(path));
+        }
+        let memory = (what.memory > 0).then_some(mib(what.memory).saturating_mul(MIB));
         let spec = ThunkSpec {
             function: Function {
                 executable: executable.clone(),
@@ -197,7 +238,7 @@ impl<'a> TaskTable<'a> {
             inputs,
             symlinks: BTreeMap::new(),
             directories: BTreeSet::new(),
-            outputs: BTreeMap::from([("out".parse()?, Output::required("/out".parse()?))]),
+            outputs,
             stdin: None,
             limits: Limits { memory_bytes: memory, ..Limits::for_platform(PLATFORM) },
         };

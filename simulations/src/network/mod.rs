@@ -111,13 +111,20 @@ impl Topology {
         let (bandwidth, latencies_s, is_shared) = match &routes {
             Some(routes) => routes.links.iter().copied().map(parts).collect(),
             None => {
-                let accesses =
-                    (0..hosts.len() as u32).map(|h| hosts.group(platform, HostId(h)).access);
-                let uplinks = platform.groups.iter().map(|group| group.uplink);
-                let links = accesses
-                    .chain(uplinks)
-                    .flat_map(|link| [link, link])
-                    .chain([platform.backbone]);
+                let groups = (0..hosts.len() as u32).map(|h| hosts.group(platform, HostId(h)));
+                let accesses = groups.map(|group| (group.access, group.access_upload));
+                let uplinks =
+                    platform.groups.iter().map(|group| (group.uplink, group.uplink_upload));
+                let links = accesses.chain(uplinks).flat_map(|(link, upload)| {
+                    [
+                        link.map(|link| Link {
+                            bandwidth: upload.unwrap_or(link.bandwidth),
+                            ..link
+                        }),
+                        link,
+                    ]
+                });
+                let links = links.chain([platform.backbone]);
                 let links = links
                     .map(|link| link.unwrap_or(Link { latency_s: 0.0, bandwidth: f64::INFINITY }));
                 links

@@ -29,29 +29,40 @@ mod view;
 
 pub use view::View;
 
+use crate::platform::HostId;
 use crate::policy::{Placement, Policy};
-use crate::simulation::{FinalState, Outcome, RunError, Setup};
+use crate::simulation::memory::Gauge;
+use crate::simulation::{FinalState, Outcome, Remainder, RunError, Setup};
 use crate::workload::{JobId, TaskId};
 
-use state::{OracleEvent, OracleSim};
+use lease::Stage;
+use state::{OracleEvent, OracleSim, Phase};
 
-/// Simulates the setup under a policy.
+/// Simulates the setup under a policy. Reaching the horizon is an error.
 pub fn run(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, RunError> {
-    let mut sim = OracleSim::new(setup)?;
+    simulate(setup, policy)?.before(setup.horizon)
+}
+
+/// Simulates the setup under a policy, until all jobs are done or until the horizon.
+pub fn simulate(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, RunError> {
+    let _memory = setup.reserve([120 + policy.bytes_per_task(), 100, 600])?;
+    let (mut sim, mut gauge) = (OracleSim::new(setup)?, Gauge::default());
     while sim.jobs_left > 0 {
         let Some((now, event)) = sim.queue.pop() else {
             return Err(RunError::Stuck { policy: policy.name(), left: sim.tasks_left });
         };
         if now > setup.horizon {
-            return Err(RunError::Horizon { horizon: setup.horizon, left: sim.tasks_left });
+            let left = sim.remainder();
+            return Ok(sim.into_outcome(Some(left)));
         }
+        gauge.step()?;
         sim.apply(event);
         if sim.queue.next_time() != Some(now) {
             sim.update_rates();
             place_all(&mut sim, policy)?;
         }
     }
-    Ok(sim.into_outcome())
+    Ok(sim.into_outcome(None))
 }
 
 /// Notifies the policy of the events of this instant and applies its placements until it returns
@@ -95,6 +106,9 @@ fn notify(sim: &mut OracleSim<'_>, policy: &mut dyn Policy) {
     for &host in &updates.lost_hosts {
         policy.on_host_lost(&View(sim), host);
     }
+    for &host in &updates.owned_hosts {
+        policy.on_owner_returned(&View(sim), host);
+    }
     for &task in &updates.unready {
         policy.on_task_unready(&View(sim), task);
     }
@@ -108,15 +122,39 @@ fn notify(sim: &mut OracleSim<'_>, policy: &mut dyn Policy) {
 }
 
 impl OracleSim<'_> {
-    fn into_outcome(self) -> Outcome {
+    /// Returns the state at the horizon, and counts the core time of the executions in progress.
+    fn remainder(&mut self) -> Remainder {
+        let mut left = Remainder::default();
+        for (task, state) in
+            (0..).map(TaskId).zip(&self.tasks).filter(|(_, it)| it.phase != Phase::Done)
+        {
+            left.tasks.push(task);
+            self.records[task.index()].attempts = state.attempts;
+        }
+        for (host, state) in (0..).map(HostId).zip(&self.host_states) {
+            left.available.extend((state.up && !state.owner_active).then_some(host));
+            left.transfers += state.incoming.len();
+            let leases = state.leases.iter().filter_map(|key| self.leases.get(*key));
+            for lease in leases.filter(|lease| lease.stage == Stage::Running && lease.host == host)
+            {
+                left.running += 1;
+                self.totals.busy_core_s += (self.setup.horizon - lease.started).seconds()
+                    * f64::from(self.setup.graph.cores(lease.task));
+            }
+        }
+        left
+    }
+
+    fn into_outcome(self, left: Option<Remainder>) -> Outcome {
         let state = FinalState {
             setup: &self.setup,
             hosts: &self.hosts,
             job_done_at: &self.job_done_at,
+            job_left: &self.job_left,
             totals: self.totals,
             events: self.queue.fired(),
         };
-        state.outcome(self.records)
+        state.outcome(self.records, left)
     }
 
     fn apply(&mut self, event: OracleEvent) {

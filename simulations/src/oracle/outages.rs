@@ -28,7 +28,10 @@ impl OracleSim<'_> {
     pub(super) fn on_owner_active(&mut self, host: HostId, owner_active: bool) {
         self.host_states[host.index()].owner_active = owner_active;
         self.update_free(host);
-        if !owner_active {
+        if owner_active {
+            self.updates.owned_hosts.push(host);
+            self.changed = true;
+        } else {
             self.schedule_owner(host);
         }
     }

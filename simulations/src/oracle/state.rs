@@ -108,6 +108,8 @@ pub(super) struct PolicyUpdates {
     pub(super) ready: Vec<TaskId>,
     /// Hosts whose outage was detected.
     pub(super) lost_hosts: Vec<HostId>,
+    /// Hosts whose owners have begun to use them.
+    pub(super) owned_hosts: Vec<HostId>,
     pub(super) done: Vec<(TaskId, HostId)>,
 }
 
@@ -116,6 +118,7 @@ impl PolicyUpdates {
         self.revealed.clear();
         self.unready.clear();
         self.lost_hosts.clear();
+        self.owned_hosts.clear();
         self.ready.clear();
         self.done.clear();
     }

@@ -20,6 +20,11 @@ impl<'a> View<'a> {
         self.0.setup.graph
     }
 
+    /// Returns the input of the simulation, and its hosts.
+    pub(crate) fn world(&self) -> (&'a crate::simulation::Setup<'a>, &'a crate::platform::Hosts) {
+        (&self.0.setup, &self.0.hosts)
+    }
+
     /// Returns the seed, for policies that draw random numbers.
     pub fn seed(&self) -> u64 {
         self.0.setup.seed
@@ -88,6 +93,11 @@ impl<'a> View<'a> {
     /// Returns whether a host is up.
     pub fn is_up(&self, host: HostId) -> bool {
         self.0.host_states[host.index()].up
+    }
+
+    /// Returns true if a host is up, and its owner does not use it.
+    pub fn is_available(&self, host: HostId) -> bool {
+        self.is_up(host) && !self.0.host_states[host.index()].owner_active
     }
 
     /// Returns the number of further leases that a host accepts; 0 if it is down or its owner uses

@@ -1,7 +1,7 @@
 //! Hosts and the network between them, as a scenario describes them.
 //!
 //! Not modelled: file systems and memory bandwidth (tasks on one host do not slow each other down,
-//! nor do tasks on hosts that share a [`SharedMachine`]), cache eviction, and owners who lend only
+//! nor do tasks on hosts that share a [`SharedMachine`]), and owners who lend only
 //! some of their cores (a host accepts new tasks or it does not: see [`HostGroup::owner`]).
 
 mod churn;
@@ -67,6 +67,14 @@ pub struct HostGroup {
     /// Link that the group's hosts share for transfers to and from other groups, with its full
     /// bandwidth in each direction.
     pub uplink: Option<Link>,
+    /// Bandwidth of `access` away from the host, in bytes per second, if it differs.
+    pub access_upload: Option<f64>,
+    /// Bandwidth of `uplink` away from the group, in bytes per second, if it differs.
+    pub uplink_upload: Option<f64>,
+    /// Quota of each host's store, in bytes, if it has one.
+    pub store: Option<u64>,
+    /// Number of tickets with which the hosts have joined, if they are volunteers.
+    pub tickets: Option<u32>,
     /// Outages of the hosts.
     pub churn: Option<Churn>,
     /// Times at which owners use their hosts. A host in use finishes its tasks and accepts no new
@@ -103,6 +111,10 @@ impl HostGroup {
             machine: None,
             liars: None,
             burst: None,
+            access_upload: None,
+            uplink_upload: None,
+            store: None,
+            tickets: None,
         }
     }
 }

@@ -1,14 +1,15 @@
 //! Reads `[platform]` of a scenario.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use super::{
-    CacheState, Churn, CpuCosts, HostGroup, Liars, Lie, Link, OnDemand, Platform, SharedMachine,
-    SimGrid, Stragglers, Tcp, outages, simgrid,
+    CacheState, Churn, CpuCosts, HostGroup, Liars, Lie, Link, OnDemand, OutageTrace, Platform,
+    SharedMachine, SimGrid, Stragglers, Tcp, outages, simgrid,
 };
 use crate::config::{ConfigError, Section, Unit};
 use crate::input::{SECONDS_MAX, read_text};
-use crate::kernel::{Distribution, SimDuration};
+use crate::kernel::{Distribution, SimDuration, SimTime};
 use crate::limits::{CORES_MAX, GROUPS_MAX, HOSTS_MAX, INPUT_BYTES_MAX};
 
 const POSITIVE: std::ops::RangeInclusive<f64> = f64::MIN_POSITIVE..=f64::MAX;
@@ -48,7 +49,7 @@ impl Platform {
         let platform = Self {
             groups,
             machines,
-            backbone: read_link(section, "backbone")?,
+            backbone: section.section("backbone")?.map(|link| read_link(&link)).transpose()?,
             control_latency: span("control", 0.0)?,
             detection_delay: span("detection", 2.0)?,
             simgrid: SimGrid { tcp: Tcp::read(section)?, ..simgrid },
@@ -130,8 +131,8 @@ fn read_group(
         memory: section.number("memory", Unit::Bytes, POSITIVE)?.map_or(u64::MAX, |b| b as u64),
         cache: section.choice("cache", &caches)?.unwrap_or(CacheState::Cold),
         start: section.distribution("start", Unit::Seconds)?.unwrap_or(Distribution::Constant(0.0)),
-        access: read_link(section, "access")?,
-        uplink: read_link(section, "uplink")?,
+        access: read_line(section, "access")?.0,
+        uplink: read_line(section, "uplink")?.0,
         churn: section
             .section("churn")?
             .map(|it| read_churn(&it, ["up", "down"]))
@@ -151,6 +152,10 @@ fn read_group(
             .transpose()?,
         liars: section.section("liars")?.map(|liars| read_liars(&liars)).transpose()?,
         burst: section.section("burst")?.map(|burst| read_burst(&burst)).transpose()?,
+        access_upload: read_line(section, "access")?.1,
+        uplink_upload: read_line(section, "uplink")?.1,
+        store: section.number("store", Unit::Bytes, 0.0..=f64::MAX)?.map(|bytes| bytes as u64),
+        tickets: read_tickets(section)?,
     };
     for (key, churn) in [("churn", &group.churn), ("owner", &group.owner)] {
         if let Some(Churn::Trace(trace)) = churn
@@ -174,14 +179,35 @@ fn read_group(
     Ok(group)
 }
 
-fn read_link(parent: &Section<'_>, key: &'static str) -> Result<Option<Link>, ConfigError> {
-    let Some(section) = parent.section(key)? else { return Ok(None) };
+/// Reads a link, and its bandwidth for sending if that differs.
+fn read_line(
+    parent: &Section<'_>,
+    key: &'static str,
+) -> Result<(Option<Link>, Option<f64>), ConfigError> {
+    let Some(section) = parent.section(key)? else { return Ok((None, None)) };
+    let upload = section.number("upload", Unit::Rate, POSITIVE)?;
+    Ok((Some(read_link(&section)?), upload))
+}
+
+/// Reads the number of tickets of a group of volunteers. By default, each has its own.
+fn read_tickets(section: &Section<'_>) -> Result<Option<u32>, ConfigError> {
+    let is_volunteer = section.choice("role", &[("member", false), ("volunteer", true)])?;
+    match (is_volunteer, section.integer("tickets", 1..=HOSTS_MAX)?) {
+        (Some(true), tickets) => Ok(Some(tickets.unwrap_or(HOSTS_MAX) as u32)),
+        (_, None) => Ok(None),
+        (_, Some(_)) => {
+            Err(section.wrong("tickets", "the hosts are trusted", "only with role = \"volunteer\""))
+        }
+    }
+}
+
+fn read_link(section: &Section<'_>) -> Result<Link, ConfigError> {
     let link = Link {
         latency_s: section.number("latency", Unit::Seconds, SECONDS)?.unwrap_or(0.0),
         bandwidth: section.number("bandwidth", Unit::Rate, POSITIVE)?.unwrap_or(f64::INFINITY),
     };
     section.finish()?;
-    Ok(Some(link))
+    Ok(link)
 }
 
 fn read_stragglers(section: &Section<'_>) -> Result<Stragglers, ConfigError> {
@@ -231,6 +257,8 @@ fn read_churn(
         |path: &Path, notes: &mut _| outages::parse(&read_text(path, INPUT_BYTES_MAX)?, notes);
     let churn = if let Some(recorded) = section.load("trace", form, read)? {
         recorded
+    } else if section.has("outages") {
+        Churn::Trace(Arc::new(read_listed_outages(section)?))
     } else {
         let up = section.distribution(there, Unit::Seconds)?;
         let down = section.distribution(away, Unit::Seconds)?;
@@ -249,4 +277,19 @@ fn read_churn(
     };
     section.finish()?;
     Ok(churn)
+}
+
+/// Reads outages that the scenario lists, and that all hosts of the group share.
+fn read_listed_outages(section: &Section<'_>) -> Result<OutageTrace, ConfigError> {
+    let (mut outages, mut since) = (Vec::new(), 0.0);
+    for outage in section.sections("outages")? {
+        let gone = outage.number("gone", Unit::Seconds, since..=*SECONDS.end())?;
+        let gone = outage.need("gone", gone, "the start of the outage, in seconds")?;
+        since =
+            outage.number("back", Unit::Seconds, gone..=*SECONDS.end())?.unwrap_or(*SECONDS.end());
+        outage.finish()?;
+        let at = |seconds| SimTime::ZERO + SimDuration::from_seconds(seconds);
+        outages.push((at(gone), at(since)));
+    }
+    Ok(OutageTrace { nodes: vec![outages] })
 }

@@ -42,6 +42,8 @@ pub(super) struct Batch {
     ready: VecDeque<TaskId>,
     /// Whether each task is in `ready`. A task may become ready more than once.
     listed: Vec<bool>,
+    /// True if a task in `ready` has ceased to be ready since the last plan.
+    has_unready: bool,
     /// Remaining placements of this instant.
     plan: VecDeque<Placement>,
 }
@@ -61,17 +63,33 @@ struct Host {
 
 impl Batch {
     pub(super) fn new(name: &'static str, rule: Rule) -> Self {
-        Self { name, rule, ready: VecDeque::new(), listed: Vec::new(), plan: VecDeque::new() }
+        Self {
+            name,
+            rule,
+            ready: VecDeque::new(),
+            listed: Vec::new(),
+            has_unready: false,
+            plan: VecDeque::new(),
+        }
     }
 
     fn make_plan(&mut self, view: &View<'_>) {
-        let listed = &mut self.listed;
-        self.ready.retain(|&task| {
-            listed[task.index()] = view.is_ready(task);
-            listed[task.index()]
-        });
+        // Placed tasks are among the first, so the rest of the queue needs no visit.
+        let visited = if std::mem::take(&mut self.has_unready) { usize::MAX } else { TASKS_MAX };
+        let mut kept = Vec::new();
+        while kept.len() < visited
+            && let Some(task) = self.ready.pop_front()
+        {
+            self.listed[task.index()] = view.is_ready(task);
+            kept.extend(view.is_ready(task).then_some(task));
+        }
+        kept.into_iter().rev().for_each(|task| self.ready.push_front(task));
+        let memories =
+            self.ready.iter().take(TASKS_MAX).map(|task| view.graph().task(*task).memory);
+        let Some(least) = memories.min() else { return };
+        let free = view.free_hosts().filter(|host| view.memory_free(*host) >= least);
         let mut hosts: Vec<Host> =
-            view.free_hosts().take(HOSTS_MAX).map(|id| Host { id, room: view.slots(id) }).collect();
+            free.take(HOSTS_MAX).map(|id| Host { id, room: view.slots(id) }).collect();
         let tasks = self.ready.iter().take(TASKS_MAX);
         let mut candidates: Vec<Candidate> =
             tasks.map(|&task| evaluate(view, task, &hosts)).collect();
@@ -132,6 +150,10 @@ impl Policy for Batch {
         self.name
     }
 
+    fn on_task_unready(&mut self, _view: &View<'_>, _task: TaskId) {
+        self.has_unready = true;
+    }
+
     fn on_task_ready(&mut self, view: &View<'_>, task: TaskId) {
         self.listed.resize(view.graph().tasks().len(), false);
         if !std::mem::replace(&mut self.listed[task.index()], true) {
@@ -140,7 +162,9 @@ impl Policy for Batch {
     }
 
     fn next_placement(&mut self, view: &View<'_>) -> Option<Placement> {
-        if self.plan.is_empty() {
+        // Tasks with several cores take more room than the plan has counted.
+        if self.plan.front().is_none_or(|next| !view.fits(next.host, next.task)) {
+            self.plan.clear();
             self.make_plan(view);
         }
         self.plan.pop_front()

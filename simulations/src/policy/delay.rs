@@ -11,7 +11,7 @@
 //! Each decision considers the first [`JOBS_MAX`] jobs, the first [`TASKS_MAX`] ready tasks of
 //! each, the fastest [`HOSTS_MAX`] free hosts, and as many replicas of each input.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Placement, Policy};
 use crate::kernel::{SimDuration, SimTime};
@@ -31,6 +31,8 @@ const HOSTS_MAX: usize = 64;
 pub(super) struct Delay {
     wait: SimDuration,
     jobs: BTreeMap<JobId, Queue>,
+    /// Least memory that any task so far has needed, in bytes.
+    least_memory: u64,
 }
 
 #[derive(Debug, Default)]
@@ -45,7 +47,7 @@ struct Queue {
 
 impl Delay {
     pub(super) fn new(wait: SimDuration) -> Self {
-        Self { wait, jobs: BTreeMap::new() }
+        Self { wait, jobs: BTreeMap::new(), least_memory: u64::MAX }
     }
 }
 
@@ -58,9 +60,11 @@ struct Free {
 }
 
 impl Free {
-    fn of(view: &View<'_>) -> Self {
-        let is_idle = view.free_hosts().next().is_some_and(|first| view.is_idle(first));
-        let hosts = view.free_hosts().take(HOSTS_MAX);
+    /// Collects the hosts that have at least this much free memory.
+    fn of(view: &View<'_>, memory: u64) -> Self {
+        let hosts =
+            view.free_hosts().filter(|&host| view.memory_free(host) >= memory).take(HOSTS_MAX);
+        let is_idle = hosts.clone().next().is_some_and(|first| view.is_idle(first));
         let hosts = hosts.filter(|&host| view.is_idle(host) || !is_idle).collect();
         Self { hosts, is_idle }
     }
@@ -75,9 +79,14 @@ impl Free {
         let inputs = view.graph().inputs(task).iter();
         let sources =
             inputs.flat_map(|&input| view.replicas(input).iter().copied().take(HOSTS_MAX));
-        let sources = sources.chain([view.home(task)]).filter(|&host| view.is_up(host));
+        // A task with many inputs finds the same hosts again and again.
+        let mut seen = BTreeSet::new();
+        let sources = sources.chain([view.home(task)]);
+        let sources: Vec<HostId> =
+            sources.filter(|&host| view.is_up(host) && seen.insert(host)).collect();
         let fits = |host: HostId| view.fits(host, task) && (view.is_idle(host) || !self.is_idle);
-        let free = self.hosts.iter().copied().chain(sources.clone()).filter(|&host| fits(host));
+        let free =
+            self.hosts.iter().copied().chain(sources.iter().copied()).filter(|&host| fits(host));
         let (missing, host) = least(free.map(|host| (view.missing_bytes(host, task), host)))?;
         let is_least = |other: HostId| view.missing_bytes(other, task) >= missing;
         (missing == 0 || sources.into_iter().all(is_least)).then_some(host)
@@ -136,16 +145,25 @@ impl Policy for Delay {
     fn on_task_ready(&mut self, view: &View<'_>, task: TaskId) {
         let ready = &mut self.jobs.entry(view.graph().task(task).job).or_default().ready;
         ready.push_back(task);
+        self.least_memory = self.least_memory.min(view.graph().task(task).memory);
     }
 
     fn next_placement(&mut self, view: &View<'_>) -> Option<Placement> {
-        self.jobs.retain(|_, queue| {
+        let (mut emptied, mut kept) = (Vec::new(), 0);
+        for (job, queue) in &mut self.jobs {
             while queue.ready.front().is_some_and(|&task| !view.is_ready(task)) {
                 queue.ready.pop_front();
             }
-            !queue.ready.is_empty()
-        });
-        let (wait, free) = (self.wait, Free::of(view));
+            match queue.ready.is_empty() {
+                true => emptied.push(*job),
+                false if kept + 1 == JOBS_MAX => break,
+                false => kept += 1,
+            }
+        }
+        for job in emptied {
+            self.jobs.remove(&job);
+        }
+        let (wait, free) = (self.wait, Free::of(view, self.least_memory));
         self.jobs.values_mut().take(JOBS_MAX).find_map(|queue| queue.next(view, &free, wait))
     }
 
@@ -156,7 +174,7 @@ impl Policy for Delay {
     }
 
     fn wake_time(&mut self, view: &View<'_>) -> Option<SimTime> {
-        let waits = self.jobs.values().filter(|queue| !queue.anywhere);
+        let waits = self.jobs.values().take(JOBS_MAX).filter(|queue| !queue.anywhere);
         let ends = waits.filter_map(|queue| Some(queue.passed? + self.wait));
         ends.filter(|&end| end > view.now()).min()
     }

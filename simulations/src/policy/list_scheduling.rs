@@ -52,7 +52,7 @@ impl List {
     }
 
     fn host(&self, view: &View<'_>, task: TaskId) -> Option<HostId> {
-        let fastest = || view.free_hosts().take(HOSTS_MAX).find(|&host| view.fits(host, task));
+        let fastest = || view.free_hosts().find(|&host| view.fits(host, task));
         // Free hosts that have some of the inputs.
         let inputs = view.graph().inputs(task).iter();
         let sources =
@@ -67,7 +67,7 @@ impl List {
                 sources.chain(fastest()).min_by_key(missing)
             }
             Choice::Earliest => {
-                let free = view.free_hosts().take(HOSTS_MAX).filter(|&host| view.fits(host, task));
+                let free = view.free_hosts().filter(|&host| view.fits(host, task)).take(HOSTS_MAX);
                 let completions = sources.chain(free).map(|h| (view.completion_s(h, task), h));
                 let best = completions.min_by(|a, b| a.0.total_cmp(&b.0).then(a.1.cmp(&b.1)));
                 best.map(|(_, host)| host)
@@ -103,15 +103,23 @@ impl Policy for List {
     fn next_placement(&mut self, view: &View<'_>) -> Option<Placement> {
         let mut passed = Vec::new();
         let mut found = None;
+        // A task that needs at least as much memory as one that fits nowhere needs no search.
+        let mut too_large: Option<u64> = None;
         while passed.len() < PASSED_MAX {
             let Some(entry) = self.ready.pop() else { break };
             // Skip entries of tasks that ceased to be ready, or that were inserted twice.
             if !view.is_ready(entry.task) {
                 continue;
             }
-            if let Some(host) = self.host(view, entry.task) {
+            let memory = view.graph().task(entry.task).memory;
+            if too_large.is_none_or(|least| memory < least)
+                && let Some(host) = self.host(view, entry.task)
+            {
                 found = Some(Placement { task: entry.task, host });
                 break;
+            }
+            if view.graph().cores(entry.task) == 1 {
+                too_large = Some(too_large.map_or(memory, |least| least.min(memory)));
             }
             passed.push(entry);
         }

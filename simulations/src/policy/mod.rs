@@ -31,12 +31,14 @@ mod cost_table;
 mod delay;
 mod estimate;
 pub mod external;
+mod fit_queue;
 mod list_scheduling;
 mod name;
 mod power_of_two;
 mod rank;
 mod static_plan;
 mod stealing;
+mod timeline;
 
 pub use estimate::Estimates;
 pub(crate) use name::PROBES_MAX;
@@ -68,6 +70,12 @@ pub trait Policy {
     /// Returns the name that errors use.
     fn name(&self) -> &'static str;
 
+    /// Returns the memory that the policy needs for each task, in bytes. A simulation that would not
+    /// fit does not start.
+    fn bytes_per_task(&self) -> u64 {
+        56
+    }
+
     /// Reveals new tasks, in topological order.
     fn on_tasks_revealed(&mut self, _view: &View<'_>, _tasks: &[TaskId]) {}
 
@@ -76,6 +84,9 @@ pub trait Policy {
 
     /// Reports that the outage of a host was detected. The host may be up again.
     fn on_host_lost(&mut self, _view: &View<'_>, _host: HostId) {}
+
+    /// Reports that the owner of a host has begun to use it. It accepts no leases meanwhile.
+    fn on_owner_returned(&mut self, _view: &View<'_>, _host: HostId) {}
 
     /// Reports that a task that was ready, and not placed, may no longer be placed.
     fn on_task_unready(&mut self, _view: &View<'_>, _task: TaskId) {}

@@ -3,17 +3,19 @@
 //! SOSP 2013).
 //!
 //! The tasks of a job that become ready at one instant form a batch. For a batch of m tasks,
-//! `probes` x m random hosts that are up get a reservation each, or several if there are not enough
+//! `probes` x m random available hosts get a reservation each, or several if there are not enough
 //! hosts (*batch sampling*). Each host queues its reservations. When it has an idle core, it serves
 //! the first reservation whose batch has a task left, and only then is a task bound to the host
 //! (*late binding*). Reservations of empty batches are dropped.
 //!
-//! After the outage of a host is detected, its reservations move to other random hosts. Hosts accept
+//! After the outage of a host is detected, or its owner returns, its reservations move to other random
+//! hosts. Hosts accept
 //! no leases beyond their cores, whatever `ahead` says, since the queues of reservations have the
 //! same purpose. Probes take no time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use super::fit_queue::{FitQueue, QueueEnd};
 use super::{Placement, Policy};
 use crate::kernel::{Purpose, RandomStream, SimTime};
 use crate::oracle::View;
@@ -33,8 +35,10 @@ pub(super) struct PowerOfTwo {
     /// Tasks that became ready at `arrived_at` and have not probed yet.
     arrived: BTreeMap<JobId, Vec<TaskId>>,
     arrived_at: SimTime,
-    /// Reservations of each host, as numbers of batches.
-    queues: Vec<VecDeque<u64>>,
+    /// Reservations of each host: the number of a batch, and its number of consecutive reservations.
+    queues: Vec<VecDeque<(u64, usize)>>,
+    /// Least memory that any task so far has needed, in bytes.
+    least_memory: u64,
     /// Whether each task is in a batch.
     listed: Vec<bool>,
     rng: Option<RandomStream>,
@@ -42,9 +46,11 @@ pub(super) struct PowerOfTwo {
 
 #[derive(Debug)]
 struct Batch {
-    tasks: VecDeque<TaskId>,
+    tasks: FitQueue,
     /// Largest memory that one of the tasks needs, in bytes.
     memory: u64,
+    /// Largest number of cores that one of the tasks needs on a host.
+    cores: u32,
 }
 
 impl PowerOfTwo {
@@ -56,6 +62,7 @@ impl PowerOfTwo {
             arrived: BTreeMap::new(),
             arrived_at: SimTime::ZERO,
             queues: Vec::new(),
+            least_memory: u64::MAX,
             listed: Vec::new(),
             rng: None,
         }
@@ -66,17 +73,22 @@ impl PowerOfTwo {
         self.rng.get_or_insert_with(rng).below(below)
     }
 
-    /// Draws hosts for `count` reservations among those that are up and have enough memory. Repeats
+    /// Draws hosts for `count` reservations among those that are available and have enough memory. Repeats
     /// a host only after all others.
-    fn sample(&mut self, view: &View<'_>, count: usize, memory: u64) -> Vec<HostId> {
-        let suits = |host: HostId| view.memory(host) >= memory;
+    fn sample(
+        &mut self,
+        view: &View<'_>,
+        count: usize,
+        (memory, cores): (u64, u32),
+    ) -> Vec<HostId> {
+        let suits = |host: HostId| view.memory(host) >= memory && view.cores(host) >= cores;
         // Rejection sampling avoids a scan over all hosts.
         if count * FEW <= view.hosts() {
             let mut chosen = BTreeSet::new();
             let mut order = Vec::new();
             for _ in 0..count * FEW {
                 let host = HostId(self.draw(view, view.hosts()) as u32);
-                if view.is_up(host) && suits(host) && chosen.insert(host) {
+                if view.is_available(host) && suits(host) && chosen.insert(host) {
                     order.push(host);
                     if order.len() == count {
                         return order;
@@ -85,9 +97,9 @@ impl PowerOfTwo {
             }
         }
         let all = (0..view.hosts() as u32).map(HostId).filter(|&host| suits(host));
-        let mut hosts: Vec<HostId> = all.clone().filter(|&host| view.is_up(host)).collect();
+        let mut hosts: Vec<HostId> = all.clone().filter(|&host| view.is_available(host)).collect();
         if hosts.is_empty() {
-            // All of them are down; some may come back.
+            // All of them are down or in use; some may come back.
             hosts = all.collect();
         }
         // Partial Fisher-Yates shuffle.
@@ -99,9 +111,15 @@ impl PowerOfTwo {
     }
 
     fn probe(&mut self, view: &View<'_>, batch: u64, count: usize) {
-        let Some(memory) = self.batches.get(&batch).map(|batch| batch.memory) else { return };
-        for host in self.sample(view, count, memory) {
-            self.queues[host.index()].push_back(batch);
+        let Some(needs) = self.batches.get(&batch).map(|batch| (batch.memory, batch.cores)) else {
+            return;
+        };
+        for host in self.sample(view, count, needs) {
+            let queue = &mut self.queues[host.index()];
+            match queue.back_mut() {
+                Some((last, count)) if *last == batch => *count += 1,
+                _ => queue.push_back((batch, 1)),
+            }
         }
     }
 
@@ -109,9 +127,15 @@ impl PowerOfTwo {
     fn probe_for_arrived(&mut self, view: &View<'_>) {
         let arrived = std::mem::take(&mut self.arrived).into_values();
         for tasks in arrived.filter(|tasks| !tasks.is_empty()) {
-            let memory = tasks.iter().map(|&task| view.graph().task(task).memory).max();
             let count = tasks.len() * self.probes;
-            let batch = Batch { tasks: tasks.into(), memory: memory.unwrap_or(0) };
+            let mut batch = Batch { tasks: FitQueue::default(), memory: 0, cores: 1 };
+            for task in tasks {
+                let memory = view.graph().task(task).memory;
+                batch.tasks.push(task, memory);
+                batch.memory = batch.memory.max(memory);
+                batch.cores = batch.cores.max(view.cores_needed(task));
+                self.least_memory = self.least_memory.min(memory);
+            }
             let number = self.next_batch;
             self.next_batch += 1;
             self.batches.insert(number, batch);
@@ -121,21 +145,29 @@ impl PowerOfTwo {
 
     /// Returns a task for the first reservation of the host that can be served.
     fn bind(&mut self, view: &View<'_>, host: HostId) -> Option<TaskId> {
+        let memory = view.memory_free(host);
+        if memory < self.least_memory {
+            return None;
+        }
         let mut at = 0;
-        while let Some(&number) = self.queues[host.index()].get(at) {
+        while let Some(&(number, count)) = self.queues[host.index()].get(at) {
             let Some(batch) = self.batches.get_mut(&number) else {
                 self.queues[host.index()].remove(at);
                 continue;
             };
-            let found = batch.tasks.iter().position(|&task| view.fits(host, task));
-            let Some(task) = found.and_then(|found| batch.tasks.remove(found)) else {
+            let Some(task) =
+                batch.tasks.take(QueueEnd::First, memory, |task| view.fits(host, task))
+            else {
                 at += 1;
                 continue;
             };
             if batch.tasks.is_empty() {
                 self.batches.remove(&number);
             }
-            self.queues[host.index()].remove(at);
+            self.queues[host.index()][at].1 -= 1;
+            if count == 1 {
+                self.queues[host.index()].remove(at);
+            }
             self.listed[task.index()] = false;
             return Some(task);
         }
@@ -148,15 +180,24 @@ impl Policy for PowerOfTwo {
         "power-of-two"
     }
 
+    fn bytes_per_task(&self) -> u64 {
+        100 + 4 * self.probes as u64
+    }
+
     fn on_tasks_revealed(&mut self, view: &View<'_>, _tasks: &[TaskId]) {
         self.queues.resize_with(view.hosts(), VecDeque::new);
         self.listed.resize(view.graph().tasks().len(), false);
     }
 
     fn on_host_lost(&mut self, view: &View<'_>, host: HostId) {
-        for batch in std::mem::take(&mut self.queues[host.index()]) {
-            self.probe(view, batch, 1);
+        let queue = self.queues.get_mut(host.index()).map(std::mem::take);
+        for (batch, count) in queue.unwrap_or_default() {
+            (0..count).for_each(|_| self.probe(view, batch, 1));
         }
+    }
+
+    fn on_owner_returned(&mut self, view: &View<'_>, host: HostId) {
+        self.on_host_lost(view, host);
     }
 
     fn on_task_unready(&mut self, view: &View<'_>, task: TaskId) {
@@ -165,7 +206,7 @@ impl Policy for PowerOfTwo {
             tasks.retain(|&other| other != task);
         }
         self.batches.retain(|_, batch| {
-            batch.tasks.retain(|&other| other != task);
+            batch.tasks.take(QueueEnd::First, u64::MAX, |other| other == task);
             !batch.tasks.is_empty()
         });
     }

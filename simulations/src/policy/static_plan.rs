@@ -9,19 +9,21 @@
 //!   systems by an optimistic cost table", 2014).
 //!
 //! The plan is computed from estimates when tasks are revealed, and does not change: each core
-//! executes its tasks in the planned order. There are two exceptions. Tasks that must run again
-//! after an outage go to any free host, and tasks of a growing graph that depend on unrevealed
+//! executes its tasks in the planned order. There are two exceptions. Tasks whose host is down or in
+//! use by its owner go to any free host, and tasks of a growing graph that depend on unrevealed
 //! tasks are planned once those are revealed. Like the originals, the plan overlaps transfers with
 //! earlier tasks of the core; the simulation does so only with leases beyond the cores (`ahead`).
-//! Planning a graph of t tasks on c cores takes at least t x c steps.
+//! Planning a graph of t tasks on c cores takes t x c x log t steps.
 //!
 //! A task is planned only on hosts with enough memory for it. The plan ignores the memory that
-//! other tasks use at the same time, so a task may have to wait.
+//! other tasks use at the same time, and all cores of a task but one, so a task may have to wait.
 
 use std::collections::{BinaryHeap, VecDeque};
 
 use super::cost_table::CostTable;
+use super::fit_queue::{FitQueue, QueueEnd};
 use super::rank::{Ranked, Ranks};
+use super::timeline::Timeline;
 use super::{Placement, Policy};
 use crate::oracle::View;
 use crate::platform::HostId;
@@ -73,16 +75,15 @@ pub(super) struct Plan {
     /// Cores that may be able to start a task.
     open: VecDeque<usize>,
     /// Tasks that no longer belong to the plan.
-    displaced: VecDeque<TaskId>,
+    displaced: FitQueue,
 }
 
 #[derive(Debug)]
 struct Core {
     host: HostId,
-    /// Planned tasks by start: (start, end, task), in seconds.
-    slots: Vec<(f64, f64, TaskId)>,
-    /// Number of tasks in `slots` that were placed.
-    next: usize,
+    timeline: Timeline,
+    /// True if the core is in `Plan::open`.
+    is_open: bool,
     /// Tasks that were placed and are not done: one, or more if the host accepts leases beyond its
     /// cores.
     leased: Vec<TaskId>,
@@ -112,7 +113,7 @@ impl Plan {
             planned: Vec::new(),
             missing: Vec::new(),
             open: VecDeque::new(),
-            displaced: VecDeque::new(),
+            displaced: FitQueue::default(),
         }
     }
 
@@ -124,7 +125,12 @@ impl Plan {
         self.missing = vec![0; view.graph().tasks().len()];
         for host in (0..view.hosts() as u32).map(HostId) {
             for _ in 0..view.cores(host) {
-                self.cores.push(Core { host, slots: Vec::new(), next: 0, leased: Vec::new() });
+                self.cores.push(Core {
+                    host,
+                    timeline: Timeline::default(),
+                    is_open: false,
+                    leased: Vec::new(),
+                });
             }
         }
     }
@@ -172,7 +178,9 @@ impl Plan {
         let mut best: Option<(f64, f64, f64, usize)> = None;
         let mut arrival = (HostId(u32::MAX), 0.0);
         let memory = view.graph().task(task).memory;
-        let suits = |core: &&Core| view.memory(core.host) >= memory;
+        let suits = |core: &&Core| {
+            view.memory(core.host) >= memory && view.cores(core.host) >= view.cores_needed(task)
+        };
         for (at, core) in self.cores.iter().enumerate().filter(|(_, core)| suits(core)) {
             // The cores of a host are adjacent, and the inputs arrive at the same time for all of
             // them.
@@ -180,7 +188,7 @@ impl Plan {
                 arrival = (core.host, self.inputs_at(view, task, core.host));
             }
             let duration = view.estimate_s(task) / view.speed(core.host);
-            let start = core.gap(arrival.1.max(view.now_s()), duration);
+            let start = core.timeline.earliest(arrival.1.max(view.now_s()), duration);
             let end = start + duration;
             let cost = end + self.look_ahead.after(task, core.host);
             if best.is_none_or(|(least, ..)| cost < least) {
@@ -188,11 +196,9 @@ impl Plan {
             }
         }
         if let Some((_, end, start, at)) = best {
-            let slots = &mut self.cores[at].slots;
-            let place = slots.partition_point(|slot| (slot.0, slot.1) <= (start, end));
-            self.cores[at].slots.insert(place, (start, end, task));
+            self.cores[at].timeline.insert(start, end, task);
             self.planned[task.index()] = Some(Planned { core: at, end, placed: false });
-            self.open.push_back(at);
+            self.reopen(at);
         }
     }
 
@@ -212,13 +218,13 @@ impl Plan {
     fn next_of(&mut self, view: &View<'_>, at: usize) -> Option<Placement> {
         loop {
             let host = self.cores[at].host;
-            let &(_, _, task) = self.cores[at].slots.get(self.cores[at].next)?;
-            let is_away = !view.is_up(host);
+            let task = self.cores[at].timeline.first()?;
+            let is_away = !view.is_available(host);
             let may_start = is_away || (view.fits(host, task) && self.may_lease(view, at));
             if !view.is_ready(task) || !may_start {
                 return None;
             }
-            self.cores[at].next += 1;
+            self.cores[at].timeline.advance();
             if let Some(planned) = &mut self.planned[task.index()] {
                 planned.placed = true;
             }
@@ -226,8 +232,8 @@ impl Plan {
                 self.cores[at].leased.push(task);
                 return Some(Placement { task, host });
             }
-            // The duration of an outage is unknown.
-            self.displaced.push_back(task);
+            // Nobody knows when the host will be available again.
+            self.displace(view, task);
         }
     }
 
@@ -245,30 +251,46 @@ impl Plan {
     /// Removes a task from a core.
     fn free(&mut self, core: usize, task: TaskId) {
         self.cores[core].leased.retain(|&leased| leased != task);
-        self.open.push_back(core);
+        self.reopen(core);
     }
-}
 
-impl Core {
-    /// Returns the earliest start from `from` on, in seconds, of a gap of this duration after the
-    /// tasks that were placed already. Tasks can therefore always run in the planned order.
-    fn gap(&self, from: f64, duration: f64) -> f64 {
-        let placed = self.next.checked_sub(1).map_or(0.0, |last| self.slots[last].1);
-        let from = from.max(placed);
-        let mut start = from;
-        for &(begin, end, _) in &self.slots[self.slots.partition_point(|slot| slot.1 <= from)..] {
-            if start + duration <= begin {
-                break;
-            }
-            start = start.max(end);
+    /// Marks a core that may be able to start a task.
+    fn reopen(&mut self, core: usize) {
+        if !std::mem::replace(&mut self.cores[core].is_open, true) {
+            self.open.push_back(core);
         }
-        start
+    }
+
+    fn displace(&mut self, view: &View<'_>, task: TaskId) {
+        self.displaced.push(task, view.graph().task(task).memory);
+    }
+
+    /// Returns the first displaced task that fits on a free host, with the first such host.
+    fn next_displaced(&mut self, view: &View<'_>) -> Option<Placement> {
+        self.displaced.least_memory()?;
+        let most = view.free_hosts().map(|host| view.memory_free(host)).max()?;
+        let host = |task| view.free_hosts().find(|&host| view.fits(host, task));
+        loop {
+            let task = self
+                .displaced
+                .take(QueueEnd::First, most, |task| !view.is_ready(task) || host(task).is_some())?;
+            if view.is_ready(task) {
+                return Some(Placement { task, host: host(task)? });
+            }
+        }
     }
 }
 
 impl Policy for Plan {
     fn name(&self) -> &'static str {
         self.name
+    }
+
+    fn bytes_per_task(&self) -> u64 {
+        match self.look_ahead {
+            LookAhead::Upward(_) => 220,
+            LookAhead::Optimistic(_) => 220 + 512,
+        }
     }
 
     fn on_tasks_revealed(&mut self, view: &View<'_>, tasks: &[TaskId]) {
@@ -283,40 +305,30 @@ impl Policy for Plan {
         }
     }
 
-    fn on_task_ready(&mut self, _view: &View<'_>, task: TaskId) {
+    fn on_task_ready(&mut self, view: &View<'_>, task: TaskId) {
         match self.planned[task.index()] {
-            Some(planned) if !planned.placed => self.open.push_back(planned.core),
+            Some(planned) if !planned.placed => self.reopen(planned.core),
             Some(planned) => {
                 // The host of the task went down. Its core continues with the rest of the plan.
                 self.free(planned.core, task);
-                self.displaced.push_back(task);
+                self.displace(view, task);
             }
-            None => self.displaced.push_back(task),
+            None => self.displace(view, task),
         }
     }
 
     fn next_placement(&mut self, view: &View<'_>) -> Option<Placement> {
         for _ in 0..self.open.len() {
             let at = self.open.pop_front()?;
-            if let Some(placement) = self.next_of(view, at) {
-                return Some(placement);
+            self.cores[at].is_open = false;
+            let placement = self.next_of(view, at);
+            if self.cores[at].timeline.first().is_some_and(|task| view.is_ready(task)) {
+                self.reopen(at);
             }
-            let core = &self.cores[at];
-            let waits = core.slots.get(core.next).is_some_and(|slot| view.is_ready(slot.2));
-            if waits {
-                self.open.push_back(at);
+            if placement.is_some() {
+                return placement;
             }
         }
-        for _ in 0..self.displaced.len() {
-            let task = self.displaced.pop_front()?;
-            if !view.is_ready(task) {
-                continue;
-            }
-            if let Some(host) = view.free_hosts().find(|&host| view.fits(host, task)) {
-                return Some(Placement { task, host });
-            }
-            self.displaced.push_back(task);
-        }
-        None
+        self.next_displaced(view)
     }
 }

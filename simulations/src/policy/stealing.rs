@@ -12,8 +12,7 @@
 //! Queues survive outages, since the users keep them. Hosts accept no leases beyond their cores,
 //! whatever `ahead` says: the queues have the same purpose, and a leased task cannot be stolen.
 
-use std::collections::VecDeque;
-
+use super::fit_queue::{FitQueue, QueueEnd};
 use super::{Placement, Policy};
 use crate::kernel::{Purpose, RandomStream};
 use crate::oracle::View;
@@ -33,7 +32,7 @@ pub enum Push {
 #[derive(Debug)]
 pub(super) struct Stealing {
     push: Push,
-    queues: Vec<VecDeque<TaskId>>,
+    queues: Vec<FitQueue>,
     /// Hosts with a non-empty queue, in no order.
     non_empty: Vec<HostId>,
     /// Position of each host in `non_empty`.
@@ -45,12 +44,6 @@ pub(super) struct Stealing {
     /// Whether each task is in a queue.
     queued: Vec<bool>,
     rng: Option<RandomStream>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum QueueEnd {
-    First,
-    Last,
 }
 
 impl Stealing {
@@ -98,16 +91,8 @@ impl Stealing {
         end: QueueEnd,
     ) -> Option<TaskId> {
         let queue = &mut self.queues[from.index()];
-        let mut fitting = queue
-            .iter()
-            .enumerate()
-            .filter(|(_, task)| view.is_ready(**task) && view.fits(to, **task));
-        let found = match end {
-            QueueEnd::First => fitting.next(),
-            QueueEnd::Last => fitting.next_back(),
-        };
-        let at = found.map(|(at, _)| at)?;
-        let task = queue.remove(at)?;
+        let task = queue
+            .take(end, view.memory_free(to), |task| view.is_ready(task) && view.fits(to, task))?;
         if queue.is_empty() {
             self.mark_empty(from);
         }
@@ -138,9 +123,13 @@ impl Policy for Stealing {
         "stealing"
     }
 
+    fn bytes_per_task(&self) -> u64 {
+        100
+    }
+
     fn on_tasks_revealed(&mut self, view: &View<'_>, _tasks: &[TaskId]) {
         let tasks = view.graph().tasks().len();
-        self.queues.resize_with(view.hosts(), VecDeque::new);
+        self.queues.resize_with(view.hosts(), FitQueue::default);
         self.place.resize(view.hosts(), None);
         self.done.resize(tasks, None);
         self.queued.resize(tasks, false);
@@ -156,7 +145,7 @@ impl Policy for Stealing {
             return;
         }
         let host = self.target(view, task);
-        self.queues[host.index()].push_back(task);
+        self.queues[host.index()].push(task, view.graph().task(task).memory);
         if self.place[host.index()].is_none() {
             self.place[host.index()] = Some(self.non_empty.len());
             self.non_empty.push(host);

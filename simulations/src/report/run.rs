@@ -8,7 +8,7 @@ use crate::experiment::{Scenario, mean_interval};
 use crate::kernel::SimTime;
 use crate::platform::HostId;
 use crate::simulation::{Outcome, Summary, TaskRecord};
-use crate::workload::Graph;
+use crate::workload::{Graph, TaskId};
 
 /// Maximum number of bars in the Gantt chart, of some 200 bytes each.
 const BARS_MAX: usize = 4_000;
@@ -40,6 +40,12 @@ impl RunReport<'_> {
     /// Returns the report as one self-contained HTML page.
     pub fn html(&self) -> String {
         let mut page = Page::new(&self.scenario.title, &self.scenario.about);
+        if let Some(cutoff) = &self.outcome.cutoff {
+            page.note(&format!("Under the first seed, {cutoff}."));
+        }
+        for warning in self.scenario.warnings.iter().chain(&self.outcome.warnings) {
+            page.note(&format!("Warning: {warning}."));
+        }
         self.numbers(&mut page);
         if self.runs.len() > 1 {
             self.makespans(&mut page);
@@ -81,7 +87,7 @@ impl RunReport<'_> {
     fn gantt(&self, page: &mut Page) {
         page.heading("Tasks on hosts");
         let records = &self.outcome.tasks;
-        let chart = Gantt::new(records);
+        let chart = Gantt::new(records, |task| self.outcome.is_done(task));
         let (drawn, hosts) = (chart.bars.len(), counted(chart.hosts, "host"));
         page.note(&format!(
             "The last execution of each task under the first seed. {}",
@@ -97,11 +103,11 @@ impl RunReport<'_> {
     /// Adds the share of the tasks that were received by each time.
     fn completion(&self, page: &mut Page) {
         page.heading("Completion");
-        let mut ends: Vec<f64> =
-            self.outcome.tasks.iter().map(|record| record.received.seconds()).collect();
+        let done = self.outcome.records().filter(|(task, _)| self.outcome.is_done(*task));
+        let mut ends: Vec<f64> = done.map(|(_, record)| record.received.seconds()).collect();
         ends.sort_unstable_by(f64::total_cmp);
         let x = Axis::from_zero("s", ends.last().copied().into_iter());
-        page.plot(&distribution(&ends, x, "share of the tasks received"));
+        page.plot(&distribution(&ends, x, "share of the completed tasks"));
     }
 
     fn utilisation(&self, page: &mut Page) {
@@ -179,9 +185,10 @@ struct Gantt {
 
 impl Gantt {
     /// Selects whole hosts, from the first one with tasks, until the chart is full.
-    fn new(records: &[TaskRecord]) -> Self {
+    fn new(records: &[TaskRecord], is_done: impl Fn(TaskId) -> bool) -> Self {
         let lanes = lanes(records);
-        let mut order: Vec<usize> = (0..records.len()).collect();
+        let mut order: Vec<usize> =
+            (0..records.len()).filter(|at| is_done(TaskId(*at as u32))).collect();
         order.sort_by_key(|&at| (records[at].host, lanes[at], records[at].started));
         let mut gantt = Self { rows: Vec::new(), bars: Vec::new(), hosts: 0 };
         for host in order.chunk_by(|a, b| records[*a].host == records[*b].host) {
@@ -282,10 +289,10 @@ mod tests {
         let records: Vec<_> = (0..100_000)
             .map(|n| record(n % 1_000, f64::from(n / 1_000), f64::from(n / 1_000 + 1)))
             .collect();
-        let gantt = Gantt::new(&records);
+        let gantt = Gantt::new(&records, |_| true);
         assert_eq!((gantt.hosts, gantt.bars.len()), (40, 40 * 100));
         // A single host may exceed the limits alone.
-        let gantt = Gantt::new(&vec![record(0, 0.0, 1.0); 10_000]);
+        let gantt = Gantt::new(&vec![record(0, 0.0, 1.0); 10_000], |_| true);
         assert_eq!((gantt.hosts, gantt.rows.len(), gantt.bars.len()), (1, ROWS_MAX, ROWS_MAX));
     }
 }

@@ -70,6 +70,16 @@ impl SweepReport {
             counted(self.cells.len(), "combination"),
             counted(self.seeds, "seed")
         ));
+        let unfinished = self.columns.iter().position(|name| name == "unfinished_jobs");
+        let is_cut = |cell: &&Cell| {
+            unfinished.is_some_and(|at| cell.columns[at].iter().any(|jobs| *jobs > 0.0))
+        };
+        for cell in self.cells.iter().filter(is_cut).take(ROWS_MAX) {
+            page.note(&format!(
+                "{} reached the horizon: its metrics end there.",
+                cell.values.join(", ")
+            ));
+        }
         for (column, label) in DRAWN {
             let Some(at) = self.columns.iter().position(|name| name == column) else { continue };
             let is_drawn = self.cells.iter().any(|cell| cell.columns[at].iter().any(|v| *v != 0.0));

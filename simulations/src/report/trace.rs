@@ -54,7 +54,7 @@ pub fn write_trace(
     for (host, rows) in rows {
         trace.host(host, rows)?;
     }
-    for task in (0..tasks as u32).map(TaskId) {
+    for task in (0..tasks as u32).map(TaskId).filter(|task| outcome.is_done(*task)) {
         trace.task(task)?;
     }
     trace.out.write_all(b"\n]}\n")?;

@@ -15,6 +15,14 @@ pub enum RunError {
         /// Bytes that it requires.
         bytes: u64,
     },
+    /// No host can give a task an accepted result.
+    #[error("task {} cannot run in the protocol: {reason}", .task.0)]
+    Unplaceable {
+        /// Task with the largest requirement.
+        task: TaskId,
+        /// Rule of real nodes that prevents it.
+        reason: String,
+    },
     /// The policy left tasks unplaced although hosts are free and no event is pending.
     #[error("policy {policy} left {left} task{} unplaced", if *.left == 1 { "" } else { "s" })]
     Stuck {
@@ -55,11 +63,22 @@ pub enum RunError {
         /// Error of the conversion.
         reason: String,
     },
+    /// The simulation does not fit into the memory of this process.
+    #[error(
+        "the simulation needs about {} MiB more memory, and {} MiB are available; use fewer tasks or hosts",
+        .needed >> 20, .available >> 20
+    )]
+    OutOfMemory {
+        /// Estimated bytes that it needs.
+        needed: u64,
+        /// Bytes that the process may still allocate.
+        available: u64,
+    },
     /// The simulation reached its horizon.
     #[error(
-        "{left} task{} not done after {} days; tasks that take longer than hosts stay up never end",
+        "{left} task{} not done at the horizon of {} s",
         if *.left == 1 { " is" } else { "s are" },
-        .horizon.seconds() / 86400.0
+        .horizon.seconds()
     )]
     Horizon {
         /// Horizon of the scenario.

@@ -1,9 +1,13 @@
 //! The input and the output that both engines share, [`oracle`](crate::oracle) and [`mesh`](crate::mesh).
 
+mod bound;
+mod cutoff;
 mod error;
+pub(crate) mod memory;
 mod outcome;
 mod setup;
 
+pub(crate) use cutoff::{Remainder, counted};
 pub use error::RunError;
 pub(crate) use outcome::{FinalState, Totals};
 pub use outcome::{Outcome, Quantiles, Summary, TaskRecord};

@@ -1,6 +1,7 @@
 //! Output of a simulation.
 
-use super::Setup;
+use super::bound::Capacity;
+use super::{Remainder, RunError, Setup};
 use crate::kernel::SimTime;
 use crate::platform::{HostId, Hosts};
 use crate::workload::TaskId;
@@ -79,20 +80,25 @@ pub(crate) struct Totals {
     pub(crate) liars_found: u64,
     /// Sum of the times of these revocations, in seconds.
     pub(crate) liars_found_at: f64,
+    /// Bytes that hosts removed from their stores.
+    pub(crate) evicted: u64,
+    /// Results of volunteers that got another run.
+    pub(crate) replicated: u64,
 }
 
 /// Metrics of a simulation. Sizes are in bytes.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Summary {
-    /// Time from the first arrival until the last result has reached its user, in seconds.
+    /// Time from the first arrival until the last result has reached its user, in seconds; until the
+    /// horizon if jobs are unfinished.
     pub makespan_s: f64,
     /// Lower bound on the makespan of any schedule, in seconds: the longest chain on the fastest
-    /// host, or all work over all cores, whichever is larger. It ignores sandbox starts, transfers
-    /// and outages.
+    /// host, or the work over the cores of the hosts on which it fits, whichever is larger. It ignores
+    /// sandbox starts, transfers and outages.
     pub lower_bound_s: f64,
     /// Makespan over lower bound.
     pub ratio: f64,
-    /// Busy core-seconds over the core-seconds of all hosts until the end.
+    /// Busy core-seconds over the core-seconds of all hosts on which a task fits, until the end.
     pub utilisation: f64,
     /// Bytes of completed transfers.
     pub bytes_moved: u64,
@@ -142,6 +148,14 @@ pub struct Summary {
     pub fairness: f64,
     /// Number of kernel events.
     pub events: u64,
+    /// Bytes that hosts removed from their full stores.
+    pub evicted_bytes: u64,
+    /// Number of results of volunteers that got another run, on a volunteer or on a trusted member.
+    pub replicated: u64,
+    /// Number of tasks that were not done at the horizon. Latencies and waits exclude them.
+    pub unfinished_tasks: u64,
+    /// Number of jobs that were not done at the horizon. Slowdowns and fairness exclude them.
+    pub unfinished_jobs: u64,
 }
 
 /// Mean and quantiles of a sample.
@@ -179,8 +193,14 @@ impl Quantiles {
 pub struct Outcome {
     /// Metrics.
     pub summary: Summary,
-    /// Record of each task of the graph.
+    /// Record of each task of the graph. Those of unfinished tasks have no times.
     pub tasks: Vec<TaskRecord>,
+    /// Tasks that were not done at the horizon, in order.
+    pub unfinished: Vec<TaskId>,
+    /// Reason why the simulation reached its horizon; `None` if all jobs are done.
+    pub cutoff: Option<String>,
+    /// Limits of real nodes, or of the model, that affect the metrics.
+    pub warnings: Vec<String>,
 }
 
 /// Final state of an engine, without the task records.
@@ -188,23 +208,33 @@ pub(crate) struct FinalState<'a> {
     pub(crate) setup: &'a Setup<'a>,
     pub(crate) hosts: &'a Hosts,
     pub(crate) job_done_at: &'a [SimTime],
+    /// Number of unfinished parts of each job.
+    pub(crate) job_left: &'a [u32],
     pub(crate) totals: Totals,
     pub(crate) events: u64,
 }
 
 impl FinalState<'_> {
-    /// Computes the metrics.
-    pub(crate) fn outcome(&self, records: Vec<TaskRecord>) -> Outcome {
+    /// Computes the metrics. `left` is the state at the horizon, if the simulation reached it.
+    pub(crate) fn outcome(&self, mut records: Vec<TaskRecord>, left: Option<Remainder>) -> Outcome {
         let graph = self.setup.graph;
-        let first = graph.jobs().first().map_or(SimTime::ZERO, |job| job.arrival);
+        let first = self.setup.first_arrival();
         let last = self.job_done_at.iter().copied().max().unwrap_or(first);
+        let last = if left.is_some() { self.setup.horizon.max(first) } else { last };
         let makespan_s = (last - first).seconds();
         let paths = graph.critical_paths();
-        let lower_bound_s = self.lower_bound(&paths, first);
-        let groups = &self.setup.platform.groups;
-        let cores: f64 = groups.iter().map(|g| f64::from(g.count) * f64::from(g.cores)).sum();
+        let Capacity { cores, bound_s: lower_bound_s } =
+            Capacity::new(self.setup, self.hosts, &paths);
+        let unfinished = left.as_ref().map_or(&[][..], |left| &left.tasks);
+        for task in unfinished {
+            let record = &mut records[task.index()];
+            *record = TaskRecord { attempts: record.attempts, ..TaskRecord::default() };
+        }
         let seconds = |from: fn(&TaskRecord) -> SimTime, to: fn(&TaskRecord) -> SimTime| {
-            Quantiles::of(records.iter().map(|r| (to(r) - from(r)).seconds()).collect())
+            let done = (0..)
+                .zip(&records)
+                .filter(|(at, _)| unfinished.binary_search(&TaskId(*at)).is_err());
+            self.quantiles(done.map(|(_, r)| (to(r) - from(r)).seconds()).collect())
         };
         let (slowdown, fairness) = self.slowdowns(&paths);
         let summary = Summary {
@@ -242,33 +272,35 @@ impl FinalState<'_> {
             slowdown,
             fairness,
             events: self.events,
+            evicted_bytes: self.totals.evicted,
+            replicated: self.totals.replicated,
+            unfinished_tasks: unfinished.len() as u64,
+            unfinished_jobs: self.job_left.iter().filter(|left| **left > 0).count() as u64,
         };
-        Outcome { summary, tasks: records }
+        let cutoff = left.as_ref().map(|left| self.explain(left, &summary));
+        let unfinished = left.unwrap_or_default().tasks;
+        Outcome { summary, tasks: records, unfinished, cutoff, warnings: Vec::new() }
     }
 
-    /// Computes [`Summary::lower_bound_s`].
-    fn lower_bound(&self, paths: &[f64], first: SimTime) -> f64 {
-        let graph = self.setup.graph;
-        let fastest = self.hosts.speed(self.hosts.at_rank(0));
-        let chains = graph.jobs().iter().zip(paths);
-        let chain = chains
-            .map(|(job, path)| (job.arrival - first).seconds() + path / fastest)
-            .fold(0.0, f64::max);
-        let platform = self.setup.platform;
-        let hosts = (0..self.hosts.len() as u32).map(HostId);
-        let power: f64 = hosts
-            .map(|host| self.hosts.speed(host) * f64::from(self.hosts.group(platform, host).cores))
-            .sum();
-        let work: f64 = graph.tasks().iter().map(|task| task.work_s).sum();
-        chain.max(work / power)
+    /// Returns true if the horizon has left a sample without values.
+    fn is_unknown(&self, values: &[f64]) -> bool {
+        values.is_empty() && self.job_left.iter().any(|left| *left > 0)
+    }
+
+    fn quantiles(&self, values: Vec<f64>) -> Quantiles {
+        match self.is_unknown(&values) {
+            true => Quantiles { mean: f64::NAN, p50: f64::NAN, p95: f64::NAN, p99: f64::NAN },
+            false => Quantiles::of(values),
+        }
     }
 
     fn slowdowns(&self, paths: &[f64]) -> (Quantiles, f64) {
         let jobs = self.setup.graph.jobs();
         let mut by_job = Vec::with_capacity(jobs.len());
         let mut by_user = std::collections::BTreeMap::new();
-        for ((job, path), done) in jobs.iter().zip(paths).zip(self.job_done_at) {
-            if job.tasks.is_empty() || *path <= 0.0 {
+        let ends = self.job_done_at.iter().zip(self.job_left);
+        for ((job, path), (done, left)) in jobs.iter().zip(paths).zip(ends) {
+            if job.tasks.is_empty() || *path <= 0.0 || *left > 0 {
                 continue;
             }
             let slowdown = (*done - job.arrival).seconds() / path;
@@ -282,11 +314,25 @@ impl FinalState<'_> {
         let sum: f64 = means.clone().sum();
         let squares: f64 = means.map(|mean| mean * mean).sum();
         let fairness = if squares > 0.0 { sum * sum / (users * squares) } else { 1.0 };
-        (Quantiles::of(by_job), fairness)
+        let fairness = if self.is_unknown(&by_job) { f64::NAN } else { fairness };
+        (self.quantiles(by_job), fairness)
     }
 }
 
 impl Outcome {
+    /// Returns true if a task was done before the horizon.
+    pub fn is_done(&self, task: TaskId) -> bool {
+        self.unfinished.binary_search(&task).is_err()
+    }
+
+    /// Returns the outcome, or an error if the simulation reached this horizon.
+    pub(crate) fn before(self, horizon: SimTime) -> Result<Self, RunError> {
+        match self.cutoff {
+            Some(_) => Err(RunError::Horizon { horizon, left: self.summary.unfinished_tasks }),
+            None => Ok(self),
+        }
+    }
+
     /// Returns the tasks with their records.
     pub fn records(&self) -> impl Iterator<Item = (TaskId, &TaskRecord)> {
         self.tasks.iter().enumerate().map(|(at, record)| (TaskId(at as u32), record))

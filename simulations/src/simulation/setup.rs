@@ -1,6 +1,7 @@
 //! Input of a simulation.
 
 use super::RunError;
+use super::memory::Reservation;
 use crate::kernel::{Purpose, RandomStream, SimDuration, SimTime};
 use crate::network;
 use crate::platform::{HostId, Hosts, Platform};
@@ -37,6 +38,18 @@ impl Setup<'_> {
         let groups = &self.platform.groups;
         let first: u32 = groups[..self.home].iter().map(|group| group.count).sum();
         HostId(first + self.graph.jobs()[job.index()].user % groups[self.home].count)
+    }
+
+    /// Returns the arrival of the first job.
+    pub(crate) fn first_arrival(&self) -> SimTime {
+        self.graph.jobs().first().map_or(SimTime::ZERO, |job| job.arrival)
+    }
+
+    /// Reserves the memory of an engine that needs these bytes per task, object and host.
+    pub(crate) fn reserve(&self, [task, object, host]: [u64; 3]) -> Result<Reservation, RunError> {
+        let hosts: u64 = self.platform.groups.iter().map(|group| u64::from(group.count)).sum();
+        let (tasks, objects) = (self.graph.tasks().len() as u64, self.graph.objects().len() as u64);
+        Reservation::new(tasks * task + objects * object + hosts * host)
     }
 
     /// Draws the duration of one execution attempt: sandbox start, plus work at the host's speed.

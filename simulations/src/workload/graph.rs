@@ -262,6 +262,8 @@ pub struct Builder {
     classes: BTreeMap<String, u16>,
     common: BTreeMap<String, ObjectId>,
     overflow: bool,
+    /// Size of the graph at the last check of the memory.
+    checked_bytes: usize,
 }
 
 impl Builder {
@@ -302,7 +304,7 @@ impl Builder {
         outputs: &[u64],
     ) -> TaskId {
         let uses = self.graph.inputs.items.len() + inputs.len();
-        if self.graph.tasks.len() >= TASKS_MAX || uses > USES_MAX {
+        if self.graph.tasks.len() >= TASKS_MAX || uses > USES_MAX || !self.has_memory() {
             self.overflow = true;
             return TaskId(0);
         }
@@ -405,6 +407,19 @@ impl Builder {
         });
         graph.reveals = Lists::group(tasks, revealed);
         Some(self.graph)
+    }
+
+    /// Returns false if the tables of the graph might not be able to double.
+    fn has_memory(&mut self) -> bool {
+        let Graph { tasks, objects, inputs, .. } = &self.graph;
+        let bytes = size_of_val(&tasks[..])
+            + size_of_val(&objects[..])
+            + 2 * size_of_val(&inputs.items[..]);
+        if !self.overflow && bytes > self.checked_bytes + (16 << 20) {
+            self.checked_bytes = bytes;
+            return crate::simulation::memory::has_room(bytes as u64);
+        }
+        !self.overflow
     }
 
     fn class(&mut self, name: &str) -> u16 {

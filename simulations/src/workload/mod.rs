@@ -22,7 +22,7 @@ use crate::kernel::{Purpose, RandomStream};
 pub use arrivals::Arrivals;
 pub use graph::{Builder, Graph, Job, JobId, Object, ObjectId, ObjectOrigin, Spec, Task, TaskId};
 pub use recording::Recording;
-pub use trace::{RecordedBuild, Trace};
+pub use trace::{RecordedBuild, RecordedMember, RecordedMesh, Trace};
 pub use workflow::Workflow;
 
 use generate::{Bag, Fan, Fibonacci, Make, Video};
@@ -52,7 +52,7 @@ enum Kind {
 /// The workload exceeds the limits on tasks or objects.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the workload has more than {} tasks or {} objects",
+    "the workload has more than {} tasks or {} objects, or does not fit into the available memory",
     crate::limits::TASKS_MAX,
     crate::limits::USES_MAX
 )]

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use mesh_simulations::config::{ConfigError, Document};
 use mesh_simulations::experiment::{
-    Calibration, Comparison, Difference, Grid, Inventory, Scenario, SimulationError, Sweep,
-    SweepError, machine_toml, run_seeds,
+    Calibration, Comparison, Difference, Grid, Inventory, Runs, Scenario, SimulationError, Sweep,
+    SweepError, SweepResult, machine_toml,
 };
 use mesh_simulations::kernel::SimDuration;
 
@@ -38,14 +38,34 @@ fn run_scenario(args: &SimRunArgs) -> Result<(), CliError> {
     let scenario = Scenario::read(&document)?;
     let seeds = seeds(&scenario, &args.settings);
     stderr::write_line(format_args!("{}: {}", scenario.title, counted(seeds.len(), "seed")));
-    let runs = run_seeds(&scenario, &seeds)?;
-    if let Some(directory) = &args.out {
-        results::write(directory, &document, &scenario, &runs)?;
+    let runs = simulate(&scenario, &seeds)?;
+    let mut json = results::json(&scenario.title, &runs.summaries);
+    results::describe(
+        &mut json,
+        (&document, &scenario.inputs, &seeds),
+        &runs.warnings,
+        runs.cutoff(),
+    );
+    results::report((args.out.as_deref(), args.json), (&document, &scenario), &runs, &json)
+}
+
+/// Simulates all seeds and prints the warnings. Fails with the error of the first seed that has one.
+fn simulate(scenario: &Scenario, seeds: &[u64]) -> Result<Runs, CliError> {
+    let mut runs = Runs::new(scenario, seeds);
+    warn(&runs.warnings);
+    match std::mem::take(&mut runs.errors).into_iter().next() {
+        Some((_, error)) => Err(error.into()),
+        None => Ok(runs),
     }
-    if args.json {
-        return print_line(results::json(&scenario.title, &runs));
-    }
-    results::print(&runs)
+}
+
+fn warn(warnings: &[String]) {
+    warnings.iter().for_each(|warning| stderr::write_line(format_args!("warning: {warning}")));
+}
+
+/// Fails if a simulation reached its horizon.
+fn ensure_complete(cutoff: Option<String>) -> Result<(), CliError> {
+    cutoff.map_or(Ok(()), |cutoff| Err(CliError::new(exit::FOUND_WRONG, cutoff)))
 }
 
 fn calibrate(args: &SimCalibrateArgs) -> Result<(), CliError> {
@@ -71,21 +91,53 @@ fn sweep(args: &SimSweepArgs) -> Result<(), CliError> {
         counted(sweep.len(), "combination"),
         counted(seeds.len(), "seed")
     ));
-    let progress = sweep.run(&args.out)?;
+    let SweepResult { progress, warnings, cutoffs, errors } = sweep.simulate(&args.out)?;
+    warn(&warnings);
     stderr::write_line(format_args!(
         "{} simulated, {} found from an earlier sweep",
         progress.run, progress.found
     ));
     let table = args.out.join("summary.csv");
     results::write_sweep(&args.out, &table, &document, &scenario, args.over.len())?;
-    print_line(table.display())
+    let problems =
+        Vec::from_iter(cutoffs.into_iter().chain(errors.iter().map(SweepError::to_string)));
+    let mut json = serde_json::json!({ "title": scenario.title, "over": args.over });
+    results::describe(&mut json, (&document, &sweep.inputs(), &seeds), &warnings, problems.clone());
+    results::write_description(&args.out, &json)?;
+    print_line(table.display())?;
+    problems.iter().for_each(|problem| stderr::write_line(format_args!("{problem}")));
+    ensure_complete((!problems.is_empty()).then(|| {
+        format!(
+            "{} of {} did not complete; the table has the rest",
+            problems.len(),
+            counted(sweep.len(), "combination")
+        )
+    }))
 }
 
 fn compare(args: &SimCompareArgs) -> Result<(), CliError> {
     let (first, seeds) = read(&args.first, &args.settings, &args.set_a)?;
     let (second, _) = read(&args.second, &args.settings, &args.set_b)?;
-    let comparison = Comparison::new(&run_seeds(&first, &seeds)?, &run_seeds(&second, &seeds)?);
-    let sentence = comparison.sentence("A", "B");
+    let (first, second) = (simulate(&first, &seeds)?, simulate(&second, &seeds)?);
+    let comparison = Comparison::new(&first.summaries, &second.summaries);
+    let cutoff = [("A", first), ("B", second)]
+        .iter()
+        .find_map(|(name, runs)| Some(format!("{name}, {}", runs.cutoff()?)));
+    let sentence = match cutoff {
+        Some(_) => {
+            "The makespans cannot be compared, because a simulation reached its horizon.".to_owned()
+        }
+        None => comparison.sentence("A", "B"),
+    };
+    print_comparison(&comparison, &sentence, args)?;
+    ensure_complete(cutoff)
+}
+
+fn print_comparison(
+    comparison: &Comparison,
+    sentence: &str,
+    args: &SimCompareArgs,
+) -> Result<(), CliError> {
     if args.json {
         let differences: Vec<_> = comparison.differences.iter().map(difference_json).collect();
         return print_line(serde_json::json!({
@@ -94,7 +146,7 @@ fn compare(args: &SimCompareArgs) -> Result<(), CliError> {
             "differences": differences,
         }));
     }
-    print_line(&sentence)?;
+    print_line(sentence)?;
     if comparison.differences.is_empty() {
         return Ok(());
     }
@@ -120,6 +172,7 @@ const FIRST_SEED: u64 = 1;
 
 fn validate(args: &SimValidateArgs) -> Result<(), CliError> {
     let scenario = Scenario::read(&document(&args.scenario, &args.set)?)?;
+    warn(&scenario.warnings);
     let found = Inventory::new(&scenario, FIRST_SEED)?;
     if found.unplaceable > 0 {
         let problem = match found.unplaceable {
@@ -139,6 +192,7 @@ fn validate(args: &SimValidateArgs) -> Result<(), CliError> {
             "bytes": found.bytes,
             "work_s": found.work_s,
             "critical_path_s": found.critical_path_s,
+            "warnings": scenario.warnings,
         }));
     }
     print_line(&scenario.title)?;

@@ -2,13 +2,12 @@
 
 use std::fs;
 
-use mesh_simulations::experiment::{Replay, Scenario, run_seeds};
+use mesh_simulations::experiment::{Measured, Replay, Scenario};
 use mesh_simulations::workload::RecordedBuild;
 use serde_json::{Value, json};
 
-use super::{counted, figure, results, seeds};
+use super::{counted, figure, results, seeds, simulate};
 use crate::args::SimReplayArgs;
-use crate::commands::print_line;
 use crate::error::CliError;
 use crate::ui::stderr;
 
@@ -17,34 +16,51 @@ pub(super) fn run(args: &SimReplayArgs) -> Result<(), CliError> {
     fs::metadata(&args.trace).map_err(CliError::io(&args.trace))?;
     let replay = Replay {
         hosts: args.hosts,
-        bandwidth: &args.bandwidth,
-        latency: &args.latency,
+        bandwidth: args.bandwidth.as_deref().unwrap_or("1 Gbit/s"),
+        latency: args.latency.as_deref().unwrap_or("1 ms"),
         policy: &args.policy,
     };
-    let (mut document, recorded) = replay.document(&args.trace)?;
+    let measured =
+        Measured { bandwidth: args.bandwidth.is_none(), latency: args.latency.is_none() };
+    let (mut document, trace) = replay.measured(&args.trace, measured)?;
+    let (recorded, mesh) = (trace.recorded(), trace.mesh());
     for setting in &args.settings.set {
         document.set(setting)?;
     }
-    let scenario = Scenario::read(&document)?;
-    let notes = notes(&recorded);
+    let mut scenario = Scenario::read(&document)?;
+    let notes = recorded.omissions();
+    // The notes are printed below, and the user has not written these keys.
+    let is_default = |key: &str| !args.settings.set.iter().any(|setting| setting.starts_with(key));
+    scenario.warnings.retain(|warning| {
+        let is_generated = ["policy.estimates", "policy.ahead"]
+            .iter()
+            .any(|key| warning.starts_with(key) && is_default(key));
+        !is_generated && !notes.iter().any(|note| warning.ends_with(note))
+    });
+    let cores_here = if mesh.runs_here { recorded.slots } else { 0 };
+    let cores =
+        mesh.members.iter().map(|member| member.cores).fold(cores_here, u32::saturating_add);
     stderr::write_line(format_args!(
-        "recorded: {} in {} s on {}",
+        "recorded: {} in {} s on {} of {}",
         counted(recorded.runs, "run"),
         figure(recorded.makespan_s),
-        counted(recorded.slots, "core")
+        counted(cores, "core"),
+        counted(mesh.members.len() + usize::from(mesh.runs_here), "machine")
     ));
     notes.iter().for_each(|note| stderr::write_line(format_args!("note: {note}")));
-    let runs = run_seeds(&scenario, &seeds(&scenario, &args.settings))?;
-    if let Some(directory) = &args.out {
-        results::write(directory, &document, &scenario, &runs)?;
-    }
-    if args.json {
-        let mut json = results::json(&scenario.title, &runs);
-        json["recorded"] = recorded_json(&recorded);
-        json["notes"] = json!(notes);
-        return print_line(json);
-    }
-    results::print(&runs)
+    let seeds = seeds(&scenario, &args.settings);
+    let runs = simulate(&scenario, &seeds)?;
+    let mut json = results::json(&scenario.title, &runs.summaries);
+    json["recorded"] = recorded_json(&recorded);
+    json["recorded"]["members"] = json!(mesh.members.len());
+    json["notes"] = json!(notes);
+    results::describe(
+        &mut json,
+        (&document, &scenario.inputs, &seeds),
+        &runs.warnings,
+        runs.cutoff(),
+    );
+    results::report((args.out.as_deref(), args.json), (&document, &scenario), &runs, &json)
 }
 
 fn recorded_json(recorded: &RecordedBuild) -> Value {
@@ -59,23 +75,4 @@ fn recorded_json(recorded: &RecordedBuild) -> Value {
         "reused": recorded.reused,
         "local": recorded.local,
     })
-}
-
-/// Returns the differences between the replay and the whole build.
-fn notes(recorded: &RecordedBuild) -> Vec<String> {
-    let facts = [
-        (recorded.elsewhere, "run", "on other members: not recorded; record with --local"),
-        (recorded.reused, "thunk", "with a stored result: omitted; record a build from scratch"),
-        (recorded.local, "call", "outside of thunks: omitted"),
-        (recorded.aborted, "run", "that the machine could not execute: omitted"),
-        (recorded.failed, "program", "that failed: simulated like the others"),
-        (recorded.wide, "run", "on several cores: simulated on one"),
-    ];
-    let found = facts.into_iter().filter(|(count, ..)| *count > 0);
-    let note = |(count, noun, rest)| format!("{} {rest}", counted(count, noun));
-    let mut notes: Vec<String> = found.map(note).collect();
-    if !recorded.has_trees {
-        notes.push("contents of trees: not recorded; directories count as empty".to_owned());
-    }
-    notes
 }

@@ -72,6 +72,8 @@ pub struct Known {
     pub class: String,
     /// Estimated seconds on a core of speed 1, as `estimates` configures them.
     pub work: f64,
+    /// Number of cores that it occupies.
+    pub cores: u32,
     /// Memory that it needs, in bytes.
     pub memory: u64,
     /// Host of its user.

@@ -27,6 +27,7 @@ pub mod message;
 mod program;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -36,14 +37,20 @@ use self::message::{
 use self::program::Program;
 use super::{Placement, Policy};
 use crate::kernel::{SimDuration, SimTime};
+use crate::limits::INPUT_BYTES_MAX;
 use crate::oracle::View;
-use crate::platform::HostId;
-use crate::workload::TaskId;
+use crate::platform::{HostId, Hosts};
+use crate::provenance;
+use crate::simulation::Setup;
+use crate::workload::{Graph, TaskId};
 
 /// Version of the messages.
 pub const VERSION: u32 = 1;
 /// Time for the program to exit after its input has ended.
 pub const GRACE: Duration = Duration::from_secs(5);
+
+/// Extensions of scripts, which may import the scripts beside them.
+const SCRIPTS: [&str; 8] = ["py", "sh", "js", "rb", "pl", "lua", "jl", "R"];
 
 /// Command that starts the program.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -56,13 +63,67 @@ pub struct Invocation {
     pub timeout: Duration,
 }
 
-/// External policy.
+impl Invocation {
+    /// Records the files of the program, as far as its command shows them: the words that name files,
+    /// and the files of the same type beside these, which a script may import.
+    pub(crate) fn record_files(&self) {
+        let named = self.command.iter().map(|word| self.directory.join(word));
+        let mut files = BTreeSet::new();
+        for path in named.filter(|path| path.is_file()) {
+            let is_script =
+                path.extension().is_some_and(|it| SCRIPTS.iter().any(|known| it == *known));
+            let directory = path.parent().filter(|_| is_script).map(|parent| parent.join("."));
+            let beside =
+                directory.and_then(|it| fs::read_dir(it).ok()).into_iter().flatten().flatten();
+            let beside = beside.map(|entry| path.with_file_name(entry.file_name()));
+            files.extend(beside.filter(|other| other.extension() == path.extension()));
+            files.insert(path);
+        }
+        for path in files {
+            let is_small =
+                fs::metadata(&path).is_ok_and(|it| it.is_file() && it.len() <= INPUT_BYTES_MAX);
+            if is_small && let Ok(content) = fs::read(&path) {
+                provenance::record(&path, &content);
+            }
+        }
+    }
+}
+
+/// Conversation with a program, which starts with the first question.
 #[derive(Debug)]
-pub struct External {
+pub(crate) struct Session {
     invocation: Invocation,
     program: Option<Program>,
     /// Changes to report in the next message.
-    updates: Instant,
+    pub(crate) updates: Instant,
+}
+
+impl Session {
+    pub(crate) fn new(invocation: Invocation) -> Self {
+        Self { invocation, program: None, updates: Instant::default() }
+    }
+
+    /// Sends the changes and the free hosts. Returns the placements, and the time of the next message.
+    pub(crate) fn ask(
+        &mut self,
+        (setup, hosts): (&Setup<'_>, &Hosts),
+        now: SimTime,
+        free: Vec<FreeHost>,
+    ) -> Result<(Vec<Assignment>, Option<SimTime>), String> {
+        let program = match &mut self.program {
+            Some(program) => program,
+            none => none.insert(start(&self.invocation, setup, hosts)?),
+        };
+        let instant = Instant { now: now.seconds(), free, ..std::mem::take(&mut self.updates) };
+        let answer: Answer = program.ask(&Message::Instant(&instant))?;
+        Ok((answer.place, answer.wake.map(|at| wake(now, at)).transpose()?))
+    }
+}
+
+/// External policy.
+#[derive(Debug)]
+pub struct External {
+    session: Session,
     /// Tasks that the program may place, once it has the pending changes.
     open: BTreeSet<TaskId>,
     /// Remaining placements of the last answer.
@@ -78,9 +139,7 @@ impl External {
     /// Creates the policy. The program starts with the first question.
     pub fn new(invocation: Invocation) -> Self {
         Self {
-            invocation,
-            program: None,
-            updates: Instant::default(),
+            session: Session::new(invocation),
             open: BTreeSet::new(),
             plan: VecDeque::new(),
             wake: None,
@@ -90,31 +149,27 @@ impl External {
     }
 
     fn ask(&mut self, view: &View<'_>) -> Result<(), String> {
-        let program = match &mut self.program {
-            Some(program) => program,
-            none => none.insert(start(&self.invocation, view)?),
-        };
-        self.updates.now = view.now_s();
-        self.updates.free = view.free_hosts().map(|host| free_host(view, host)).collect();
-        let answer: Answer = program.ask(&Message::Instant(&self.updates))?;
-        self.updates = Instant::default();
-        self.plan = answer.place.into();
-        self.wake = answer.wake.map(|at| wake(view, at)).transpose()?;
+        let free = view.free_hosts().map(|host| free_host(view, host)).collect();
+        let (plan, wake) = self.session.ask(view.world(), view.now(), free)?;
+        (self.plan, self.wake) = (plan.into(), wake);
         Ok(())
     }
 }
 
 /// Starts the program and sends it the hosts.
-fn start(invocation: &Invocation, view: &View<'_>) -> Result<Program, String> {
+fn start(invocation: &Invocation, setup: &Setup<'_>, hosts: &Hosts) -> Result<Program, String> {
     let mut program = Program::start(invocation)?;
-    let hosts = (0..view.hosts() as u32).map(HostId).map(|host| Host {
-        host: host.0,
-        group: view.group(host),
-        cores: view.cores(host),
-        speed: view.speed(host),
-        memory: view.memory(host),
+    let hosts = (0..hosts.len() as u32).map(HostId).map(|host| {
+        let group = hosts.group(setup.platform, host);
+        Host {
+            host: host.0,
+            group: &group.name,
+            cores: group.cores,
+            speed: hosts.speed(host),
+            memory: group.memory,
+        }
     });
-    let (seed, ahead) = (view.seed(), view.ahead());
+    let Setup { seed, ahead, .. } = *setup;
     let start = Message::Start { version: VERSION, seed, ahead, hosts: hosts.collect() };
     let hello: StartAnswer = program.ask(&start)?;
     if hello.version != VERSION {
@@ -124,9 +179,9 @@ fn start(invocation: &Invocation, view: &View<'_>) -> Result<Program, String> {
     Ok(program)
 }
 
-fn wake(view: &View<'_>, at: f64) -> Result<SimTime, String> {
+fn wake(now: SimTime, at: f64) -> Result<SimTime, String> {
     let time = SimTime::ZERO + SimDuration::from_seconds(at);
-    if !at.is_finite() || time <= view.now() {
+    if !at.is_finite() || time <= now {
         return Err(format!("its answer sets wake to {at} s, which is not in the future"));
     }
     Ok(time)
@@ -138,8 +193,8 @@ fn free_host(view: &View<'_>, host: HostId) -> FreeHost {
     FreeHost { host: host.0, idle, room, memory: view.memory_free(host) }
 }
 
-fn describe_task(view: &View<'_>, task: TaskId) -> Known {
-    let graph = view.graph();
+/// Describes a task with this estimated work, whose user submits from `home`.
+pub(crate) fn describe_task(graph: &Graph, task: TaskId, work: f64, home: HostId) -> Known {
     let what = graph.task(task);
     let object =
         |id: crate::workload::ObjectId| Object { object: id.0, bytes: graph.object(id).bytes };
@@ -147,9 +202,10 @@ fn describe_task(view: &View<'_>, task: TaskId) -> Known {
         task: task.0,
         job: what.job.0,
         class: graph.classes()[usize::from(what.class)].clone(),
-        work: view.estimate_s(task),
+        work,
+        cores: graph.cores(task),
         memory: what.memory,
-        home: view.home(task).0,
+        home: home.0,
         inputs: graph.inputs(task).iter().copied().map(object).collect(),
         outputs: graph.outputs(task).map(object).collect(),
     }
@@ -160,16 +216,22 @@ impl Policy for External {
         "external"
     }
 
+    fn bytes_per_task(&self) -> u64 {
+        600
+    }
+
     fn on_tasks_revealed(&mut self, view: &View<'_>, tasks: &[TaskId]) {
-        self.updates.known.extend(tasks.iter().map(|&task| describe_task(view, task)));
+        self.session.updates.known.extend(tasks.iter().map(|&task| {
+            describe_task(view.graph(), task, view.estimate_s(task), view.home(task))
+        }));
     }
 
     fn on_task_done(&mut self, _view: &View<'_>, task: TaskId, host: HostId) {
-        self.updates.done.push(Assignment { task: task.0, host: host.0 });
+        self.session.updates.done.push(Assignment { task: task.0, host: host.0 });
     }
 
     fn on_host_lost(&mut self, _view: &View<'_>, host: HostId) {
-        self.updates.gone.push(host.0);
+        self.session.updates.gone.push(host.0);
     }
 
     fn on_task_unready(&mut self, _view: &View<'_>, task: TaskId) {
@@ -177,15 +239,15 @@ impl Policy for External {
             return;
         }
         // Cancel an unreported change, or report the new one.
-        match self.updates.ready.iter().position(|&ready| ready == task.0) {
-            Some(at) => drop(self.updates.ready.remove(at)),
-            None => self.updates.unready.push(task.0),
+        match self.session.updates.ready.iter().position(|&ready| ready == task.0) {
+            Some(at) => drop(self.session.updates.ready.remove(at)),
+            None => self.session.updates.unready.push(task.0),
         }
     }
 
     fn on_task_ready(&mut self, _view: &View<'_>, task: TaskId) {
         if self.open.insert(task) {
-            self.updates.ready.push(task.0);
+            self.session.updates.ready.push(task.0);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Events of a trace, read one at a time: runs are stored, others only counted.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::de::{self, SeqAccess, Visitor};
@@ -11,17 +12,42 @@ use crate::limits::TRACE_RUNS_MAX;
 /// 30 years in microseconds. Longer times are mistakes.
 const US_MAX: u64 = 1_000_000_000_000_000;
 
+/// Number of the machine that recorded the trace.
+pub(super) const HERE: u64 = 1;
+
+/// Number of the first characters of a thunk's name that identify its waits and leases.
+const ID_CHARS: usize = 17;
+
 /// Contents of all events.
 #[derive(Default)]
 pub(super) struct TraceEvents {
     /// Runs, by start.
     pub(super) runs: Vec<RunEvent>,
+    /// Runs without a result.
+    pub(super) lost: Vec<RunEvent>,
+    /// Leases by machine and thunk.
+    leases: BTreeMap<(u64, String), LeaseTimes>,
+    /// First time at which each thunk was ready.
+    ready: BTreeMap<String, u64>,
+    /// First time at which any thunk was ready.
+    pub(super) origin: u64,
     /// Facts about the build that the events contain.
     pub(super) recorded: RecordedBuild,
 }
 
-/// Run with a known run time.
+/// Phases of a lease, in microseconds.
+#[derive(Clone, Copy, Default)]
+pub(super) struct LeaseTimes {
+    pub(super) granted: u64,
+    pub(super) arrived: u64,
+    pub(super) fetched: u64,
+    pub(super) ended: u64,
+    pub(super) settled: u64,
+}
+
+/// Run of a thunk. Times are in microseconds.
 pub(super) struct RunEvent {
+    pub(super) machine: u64,
     pub(super) name: String,
     pub(super) start: u64,
     pub(super) end: u64,
@@ -43,11 +69,21 @@ struct TraceEvent {
     dur: u64,
     #[serde(default)]
     args: Args,
+    pid: Option<u64>,
+    id2: Option<LocalId>,
+}
+
+#[derive(Deserialize)]
+struct LocalId {
+    #[serde(default)]
+    local: String,
 }
 
 /// Arguments of a run. Those of other events are ignored.
 #[derive(Deserialize, Default)]
 pub(super) struct Args {
+    #[serde(default)]
+    thunk: String,
     #[serde(default)]
     pub(super) cores: u32,
     #[serde(default)]
@@ -57,8 +93,7 @@ pub(super) struct Args {
     #[serde(default)]
     pub(super) succeeded: bool,
     run_us: Option<u64>,
-    #[serde(default)]
-    pub(super) cpu_us: u64,
+    pub(super) cpu_us: Option<u64>,
     #[serde(default)]
     pub(super) memory_bytes: u64,
 }
@@ -69,26 +104,69 @@ struct Extent {
     last: u64,
 }
 
+impl RunEvent {
+    fn id(&self) -> String {
+        self.args.thunk.chars().take(ID_CHARS).collect()
+    }
+}
+
 impl TraceEvents {
+    /// Returns the lease under which a run was executed.
+    pub(super) fn lease(&self, run: &RunEvent) -> Option<LeaseTimes> {
+        self.leases.get(&(run.machine, run.id())).copied()
+    }
+
+    /// Returns the time at which the thunk of a run was ready.
+    pub(super) fn ready(&self, run: &RunEvent) -> Option<u64> {
+        self.ready.get(&run.id()).copied()
+    }
+
     fn add(&mut self, event: TraceEvent, extent: &mut Extent) -> Result<(), String> {
-        let TraceEvent { name, cat, ph, ts, dur, args } = event;
+        let TraceEvent { name, cat, ph, ts, dur, args, pid, id2 } = event;
+        let (machine, id) = (
+            pid.unwrap_or(HERE),
+            id2.map(|id| id.local.chars().take(ID_CHARS).collect::<String>()),
+        );
         let run_us = args.run_us.unwrap_or(0);
-        if [ts, dur, run_us, args.cpu_us].into_iter().any(|us| us > US_MAX) {
+        if [ts, dur, run_us, args.cpu_us.unwrap_or(0)].into_iter().any(|us| us > US_MAX) {
             return Err(format!("{name:?}: longer than 30 years"));
         }
+        if [self.runs.len() + self.lost.len(), self.leases.len(), self.ready.len()]
+            .iter()
+            .any(|it| *it > TRACE_RUNS_MAX)
+        {
+            return Err(format!("more than {TRACE_RUNS_MAX} runs"));
+        }
         match cat.as_str() {
-            "queue" if ph == "b" => extent.first = extent.first.min(ts),
+            "queue" if ph == "b" => {
+                extent.first = extent.first.min(ts);
+                let ready = self.ready.entry(id.unwrap_or_default()).or_insert(ts);
+                *ready = ts.min(*ready);
+            }
+            "lease" => {
+                let times = self.leases.entry((machine, id.unwrap_or_default())).or_default();
+                match (name.as_str(), ph.as_str()) {
+                    ("lease", "b") => times.granted = ts,
+                    ("fetch", "b") => times.arrived = ts,
+                    ("fetch", "e") => times.fetched = ts,
+                    ("return", "b") => times.ended = ts,
+                    ("lease", "e") => times.settled = ts,
+                    _ => {}
+                }
+            }
             "memo" => self.recorded.reused += 1,
             "local" => self.recorded.local += 1,
             "elsewhere" => self.recorded.elsewhere += 1,
-            "run" if args.run_us.is_none() => self.recorded.aborted += 1,
             "run" => {
+                let run = RunEvent { machine, name, start: ts, end: ts + dur, run_us, args };
+                if run.args.run_us.is_none() {
+                    self.recorded.aborted += 1;
+                    self.lost.push(run);
+                    return Ok(());
+                }
                 extent.first = extent.first.min(ts);
                 extent.last = extent.last.max(ts + dur);
-                if self.runs.len() == TRACE_RUNS_MAX {
-                    return Err(format!("more than {TRACE_RUNS_MAX} runs"));
-                }
-                self.runs.push(RunEvent { name, start: ts, end: ts + dur, run_us, args });
+                self.runs.push(run);
             }
             _ => {}
         }
@@ -104,6 +182,9 @@ impl TraceEvents {
             ));
         }
         self.runs.sort_by_key(|run| run.start);
+        self.origin = extent.first;
+        // The build ends when its last outputs have arrived.
+        let last = self.leases.values().map(|times| times.settled).fold(extent.last, u64::max);
         let beside = |run: &RunEvent| (run.end - run.start).saturating_sub(run.run_us);
         let mut starts: Vec<u64> = self.runs.iter().map(beside).collect();
         starts.sort_unstable();
@@ -116,7 +197,7 @@ impl TraceEvents {
             spacing_s: between / 1e6 / (self.runs.len() - 1).max(1) as f64,
             shortest_s: shortest as f64 / 1e6,
             runs: self.runs.len() as u64,
-            makespan_s: (extent.last - extent.first) as f64 / 1e6,
+            makespan_s: (last - extent.first) as f64 / 1e6,
             start_s: starts[starts.len() / 2] as f64 / 1e6,
             failed: count(|run| !run.args.succeeded) as u64,
             wide: count(|run| run.args.cores > 1) as u64,

@@ -7,10 +7,11 @@
 //! them.
 //!
 //! Not included: runs that the machine could not execute (their run time is unknown), runs of other
-//! members (their inputs are not recorded), calls outside of thunks, the time to plan, and thunks
+//! members in older files (their inputs are not recorded), calls outside of thunks, the time to plan, and thunks
 //! that use several cores. [`RecordedBuild`] has the number of each.
 
 mod events;
+mod members;
 mod objects;
 mod read;
 
@@ -18,7 +19,9 @@ use std::path::Path;
 
 use super::{Builder, ObjectId, Spec};
 use crate::config::{ConfigError, Section};
+use crate::simulation::counted;
 
+pub use members::{RecordedMember, RecordedMesh};
 use objects::InputGroup;
 
 /// Workload of `kind = "trace"`.
@@ -28,6 +31,7 @@ pub struct Trace {
     /// Inputs that exist at the start, in groups that the same runs read.
     shared: Vec<InputGroup>,
     recorded: RecordedBuild,
+    mesh: RecordedMesh,
     time: TimeSource,
 }
 
@@ -45,7 +49,7 @@ enum TimeSource {
 struct TracedTask {
     class: String,
     wall_s: f64,
-    cpu_s: f64,
+    cpu_s: Option<f64>,
     memory: u64,
     /// Positions in `shared`.
     reads: Vec<u32>,
@@ -87,6 +91,26 @@ pub struct RecordedBuild {
     pub has_trees: bool,
 }
 
+impl RecordedBuild {
+    /// Returns the differences between the tasks and the whole build.
+    pub fn omissions(&self) -> Vec<String> {
+        let facts = [
+            (self.elsewhere, "run", "on other members: not recorded; record with --local"),
+            (self.reused, "thunk", "with a stored result: omitted; record a build from scratch"),
+            (self.local, "call", "outside of thunks: omitted"),
+            (self.aborted, "run", "that the machine could not execute: omitted"),
+            (self.failed, "program", "that failed: simulated like the others"),
+            (self.wide, "run", "on several cores: simulated on one"),
+        ];
+        let found = facts.into_iter().filter(|(count, ..)| *count > 0);
+        let notes = found.map(|(count, noun, rest)| {
+            format!("{} {rest}", counted(count, noun, &format!("{noun}s")))
+        });
+        let trees = "contents of trees: not recorded; directories count as empty";
+        notes.chain((!self.has_trees).then(|| trees.to_owned())).collect()
+    }
+}
+
 impl Trace {
     pub(super) fn read(section: &Section<'_>) -> Result<Self, ConfigError> {
         let allowed = "the path of a file written by mesh build --trace";
@@ -96,6 +120,10 @@ impl Trace {
         let trace = Self::open(&path).map_err(|problem| {
             section.wrong("file", format!("{}: {problem}", path.display()), allowed)
         })?;
+        if time == TimeSource::Cpu && trace.runs.iter().any(|run| run.cpu_s.is_none()) {
+            return Err(section.wrong("time", "a run of the recording has no cpu_us", "wall"));
+        }
+        trace.recorded.omissions().iter().for_each(|omission| section.warn("file", omission));
         Ok(Self { time, ..trace })
     }
 
@@ -112,6 +140,11 @@ impl Trace {
     /// Returns facts about the recorded build.
     pub fn recorded(&self) -> RecordedBuild {
         self.recorded
+    }
+
+    /// Returns the machines of the recording.
+    pub fn mesh(&self) -> &RecordedMesh {
+        &self.mesh
     }
 
     pub(super) fn generate(&self, builder: &mut Builder) {
@@ -138,9 +171,11 @@ impl Trace {
             let inputs: Vec<ObjectId> = reads.chain(dependencies).collect();
             let work = match self.time {
                 TimeSource::Wall => run.wall_s,
-                TimeSource::Cpu => run.cpu_s,
+                TimeSource::Cpu => run.cpu_s.unwrap_or(run.wall_s),
             };
-            let spec = Spec { class: &run.class, work_s: work, memory: run.memory };
+            // A replay keeps tasks off a machine that executed none by giving it one byte of memory.
+            let memory = if self.mesh.runs_here { run.memory } else { run.memory.max(2) };
+            let spec = Spec { class: &run.class, work_s: work, memory };
             let task = builder.task(spec, &inputs, &run.output_bytes);
             first.push(builder.output(task));
         }

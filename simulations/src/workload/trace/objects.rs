@@ -25,6 +25,10 @@ impl Contents {
         self.sizes.len()
     }
 
+    pub(super) fn size(&self, object: u32) -> u64 {
+        self.sizes[object as usize]
+    }
+
     /// Returns an error if a position does not exist.
     pub(super) fn check<'a>(
         &self,

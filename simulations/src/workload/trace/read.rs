@@ -6,7 +6,8 @@ use std::path::Path;
 use mesh_protocol::name::ValueName;
 use serde::Deserialize;
 
-use super::events::{RunEvent, TraceEvents};
+use super::events::{HERE, RunEvent, TraceEvents};
+use super::members::{RecordedMesh, Traffic};
 use super::objects::{Contents, Grouping, Walk};
 use super::{RecordedBuild, TimeSource, Trace, TracedTask};
 use crate::input::read_text;
@@ -70,21 +71,32 @@ pub(super) fn parse(text: &[u8]) -> Result<Trace, String> {
         ..trace_events.recorded
     };
     let contents = Contents::new(sizes, other_data.trees.unwrap_or_default())?;
-    let mut trace =
-        Trace { runs: Vec::new(), shared: Vec::new(), recorded, time: TimeSource::Wall };
-    link(&trace_events.runs, &contents, &mut trace)?;
+    let mut trace = Trace {
+        runs: Vec::new(),
+        shared: Vec::new(),
+        recorded,
+        mesh: RecordedMesh::default(),
+        time: TimeSource::Wall,
+    };
+    let traffic = link(&trace_events.runs, &contents, &mut trace)?;
+    trace.mesh = RecordedMesh::new(&trace_events, &traffic);
     Ok(trace)
 }
 
 /// Output of a run: time at which it existed, number of the run, number of the output.
 type Made = (u64, u32, u32);
 
-/// Connects runs by their inputs and outputs.
-fn link(events: &[RunEvent], contents: &Contents, trace: &mut Trace) -> Result<(), String> {
+/// Connects runs by their inputs and outputs. Returns the bytes that each has moved.
+fn link(
+    events: &[RunEvent],
+    contents: &Contents,
+    trace: &mut Trace,
+) -> Result<Vec<Traffic>, String> {
     // For each object, the run that made it first among those that have started.
     let mut makers: Vec<Option<Made>> = vec![None; contents.len()];
     let mut grouping = Grouping::new(contents.len());
     let mut walk = Walk::new(contents);
+    let (mut is_sent, mut traffic) = (vec![false; contents.len()], Vec::new());
     for (at, event) in events.iter().enumerate() {
         let args = &event.args;
         contents.check(&event.name, args.inputs.iter().chain(&args.outputs))?;
@@ -104,18 +116,26 @@ fn link(events: &[RunEvent], contents: &Contents, trace: &mut Trace) -> Result<(
             }
         }
         let output_bytes = args.outputs.iter().map(|object| walk.bytes(*object));
+        let output_bytes = output_bytes.collect::<Result<Vec<_>, _>>()?;
+        let sent = reads.iter().filter(|object| {
+            event.machine != HERE && !std::mem::replace(&mut is_sent[**object as usize], true)
+        });
+        traffic.push(Traffic {
+            sent: sent.map(|object| contents.size(*object)).fold(0, u64::saturating_add),
+            returned: output_bytes.iter().copied().fold(0, u64::saturating_add),
+        });
         trace.runs.push(TracedTask {
             class: class(&event.name),
             wall_s: event.run_us as f64 / 1e6,
-            cpu_s: args.cpu_us as f64 / 1e6,
+            cpu_s: args.cpu_us.map(|us| us as f64 / 1e6),
             memory: args.memory_bytes.min(BYTES_MAX),
             reads: Vec::new(),
             dependencies,
-            output_bytes: output_bytes.collect::<Result<_, _>>()?,
+            output_bytes,
         });
     }
     trace.shared = grouping.finish(contents, &mut trace.runs);
-    Ok(())
+    Ok(traffic)
 }
 
 /// Returns the class of a run: `cc` for `cc src/a.c`.

@@ -1,0 +1,70 @@
+//! Warnings about settings that have no effect in their scenario.
+
+use super::Scenario;
+use crate::config::Section;
+use crate::platform::CacheState;
+use crate::policy::{PolicyChoice, PolicyName};
+use crate::simulation::DataModel;
+
+/// Returns a warning for each such setting. `policy` is the table `[policy]`.
+pub(super) fn unused_settings(scenario: &Scenario, policy: &Section<'_>) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut warn =
+        |key: &str, reason: &str| warnings.push(format!("{key} has no effect: {reason}"));
+    if let PolicyChoice::Named(name) = scenario.policy {
+        use PolicyName::{Delay, Easy, Fcfs, Fifo, Lifo, Locality, PowerOfTwo, Random, Stealing};
+        let has_queues = matches!(name, Stealing(_) | PowerOfTwo(_) | Fcfs | Easy);
+        let is_blind = (has_queues && name != Easy)
+            || matches!(name, Fifo | Lifo | Random | Locality | Delay(_));
+        let is_protocol = scenario.protocol.is_some();
+        if policy.has("estimates") && is_protocol {
+            warn("policy.estimates", "in the protocol, nodes learn run times from receipts");
+        } else if policy.has("estimates") && is_blind {
+            warn("policy.estimates", "this policy uses no run times");
+        }
+        if policy.has("ahead") && is_protocol {
+            warn("policy.ahead", "in the protocol, workers choose how many leases they prefetch");
+        } else if scenario.ahead > 0 && has_queues {
+            warn("policy.ahead", "this policy has its own queues");
+        }
+    }
+    let groups = &scenario.platform.groups;
+    if policy.has("confirm") && groups.iter().all(|group| group.tickets.is_none()) {
+        warn("policy.confirm", "there are no volunteers");
+    }
+    for (at, group) in groups.iter().enumerate() {
+        let key = |key: &str| format!("platform.hosts.{at}.{key}");
+        if at == scenario.home && !scenario.workload.is_batch() {
+            let of_workers = [
+                ("churn", group.churn.is_some()),
+                ("owner", group.owner.is_some()),
+                ("liars", group.liars.is_some()),
+                ("store", group.store.is_some()),
+                ("role", group.tickets.is_some()),
+            ];
+            for (name, _) in of_workers.into_iter().filter(|(_, is_set)| *is_set) {
+                warn(
+                    &format!("{} on the hosts from which users submit", key(name)),
+                    "only other hosts use it",
+                );
+            }
+        }
+        if scenario.data == DataModel::Edges && group.cache != CacheState::Cold {
+            warn(&key("cache"), "with data = \"edges\", every host has all sources");
+        }
+        if group.uplink.is_some() && groups.len() == 1 {
+            warn(&key("uplink"), "there is no other group");
+        }
+    }
+    for at in 0..scenario.platform.machines.len() {
+        if groups.iter().all(|group| group.machine != Some(at)) {
+            warn(&format!("platform.machines.{at}"), "no group of hosts names this machine");
+        }
+    }
+    let is_planned =
+        matches!(scenario.policy, PolicyChoice::Named(PolicyName::Heft | PolicyName::Peft));
+    if is_planned && scenario.workload.has_wide_tasks() {
+        warnings.push("policy.name: the plan reserves one core for each task; tasks with more cores wait for them".to_owned());
+    }
+    warnings
+}

@@ -1,0 +1,110 @@
+//! Limits of real nodes that a scenario can reach, and the errors and warnings that name them.
+
+use mesh_protocol::limits;
+
+use super::event_loop::MeshSim;
+use super::tasks::{self, MIB};
+use crate::platform::{HostGroup, HostId};
+use crate::simulation::{RunError, Setup};
+use crate::workload::TaskId;
+
+/// Limit that has affected a simulation.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub(super) enum Limit {
+    Claimants,
+    Cores,
+    MemoryClasses,
+    MemorySum,
+    FetchTime,
+    BurstUsers,
+}
+
+impl Limit {
+    pub(super) fn warning(self) -> String {
+        match self {
+            Self::Claimants => format!(
+                "a user's node serves at most {} workers at once, and has refused further ones",
+                limits::CLAIMANTS
+            ),
+            Self::Cores => format!("a worker runs at most {} leases at once, and a host has more cores", limits::CLAIM_LEASES),
+            Self::MemoryClasses => "nodes round the memory of a task up to a power of two in MiB, which has kept tasks \
+                                    off hosts that have enough memory for them"
+                .to_owned(),
+            Self::MemorySum => "the tasks that ran on a host at once needed more memory than it has; in the protocol, \
+                                only each single task must fit"
+                .to_owned(),
+            Self::FetchTime => format!(
+                "a transfer took longer than {} s; the simulation waits for it, and a real node would give up",
+                limits::FETCH_TIMEOUT.s()
+            ),
+            Self::BurstUsers => "the burst follows the backlog of the first user only".to_owned(),
+        }
+    }
+}
+
+/// Returns the largest memory that a task may need to be leased to a host of this group.
+pub(super) fn leasable_memory(group: &HostGroup) -> u64 {
+    (group.memory / MIB).checked_ilog2().map_or(0, |log2| MIB << log2)
+}
+
+/// Returns an error if a task can never get an accepted result.
+pub(super) fn check_tasks(setup: &Setup<'_>) -> Result<(), RunError> {
+    setup.check_memory()?;
+    let most = |is_counted: &dyn Fn(usize, &HostGroup) -> bool| {
+        let groups = setup.platform.groups.iter().enumerate();
+        groups
+            .filter(|(at, group)| is_counted(*at, group))
+            .map(|(_, group)| leasable_memory(group))
+            .max()
+    };
+    let (of_all, of_trusted) =
+        (most(&|_, _| true), most(&|at, group| group.tickets.is_none() || at == setup.home));
+    let tasks = (0..).map(TaskId).zip(setup.graph.tasks());
+    let Some((task, largest)) = tasks.max_by_key(|(_, task)| task.memory) else { return Ok(()) };
+    let reason = match Some(largest.memory) {
+        needed if needed > of_all => format!(
+            "nodes round its memory up to {} MiB, a power of two, and no host has that much",
+            tasks::mib(largest.memory).next_power_of_two()
+        ),
+        needed if needed > of_trusted => {
+            "no trusted host has the memory to check the results of volunteers".to_owned()
+        }
+        _ => return Ok(()),
+    };
+    Err(RunError::Unplaceable { task, reason })
+}
+
+impl MeshSim<'_> {
+    /// Records the limits that the scenario reaches whatever happens in it.
+    pub(super) fn check_static_limits(&mut self) {
+        let Setup { platform, graph, .. } = self.setup;
+        let mut memories = Vec::from_iter(graph.tasks().iter().map(|task| task.memory));
+        memories.sort_unstable();
+        let fitting = |memory: u64| memories.partition_point(|needed| *needed <= memory);
+        let groups = || platform.groups.iter();
+        let found = [
+            (Limit::Cores, groups().any(|group| group.cores as usize > limits::CLAIM_LEASES)),
+            (
+                Limit::MemoryClasses,
+                groups().any(|group| fitting(leasable_memory(group)) < fitting(group.memory)),
+            ),
+            (Limit::BurstUsers, self.burst.is_some() && self.homes.len() > 1),
+        ];
+        self.limits.extend(
+            found.into_iter().filter_map(|(limit, is_reached)| is_reached.then_some(limit)),
+        );
+    }
+
+    /// Records the limit if the running tasks of a host exceed its memory.
+    pub(super) fn check_memory_sum(&mut self, host: HostId) {
+        let memory = self.hosts.group(self.setup.platform, host).memory;
+        let Some(member) = self.members[host.index()].as_ref().filter(|_| memory < u64::MAX) else {
+            return;
+        };
+        let needs =
+            member.running.values().map(|it| self.setup.graph.task(tasks::task_of(it.name)).memory);
+        if needs.fold(0, u64::saturating_add) > memory {
+            self.limits.insert(Limit::MemorySum);
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Lower bound on the makespan, and the hosts that count for it.
+
+use std::cmp::Reverse;
+
+use super::Setup;
+use crate::platform::{HostId, Hosts};
+use crate::workload::TaskId;
+
+/// Capacity of the hosts on which at least one task fits.
+pub(super) struct Capacity {
+    /// Number of their cores.
+    pub(super) cores: f64,
+    /// Lower bound on the makespan, in seconds.
+    pub(super) bound_s: f64,
+}
+
+/// Hosts with the same memory, and the tasks that fit on no smaller host.
+#[derive(Clone, Copy, Default)]
+struct Tier {
+    cores: f64,
+    power: f64,
+    fastest: f64,
+    work_s: f64,
+    has_tasks: bool,
+}
+
+impl Capacity {
+    /// Computes the capacity. `paths` has the longest chain of each job.
+    pub(super) fn new(setup: &Setup<'_>, hosts: &Hosts, paths: &[f64]) -> Self {
+        let Setup { platform, graph, .. } = setup;
+        let mut memories: Vec<u64> = platform.groups.iter().map(|group| group.memory).collect();
+        memories.sort_unstable_by_key(|memory| Reverse(*memory));
+        memories.dedup();
+        let tier_of = |bytes: u64| memories.partition_point(|it| *it >= bytes).saturating_sub(1);
+        let mut tiers = vec![Tier::default(); memories.len()];
+        let tasks = || (0..graph.tasks().len() as u32).map(TaskId);
+        // A batch job may take its cores from several hosts.
+        let fewest =
+            tasks().map(|task| graph.cores(task)).min().filter(|_| !graph.is_batch()).unwrap_or(1);
+        for host in (0..hosts.len() as u32).map(HostId) {
+            let (group, speed) = (hosts.group(platform, host), hosts.speed(host));
+            if group.cores < fewest {
+                continue;
+            }
+            let tier = &mut tiers[tier_of(group.memory)];
+            tier.cores += f64::from(group.cores);
+            tier.power += speed * f64::from(group.cores);
+            tier.fastest = tier.fastest.max(speed);
+        }
+        for task in tasks() {
+            let tier = &mut tiers[tier_of(graph.task(task).memory)];
+            tier.work_s += graph.core_s(task);
+            tier.has_tasks = true;
+        }
+        let usable = tiers.iter().rposition(|tier| tier.has_tasks).map_or(1, |last| last + 1);
+        // The work of the first tiers has only the hosts of these tiers.
+        let (mut all, mut bound_s) = (Tier::default(), 0.0_f64);
+        for tier in tiers.iter().take(usable) {
+            all.cores += tier.cores;
+            all.power += tier.power;
+            all.work_s += tier.work_s;
+            all.fastest = all.fastest.max(tier.fastest);
+            bound_s = bound_s.max(all.work_s / all.power);
+        }
+        let first = setup.first_arrival();
+        let chains = graph.jobs().iter().zip(paths);
+        let chains = chains.map(|(job, path)| (job.arrival - first).seconds() + path / all.fastest);
+        Self { cores: all.cores, bound_s: chains.fold(bound_s, f64::max) }
+    }
+}

@@ -1,0 +1,288 @@
+//! The parts of a node beyond claims and leases: transfers, stores, volunteers, heartbeats, and the limits of nodes.
+#![allow(clippy::unwrap_used, missing_docs)] // a failed step fails the test
+
+mod common;
+
+use std::path::Path;
+
+use mesh_simulations::experiment::Scenario;
+use mesh_simulations::simulation::{Outcome, Summary};
+
+/// A user who executes no tasks, and ten workers.
+const MESH: &str = "title = 'a test'
+    fidelity = 'protocol'
+    [[platform.hosts]]
+    name = 'user'
+    memory = 1
+    [[platform.hosts]]
+    name = 'worker'
+    count = 10
+    [workload]
+    kind = 'bag'
+    tasks = 10
+    work = 1
+    memory = '1 MB'
+    [policy]
+    name = 'fifo'";
+
+fn scenario(settings: &[&str]) -> Scenario {
+    common::scenario(MESH, settings, &Path::new(env!("CARGO_MANIFEST_DIR")).join("examples"))
+        .unwrap()
+}
+
+fn run(settings: &[&str]) -> Outcome {
+    scenario(settings).run(1).unwrap()
+}
+
+fn assert_near(summary: &Summary, seconds: f64) {
+    assert!((seconds..seconds + 0.1).contains(&summary.makespan_s), "{seconds} s: {summary:?}");
+}
+
+#[test]
+fn transfers_share_the_link_of_the_user_in_each_direction() {
+    let line = "platform.hosts.0.access={ bandwidth = '50 MB/s', upload = '10 MB/s' }";
+    for fidelity in ["fidelity=protocol", "fidelity=flow"] {
+        let inputs = run(&[fidelity, line, "workload.input=10 MB"]).summary;
+        assert_near(&inputs, 10.0 + 1.0);
+        assert_eq!((inputs.bytes_moved, inputs.transfers), (100_000_000, 10));
+        assert_near(&run(&[fidelity, line, "workload.output=10 MB"]).summary, 1.0 + 2.0);
+        assert_near(
+            &run(&[fidelity, "platform.hosts.1.uplink.upload=1 MB/s", "workload.output=100 kB"])
+                .summary,
+            2.0,
+        );
+    }
+}
+
+#[test]
+fn two_leases_wait_for_the_one_transfer_of_their_common_input() {
+    let one = [
+        "platform.hosts.1.count=1",
+        "platform.hosts.1.cores=10",
+        "platform.hosts.1.access.bandwidth=1 MB/s",
+    ];
+    let outcome = run(&[&one[..], &["workload.common=5 MB"]].concat());
+    assert_eq!(outcome.summary.bytes_moved, 5_000_000);
+    assert!(outcome.tasks.iter().all(|task| task.started.seconds() >= 5.0));
+}
+
+#[test]
+fn workers_relay_a_common_input_and_volunteers_do_not() {
+    let common = [
+        "workload.common=40 MB",
+        "platform.hosts.0.access.bandwidth=20 MB/s",
+        "platform.hosts.1.access.bandwidth=1 GB/s",
+    ];
+    // One copy takes 2 s.
+    let relayed = run(&common).summary;
+    assert!(
+        (3.0..5.0).contains(&relayed.makespan_s) && relayed.bytes_moved == 400_000_000,
+        "{relayed:?}"
+    );
+    // Volunteers share the link, so none has its copy when the members have long had theirs.
+    let early = |role: &str| {
+        let more = [role, "platform.hosts.0.memory=1 GB", "workload.work=100", "horizon=10"];
+        scenario(&[&common[..], &more].concat()).simulate(1).unwrap().summary.transfers
+    };
+    assert_eq!(
+        ["platform.hosts.1.role=member", "platform.hosts.1.role=volunteer"].map(early),
+        [9, 0]
+    );
+}
+
+#[test]
+fn every_task_completes_although_relays_and_holders_go_down() {
+    let rough = [
+        "workload={ kind = 'make', units = 40, libraries = 4, compile = 1, link = 2, archive = 1, toolchain = '30 MB', object = '2 MB', memory = '1 MB' }",
+        "platform.control=20 ms",
+        "platform.hosts.0.access={ bandwidth = '5 MB/s', latency = '20 ms' }",
+        "platform.hosts.1.access.bandwidth=10 MB/s",
+        "platform.hosts.1.store=35 MB",
+        "platform.hosts.1.churn={ up = { distribution = 'exponential', mean = 20 }, down = { distribution = 'exponential', mean = 3 } }",
+        "horizon=1 h",
+    ];
+    for seed in 0..8 {
+        let summary = scenario(&rough).run(seed).unwrap().summary;
+        // Every object file crosses the user's link.
+        assert!(summary.departures > 0 && summary.makespan_s > 16.0, "{summary:?}");
+    }
+}
+
+#[test]
+fn a_full_store_evicts_the_least_recently_used_objects() {
+    let one = ["platform.hosts.1.count=1", "workload.common=10 MB", "workload.input=1 MB"];
+    let with = |more: &[&str]| {
+        let summary = run(&[&one[..], more].concat()).summary;
+        (summary.bytes_moved / 1_000_000, summary.evicted_bytes / 1_000_000)
+    };
+    assert_eq!(with(&[]), (20, 0));
+    // Every task uses the common input, so only the others leave.
+    assert_eq!(with(&["platform.hosts.1.store=13 MB"]), (20, 7));
+    let apart = ["workload.tasks=1", "workload.arrivals={ count = 3, every = 10 }"];
+    assert_eq!(with(&apart), (13, 0));
+    assert_eq!(with(&[apart[0], apart[1], "platform.hosts.1.store=5 MB"]).0, 33);
+}
+
+const VOLUNTEERS: [&str; 4] = [
+    "platform.hosts.1.role=volunteer",
+    "platform.hosts.0.memory=1 GB",
+    "platform.hosts.0.cores=4",
+    "workload.tasks=400",
+];
+
+#[test]
+fn results_of_volunteers_are_replicated_until_they_are_proven() {
+    let trusted = run(&VOLUNTEERS[1..]).summary;
+    let open = run(&VOLUNTEERS).summary;
+    let confirmed = run(&[&VOLUNTEERS[..], &["policy.confirm=true"]].concat());
+    assert_eq!(trusted.replicated, 0);
+    assert!(open.replicated >= 10 && open.makespan_s > trusted.makespan_s, "{open:?}");
+    // The user's four cores execute every task.
+    assert!(
+        confirmed.summary.makespan_s >= 100.0 && open.makespan_s < 100.0,
+        "{:?} {open:?}",
+        confirmed.summary
+    );
+}
+
+#[test]
+fn lying_volunteers_are_excluded_and_never_believed() {
+    let hosts = "platform.hosts=[{ name = 'user', cores = 4 }, { name = 'honest', count = 7, role = 'volunteer' }, \
+                 { name = 'liar', count = 3, role = 'volunteer', liars = { share = 1, lie = 'result' } }]";
+    let summary = run(&[hosts, "workload.tasks=400"]).summary;
+    assert_eq!((summary.false_results, summary.liars_found), (0, 3), "{summary:?}");
+}
+
+#[test]
+fn computed_heartbeats_change_no_result() {
+    let base = [
+        "platform.control=7 ms",
+        "platform.hosts.1.count=4",
+        "workload.tasks=14",
+        "workload.work={ distribution = 'lognormal', mean = 20, cv = 0.7 }",
+    ];
+    let churn =
+        "platform.hosts.1.churn={ up = { distribution = 'exponential', mean = 60 }, down = 17.3 }";
+    let variants: [&[&str]; 8] = [
+        &[],
+        &["workload.work=30"],
+        &[churn],
+        &[churn, "platform.detection=1 min"],
+        &[
+            "platform.hosts.1.owner={ idle = { distribution = 'exponential', mean = 30 }, busy = 20 }",
+            "policy.claims=broadcast",
+        ],
+        &[
+            "platform.hosts.1.cores=3",
+            "platform.hosts.0.count=3",
+            "workload.arrivals={ count = 4, every = 31, users = 3 }",
+        ],
+        &[
+            "workload.input=2 MB",
+            "workload.common=9 MB",
+            "platform.hosts.0.access.bandwidth=1 MB/s",
+            "policy.claims=probing",
+        ],
+        &["platform.hosts.1.role=volunteer", "platform.hosts.0.memory=1 GB", churn],
+    ];
+    for (seed, variant) in (1..).zip(variants) {
+        let [computed, sent] = ["heartbeats=computed", "heartbeats=sent"]
+            .map(|way| scenario(&[&base[..], variant, &[way]].concat()).run(seed).unwrap());
+        assert_eq!(format!("{:?}", computed.tasks), format!("{:?}", sent.tasks), "{variant:?}");
+        let (computed, sent) = (computed.summary, sent.summary);
+        assert!(computed.events < sent.events, "{variant:?}");
+        // A heartbeat in the very instant in which its stream closes may or may not count.
+        assert!(
+            computed.messages.abs_diff(sent.messages) <= sent.messages / 50,
+            "{computed:?} {sent:?}"
+        );
+        assert_eq!(
+            Summary { events: sent.events, messages: sent.messages, ..computed },
+            sent,
+            "{variant:?}"
+        );
+    }
+}
+
+#[test]
+fn quiet_time_costs_no_events_per_worker() {
+    let events = |workers: u32, work: &str| {
+        let (count, tasks) = (
+            format!("platform.hosts.1.count={workers}"),
+            format!("workload.tasks={}", 3 * workers),
+        );
+        run(&[&count, &tasks, work, "speculation=none"]).summary.events
+    };
+    let [few, many] = [4, 40].map(|workers| {
+        events(workers, "workload.work=20 min") - events(workers, "workload.work=10 min")
+    });
+    // Thirty more minutes have 900 heartbeats for each end of each stream, and 600 offers.
+    assert!(few < 700 && many < 700, "{few} {many}");
+}
+
+const PROGRAM: &str = "policy={ name = 'external', command = ['python3', 'policy.py'] }";
+
+#[test]
+fn an_external_policy_places_the_tasks_of_each_user() {
+    assert_near(&run(&[PROGRAM, "workload.tasks=30"]).summary, 3.0);
+    let busy = [
+        PROGRAM,
+        "policy.ahead=1",
+        "platform.hosts.0.count=2",
+        "workload.arrivals={ count = 4, every = 1, users = 2 }",
+        "platform.hosts.1.churn={ up = { distribution = 'exponential', mean = 5 }, down = 1 }",
+    ];
+    assert!(run(&busy).summary.aborted > 0);
+}
+
+/// Returns the setting for a program that answers each instant with the result of a Python expression.
+fn program(answer: &str) -> String {
+    let script = format!(
+        "import json, sys\nready = []\nfor line in sys.stdin:\n m = json.loads(line)\n ready += m.get('ready', [])\n \
+         print(json.dumps({{'version': 1}} if m['type'] == 'start' else {answer}), flush=True)"
+    );
+    format!("policy={{ name = 'external', command = ['python3', '-c', {script:?}] }}")
+}
+
+#[test]
+fn an_external_policy_decides_alone() {
+    let only_five = program(
+        "{'place': [{'task': ready.pop(), 'host': 5} for f in m['free'] if f['host'] == 5]}",
+    );
+    let outcome = run(&[&only_five, "workload.tasks=3"]);
+    assert!(outcome.tasks.iter().all(|task| task.host.0 == 5));
+    assert!(outcome.tasks[2].started < outcome.tasks[0].started);
+    let error = |answer| {
+        scenario(&[&program(answer), "platform.hosts.1.count=1"]).run(1).unwrap_err().to_string()
+    };
+    assert!(error("{'place': [{'task': 0, 'host': 0}]}").contains("too little memory"));
+    assert!(error("{'place': [{'task': 0, 'host': 9}]}").contains("no room"));
+    assert!(error("{'place': []}").contains("left 10 tasks unplaced"));
+}
+
+#[test]
+fn limits_of_real_nodes_are_named() {
+    let warnings = |settings: &[&str]| run(settings).warnings.join("\n");
+    assert_eq!(warnings(&[]), "");
+    assert!(
+        warnings(&[
+            "platform.hosts.1.cores=2",
+            "workload.tasks=20",
+            "platform.hosts.1.memory=1 MiB"
+        ])
+        .contains("more memory than it has")
+    );
+    assert!(
+        warnings(&["platform.hosts.0.memory=3 MB", "workload.memory=3 MB"])
+            .contains("power of two")
+    );
+    assert!(
+        warnings(&["platform.hosts.1.access.bandwidth=1 kB/s", "workload.input=1 MB"])
+            .contains("longer than 600 s")
+    );
+    let error = |settings: &[&str]| scenario(settings).run(1).unwrap_err().to_string();
+    assert!(
+        error(&["platform.hosts.1.memory=3 GB", "workload.memory=3 GB"]).contains("up to 4096 MiB")
+    );
+    assert!(error(&["platform.hosts.1.role=volunteer"]).contains("no trusted host"));
+}
