@@ -6,6 +6,7 @@ mod common;
 use std::io::Write;
 
 use mesh_simulations::experiment::Scenario;
+use mesh_simulations::policy::PolicyName;
 use mesh_simulations::workload::TaskId;
 use proptest::prelude::*;
 
@@ -324,4 +325,72 @@ fn what_platforms_do_not_support_is_refused_by_name() {
         );
         assert_refused(&[PLATFORM], &[(&input, reason)]);
     }
+}
+
+#[test]
+fn every_policy_completes_wide_tasks_without_overloading_a_host() {
+    let widths = || (0..40).map(|n| (n, 1 + n * 7 % 4));
+    let log = swf(&Vec::from_iter(widths().map(|(n, cores)| [n / 4, 1 + n % 5, 2 * cores - 1, 9])));
+    let task =
+        |(n, cores)| format!(r#"{{"name": "t{n}", "runtime": {}, "cores": {cores}}}"#, 1 + n % 5);
+    let workflow = wfformat(&Vec::from_iter(widths().map(task)).join(","));
+    let hosts = "platform.hosts=[{name = 'a'}, {name = 'b', count = 2, cores = 4, churn = \
+                 {up = {distribution = 'exponential', mean = 15}, down = 2}}]";
+    for (name, _) in PolicyName::ALL {
+        for (input, kind, ahead) in
+            [(&log, JOBS, 0), (&log, JOBS, 2), (&workflow, WORKFLOW, 0), (&workflow, WORKFLOW, 2)]
+        {
+            let (policy, ahead) = (format!("policy.name={name}"), format!("policy.ahead={ahead}"));
+            let scenario =
+                read(input, &[kind, hosts, &policy, &ahead, "platform.control=0.1", "horizon=1 h"])
+                    .unwrap();
+            let graph = scenario.workload.build(1).unwrap();
+            let outcome =
+                scenario.run(1).unwrap_or_else(|error| panic!("{name} {kind} {ahead}: {error}"));
+            assert!(outcome.summary.ratio >= 1.0 && outcome.summary.utilisation <= 1.0, "{name}");
+            for (_, at) in outcome.records() {
+                let beside = outcome.records().filter(|(_, other)| {
+                    (other.started..other.finished).contains(&at.started)
+                        && (kind == JOBS || other.host == at.host)
+                });
+                let most = if kind == JOBS { 9 } else { [1, 4, 4][at.host.index()] };
+                assert!(beside.map(|(task, _)| graph.cores(task)).sum::<u32>() <= most, "{name}");
+            }
+        }
+    }
+}
+
+#[test]
+fn the_protocol_uses_the_routes_of_a_platform() {
+    let input = "<platform version='4.1'><zone id='z' routing='Full'>
+        <host id='user' speed='1Gf'/><host id='far' speed='1Gf' core='4'/>
+        <link id='l' bandwidth='10MBps' latency='1ms'/>
+        <route src='user' dst='far'><link_ctn id='l'/></route></zone></platform>";
+    let settings = [
+        PLATFORM,
+        "platform.hosts=[{name = 'user', memory = 1}]",
+        "workload={kind = 'bag', tasks = 4, work = 1, memory = 2, input = '100 MB'}",
+    ];
+    for fidelity in ["fidelity=flow", "fidelity=protocol"] {
+        let seconds = makespan(&read(input, &[&settings[..], &[fidelity]].concat()).unwrap());
+        assert!((41.0..43.0).contains(&seconds), "{fidelity}: {seconds}");
+    }
+    let fast = read(input, &[PLATFORM, "platform.network=cm02"]).unwrap();
+    assert_warns(&fast, &["the sharing of platform.network has no effect"]);
+}
+
+#[test]
+fn oversize_input_is_refused_before_it_is_built() {
+    let mut packed = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    packed.write_all(&[b' '; 2 << 20]).unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, packed.finish().unwrap()).unwrap();
+    let error = mesh_simulations::config::Document::read(file.path()).unwrap_err();
+    assert!(error.to_string().ends_with("larger than 1 MiB"), "{error}");
+
+    let nodes: String = (0..3_000).map(|node| format!("{node} ")).collect();
+    let square = format!("digraph {{ node [size=1] {{{nodes}}} -> {{{nodes}}} }}");
+    assert_refused(&[WORKFLOW], &[(&square, "more than 8000000 edges")]);
+    let many = ["workload.tasks=9000000", "workload.arrivals={count = 2, every = 1}"];
+    assert!(read("", &many).unwrap().workload.build(1).is_err());
 }

@@ -39,7 +39,7 @@ pub struct Scenario {
     /// Policies of the mesh engine; `None` selects the oracle engine.
     pub(super) protocol: Option<(ProtocolPolicies, Options)>,
     estimates: Estimates,
-    network: Model,
+    pub(super) network: Model,
     pub(super) data: DataModel,
     pub(super) ahead: u32,
     pub(super) home: usize,

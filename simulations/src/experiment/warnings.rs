@@ -2,6 +2,7 @@
 
 use super::Scenario;
 use crate::config::Section;
+use crate::network::Model;
 use crate::platform::CacheState;
 use crate::policy::{PolicyChoice, PolicyName};
 use crate::simulation::DataModel;
@@ -27,6 +28,13 @@ pub(super) fn unused_settings(scenario: &Scenario, policy: &Section<'_>) -> Vec<
         } else if scenario.ahead > 0 && has_queues {
             warn("policy.ahead", "this policy has its own queues");
         }
+    }
+    let is_fast = scenario.protocol.is_none() && scenario.network == Model::Constant;
+    if is_fast && scenario.platform.simgrid.tcp.is_some() {
+        warn(
+            "the sharing of platform.network",
+            "transfers share links only with fidelity = \"flow\"",
+        );
     }
     let groups = &scenario.platform.groups;
     if policy.has("confirm") && groups.iter().all(|group| group.tickets.is_none()) {

@@ -18,6 +18,19 @@ pub(crate) use table::{Table, read_columns};
 /// Maximum time in a file, in seconds. Times beyond 30 years are mistakes.
 pub(crate) const SECONDS_MAX: f64 = 1e9;
 
+/// Bytes of memory that a reader needs per byte of its file.
+const EXPANSION: u64 = 8;
+/// Number of bytes that are read between two checks of the size.
+const CHUNK_BYTES: u64 = 8 << 20;
+
+/// Returns an error if a reader cannot allocate this many bytes.
+pub(crate) fn ensure_room(bytes: u64) -> Result<(), String> {
+    if bytes <= CHUNK_BYTES || crate::simulation::memory::has_room(bytes) {
+        return Ok(());
+    }
+    Err(format!("reading it needs about {} MiB of memory, more than is available", bytes >> 20))
+}
+
 /// Reads a text file of at most `bytes_max` bytes, which is a multiple of a mebibyte.
 pub(crate) fn read_text(path: &Path, bytes_max: u64) -> Result<String, String> {
     text::decode(&read_bytes(path, bytes_max)?).map(with_line_feeds).map_err(|e| e.to_string())
@@ -41,19 +54,20 @@ fn read_bytes(path: &Path, bytes_max: u64) -> Result<Vec<u8>, String> {
         0 => format!("larger than {} MiB", bytes_max >> 20),
         gibibytes => format!("larger than {gibibytes} GiB"),
     };
+    let check = |length: u64| match length {
+        _ if length > bytes_max => Err(too_large()),
+        _ => ensure_room(length * EXPANSION),
+    };
     let read = |source: &mut dyn Read| {
         let mut bytes = Vec::new();
-        match source.take(bytes_max + 1).read_to_end(&mut bytes) {
-            Ok(length) if length as u64 > bytes_max => Err(too_large()),
-            Ok(_) => Ok(bytes),
-            Err(error) => Err(error.to_string()),
+        // Pipes and packed files show their length only while they are read.
+        while source.take(CHUNK_BYTES).read_to_end(&mut bytes).map_err(|e| e.to_string())? > 0 {
+            check(bytes.len() as u64)?;
         }
+        Ok::<_, String>(bytes)
     };
     let mut file = File::open(path).map_err(|e| e.to_string())?;
-    // A pipe has no length, so `read` checks the size again.
-    if file.metadata().map_err(|e| e.to_string())?.len() > bytes_max {
-        return Err(too_large());
-    }
+    check(file.metadata().map_err(|e| e.to_string())?.len())?;
     let bytes = read(&mut file)?;
     crate::provenance::record(path, &bytes);
     let packed: [(&[u8], &str); 4] = [

@@ -10,6 +10,7 @@
 
 use std::collections::BTreeMap;
 
+use super::fit_queue::{FitQueue, QueueEnd};
 use super::{Placement, Policy};
 use crate::kernel::{SimDuration, SimTime};
 use crate::oracle::View;
@@ -25,8 +26,9 @@ pub(super) struct Queue {
     backfills: bool,
     /// Waiting tasks by their tickets.
     waiting: BTreeMap<u64, TaskId>,
-    /// The same tasks by their cores, to find one that fits without a scan of the queue.
-    lanes: BTreeMap<u32, Lane>,
+    /// The same tasks by their cores, with their estimates in nanoseconds as sizes. This finds one
+    /// that may start early without a scan of the queue.
+    lanes: BTreeMap<u32, FitQueue>,
     /// Running tasks by their estimated ends.
     running: BTreeMap<(SimTime, TaskId), HostId>,
     states: Vec<State>,
@@ -36,63 +38,8 @@ pub(super) struct Queue {
 #[derive(Clone, Copy, Debug)]
 enum State {
     Absent,
-    Waiting { ticket: u64, place: usize },
+    Waiting { ticket: u64 },
     Running { end: SimTime },
-}
-
-/// Tasks with the same number of cores, in the order of their tickets.
-#[derive(Debug, Default)]
-struct Lane {
-    tickets: Vec<u64>,
-    /// Binary tree of the least estimates in nanoseconds, with the root at 1 and the tasks as leaves.
-    least: Vec<u64>,
-}
-
-/// Estimate of a task that has left its lane.
-const GONE: u64 = u64::MAX;
-
-impl Lane {
-    /// Appends a task and returns its place.
-    fn push(&mut self, ticket: u64, estimate: u64) -> usize {
-        let (place, leaves) = (self.tickets.len(), self.least.len() / 2);
-        if place == leaves {
-            let old = std::mem::replace(&mut self.least, vec![GONE; 4 * leaves.max(1)]);
-            old[leaves..].iter().enumerate().for_each(|(place, &value)| self.set(place, value));
-        }
-        self.tickets.push(ticket);
-        self.set(place, estimate);
-        place
-    }
-
-    fn set(&mut self, place: usize, estimate: u64) {
-        let mut at = self.least.len() / 2 + place;
-        self.least[at] = estimate;
-        while at > 1 {
-            at /= 2;
-            self.least[at] = self.least[2 * at].min(self.least[2 * at + 1]);
-        }
-    }
-
-    /// Returns the first ticket after `after` whose estimate is at most `limit`.
-    fn first(&self, after: u64, limit: u64) -> Option<u64> {
-        let leaves = self.least.len() / 2;
-        if self.least[1] > limit {
-            return None;
-        }
-        let mut at = leaves + self.tickets.partition_point(|&ticket| ticket <= after);
-        // Climb to the next subtree on the right until one has such a task, then descend.
-        while *self.least.get(at)? > limit {
-            at >>= at.trailing_ones();
-            if at == 0 {
-                return None;
-            }
-            at += 1;
-        }
-        while at < leaves {
-            at = 2 * at + usize::from(self.least[2 * at] > limit);
-        }
-        Some(self.tickets[at - leaves])
-    }
 }
 
 fn estimate(view: &View<'_>, task: TaskId) -> SimDuration {
@@ -119,9 +66,11 @@ impl Queue {
         match std::mem::replace(&mut self.states[task.index()], State::Absent) {
             State::Absent => {}
             State::Running { end } => _ = self.running.remove(&(end, task)),
-            State::Waiting { ticket, place } => {
+            State::Waiting { ticket } => {
                 self.waiting.remove(&ticket);
-                self.lanes.entry(view.graph().cores(task)).and_modify(|lane| lane.set(place, GONE));
+                let lane = self.lanes.entry(view.graph().cores(task)).or_default();
+                let taken = lane.take(QueueEnd::First, estimate(view, task).ns(), |it| it == task);
+                debug_assert!(taken.is_some(), "a waiting task is in no lane");
             }
         }
     }
@@ -158,11 +107,16 @@ impl Queue {
     /// Returns the first task after the one with this ticket that can start without delaying it.
     fn backfill(&self, view: &View<'_>, (mut after, first): (u64, TaskId)) -> Option<Placement> {
         let (start, spare) = self.reservation(view, first);
-        let window = (start - view.now()).ns().min(GONE - 1);
+        let window = (start - view.now()).ns();
         let idle = u32::try_from(view.idle_cores()).unwrap_or(u32::MAX);
+        let ticket = |task: TaskId| match self.states[task.index()] {
+            State::Waiting { ticket } => Some(ticket),
+            _ => None,
+        };
         for _ in 0..PASSED_MAX {
             let tickets = self.lanes.range(..=idle).filter_map(|(&cores, lane)| {
-                lane.first(after, if u64::from(cores) <= spare { GONE - 1 } else { window })
+                let longest = if u64::from(cores) <= spare { u64::MAX } else { window };
+                ticket(lane.first(longest, |task| ticket(task) > Some(after))?)
             });
             after = tickets.min()?;
             let task = self.waiting[&after];
@@ -195,9 +149,9 @@ impl Policy for Queue {
         self.forget(view, task);
         self.tickets += 1;
         let lane = self.lanes.entry(view.graph().cores(task)).or_default();
-        let place = lane.push(self.tickets, estimate(view, task).ns().min(GONE - 1));
+        lane.push(task, estimate(view, task).ns());
         self.waiting.insert(self.tickets, task);
-        self.states[task.index()] = State::Waiting { ticket: self.tickets, place };
+        self.states[task.index()] = State::Waiting { ticket: self.tickets };
     }
 
     fn next_placement(&mut self, view: &View<'_>) -> Option<Placement> {

@@ -1,6 +1,7 @@
 //! Queue of tasks that finds the first or last one for a given amount of memory in O(log n).
 //!
-//! A plain queue is scanned in full for every free host that is too small, at every event.
+//! A plain queue is scanned in full for every free host that is too small, at every event. Backfilling
+//! stores run times in place of memory.
 
 use crate::workload::TaskId;
 
@@ -67,6 +68,11 @@ impl FitQueue {
             node /= 2;
             self.least[node] = self.least[2 * node].min(self.least[2 * node + 1]);
         }
+    }
+
+    /// Returns the first task that needs at most `memory` and that `accepts` accepts.
+    pub(super) fn first(&self, memory: u64, accepts: impl Fn(TaskId) -> bool) -> Option<TaskId> {
+        Some(self.tasks[self.find(1, QueueEnd::First, memory.min(EMPTY - 1), &accepts)?])
     }
 
     /// Removes the task nearest to an end that needs at most `memory` and that `accepts` accepts.

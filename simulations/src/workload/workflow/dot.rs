@@ -7,9 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{FILE_BYTES_MAX, Step, class_of};
-use crate::input::{Notes, SECONDS_MAX, number};
+use crate::input::{Notes, SECONDS_MAX, ensure_room, number};
 use crate::limits::{EDGES_MAX, NESTING_MAX};
 use crate::platform::UNIT_FLOPS;
+
+/// Memory for a node or an edge until the graph is sorted, in bytes. Their text may be far shorter.
+const ITEM_BYTES: u64 = 400;
 
 /// Attributes that only concern the drawing.
 const DRAWING: [&str; 9] = [
@@ -59,6 +62,7 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Vec<Step>, String> 
         let read = &parser.text[..parser.text.len() - parser.rest.len()];
         format!("line {}: {problem}", 1 + read.matches('\n').count())
     })?;
+    ensure_room((parser.nodes.len() + parser.edges.len()) as u64 * ITEM_BYTES)?;
     parser.into_steps()
 }
 
