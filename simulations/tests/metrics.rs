@@ -121,6 +121,13 @@ fn a_run_that_reaches_its_horizon_has_metrics_and_the_true_reason() {
 }
 
 #[test]
+fn a_plan_for_billions_of_cores_is_refused() {
+    let huge = ["policy.name=heft", "platform.hosts.1.count=999999", "platform.hosts.1.cores=4096"];
+    let error = scenario(&huge).run(1).unwrap_err().to_string();
+    assert!(error.contains("more memory"), "{error}");
+}
+
+#[test]
 fn settings_without_an_effect_are_named() {
     assert_eq!(scenario(&["policy.ahead=1"]).warnings, [""; 0]);
     for (settings, key) in [

@@ -163,7 +163,7 @@ fn computed_heartbeats_change_no_result() {
     ];
     let churn =
         "platform.hosts.1.churn={ up = { distribution = 'exponential', mean = 60 }, down = 17.3 }";
-    let variants: [&[&str]; 8] = [
+    let variants: [&[&str]; 9] = [
         &[],
         &["workload.work=30"],
         &[churn],
@@ -184,6 +184,11 @@ fn computed_heartbeats_change_no_result() {
             "policy.claims=probing",
         ],
         &["platform.hosts.1.role=volunteer", "platform.hosts.0.memory=1 GB", churn],
+        &[
+            "platform.hosts.1.stragglers={ share = 0.5, slowdown = 12 }",
+            "platform.hosts.1.count=9",
+            "workload.work=3",
+        ],
     ];
     for (seed, variant) in (1..).zip(variants) {
         let [computed, sent] = ["heartbeats=computed", "heartbeats=sent"]
@@ -218,6 +223,9 @@ fn quiet_time_costs_no_events_per_worker() {
     });
     // Thirty more minutes have 900 heartbeats for each end of each stream, and 600 offers.
     assert!(few < 700 && many < 700, "{few} {many}");
+    // Second copies run for an hour, in which a real node looks at them 60,000 times.
+    let copied = run(&["workload.tasks=3", "workload.work=1 h"]).summary;
+    assert!(copied.speculated >= 3 && copied.events < 2_000, "{copied:?}");
 }
 
 const PROGRAM: &str = "policy={ name = 'external', command = ['python3', 'policy.py'] }";

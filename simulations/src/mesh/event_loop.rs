@@ -33,7 +33,7 @@ use super::{ClaimProtocol, Options, ProtocolPolicies};
 use crate::kernel::{EventQueue, SimDuration, SimTime};
 use crate::network::Topology;
 use crate::platform::{Availability, HostId, Hosts};
-use crate::simulation::memory::Gauge;
+use crate::simulation::memory::{EVENT_BYTES, Gauge};
 use crate::simulation::{FinalState, Outcome, Remainder, RunError, Setup, TaskRecord, Totals};
 use crate::workload::{JobId, TaskId};
 
@@ -225,7 +225,7 @@ impl<'a> MeshSim<'a> {
                 let left = self.remainder();
                 return Ok(self.into_outcome(Some(left)));
             }
-            self.memory.step()?;
+            self.memory.grow(EVENT_BYTES)?;
             self.apply_after_cpu_time(event);
             if let Some(error) = self.error.take() {
                 return Err(error);
@@ -480,7 +480,8 @@ impl<'a> MeshSim<'a> {
         for task in ready {
             self.records[task.index()].ready = self.queue.now();
             let thunk = self.tasks.thunk(task).map_err(|reason| RunError::Thunk { task, reason });
-            match self.memory.step().and(thunk) {
+            let bytes = 8_000 + 400 * self.setup.graph.inputs(task).len() as u64;
+            match self.memory.grow(bytes).and(thunk) {
                 Ok(thunk) => self.thunks[task.index()] = Some(thunk),
                 Err(error) => return self.error = Some(error),
             }

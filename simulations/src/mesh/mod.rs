@@ -84,6 +84,6 @@ pub fn simulate(
     policies: ProtocolPolicies,
     options: &Options,
 ) -> Result<Outcome, RunError> {
-    let _memory = setup.reserve([200, 60, 1_500])?;
+    let _memory = setup.reserve([200, 60, 1_500, 0])?;
     event_loop::MeshSim::new(setup, policies, options)?.run()
 }

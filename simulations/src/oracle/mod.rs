@@ -31,7 +31,7 @@ pub use view::View;
 
 use crate::platform::HostId;
 use crate::policy::{Placement, Policy};
-use crate::simulation::memory::Gauge;
+use crate::simulation::memory::{EVENT_BYTES, Gauge};
 use crate::simulation::{FinalState, Outcome, Remainder, RunError, Setup};
 use crate::workload::{JobId, TaskId};
 
@@ -45,7 +45,8 @@ pub fn run(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, RunErro
 
 /// Simulates the setup under a policy, until all jobs are done or until the horizon.
 pub fn simulate(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, RunError> {
-    let _memory = setup.reserve([120 + policy.bytes_per_task(), 100, 600])?;
+    let _memory =
+        setup.reserve([120 + policy.bytes_per_task(), 100, 600, policy.bytes_per_core()])?;
     let (mut sim, mut gauge) = (OracleSim::new(setup)?, Gauge::default());
     while sim.jobs_left > 0 {
         let Some((now, event)) = sim.queue.pop() else {
@@ -55,7 +56,7 @@ pub fn simulate(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, Ru
             let left = sim.remainder();
             return Ok(sim.into_outcome(Some(left)));
         }
-        gauge.step()?;
+        gauge.grow(EVENT_BYTES)?;
         sim.apply(event);
         if sim.queue.next_time() != Some(now) {
             sim.update_rates();

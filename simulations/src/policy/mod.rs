@@ -76,6 +76,11 @@ pub trait Policy {
         56
     }
 
+    /// Returns the memory that the policy needs for each core, in bytes.
+    fn bytes_per_core(&self) -> u64 {
+        0
+    }
+
     /// Reveals new tasks, in topological order.
     fn on_tasks_revealed(&mut self, _view: &View<'_>, _tasks: &[TaskId]) {}
 

@@ -293,6 +293,10 @@ impl Policy for Plan {
         }
     }
 
+    fn bytes_per_core(&self) -> u64 {
+        2 * size_of::<Core>() as u64
+    }
+
     fn on_tasks_revealed(&mut self, view: &View<'_>, tasks: &[TaskId]) {
         self.start(view);
         self.look_ahead.add(view, tasks);

@@ -13,8 +13,10 @@ use super::RunError;
 const SMALL_BYTES: u64 = 16 << 20;
 /// Memory that must remain available between two checks of a [`Gauge`], in bytes.
 const MARGIN_BYTES: u64 = 96 << 20;
-/// Number of steps between two checks of a [`Gauge`]. A step allocates a few kilobytes at most.
-const STEPS: u32 = 1 << 14;
+/// Estimated growth between two checks of a [`Gauge`], in bytes.
+const GROWTH_BYTES: u64 = 16 << 20;
+/// Estimated growth by one event, in bytes.
+pub(crate) const EVENT_BYTES: u64 = 512;
 
 /// Bytes that the running simulations of all threads have reserved.
 static RESERVED: Mutex<u64> = Mutex::new(0);
@@ -85,13 +87,17 @@ impl Drop for Reservation {
 
 /// Periodic check of the memory, for state that grows while a simulation runs.
 #[derive(Default)]
-pub(crate) struct Gauge(u32);
+pub(crate) struct Gauge(u64);
 
 impl Gauge {
-    /// Counts a step. Fails if the memory is nearly exhausted.
-    pub(crate) fn step(&mut self) -> Result<(), RunError> {
-        self.0 = self.0.wrapping_add(1);
-        if !self.0.is_multiple_of(STEPS) || has_room(0) {
+    /// Records that the state may grow by this many bytes. Fails if the memory is nearly exhausted.
+    pub(crate) fn grow(&mut self, bytes: u64) -> Result<(), RunError> {
+        self.0 += bytes;
+        if self.0 < GROWTH_BYTES {
+            return Ok(());
+        }
+        self.0 = 0;
+        if has_room(0) {
             return Ok(());
         }
         Err(RunError::OutOfMemory { needed: MARGIN_BYTES, available: available() })

@@ -45,11 +45,16 @@ impl Setup<'_> {
         self.graph.jobs().first().map_or(SimTime::ZERO, |job| job.arrival)
     }
 
-    /// Reserves the memory of an engine that needs these bytes per task, object and host.
-    pub(crate) fn reserve(&self, [task, object, host]: [u64; 3]) -> Result<Reservation, RunError> {
-        let hosts: u64 = self.platform.groups.iter().map(|group| u64::from(group.count)).sum();
+    /// Reserves the memory of an engine that needs these bytes per task, object, host and core.
+    pub(crate) fn reserve(
+        &self,
+        [task, object, host, core]: [u64; 4],
+    ) -> Result<Reservation, RunError> {
+        let groups = self.platform.groups.iter();
+        let of_hosts: u64 =
+            groups.map(|it| u64::from(it.count) * (host + u64::from(it.cores) * core)).sum();
         let (tasks, objects) = (self.graph.tasks().len() as u64, self.graph.objects().len() as u64);
-        Reservation::new(tasks * task + objects * object + hosts * host)
+        Reservation::new(tasks * task + objects * object + of_hosts)
     }
 
     /// Draws the duration of one execution attempt: sandbox start, plus work at the host's speed.

@@ -58,13 +58,16 @@ impl Leases {
     fn steady_for(&self, now: Time, granted: &ActiveLease) -> Span {
         let age = now - granted.at;
         let is_changing = age < limits::LEASE_STALE || granted.pending.is_some();
-        match self.run_progress(now, granted) {
-            Some(progress) if !is_changing && self.is_single(granted) => match progress.ran {
+        let may_rest = self.is_single(granted) || self.simulation.is_quiet;
+        let steady = match self.run_progress(now, granted) {
+            Some(progress) if !is_changing && may_rest => match progress.ran {
                 Some(_) => self.policy.speculation.steady_for(&progress),
                 None => limits::START_TIMEOUT.checked_sub(age).unwrap_or(Span::MAX),
             },
-            _ => Span::ZERO,
-        }
+            _ => return Span::ZERO,
+        };
+        let next_copy = self.tasks.get(&granted.run).map(|task| self.next_copy_at(now, task));
+        next_copy.filter(|at| *at > now).map_or(steady, |at| steady.min(at - now))
     }
 
     /// Fills the idle slots of this machine with leases that wait for transfers.
@@ -178,10 +181,16 @@ impl Leases {
     /// run for much longer than the copies before it had when it began.
     fn may_have_copy(&self, now: Time, lease: LeaseId) -> bool {
         let Some(task) = self.newest_copy_of(lease) else { return false };
-        let at = |lease: &LeaseId| self.granted.get(lease).map_or(now, |granted| granted.at);
-        let (first, last) = (task.leases.first().map_or(now, at), at(&lease));
         task.leases.len() < self.policy.speculation.copies_of_one()
-            && now - last >= (last - first).saturating_mul(limits::LEASE_COPY_PATIENCE)
+            && self.next_copy_at(now, task) <= now
+    }
+
+    /// Returns the time from which the newest copy of a thunk has run long enough for another one.
+    fn next_copy_at(&self, now: Time, task: &Task) -> Time {
+        let at = |lease: &LeaseId| self.granted.get(lease).map_or(now, |granted| granted.at);
+        let (first, last) =
+            (task.leases.first().map_or(now, at), task.leases.last().map_or(now, at));
+        last + (last - first).saturating_mul(limits::LEASE_COPY_PATIENCE)
     }
 
     /// Returns the urgency of a copy; `None` if no copy is needed.
