@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Records three runs of real nodes, replays each, and prints a table. Takes about a minute, and needs root.
 #
-#   cargo build --release --bin mesh --bin mesh-tests-delay
+#   cargo build --release --workspace --bins --example mesh-tests-delay
 #   simulations/study/replays.sh target/release/mesh [DIRECTORY]
 #
 # DIRECTORY keeps the recordings. Exits with 1 if a replay misses its recording by more than a tenth.
@@ -15,7 +15,8 @@
 set -euo pipefail
 export LC_ALL=C
 mesh=$(realpath "$(command -v "${1:-mesh}")")
-delay=${MESH_TESTS_DELAY:-$(dirname "$mesh")/mesh-tests-delay}
+delay=${MESH_TESTS_DELAY:-$(dirname "$mesh")/examples/mesh-tests-delay}
+[ -x "$delay" ] || { echo "$0: $delay is missing; build it, or set MESH_TESTS_DELAY" >&2 && exit 2; }
 
 # record NAME TRACE: runs in a new network namespace, which becomes that of the requester.
 record() {
@@ -30,8 +31,8 @@ record() {
         up=20 down=100 input=1000000 output=200000
         # The link exists until its standard input ends, which a pipe that it holds open itself never does.
         mkfifo hold
-        "$delay" near far 25 <>hold >link &
-        until [ -s link ]; do kill -0 $!; sleep 0.05; done
+        "$delay" near far 25 <>hold >link.log &
+        until [ -s link.log ]; do kill -0 $!; sleep 0.05; done
     else
         ip link add name near type veth peer name far
     fi
@@ -53,10 +54,10 @@ record() {
     build_program
     program=$("$mesh" put program)
     for ((number = 0; number < 36; number++)); do
-        head -c "$input" /dev/urandom >input
+        head -c "$input" /dev/urandom >data
         printf '{"function":{"executable":"/program","arguments":["program","%s","%s"]},' $((900 + number * 7 % 12 * 100)) "$output"
         printf '"inputs":{"/program":{"source":{"value":"%s"},"mode":"executable"},' "$program"
-        printf '"/input":{"source":{"value":"%s"}}},"outputs":{"out":"/out"}}\n' "$("$mesh" put input)"
+        printf '"/input":{"source":{"value":"%s"}}},"outputs":{"out":"/out"}}\n' "$("$mesh" put data)"
     done >thunks
     # Gossip needs a moment to include new members.
     sleep 2
