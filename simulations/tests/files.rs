@@ -273,7 +273,7 @@ fn outages_have_the_same_effect_in_every_form() {
         assert_eq!(makespan(&read(input, &OUTAGES).unwrap()), 75.0, "{input}");
     }
     let scenario = read("node,gone_s,back_s,cause\na,5,,fire\na,2,2,\na,6,7,", &OUTAGES).unwrap();
-    assert_warns(&scenario, &["last for ever", "without length", "overlap", "column cause"]);
+    assert_warns(&scenario, &["last forever", "without length", "overlap", "column cause"]);
     let scenario = read("node,gone_s,back_s\na,5,6\nA.,7,8", &OUTAGES).unwrap();
     assert_warns(&scenario, &["similar names", "only 1 of the 2 nodes"]);
     assert_refused(

@@ -87,7 +87,7 @@ pub(super) fn parse(text: &str, notes: &mut Notes) -> Result<Churn, String> {
             Some(back) if back == gone => notes.count("outages without length are skipped", place),
             Some(back) => outages.push((at(gone), at(back), line)),
             None => {
-                notes.count("outages without an end last for ever", place);
+                notes.count("outages without an end last forever", place);
                 outages.push((at(gone), super::churn::NEVER, line));
             }
         }
