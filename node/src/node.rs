@@ -70,6 +70,8 @@ pub struct NodeOptions {
     pub caps: CapOptions,
     /// Share of remote results that are verified by running the thunk again here, in thousandths.
     pub check_permille: u32,
+    /// Reader of the results of watched commands, with which those checks compare them.
+    pub summarize: Option<crate::leasing::Summarizer>,
     /// Policies for leasing the thunks of this machine's builds.
     pub policies: PolicyNames,
     /// Isolation of the jobs on this machine.
@@ -96,6 +98,7 @@ impl Default for NodeOptions {
             owner: OwnerOptions::default(),
             caps: CapOptions::default(),
             check_permille: 0,
+            summarize: None,
             policies: PolicyNames::default(),
             engine: EngineChoice::Auto,
             only_works: false,
@@ -260,8 +263,9 @@ impl Node {
             check_permille: options.check_permille,
             watcher: Box::new(log),
         };
-        let leasing =
-            Leasing::start_with(parts, Some(Oversight { swarm: handle.clone(), file: standing }));
+        let oversight =
+            Oversight { swarm: handle.clone(), file: standing, summarize: options.summarize };
+        let leasing = Leasing::start_with(parts, Some(oversight));
         let settings = SharingSettings {
             slots: options.slots,
             only_when_idle: options.only_when_idle,
@@ -281,6 +285,7 @@ impl Node {
             sharing: owner.clone(),
             isolation: profile.isolation,
             min_isolation: options.min_isolation,
+            checks_all: options.check_permille >= 1000,
         })?;
         let connected = Arc::default();
         let policies = options.policies;

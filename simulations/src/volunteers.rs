@@ -10,7 +10,7 @@ use mesh_protocol::disclosure::Audience;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::random::Random;
-use mesh_protocol::sched::audit::{AuditResult, Standings, Volunteers, Work};
+use mesh_protocol::sched::audit::{AuditResult, Standings, Volunteers};
 use mesh_protocol::sched::force::{FailureClass, RunId};
 use mesh_protocol::sched::lease::{Effect, Input, LeasePolicy, Leases, Verification};
 use mesh_protocol::sched::level::Level;
@@ -211,6 +211,7 @@ impl Simulation {
             let audience = Audience {
                 has_volunteers: true,
                 confirms_all: self.pool.confirms_all,
+                directories: Some(vec!["/".into()]),
                 ..Audience::default()
             };
             self.send(Input::Audience(run, Arc::new(audience)));
@@ -299,7 +300,7 @@ impl Simulation {
 
     fn verify(&mut self, effect: Verification) {
         match effect {
-            Verification::Doubted(_) => {}
+            Verification::Doubted(_) | Verification::Confirmed(..) => {}
             Verification::Unconfirmed(run, authors) => drop(self.authors.insert(run, authors)),
             Verification::Dispute(dispute) => {
                 let result = if self.tasks[&dispute.name].varies {
@@ -307,11 +308,7 @@ impl Simulation {
                 } else {
                     AuditResult::FalseResult
                 };
-                self.later.push(Input::Decided(
-                    dispute.ballot.peer,
-                    Work::of(&dispute.thunk),
-                    Some(result),
-                ));
+                self.later.push(Input::Decided(dispute.ballot.peer, dispute.work, Some(result)));
             }
             Verification::Discredited(liar) => {
                 assert!(liar.0[0] < self.pool.liars, "an honest volunteer is blamed");

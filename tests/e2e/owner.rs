@@ -161,6 +161,10 @@ fn a_submitted_job_earns_credit() {
         let credit = json_of(members.home(1), "stats")["credit"].clone();
         credit["given"]["thunks"] == 1 && credit["members"][0]["name"] == "n0"
     });
+    wait_until("the credit on the submitter", || {
+        let credit = json_of(members.home(0), "stats")["credit"].clone();
+        credit["used"]["thunks"] == 1 && credit["members"][0]["name"] == "n1"
+    });
 }
 
 #[test]

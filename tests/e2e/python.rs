@@ -1,6 +1,6 @@
 //! Runs the tests of the Python package in `cli/python`.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use mesh_tests::{binary, skip};
@@ -15,17 +15,19 @@ fn the_examples_give_the_results_of_plain_programs() {
     pytest("tests/test_examples.py");
 }
 
+/// Returns a Python that has the dependencies of the package. `tests/python` installs it.
+pub(crate) fn python() -> Option<PathBuf> {
+    let target = binary().ancestors().nth(2).unwrap().join("python");
+    let python = Some(target.join("bin/python")).filter(|it| it.exists());
+    if python.is_none() {
+        skip::missing(format_args!("{} does not exist: run tests/python", target.display()));
+    }
+    python
+}
+
 fn pytest(selection: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    // `tests/python` installs what they need.
-    let target = binary().ancestors().nth(2).unwrap().join("python");
-    let python = target.join("bin/python");
-    if !python.exists() {
-        return skip::missing(format_args!(
-            "{} does not exist: run tests/python",
-            target.display()
-        ));
-    }
+    let Some(python) = python() else { return };
     let output = Command::new(python)
         .args(["-m", "pytest", "-q", "-p", "no:cacheprovider", "-rs", "--no-fold-skipped"])
         .arg(selection)

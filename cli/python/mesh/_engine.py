@@ -50,6 +50,9 @@ END_SECONDS = 2
 #: Factor by which a chunk may be larger than those before.
 GROWTH = 16
 
+#: Exit status of mesh, and of the program, after results of a volunteer were withdrawn.
+WITHDRAWN = 65
+
 #: Number of times that a call may lack something in the store.
 LOSSES_MAX = 3
 
@@ -161,6 +164,8 @@ class Engine:
         self.writer = ChunkWriter()
         #: Number of times that an environment was stored again.
         self.repairs = 0
+        #: True if the running process has returned a result that only volunteers have computed.
+        self.has_unconfirmed = False
         self.slots = len(os.sched_getaffinity(0))
         #: Number of chunks that can run at once, also on other members, and the time of the last question for it.
         self.width, self.asked = 0, -math.inf
@@ -378,7 +383,7 @@ class Engine:
                 # Ctrl-C is for the caller, who cancels the calls.
                 start_new_session=True,
             )
-            self.lines = 0
+            self.lines, self.has_unconfirmed = 0, False
             threading.Thread(target=self._read, args=(self.process,), name="mesh-results", daemon=True).start()
         return self.process
 
@@ -407,14 +412,19 @@ class Engine:
         self.process = None
         with contextlib.suppress(OSError, subprocess.TimeoutExpired):
             process.stdin.close()
-            process.wait(END_SECONDS)
+            process.wait(None if self.has_unconfirmed else END_SECONDS)
+        if self.has_unconfirmed and process.returncode == WITHDRAWN and " were withdrawn" in self._last_errors():
+            print(self._last_errors(), file=sys.stderr)
+            _exit_finally(WITHDRAWN)
+
+    def _last_errors(self) -> str:
+        self.errors.seek(0)
+        return str(self.errors.read()[-4000:].decode(errors="replace").strip())
 
     def _on_end(self, process: "subprocess.Popen[bytes]") -> None:
         if process is not self.process:
             return
-        self.errors.seek(0)
-        text = self.errors.read()[-4000:].decode(errors="replace").strip()
-        raise Error(f"`mesh force` ended with status {process.returncode}: {text}")
+        raise Error(f"`mesh force` ended with status {process.returncode}: {self._last_errors()}")
 
     @staticmethod
     def _has_results(line: Dict[str, Any]) -> bool:
@@ -466,7 +476,9 @@ class Engine:
             group.draws = True
             notes().note(f"draws {key}", True)
         keys = [call.item.key if _is_remembered(call, outcome) else None for call, outcome in zip(calls, results)]
-        if succeeded and any(keys):
+        self.has_unconfirmed |= "unconfirmed" in line
+        # A note would outlast the withdrawal of the result.
+        if succeeded and any(keys) and "unconfirmed" not in line:
             notes().note_results(key, name, keys)
         needy = []
         for call, outcome, kind in zip(calls, results, kinds):
@@ -546,6 +558,14 @@ def _settle(call: Call, value: Any = None, error: Optional[BaseException] = None
         call.future.set_exception(error)
     else:
         call.future.set_result(value)
+
+
+def _exit_finally(status: int) -> None:
+    """Sets the exit status from a handler of `atexit`, which cannot raise `SystemExit`. The other handlers still run."""
+    import ctypes
+
+    library = ctypes.CDLL(None)
+    library.__cxa_atexit(library._exit, ctypes.c_void_p(status), None)
 
 
 def _is_remembered(call: Call, outcome: Any) -> bool:

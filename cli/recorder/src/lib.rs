@@ -54,7 +54,7 @@ pub use command::RecordedCommand;
 pub use descriptors::descriptors_of;
 pub use elsewhere::{
     Footprint, OnlyHere, Prediction, RemoteCommand, RemotePlanner, RemoteResult, Use, command_of,
-    occurrence_of, run_if_asked,
+    occurrence_of, run_if_asked, summarize,
 };
 pub use end::RecordedEnd;
 pub use error::{BuildError, ErrorKind};

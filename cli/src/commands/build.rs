@@ -178,7 +178,7 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
     if let Some(warning) = members::unknown_in(&options.rule.audience) {
         console.note(warning);
     }
-    let started_s = mesh_node::net::membership::now_s();
+    let reliance = super::reliance::Reliance::begin(options.rule.audience.clone());
     if console.is_live() && options.resources.mesh {
         // Without the names, ids appear.
         console.name_members(members::names().unwrap_or_default());
@@ -214,7 +214,9 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
         Err(_) => Ok(()),
     };
     let mut ended = ended?;
-    for withdrawal in members::withdrawals_since(&options.rule.audience, started_s) {
+    if let Err(withdrawal) =
+        reliance.check(store.as_ref().is_ok_and(|it| it.has_found_unconfirmed()))
+    {
         // The outputs of this build may be false.
         console.note(format_args!("error: {withdrawal}"));
         ended.code = ended.code.map(|code| if code == exit::SUCCESS { exit::DATA } else { code });

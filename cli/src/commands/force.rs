@@ -6,6 +6,7 @@ mod names;
 use std::path::PathBuf;
 
 use mesh_node::driver::{Driver, Progress, RunFailures, Watcher};
+use mesh_protocol::disclosure::Audience;
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::{ForceError, ForcePolicy, ThunkEvent};
@@ -15,6 +16,7 @@ use mesh_supervisor::DriverOptions;
 pub(super) use names::{ForceTarget, fill_placeholder};
 use serde_json::{Map, Value, json};
 
+use super::reliance::Reliance;
 use super::run_result::RunResult;
 use super::{output_streams, runtime};
 use crate::args::ForceArgs;
@@ -37,6 +39,8 @@ struct ForceContext {
     slots: u32,
     /// Home of the node, if other members may run thunks.
     node: Option<PathBuf>,
+    audience: Audience,
+    reliance: Reliance,
 }
 
 pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
@@ -52,11 +56,12 @@ pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
     let done = runtime.block_on(async {
         let context = start(store, &settings, &console, &args.names).await?;
         let context = ForceContext { contents: args.contents, ..context };
-        if args.names == ["-"] {
+        let done = if args.names == ["-"] {
             json_lines::run(&context).await
         } else {
             names::run(&context, &args.names, args.json).await
-        }
+        };
+        context.check_reliance().and(done)
     });
     let summary = console.finish();
     let trace = console.take_trace(Some(store));
@@ -84,11 +89,29 @@ async fn start(
     // A placeholder outside the project belongs to one that may not have opted in.
     let mut files = names.iter().filter_map(|name| std::fs::canonicalize(name).ok());
     audience.has_volunteers &= files.all(|file| file.starts_with(&audience.project));
-    let options = DriverOptions { store, engine, home: &home, console, resources, audience };
+    let reliance = Reliance::begin(audience.clone());
+    let options = DriverOptions {
+        store,
+        engine,
+        home: &home,
+        console,
+        resources,
+        audience: audience.clone(),
+    };
     let driver = options.driver(policy, resources.slots, watcher).await;
     let (store, console) = (store.clone(), console.clone());
     let (slots, node) = (settings.slots.value, resources.mesh.then_some(home));
-    Ok(ForceContext { store, driver, console, failures, contents: None, slots, node })
+    Ok(ForceContext {
+        store,
+        driver,
+        console,
+        failures,
+        contents: None,
+        slots,
+        node,
+        audience,
+        reliance,
+    })
 }
 
 /// Returns a watcher that counts runs, records failed ones, and prints their standard error and the reasons.
@@ -126,7 +149,16 @@ fn show(store: &Store, console: &BuildConsole, outcome: &Outcome) {
 impl ForceContext {
     /// Returns the number of thunks that can run at the same time, here and on all workers. Blocks.
     fn width(&self) -> u32 {
-        self.slots.saturating_add(self.node.as_deref().map_or(0, mesh_runner::workers::slots))
+        let remote = |home| mesh_runner::workers::slots(home, &self.audience);
+        self.slots.saturating_add(self.node.as_deref().map_or(0, remote))
+    }
+
+    /// Fails if results that the driver may have used were withdrawn.
+    fn check_reliance(&self) -> Result<(), CliError> {
+        if !self.audience.accepts_unconfirmed() {
+            return Ok(());
+        }
+        tokio::task::block_in_place(|| self.reliance.check(self.store.has_found_unconfirmed()))
     }
 
     /// Describes why an output could not be forced.
@@ -145,13 +177,15 @@ impl ForceContext {
     /// Returns the keys that describe the successful run of a thunk.
     fn remembered(&self, thunk: ThunkName) -> Result<Map<String, Value>, CliError> {
         match self.store.find_reduction(thunk)? {
-            Some(known) => RunResult {
-                exit: Exit::Code(0),
-                stdout: known.stdout,
-                stderr: known.stderr,
-                usage: known.usage,
+            Some(known) => {
+                let (stdout, stderr, usage) = (known.stdout, known.stderr, known.usage);
+                let mut keys = RunResult { exit: Exit::Code(0), stdout, stderr, usage }
+                    .to_json(&self.store)?;
+                keys.extend(
+                    known.unconfirmed_by().map(|_| ("unconfirmed".to_owned(), json!(true))),
+                );
+                Ok(keys)
             }
-            .to_json(&self.store),
             None => {
                 let text = format!("the result of {thunk} is no longer in the store");
                 Err(CliError::new(exit::NOT_FOUND, text)

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 
 use mesh_node::control::{Details, MemberInfo, Peers, Reply, Request, ask};
-use mesh_node::leasing::Withdrawal;
 use mesh_node::net::membership::Membership;
 use mesh_protocol::disclosure::{Audience, names_member};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Isolation;
-use mesh_protocol::wire::admission::Roles;
 
 use super::{request_node, unexpected_reply};
 use crate::config::{self, BuildSettings, home};
@@ -46,13 +44,7 @@ pub(crate) fn names() -> Result<BTreeMap<PeerId, String>, CliError> {
 
 /// Returns the members that run thunks for this project, and are connected or connect on demand.
 pub(super) fn connected_workers() -> Result<Vec<MemberInfo>, CliError> {
-    let audience = config::audience();
-    let is_worker = |it: &MemberInfo| {
-        it.is_available()
-            && it.roles.can_work()
-            && audience.admits(it.peer, &it.name, it.roles == Roles::VOLUNTEER)
-    };
-    Ok(peers()?.members.into_iter().filter(is_worker).collect())
+    Ok(peers()?.members.into_iter().filter(|it| it.works_for(config::audience())).collect())
 }
 
 /// Returns true if a connected member runs thunks. One that cannot isolate advertises the level `bare`.
@@ -62,9 +54,9 @@ pub(super) fn has_isolating_worker() -> bool {
     connected_workers().is_ok_and(|workers| workers.iter().any(isolates))
 }
 
-/// Returns the number of slots of the connected workers.
+/// Returns the number of slots of the connected workers of this project.
 pub(super) fn remote_slots() -> u32 {
-    home::directory().map_or(0, |home| mesh_runner::workers::slots(&home))
+    home::directory().map_or(0, |home| mesh_runner::workers::slots(&home, config::audience()))
 }
 
 /// Returns the member that the settings prefer. Without a node, there is none.
@@ -94,16 +86,6 @@ pub(super) fn unknown_in(audience: &Audience) -> Option<String> {
     Some(format!(
         "warning: the section [workers] names {unknown:?}, but no member has that name or id; `mesh peers` lists them"
     ))
-}
-
-/// Returns the withdrawals since this time that concern builds of a project.
-pub(super) fn withdrawals_since(audience: &Audience, since_s: u64) -> Vec<Withdrawal> {
-    let details = audience.accepts_unconfirmed().then(details).and_then(|it| it.ok().flatten());
-    let mut all = details.unwrap_or_default().withdrawals;
-    all.retain(|it| {
-        it.at_s >= since_s && it.builds.iter().any(|build| build.project == audience.project)
-    });
-    all
 }
 
 /// Returns the one other member with this name or id.

@@ -42,6 +42,7 @@ mod pool;
 mod pool_feed;
 pub(crate) mod put;
 mod recorded_run;
+mod reliance;
 mod resolve;
 pub(crate) mod revoke;
 pub(crate) mod run;

@@ -12,12 +12,16 @@ use crate::ui::stderr;
 
 pub(crate) fn run(args: &RevokeArgs) -> Result<(), CliError> {
     let (revoked, admin) = members::find_known(&args.peer)?;
-    let is_admin =
-        members::find(&revoked.to_string()).is_ok_and(|it| it.roles.include(Roles::ADMIN));
+    let roles = members::find(&revoked.to_string()).ok().map(|it| it.roles);
     let before = members::peers()?.members;
     request_node(&Request::Revoke(revoked))?;
     stderr::write_line(format_args!("mesh: revoked {admin} ({revoked})"));
-    if !is_admin {
+    if roles == Some(Roles::VOLUNTEER) {
+        stderr::write_line(
+            "hint: the ticket of a volunteer stays valid for others; `mesh withdraw` closes it",
+        );
+    }
+    if !roles.is_some_and(|it| it.include(Roles::ADMIN)) {
         return Ok(());
     }
     // The node has removed exactly those that the admin had admitted or last renewed.

@@ -74,10 +74,15 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
         store.forget(thunk)?;
     }
     let runtime = runtime::start()?;
+    let reliance = super::reliance::Reliance::begin(settings.send.audience());
     let result = runtime.block_on(execute(&settings, store, &console, thunk, &planned));
     let summary = console.finish();
     args.report.iter().try_for_each(|path| console.take_sent().write(store, path))?;
     let result = result?;
+    // A failure always comes from a trusted member. A withdrawn result is no longer in the memo.
+    let is_unconfirmed = store.accepts_unconfirmed()
+        && result.run.exit == Exit::Code(0)
+        && store.find_recorded(thunk)?.is_none_or(|it| it.unconfirmed_by().is_some());
     let written =
         write_outputs(&OutputWriter::new(store, &planned.thunk, umask), &planned, &result);
     let is_cut = [result.run.stdout, result.run.stderr].into_iter().any(is_cut);
@@ -100,6 +105,9 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
         console.note("the command did not get the standard input; pass it on with --stdin -");
     }
     written?;
+    if is_unconfirmed {
+        reliance.check(true)?;
+    }
     finish(&settings, store, &planned, &result, code)
 }
 

@@ -178,6 +178,7 @@ impl JoinSettings {
             owner: self.owner.options(),
             caps: self.owner.caps(),
             check_permille: 10 * self.check_percent.value,
+            summarize: Some(mesh_recorder::summarize),
             engine: self.engine.value,
             huge_pages: self.huge_pages.value && huge_pages::are_available(),
             only_works: false,

@@ -19,6 +19,10 @@ mod syntax;
 mod team;
 mod workers;
 
+use std::sync::LazyLock;
+
+use mesh_protocol::disclosure::Audience;
+
 pub(crate) use effective::{
     BuildFlags, BuildSettings, CALL_VARIABLES, JoinSettings, is_remote_only, log_filter,
     must_rerun, name, quota, warn_of_tiny_sizes,
@@ -29,6 +33,9 @@ pub(crate) use setting::{Origin, Row, Setting};
 
 /// Returns the choice of workers by the project around the working directory. Commands that depend on it report an
 /// invalid file themselves.
-pub(crate) fn audience() -> mesh_protocol::disclosure::Audience {
-    Config::of_project().map(|config| SendSettings::of(&config).audience()).unwrap_or_default()
+pub(crate) fn audience() -> &'static Audience {
+    static AUDIENCE: LazyLock<Audience> = LazyLock::new(|| {
+        Config::of_project().map(|config| SendSettings::of(&config).audience()).unwrap_or_default()
+    });
+    &AUDIENCE
 }

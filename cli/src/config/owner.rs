@@ -4,16 +4,14 @@
 //! mesh never writes the configuration file itself: it belongs to the user, and release 0.1.0 refuses unknown keys.
 
 use std::fs;
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use mesh_node::net::identity::{Replace, write_private};
 use mesh_node::owner::OwnerOptions;
 use mesh_node::transfer::CapOptions;
 use mesh_protocol::limits;
-use mesh_protocol::sched::policy_name;
 use mesh_protocol::time::Span;
 use mesh_protocol::typed::hours::Hours;
-use mesh_store::files;
 use serde_json::json;
 
 use super::file::{Config, JoinKeys};
@@ -22,10 +20,6 @@ use super::setting::{Origin, Row, Setting};
 use super::syntax::{self, Key};
 use crate::args::{Cap, GuestPriority, JoinArgs};
 use crate::error::CliError;
-use crate::exit;
-
-/// Environment variable that selects the priority of guests.
-const PRIORITY_VARIABLE: &str = "MESH_GUEST_PRIORITY";
 
 /// Keys whose flags only a volunteer remembers. For other members, they hold for one call.
 const OF_VOLUNTEERS: [&str; 5] =
@@ -110,7 +104,7 @@ impl OwnerSettings {
         let lines = chosen.iter().map(|row| format!("{} = {}\n", row.key, row.value));
         let text = format!("# Flags that `mesh join` remembers.\n{}", String::from_iter(lines));
         let path = path(home);
-        replace(&path, &text).map_err(CliError::io(&path))
+        write_private(&path, text.as_bytes(), Replace::Always).map_err(CliError::io(&path))
     }
 }
 
@@ -118,17 +112,8 @@ fn path(home: &Path) -> PathBuf {
     home.join(mesh_node::owner::DIRECTORY).join("choices.toml")
 }
 
-fn replace(path: &Path, text: &str) -> io::Result<()> {
-    path.parent().map_or(Ok(()), files::create_private_directory)?;
-    let fresh = path.with_extension("new");
-    let mut file = fs::File::create(&fresh)?;
-    file.write_all(text.as_bytes())?;
-    file.sync_all()?;
-    fs::rename(&fresh, path)
-}
-
 impl Config {
-    /// Adds the flags that earlier calls of `mesh join` have left, and the variable that overrides one of them.
+    /// Adds the flags that earlier calls of `mesh join` have left.
     pub(crate) fn with_choices(mut self, args: &JoinArgs) -> Result<Self, CliError> {
         let path = home::directory().ok().filter(|_| !args.ephemeral).map(|home| path(&home));
         if let Some(path) = path.filter(|path| path.exists()) {
@@ -150,14 +135,6 @@ impl Config {
                 add(&mut keys.only_when_idle, chosen.only_when_idle, is_later);
                 add(&mut keys.relay, chosen.relay, is_later);
             }
-        }
-        if let Some(name) = std::env::var_os(PRIORITY_VARIABLE).filter(|it| !it.is_empty()) {
-            let value = policy_name::find(&GuestPriority::ALL, &name.to_string_lossy());
-            let value = value.map_err(|error| {
-                CliError::new(exit::DATA, format_args!("{PRIORITY_VARIABLE}: {error}"))
-            })?;
-            let origin = Origin::Environment(PRIORITY_VARIABLE);
-            self.join.guest_priority = Some(Setting { value, origin });
         }
         Ok(self)
     }

@@ -12,6 +12,7 @@ pub mod devices;
 pub mod engine;
 pub mod huge_pages;
 pub mod plan;
+pub mod proc_stat;
 pub mod query;
 
 use std::collections::BTreeMap;

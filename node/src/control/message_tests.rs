@@ -78,7 +78,7 @@ fn requests() -> [Request; 19] {
         Request::BuildKeeping | Request::Width | Request::Details | Request::Redeem(..) => {}
         Request::FindResults(_) | Request::FetchFrom(..) | Request::PublishResults { .. } => {}
         Request::PauseFor(_) | Request::Rest | Request::Credit => {}
-        Request::BuildFor(_) | Request::Watch => {}
+        Request::BuildFor(_) | Request::Watch | Request::WidthFor(_) => {}
     }
     [
         Request::Peers,

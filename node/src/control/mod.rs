@@ -151,6 +151,8 @@ pub enum Request {
     BuildFor(Box<Audience>),
     /// Watch the pool. The connection continues as a [`Subscription`]. A node of release 0.1.0 refuses it.
     Watch,
+    /// Like [`Request::Width`], for such a build. A node of release 0.1.0 refuses it.
+    WidthFor(Box<Audience>),
 }
 
 /// Reply of a node.

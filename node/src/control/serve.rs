@@ -459,6 +459,10 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             let known = node.leasing().status().await.worker_cores;
             Reply::Width(peers(handle).await.width(&known))
         }
+        Request::WidthFor(audience) => {
+            let known = node.leasing().status().await.worker_cores;
+            Reply::Width(peers(handle).await.width_for(&known, &audience))
+        }
         Request::Details => details(&membership_details(node).await),
         Request::Rest => details(&node.owner().rest()),
         Request::Credit => details(&node.leasing().credit().ledger()),
@@ -534,8 +538,10 @@ fn details(answer: &impl serde::Serialize) -> Reply {
 
 async fn membership_details(node: &Node) -> Details {
     let mut details = node.swarm().details().await;
-    details.withdrawals = node.leasing().withdrawals().await;
-    details.warnings.extend(details.withdrawals.iter().map(ToString::to_string));
+    let crate::leasing::Notices { withdrawals, differences } = node.leasing().notices().await;
+    details.warnings.extend(withdrawals.iter().map(ToString::to_string).chain(differences));
+    details.withdrawals = withdrawals;
+    details.checks_results = node.leasing().trusted().await.is_some();
     details
 }
 

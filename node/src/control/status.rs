@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use mesh_protocol::disclosure::Audience;
+use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::offload::Slots;
@@ -209,15 +211,32 @@ fn text(suspicion: &Suspicion) -> String {
     }
 }
 
+impl super::MemberInfo {
+    /// Returns true if the member is available, and may run the thunks of a project.
+    pub fn works_for(&self, audience: &Audience) -> bool {
+        self.is_available()
+            && self.roles.can_work()
+            && audience.admits(self.peer, &self.name, self.roles == Roles::VOLUNTEER)
+    }
+}
+
 impl Peers {
     /// Returns the slots of the available workers. With each claim, a worker tells its cores, and how many it gives.
     pub fn width(&self, known: &BTreeMap<PeerId, (u32, u32)>) -> Slots {
-        let workers =
-            self.members.iter().filter(|it| it.is_available() && it.roles.include(Roles::WORKER));
-        let each = workers.map(|it| known.get(&it.peer).unwrap_or(&(UNKNOWN_WORKER_SLOTS, 0)));
+        self.width_for(known, &Audience::default())
+    }
+
+    /// Like [`Peers::width`], for the workers that a project admits.
+    pub fn width_for(&self, known: &BTreeMap<PeerId, (u32, u32)>, audience: &Audience) -> Slots {
+        let each = self.members.iter().filter(|it| it.works_for(audience)).map(|it| {
+            let (cores, given) = *known.get(&it.peer).unwrap_or(&(UNKNOWN_WORKER_SLOTS, 0));
+            let cores_max =
+                if it.roles == Roles::VOLUNTEER { limits::VOLUNTEER_CORES } else { u32::MAX };
+            (cores.min(cores_max), given)
+        });
         Slots {
-            total: each.clone().map(|(cores, _)| *cores).fold(0, u32::saturating_add) as usize,
-            fewest: each.map(|(_, given)| *given as usize).min().unwrap_or_default(),
+            total: each.clone().map(|(cores, _)| cores).fold(0, u32::saturating_add) as usize,
+            fewest: each.map(|(_, given)| given as usize).min().unwrap_or_default(),
         }
     }
 }

@@ -6,14 +6,22 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use mesh_protocol::graph::Outputs;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::audit::{Answer, AuditResult, Trial, TrialStep, compare};
-use mesh_protocol::sched::force::FailureClass;
+use mesh_protocol::sched::audit::{
+    Answer, AuditResult, Finding, Summary, Trial, TrialStep, compare,
+};
+use mesh_protocol::sched::force::{Failure, FailureClass};
 use mesh_protocol::sched::lease::Dispute;
-use mesh_protocol::thunk::Thunk;
+use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::time::Span;
+use mesh_sandbox::query::has_queries;
+use mesh_store::Store;
 use tokio::sync::Semaphore;
 
 use super::executor::ThunkExecutor;
+use crate::in_place::in_place;
+
+/// Function that reads the result of a watched command, whose format only the recorder knows.
+pub type Summarizer = fn(&Store, &Thunk, &Reduction) -> Summary;
 
 /// Result of fetching a receipt's outputs, with that of the audit if there was one.
 pub(super) type ReceiptResult = Result<Option<AuditOutcome>, String>;
@@ -22,7 +30,9 @@ pub(super) type ReceiptResult = Result<Option<AuditOutcome>, String>;
 pub(super) struct AuditOutcome {
     pub(super) peer: PeerId,
     pub(super) name: ThunkName,
-    pub(super) result: AuditResult,
+    pub(super) finding: Finding,
+    /// End of the run on this machine, if the command gets that one.
+    pub(super) replacement: Option<Result<Box<Reduction>, Failure>>,
 }
 
 /// One audit.
@@ -31,35 +41,64 @@ pub(super) struct Audit {
     pub(super) peer: PeerId,
     pub(super) name: ThunkName,
     pub(super) thunk: Arc<Thunk>,
-    /// Outputs that the worker returned.
-    pub(super) reported: Outputs,
+    /// Result that the worker returned.
+    pub(super) reported: Reduction,
+    pub(super) summarize: Summarizer,
     pub(super) executor: ThunkExecutor,
     /// Limits concurrent audits to the number of slots of this machine.
     pub(super) permits: Arc<Semaphore>,
 }
 
 impl Audit {
-    /// Runs the audit. Returns `None` if this machine cannot run the thunk.
+    /// Runs the audit. Returns `None` if this machine cannot run the thunk, or nobody will use the result.
     pub(super) async fn run(self) -> Option<AuditOutcome> {
         let _permit = self.permits.acquire().await.ok()?;
-        let result = self.compare().await?;
-        Some(AuditOutcome { peer: self.peer, name: self.name, result })
+        let (finding, replacement) = match has_queries(&self.thunk) {
+            true => self.repeat_command().await.map(|(finding, end)| (finding, Some(end)))?,
+            false => (Finding::Audited(self.compare().await?), None),
+        };
+        Some(AuditOutcome { peer: self.peer, name: self.name, finding, replacement })
     }
 
     async fn compare(&self) -> Option<AuditResult> {
+        let reported = Arc::new(self.reported.outputs.clone());
         let first = self.outputs().await?;
-        if let Some(result) = compare(&self.reported, first.as_ref(), None) {
+        if let Some(result) = compare(&reported, first.as_ref(), None) {
             return Some(result);
         }
         let second = self.outputs().await?;
-        compare(&self.reported, first.as_ref(), Some(second.as_ref()))
+        compare(&reported, first.as_ref(), Some(second.as_ref()))
+    }
+
+    async fn repeat_command(&self) -> Option<(Finding, Result<Box<Reduction>, Failure>)> {
+        let summary = |end: Option<&Reduction>| {
+            let read = |it| in_place(|| (self.summarize)(&self.executor.store, &self.thunk, it));
+            end.map_or(Summary::Unusable, read)
+        };
+        let reported = Some(summary(Some(&self.reported))).filter(|it| *it != Summary::Unusable)?;
+        let end = self.execute().await;
+        let first = summary(end.as_ref().ok());
+        let finding = match reported.compare(first, None) {
+            // The user may have interrupted the command.
+            _ if end.as_ref().is_err_and(|it| it.class != FailureClass::Program) => {
+                Finding::Audited(AuditResult::Varies)
+            }
+            Finding::Open => {
+                reported.compare(first, Some(summary(self.execute().await.as_ref().ok())))
+            }
+            finding => finding,
+        };
+        Some((finding, end.map(Box::new)))
+    }
+
+    async fn execute(&self) -> Result<Reduction, Failure> {
+        self.executor.execute(self.name, Arc::clone(&self.thunk), None).await.1
     }
 
     /// Runs the thunk here, and returns its outputs: `Some(None)` if the program fails, and `None`
     /// if this machine does. Does not write to the memo, whose entry names the first executor.
     async fn outputs(&self) -> Option<Option<Outputs>> {
-        let (_, reduced) = self.executor.execute(self.name, Arc::clone(&self.thunk), None).await;
-        match reduced {
+        match self.execute().await {
             Ok(reduction) => Some(Some(Arc::new(reduction.outputs))),
             Err(failure) if failure.class == FailureClass::Program => Some(None),
             Err(failure) => {
@@ -74,7 +113,7 @@ impl Audit {
 pub(super) async fn hold_trial(
     executor: ThunkExecutor,
     permits: Arc<Semaphore>,
-    dispute: Dispute,
+    dispute: &Dispute,
     age: Span,
 ) -> Option<AuditResult> {
     let now = || Span::from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());

@@ -56,6 +56,7 @@ use mesh_sandbox::Engine;
 use mesh_store::Store;
 use tokio::sync::{mpsc, oneshot, watch};
 
+pub use self::checks::Summarizer;
 use self::client::{Client, ClientId, LeasingRequest};
 pub use self::client::{LeaseTimes, LeaseUpdate};
 pub(crate) use self::compose::{results, values};
@@ -67,6 +68,7 @@ pub use self::sign::{Signer, Verifier};
 pub(crate) use self::steps::Steps;
 pub(crate) use self::volunteers::Oversight;
 use self::volunteers::VolunteerEvent;
+pub(crate) use self::withdrawals::Notices;
 pub use self::withdrawals::{BuildStart, Withdrawal};
 use crate::driver::Load;
 use crate::metrics::Durations;
@@ -307,11 +309,11 @@ impl Leasing {
         self.send(LeasingMessage::Claim(Box::new(grant), stream)).await;
     }
 
-    /// Returns the recent withdrawals of volunteers' results.
-    pub(crate) async fn withdrawals(&self) -> Vec<Withdrawal> {
-        let (sender, withdrawals) = oneshot::channel();
-        self.send(LeasingMessage::Volunteers(VolunteerEvent::Withdrawals(sender))).await;
-        withdrawals.await.unwrap_or_default()
+    /// Returns the recent withdrawals of volunteers' results, and the warnings about other differences.
+    pub(crate) async fn notices(&self) -> Notices {
+        let (sender, notices) = oneshot::channel();
+        self.send(LeasingMessage::Volunteers(VolunteerEvent::Notices(sender))).await;
+        notices.await.unwrap_or_default()
     }
 
     /// Sets the number of cores that may be in use. Running thunks continue.

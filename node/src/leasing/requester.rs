@@ -7,12 +7,12 @@ use mesh_protocol::graph::Outputs;
 use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
-use mesh_protocol::sched::audit::AuditResult;
+use mesh_protocol::sched::audit::{AuditResult, Finding};
 use mesh_protocol::sched::credit;
 use mesh_protocol::sched::force::{Failure, RunId};
 use mesh_protocol::sched::lease::{Effect, Input, LeaseEvent, PendingResult};
 use mesh_protocol::thunk::{Reduction, Thunk};
-use mesh_protocol::time::Time;
+use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::admission::Grant;
 use mesh_protocol::wire::claim::{FromWorker, LeaseId, Open, SignedReduction, Timeline};
 use tokio::task::AbortHandle;
@@ -73,8 +73,8 @@ struct ReceiptTimes {
     received: Time,
     /// Times at the worker, as it reports them.
     timeline: Timeline,
-    /// Number of cores that the thunk may keep busy.
-    cores: u16,
+    /// Credit for the run, if its result counts.
+    earned: Span,
 }
 
 impl Requester {
@@ -143,18 +143,21 @@ impl LeasingLoop {
     /// receive them.
     fn fetch_outputs(&mut self, pending: PendingResult) {
         let PendingResult { lease, peer, thunk, reduction, granted, timeline } = pending;
-        let cores = thunk.spec().limits.cpus;
-        let times = ReceiptTimes { granted, received: self.now(), timeline, cores };
+        let (received, cores) = (self.now(), thunk.spec().limits.cpus);
+        let earned = credit::earned(reduction.usage.cpu_time, received - granted, cores);
+        let times = ReceiptTimes { granted, received, timeline, earned };
         self.requester.receipt_times.insert(lease, times);
-        let (name, reported) = (reduction.thunk, Arc::new(reduction.outputs.clone()));
+        let audit = (!self.is_of_volunteer(lease) && self.audits.wants(peer)).then(|| Audit {
+            peer,
+            name: reduction.thunk,
+            thunk,
+            reported: reduction.clone(),
+            summarize: self.volunteers.summarizer(),
+            executor: self.executor.clone(),
+            permits: Arc::clone(&self.audit_permits),
+        });
         let kept = self.member.leases().and_then(|leases| leases.kept_outputs(lease)).cloned();
         let fetch = self.executor.clone().fetch_outputs(peer, reduction, kept.unwrap_or_default());
-        let (executor, permits) = (self.executor.clone(), Arc::clone(&self.audit_permits));
-        // The outputs of a job with queries describe its sandbox, so that no two runs agree.
-        let is_audited = !mesh_sandbox::query::has_queries(&thunk)
-            && !self.is_of_volunteer(lease)
-            && self.audits.wants(peer);
-        let audit = is_audited.then(|| Audit { peer, name, thunk, reported, executor, permits });
         let broken = TaskResult::OutputsFetched(lease, Err(executor::BROKEN.to_owned()));
         self.tasks.spawn(broken, async move {
             let fetched = match (fetch.await, audit) {
@@ -170,36 +173,60 @@ impl LeasingLoop {
     }
 
     pub(super) fn on_outputs_fetched(&mut self, lease: LeaseId, fetched: ReceiptResult) {
-        let result = fetched.and_then(|audit| audit.map_or(Ok(()), |it| self.on_audited(it)));
         let shortened =
             |reason: String| reason.chars().take(limits::CLAIM_REASON_BYTES / 4).collect();
-        let result = result.map_err(shortened);
-        self.lease(Input::OutputsFetched(lease, result));
+        let input = match fetched {
+            Ok(Some(audit)) => self.on_audited(lease, audit),
+            fetched => Input::OutputsFetched(lease, fetched.map(drop).map_err(shortened)),
+        };
+        self.lease(input);
         self.requester.receipt_times.remove(&lease);
     }
 
-    fn on_audited(
-        &mut self,
-        AuditOutcome { peer, name, result }: AuditOutcome,
-    ) -> Result<(), String> {
+    /// Judges the worker of a lease, and returns the input that settles the lease.
+    fn on_audited(&mut self, lease: LeaseId, audit: AuditOutcome) -> Input {
+        let AuditOutcome { peer, name, finding, replacement } = audit;
+        let agrees = finding == Finding::Audited(AuditResult::Agrees);
         // Further successes of a proven member change nothing that matters after a restart.
-        self.volunteers.has_unsaved |=
-            result == AuditResult::FalseResult || !self.audits.proven().contains(&peer);
-        self.audits.record(peer, result);
+        self.volunteers.has_unsaved |= !agrees || !self.audits.proven().contains(&peer);
         self.requester.runs.send_update(name, &LeaseUpdate::Checked(name));
-        match result {
-            AuditResult::Agrees => Ok(()),
-            AuditResult::Varies => {
-                tracing::info!(%name, "cannot audit a result: it varies between runs");
-                Ok(())
-            }
-            AuditResult::FalseResult => {
-                let what = format!("running {name} here gave other outputs");
-                self.executor.transfers.lied(peer, what);
-                self.liars.push(peer);
-                Err("running the thunk here gave other outputs".to_owned())
+        match finding {
+            Finding::Audited(result) => self.audits.record(peer, result),
+            Finding::Doubt | Finding::Open => {
+                tracing::warn!(%peer, %name, "a command had another result here; checking all results of its member again");
+                self.audits.doubt(peer);
             }
         }
+        let is_false = finding == Finding::Audited(AuditResult::FalseResult);
+        if is_false {
+            self.executor.transfers.lied(peer, format!("running {name} here gave other outputs"));
+            self.liars.push(peer);
+        } else if finding == Finding::Audited(AuditResult::Varies) {
+            tracing::info!(%name, "cannot audit a result: it varies between runs");
+        }
+        match replacement {
+            Some(end) => {
+                if let Some(times) = self.requester.receipt_times.get(&lease).filter(|_| agrees) {
+                    self.record_used(peer, name, times.earned);
+                }
+                Input::Replaced(lease, end)
+            }
+            None if is_false => Input::OutputsFetched(
+                lease,
+                Err("running the thunk here gave other outputs".to_owned()),
+            ),
+            None => Input::OutputsFetched(lease, Ok(())),
+        }
+    }
+
+    fn record_used(&self, worker: PeerId, thunk: ThunkName, earned: Span) {
+        self.credit.change(|ledger| {
+            ledger.record_used(now_s(), worker, earned);
+            // The leader of a job passes the work on to the job's owner.
+            if let Some(owner) = self.requester.runs.guest_of(thunk) {
+                ledger.record_given(now_s(), owner, earned);
+            }
+        });
     }
 
     pub(super) fn on_own_ended(&mut self, lease: LeaseId, name: ThunkName, end: LocalResult) {
@@ -322,7 +349,8 @@ impl LeasingLoop {
         let (now, reduction) = (self.now(), &signed.reduction);
         let volunteer = reduction.unconfirmed_by().and_then(|mut ids| ids.next());
         let at = sign::peer_of(volunteer.unwrap_or(&reduction.executor));
-        let runs = &mut self.requester.runs;
+        // An audit may have replaced the worker's result.
+        let at = at.filter(|peer| *peer != self.executor.own);
         let recording = self.requester.recording.entry(reduction.thunk).or_default();
         recording.writes += 1;
         let kept_for = recording.kept_for.take();
@@ -331,18 +359,11 @@ impl LeasingLoop {
             let outputs = Arc::new(reduction.outputs.clone());
             recording.remembered = Some(Remembered { outputs, by: at, kept_for });
         } else {
-            let times = self.requester.receipt_times.get(&lease);
-            if let (Some(worker), Some(it)) = (at, times) {
-                let earned =
-                    credit::earned(reduction.usage.cpu_time, it.received - it.granted, it.cores);
-                self.credit.change(|ledger| {
-                    ledger.record_used(now_s(), worker, earned);
-                    // The leader of a job passes the work on to the job's owner.
-                    if let Some(owner) = runs.guest_of(reduction.thunk) {
-                        ledger.record_given(now_s(), owner, earned);
-                    }
-                });
+            let times = self.requester.receipt_times.get(&lease).copied();
+            if let Some((worker, times)) = at.zip(times) {
+                self.record_used(worker, reduction.thunk, times.earned);
             }
+            let (runs, times) = (&mut self.requester.runs, at.and(times));
             let trip = times.map(|it| LeaseTimes::new([it.granted, it.received, now], it.timeline));
             self.durations.own_runs.record(reduction.usage.wall_time);
             trip.iter().for_each(|it| self.durations.transfers.record(it.transfer_time()));

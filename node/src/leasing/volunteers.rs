@@ -3,30 +3,38 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use mesh_protocol::codec::Message as _;
 use mesh_protocol::disclosure::Audience;
+use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::audit::{AuditRecords, AuditResult, Audits, Standings, Volunteers, Work};
+use mesh_protocol::sched::audit::{
+    AuditRecords, AuditResult, Audits, Standings, Summary, Volunteers,
+};
 use mesh_protocol::sched::lease::{Dispute, Input, Leases, Verification};
 use mesh_protocol::sched::offer::{self, Offerer};
 use mesh_protocol::time::Time;
 use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
-use super::checks::hold_trial;
+use super::checks::{Summarizer, hold_trial};
 use super::client::{ClientId, LeaseUpdate};
 use super::event_loop::LeasingLoop;
-use super::withdrawals::{BuildStart, Ledger, Withdrawal};
+use super::withdrawals::{BuildStart, Ledger, Notices};
 use super::worker::TaskResult;
 use crate::net::Topic;
 use crate::net::membership::{StandingFile, now_s};
 use crate::net::swarm::SwarmHandle;
 
+/// Maximum length of a command in a warning, in characters.
+const COMMAND_CHARS: usize = 80;
+
 /// Components that a node needs to work with volunteers, and to remember its audits.
 pub(crate) struct Oversight {
     pub(crate) swarm: SwarmHandle,
     pub(crate) file: StandingFile,
+    pub(crate) summarize: Option<Summarizer>,
 }
 
 /// Content of the file.
@@ -43,10 +51,13 @@ pub(crate) enum VolunteerEvent {
     Audience(ClientId, Audience),
     /// There are new verdicts or revocations.
     Exclusions,
-    Withdrawals(oneshot::Sender<Vec<Withdrawal>>),
-    Decided(PeerId, Work, Option<AuditResult>),
-    /// The memo was searched for withdrawn results; true if none can follow.
-    Swept(bool),
+    Notices(oneshot::Sender<Notices>),
+    Decided(Arc<Dispute>, Option<AuditResult>),
+    /// The memo was searched for withdrawn results. No more can follow if `is_final`.
+    Swept {
+        has_succeeded: bool,
+        is_final: bool,
+    },
     Saved,
     Done,
 }
@@ -99,16 +110,43 @@ impl VolunteerState {
         }
     }
 
+    /// Returns the reader of watched commands. Without one, an audit replaces their results, and judges nobody.
+    pub(super) fn summarizer(&self) -> Summarizer {
+        self.oversight.as_ref().and_then(|it| it.summarize).unwrap_or(|_, _, _| Summary::Chance)
+    }
+
     /// Forgets a driver. It may have derived more from withdrawn results since the last sweep.
     pub(super) fn leave(&mut self, client: ClientId) {
-        self.is_sweep_due |= self.audiences.remove(&client).is_some() && self.ledger.is_memo_stale;
+        let Some((audience, build)) = self.audiences.remove(&client) else { return };
+        self.has_unsaved |= audience.accepts_unconfirmed() && self.ledger.record_reuse(&build);
+        self.is_sweep_due |= self.ledger.is_memo_stale;
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
         self.offerer.next_deadline()
     }
 
+    /// Warns of a result that differs, and may be honest. Only the user can know.
+    fn warn_of(&mut self, Dispute { ballot, thunk, .. }: &Dispute) {
+        let id = ballot.peer.to_string();
+        let name = self.oversight.as_ref().and_then(|it| it.swarm.name_of(ballot.peer));
+        let command: String =
+            thunk.spec().function.arguments.join(" ").chars().take(COMMAND_CHARS).collect();
+        let warning = format!(
+            "the volunteer {} computed another result than a trusted member for {command:?}, and no longer gets that \
+             command; if the result cannot depend on the machine, it has lied, and `mesh revoke {}` excludes it",
+            name.as_ref().unwrap_or(&id),
+            &id[..2 * limits::ID_DIGITS_MIN],
+        );
+        tracing::warn!("{warning}");
+        self.ledger.record_difference(warning, now_s());
+        self.has_unsaved = true;
+    }
+
     fn withdraw(&mut self, volunteer: PeerId) {
+        for (_, build) in self.audiences.values().filter(|(it, _)| it.accepts_unconfirmed()) {
+            self.has_unsaved |= self.ledger.record_reuse(build);
+        }
         if let Some(withdrawal) = self.ledger.withdraw(volunteer, now_s()) {
             tracing::warn!("{withdrawal}");
             (self.has_unsaved, self.is_sweep_due) = (true, true);
@@ -146,17 +184,21 @@ impl LeasingLoop {
             }
             VolunteerEvent::Exclusions => self.on_exclusions(),
             // The caller may have stopped waiting.
-            VolunteerEvent::Withdrawals(reply) => {
-                drop(reply.send(state.ledger.withdrawals(now_s())))
-            }
-            VolunteerEvent::Decided(peer, work, result) => {
+            VolunteerEvent::Notices(reply) => drop(reply.send(state.ledger.notices(now_s()))),
+            VolunteerEvent::Decided(dispute, result) => {
+                let peer = dispute.ballot.peer;
                 tracing::info!(%peer, ?result, "the trial of a volunteer has ended");
-                self.lease(Input::Decided(peer, work, result));
+                if result == Some(AuditResult::FalseResult) && !dispute.work.is_portable() {
+                    state.warn_of(&dispute);
+                }
+                self.lease(Input::Decided(peer, dispute.work, result));
             }
-            VolunteerEvent::Swept(is_final) => {
+            VolunteerEvent::Swept { has_succeeded, is_final } => {
                 state.is_sweeping = false;
-                if is_final && !state.is_sweep_due {
-                    (state.ledger.is_memo_stale, state.has_unsaved) = (false, true);
+                if has_succeeded && !state.is_sweep_due {
+                    state.ledger.record_removal(SystemTime::now());
+                    state.ledger.is_memo_stale &= !is_final;
+                    state.has_unsaved = true;
                 }
             }
             VolunteerEvent::Saved => state.is_saving = false,
@@ -180,6 +222,9 @@ impl LeasingLoop {
             Verification::Doubted(name) => {
                 self.requester.runs.send_update(name, &LeaseUpdate::Checked(name))
             }
+            Verification::Confirmed(peer, earned) => {
+                self.credit.change(|ledger| ledger.record_used(now_s(), peer, earned));
+            }
             Verification::Unconfirmed(run, authors) => {
                 let VolunteerState { oversight, audiences, ledger, has_unsaved, .. } =
                     &mut self.volunteers;
@@ -200,13 +245,14 @@ impl LeasingLoop {
     }
 
     fn dispute(&mut self, dispute: Dispute) {
-        let (peer, work) = (dispute.ballot.peer, Work::of(&dispute.thunk));
+        let (age, dispute) = (self.now() - dispute.ballot.leased, Arc::new(dispute));
+        let (executor, permits) = (self.executor.clone(), Arc::clone(&self.audit_permits));
         let decided =
-            move |result| TaskResult::Volunteers(VolunteerEvent::Decided(peer, work, result));
-        let age = self.now() - dispute.ballot.leased;
-        let trial =
-            hold_trial(self.executor.clone(), Arc::clone(&self.audit_permits), dispute, age);
-        self.tasks.spawn(decided(None), async move { decided(trial.await) });
+            |dispute, result| TaskResult::Volunteers(VolunteerEvent::Decided(dispute, result));
+        self.tasks.spawn(decided(Arc::clone(&dispute), None), async move {
+            let result = hold_trial(executor, permits, &dispute, age).await;
+            decided(dispute, result)
+        });
     }
 
     fn convict(&mut self, peer: PeerId) {
@@ -253,12 +299,14 @@ impl LeasingLoop {
         let valid: BTreeSet<String> =
             state.ledger.volunteers().map(|peer| peer.to_string()).collect();
         let (store, is_final) = (self.executor.store.clone(), state.audiences.is_empty());
-        let swept = |is_final| TaskResult::Volunteers(VolunteerEvent::Swept(is_final));
+        let swept = move |has_succeeded| {
+            TaskResult::Volunteers(VolunteerEvent::Swept { has_succeeded, is_final })
+        };
         self.tasks.spawn_blocking(swept(false), move || {
             let withdrawn = store.withdraw_unconfirmed(|volunteer| valid.contains(volunteer));
             let withdrawn =
                 withdrawn.inspect_err(|error| tracing::error!(%error, "cannot withdraw results"));
-            swept(withdrawn.is_ok() && is_final)
+            swept(withdrawn.is_ok())
         });
     }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
+use std::time::SystemTime;
 
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
@@ -29,6 +30,18 @@ pub struct Withdrawal {
     pub at_s: u64,
     /// First build of each project that has received such results. Later ones may have reused them.
     pub builds: BTreeSet<BuildStart>,
+    /// Other projects whose builds may have found them in the memo.
+    pub others: BTreeSet<PathBuf>,
+    /// Time since which the memo no longer has them.
+    pub removed: Option<SystemTime>,
+}
+
+/// Recent events that the user should know of.
+#[derive(Default)]
+pub(crate) struct Notices {
+    pub(crate) withdrawals: Vec<Withdrawal>,
+    /// Warnings about volunteers that differ from trusted members without a verdict.
+    pub(crate) differences: Vec<String>,
 }
 
 /// Formats a warning.
@@ -39,16 +52,40 @@ impl fmt::Display for Withdrawal {
             let age = rough(now_s().saturating_sub(*at_s));
             write!(f, "; builds in {} have used them, first {age} ago", project.display())?;
         }
+        for project in &self.others {
+            write!(f, "; builds in {} may have reused them", project.display())?;
+        }
         f.write_str("; remove their outputs and build again")
     }
+}
+
+/// The users of one volunteer's unconfirmed results: see [`Withdrawal`].
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Users {
+    volunteer: String,
+    builds: BTreeSet<BuildStart>,
+    others: BTreeSet<PathBuf>,
+}
+
+impl Users {
+    fn has_received(&self, build: &BuildStart) -> bool {
+        self.builds.iter().any(|it| it.project == build.project)
+    }
+}
+
+/// Appends to a list of bounded length, and drops the oldest entry if necessary.
+fn push_within<T>(list: &mut Vec<T>, entry: T) {
+    list.drain(..(list.len() + 1).saturating_sub(limits::WITHDRAWALS_KEPT));
+    list.push(entry);
 }
 
 /// The volunteers whose unconfirmed results count.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(super) struct Ledger {
-    /// Their names, and the builds that have received the results.
-    users: BTreeMap<PeerId, (String, BTreeSet<BuildStart>)>,
+    users: BTreeMap<PeerId, Users>,
     withdrawals: Vec<Withdrawal>,
+    /// Warnings, with their times in seconds since 1970.
+    differences: Vec<(u64, String)>,
     /// True if the memo may have unconfirmed results of other volunteers, or results that depend on those.
     pub(super) is_memo_stale: bool,
 }
@@ -70,27 +107,55 @@ impl Ledger {
             self.users.clear();
             self.is_memo_stale = true;
         }
-        let (_, builds) = self.users.entry(volunteer).or_insert_with(|| (name(), BTreeSet::new()));
-        let is_new = builds.len() < limits::BUILDS_NAMED
-            && builds.iter().all(|it| it.project != build.project);
-        is_new && builds.insert(build.clone())
+        let users = self
+            .users
+            .entry(volunteer)
+            .or_insert_with(|| Users { volunteer: name(), ..Users::default() });
+        let is_new = users.builds.len() < limits::BUILDS_NAMED && !users.has_received(build);
+        if is_new {
+            users.others.remove(&build.project);
+            users.builds.insert(build.clone());
+        }
+        is_new
+    }
+
+    /// Records that a build may have found any unconfirmed result in the memo. Returns true if that is new.
+    pub(super) fn record_reuse(&mut self, build: &BuildStart) -> bool {
+        let mut is_new = false;
+        for users in self.users.values_mut() {
+            is_new |= users.others.len() < limits::BUILDS_NAMED
+                && !users.has_received(build)
+                && users.others.insert(build.project.clone());
+        }
+        is_new
     }
 
     /// Withdraws the results of a volunteer. Returns `None` if no build has received any.
-    pub(super) fn withdraw(&mut self, volunteer: PeerId, now_s: u64) -> Option<&Withdrawal> {
-        let (volunteer, builds) = self.users.remove(&volunteer)?;
+    pub(super) fn withdraw(&mut self, volunteer: PeerId, at_s: u64) -> Option<&Withdrawal> {
+        let Users { volunteer, builds, others } = self.users.remove(&volunteer)?;
         self.is_memo_stale = true;
-        self.withdrawals = self.withdrawals(now_s);
-        self.withdrawals
-            .drain(..(self.withdrawals.len() + 1).saturating_sub(limits::WITHDRAWALS_KEPT));
-        self.withdrawals.push(Withdrawal { volunteer, at_s: now_s, builds });
+        push_within(
+            &mut self.withdrawals,
+            Withdrawal { volunteer, at_s, builds, others, removed: None },
+        );
         self.withdrawals.last()
     }
 
-    /// Returns the recent withdrawals.
-    pub(super) fn withdrawals(&self, now_s: u64) -> Vec<Withdrawal> {
-        let is_recent =
-            |it: &&Withdrawal| now_s.saturating_sub(it.at_s) < limits::WITHDRAWAL_WARNING.s();
-        self.withdrawals.iter().filter(is_recent).cloned().collect()
+    /// Records that the memo has none of the results that were withdrawn so far.
+    pub(super) fn record_removal(&mut self, now: SystemTime) {
+        self.withdrawals.iter_mut().for_each(|it| it.removed = it.removed.or(Some(now)));
+    }
+
+    pub(super) fn record_difference(&mut self, warning: String, now_s: u64) {
+        push_within(&mut self.differences, (now_s, warning));
+    }
+
+    pub(super) fn notices(&self, now_s: u64) -> Notices {
+        let is_recent = |at_s| now_s.saturating_sub(at_s) < limits::WITHDRAWAL_WARNING.s();
+        let differences = self.differences.iter().filter(|(at_s, _)| is_recent(*at_s));
+        Notices {
+            withdrawals: self.withdrawals.iter().filter(|it| is_recent(it.at_s)).cloned().collect(),
+            differences: differences.map(|(_, warning)| warning.clone()).collect(),
+        }
     }
 }

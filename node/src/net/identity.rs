@@ -182,9 +182,11 @@ pub fn random<const N: usize>() -> io::Result<[u8; N]> {
 }
 
 /// Treatment of an existing file.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Replace {
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Replace {
+    /// The new file takes its place.
     Always,
+    /// It stays, and the write fails.
     Never,
 }
 
@@ -192,7 +194,7 @@ pub(crate) enum Replace {
 const UNFINISHED: &str = ".new-";
 
 /// Writes a file that only its owner can read. The file is complete and on the disk, or not there.
-pub(crate) fn write_private(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()> {
+pub fn write_private(path: &Path, bytes: &[u8], replace: Replace) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("."));
     files::create_private_directory(directory)?;
     let unique: [u8; 8] = random()?;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use mesh_protocol::sched::sharing::{Activity, MachineLoad};
 use mesh_protocol::time::Span;
+use mesh_sandbox::proc_stat::{CoreTicks, ProcessStat};
 
 use super::desktop::Desktop;
 
@@ -21,7 +22,7 @@ const STALLED_PERMILLE: u64 = 200;
 const AVAILABLE_PERMILLE: u64 = 50;
 
 /// Processor time of processes with normal priority, in clock ticks. Guests run at lower priority
-/// (`nice`), and so do not count.
+/// (`nice`), and so do not count. Time in the kernel is left out, because it is counted together with that of thunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Ticks(u64);
 
@@ -66,8 +67,8 @@ impl Monitor {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         let now = Sample {
             at: Instant::now(),
-            all: ticks(&read("/proc/stat"))?,
-            own: own_ticks(&read("/proc/self/stat")).unwrap_or(Ticks(0)),
+            all: Ticks(CoreTicks::read().iter().find(|it| it.core.is_none())?.user),
+            own: Ticks(ProcessStat::read("/proc/self/stat").map_or(0, |it| it.user_ticks)),
             stalled: stalled(&read("/proc/pressure/memory")).unwrap_or_default(),
         };
         while self.samples.get(1).is_some_and(|second| now.at - second.at >= WINDOW) {
@@ -111,11 +112,6 @@ impl Terminals {
     }
 }
 
-/// Parses `utime` in proc_pid_stat(5).
-fn own_ticks(stat: &str) -> Option<Ticks> {
-    Some(Ticks(stat.rsplit_once(") ")?.1.split(' ').nth(11)?.parse().ok()?))
-}
-
 /// Parses the total time in which some process waited for memory (Documentation/accounting/psi.rst).
 fn stalled(pressure: &str) -> Option<Span> {
     Some(Span::from_us(pressure.lines().next()?.rsplit_once("total=")?.1.parse().ok()?))
@@ -134,13 +130,6 @@ impl Default for Monitor {
     fn default() -> Self {
         Self::new()
     }
-}
-
-/// Parses `user` in the line `cpu` (proc_stat(5)): time of processes with normal priority in user
-/// mode. Their time in the kernel is left out, because it is counted together with that of thunks.
-fn ticks(stat: &str) -> Option<Ticks> {
-    let line = stat.lines().find_map(|line| line.strip_prefix("cpu "))?;
-    Some(Ticks(line.split_ascii_whitespace().next()?.parse().ok()?))
 }
 
 /// Returns true if a battery is discharging (Documentation/ABI/testing/sysfs-class-power).
@@ -164,22 +153,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn normal_user_time_counts_and_nice_time_does_not() {
-        let stat = "cpu  100 999 50 4000 1 0 0 0 0 0\ncpu0 60 999 50 4000 1 0 0 0 0 0\n";
-        assert_eq!(ticks(stat), Some(Ticks(100)));
-        assert_eq!(ticks("cpu0 60\n"), None);
-        assert_eq!(ticks("cpu  x\n"), None);
-    }
-
-    #[test]
-    fn memory_and_the_time_of_the_node_are_read() {
+    fn stalls_and_available_memory_are_read() {
         let pressure = "some avg10=0.00 avg60=0.00 total=1500\nfull avg10=0.00 total=9\n";
         assert_eq!(stalled(pressure), Some(Span::from_us(1500)));
         assert_eq!(
             available("MemTotal:  8000 kB\nMemFree: 1 kB\nMemAvailable: 320 kB\n"),
             Some(40)
         );
-        assert_eq!(own_ticks("7 (a) b) S 1 7 7 0 -1 0 10 0 0 0 42 5 0"), Some(Ticks(42)));
         assert_eq!((stalled(""), available("")), (None, None));
     }
 

@@ -5,9 +5,10 @@ use std::ops::ControlFlow;
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::credit;
 use mesh_protocol::sched::failover::{Effect, Input, Replica, Role, Vote};
 use mesh_protocol::sched::force::ForcePolicy;
-use mesh_protocol::time::Time;
+use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::submission::{KeeperMessage, KeeperNote, ThunkCounts};
 use tokio::sync::{mpsc, watch};
@@ -16,7 +17,10 @@ use tokio::time::Instant;
 
 use super::forcing::{Tally, force};
 use super::links::QUEUE_MAX;
-use super::{JobHandle, SavedSubmission, SubmissionError, SubmissionInfo, Submissions};
+use super::objects::{Effort, roots};
+use super::{
+    JobHandle, SavedSubmission, SubmissionError, SubmissionInfo, Submissions, read_submission,
+};
 use crate::driver::{Driver, Watcher};
 use crate::in_place::in_place;
 use crate::net::membership::now_s;
@@ -255,10 +259,35 @@ impl<'a> JobLoop<'a> {
     }
 
     fn save(&mut self, vote: Vote) -> Result<(), SubmissionError> {
-        self.saved.vote = vote;
+        let was_open = std::mem::replace(&mut self.saved.vote, vote).committed.is_none();
         in_place(|| self.saved.write(&self.submissions.parts))?;
+        if let Some(result) =
+            vote.committed.filter(|_| was_open && self.saved.group.owner == self.own)
+            && let Err(error) = in_place(|| self.record_credit(result))
+        {
+            tracing::debug!(job = %self.saved.id, %error, "a job earns no credit");
+        }
         self.shown.send_modify(|info| (info.saved.vote, info.problem) = (vote, None));
         self.driver.take_if(|_| vote.result().is_some());
+        Ok(())
+    }
+
+    /// Counts the work for an own job that another member has led. This node has seen none of its receipts.
+    fn record_credit(&self, result: ValueName) -> Result<(), SubmissionError> {
+        let (store, saved) = (&self.submissions.parts.store, &self.saved);
+        let Effort { leader, thunks, cpu_time } = Effort::read(store, result)?;
+        if thunks == 0 || leader == self.own || !saved.group.keepers.contains(&leader) {
+            return Ok(());
+        }
+        let Some(first) = roots(&read_submission(store, saved.id)?).pop_first() else {
+            return Ok(());
+        };
+        let thunks = thunks.min(limits::SUBMISSION_THUNKS as u32);
+        let passed = Span::from_s(now_s() + 1) - Span::from_us(saved.submitted_us);
+        let cores = store.read_thunk(first)?.spec().limits.cpus;
+        let earned = credit::earned(cpu_time, passed.saturating_mul(thunks.into()), cores);
+        let credit = self.submissions.parts.leasing.credit();
+        credit.change(|ledger| ledger.record_job(now_s(), leader, thunks, earned));
         Ok(())
     }
 
@@ -281,7 +310,7 @@ impl<'a> JobLoop<'a> {
         }));
         let store = self.submissions.parts.store.clone();
         let (tally, name) = (self.tally.clone(), self.submissions.parts.swarm.own_name());
-        let forced = force(store, driver.clone(), tally, id, name, self.may_resign);
+        let forced = force(store, driver.clone(), tally, id, (self.own, name), self.may_resign);
         // This node may have missed results of an earlier leader, which another keeper has copied.
         let follower = self.replica.follower().filter(|_| self.saved.vote.term > 0);
         let asking = driver.clone();

@@ -5,14 +5,16 @@ use std::sync::Arc;
 
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::{ForceError, ThunkEvent};
+use mesh_protocol::time::Span;
 use mesh_protocol::wire::submission::{Destination, SubmissionId, ThunkCounts};
 use mesh_sandbox::Exit;
 use mesh_store::Store;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
-use super::objects::roots;
+use super::objects::{Effort, roots};
 use super::{SubmissionError, SubmissionFailure, SubmissionResult, read_submission};
 use crate::driver::{Driver, Progress, RunFailures};
 use crate::in_place::in_place;
@@ -28,6 +30,9 @@ pub(super) struct Tally {
 struct TallyState {
     left: BTreeSet<ThunkName>,
     finished: BTreeSet<ThunkName>,
+    /// Number of successful runs, and their processor time.
+    runs: u32,
+    cpu_time: Span,
 }
 
 impl Tally {
@@ -46,9 +51,18 @@ impl Tally {
                 state.finished.insert(name);
                 return Some(name);
             }
+            Progress::Ended(_, Ok(run)) if run.exit == Exit::Code(0) && run.missing.is_empty() => {
+                state.runs = state.runs.saturating_add(1);
+                state.cpu_time += run.usage.cpu_time;
+            }
             _ => {}
         }
         None
+    }
+
+    fn effort(&self, leader: PeerId) -> Effort {
+        let state = self.state.lock();
+        Effort { leader, thunks: state.runs, cpu_time: state.cpu_time }
     }
 
     pub(super) fn counts(&self) -> ThunkCounts {
@@ -72,13 +86,13 @@ fn is_of_machine(error: &ForceError) -> bool {
 }
 
 /// Forces all targets, and returns the name of the [`SubmissionResult`]. With `may_resign`, a failure that another
-/// keeper might not have is an error, instead of a part of the result. `leader` is the name of this member.
+/// keeper might not have is an error, instead of a part of the result. `leader` is the name of this member, `own`.
 pub(super) async fn force(
     store: Store,
     driver: Driver,
     tally: Tally,
     id: SubmissionId,
-    leader: String,
+    (own, leader): (PeerId, String),
     may_resign: bool,
 ) -> Result<ValueName, SubmissionError> {
     let submission = in_place(|| read_submission(&store, id))?;
@@ -132,6 +146,6 @@ pub(super) async fn force(
             );
         }
         result.streams.reverse();
-        result.put(&store)
+        result.put(&store, tally.effort(own))
     })
 }

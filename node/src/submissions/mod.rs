@@ -114,6 +114,8 @@ pub(crate) struct SubmissionsParts {
     pub(crate) isolation: Isolation,
     /// Weakest isolation of the members to which this node sends thunks.
     pub(crate) min_isolation: Isolation,
+    /// True if the node verifies every result of other members.
+    pub(crate) checks_all: bool,
 }
 
 /// Handle for the jobs that a node owns or keeps; clones share them.
@@ -282,6 +284,16 @@ impl Submissions {
         // Spreads jobs over the members.
         members.sort_by_cached_key(|it| ValueName::of(&[it.peer.0, id.0.digest().sha256].concat()));
         let (mut keepers, mut refusals, mut asked) = (Vec::new(), Vec::new(), JoinSet::new());
+        // This node cannot verify the work that another one leads.
+        if let Some(proven) = self.parts.leasing.trusted().await {
+            let reason = match self.parts.checks_all {
+                true => "--check 100 lets only this node lead its jobs",
+                false => "it has not yet passed the checks of this node",
+            };
+            let unproven =
+                members.extract_if(.., |it| self.parts.checks_all || !proven.contains(&it.peer));
+            refusals.extend(unproven.map(|it| format!("{}: {reason}", it.name)));
+        }
         let lacks_variables = |peer| {
             self.parts.leasing.queries.held(id).is_some()
                 && self.candidates.lock().get(&(id, peer)) != Some(&true)

@@ -4,6 +4,8 @@
 //! |---|---|---|
 //! | job | its [`Submission`] | the thunks of its targets |
 //! | result | its [`SubmissionResult`] | the outputs and streams |
+//!
+//! A result also has the entry `effort`, unless its leader runs release 0.1.0.
 
 use std::collections::BTreeSet;
 
@@ -12,6 +14,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::OutputObject;
+use mesh_protocol::time::Span;
 use mesh_protocol::tree::{Tree, TreeEntry};
 use mesh_protocol::wire::submission::{Submission, SubmissionId};
 use mesh_sandbox::Exit;
@@ -24,6 +27,7 @@ use crate::leasing::values;
 use crate::transfer::Sources;
 
 const ABOUT: &str = "about";
+const EFFORT: &str = "effort";
 
 /// Number of thunks whose inputs are fetched together.
 const THUNKS_AT_ONCE: usize = 256;
@@ -50,6 +54,25 @@ pub struct SubmissionFailure {
     pub exit: Option<Exit>,
 }
 
+/// Work that the last leader of a job has had done, on any members.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(super) struct Effort {
+    pub(super) leader: PeerId,
+    pub(super) thunks: u32,
+    pub(super) cpu_time: Span,
+}
+
+impl Message for Effort {
+    const FORMAT: Format = Format { magic: *b"\x89MJOBEF\x01", bytes_max: 128 };
+}
+
+impl Effort {
+    /// Reads the effort for a result.
+    pub(super) fn read(store: &Store, result: ValueName) -> Result<Self, SubmissionError> {
+        read(store, result, EFFORT)
+    }
+}
+
 impl Message for SubmissionResult {
     const FORMAT: Format =
         Format { magic: *b"\x89MJOBRS\x02", bytes_max: limits::SUBMISSION_BYTES };
@@ -58,16 +81,17 @@ impl Message for SubmissionResult {
 impl SubmissionResult {
     /// Reads a result from the store.
     pub fn read(store: &Store, name: ValueName) -> Result<Self, SubmissionError> {
-        read(store, name)
+        read(store, name, ABOUT)
     }
 
-    pub(super) fn put(&self, store: &Store) -> Result<ValueName, SubmissionError> {
+    pub(super) fn put(&self, store: &Store, effort: Effort) -> Result<ValueName, SubmissionError> {
         let outputs = self.outputs.iter().flatten().map(|output| match output {
             OutputObject::Tree(name) => TreeEntry::Directory(*name),
             other => file(other.object()),
         });
         let streams = BTreeSet::from_iter(self.streams.iter().flat_map(|(_, both)| *both));
-        put(store, self, outputs.chain(streams.into_iter().map(file)))
+        let named = [describe(store, ABOUT, self)?, describe(store, EFFORT, &effort)?];
+        put(store, named, outputs.chain(streams.into_iter().map(file)))
     }
 }
 
@@ -77,12 +101,12 @@ pub fn put_submission(
     submission: &Submission,
 ) -> Result<SubmissionId, SubmissionError> {
     let thunks = roots(submission).into_iter().map(|thunk| file(ValueName(thunk.digest())));
-    put(store, submission, thunks).map(SubmissionId)
+    put(store, [describe(store, ABOUT, submission)?], thunks).map(SubmissionId)
 }
 
 /// Reads a job from the store.
 pub fn read_submission(store: &Store, id: SubmissionId) -> Result<Submission, SubmissionError> {
-    read(store, id.0)
+    read(store, id.0, ABOUT)
 }
 
 /// Returns the thunks of a job's targets.
@@ -124,19 +148,26 @@ fn file(name: ValueName) -> TreeEntry {
     TreeEntry::File { name, executable: false }
 }
 
+fn describe(
+    store: &Store,
+    name: &str,
+    content: &impl Message,
+) -> Result<(String, TreeEntry), SubmissionError> {
+    Ok((name.to_owned(), file(ValueName(store.put_bytes(&content.encode()?)?))))
+}
+
 fn put(
     store: &Store,
-    about: &impl Message,
+    named: impl IntoIterator<Item = (String, TreeEntry)>,
     entries: impl Iterator<Item = TreeEntry>,
 ) -> Result<ValueName, SubmissionError> {
-    let about = (ABOUT.to_owned(), file(ValueName(store.put_bytes(&about.encode()?)?)));
     let entries = entries.enumerate().map(|(number, entry)| (number.to_string(), entry));
-    let tree = Tree::new(entries.chain([about]).collect());
+    let tree = Tree::new(entries.chain(named).collect());
     Ok(store.put_tree_value(&tree.map_err(|error| CodecError::Malformed(error.to_string()))?)?)
 }
 
-fn read<M: Message>(store: &Store, tree: ValueName) -> Result<M, SubmissionError> {
-    match store.read_tree(tree)?.get(ABOUT) {
+fn read<M: Message>(store: &Store, tree: ValueName, entry: &str) -> Result<M, SubmissionError> {
+    match store.read_tree(tree)?.get(entry) {
         Some(TreeEntry::File { name, .. }) => {
             Ok(M::decode(&store.read(name.digest(), M::FORMAT.bytes_max)?)?)
         }

@@ -43,6 +43,11 @@ impl Audience {
         self.has_volunteers && !self.confirms_all
     }
 
+    /// Returns true if the thunks for volunteers are steps of a build, which the models of tools have made.
+    pub fn is_of_build(&self) -> bool {
+        self.directories.is_some()
+    }
+
     /// Returns true if a member may get work.
     pub fn admits(&self, peer: PeerId, name: &str, is_volunteer: bool) -> bool {
         let is_in = |list: &Vec<String>| list.iter().any(|it| names_member(it, peer, name));

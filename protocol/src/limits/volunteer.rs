@@ -18,6 +18,18 @@ pub const CONFIRMED_PER_VARYING: u32 = 10;
 /// Maximum number of remembered commands whose results vary. Each takes eight bytes.
 pub const VARYING_KEPT: usize = 65_536;
 
+/// Number of commands of one kind in which a volunteer may differ from trusted members before it gets none of them.
+pub const DIFFERENCES_PER_KIND: usize = 3;
+
+/// Maximum number of commands that are remembered for one volunteer. If it differs in all of them, it gets no more work.
+pub const COMMANDS_PER_VOLUNTEER: usize = 64;
+
+/// Maximum number of times that the probation of a ticket doubles.
+pub const PROBATION_DOUBLINGS: u32 = 8;
+
+/// Maximum number of cores with which one volunteer counts in the width of a build, whatever it claims.
+pub const VOLUNTEER_CORES: u32 = 64;
+
 /// Number of equal runs after which a trial ends with one more. A program that tosses a coin passes them once in
 /// 131,072 trials.
 pub const TRIAL_RUNS: u32 = 16;
@@ -38,7 +50,7 @@ pub const BUILDS_NAMED: usize = 32;
 /// Maximum number of withdrawals that a node warns of.
 pub const WITHDRAWALS_KEPT: usize = 64;
 
-/// Time for which a node warns of withdrawn results.
+/// Time for which a node warns of withdrawn results, of differences and of verdicts.
 pub const WITHDRAWAL_WARNING: Span = Span::from_s(7 * 24 * 60 * 60);
 
 /// Minimum number of digits of an id that names a member, because a revocation by mistake is permanent.

@@ -3,7 +3,7 @@
 use super::{Denied, Registry, SigningKey};
 use crate::limits;
 use crate::peer::PeerId;
-use crate::wire::admission::{PeerRegistry as _, Revocation};
+use crate::wire::admission::{PeerRegistry as _, Revocation, Roles};
 
 impl<K: SigningKey> Registry<K> {
     /// Revokes a member.
@@ -54,9 +54,9 @@ impl<K: SigningKey> Registry<K> {
             self.revocation_counts.entry(signer).and_modify(|count| *count -= 1);
         }
         self.remove_excluded();
-        // Otherwise its owner could return by the same ticket with another key.
+        // Otherwise its owner could return by the same ticket with another key. Anybody may have that of a volunteer.
         for issued in self.state.issued.values_mut() {
-            if issued.redeemed.contains_key(&peer) {
+            if issued.roles != Roles::VOLUNTEER && issued.redeemed.contains_key(&peer) {
                 issued.uses_left = 0;
             }
         }

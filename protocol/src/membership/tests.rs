@@ -326,3 +326,21 @@ fn a_verdict_of_a_trusted_member_excludes_only_a_volunteer() {
             .all(|it| it.certificate.peer() != other.own)
     );
 }
+
+#[test]
+fn a_public_ticket_outlasts_verdicts_and_revocations_and_its_issuer_learns_of_liars() {
+    let (mut founder, secret) = (founder(), Secret([9; 32]));
+    let terms = (Roles::VOLUNTEER, 5, Span::from_s(30 * DAY_S));
+    founder.invite(secret, terms, Vec::new(), day(0)).unwrap();
+    let join = |founder: &mut Node, key| {
+        founder.redeem(secret.id(), PeerId([key; 32]), ("v", None), day(1))
+    };
+    let [liar, revoked] = [1, 2].map(|key| join(&mut founder, key).unwrap());
+    founder.convict(liar.peer(), day(1)).unwrap();
+    founder.revoke(revoked.peer(), day(1)).unwrap();
+    assert!(join(&mut founder, 1).is_err() && join(&mut founder, 3).is_ok());
+    assert_eq!(founder.abused_tickets(day(2)), [(secret.id(), vec![&*liar.member.grant.name])]);
+    assert_eq!(founder.abused_tickets(day(9)), []);
+    founder.withdraw(secret.id()).unwrap();
+    assert_eq!(founder.abused_tickets(day(2)), []);
+}

@@ -39,6 +39,12 @@ pub struct IssuedTicket {
     pub redeemed: BTreeMap<PeerId, Certificate>,
 }
 
+impl IssuedTicket {
+    pub(super) fn is_open(&self, now_s: u64) -> bool {
+        self.uses_left > 0 && self.expires_s > now_s
+    }
+}
+
 impl<K: SigningKey> Registry<K> {
     /// Creates a ticket with a new secret. Only admins can, and only the mesh's own key can make
     /// admins.
@@ -79,7 +85,7 @@ impl<K: SigningKey> Registry<K> {
     /// Returns the tickets of this node that can still admit machines.
     pub fn tickets(&self, now_s: u64) -> Vec<TicketInfo> {
         let issued = self.state.issued.iter();
-        let open = issued.filter(|(_, issued)| issued.uses_left > 0 && issued.expires_s > now_s);
+        let open = issued.filter(|(_, issued)| issued.is_open(now_s));
         let tickets = open.map(|(ticket, issued)| TicketInfo {
             ticket: *ticket,
             roles: issued.roles,

@@ -3,7 +3,7 @@
 use super::{Denied, Registry, SigningKey};
 use crate::limits;
 use crate::peer::PeerId;
-use crate::wire::admission::{Certificate, PeerRegistry as _, Roles, Verdict};
+use crate::wire::admission::{Certificate, PeerRegistry as _, Roles, TicketId, Verdict};
 
 impl<K: SigningKey> Registry<K> {
     /// Returns true if the peer, which may be this node, has the certificate of a volunteer.
@@ -43,6 +43,23 @@ impl<K: SigningKey> Registry<K> {
         self.verdicts.contains_key(&peer)
     }
 
+    /// Returns the open tickets of this node with volunteers that were convicted recently, and the names of those.
+    pub fn abused_tickets(&self, now_s: u64) -> Vec<(TicketId, Vec<&str>)> {
+        let is_recent =
+            |it: &&Verdict| now_s.saturating_sub(it.at_s) < limits::WITHDRAWAL_WARNING.s();
+        let open = self
+            .state
+            .issued
+            .iter()
+            .filter(|(_, it)| it.roles == Roles::VOLUNTEER && it.is_open(now_s));
+        let all = open.map(|(ticket, issued)| {
+            let liars =
+                self.verdicts().filter(is_recent).filter_map(|it| issued.redeemed.get(&it.peer));
+            (*ticket, Vec::from_iter(liars.map(|it| it.member.grant.name.as_str())))
+        });
+        all.filter(|(_, names)| !names.is_empty()).collect()
+    }
+
     /// Returns true if a verdict applies to the holder of this certificate.
     pub(super) fn has_verdict(&self, certificate: &Certificate) -> bool {
         certificate.member.grant.roles == Roles::VOLUNTEER && self.is_convicted(certificate.peer())
@@ -62,12 +79,6 @@ impl<K: SigningKey> Registry<K> {
         }
         self.verdicts.insert(*peer, verdict.clone());
         self.remove_excluded();
-        // Otherwise its owner could return by the same ticket with another key.
-        for issued in self.state.issued.values_mut() {
-            if issued.roles == Roles::VOLUNTEER && issued.redeemed.contains_key(peer) {
-                issued.uses_left = 0;
-            }
-        }
         (self.changes.state, self.changes.annex) = (true, true);
         true
     }

@@ -34,8 +34,8 @@ pub struct Tally {
 }
 
 impl Tally {
-    fn add(&mut self, now_s: u64, credit: Span) {
-        self.thunks = self.thunks.saturating_add(1);
+    fn add(&mut self, now_s: u64, thunks: u32, credit: Span) {
+        self.thunks = self.thunks.saturating_add(thunks.into());
         self.core_time += credit;
         self.recent = self.recent(now_s) + credit;
         // The clock may have been set back.
@@ -83,14 +83,19 @@ pub struct Ledger {
 impl Ledger {
     /// Records a thunk that this node has run for a member.
     pub fn record_given(&mut self, now_s: u64, member: PeerId, credit: Span) {
-        self.total.given.add(now_s, credit);
-        self.account(member).given.add(now_s, credit);
+        self.total.given.add(now_s, 1, credit);
+        self.account(member).given.add(now_s, 1, credit);
     }
 
     /// Records a thunk that a member has run for this node.
     pub fn record_used(&mut self, now_s: u64, member: PeerId, credit: Span) {
-        self.total.used.add(now_s, credit);
-        self.account(member).used.add(now_s, credit);
+        self.record_job(now_s, member, 1, credit);
+    }
+
+    /// Records the thunks of a job that a member has led for this node.
+    pub fn record_job(&mut self, now_s: u64, leader: PeerId, thunks: u32, credit: Span) {
+        self.total.used.add(now_s, thunks, credit);
+        self.account(leader).used.add(now_s, thunks, credit);
     }
 
     /// Records the arrival of a lease.

@@ -48,7 +48,8 @@ pub(crate) struct StoreInner {
     pub(crate) complete_trees: CompleteTrees,
     pub(crate) notices: Arc<Notices>,
     pub(crate) quota_bytes: u64,
-    accepts_unconfirmed: AtomicBool,
+    accepts_unconfirmed: parking_lot::Mutex<fn() -> bool>,
+    has_found_unconfirmed: AtomicBool,
     // The last field, because the session must outlive everything above.
     pub(crate) session: StoreSession,
 }
@@ -101,7 +102,8 @@ impl Store {
             complete_trees: CompleteTrees::default(),
             notices,
             quota_bytes: options.quota_bytes,
-            accepts_unconfirmed: AtomicBool::new(false),
+            accepts_unconfirmed: parking_lot::Mutex::new(|| false),
+            has_found_unconfirmed: AtomicBool::new(false),
             session,
         })))
     }
@@ -247,18 +249,35 @@ impl Store {
     /// Returns the reduction of a thunk, even if some of its values are not in the store.
     pub fn find_recorded(&self, thunk: ThunkName) -> Result<Option<Reduction>, StoreError> {
         let found = self.0.memo.reduction(thunk)?;
-        Ok(found.filter(|it| it.unconfirmed_by().is_none() || self.accepts_unconfirmed()))
+        if found.as_ref().is_some_and(|it| it.unconfirmed_by().is_some()) {
+            if !self.accepts_unconfirmed() {
+                return Ok(None);
+            }
+            self.0.has_found_unconfirmed.store(true, Ordering::Relaxed);
+        }
+        Ok(found)
     }
 
     /// Sets whether this handle and its clones find [unconfirmed](Reduction::UNCONFIRMED) reductions. At first they do not,
     /// so that a node never publishes one, and only projects that have opted in use them.
     pub fn accept_unconfirmed(&self, accepts: bool) {
-        self.0.accepts_unconfirmed.store(accepts, Ordering::Relaxed);
+        self.accept_unconfirmed_if(if accepts { || true } else { || false });
+    }
+
+    /// Like [`Store::accept_unconfirmed`], but asks a function only when the answer matters.
+    pub fn accept_unconfirmed_if(&self, accepts: fn() -> bool) {
+        *self.0.accepts_unconfirmed.lock() = accepts;
     }
 
     /// Returns the value of [`Store::accept_unconfirmed`].
     pub fn accepts_unconfirmed(&self) -> bool {
-        self.0.accepts_unconfirmed.load(Ordering::Relaxed)
+        let accepts = *self.0.accepts_unconfirmed.lock();
+        accepts()
+    }
+
+    /// Returns true if this handle or one of its clones has returned an unconfirmed reduction.
+    pub fn has_found_unconfirmed(&self) -> bool {
+        self.0.has_found_unconfirmed.load(Ordering::Relaxed)
     }
 
     /// Revokes all unconfirmed reductions, except those that name only volunteers whose ids are still valid.

@@ -1,6 +1,7 @@
 //! Hostile peers against running nodes. The nodes must not crash, must limit their memory, and must continue
 //! to serve the other members.
 
+mod checks;
 mod liar;
 mod peer;
 mod sabotage;

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::Command;
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
 
 use libp2p::futures::{AsyncReadExt as _, AsyncWriteExt as _};
 use mesh_node::net::membership::Membership;
@@ -15,8 +16,9 @@ use mesh_protocol::wire::claim::{Capabilities, FromRequester, FromWorker, Open, 
 use mesh_protocol::wire::offer::Offer;
 use mesh_protocol::wire::transfer::{Answer, Want, WantedRange};
 use mesh_tests::{
-    Finished, MeshHome, NodeProcess, Project, TestMesh, With, binary, finished, wait_until,
+    Finished, MeshHome, NodeProcess, Project, TestMesh, With, binary, finished, skip, wait_until,
 };
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
@@ -68,11 +70,25 @@ impl Place {
 
     /// Runs a line of shell here, as the owner of the first member.
     fn shell(&self, members: &TestMesh, line: &str) -> Finished {
+        finished(self.command(members, line).output().unwrap())
+    }
+
+    /// Starts such a line, and waits for the first line that it prints. Its input stays open.
+    fn start(&self, members: &TestMesh, line: &str) -> Child {
+        let mut command = self.command(members, line);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        let first = BufReader::new(child.stdout.as_mut().unwrap()).read_line(&mut String::new());
+        assert!(first.unwrap() > 0, "{line}: {:?}", child.wait_with_output());
+        child
+    }
+
+    fn command(&self, members: &TestMesh, line: &str) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", line]).current_dir(&self.0).env_clear();
         command.env("PATH", format!("{}:/usr/bin:/bin", binary().parent().unwrap().display()));
         command.env("MESH_HOME", members.home(0).home()).env("HOME", "/nonexistent");
-        finished(command.output().unwrap())
+        command
     }
 
     /// Compiles sources with this text on other members, and returns the report.
@@ -104,6 +120,11 @@ fn receivers(report: &serde_json::Value) -> Vec<&str> {
     names.map(|name| name.split('@').next().unwrap()).collect()
 }
 
+fn credit_of(members: &TestMesh) -> serde_json::Value {
+    let stats = members.home(0).ok(["stats", "--json"]);
+    serde_json::from_str::<serde_json::Value>(&stats).unwrap()["credit"].take()
+}
+
 fn verdicts(home: &MeshHome) -> usize {
     Membership::open(home.home()).unwrap().unwrap().verdicts().count()
 }
@@ -132,6 +153,9 @@ fn two_colluders_among_five_volunteers_change_nothing_and_are_excluded_everywher
     assert!(sent.len() == 5 && !sent.contains(&"n1"), "{sent:?}");
     wait_until("both verdicts", || (0..2).all(|number| verdicts(members.home(number)) == 2));
 
+    let newcomer = MeshHome::new();
+    NodeProcess::join(&newcomer, &[&tickets[0]]).wait_for_line("n0 connected");
+
     // The third member was off during the build.
     members.start(2);
     wait_until("the verdicts to spread", || verdicts(members.home(2)) == 2);
@@ -150,18 +174,15 @@ fn two_colluders_among_five_volunteers_change_nothing_and_are_excluded_everywher
         });
     }
     let listed = BTreeSet::from_iter(members.seen_by(0).into_iter().map(|it| it.name));
-    assert_eq!(listed.iter().filter(|name| name.contains('@')).count(), honest.len(), "{listed:?}");
-    let again = MeshHome::new().run([
-        "join",
-        &tickets[0],
-        "--no-mdns",
-        "--listen",
-        "/ip4/127.0.0.1/tcp/0",
-        "--max-lifetime",
-        "1s",
-        "--ephemeral",
-    ]);
-    assert_ne!(again.code, Some(0), "the ticket of a liar still admits machines");
+    assert_eq!(
+        listed.iter().filter(|name| name.contains('@')).count(),
+        honest.len() + 1,
+        "{listed:?}"
+    );
+    let warnings = members.home(0).run(["peers"]).stderr;
+    assert_eq!(warnings.matches("the ticket stays open for others").count(), 2, "{warnings}");
+    let credit = credit_of(&members);
+    assert!(!credit.to_string().contains("liar") && credit["used"]["thunks"] != 0, "{credit}");
 }
 
 /// The spy claims without an offer, and asks for an object whose name it knows.
@@ -313,6 +334,7 @@ fn unconfirmed_results_are_not_shared_and_are_withdrawn_with_their_volunteer() {
     let report = place.compile(&members, "text", UNITS);
     let checked = report["checked"].as_u64().unwrap() as usize;
     assert!((10..UNITS).contains(&checked), "{checked} were checked");
+    assert_eq!(credit_of(&members)["used"]["thunks"], UNITS, "checked results earn credit too");
     assert_eq!(receivers(&place.compile(&members, "text", UNITS)), [""; 0]);
     let store = mesh_store::Store::open(mesh_store::StoreOptions::new(
         members.home(0).home().join("store"),
@@ -336,4 +358,109 @@ fn unconfirmed_results_are_not_shared_and_are_withdrawn_with_their_volunteer() {
         warnings.contains(&format!("builds in {} have used them", project.display())),
         "{warnings}"
     );
+}
+
+/// One volunteer is like the requester, and reproduces the very command for which the other one differs.
+#[test]
+fn a_program_that_describes_the_machine_convicts_nobody() {
+    let (all, mut one) = (sched_getaffinity(None).unwrap(), CpuSet::new());
+    if all.count() < 2 {
+        return skip::unable("this machine has one core");
+    }
+    let members = TestMesh::on_loopback(1);
+    let (alike, place) = (Volunteer::join(&members, "alike"), Place::new(ONLY_VOLUNTEERS));
+    let run = |input: u32, script: &str| {
+        let line = format!(
+            "echo {input} > in; mesh run --remote-only --report report -i in -i /usr/bin/nproc -- sh -c '{script}'"
+        );
+        let printed = place.shell(&members, &line).ok();
+        let report = fs::read(place.0.path().join("report")).unwrap();
+        format!("{printed} {}", receivers(&serde_json::from_slice(&report).unwrap()).join(" "))
+    };
+    assert_eq!(run(1, "nproc"), format!("{} alike", all.count()));
+    alike.home.ok(["pause"]);
+    one.set((0..CpuSet::MAX_CPU).find(|core| all.is_set(*core)).unwrap());
+    sched_setaffinity(None, &one).unwrap();
+    let _small = Volunteer::join(&members, "small");
+    sched_setaffinity(None, &all).unwrap();
+    assert_eq!(run(2, "nproc"), format!("{} small", all.count()));
+    // The volunteer gets no thunk during its trial.
+    assert_eq!(run(3, "echo other"), "other small");
+    let warnings = members.home(0).run(["peers"]).stderr;
+    assert!(warnings.contains("small@") && warnings.contains("sh -c nproc"), "{warnings}");
+    alike.home.ok(["resume"]);
+    assert_eq!(run(4, "nproc"), format!("{} alike", all.count()));
+    assert_eq!(verdicts(members.home(0)), 0);
+}
+
+#[test]
+fn volunteers_count_in_the_width_of_a_project_that_opts_in() {
+    let members = TestMesh::on_loopback(1);
+    let _volunteer = Volunteer::join(&members, "v");
+    let width = |settings: &str| {
+        let answer = Place::new(settings).shell(&members, "echo '\"width\"' | mesh force -").ok();
+        serde_json::from_str::<serde_json::Value>(&answer).unwrap()["width"].as_u64().unwrap()
+    };
+    assert!(width(ONLY_VOLUNTEERS) > width(""));
+    let denied = format!("{ONLY_VOLUNTEERS}deny = [{:?}]\n", members.seen_by(0)[0].name);
+    assert_eq!(width(&denied), width(""));
+}
+
+/// Each command has an unconfirmed result, and waits for the test, when the volunteer is revoked.
+#[test]
+fn commands_fail_if_their_results_are_withdrawn_while_they_run() {
+    const PYTHON: &str = "import mesh, mesh._engine, sys
+def negate(number): return -number
+for number in range(200):
+    assert list(mesh.map(negate, [-number])) == [number]
+    if mesh._engine.engine().has_unconfirmed: break
+noted = mesh._notes.notes().base.execute('SELECT count(*) FROM results').fetchone()
+assert noted == (number,), 'the notes would outlast a withdrawal'
+print('has used one', flush=True)
+sys.stdin.read()";
+    let Some(python) = crate::python::python() else { return };
+    let members = TestMesh::on_loopback(1);
+    let (_volunteer, place) = (Volunteer::join(&members, "v"), Place::new(ONLY_VOLUNTEERS));
+    place.compile(&members, "text", 24);
+    // Its output fills the pipe.
+    let seq = |number| format!("-i /usr/bin/seq -- seq {number} 100000");
+    let unconfirmed = (0..200).map(seq).find(|command| {
+        let ran = place.shell(&members, &format!("mesh run --remote-only --json {command}")).ok();
+        let thunk = &serde_json::from_str::<serde_json::Value>(&ran).unwrap()["thunk"];
+        let line = format!("mesh thunk show {thunk} | tr -d '\\n' > thunk; mesh force - < thunk");
+        place.shell(&members, &line).ok().contains("\"unconfirmed\":true")
+    });
+    let package = concat!(env!("CARGO_MANIFEST_DIR"), "/../cli/python");
+    let other = Place::new(ONLY_VOLUNTEERS);
+    let thunk = place.0.path().join("thunk");
+    let running = [
+        // It starts first: the others bring slots, in which its calls would run on this machine.
+        place.start(
+            &members,
+            &format!(
+                "MESH_REMOTE_ONLY=1 PYTHONPATH={package} {} -Bc \"{PYTHON}\"",
+                python.display()
+            ),
+        ),
+        place.start(&members, "mesh build -- sh -c 'echo began; cat'"),
+        place.start(&members, &format!("mesh run {}", unconfirmed.unwrap())),
+        other.start(&members, &format!("(cat {}; echo; cat) | mesh force -", thunk.display())),
+    ];
+    let unrelated = Place::new(ONLY_VOLUNTEERS);
+    let unaffected = unrelated.start(&members, "mesh build -- sh -c 'echo began; cat'");
+
+    members.home(0).ok(["revoke", &members.seen_by(0)[0].name]);
+    let warnings = || members.home(0).run(["peers"]).stderr;
+    wait_until("the withdrawal", || warnings().contains("were withdrawn"));
+    for child in running {
+        let ended = finished(child.wait_with_output().unwrap());
+        assert!(
+            ended.code == Some(65) && ended.stderr.contains("were withdrawn"),
+            "{}",
+            ended.stderr
+        );
+    }
+    finished(unaffected.wait_with_output().unwrap()).ok();
+    let project = other.0.path().canonicalize().unwrap();
+    assert!(warnings().contains(&format!("{} may have reused them", project.display())));
 }

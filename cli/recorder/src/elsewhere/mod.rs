@@ -32,6 +32,7 @@ mod pauses;
 mod plan;
 mod requester;
 mod sharing;
+mod summary;
 mod supply;
 mod view;
 
@@ -60,6 +61,7 @@ pub(crate) use self::only_here::printable;
 use self::only_here::{NEEDS_OWN_RUN, only_here};
 pub use self::plan::RemotePlanner;
 pub(crate) use self::sharing::Sharing;
+pub use self::summary::summarize;
 pub(super) use self::supply::Supplier;
 use self::view::Query;
 use super::changes::{self, Change, Changes};
@@ -126,6 +128,18 @@ struct Report {
 }
 
 impl Report {
+    fn read(store: &Store, output: &OutputObject) -> Result<Self, OnlyHere> {
+        let OutputObject::Tree(result) = output else {
+            return Err(only_here("there is no report"));
+        };
+        let result = store.read_tree(*result).map_err(only_here)?;
+        let Some(TreeEntry::File { name, .. }) = result.get(REPORT) else {
+            return Err(only_here("there is no report"));
+        };
+        let bytes = store.read(name.digest(), REPORT_BYTES_MAX).map_err(only_here)?;
+        codec::decode(REPORT_FORMAT, &bytes).map_err(only_here)
+    }
+
     fn check_doubt(&self) -> Result<(), OnlyHere> {
         self.doubt.as_deref().map_or(Ok(()), |doubt| Err(OnlyHere::of_report(doubt)))
     }
@@ -419,15 +433,7 @@ impl Recorder {
     }
 
     fn report(&self, output: &OutputObject) -> Result<Report, OnlyHere> {
-        let OutputObject::Tree(result) = output else {
-            return Err(only_here("there is no report"));
-        };
-        let result = self.store.read_tree(*result).map_err(only_here)?;
-        let Some(TreeEntry::File { name, .. }) = result.get(REPORT) else {
-            return Err(only_here("there is no report"));
-        };
-        let bytes = self.store.read(name.digest(), REPORT_BYTES_MAX).map_err(only_here)?;
-        codec::decode(REPORT_FORMAT, &bytes).map_err(only_here)
+        Report::read(&self.store, output)
     }
 }
 

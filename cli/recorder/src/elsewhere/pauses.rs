@@ -1,4 +1,7 @@
 //! Notices that the processes of a sandbox were stopped for a while.
+//!
+//! The engine repeats a job that fails after a freeze. The job of a failed test succeeds, because its report is wanted,
+//! so the recorder has to notice the freeze itself.
 
 use std::io;
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -69,9 +69,14 @@ pub(super) async fn run(context: &ForceContext) -> Result<(), CliError> {
                 None => open = false,
             },
             Some(done) = works.join_next() => {
-                let (result, code) = done.map_err(|error| CliError::new(exit::INTERNAL, error))?;
-                code.into_iter().for_each(|code| tally.count(code));
-                context.console.with_block_hidden(|| print_line(Value::Object(result)))?;
+                // One question to the node covers all results that are there.
+                let all = Vec::from_iter([done].into_iter().chain(std::iter::from_fn(|| works.try_join_next())));
+                context.check_reliance()?;
+                for done in all {
+                    let (result, code) = done.map_err(|error| CliError::new(exit::INTERNAL, error))?;
+                    code.into_iter().for_each(|code| tally.count(code));
+                    context.console.with_block_hidden(|| print_line(Value::Object(result)))?;
+                }
             }
         }
     }

@@ -96,6 +96,13 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
             list.keepers(job).join(", ")
         ),
     });
+    let checks =
+        || crate::commands::members::details().ok().flatten().is_some_and(|it| it.checks_results);
+    if job.saved.group.keepers != [list.peers.own] && checks() {
+        stderr::write_line(
+            "mesh: warning: --check does not verify a job that another member leads; with --check 100, this node leads its jobs",
+        );
+    }
     stderr::write_line(format_args!("hint: `mesh attach {id}` waits for the result"));
     Ok(exit::SUCCESS)
 }

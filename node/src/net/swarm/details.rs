@@ -29,6 +29,8 @@ pub struct Details {
     /// Recent withdrawals of the results of volunteers. Each has a warning too.
     #[serde(default)]
     pub withdrawals: Vec<crate::leasing::Withdrawal>,
+    /// True if the node verifies results of trusted members.
+    pub checks_results: bool,
 }
 
 /// Details of another member.
@@ -198,6 +200,7 @@ impl Details {
             members,
             reach: None,
             withdrawals: Vec::new(),
+            checks_results: false,
         }
     }
 }
@@ -299,6 +302,17 @@ impl SwarmLoop {
             ));
         }
         warnings.extend(expiry_of_others(&membership, now_s));
+        for (ticket, liars) in membership.abused_tickets(now_s) {
+            let more = match liars.len() - 1 {
+                0 => String::new(),
+                others => format!(" and {others} more"),
+            };
+            warnings.push(format!(
+                "excluded for false results: the volunteer {}{more}; the ticket stays open for others, \
+                 unless you run `mesh withdraw {ticket}`",
+                liars[0]
+            ));
+        }
         warnings
     }
 

@@ -21,13 +21,17 @@
 
 mod trial;
 mod volunteers;
+mod watched;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 pub use self::trial::{Trial, TrialStep};
-pub use self::volunteers::{Answer, Ballot, Need, Standings, Volunteers, Work};
+pub use self::volunteers::{Ballot, Need, Standings, Volunteers};
+pub use self::watched::{Finding, Summary};
+pub use self::work::{Answer, Work};
 use crate::graph::Outputs;
 use crate::limits;
 use crate::peer::PeerId;
@@ -121,6 +125,13 @@ impl Audits {
         }
     }
 
+    /// Audits every result of a peer again, as if it were new.
+    pub fn doubt(&mut self, peer: PeerId) {
+        if let Some(Standing::Agreed(times)) = self.peers.get_mut(&peer) {
+            *times = 0;
+        }
+    }
+
     /// Returns the peers whose results are mostly accepted without an audit.
     pub fn proven(&self) -> BTreeSet<PeerId> {
         let proven = self.peers.iter().filter(
@@ -184,6 +195,8 @@ mod tests {
         assert_eq!(audits.proven(), BTreeSet::from([PEER]));
         let checked = (0..10_000).filter(|_| audits.wants(PEER)).count();
         assert!((800..1200).contains(&checked), "{checked} of 10,000");
+        audits.doubt(PEER);
+        assert!(audits.proven().is_empty() && audits.liars().is_empty());
         audits.record(PEER, AuditResult::FalseResult);
         audits.record(PEER, AuditResult::Agrees);
         assert!(audits.proven().is_empty() && audits.wants(PEER));

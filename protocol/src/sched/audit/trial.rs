@@ -1,4 +1,4 @@
-//! Trials: decide whether a volunteer has lied, or the program is not deterministic.
+//! Trials: decide whether a program gives the same result each time on this machine.
 //!
 //! A verdict is permanent, so a trial looks hard for another explanation: it runs the thunk many times, and once more
 //! after the clock has advanced. No build waits for it, because the run of a trusted member has replaced the result.
@@ -74,7 +74,10 @@ mod tests {
         mut now: Span,
         mut program: impl FnMut(Span) -> u64,
     ) -> Option<AuditResult> {
-        let mut run = |now| Answer(*blake3::hash(&program(now).to_le_bytes()).as_bytes());
+        let mut run = |now| Answer {
+            outputs: blake3::hash(&program(now).to_le_bytes()).into(),
+            streams: [0; 32],
+        };
         let mut trial = Trial::new(run(now), leased, now);
         loop {
             now += Span::from_us(10_000);

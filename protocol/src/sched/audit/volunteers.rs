@@ -1,69 +1,33 @@
 //! Standing of volunteers: decides which of their results need a second run, and who has lied.
 //!
 //! Goals: no result counts on the word of volunteers that have earned no trust, however many agree; identities of one
-//! ticket never confirm each other; only runs on trusted members convict. Non-goal: a proven volunteer can lie until
-//! its next check.
+//! ticket never confirm each other; no honest volunteer is convicted, whatever its machine and the other volunteers are
+//! like; a new identity makes the next lie dearer. Non-goal: a proven volunteer can lie until its next check.
 //!
 //! ```text
-//!  a volunteer:  New -- confirmed PROVEN times --> Proven       checked at random, less and less often
-//!                 ^  \                              /
-//!                 |   `-- a trusted run differs ---'--> Disputed -- the program varies --> as before
-//!                 |                                      |   |
-//!                 '---------- the trial proves nothing --'   '-- false result --> Suspect --> Liar
+//!  a volunteer:  New -- confirmed throughout its probation --> Proven       checked at random, less and less often
+//!                 ^  \                                           /
+//!                 |   `------ a trusted run differs ------------'--> Disputed -- the program varies --> as before
+//!                 |                                                   |   |
+//!                 '-- the trial proves nothing, or not for all machines   '-- false result --> Suspect --> Liar
 //! ```
 //!
-//! A suspect becomes a liar when any volunteer has reproduced a result of that kind of thunks. Until then, the program
-//! may depend on the machine, and the suspect only gets no more thunks of that kind.
+//! No number of witnesses shows that a program ignores the machine: their machines may be alike, or they may guess the
+//! trusted result to frame a volunteer. Only a [portable](Work) step therefore makes a suspect, who becomes a liar once
+//! any volunteer has reproduced a result of that tool. For other programs, a difference only limits the work that the
+//! volunteer gets, and the results that count without a check.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::AuditResult;
-use crate::codec::{self, Format};
+use super::{Answer, AuditResult, Work};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::random::Random;
 use crate::sched::estimate::Kind;
-use crate::thunk::{Reduction, Thunk};
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::wire::admission::Cohort;
-
-/// Hash of everything in a result that two correct runs have in common.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Answer(pub(super) [u8; 32]);
-
-impl Answer {
-    /// Returns the hash of the outputs and of both streams.
-    pub fn of(reduction: &Reduction) -> Self {
-        Self(hash(&(&reduction.outputs, reduction.stdout, reduction.stderr)))
-    }
-}
-
-fn hash(value: &impl Serialize) -> [u8; 32] {
-    const FORMAT: Format = Format { magic: *b"\x89MHASHD\x01", bytes_max: u64::MAX };
-    // Maps, texts and names always have an encoding.
-    blake3::hash(&codec::encode(FORMAT, value).unwrap_or_default()).into()
-}
-
-/// The program of a thunk, without its inputs.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Work {
-    kind: Kind,
-    command: u64,
-}
-
-impl Work {
-    /// Returns the program of a thunk.
-    pub fn of(thunk: &Thunk) -> Self {
-        let function = &thunk.spec().function;
-        let bytes = hash(&(function.executable.as_str(), &function.arguments));
-        Self {
-            kind: Kind::of(thunk),
-            command: u64::from_le_bytes(std::array::from_fn(|at| bytes[at])),
-        }
-    }
-}
 
 /// A volunteer's result that has not been accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -76,6 +40,8 @@ pub struct Ballot {
     pub answer: Answer,
     /// Time of its lease.
     pub leased: Time,
+    /// Credit for the run, if another one confirms it.
+    pub earned: Span,
 }
 
 /// Run that a thunk needs next.
@@ -95,10 +61,47 @@ struct Standing {
     cohort: Cohort,
     /// Number of confirmed results since the last doubt.
     agreed: u32,
+    is_proven: bool,
+    was_ever_proven: bool,
     is_disputed: bool,
+    /// True if the disputed result could have been accepted without a check.
+    was_believed: bool,
     /// Kinds in which a trial has found a false result.
     suspected: BTreeSet<Kind>,
+    /// Commands for which it has returned other results than trusted members, perhaps honestly.
+    differs: BTreeSet<(Kind, u64)>,
+    /// Contested commands for which it has returned the same.
+    reproduced: BTreeSet<u64>,
     is_liar: bool,
+}
+
+impl Standing {
+    fn new(cohort: Cohort) -> Self {
+        Self {
+            cohort,
+            agreed: 0,
+            is_proven: false,
+            was_ever_proven: false,
+            is_disputed: false,
+            was_believed: false,
+            suspected: BTreeSet::new(),
+            differs: BTreeSet::new(),
+            reproduced: BTreeSet::new(),
+            is_liar: false,
+        }
+    }
+
+    fn demote(&mut self) {
+        (self.agreed, self.is_proven) = (0, false);
+    }
+
+    fn is_barred_from(&self, Work { kind, command, .. }: Work) -> bool {
+        let of_kind = self.differs.range((kind, 0)..=(kind, u64::MAX));
+        self.suspected.contains(&kind)
+            || self.differs.contains(&(kind, command))
+            || of_kind.count() >= limits::DIFFERENCES_PER_KIND
+            || self.differs.len() >= limits::COMMANDS_PER_VOLUNTEER
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -121,6 +124,18 @@ pub struct Standings {
     peers: BTreeMap<PeerId, Standing>,
     kinds: BTreeMap<Kind, KindRecord>,
     varying: BTreeSet<u64>,
+    /// Commands for which a volunteer has returned another result than a trusted member.
+    contested: BTreeSet<u64>,
+    /// Number of times that a proven volunteer of each ticket has lost its trust.
+    breaches: BTreeMap<Cohort, u32>,
+}
+
+/// Adds a command to a set of bounded size. Returns true if it is new.
+fn insert_within(commands: &mut BTreeSet<u64>, command: u64, len_max: usize) -> bool {
+    if commands.len() >= len_max && !commands.contains(&command) {
+        commands.pop_first();
+    }
+    commands.insert(command)
 }
 
 /// State machine for the standing of volunteers. One per requester.
@@ -146,7 +161,8 @@ impl Volunteers {
     /// seed must be secret, so that volunteers cannot predict their checks.
     pub fn new(mut saved: Standings, spot_permille: u32, seed: u64) -> Self {
         for standing in saved.peers.values_mut().filter(|it| it.is_disputed) {
-            (standing.agreed, standing.is_disputed) = (0, false);
+            standing.is_disputed = false;
+            standing.demote();
         }
         let spot_permille = spot_permille.max(limits::SPOT_CHECKS_PERMILLE);
         Self {
@@ -180,7 +196,19 @@ impl Volunteers {
 
     /// Returns true if most results of a volunteer are accepted without another run.
     pub fn is_proven(&self, peer: PeerId) -> bool {
-        self.good(peer).is_some_and(|it| it.agreed >= limits::AUDITS_PROVEN)
+        self.good(peer).is_some_and(|it| it.is_proven)
+    }
+
+    /// Returns the number of confirmed results after which a new volunteer of a ticket is proven.
+    pub fn probation(&self, cohort: Cohort) -> u32 {
+        let breaches = self.saved.breaches.get(&cohort).copied().unwrap_or(0);
+        limits::AUDITS_PROVEN << breaches.min(limits::PROBATION_DOUBLINGS)
+    }
+
+    /// Returns true if a volunteer's machine is not known to matter for a command.
+    fn is_alike(&self, peer: PeerId, Work { command, .. }: Work) -> bool {
+        !self.saved.contested.contains(&command)
+            || self.good(peer).is_some_and(|it| it.reproduced.contains(&command))
     }
 
     /// Returns the number of cores that a volunteer's leases may have. A new one gets only as many thunks as it needs
@@ -188,8 +216,11 @@ impl Volunteers {
     pub(crate) fn allowance(&self, peer: PeerId) -> u32 {
         let missing = match self.saved.peers.get(&peer) {
             Some(it) if it.is_disputed || it.is_liar => return 0,
-            Some(it) if it.agreed >= limits::AUDITS_PROVEN => return u32::MAX,
-            standing => limits::AUDITS_PROVEN - standing.map_or(0, |it| it.agreed),
+            Some(it) if it.is_proven => return u32::MAX,
+            Some(it) => {
+                self.probation(it.cohort).saturating_sub(it.agreed).clamp(1, limits::AUDITS_PROVEN)
+            }
+            None => limits::AUDITS_PROVEN,
         };
         missing.saturating_sub(self.waiting.get(&peer).copied().unwrap_or(0))
     }
@@ -207,11 +238,10 @@ impl Volunteers {
         work: Work,
         ballots: &[Ballot],
     ) -> bool {
-        let is_suspect =
-            self.saved.peers.get(&peer).is_some_and(|it| it.suspected.contains(&work.kind));
+        let is_barred = self.saved.peers.get(&peer).is_some_and(|it| it.is_barred_from(work));
         let is_independent =
             |it: &Ballot| it.cohort != cohort && it.peer != peer && self.is_proven(peer);
-        !is_suspect && ballots.iter().all(is_independent)
+        !is_barred && ballots.iter().all(is_independent)
     }
 
     /// Records the last of a thunk's ballots, which waits from now on.
@@ -224,13 +254,7 @@ impl Volunteers {
                 peers.iter().min_by_key(|(_, it)| (it.is_liar || it.is_disputed, it.agreed));
             least.map(|(peer, _)| *peer).into_iter().for_each(|peer| drop(peers.remove(&peer)));
         }
-        peers.entry(ballot.peer).or_insert_with(|| Standing {
-            cohort: ballot.cohort,
-            agreed: 0,
-            is_disputed: false,
-            suspected: BTreeSet::new(),
-            is_liar: false,
-        });
+        peers.entry(ballot.peer).or_insert_with(|| Standing::new(ballot.cohort));
     }
 
     /// Records that ballots no longer wait.
@@ -253,22 +277,39 @@ impl Volunteers {
         let Some((last, earlier)) = ballots.split_last() else { return Some(Need::Any) };
         let is_clear = kind.confirmed >= limits::KIND_PROVEN
             && self.may_run((last.peer, last.cohort), work, earlier)
-            && ballots.iter().all(|it| self.good(it.peer).is_some() && it.answer == last.answer);
+            && ballots.iter().all(|it| self.good(it.peer).is_some() && it.answer == last.answer)
+            && ballots.iter().all(|it| self.is_alike(it.peer, work));
         if !is_clear || self.random.permille(self.spot_permille.into()) {
             return Some(Need::Trusted);
         }
         if let Some(first) = earlier.first() {
-            self.credit(first.peer);
+            self.credit(first);
             return None;
         }
-        let agreed = self.good(last.peer).map_or(0, |it| it.agreed);
-        let is_replicated = agreed < limits::AUDITS_PROVEN
-            || self.random.permille((1000 / agreed).max(limits::REPLICAS_PERMILLE).into());
+        let agreed = self.good(last.peer).filter(|it| it.is_proven).map(|it| it.agreed.max(1));
+        let is_replicated = agreed.is_none_or(|agreed| {
+            self.random.permille((1000 / agreed).max(limits::REPLICAS_PERMILLE).into())
+        });
         is_replicated.then_some(Need::Replica)
     }
 
-    fn credit(&mut self, peer: PeerId) {
-        self.change(peer, |it| it.agreed = it.agreed.saturating_add(1));
+    fn credit(&mut self, Ballot { peer, cohort, .. }: &Ballot) {
+        let probation = self.probation(*cohort);
+        self.change(*peer, |it| {
+            it.agreed = it.agreed.saturating_add(1);
+            it.is_proven |= it.agreed >= probation;
+            it.was_ever_proven |= it.is_proven;
+        });
+    }
+
+    /// Doubles the probation of a ticket, so that a liar who returns with another key must work longer for each lie.
+    fn record_breach(&mut self, cohort: Cohort) {
+        let breaches = &mut self.saved.breaches;
+        if breaches.len() >= limits::SCORES_KEPT && !breaches.contains_key(&cohort) {
+            breaches.pop_first();
+        }
+        let count = breaches.entry(cohort).or_default();
+        *count = count.saturating_add(1);
     }
 
     fn change(&mut self, peer: PeerId, change: impl FnOnce(&mut Standing)) {
@@ -288,20 +329,32 @@ impl Volunteers {
     /// Compares a ballot with the result of a trusted member. Returns true if a trial must follow.
     pub(crate) fn compare(&mut self, work: Work, ballot: &Ballot, trusted: Answer) -> bool {
         if ballot.answer == trusted {
-            self.credit(ballot.peer);
+            self.credit(ballot);
+            if self.saved.contested.contains(&work.command) {
+                self.change(ballot.peer, |it| {
+                    insert_within(&mut it.reproduced, work.command, limits::COMMANDS_PER_VOLUNTEER);
+                });
+            }
             let kind = self.kind_mut(work.kind);
             kind.confirmed = kind.confirmed.saturating_add(1);
             return false;
         }
         // One trial for each volunteer is enough, and bounds the work that a liar causes.
         let is_new = self.good(ballot.peer).is_some();
-        self.change(ballot.peer, |it| it.is_disputed |= is_new);
+        let was_believed = self.is_proven(ballot.peer) && self.is_alike(ballot.peer, work);
+        insert_within(&mut self.saved.contested, work.command, limits::VARYING_KEPT);
+        self.change(ballot.peer, |it| {
+            it.reproduced.remove(&work.command);
+            if is_new {
+                (it.is_disputed, it.was_believed) = (true, was_believed);
+            }
+        });
         is_new
     }
 
     /// Makes a volunteer earn its trust again.
     pub(crate) fn demote(&mut self, peer: PeerId) {
-        self.change(peer, |it| it.agreed = 0);
+        self.change(peer, Standing::demote);
     }
 
     /// Records the end of a trial; `None` if it has proved nothing.
@@ -310,15 +363,23 @@ impl Volunteers {
         match result {
             Some(AuditResult::Agrees) => {}
             None => self.demote(peer),
-            Some(AuditResult::FalseResult) => self.change(peer, |it| {
-                it.agreed = 0;
-                it.suspected.insert(work.kind);
-            }),
-            Some(AuditResult::Varies) => {
-                if self.saved.varying.len() >= limits::VARYING_KEPT {
-                    self.saved.varying.pop_first();
+            Some(AuditResult::FalseResult) => {
+                let believed = self.saved.peers.get(&peer).filter(|it| it.was_believed);
+                if let Some(cohort) = believed.map(|it| it.cohort) {
+                    self.record_breach(cohort);
                 }
-                let is_new = self.saved.varying.insert(work.command);
+                self.change(peer, |it| {
+                    it.demote();
+                    if work.is_portable {
+                        it.suspected.insert(work.kind);
+                    } else if it.differs.len() < limits::COMMANDS_PER_VOLUNTEER {
+                        it.differs.insert((work.kind, work.command));
+                    }
+                });
+            }
+            Some(AuditResult::Varies) => {
+                let is_new =
+                    insert_within(&mut self.saved.varying, work.command, limits::VARYING_KEPT);
                 let kind = self.kind_mut(work.kind);
                 kind.varying = kind.varying.saturating_add(is_new.into());
             }
@@ -337,11 +398,117 @@ impl Volunteers {
         liars
     }
 
-    /// Forgets a volunteer that the mesh has excluded. The others of its ticket may be the same person, and earn
-    /// their trust again.
+    /// Forgets a volunteer that the mesh has excluded. The others of its ticket may be the same person, and earn their
+    /// trust again. They keep it if the volunteer never had any: such a lie gains nothing, and costs no work to repeat.
     pub(crate) fn exclude(&mut self, peer: PeerId) {
-        let Some(Standing { cohort, .. }) = self.saved.peers.remove(&peer) else { return };
-        self.saved.peers.values_mut().filter(|it| it.cohort == cohort).for_each(|it| it.agreed = 0);
+        let Some(excluded) = self.saved.peers.remove(&peer) else { return };
+        if excluded.is_proven {
+            self.record_breach(excluded.cohort);
+        }
+        if excluded.was_ever_proven {
+            let others = self.saved.peers.values_mut().filter(|it| it.cohort == excluded.cohort);
+            others.for_each(Standing::demote);
+        }
         self.version += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TICKET: Cohort = Cohort(7);
+    const TRUE: Answer = Answer { outputs: [0; 32], streams: [0; 32] };
+
+    fn work(command: u64, is_portable: bool) -> Work {
+        Work { kind: Kind::new("/bin/sh", None), command, is_portable }
+    }
+
+    fn peer(number: u8) -> PeerId {
+        PeerId([number; 32])
+    }
+
+    /// Lets a volunteer answer, and a trusted member too if `is_checked`. Returns true if the answer is accepted alone.
+    fn answer(all: &mut Volunteers, number: u8, work: Work, output: u8, is_checked: bool) -> bool {
+        let (peer, answer) = (peer(number), Answer { outputs: [output; 32], ..TRUE });
+        let ballot =
+            Ballot { peer, cohort: TICKET, answer, leased: Time::ZERO, earned: Span::ZERO };
+        all.cast(&ballot);
+        let is_accepted = !is_checked && all.weigh(work, &[ballot]).is_none();
+        if !is_accepted && all.compare(work, &ballot, TRUE) {
+            all.decide(peer, work, Some(AuditResult::FalseResult));
+        }
+        all.release(&[ballot]);
+        all.convict(work).into_iter().for_each(|liar| all.exclude(liar));
+        is_accepted
+    }
+
+    /// Returns the number of true results that a volunteer needs to be proven.
+    fn prove(all: &mut Volunteers, number: u8) -> u32 {
+        let mut count = 0;
+        while !all.is_proven(peer(number)) {
+            answer(all, number, work(u64::MAX, false), 0, true);
+            count += 1;
+        }
+        count
+    }
+
+    #[test]
+    fn a_program_that_describes_the_machine_convicts_nobody_and_counts_only_from_alike_machines() {
+        for seed in 0..200 {
+            let (mut all, mut random) =
+                (Volunteers::new(Standings::default(), 0, seed), Random::new(seed));
+            // Machine 0 is like the trusted one, or its volunteer pretends so.
+            let machines: [u8; 5] = std::array::from_fn(|_| random.below(3) as u8);
+            (0..5).for_each(|number| assert_eq!(prove(&mut all, number), limits::AUDITS_PROVEN));
+            for _ in 0..300 {
+                let (number, work) = (random.below(5) as u8, work(random.below(4), false));
+                let output = if work.command < 2 { machines[usize::from(number)] } else { 0 };
+                let is_contested = all.saved.contested.contains(&work.command);
+                if all.may_run((peer(number), TICKET), work, &[]) {
+                    let is_accepted = answer(&mut all, number, work, output, random.permille(100));
+                    assert!(!(is_accepted && is_contested && output != 0), "seed {seed}");
+                }
+            }
+            assert_eq!((all.known().count(), all.liars().count()), (5, 0), "seed {seed}");
+            assert!((0..5).all(|number| all.may_run((peer(number), TICKET), work(2, false), &[])));
+            assert!(all.probation(TICKET) <= 4 * limits::AUDITS_PROVEN, "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_volunteer_that_differs_in_several_commands_loses_the_program() {
+        let mut all = Volunteers::default();
+        for command in 0..limits::DIFFERENCES_PER_KIND as u64 {
+            assert!(all.may_run((peer(0), TICKET), work(command, false), &[]));
+            answer(&mut all, 0, work(command, false), 1, true);
+            assert!(!all.may_run((peer(0), TICKET), work(command, false), &[]));
+        }
+        assert!(!all.may_run((peer(0), TICKET), work(99, false), &[]));
+        assert!(all.may_run((peer(1), TICKET), work(0, false), &[]));
+    }
+
+    #[test]
+    fn new_liars_cost_the_others_of_their_ticket_nothing() {
+        let mut all = Volunteers::default();
+        prove(&mut all, 0);
+        for liar in 1..100 {
+            assert!(!answer(&mut all, liar, work(liar.into(), true), 1, false));
+        }
+        assert_eq!(Vec::from_iter(all.known()), [peer(0)]);
+        assert!(all.is_proven(peer(0)) && all.probation(TICKET) == limits::AUDITS_PROVEN);
+    }
+
+    #[test]
+    fn each_return_of_a_proven_liar_doubles_its_probation() {
+        for is_portable in [false, true] {
+            let mut all = Volunteers::default();
+            prove(&mut all, 100);
+            for liar in 0..5 {
+                assert_eq!(prove(&mut all, liar), limits::AUDITS_PROVEN << liar);
+                answer(&mut all, liar, work(u64::MAX, is_portable), 1, true);
+            }
+            assert_eq!(all.is_proven(peer(100)), !is_portable, "only a verdict affects the proven");
+        }
     }
 }

@@ -159,6 +159,8 @@ pub enum Input {
     Decided(PeerId, Work, Option<AuditResult>),
     /// The mesh has excluded this volunteer.
     Excluded(PeerId),
+    /// Like [`Input::OutputsFetched`], if an audit has run the thunk here, and that end takes the place of the worker's.
+    Replaced(LeaseId, Result<Box<Reduction>, Failure>),
 }
 
 /// Effect for the driver to perform.
@@ -542,6 +544,7 @@ impl Leases {
             Input::OutputsFetched(lease, fetched) => {
                 self.on_outputs_fetched(now, lease, fetched, effects)
             }
+            Input::Replaced(lease, end) => self.on_replaced(now, lease, end, effects),
             Input::FalseResult(peer) => self.on_false_result(now, peer, effects),
             Input::Closed(stream) => {
                 self.drop_claimant(now, ClaimantId::Stream(stream), "its stream broke", effects);

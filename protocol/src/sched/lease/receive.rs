@@ -228,6 +228,28 @@ impl Leases {
         }
     }
 
+    /// Ends the run of a pending lease with the end of its audit.
+    pub(super) fn on_replaced(
+        &mut self,
+        now: Time,
+        lease: LeaseId,
+        end: Result<Box<Reduction>, Failure>,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some(granted) = self.granted.get_mut(&lease) else { return };
+        let Some((peer, signed)) = granted.pending.take() else { return };
+        let (claimant_id, run) = (granted.claimant, granted.run);
+        self.remove_lease(claimant_id, lease);
+        self.reputations.record_success(now, Some(peer), Span::ZERO, Span::ZERO);
+        let end = end.map(|reduction| {
+            let outputs = Arc::new(reduction.outputs.clone());
+            let own = SignedReduction { reduction: *reduction, remembered: false, ..signed };
+            effects.push(Effect::Record(lease, own));
+            outputs
+        });
+        self.finish(now, run, end, effects);
+    }
+
     /// Removes a lease that failed.
     pub(super) fn fail(
         &mut self,

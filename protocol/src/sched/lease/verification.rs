@@ -21,6 +21,7 @@ use crate::limits;
 use crate::name::ThunkName;
 use crate::peer::PeerId;
 use crate::sched::audit::{Answer, AuditResult, Ballot, Need, Volunteers, Work};
+use crate::sched::credit;
 use crate::sched::force::{Failure, FailureClass, RunId};
 use crate::sched::reputation::Trust;
 use crate::thunk::{Reduction, Thunk};
@@ -33,6 +34,8 @@ use crate::wire::offer::ResourceClass;
 pub enum Verification {
     /// A result of this thunk gets a second run.
     Doubted(ThunkName),
+    /// Another run has confirmed a result of this volunteer, and takes its place. The volunteer has earned this credit.
+    Confirmed(PeerId, Span),
     /// The run ends with a result that only these volunteers have computed.
     Unconfirmed(RunId, Vec<PeerId>),
     /// Hold a [trial](crate::sched::audit::Trial). Answer with [`Input::Decided`](super::Input::Decided).
@@ -74,7 +77,8 @@ impl Case {
         thunk: &Thunk,
         volunteers: &Volunteers,
     ) -> Self {
-        let work = audience.as_ref().filter(|it| it.is_public(thunk)).map(|_| Work::of(thunk));
+        let public = audience.as_ref().filter(|it| it.is_public(thunk));
+        let work = public.map(|it| Work::of(thunk, it.is_of_build()));
         Self { audience, work: work.filter(|it| !volunteers.varies(*it)), ..Self::default() }
     }
 
@@ -82,6 +86,10 @@ impl Case {
     pub(super) fn is_public(&self) -> bool {
         self.work.is_some() && self.need != Need::Trusted
     }
+}
+
+fn confirmed(ballot: &Ballot) -> Effect {
+    Effect::Verify(Verification::Confirmed(ballot.peer, ballot.earned))
 }
 
 impl Leases {
@@ -132,8 +140,13 @@ impl Leases {
             self.compare_ballots(granted.run, reduction, effects);
             return true;
         };
-        let Some(Task { case, name, .. }) = self.tasks.get_mut(&granted.run) else { return false };
-        let ballot = Ballot { peer, cohort, answer: Answer::of(reduction), leased: granted.at };
+        let Some(Task { case, name, thunk, .. }) = self.tasks.get_mut(&granted.run) else {
+            return false;
+        };
+        let cores = thunk.spec().limits.cpus;
+        let earned = credit::earned(reduction.usage.cpu_time, now - granted.at, cores);
+        let ballot =
+            Ballot { peer, cohort, answer: Answer::of(reduction), leased: granted.at, earned };
         self.volunteers.cast(&ballot);
         case.ballots.push(ballot);
         let may_accept =
@@ -146,6 +159,7 @@ impl Leases {
             debug_assert!(self.volunteers.is_proven(peer), "a new volunteer is believed");
             let authors: Vec<PeerId> = case.ballots.iter().rev().map(|it| it.peer).collect();
             reduction.mark_unconfirmed(&authors);
+            effects.extend(case.ballots.iter().rev().skip(1).map(confirmed));
             effects.push(Effect::Verify(Verification::Unconfirmed(granted.run, authors)));
             return true;
         };
@@ -207,14 +221,11 @@ impl Leases {
         };
         let (Some(work), expected) = (task.case.work, Answer::of(trusted)) else { return };
         for &ballot in &task.case.ballots {
+            effects.extend((ballot.answer == expected).then(|| confirmed(&ballot)));
             if self.volunteers.compare(work, &ballot, expected) {
-                let dispute = Dispute {
-                    ballot,
-                    expected,
-                    work,
-                    name: task.name,
-                    thunk: Arc::clone(&task.thunk),
-                };
+                let (work, thunk) =
+                    (work.between(ballot.answer, expected), Arc::clone(&task.thunk));
+                let dispute = Dispute { ballot, expected, work, name: task.name, thunk };
                 effects.push(Effect::Verify(Verification::Dispute(Box::new(dispute))));
             }
         }

@@ -108,7 +108,7 @@ pub struct UnknownRole;
 
 /// The volunteers of one ticket, which count as one. The issuer writes it at the end of their names, as in
 /// `attic@1f0c9a3e`: a grant has no other place for it, and no volunteer can then take the name of a trusted member.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Cohort(pub u32);
 
 impl Cohort {

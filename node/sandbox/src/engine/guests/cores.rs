@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::proc_stat::CoreTicks;
+
 /// Share of a core from which the owner counts as using it, in thousandths.
 const OWNER_PERMILLE: u32 = 200;
 
@@ -41,7 +43,7 @@ pub(super) struct CoreMeter(Ticks);
 
 impl CoreMeter {
     pub(super) fn new() -> Self {
-        Self(parse(&std::fs::read_to_string("/proc/stat").unwrap_or_default()))
+        Self(by_core(CoreTicks::read()))
     }
 
     /// Returns the use since the last call, by the number of the core.
@@ -51,16 +53,8 @@ impl CoreMeter {
     }
 }
 
-/// Parses the lines `cpuN` of proc_stat(5).
-fn parse(stat: &str) -> Ticks {
-    let core = |line: &str| {
-        let (number, fields) = line.strip_prefix("cpu")?.split_once(' ')?;
-        let fields = fields.split(' ').take(8).map(|field| field.parse().ok());
-        let fields: Vec<u64> = fields.collect::<Option<_>>()?;
-        let [user, _, _, idle, waiting, ..] = fields[..] else { return None };
-        Some((number.parse().ok()?, [user, idle + waiting, fields.iter().sum()]))
-    };
-    stat.lines().filter_map(core).collect()
+fn by_core(lines: Vec<CoreTicks>) -> Ticks {
+    lines.into_iter().filter_map(|it| Some((it.core?, [it.user, it.idle, it.all]))).collect()
 }
 
 fn difference(before: &Ticks, after: &Ticks) -> Vec<CoreUse> {
@@ -169,6 +163,7 @@ mod tests {
 
     #[test]
     fn the_use_of_each_core_follows_from_two_readings() {
+        let parse = |text| by_core(CoreTicks::parse(text));
         let before = parse("cpu  9 9 9 9 9\ncpu0 10 0 0 10 0 0 0 0 0 0\ncpu2 0 0 0 0 0\nintr 1\n");
         let after = parse("cpu0 20 10 0 10 0 0 0 0 7 0\ncpu2 0 0 0 15 5\n");
         assert_eq!(difference(&before, &after), [SHARED, CoreUse::default(), IDLE]);

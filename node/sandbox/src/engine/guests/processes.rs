@@ -13,6 +13,7 @@ use rustix::thread::{CpuSet, sched_getaffinity};
 
 use super::cores::Guest;
 use crate::engine::process::IDLE_NICENESS;
+use crate::proc_stat::ProcessStat;
 
 /// Time between two changes of autogroups that the kernel requires of all ordinary users together.
 const AUTOGROUP_PAUSE: Duration = Duration::from_millis(100);
@@ -48,33 +49,6 @@ fn is_weighted(groups: &str, of_root: &str) -> bool {
     })
 }
 
-/// Fields of proc_pid_stat(5).
-#[derive(PartialEq, Eq, Debug)]
-struct Stat {
-    is_runnable: bool,
-    parent: u32,
-    session: u32,
-    core: usize,
-}
-
-impl Stat {
-    fn read(path: &str) -> Option<Self> {
-        Self::parse(&String::from_utf8_lossy(&fs::read(path).ok()?))
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        // The name, which is the second field, may contain anything.
-        let fields: Vec<&str> = text.rsplit_once(") ")?.1.split(' ').collect();
-        let field = |number: usize| fields.get(number - 3).copied();
-        Some(Self {
-            is_runnable: field(3)? == "R",
-            parent: field(4)?.parse().ok()?,
-            session: field(6)?.parse().ok()?,
-            core: field(39)?.parse().ok()?,
-        })
-    }
-}
-
 /// Returns the threads of jobs, which are given with the descriptors of their init processes.
 pub(super) fn find(inits: &[(u64, Arc<OwnedFd>)], launcher: u32) -> BTreeMap<u64, Guest> {
     let jobs: BTreeMap<u32, u64> =
@@ -85,9 +59,9 @@ pub(super) fn find(inits: &[(u64, Arc<OwnedFd>)], launcher: u32) -> BTreeMap<u64
     }
     // A guest cannot leave its niceness, and asking for that costs far less than reading a file.
     let is_nice = |pid: &u32| getpriority_process(to_pid(*pid)) == Ok(IDLE_NICENESS);
-    let all: BTreeMap<u32, Stat> = numbers("/proc")
+    let all: BTreeMap<u32, ProcessStat> = numbers("/proc")
         .filter(is_nice)
-        .filter_map(|pid| Some((pid, Stat::read(&format!("/proc/{pid}/stat"))?)))
+        .filter_map(|pid| Some((pid, ProcessStat::read(&format!("/proc/{pid}/stat"))?)))
         .collect();
     for (pid, stat) in &all {
         let ancestors = std::iter::successors(Some(stat.parent), |it| Some(all.get(it)?.parent));
@@ -95,7 +69,7 @@ pub(super) fn find(inits: &[(u64, Arc<OwnedFd>)], launcher: u32) -> BTreeMap<u64
         let guest = guests.entry(*job).or_default();
         guest.has_weight |= stat.session != launcher;
         guest.threads.extend(numbers(&format!("/proc/{pid}/task")).filter_map(|thread| {
-            let stat = Stat::read(&format!("/proc/{pid}/task/{thread}/stat"));
+            let stat = ProcessStat::read(&format!("/proc/{pid}/task/{thread}/stat"));
             let core = stat.filter(|it| it.is_runnable)?.core;
             let allowed = sched_getaffinity(to_pid(thread)).ok()?;
             Some((core, (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect()))
@@ -131,12 +105,5 @@ mod tests {
         assert!(!is_weighted("0::/\n", "cpu\n"));
         assert!(is_weighted("2:cpu,cpuacct:/batch\n0::/\n", ""));
         assert!(!is_weighted("3:cpuset:/a\n2:cpu:/\n0::/a\n", ""));
-    }
-
-    #[test]
-    fn a_name_with_parentheses_does_not_shift_the_fields() {
-        let text = format!("7 (a) S 1 (b) R 5 7 6 {}3 0 5", "0 ".repeat(32));
-        let stat = Stat { is_runnable: true, parent: 5, session: 6, core: 3 };
-        assert_eq!(Stat::parse(&text), Some(stat));
     }
 }
