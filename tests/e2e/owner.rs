@@ -11,8 +11,6 @@ use serde_json::{Value, json};
 
 use crate::lasting::libfaketime;
 
-const IDLE: [&str; 2] = ["--guest-priority", "idle"];
-
 fn json_of(mesh: &MeshHome, command: &str) -> Value {
     serde_json::from_str(&mesh.ok(command.split(' ').chain(["--json"]))).unwrap()
 }
@@ -60,8 +58,27 @@ fn to_pid(number: u32) -> Pid {
 }
 
 #[test]
+fn a_machine_with_more_slots_than_cores_runs_guests_at_normal_priority() {
+    let slots = (std::thread::available_parallelism().unwrap().get() + 1).to_string();
+    let members = requester_and_worker(MeshHome::new(), &["--slots", &slots]);
+    let policy = [
+        "run",
+        "--remote-only",
+        "--sandbox",
+        "--",
+        "cut",
+        "-d",
+        " ",
+        "-f",
+        "41",
+        "/proc/self/stat",
+    ];
+    assert_eq!(members.home(0).ok(policy), "0");
+}
+
+#[test]
 fn guests_have_idle_priority_and_own_thunks_do_not() {
-    let members = requester_and_worker(MeshHome::new(), &IDLE);
+    let members = requester_and_worker(MeshHome::new(), &[]);
     // The niceness and the policy in proc_pid_stat(5), and the class of I/O.
     let script = "cut -d ' ' -f 19,41 /proc/self/stat; ionice";
     let priority = |member: usize, place: &[&str]| {
@@ -183,7 +200,7 @@ fn a_thunk_whose_inputs_exceed_the_cap_on_the_disk_is_refused() {
 
 /// Checks the shares of the ticks on one core, for a guest whose shells all spin.
 fn check_ticks(worker: MeshHome, script: &str, shells: usize) {
-    let members = requester_and_worker(worker, &IDLE);
+    let members = requester_and_worker(worker, &[]);
     let mut guest = start_guest(members.home(0), &[], script);
     let guests = guests_of(members.home(0), shells);
     let mut owner = Command::new("setpriv");

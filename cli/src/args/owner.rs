@@ -29,7 +29,8 @@ pub(crate) struct OwnerArgs {
     /// Time for which thunks from other members stay frozen before they move to another machine [default: 30s]
     #[arg(long, value_name = "TIME", value_parser = parse_span)]
     pub(crate) freeze_grace: Option<Span>,
-    /// Priority of thunks from other members (default: normal; always idle with --only-when-idle)
+    /// Priority of thunks from other members (default: idle; normal for a temporary worker, or with more
+    /// slots than cores; always idle with --only-when-idle)
     #[arg(long, value_name = "PRIORITY")]
     pub(crate) guest_priority: Option<GuestPriority>,
     /// Maximum rate at which this machine receives data for other members, such as 20Mbit/s [default: unlimited]

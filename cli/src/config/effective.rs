@@ -120,7 +120,8 @@ impl JoinSettings {
         let listen = Some(args.listen.clone()).filter(|listen| !listen.is_empty());
         let mdns = args.no_mdns.map(|no_mdns| !no_mdns);
         let addresses = if args.ephemeral { LISTEN_ANYWHERE } else { LISTEN };
-        let owner = OwnerSettings::of(keys, args);
+        let slots = Setting::pick(args.slots, &keys.slots, || default.slots);
+        let owner = OwnerSettings::of(keys, args, slots.value);
         let is_volunteer = owner.volunteer.value;
         let share = |bytes: u64| if is_volunteer { bytes / 2 } else { bytes };
         Self {
@@ -135,7 +136,7 @@ impl JoinSettings {
             owner,
             mdns: Setting::pick(mdns, &keys.mdns, || !args.ephemeral),
             view: Setting::pick(args.view, &keys.view, || default.network.peers_wanted as u32),
-            slots: Setting::pick(args.slots, &keys.slots, || default.slots),
+            slots,
             memory_bytes: Setting::pick(args.memory, &keys.memory_bytes, || {
                 share(default.memory_bytes)
             }),

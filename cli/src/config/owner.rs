@@ -39,8 +39,10 @@ pub(crate) struct OwnerSettings {
 }
 
 impl OwnerSettings {
-    pub(super) fn of(keys: &JoinKeys, join: &JoinArgs) -> Self {
+    pub(super) fn of(keys: &JoinKeys, join: &JoinArgs, slots: u32) -> Self {
         let args = &join.owner;
+        // Such a machine has no user to give way to, and guests that start together finish sooner at normal priority.
+        let is_dedicated = join.ephemeral || slots > mesh_node::node::cores();
         Self {
             volunteer: Setting::pick(args.volunteer, &keys.volunteer, || false),
             hours: Setting::pick(args.hours.clone(), &keys.hours, Hours::always),
@@ -48,7 +50,7 @@ impl OwnerSettings {
                 limits::FREEZE_GRACE
             }),
             guest_priority: Setting::pick(args.guest_priority, &keys.guest_priority, || {
-                GuestPriority::Normal
+                if is_dedicated { GuestPriority::Normal } else { GuestPriority::Idle }
             }),
             download_rate: Setting::pick(args.download_rate, &keys.download_rate, Cap::default),
             upload_rate: Setting::pick(args.upload_rate, &keys.upload_rate, Cap::default),
