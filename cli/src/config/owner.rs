@@ -44,7 +44,7 @@ impl OwnerSettings {
         // Such a machine has no user to give way to, and guests that start together finish sooner at normal priority.
         let is_dedicated = join.ephemeral || slots > mesh_node::node::cores();
         Self {
-            volunteer: Setting::pick(args.volunteer, &keys.volunteer, || false),
+            volunteer: volunteer(keys, join),
             hours: Setting::pick(args.hours.clone(), &keys.hours, Hours::always),
             freeze_grace: Setting::pick(args.freeze_grace, &keys.freeze_grace, || {
                 limits::FREEZE_GRACE
@@ -110,6 +110,10 @@ impl OwnerSettings {
     }
 }
 
+fn volunteer(keys: &JoinKeys, join: &JoinArgs) -> Setting<bool> {
+    Setting::pick(join.owner.volunteer, &keys.volunteer, || false)
+}
+
 fn path(home: &Path) -> PathBuf {
     home.join(mesh_node::owner::DIRECTORY).join("choices.toml")
 }
@@ -130,7 +134,7 @@ impl Config {
             add(&mut keys.upload_rate, chosen.upload_rate, is_later);
             add(&mut keys.disk, chosen.disk, is_later);
             add(&mut keys.fair_share, chosen.fair_share, is_later);
-            if OwnerSettings::of(keys, args).volunteer.value {
+            if volunteer(keys, args).value {
                 add(&mut keys.slots, chosen.slots, is_later);
                 add(&mut keys.memory_bytes, chosen.memory_bytes, is_later);
                 add(&mut keys.files_bytes, chosen.files_bytes, is_later);
