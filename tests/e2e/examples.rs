@@ -16,8 +16,30 @@ fn the_examples_of_the_readme_work() {
 }
 
 #[test]
+fn the_examples_for_builds_work() {
+    run_examples("docs/build.md");
+}
+
+#[test]
+fn the_examples_for_commands_and_tests_work() {
+    run_examples("docs/commands.md");
+}
+
+#[test]
+fn the_examples_for_a_team_work() {
+    run_examples("docs/team.md");
+}
+
+#[test]
 fn the_examples_for_ephemeral_workers_work() {
-    run_examples("docs/reference/elastic.md");
+    run_examples("docs/workers.md");
+}
+
+#[test]
+fn the_examples_for_settings_and_the_store_work() {
+    for page in ["docs/volunteer.md", "docs/trust.md", "docs/troubleshooting.md"] {
+        run_examples(page);
+    }
 }
 
 fn run_examples(page: &str) {
