@@ -19,11 +19,6 @@ def start(way):
         from joblib import Parallel, delayed
 
         return lambda numbers: Parallel(2)(map(delayed(square), numbers))
-    if way == "ray":
-        import ray
-
-        ray.init(num_cpus=2, include_dashboard=False, _node_ip_address="127.0.0.1")
-        return lambda numbers: ray.get(list(map(ray.remote(square).remote, numbers)))
     if way == "dask":
         from dask.distributed import Client
 
