@@ -31,6 +31,7 @@ export function showPool(pool) {
   const { members } = pool;
   const present = members.filter((it) => it.state !== "away").length;
   showText("own", `on ${members[0].name}`);
+  showAll("warnings", pool.warnings, (text) => element("li", "problem", `Warning: ${text}.`));
   showFigures("totals", [
     ["Members present", `${count(present)} of ${count(members.length + pool.omitted_members)}`],
     ["Slots busy", `${count(sum(members, busy))} of ${count(sum(members, (it) => it.slots))}`],
@@ -62,7 +63,8 @@ function requester({ mark, name, cores, waiting }) {
 function cardOf({ name, role, state, reason, slots, busy, waiting, received_per_s, sent_per_s }) {
   const traffic = received_per_s > sent_per_s ? `↓ ${rate(received_per_s)}` : sent_per_s && `↑ ${rate(sent_per_s)}`;
   const parts = [reason, waiting && `${count(waiting)} waiting`, traffic].filter(Boolean);
-  const plain = state === "unknown" ? "no report" : state === "idle" && !slots ? "offers no slots" : state;
+  const withoutSlots = role === "volunteer" ? "no work" : state === "unknown" ? "no report" : "offers no slots";
+  const plain = slots || state === "away" ? state : withoutSlots;
   const note = [role === "volunteer" && role, ...(parts.length ? parts : [plain])].filter(Boolean).join(" · ");
   return { name, state, slots, busy, note };
 }
@@ -127,9 +129,10 @@ function step({ text, mark, member, reason, age_s }) {
 function showCredits(members) {
   const all = members.flatMap(({ name, credit }) => (credit ? [{ name, ...credit }] : []));
   all.sort((a, b) => b.given_ms - a.given_ms);
+  const total = sum(all, (it) => it.given_ms);
   const rows = all.map((it) => ({
-    name: it.name + (it.partial ? " *" : ""),
-    share: Math.round((100 * it.given_ms) / Math.max(all[0].given_ms, 1)) / 100,
+    name: (it.partial ? "* " : "") + it.name,
+    share: Math.round((100 * it.given_ms) / Math.max(total, 1)) / 100,
     times: [it.given_ms, it.given_daily_ms, it.used_ms].map(duration),
   }));
   showAll("credits", rows, ({ name, share, times }) => {

@@ -7,6 +7,7 @@ interface Pool {
   requesters: { mark: number; name: string; cores: number; waiting: number }[];
   steps: OpenStep[];
   saved_ms: number;
+  warnings: string[];
 }
 
 interface Member {

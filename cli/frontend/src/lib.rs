@@ -37,7 +37,10 @@ mod turns;
 mod view;
 
 pub use call::location::RUN_PATH;
+use call::location::preprocessed::PathSearch;
 pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
+pub use context::projects::{PROJECT_FILE, VERSION_CONTROL, other_project};
+use context::{Caches, Context, HeaderDiscovery};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
 pub use model::width_argument;
 pub use overwrite::{OverwriteMode, has_default_acl};
@@ -45,18 +48,15 @@ pub use plan::{
     Call, FileSource, Files, PathDependence, Plan, PlannedOutput, PlannedThunk, Preprocessing,
     ReadError, Settings,
 };
+use reason::FrontendError;
 pub use reason::LocalReason;
 pub use tool::{Tool, first_by_name, is_executable, plain_path, tool_names_in, tools_in};
 pub use toolchain::closure::likely_libraries;
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of, uses_origin};
+use toolchain::probe::Prober;
 pub use view::CROSSES_ROOT;
 pub use view::identity::Inode;
 pub use view::store_files::{StoreFiles, regular_file};
-
-use call::location::preprocessed::PathSearch;
-use context::{Caches, Context, HeaderDiscovery};
-use reason::FrontendError;
-use toolchain::probe::Prober;
 
 /// All frontends and their caches. All threads of a build share one instance.
 #[derive(Default)]

@@ -2,8 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-/// Files or directories that version control systems keep in the root of a project.
-const MARKERS: &[&str] = &[".git", ".hg", ".svn", ".jj", "_darcs", ".bzr", ".fslckout"];
+use mesh_frontend::VERSION_CONTROL;
 
 /// Returns the root of the nearest version control above `start`, or else `start`, without symbolic
 /// links.
@@ -14,7 +13,8 @@ pub fn root_of(start: &Path) -> PathBuf {
 
 fn version_control_root(start: &Path) -> Option<PathBuf> {
     let start = start.canonicalize().ok()?;
-    let has_marker = |directory: &&Path| MARKERS.iter().any(|name| directory.join(name).exists());
+    let has_marker =
+        |directory: &&Path| VERSION_CONTROL.iter().any(|name| directory.join(name).exists());
     start.ancestors().find(has_marker).map(Path::to_owned)
 }
 

@@ -173,5 +173,6 @@ pub(crate) fn size(bytes: u64) -> String {
 
 /// Replaces control characters, so that the output of others' programs cannot control the terminal.
 pub(crate) fn one_line(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+    let reverses = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    text.chars().map(|c| if c.is_control() || reverses(c) { ' ' } else { c }).collect()
 }

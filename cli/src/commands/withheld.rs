@@ -33,6 +33,12 @@ pub(super) fn of_sandbox(
         return Ok(Some(reason));
     }
     let named = Vec::from_iter(args.inputs.iter().filter_map(|path| path.canonicalize().ok()));
+    let audience = &rule.audience;
+    let mut others =
+        named.iter().filter_map(|it| mesh_frontend::other_project(it, &audience.project));
+    if let Some(other) = audience.has_volunteers.then(|| others.next()).flatten() {
+        return Ok(Some(Withheld::Project(other)));
+    }
     // A variable such as `PYTHONPATH` adds the directories that it names.
     let variables = spec.function.environment.iter().filter(|(name, _)| *name != "PATH");
     let entries = variables.flat_map(|(_, value)| value.split([':', ' ']));

@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+pub(super) use mesh_frontend::PROJECT_FILE;
 use mesh_protocol::disclosure::{Audience, Names, Rule};
 use serde::Deserialize;
 use serde_json::json;
@@ -16,9 +17,6 @@ use super::workers::WorkerKeys;
 use crate::args::VariableArgs;
 use crate::error::CliError;
 use crate::exit;
-
-/// Name of the file with the settings of a project.
-pub(super) const PROJECT_FILE: &str = ".mesh.toml";
 
 /// Environment variable with an exact list of variables, separated by commas.
 const LIST_VARIABLE: &str = "MESH_SEND_ENV";

@@ -79,7 +79,7 @@ fn likely_secrets_are_removed_from_commands() {
     let redaction = Redaction::of(
         variables.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())),
     );
-    let text =
-        redaction.apply("curl -u me:correct-horse\x1b en_US.UTF-8 DB_PASSWORD=hunter2 CC=gcc");
+    let text = redaction
+        .apply("curl -u me:correct-horse\x1b\u{202e}en_US.UTF-8 DB_PASSWORD=hunter2 CC=gcc");
     assert_eq!(text, "curl -u me:$API_TOKEN  en_US.UTF-8 DB_PASSWORD=… CC=gcc");
 }

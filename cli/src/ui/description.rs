@@ -67,6 +67,5 @@ fn describe_tool(thunk: &Thunk) -> Option<String> {
 
 /// Shortens text and replaces control characters, so that it fits on a line and cannot control the terminal.
 pub(super) fn printable(text: &str) -> String {
-    let plain = |c: char| if c.is_control() { ' ' } else { c };
-    text.chars().take(DESCRIPTION_CHARS).map(plain).collect()
+    crate::commands::one_line(&String::from_iter(text.chars().take(DESCRIPTION_CHARS)))
 }

@@ -34,6 +34,8 @@ pub struct Pool {
     pub steps: Vec<StepRow>,
     /// Time that this machine would have needed for the work of others.
     pub saved_ms: u64,
+    /// Results of volunteers that were withdrawn, with the builds that have used them.
+    pub warnings: Vec<String>,
 }
 
 /// One member.
@@ -163,7 +165,17 @@ impl Pool {
         let steps =
             steps.iter().map(|(peer, step)| facts.step(peer.unwrap_or(own), step, describe));
         let saved_ms = ledger.total().saved(cores()).ms();
-        Self { complete, members, omitted_members, requesters, steps: steps.collect(), saved_ms }
+        let withdrawals = node.leasing().notices().await.withdrawals;
+        let warnings = withdrawals.iter().map(ToString::to_string).collect();
+        Self {
+            complete,
+            members,
+            omitted_members,
+            requesters,
+            steps: steps.collect(),
+            saved_ms,
+            warnings,
+        }
     }
 }
 

@@ -56,6 +56,8 @@ struct LocalRuns {
     blocked: BTreeSet<RunId>,
     waiting: VecDeque<RunId>,
     running: BTreeSet<RunId>,
+    /// Running ones whose start the driver has not received.
+    unannounced: VecDeque<RunId>,
 }
 
 /// Next event.
@@ -75,6 +77,7 @@ impl LeasingRunner {
             blocked: BTreeSet::new(),
             waiting: VecDeque::new(),
             running: BTreeSet::new(),
+            unannounced: VecDeque::new(),
         });
         Self {
             client,
@@ -160,6 +163,11 @@ impl LeasingRunner {
     /// Returns the next event. Cancel-safe: no event is lost.
     pub(super) async fn next(&mut self) -> RunnerEvent {
         loop {
+            while let Some(run) = self.local.as_mut().and_then(|it| it.unannounced.pop_front()) {
+                if let Some((name, thunk)) = self.runs.get(&run) {
+                    return RunnerEvent::Started(*name, Arc::clone(thunk), None);
+                }
+            }
             let event = self.select().await;
             if let Some(event) = self.on_event(event) {
                 return event;
@@ -317,6 +325,7 @@ impl LeasingRunner {
         {
             if let Some(((name, thunk), engine)) = self.runs.get(&run).zip(local.engine.as_mut()) {
                 local.running.insert(run);
+                local.unannounced.push_back(run);
                 engine.start(run, *name, Arc::clone(thunk));
             }
         }

@@ -88,6 +88,9 @@ pub enum Withheld {
         .0.display()
     )]
     File(PathBuf),
+    /// The work may go to volunteers, and may use files of the other project with this root.
+    #[error("volunteers must not get files of the other project in {}", .0.display())]
+    Project(PathBuf),
 }
 
 /// Names of likely secrets by their values.

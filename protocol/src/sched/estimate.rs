@@ -24,6 +24,13 @@ impl Kind {
         Self::new(spec.function.executable.as_str(), output.and_then(|it| it.path.file_name()))
     }
 
+    /// Returns the part of this kind that has a further property.
+    pub(crate) fn with(self, property: impl std::hash::Hash) -> Self {
+        let mut hasher = DefaultHasher::new();
+        (self.0, property).hash(&mut hasher);
+        Self(hasher.finish())
+    }
+
     /// Returns the kind of thunks that run `executable`, and whose primary output has a file name like `output`.
     pub fn new(executable: &str, output: Option<&str>) -> Self {
         let mut hasher = DefaultHasher::new();

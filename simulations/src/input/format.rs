@@ -6,7 +6,7 @@ pub(crate) enum Format {
     SimGrid,
     Dax,
     OtherXml,
-    WfFormat,
+    WfCommons,
     Batsim,
     OtherJson,
     Dot,
@@ -29,7 +29,7 @@ impl Format {
             Some('<') if text.contains("<adag") || text.contains(":adag") => Self::Dax,
             Some('<') if text.contains("<platform") => Self::SimGrid,
             Some('<') => Self::OtherXml,
-            Some('{') if text.contains("\"schemaVersion\"") => Self::WfFormat,
+            Some('{') if text.contains("\"schemaVersion\"") => Self::WfCommons,
             Some('{') if text.contains("\"profiles\"") || text.contains("\"nb_res\"") => {
                 Self::Batsim
             }
@@ -51,7 +51,7 @@ impl Format {
             Self::SimGrid => ("a SimGrid platform", "file in [platform]"),
             Self::Dax => ("a DAX workflow", "file in [workload], with kind = \"workflow\""),
             Self::Dot => ("a DOT graph", "file in [workload], with kind = \"workflow\""),
-            Self::WfFormat => {
+            Self::WfCommons => {
                 ("a WfFormat workflow", "file in [workload], with kind = \"workflow\"")
             }
             Self::Batsim => ("a Batsim workload", "file in [workload], with kind = \"jobs\""),

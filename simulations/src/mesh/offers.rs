@@ -81,14 +81,16 @@ impl ClaimProtocol {
     }
 }
 
+/// Classes of a requester's last offer, and the hosts that have started since.
+type LastOffer = (Vec<ResourceClass>, BTreeSet<HostId>);
+
 /// Recipients of offers. Pairs have the trusted members first, and the volunteers second.
 #[derive(Default)]
 pub(super) struct Offers {
     /// Number of offers so far.
     count: u64,
     hosts: [Rc<[HostId]>; 2],
-    /// Classes of each requester's last offer, and the hosts that have started since.
-    last: [BTreeMap<HostId, (Vec<ResourceClass>, BTreeSet<HostId>)>; 2],
+    last: [BTreeMap<HostId, LastOffer>; 2],
 }
 
 impl Offers {

@@ -249,6 +249,35 @@ fn a_volunteer_gets_nothing_of_a_private_project() {
     );
 }
 
+#[test]
+fn a_public_build_sends_no_file_of_a_neighbouring_or_nested_project() {
+    let members = TestMesh::on_loopback(1);
+    let volunteer = Volunteer::join(&members, "v");
+    let (public, private) = (Place::new(ONLY_VOLUNTEERS), Place::new(""));
+    let line = format!(
+        r#"set -e; other={}; rm $other/.mesh.toml; mkdir -p inner part/.git; : > inner/.mesh.toml
+        for file in $other/a.c $other/a.h inner/b.c; do echo 'char *s = "canary-of-another-project";' > $file; done
+        ln -s $other/a.c link.c; echo 'int main() {{}} /* for everyone */' > part/main.c
+        build() {{ mesh build --slots 0 -- "$@"; }}
+        build cc -c part/main.c
+        build make -C inner b.o
+        build cc -c link.c
+        build cc -include $other/a.h -c part/main.c -o with-header.o
+        build cc main.o inner/b.o -o linked
+        build sh -c "cc -c $other/a.c && cc main.o a.o -o derived"
+        mesh run --remote-only -i $other/a.h -- cat $other/a.h"#,
+        private.0.path().display()
+    );
+    let ended = public.shell(&members, &line);
+    assert!(
+        ended.code == Some(0) && ended.stderr.contains("volunteers must not get files"),
+        "{ended:?}"
+    );
+    assert!(
+        volunteer.has_stored("for everyone") && !volunteer.has_stored("canary-of-another-project")
+    );
+}
+
 /// The peer ignores the rules that a volunteer's own node keeps.
 #[test]
 fn a_member_serves_a_volunteer_no_other_protocol() {

@@ -2,6 +2,7 @@
 
 mod installations;
 pub(crate) mod layout;
+pub(crate) mod projects;
 mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use foldhash::HashMap;
+use layout::{ThunkInputs, abs};
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::name::{Tag, ValueName};
 use mesh_protocol::path::AbsPath;
@@ -36,7 +38,6 @@ use crate::turns::Turns;
 use crate::view::listing::{DirectoryCache, EntryKind};
 use crate::view::trees::TreeStore;
 use crate::view::{self, DirId, ResolvedPath, View, ViewFile, is_below};
-use layout::{ThunkInputs, abs};
 
 /// Directories in which the tools of a thunk find each other.
 const SANDBOX_PATH: &[&str] = &["/usr/bin", "/bin"];
@@ -59,6 +60,7 @@ pub(crate) struct Caches {
     pub(crate) expansions: Turns,
     prefixes: Prefixes,
     inherited_secrets: secrets::Inherited,
+    projects: projects::Projects,
     directives: ByContent<Directives>,
     macros: ByContent<Macros>,
     nasm: ByContent<NasmDirectives>,
@@ -496,6 +498,7 @@ impl<'a> Context<'a> {
             return Err(LocalReason::Inaccessible(path.to_string()).into());
         }
         secrets::check(&self, &draft.arguments)?;
+        projects::check(&self)?;
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;

@@ -73,7 +73,9 @@ impl View {
     }
 
     fn draw_pool(&mut self, pool: &Pool, area: Rect, buffer: &mut Buffer) {
-        let steps = step_lines(&pool.steps);
+        let warnings =
+            pool.warnings.iter().map(|it| Line::from(format!("warning: {}", one_line(it))).red());
+        let steps = Vec::from_iter(warnings.chain(step_lines(&pool.steps)));
         let room = (usize::from(area.height) + 1).saturating_sub(FIXED_LINES);
         self.shown = pool.members.len().min(room - steps.len().min(room * 2 / 5));
         self.first = self.first.min(pool.members.len() - self.shown);
@@ -94,7 +96,7 @@ impl View {
 
 /// Returns a snapshot as plain text, with all members and steps.
 pub(super) fn plain(pool: &Pool) -> String {
-    let lines = pool.members.len() + pool.steps.len() + FIXED_LINES;
+    let lines = pool.members.len() + pool.steps.len() + pool.warnings.len() + FIXED_LINES;
     let area = Rect::new(0, 0, PLAIN_COLUMNS, u16::try_from(lines).unwrap_or(u16::MAX));
     let mut buffer = Buffer::empty(area);
     View::default().draw_pool(pool, area, &mut buffer);
@@ -204,6 +206,9 @@ fn slots(member: &MemberRow, width: u64) -> Line<'static> {
     let state = match (&member.reason, member.state.as_str()) {
         (Some(reason), _) => one_line(reason),
         (None, "away") => "away".to_owned(),
+        (None, _) if slots == 0 && member.role == "volunteer" => {
+            "volunteer without work".to_owned()
+        }
         (None, "unknown") => "no report".to_owned(),
         (None, _) if slots == 0 => "offers no slots".to_owned(),
         (None, _) => return line,
@@ -237,8 +242,8 @@ fn step_lines(steps: &[StepRow]) -> Vec<Line<'static>> {
     leased.sort_by_key(|it| (it.stage != "runs", Reverse(it.age_s)));
     let leased = leased.into_iter().map(|step| {
         let member = step.member.as_deref().unwrap_or_default();
-        let reason = step.reason.as_ref().map(|it| format!(" {it}")).unwrap_or_default();
-        line(step, format!("{member}{reason}: {}", step.text))
+        let reason = step.reason.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
+        line(step, format!("{member:.NAME_COLUMNS$}: {}{reason}", step.text))
     });
     reasons.chain(leased).collect()
 }

@@ -45,8 +45,12 @@ impl Work {
         let spec = thunk.spec();
         let code = spec.inputs.iter().find(|(path, _)| path.as_str() == PYTHON_FUNCTION);
         let bytes = hash(&(spec.function.executable.as_str(), &spec.function.arguments, code));
+        // Options such as `-flto` make all outputs of a compiler vary, which says nothing about its other compiles.
+        let is_feature = |word: &&String| word.starts_with("-f") || word.ends_with("-coverage");
+        let features =
+            spec.function.arguments.iter().filter(|word| is_modelled && is_feature(word));
         Self {
-            kind: Kind::of(thunk),
+            kind: features.fold(Kind::of(thunk), |kind, word| kind.with(word.split('=').next())),
             command: u64::from_le_bytes(std::array::from_fn(|at| bytes[at])),
             is_portable: is_modelled && !exceeds_model(thunk),
         }
@@ -107,6 +111,15 @@ mod tests {
         let step = work("-c a.c", source, true);
         assert!(step.between(one, Answer { outputs: [1; 32], ..one }).is_portable);
         assert!(!step.between(one, Answer { streams: [1; 32], ..one }).is_portable);
+    }
+
+    #[test]
+    fn features_of_a_compiler_are_judged_separately() {
+        let kind = |arguments| work(arguments, ("/src/a.c", ""), true).kind;
+        assert_eq!(kind("-c a.c -frandom-seed=a"), kind("-c b.c -O2 -frandom-seed=b"));
+        for varying in ["-c a.c -flto", "-c a.c --coverage", "-c a.c -fprofile-generate"] {
+            assert_ne!(kind(varying), kind("-c a.c"), "{varying}");
+        }
     }
 
     #[test]

@@ -44,6 +44,8 @@ pub enum WaitReason {
     Preferred,
     /// No machine offers slots.
     NoSlots,
+    /// Volunteers get other thunks of its project, but not this one, and no other machine offers slots.
+    NoTrustedSlots,
     /// No machine that offers slots has what it needs.
     Unfit,
     /// The project or the verification excludes all machines that fit.
@@ -63,6 +65,7 @@ impl fmt::Display for WaitReason {
         f.write_str(match self {
             Self::Preferred => "the preferred member has not answered",
             Self::NoSlots => "no member offers a slot",
+            Self::NoTrustedSlots => "it needs a trusted member, and none offers a slot",
             Self::Unfit => "no member has its platform, memory, isolation or devices",
             Self::Excluded => "no member that fits is allowed to run it",
             Self::Backoff => "the members that fit have failed recently",
@@ -127,6 +130,9 @@ impl Leases {
         let is_free = |it: &Claimant| it.cores < it.window.slots && could_run(it);
         match () {
             () if self.preference_deadline.is_some() => WaitReason::Preferred,
+            () if task.case.is_kept_from_volunteers() && !any(&|it| it.cohort.is_none()) => {
+                WaitReason::NoTrustedSlots
+            }
             () if !any(&|_| true) => WaitReason::NoSlots,
             () if !any(&fits) => WaitReason::Unfit,
             () if !any(&|it| fits(it) && self.admits(task, it)) => WaitReason::Excluded,

@@ -82,6 +82,11 @@ impl Case {
         Self { audience, work: work.filter(|it| !volunteers.varies(*it)), ..Self::default() }
     }
 
+    /// Returns true if the project of the task uses volunteers, and none may get it.
+    pub(super) fn is_kept_from_volunteers(&self) -> bool {
+        self.audience.as_ref().is_some_and(|it| it.has_volunteers) && !self.is_public()
+    }
+
     /// Returns true if some volunteers may get the task.
     pub(super) fn is_public(&self) -> bool {
         self.work.is_some() && self.need != Need::Trusted

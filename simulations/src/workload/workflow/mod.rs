@@ -76,7 +76,7 @@ impl Workflow {
     fn parse_noting(text: &str, notes: &mut Notes) -> Result<Self, String> {
         let format = Format::of(text);
         let steps = match format {
-            Format::WfFormat => wfformat::parse(text, notes)?,
+            Format::WfCommons => wfformat::parse(text, notes)?,
             Format::Dax => dax::parse(text, notes)?,
             Format::Dot => dot::parse(text, notes)?,
             other => return Err(other.misplaced()),
