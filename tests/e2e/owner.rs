@@ -58,27 +58,18 @@ fn to_pid(number: u32) -> Pid {
 }
 
 #[test]
-fn a_machine_with_more_slots_than_cores_runs_guests_at_normal_priority() {
-    let slots = (std::thread::available_parallelism().unwrap().get() + 1).to_string();
-    let members = requester_and_worker(MeshHome::new(), &["--slots", &slots]);
-    let policy = [
-        "run",
-        "--remote-only",
-        "--sandbox",
-        "--",
-        "cut",
-        "-d",
-        " ",
-        "-f",
-        "41",
-        "/proc/self/stat",
-    ];
-    assert_eq!(members.home(0).ok(policy), "0");
+fn idle_priority_is_the_default_unless_there_are_more_slots_than_cores() {
+    let (mesh, cores) = (MeshHome::new(), std::thread::available_parallelism().unwrap().get());
+    for (slots, priority) in [(cores, "idle"), (cores + 1, "normal")] {
+        fs::write(mesh.home().join("config.toml"), format!("join.slots = {slots}")).unwrap();
+        let settings = mesh.ok(["config", "check"]);
+        assert!(settings.contains(&format!("join.guest-priority = \"{priority}\"")), "{settings}");
+    }
 }
 
 #[test]
 fn guests_have_idle_priority_and_own_thunks_do_not() {
-    let members = requester_and_worker(MeshHome::new(), &[]);
+    let members = requester_and_worker(MeshHome::new(), &IDLE);
     // The niceness and the policy in proc_pid_stat(5), and the class of I/O.
     let script = "cut -d ' ' -f 19,41 /proc/self/stat; ionice";
     let priority = |member: usize, place: &[&str]| {
@@ -200,7 +191,7 @@ fn a_thunk_whose_inputs_exceed_the_cap_on_the_disk_is_refused() {
 
 /// Checks the shares of the ticks on one core, for a guest whose shells all spin.
 fn check_ticks(worker: MeshHome, script: &str, shells: usize) {
-    let members = requester_and_worker(worker, &[]);
+    let members = requester_and_worker(worker, &IDLE);
     let mut guest = start_guest(members.home(0), &[], script);
     let guests = guests_of(members.home(0), shells);
     let mut owner = Command::new("setpriv");
@@ -224,6 +215,7 @@ fn check_ticks(worker: MeshHome, script: &str, shells: usize) {
     assert!(of_owner >= 19 * of_guests, "{of_owner} ticks of the owner, {of_guests} of guests");
 }
 
+const IDLE: [&str; 2] = ["--guest-priority", "idle"];
 const SPIN: &str = "while :; do :; done";
 const SPIN_IN_SESSIONS: &str =
     r#"for i in 1 2 3; do setsid sh -c 'while :; do :; done' "$0" & done; while :; do :; done"#;

@@ -21,11 +21,18 @@ mod test_mesh;
 mod timed;
 mod trial;
 
+use std::ffi::OsStr;
+use std::io::Write;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+
 pub use build_scenario::{BuildMode, BuildScenario};
+use container::Container;
 pub use faults::{Chaos, Fault};
 pub use fuzz::Fuzz;
 pub use network::{Host, Network, Ports};
-pub use node::{NodeProcess, PATIENCE};
+pub use node::{NORMAL_GUESTS, NodeProcess, PATIENCE};
 pub use processes::{
     ProcessCounter, ProcessTree, Usage, commands_with_env, control_groups, descendants_named,
     end_env_processes, usage, wait_env_processes,
@@ -39,14 +46,6 @@ pub use snapshot::{Differences, Snapshot};
 pub use test_mesh::{PeerView, TestMesh, name, wait_until};
 pub use timed::Timed;
 pub use trial::{Sources, Trial};
-
-use std::ffi::OsStr;
-use std::io::Write;
-use std::os::unix::process::ExitStatusExt;
-use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-
-use container::Container;
 
 /// One user of `mesh`: a home directory, removed on drop.
 pub struct MeshHome {

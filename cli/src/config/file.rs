@@ -31,6 +31,9 @@ use crate::ui::logging;
 /// Environment variable that selects the isolation of thunks on this machine.
 pub(crate) const ENGINE_VARIABLE: &str = "MESH_ENGINE";
 
+/// Variable that overrides the setting `join.guest-priority`.
+const PRIORITY_VARIABLE: &str = "MESH_GUEST_PRIORITY";
+
 /// Maximum number of watched tools.
 const TOOLS_MAX: usize = 256;
 
@@ -217,7 +220,7 @@ impl Config {
         let path = home::config_file().unwrap_or_default();
         match std::fs::metadata(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                Self::default().with_engine_variable()
+                Self::default().with_variables()
             }
             _ => Self::read(&path),
         }
@@ -239,22 +242,27 @@ impl Config {
     pub(crate) fn read(path: &Path) -> Result<Self, CliError> {
         let mut config: Self = syntax::read(path)?;
         config.send.resolve(path);
-        Self { path: Some(path.to_owned()), ..config }.with_engine_variable()
+        Self { path: Some(path.to_owned()), ..config }.with_variables()
     }
 
-    /// Applies the one variable that can be invalid.
-    fn with_engine_variable(self) -> Result<Self, CliError> {
-        let Some(name) = std::env::var_os(ENGINE_VARIABLE).filter(|it| !it.is_empty()) else {
-            return Ok(self);
-        };
-        let value = policy_name::find(&ENGINES, &name.to_string_lossy()).map_err(|error| {
-            CliError::new(exit::DATA, format_args!("{ENGINE_VARIABLE}: {error}"))
-        })?;
-        Ok(Self {
-            engine: Some(Setting { value, origin: Origin::Environment(ENGINE_VARIABLE) }),
-            ..self
-        })
+    /// Applies the variables that can be invalid.
+    fn with_variables(mut self) -> Result<Self, CliError> {
+        self.engine = variable(ENGINE_VARIABLE, &ENGINES)?.or(self.engine);
+        let priority = variable(PRIORITY_VARIABLE, &GuestPriority::ALL)?;
+        self.join.guest_priority = priority.or(self.join.guest_priority);
+        Ok(self)
     }
+}
+
+/// Returns the choice that a variable makes, if it is set.
+fn variable<T: Copy>(
+    name: &'static str,
+    choices: &[(&'static str, T)],
+) -> Result<Key<T>, CliError> {
+    let Some(word) = std::env::var_os(name).filter(|it| !it.is_empty()) else { return Ok(None) };
+    let value = policy_name::find(choices, &word.to_string_lossy())
+        .map_err(|error| CliError::new(exit::DATA, format_args!("{name}: {error}")))?;
+    Ok(Some(Setting { value, origin: Origin::Environment(name) }))
 }
 
 #[cfg(test)]
