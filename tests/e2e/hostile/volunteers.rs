@@ -273,9 +273,8 @@ fn a_public_build_sends_no_file_of_a_neighbouring_or_nested_project() {
         ended.code == Some(0) && ended.stderr.contains("volunteers must not get files"),
         "{ended:?}"
     );
-    assert!(
-        volunteer.has_stored("for everyone") && !volunteer.has_stored("canary-of-another-project")
-    );
+    assert!(volunteer.has_stored("for everyone"), "{ended:?}");
+    assert!(!volunteer.has_stored("canary-of-another-project"), "{ended:?}");
 }
 
 /// The peer ignores the rules that a volunteer's own node keeps.

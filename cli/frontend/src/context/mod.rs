@@ -498,7 +498,7 @@ impl<'a> Context<'a> {
             return Err(LocalReason::Inaccessible(path.to_string()).into());
         }
         secrets::check(&self, &draft.arguments)?;
-        projects::check(&self)?;
+        projects::check_inputs(&self)?;
         self.roots.insert(self.program.clone());
         let closure = self.closure()?;
         check_library_path(&self, &closure)?;

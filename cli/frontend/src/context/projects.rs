@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 
 use super::Context;
 use super::secrets::INSTALLED;
-use crate::reason::{LocalReason, PlanResult};
+use crate::reason::{FrontendError, LocalReason, PlanResult};
 
 /// Files or directories that version control systems keep in the root of a project.
 pub const VERSION_CONTROL: &[&str] = &[".git", ".hg", ".svn", ".jj", "_darcs", ".bzr", ".fslckout"];
@@ -26,7 +26,7 @@ const FILE_CLOCK_LAG: Duration = Duration::from_millis(20);
 /// Facts that all steps of a build share.
 #[derive(Debug, Default)]
 pub(super) struct Projects {
-    /// The other project of each directory, if it has one.
+    /// The other project of each path, if it has one.
     owners: Mutex<HashMap<PathBuf, Option<PathBuf>>>,
     /// The first other project that a step has read, and the time of that.
     first_read: OnceLock<(PathBuf, SystemTime)>,
@@ -42,39 +42,64 @@ pub fn other_project(path: &Path, project: &Path) -> Option<PathBuf> {
     path.ancestors().take_while(|it| *it != project).find(is_root).map(Path::to_owned)
 }
 
+/// Rejects a call whose arguments name a path in another project. This comes first, because a call that runs locally
+/// for any other reason leaves outputs too.
+pub(crate) fn check_arguments(context: &Context<'_>) -> PlanResult<()> {
+    let call = context.call;
+    // An option such as `-I` may precede the path.
+    let words = call
+        .arguments
+        .iter()
+        .skip(1)
+        .filter_map(|it| it.get(if it.starts_with('-') { 2 } else { 0 }..));
+    check_places(
+        context,
+        words.filter_map(|it| call.working_directory.join(it).canonicalize().ok()),
+    )
+}
+
 /// Rejects a call that reads a file of another project, or one that may have been made from such a file.
-pub(super) fn check(context: &Context<'_>) -> PlanResult<()> {
+pub(super) fn check_inputs(context: &Context<'_>) -> PlanResult<()> {
+    let files = context
+        .view
+        .regular_files
+        .keys()
+        .filter(|path| !INSTALLED.iter().any(|it| path.starts_with(it)));
+    let mut files = files.map(|it| Path::new(&**it));
+    let trees = context.view.trees.keys().map(|it| Path::new(&**it));
+    check_places(context, files.clone().filter_map(Path::parent).chain(trees).map(Path::to_owned))?;
+    let Some((other, since)) = context.caches.projects.first_read.get() else { return Ok(()) };
+    // The outputs of local calls are unknown, so any newer file may be one.
+    match files
+        .any(|file| file.metadata().and_then(|it| it.modified()).is_ok_and(|it| it >= *since))
+    {
+        true => Err(withheld(other)),
+        false => Ok(()),
+    }
+}
+
+fn check_places(
+    context: &Context<'_>,
+    mut places: impl Iterator<Item = PathBuf>,
+) -> PlanResult<()> {
     let (audience, known) = (&context.rule.audience, &context.caches.projects);
     // Steps in other directories go only to trusted members.
     let directory = || context.call.working_directory.canonicalize().unwrap_or_default();
     if !audience.has_volunteers || !directory().starts_with(&audience.project) {
         return Ok(());
     }
-    let files = context
-        .view
-        .regular_files
-        .keys()
-        .filter(|path| !INSTALLED.iter().any(|it| path.starts_with(it)));
-    let files = files.map(|it| Path::new(&**it));
-    let trees = context.view.trees.keys().map(|it| Path::new(&**it));
-    let other = files.clone().filter_map(Path::parent).chain(trees).find_map(|directory| {
+    let other = places.find_map(|place| {
         let mut owners = known.owners.lock();
         owners
-            .entry(directory.to_owned())
-            .or_insert_with(|| other_project(directory, &audience.project))
+            .entry(place)
+            .or_insert_with_key(|place| other_project(place, &audience.project))
             .clone()
     });
-    if let Some(other) = &other {
-        known.first_read.get_or_init(|| (other.clone(), SystemTime::now() - FILE_CLOCK_LAG));
-    }
-    // The outputs of local calls are unknown, so any newer file may be one.
-    let made_from = known.first_read.get().filter(|(_, since)| {
-        files
-            .clone()
-            .any(|file| file.metadata().and_then(|it| it.modified()).is_ok_and(|it| it >= *since))
-    });
-    match other.or_else(|| made_from.map(|(other, _)| other.clone())) {
-        Some(other) => Err(LocalReason::Withheld(Withheld::Project(other)).into()),
-        None => Ok(()),
-    }
+    let Some(other) = other else { return Ok(()) };
+    known.first_read.get_or_init(|| (other.clone(), SystemTime::now() - FILE_CLOCK_LAG));
+    Err(withheld(&other))
+}
+
+fn withheld(other: &Path) -> FrontendError {
+    LocalReason::Withheld(Withheld::Project(other.to_owned())).into()
 }

@@ -72,7 +72,7 @@ impl Routes {
 pub(crate) struct Tcp {
     /// Bytes in flight per round trip; infinite if unlimited.
     pub(crate) window: f64,
-    /// Whether acknowledgements use bandwidth on the way back.
+    /// True if acknowledgements use bandwidth on the way back.
     pub(crate) cross_traffic: bool,
     pub(crate) latency_factor: f64,
     pub(crate) bandwidth_factor: f64,

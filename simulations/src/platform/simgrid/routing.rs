@@ -39,7 +39,7 @@ pub(super) enum NoRoute {
 #[derive(Clone, Copy)]
 struct Step {
     from: u32,
-    /// Whether another route has as few links.
+    /// True if another route has as few links.
     is_tied: bool,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct Router<'a> {
     points: &'a [Point],
     /// Steps from the points at which a search has started.
     trees: BTreeMap<usize, Vec<Option<Step>>>,
-    /// Whether a route was one of several with as few links.
+    /// True if a route was one of several with as few links.
     pub(super) was_tied: bool,
 }
 

@@ -22,7 +22,7 @@ pub(super) struct Jobs {
     jobs: Vec<BatchJob>,
     /// Number of processors of the machine for which the file was made.
     processors: Option<u64>,
-    /// Whether the file counts whole hosts.
+    /// True if the file counts whole hosts.
     counts_hosts: bool,
 }
 
@@ -33,7 +33,7 @@ struct BatchJob {
     user: u32,
     submit_s: f64,
     work_s: f64,
-    /// Whether the job takes `work_s` at any speed.
+    /// True if the job takes `work_s` at any speed.
     is_delay: bool,
     demand: Demand,
 }
