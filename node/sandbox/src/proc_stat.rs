@@ -26,7 +26,9 @@ impl CoreTicks {
             let (number, fields) = line.strip_prefix("cpu")?.split_once(' ')?;
             let fields = fields.split_ascii_whitespace().take(8).map(|field| field.parse().ok());
             let fields: Vec<u64> = fields.collect::<Option<_>>()?;
-            let [user, _, _, idle, waiting, ..] = fields[..] else { return None };
+            let [user, _, _, idle, ..] = fields[..] else { return None };
+            // Only the first four fields are always present.
+            let waiting = fields.get(4).copied().unwrap_or(0);
             let core = if number.is_empty() { None } else { Some(number.parse().ok()?) };
             Some(Self { core, user, idle: idle + waiting, all: fields.iter().sum() })
         };
@@ -79,6 +81,8 @@ mod tests {
         let sum = CoreTicks { core: None, user: 100, idle: 4001, all: 5150 };
         let third = CoreTicks { core: Some(3), user: 60, idle: 41, all: 115 };
         assert_eq!(CoreTicks::parse(text), [sum, third]);
+        let short = CoreTicks { core: None, user: 1, idle: 2, all: 3 };
+        assert_eq!(CoreTicks::parse("cpu  1 0 0 2\n"), [short]);
     }
 
     #[test]
