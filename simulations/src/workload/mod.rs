@@ -4,8 +4,8 @@
 //! consists of one job, or of many that arrive over time ([`Arrivals`]). Data are content-addressed
 //! objects: a host fetches the common input of two tasks once.
 //!
-//! Not modelled: outputs that are thunks of unknown shape (the tasks that a task reveals are drawn
-//! when the graph is built, although no policy sees them earlier), and failures of programs.
+//! Not modelled: outputs that are thunks of unknown shape (the tasks that a task reveals are
+//! drawn when the graph is built, although no policy sees them earlier), and failures of programs.
 
 mod arrivals;
 mod fit;

@@ -1,5 +1,5 @@
-//! Standard Workload Format of the Parallel Workloads Archive: one job per line, with 18 numbers, of
-//! which -1 means unknown.
+//! Standard Workload Format of the Parallel Workloads Archive: one job per line, with 18 numbers.
+//! The number -1 means unknown.
 
 use super::{BatchJob, Demand, Jobs};
 use crate::input::{Notes, SECONDS_MAX};
