@@ -78,6 +78,12 @@ pub trait Speculation: Send {
         Span::ZERO
     }
 
+    /// Returns false if the policy reads neither speeds nor anything of the [`Overview`] but the size
+    /// of the batch. The lease machine then leaves these at their defaults: they cost a lookup per run.
+    fn compares_runs(&self) -> bool {
+        true
+    }
+
     /// Returns the maximum number of thunks with copies at the same time.
     fn copies_max(&self, all: &Overview) -> u32 {
         let _ = all;
@@ -115,6 +121,10 @@ impl Speculation for NoSpeculation {
     fn steady_for(&self, _: &RunProgress) -> Span {
         Span::MAX
     }
+
+    fn compares_runs(&self) -> bool {
+        false
+    }
 }
 
 /// A run is late when it takes longer than the mean plus four mean deviations, and longer than one
@@ -149,6 +159,10 @@ impl Speculation for Stragglers {
 
     fn copies_of_one(&self) -> usize {
         limits::LEASE_COPIES
+    }
+
+    fn compares_runs(&self) -> bool {
+        false
     }
 }
 

@@ -52,6 +52,10 @@ impl Claimants {
         self.by_peer.get(&peer).copied()
     }
 
+    pub(super) fn ids(&self) -> impl Iterator<Item = ClaimantId> {
+        self.all.keys().copied()
+    }
+
     pub(super) fn values(&self) -> impl Iterator<Item = &Claimant> {
         self.all.values()
     }

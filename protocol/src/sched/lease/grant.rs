@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use super::{ActiveLease, Claimant, ClaimantId, Effect, LeaseEvent, Leases};
 use crate::limits;
+use crate::sched::estimate::Kind;
 use crate::sched::force::RunId;
 use crate::sched::placement::Candidate;
 use crate::sched::reputation::Trust;
@@ -79,11 +80,16 @@ impl Leases {
         target: FillTarget,
         passed: &BTreeSet<ClaimantId>,
     ) -> Option<ClaimantId> {
+        // Otherwise every event would search the queues once for each new volunteer, in vain.
+        let needs_proven = self.has_only_replicas();
         let rooms = self.claimants.with_free_cores().filter_map(|(claimant_id, claimant)| {
-            let (room, bound) = self.free_cores_of(now, claimant, target)?;
-            if passed.contains(claimant_id) {
+            let volunteer = claimant.cohort.and(claimant.peer).filter(|_| needs_proven);
+            if passed.contains(claimant_id)
+                || volunteer.is_some_and(|it| !self.volunteers.is_proven(it))
+            {
                 return None;
             }
+            let (room, bound) = self.free_cores_of(now, claimant, target)?;
             let speed = self.speed_permille(claimant.peer);
             let is_first = (
                 self.preference.includes(claimant.peer),
@@ -264,11 +270,16 @@ impl Leases {
         (claimant.last_sent, claimant.last_granted) = (now, now);
         claimant.is_notified = false;
         task.heavy.iter().for_each(|name| claimant.holds.insert(*name));
+        for other in &task.leases {
+            self.granted.entry(*other).and_modify(|other| other.had_copy = true);
+        }
         task.leases.push(lease);
         self.ready_queues.remove(task.class, task.queue_position);
         let started = (claimant_id == ClaimantId::Own).then_some(now);
         let granted = ActiveLease {
             run,
+            kind: Kind::of(&task.thunk),
+            had_copy: task.leases.len() > 1,
             claimant: claimant_id,
             cores,
             cohort: claimant.cohort,

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::grant::FillTarget;
 use super::{ActiveLease, Claimant, ClaimantId, Effect, LeaseEvent, Leases, Task};
 use crate::limits;
-use crate::sched::estimate::Kind;
 use crate::sched::force::RunId;
 use crate::sched::speculation::Overview;
 use crate::time::{Span, Time};
@@ -49,8 +48,11 @@ impl Leases {
             *overdue.entry(task.class).or_insert(0) += 1;
         }
         self.overdue = overdue;
-        let steady = self.granted.values().map(|granted| self.steady_for(now, granted));
-        let steady = now + steady.min().unwrap_or_default().min(limits::CLAIM_TIMEOUT);
+        // The newest leases are the likeliest to change, and one that does decides.
+        let mut spans = self.granted.values().rev().map(|granted| self.steady_for(now, granted));
+        let steady = spans
+            .try_fold(limits::CLAIM_TIMEOUT, |least, it| (it > Span::ZERO).then(|| least.min(it)));
+        let steady = now + steady.filter(|_| !self.granted.is_empty()).unwrap_or_default();
         self.steady_until = self.next_room(now).map_or(steady, |room| room.min(steady));
     }
 
@@ -66,7 +68,8 @@ impl Leases {
             },
             _ => return Span::ZERO,
         };
-        let next_copy = self.tasks.get(&granted.run).map(|task| self.next_copy_at(now, task));
+        let task = granted.had_copy.then(|| self.tasks.get(&granted.run)).flatten();
+        let next_copy = task.map(|task| self.next_copy_at(now, task));
         next_copy.filter(|at| *at > now).map_or(steady, |at| steady.min(at - now))
     }
 
@@ -117,25 +120,27 @@ impl Leases {
     }
 
     fn is_single(&self, granted: &ActiveLease) -> bool {
-        self.tasks.get(&granted.run).is_some_and(|task| task.leases.len() == 1)
+        !granted.had_copy || self.tasks.get(&granted.run).is_some_and(|task| task.leases.len() == 1)
     }
 
     /// Returns the single leases that wait for a slot and will wait for long, the oldest first. (If
     /// a claimant has slots for all its leases, a waiting one waits for its inputs, and would do so
     /// elsewhere, too.)
     fn stuck_leases(&self, now: Time) -> VecDeque<LeaseId> {
-        let mut stuck = Vec::new();
-        for holder in self.claimants.values().filter(|holder| holder.cores > holder.window.slots) {
-            let is_busy = self.time_until_free(now, holder) >= limits::LEASE_STALE;
-            for lease in &holder.leases {
-                let Some(granted) = self.granted.get(lease) else { continue };
+        let is_stuck = |granted: &ActiveLease| {
+            let is_waiting = granted.started.is_none() && granted.pending.is_none();
+            let is_held_up = |holder: &Claimant| {
                 let is_old = granted.at + limits::LEASE_STALE <= now;
-                let is_waiting = granted.started.is_none() && granted.pending.is_none();
-                if is_waiting && (is_old || is_busy) && self.is_single(granted) {
-                    stuck.push((granted.at, granted.run, *lease));
-                }
-            }
-        }
+                holder.cores > holder.window.slots
+                    && (is_old || self.time_until_free(now, holder) >= limits::LEASE_STALE)
+            };
+            is_waiting
+                && self.is_single(granted)
+                && self.claimants.get(&granted.claimant).is_some_and(is_held_up)
+        };
+        let stuck = self.granted.iter().filter(|(_, granted)| is_stuck(granted));
+        let mut stuck =
+            Vec::from_iter(stuck.map(|(lease, granted)| (granted.at, granted.run, *lease)));
         stuck.sort_unstable();
         stuck.into_iter().map(|(_, _, lease)| lease).collect()
     }
@@ -159,20 +164,17 @@ impl Leases {
     fn time_until_free(&self, now: Time, holder: &Claimant) -> Span {
         let running = holder.leases.iter().filter_map(|lease| {
             let granted = self.granted.get(lease)?;
-            let task = self.tasks.get(&granted.run)?;
-            let usual = self.run_times.get(Kind::of(&task.thunk)).mean;
-            Some(usual - (now - granted.started?))
+            Some(self.run_times.get(granted.kind).mean - (now - granted.started?))
         });
         running.min().unwrap_or_default()
     }
 
     /// Returns the leases that are worth a copy, the most urgent first.
     fn late_leases(&self, now: Time, all: &Overview) -> VecDeque<LeaseId> {
-        let due = self.granted.iter().filter(|(lease, _)| self.may_have_copy(now, **lease));
-        let late = due.filter_map(|(lease, granted)| {
+        let late = self.granted.iter().filter_map(|(lease, granted)| {
             Some((self.urgency_of(now, granted, all)?, granted.run, *lease))
         });
-        let mut late: Vec<_> = late.collect();
+        let mut late = Vec::from_iter(late.filter(|(.., lease)| self.may_have_copy(now, *lease)));
         late.sort_unstable_by(|a, b| b.cmp(a));
         late.into_iter().map(|(_, _, lease)| lease).collect()
     }

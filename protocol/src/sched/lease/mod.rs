@@ -291,6 +291,10 @@ struct Task {
 /// An active lease.
 struct ActiveLease {
     run: RunId,
+    /// Kind of its thunk.
+    kind: Kind,
+    /// True if the thunk has had another lease at the same time.
+    had_copy: bool,
     claimant: ClaimantId,
     cores: u32,
     /// Ticket of the claimant, if it is a volunteer.
@@ -676,7 +680,7 @@ impl Leases {
         let Some(task) = self.tasks.get(&granted.run) else { return };
         match end {
             Ok(outputs) => {
-                let kind = Kind::of(&task.thunk);
+                let kind = granted.kind;
                 self.run_times.record(kind, now - granted.at);
                 let usual = self.run_times.get(kind);
                 self.reputations.record_success(now, None, now - granted.at, usual.mean);

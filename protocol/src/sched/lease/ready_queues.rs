@@ -21,6 +21,10 @@ pub(super) struct ReadyQueues {
     len: usize,
 }
 
+/// Maximum number of thunks of a class that a search examines. Unwanted ones are rare: they failed on that machine
+/// before, or wait for a second run.
+const SEARCHED_MAX: usize = 4 * limits::LEASE_CHOICE;
+
 type Queues = BTreeMap<ResourceClass, BTreeSet<QueuePosition>>;
 
 /// Removes a thunk, and returns true if it was queued.
@@ -100,6 +104,14 @@ impl ReadyQueues {
         BTreeSet::from_iter(ranked).into_iter().take(max).map(|(_, (_, _, run))| *run)
     }
 
+    /// Returns all thunks that a search for a volunteer may examine.
+    pub(super) fn searched_for_volunteers(&self) -> impl Iterator<Item = RunId> {
+        self.public
+            .values()
+            .flat_map(|queue| queue.iter().take(SEARCHED_MAX))
+            .map(|(_, _, run)| *run)
+    }
+
     /// Returns the first [`limits::LEASE_CHOICE`] thunks that the machine can run and that `wanted`
     /// accepts, in the order of the policy.
     pub(super) fn first_for(
@@ -111,9 +123,7 @@ impl ReadyQueues {
         let mut found: Vec<QueuePosition> = Vec::new();
         for (class, queue) in if is_volunteer { &self.public } else { &self.queues } {
             if class.fits(machine) {
-                // Unwanted thunks are rare (they failed there before). The search is bounded
-                // nevertheless.
-                let seen = queue.iter().take(4 * limits::LEASE_CHOICE);
+                let seen = queue.iter().take(SEARCHED_MAX);
                 let wanted = seen.filter(|(_, _, run)| wanted(*class, *run));
                 found.extend(wanted.take(limits::LEASE_CHOICE));
             }

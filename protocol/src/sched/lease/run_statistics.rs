@@ -38,6 +38,9 @@ impl Leases {
     }
 
     pub(super) fn overview(&self, now: Time) -> Overview {
+        if !self.policy.speculation.compares_runs() {
+            return Overview { batch_thunks: self.batch.thunks, ..Overview::default() };
+        }
         let slots = self.claimants.values().map(|claimant| claimant.window.slots);
         let copies = self.tasks.values().filter(|task| task.leases.len() > 1).count();
         let runs = self.granted.values().filter(|granted| granted.started.is_some());
@@ -60,16 +63,13 @@ impl Leases {
     }
 
     pub(super) fn run_progress(&self, now: Time, granted: &ActiveLease) -> Option<RunProgress> {
-        let task = self.tasks.get(&granted.run)?;
-        let peer = match &granted.pending {
-            Some((peer, _)) => Some(*peer),
-            None => self.claimants.get(&granted.claimant)?.peer,
+        let speed_permille = match &granted.pending {
+            _ if !self.policy.speculation.compares_runs() => 1000,
+            Some((peer, _)) => self.speed_permille(Some(*peer)),
+            None => self.speed_permille(self.claimants.get(&granted.claimant)?.peer),
         };
-        Some(RunProgress {
-            ran: granted.started.map(|started| now - started),
-            run_times: self.run_times.get(Kind::of(&task.thunk)),
-            speed_permille: self.speed_permille(peer),
-        })
+        let ran = granted.started.map(|started| now - started);
+        Some(RunProgress { ran, run_times: self.run_times.get(granted.kind), speed_permille })
     }
 
     pub(super) fn speed_permille(&self, peer: Option<PeerId>) -> u64 {

@@ -125,6 +125,13 @@ impl Leases {
             })
     }
 
+    /// Returns true if thunks are ready, and all that volunteers could get have a result that waits for a second run.
+    pub(super) fn has_only_replicas(&self) -> bool {
+        let is_replica =
+            |run| self.tasks.get(&run).is_some_and(|task| !task.case.ballots.is_empty());
+        !self.ready_queues.is_empty() && self.ready_queues.searched_for_volunteers().all(is_replica)
+    }
+
     /// Returns true if a claimant would get a task when it has a free slot.
     pub(super) fn could_run(&self, now: Time, task: &Task, claimant: &Claimant) -> bool {
         claimant.window.slots > 0
@@ -277,7 +284,7 @@ impl Leases {
         let Some(own) = self.claimants.get(&ClaimantId::Own).map(|own| own.capabilities) else {
             return;
         };
-        let mut next = RunId(0);
+        let (mut next, mut able) = (RunId(0), ClaimantId::Own);
         while let Some((&run, &since)) = self.doubted.range(next..).next()
             && self.own_cores() < self.check_slots.max(1)
         {
@@ -285,7 +292,13 @@ impl Leases {
             let Some(task) = self.tasks.get(&run).filter(|task| task.leases.is_empty()) else {
                 continue;
             };
-            if self.claimants.values().any(|claimant| self.could_run(now, task, claimant)) {
+            // The claimant that could run the previous thunk spares a search among hundreds of volunteers.
+            let could = |id: &ClaimantId| {
+                self.claimants.get(id).is_some_and(|it| self.could_run(now, task, it))
+            };
+            let found = [able].into_iter().chain(self.claimants.ids()).find(could);
+            if let Some(id) = found {
+                able = id;
                 continue;
             }
             if self.check_slots > 0 && task.class.fits(&own) {
