@@ -39,7 +39,7 @@ mod view;
 pub use call::location::RUN_PATH;
 use call::location::preprocessed::PathSearch;
 pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
-pub use context::projects::{PROJECT_FILE, VERSION_CONTROL, other_project};
+pub use context::projects::{PROJECT_FILE, VERSION_CONTROL, other_project_at_or_below};
 use context::{Caches, Context, HeaderDiscovery};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
 pub use model::width_argument;

@@ -16,6 +16,15 @@ from ._encoding import Aside, canonical
 ADVICE = "to send it, allow its variable with the setting send.allow, or make a private module readable for all users"
 
 
+class Foreign(str):
+    """Reason to keep a call on this machine that no setting overrides."""
+
+
+def with_advice(reason: str) -> str:
+    """Returns a reason to keep a call on this machine, and what the user can do about it."""
+    return reason if isinstance(reason, Foreign) else f"{reason}; {ADVICE}"
+
+
 class Rule(NamedTuple):
     """Values and files that must stay on this machine."""
 
@@ -23,6 +32,18 @@ class Rule(NamedTuple):
     is_local: bool = False
     #: Secret values, each with the variable or file that has it.
     texts: tuple[tuple[bytes, str], ...] = ()
+    #: True if the project sends work to volunteers.
+    has_volunteers: bool = False
+
+    def foreign_among(self, paths: Iterable[str], answers: dict[Any, Any]) -> str:
+        """Describes a file of another project, which volunteers must not get, or returns an empty text."""
+        for path in filter(os.path.isfile, paths) if self.has_volunteers else ():
+            key = ("foreign", os.getcwd(), os.path.dirname(os.path.realpath(path)))
+            if key not in answers:
+                answers[key] = _ask([path])["foreign"][0]
+            if answers[key]:
+                return Foreign(answers[key])
+        return ""
 
     def secret_in(self, content: bytes) -> str:
         """Returns the source of a secret that the content contains, or an empty text."""
@@ -74,7 +95,8 @@ def rule(sources: Iterable[str], answers: dict[Any, Any]) -> Rule:
     if key not in answers:
         answer = _ask(list(files.values()))
         texts = ((it["text"].encode(), it["source"]) for it in answer["texts"])
-        answers[key] = Rule(answer["local"], tuple(it for it in texts if it[0] not in _vocabulary()))
+        secrets = tuple(it for it in texts if it[0] not in _vocabulary())
+        answers[key] = Rule(answer["local"], secrets, answer["volunteers"])
     known: Rule = answers[key]
     return known
 

@@ -26,7 +26,7 @@ from collections import deque
 from . import _packages, _program, _worker
 from ._chunks import ChunkWriter
 from ._delivery import Delivery
-from ._disclosure import ADVICE
+from ._disclosure import with_advice
 from ._function import Item, Memo, TravelFunction
 from ._jobs import of_jobs
 from ._notes import notes
@@ -575,7 +575,7 @@ def _is_remembered(call: Call, outcome: Any) -> bool:
 
 
 def _warn_of(secret: str) -> None:
-    warnings.warn(f"mesh runs calls only on this machine, because {secret}; {ADVICE}")
+    warnings.warn(f"mesh runs calls only on this machine, because {with_advice(secret)}")
 
 
 def _importable(missing: Iterable[str], function: TravelFunction) -> List[str]:

@@ -161,6 +161,7 @@ class TravelFunction:
         #: Description of a secret that cannot be separated from the function, which keeps its calls on this machine.
         self.secret = self.rule.secret_of(getattr(function, "__qualname__", "the function"), self.content, sources)
         self.secret = self.secret or _disclosure.private_module(sources, origins, environments)
+        self.secret = self.secret or self.rule.foreign_among([*sources, *origins, *policy.files.values()], environments)
         self.is_local = options.local or self.rule.is_local or bool(self.secret)
         self.is_likely_chance = bool(LIKELY_CHANCE.search(self.content))
         place = (frozenset(wanted | others), tuple(sorted(local)), options.programs)
@@ -295,6 +296,7 @@ def travel(
             secret = prepared.rule.secret_of("an argument", content)
             # Labels appear in messages.
             label = f"item {number}" if secret else label
+            secret = secret or prepared.rule.foreign_among(policy.files.values(), environments)
             used = (policy.files or no_files, policy.modules or no_modules)
             items.append(Item(node, hashlib.sha256(content).digest(), *used, label, secret))
             modules |= policy.modules

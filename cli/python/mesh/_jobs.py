@@ -9,7 +9,7 @@ from typing import Any, Callable, Dict, Iterable, Optional, Sequence
 
 from . import _program
 from ._chunks import ChunkWriter
-from ._disclosure import ADVICE
+from ._disclosure import with_advice
 from ._function import Item, Options, TravelFunction, travel
 from ._notes import notes
 from ._values import Error
@@ -34,7 +34,7 @@ def submit(
     prepared, items = travel(function, Options.of(**options), [(arguments, {}) for arguments in zip(*iterables)])
     secret = prepared.secret or next((item.secret for item in items if item.secret), "")
     if secret or prepared.is_local:
-        reason = f"{secret}; {ADVICE}" if secret else "the calls are local"
+        reason = with_advice(secret) if secret else "the calls are local"
         raise Error(f"a job leaves this machine, but {reason}. mesh.map runs them here")
     counts: Dict[Any, int] = {}
     items = [item.counted(counts, prepared.key) for item in items]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use mesh_frontend::PlannedCommand;
+use mesh_frontend::{PlannedCommand, other_project_at_or_below};
 use mesh_protocol::disclosure::{self, Rule, Withheld};
 use mesh_recorder::{private_files, root_of};
 use mesh_store::files;
@@ -33,24 +33,28 @@ pub(super) fn of_sandbox(
         return Ok(Some(reason));
     }
     let named = Vec::from_iter(args.inputs.iter().filter_map(|path| path.canonicalize().ok()));
-    let audience = &rule.audience;
-    let mut others =
-        named.iter().filter_map(|it| mesh_frontend::other_project(it, &audience.project));
-    if let Some(other) = audience.has_volunteers.then(|| others.next()).flatten() {
-        return Ok(Some(Withheld::Project(other)));
-    }
     // A variable such as `PYTHONPATH` adds the directories that it names.
     let variables = spec.function.environment.iter().filter(|(name, _)| *name != "PATH");
     let entries = variables.flat_map(|(_, value)| value.split([':', ' ']));
     let added = entries.filter_map(|it| Path::new(it.trim_end_matches("/*")).canonicalize().ok());
     let added = added.filter(|place| spec.inputs.keys().any(|it| Path::new(it.as_str()) == place));
-    for directory in added.chain(named.clone()).filter(|place| place.is_dir()) {
+    let places = Vec::from_iter(added.chain(named.clone()));
+    if let Some(reason) = places.iter().find_map(|place| of_other_project(place, &rule)) {
+        return Ok(Some(reason));
+    }
+    for directory in places.into_iter().filter(|place| place.is_dir()) {
         let found = private_files::below(&directory, &rule).map_err(CliError::io(&directory))?;
         if let Some(file) = found.into_iter().find(|file| !named.contains(file)) {
             return Ok(Some(Withheld::File(file)));
         }
     }
     Ok(None)
+}
+
+/// Returns the reason why a file or directory must not go to the volunteers of this project, if it has any.
+fn of_other_project(place: &Path, rule: &Rule) -> Option<Withheld> {
+    let place = place.canonicalize().ok().filter(|_| rule.audience.has_volunteers)?;
+    other_project_at_or_below(&place, &rule.audience.project).map(Withheld::Project)
 }
 
 pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
@@ -88,8 +92,11 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
     }
     texts.retain(|text, _| text.len() >= TEXT_CHARS_MIN);
     let texts = texts.into_iter().map(|(text, source)| json!({ "text": text, "source": source }));
+    let foreign = args.paths.iter().map(|path| Some(of_other_project(path, &rule)?.to_string()));
     print_line(json!({
         "local": settings.local.value,
+        "volunteers": rule.audience.has_volunteers,
+        "foreign": Vec::from_iter(foreign),
         "texts": Vec::from_iter(texts),
         "files": Vec::from_iter(private.iter().map(|path| path.to_string_lossy())),
     }))

@@ -34,12 +34,30 @@ pub(super) struct Projects {
 
 /// Returns the root of the project that a path without links belongs to, unless that is `project` or none.
 /// A submodule without settings of its own is part of the project around it.
-pub fn other_project(path: &Path, project: &Path) -> Option<PathBuf> {
-    let is_root = |it: &&Path| {
-        it.join(PROJECT_FILE).exists()
-            || !it.starts_with(project) && VERSION_CONTROL.iter().any(|name| it.join(name).exists())
-    };
-    path.ancestors().take_while(|it| *it != project).find(is_root).map(Path::to_owned)
+fn other_project(path: &Path, project: &Path) -> Option<PathBuf> {
+    let mut inner = path.ancestors().take_while(|it| *it != project);
+    inner.find(|it| is_other_root(it, project)).map(Path::to_owned)
+}
+
+/// Returns the root of another project that a path without links belongs to, or that lies below it.
+pub fn other_project_at_or_below(path: &Path, project: &Path) -> Option<PathBuf> {
+    other_project(path, project).or_else(|| {
+        let mut left = vec![path.to_owned()];
+        while let Some(directory) = left.pop() {
+            if directory != project && is_other_root(&directory, project) {
+                return Some(directory);
+            }
+            let entries = directory.read_dir().into_iter().flatten().flatten();
+            let inner = entries.filter(|entry| entry.file_type().is_ok_and(|it| it.is_dir()));
+            left.extend(inner.map(|entry| entry.path()));
+        }
+        None
+    })
+}
+
+fn is_other_root(directory: &Path, project: &Path) -> bool {
+    let has = |name: &&str| directory.join(name).exists();
+    has(&PROJECT_FILE) || !directory.starts_with(project) && VERSION_CONTROL.iter().any(has)
 }
 
 /// Rejects a call whose arguments name a path in another project. This comes first, because a call that runs locally
