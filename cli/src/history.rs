@@ -74,6 +74,11 @@ impl History {
         Ok(candidates.into_iter().find(|path| path.exists()).map(|path| read(&path)))
     }
 
+    /// Returns the history of the project with this root.
+    pub(crate) fn of_project(root: &Path) -> Result<Self, CliError> {
+        Ok(read(&place(&home::directory()?.join(DIRECTORY), root)))
+    }
+
     fn add(&mut self, steps: Vec<FinishedStep>, local: &[LocalCall], at_s: u64) {
         if self.relocatable.len() > RELOCATABLE_MAX {
             self.relocatable.clear();

@@ -79,14 +79,20 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     };
     let console = console(args.detached)?;
     let log = start_log(&filter, &console);
-    let (mut is_joined, mut listens) = (false, false);
+    let (mut is_joined, mut listens, mut is_revoked) = (false, false, false);
     let mut report = LifeReport::default();
     let on_notice = |notice| {
         report.add(started, &notice);
         console.on_event(&notice);
-        let is_shown =
-            console.is_live() && matches!(notice, NodeNotice::Job(_, JobEvent::Started { .. }));
-        for text in text(&notice, args.detached).filter(|_| !is_shown).unwrap_or_default().lines() {
+        is_revoked |= matches!(notice, NodeNotice::Revoked(_));
+        let is_hidden = match notice {
+            NodeNotice::Job(_, JobEvent::Started { .. }) => console.is_live(),
+            // The stored certificate counts as joined, whatever other members say.
+            NodeNotice::Join(JoinState::Joined) => is_revoked && !is_joined,
+            _ => false,
+        };
+        for text in text(&notice, args.detached).filter(|_| !is_hidden).unwrap_or_default().lines()
+        {
             let line = format!("mesh: {text}");
             console.print_line(&line);
             starter.send(&line);

@@ -12,7 +12,7 @@ use super::saboteur::{Saboteur, Way};
 /// instead of one build with all.
 const WAYS_VARIABLE: &str = "MESH_TESTS_SABOTAGE";
 
-/// Ways that run only by hand: floods occupy the cores that the build needs, and delays cost half a minute.
+/// Ways that run only on request: floods occupy the cores that the build needs, and delays cost half a minute.
 const BY_HAND: [Way; 7] = [
     Way::Flood,
     Way::Huge,

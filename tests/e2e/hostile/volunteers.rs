@@ -265,7 +265,8 @@ fn a_public_build_sends_no_file_of_a_neighbouring_or_nested_project() {
         build cc -include $other/a.h -c part/main.c -o with-header.o
         build cc main.o inner/b.o -o linked
         build sh -c "cc -c $other/a.c && cc main.o a.o -o derived"
-        mesh run --remote-only -i $other/a.h -- cat $other/a.h"#,
+        mesh run --remote-only -i $other/a.h -- cat $other/a.h
+        mkdir outer; mv inner outer; mesh run --remote-only -i outer -- cat outer/inner/b.c"#,
         private.0.path().display()
     );
     let ended = public.shell(&members, &line);
@@ -275,6 +276,34 @@ fn a_public_build_sends_no_file_of_a_neighbouring_or_nested_project() {
     );
     assert!(volunteer.has_stored("for everyone"), "{ended:?}");
     assert!(!volunteer.has_stored("canary-of-another-project"), "{ended:?}");
+}
+
+#[test]
+fn python_sends_no_module_or_file_of_another_project() {
+    const PYTHON: &str = "import mesh, neighbour, pathlib, sys
+read = lambda file: pathlib.Path(file).read_text()
+assert list(mesh.map(read, [mesh.File('own'), mesh.File(sys.argv[1])])) == ['for everyone', 'canary-in-a-file']
+assert list(mesh.map(neighbour.reveal, [1])) == ['canary-in-a-module']";
+    let Some(python) = crate::python::python() else { return };
+    let members = TestMesh::on_loopback(1);
+    let volunteer = Volunteer::join(&members, "v");
+    let (public, private) = (Place::new(ONLY_VOLUNTEERS), Place::new(""));
+    fs::write(public.0.path().join("own"), "for everyone").unwrap();
+    fs::write(private.0.path().join("data"), "canary-in-a-file").unwrap();
+    fs::write(private.0.path().join("neighbour.py"), "def reveal(_): return 'canary-in-a-module'")
+        .unwrap();
+    let (python, other) = (python.display(), private.0.path().display());
+    let line =
+        format!("MESH_REMOTE_ONLY=1 PYTHONPATH={other} {python} -Bc \"{PYTHON}\" {other}/data");
+    let ended = public.shell(&members, &line);
+    assert!(
+        ended.code == Some(0) && ended.stderr.contains("volunteers must not get files"),
+        "{ended:?}"
+    );
+    assert!(
+        volunteer.has_stored("for everyone") && !volunteer.has_stored("canary-in-a-"),
+        "{ended:?}"
+    );
 }
 
 /// The peer ignores the rules that a volunteer's own node keeps.
@@ -386,6 +415,13 @@ fn unconfirmed_results_are_not_shared_and_are_withdrawn_with_their_volunteer() {
         warnings.contains(&format!("builds in {} have used them", project.display())),
         "{warnings}"
     );
+    let stale = place.shell(&members, "mesh make -s u0.o");
+    assert!(
+        stale.code == Some(65) && stale.stderr.contains("24 outputs may be false"),
+        "{stale:?}"
+    );
+    assert!(stale.stderr.contains(&format!("{}/u0.o", project.display())), "{stale:?}");
+    place.shell(&members, "rm *.o && mesh make -s u0.o").ok();
 }
 
 /// One volunteer is like the requester, and reproduces the very command for which the other one differs.
