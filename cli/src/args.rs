@@ -72,7 +72,7 @@ pub(crate) use run::{RunArgs, SandboxArgs};
 pub(crate) use send::{VariableArgs, WithheldArgs};
 pub(crate) use service::{ServiceCommand, ServiceInstallArgs};
 pub(crate) use sim::{
-    Settings, SimCalibrateArgs, SimCommand, SimCompareArgs, SimReplayArgs, SimRunArgs,
+    Settings, SimCalibrateArgs, SimCommand, SimCompareArgs, SimOutput, SimReplayArgs, SimRunArgs,
     SimSweepArgs, SimValidateArgs,
 };
 pub(crate) use store::StoreCommand;

@@ -25,7 +25,7 @@
 //! | [`membership`] | years of joins, renewals and revocations, apart from scheduling |
 //! | [`overlay`] | connections and traffic of idle members |
 //! | [`simulation`] | input and output of both engines |
-//! | [`experiment`], [`report`] | many seeds, sweeps, comparisons; HTML and traces |
+//! | [`experiment`], [`report`] | many seeds, sweeps, comparisons; figures, HTML and traces |
 //! | [`provenance`] | version, and hashes of the files on which results depend |
 //! | [`kernel`], [`limits`] | virtual time, event queue, random streams; all bounds |
 //!
@@ -77,19 +77,6 @@
 //!   ([`experiment::Calibration`]);
 //! - three recorded runs of real nodes, on a fast link, on a home line and with a killed worker, replay
 //!   within a tenth ([`experiment::Replay`]).
-//!
-//! # Cost
-//! Measured on one core of a 2-core virtual machine (`cargo bench -p mesh-simulations`):
-//!
-//! - kernel: 30 M events per second with 1,000 pending events, 13 M with 100,000;
-//! - `fast`: a million independent tasks take one second and 180 MB on 10,000 hosts, two seconds
-//!   and 220 MB on 100,000 hosts; about 180 bytes per task and 470 per host;
-//! - `flow`: each change costs as many steps as flows share links with it. 20,000 tasks on 1,000
-//!   hosts that fetch over one user's link take six seconds;
-//! - `protocol`: 100,000 tasks on 1,000 hosts with four cores take two seconds and 800,000
-//!   messages; 20,000 tasks on 10,000 hosts take two seconds. The cost of an event does not depend
-//!   on the number of hosts, but every host receives each offer: ten users with 20,000 tasks each
-//!   among 100,000 hosts cause 160 million events, which take seven minutes.
 
 pub mod config;
 pub mod experiment;

@@ -46,3 +46,5 @@ pub const XML_ELEMENTS_MAX: usize = 2_000_000;
 pub const NESTING_MAX: usize = 64;
 /// Maximum number of edges of a DOT graph, in which one statement can make millions.
 pub const EDGES_MAX: usize = 8_000_000;
+/// Maximum number of transfers, and of outages, that a simulation records. Together they take 56 MB.
+pub const HISTORY_MAX: usize = 1_000_000;

@@ -276,3 +276,10 @@ fn a_burst_rents_functions_as_far_as_they_pay_and_the_budget_lasts() {
     let short_lived = run("burst", &["platform.hosts.1.burst.lifetime=10"]);
     assert!(short_lived.departures > 64 && short_lived.makespan_s < 70.0, "{short_lived:?}");
 }
+
+#[test]
+fn volunteers_finish_tasks_of_an_hour_despite_outages() {
+    let small = ["platform.hosts.1.count=40", "workload.tasks=10", "workload.arrivals.count=12"];
+    let week = run("week", &small);
+    assert!(week.aborted > 0 && week.unfinished_tasks == 0 && week.ratio < 3.0, "{week:?}");
+}

@@ -50,17 +50,12 @@ pub(crate) enum SimCommand {
 
 #[derive(Args, Debug)]
 pub(crate) struct SimRunArgs {
-    /// Scenario, a TOML file
+    /// Scenario, a TOML file; - for the standard input
     pub(crate) scenario: PathBuf,
     #[command(flatten)]
     pub(crate) settings: Settings,
-    /// Directory for report.html, run.json, summary.csv (one row per seed), and tasks.csv and trace.json (for
-    /// Perfetto) of the first seed
-    #[arg(long, value_name = "DIR")]
-    pub(crate) out: Option<PathBuf>,
-    /// Print one JSON object
-    #[arg(long)]
-    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) output: SimOutput,
 }
 
 #[derive(Args, Debug)]
@@ -82,13 +77,8 @@ pub(crate) struct SimReplayArgs {
     pub(crate) policy: String,
     #[command(flatten)]
     pub(crate) settings: Settings,
-    /// Directory for report.html, run.json, summary.csv (one row per seed), and tasks.csv and trace.json (for
-    /// Perfetto) of the first seed
-    #[arg(long, value_name = "DIR")]
-    pub(crate) out: Option<PathBuf>,
-    /// Print one JSON object
-    #[arg(long)]
-    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) output: SimOutput,
 }
 
 #[derive(Args, Debug)]
@@ -108,16 +98,19 @@ pub(crate) struct SimCalibrateArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct SimSweepArgs {
-    /// Scenario, a TOML file
+    /// Scenario, a TOML file; - for the standard input
     pub(crate) scenario: PathBuf,
     /// Key of the scenario, with the values to simulate; repeat the option to simulate all combinations
     #[arg(long, value_name = "KEY=VALUE,VALUE…", required = true)]
     pub(crate) over: Vec<String>,
     #[command(flatten)]
     pub(crate) settings: Settings,
-    /// Directory for summary.csv, report.html, run.json and the files from which a sweep resumes
+    /// Directory for summary.csv, report.html, its figures as SVG, run.json and the files from which a sweep resumes
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
+    /// Print run.json in place of the path of the table
+    #[arg(long)]
+    pub(crate) json: bool,
 }
 
 #[derive(Args, Debug)]
@@ -141,7 +134,7 @@ pub(crate) struct SimCompareArgs {
 
 #[derive(Args, Debug)]
 pub(crate) struct SimValidateArgs {
-    /// Scenario, a TOML file
+    /// Scenario, a TOML file; - for the standard input
     pub(crate) scenario: PathBuf,
     /// Set a key of the scenario, such as policy.name=heft or platform.hosts.0.count=64
     #[arg(long, value_name = "KEY=VALUE")]
@@ -156,7 +149,21 @@ pub(crate) struct Settings {
     /// Set a key of the scenario, such as policy.name=heft or platform.hosts.0.count=64
     #[arg(long, value_name = "KEY=VALUE")]
     pub(crate) set: Vec<String>,
-    /// Number of seeds, starting with seed 1 (default: from the scenario)
+    /// Number of seeds (default: from the scenario)
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) seeds: Option<u32>,
+    /// First of the consecutive seeds
+    #[arg(long, value_name = "SEED", default_value_t = 1)]
+    pub(crate) first_seed: u32,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct SimOutput {
+    /// Directory for report.html, its figures as SVG, run.json and summary.csv (one row per seed); and for the
+    /// tasks, hosts, transfers and outages of the first seed, as CSV and as trace.json (for Perfetto)
+    #[arg(long, value_name = "DIR")]
+    pub(crate) out: Option<PathBuf>,
+    /// Print one JSON object
+    #[arg(long)]
+    pub(crate) json: bool,
 }

@@ -53,10 +53,13 @@ pub struct Document {
 }
 
 impl Document {
-    /// Reads a file. Paths in the file are relative to its directory.
+    /// Reads a file. Paths in the file are relative to its directory. `-` stands for the standard input, with
+    /// paths relative to the current directory.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let file = path.display();
-        let text = read_text(path, SCENARIO_BYTES_MAX).map_err(|e| ConfigError::file(&file, e))?;
+        let source = if path == Path::new("-") { Path::new("/dev/stdin") } else { path };
+        let text =
+            read_text(source, SCENARIO_BYTES_MAX).map_err(|e| ConfigError::file(&file, e))?;
         Self::parse(&text, &file.to_string(), path.parent().unwrap_or(Path::new("")))
     }
 

@@ -21,11 +21,11 @@ pub use replay::{Measured, Replay};
 pub use scenario::{Scenario, SimulationError};
 pub use statistics::{Interval, mean_interval};
 pub use sweep::{Grid, Progress, Sweep, SweepError, SweepResult};
-pub use tables::{write_summaries, write_tasks};
+pub use tables::{write_hosts, write_outages, write_summaries, write_tasks, write_transfers};
 
 use rayon::prelude::*;
 
-use crate::simulation::{Summary, counted};
+use crate::simulation::{Outcome, Summary, counted};
 
 /// Simulates a scenario under each seed.
 pub fn run_seeds(
@@ -43,6 +43,8 @@ pub fn run_seeds(
 pub struct Runs {
     /// Metrics of each seed that did not fail, including those that reached the horizon.
     pub summaries: Vec<(u64, Summary)>,
+    /// Whole simulation of the first seed, unless it failed.
+    pub first: Option<Outcome>,
     /// Warnings of the scenario and of its simulations, each once.
     pub warnings: Vec<String>,
     /// Seeds that reached the horizon, with the reason.
@@ -54,13 +56,17 @@ pub struct Runs {
 impl Runs {
     /// Simulates a scenario under each seed, until all jobs are done or until the horizon.
     pub fn new(scenario: &Scenario, seeds: &[u64]) -> Self {
-        let simulate =
-            |seed| scenario.simulate(seed).map(|it| (it.summary, it.warnings, it.cutoff));
+        let simulate = |seed| {
+            let outcome = scenario.simulate(seed)?;
+            let notes = (outcome.summary.clone(), outcome.warnings.clone(), outcome.cutoff.clone());
+            Ok((notes, (seed == seeds[0]).then_some(outcome)))
+        };
         let ends: Vec<_> = seeds.par_iter().map(|&seed| (seed, simulate(seed))).collect();
         let mut runs = Self { warnings: scenario.warnings.clone(), ..Self::default() };
         for (seed, end) in ends {
             match end {
-                Ok((summary, mut warnings, cutoff)) => {
+                Ok(((summary, mut warnings, cutoff), outcome)) => {
+                    runs.first = runs.first.or(outcome);
                     runs.summaries.push((seed, summary));
                     warnings.retain(|warning| !runs.warnings.contains(warning));
                     runs.warnings.extend(warnings);

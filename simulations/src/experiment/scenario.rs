@@ -213,7 +213,7 @@ fn read_policy(
     }
     let probing: &[&str] =
         if matches!(claims, ClaimProtocol::Probing(_)) { &["probes"] } else { &[] };
-    let name = PolicyChoice::read(&section, probing)?;
+    let name = PolicyChoice::read_among(&section, probing, &root.sections("policies")?)?;
     let kinds = [
         ("exact", Estimates::Exact),
         ("noisy", Estimates::Noisy(0.5)),

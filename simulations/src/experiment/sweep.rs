@@ -120,13 +120,16 @@ pub enum SweepError {
 }
 
 impl Grid {
-    /// Adds an axis, given as `key=value,value,…`.
+    /// Adds an axis, given as `key=value,value,…`. A value may be a table or an array with commas.
     pub fn add(&mut self, axis: &str) -> Result<(), ConfigError> {
         let wrong = |problem| ConfigError::file(format!("--over {axis}"), problem);
         let (key, values) = axis.split_once('=').ok_or_else(|| wrong("missing \"=\""))?;
-        let values: Vec<String> = values.split(',').map(|value| value.trim().to_owned()).collect();
+        let values: Vec<String> = split(values).map(|value| value.trim().to_owned()).collect();
         if values.iter().any(String::is_empty) {
             return Err(wrong("an empty value"));
+        }
+        if self.axes.iter().any(|(known, _)| known == key.trim()) {
+            return Err(wrong("this key has values already"));
         }
         self.axes.push((key.trim().to_owned(), values));
         Ok(())
@@ -147,6 +150,23 @@ impl Grid {
     fn size(&self) -> usize {
         self.axes.iter().fold(1, |product, (_, values)| product.saturating_mul(values.len()))
     }
+}
+
+/// Splits a list at the commas that are outside of tables and arrays.
+fn split(values: &str) -> impl Iterator<Item = &str> {
+    let (mut depth, mut quote, mut is_escaped) = (0_usize, None, false);
+    values.split(move |c| {
+        match (quote, c) {
+            _ if std::mem::take(&mut is_escaped) => {}
+            (Some('"'), '\\') => is_escaped = true,
+            (Some(open), _) => quote = quote.filter(|_| c != open),
+            (None, '"' | '\'') if depth > 0 => quote = Some(c),
+            (None, '{' | '[') => depth += 1,
+            (None, '}' | ']') => depth = depth.saturating_sub(1),
+            (None, _) => {}
+        }
+        c == ',' && depth == 0
+    })
 }
 
 impl Sweep {
@@ -280,4 +300,13 @@ fn write_whole(path: &Path, text: &str) -> Result<(), SweepError> {
 fn at(path: &Path) -> impl FnOnce(io::Error) -> SweepError {
     let path = path.to_owned();
     move |source| SweepError::Io { path, source }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn commas_inside_of_tables_and_arrays_separate_no_values() {
+        let values = Vec::from_iter(super::split(r#"it's,{a = 1, b = "},\""},[1, [2, ']']],x"#));
+        assert_eq!(values, ["it's", r#"{a = 1, b = "},\""}"#, "[1, [2, ']']]", "x"]);
+    }
 }

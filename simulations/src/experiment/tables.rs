@@ -2,7 +2,8 @@
 
 use std::io::Write;
 
-use crate::simulation::{Outcome, Summary};
+use crate::platform::{HostId, Hosts, OutageKind, Platform};
+use crate::simulation::{History, Outcome, Summary};
 use crate::workload::Graph;
 
 impl Summary {
@@ -120,4 +121,42 @@ pub fn write_tasks(out: impl Write, graph: &Graph, outcome: &Outcome) -> csv::Re
     }
     writer.flush()?;
     Ok(())
+}
+
+/// Writes one row per host, with the speed that it has under a seed.
+pub fn write_hosts(out: impl Write, platform: &Platform, seed: u64) -> csv::Result<()> {
+    let hosts = Hosts::new(platform, seed);
+    let members = platform.groups.iter().flat_map(|it| (0..it.count).map(move |n| (it, n)));
+    let rows = (0..).zip(members).map(|(host, (group, number))| {
+        (host, group.host_name(number), &group.name, group.cores, hosts.speed(HostId(host)))
+    });
+    write_table(out, &["host", "name", "group", "cores", "speed"], rows)
+}
+
+/// Writes one row per completed transfer.
+pub fn write_transfers(out: impl Write, history: &History) -> csv::Result<()> {
+    let rows = history.transfers.iter();
+    let rows =
+        rows.map(|it| (it.from.0, it.to.0, it.bytes, it.started.seconds(), it.finished.seconds()));
+    write_table(out, &["sender", "receiver", "bytes", "started_s", "finished_s"], rows)
+}
+
+/// Writes one row per period in which a host was down, or used by its owner.
+pub fn write_outages(out: impl Write, history: &History) -> csv::Result<()> {
+    let rows = history.outages.iter().map(|it| {
+        let kind = if it.kind == OutageKind::HostDown { "down" } else { "owner" };
+        (it.host.0, kind, it.started.seconds(), it.finished.seconds())
+    });
+    write_table(out, &["host", "kind", "started_s", "finished_s"], rows)
+}
+
+fn write_table(
+    out: impl Write,
+    head: &[&str],
+    mut rows: impl Iterator<Item = impl serde::Serialize>,
+) -> csv::Result<()> {
+    let mut writer = csv::Writer::from_writer(out);
+    writer.write_record(head)?;
+    rows.try_for_each(|row| writer.serialize(row))?;
+    Ok(writer.flush()?)
 }

@@ -61,7 +61,7 @@ impl Directors {
             return Err(RunError::Policy { policy: POLICY, at: SimTime::ZERO, reason });
         }
         let director = || Director {
-            session: Session::new(invocation.clone()),
+            session: Session::of_requester(invocation.clone()),
             open: BTreeSet::new(),
             seen: None,
             wake: None,

@@ -25,6 +25,7 @@ use super::tasks;
 use crate::kernel::{EventId, SimDuration, SimTime};
 use crate::network::FlowId;
 use crate::platform::HostId;
+use crate::simulation::TransferRecord;
 use crate::workload::{ObjectId, TaskId};
 
 /// Maximum number of parts of an object. Each costs a recomputation of the rates.
@@ -330,6 +331,8 @@ impl MeshSim<'_> {
         let is_complete = download.received == download.parts.unwrap_or(1);
         let followers = std::mem::take(&mut download.followers);
         self.totals.bytes += bytes;
+        let (started, finished) = (since, self.queue.now());
+        self.history.add_transfer(TransferRecord { from, to, bytes, started, finished });
         if let Cargo::Input { task, .. } = download.order.cargo {
             self.records[task.index()].fetched += bytes;
         }

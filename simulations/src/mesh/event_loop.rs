@@ -34,7 +34,9 @@ use crate::kernel::{EventQueue, SimDuration, SimTime};
 use crate::network::Topology;
 use crate::platform::{Availability, HostId, Hosts};
 use crate::simulation::memory::{EVENT_BYTES, Gauge};
-use crate::simulation::{FinalState, Outcome, Remainder, RunError, Setup, TaskRecord, Totals};
+use crate::simulation::{
+    FinalState, History, Outcome, Remainder, RunError, Setup, TaskRecord, Totals,
+};
 use crate::workload::{JobId, TaskId};
 
 pub(super) enum MeshEvent {
@@ -118,6 +120,7 @@ pub(super) struct MeshSim<'a> {
     pub(super) executions: Vec<u32>,
     job_done_at: Vec<SimTime>,
     pub(super) totals: Totals,
+    pub(super) history: History,
     pub(super) offers: Offers,
     /// Whether the placement policy uses updated levels.
     follows_levels: bool,
@@ -190,6 +193,7 @@ impl<'a> MeshSim<'a> {
             executions: vec![0; tasks],
             job_done_at: vec![SimTime::ZERO; setup.graph.jobs().len()],
             totals: Totals::default(),
+            history: History::default(),
             offers: Offers::default(),
             follows_levels: policies.names.make(0).placement.follows_levels(),
             liars,
@@ -273,7 +277,7 @@ impl<'a> MeshSim<'a> {
             events: self.queue.fired(),
         };
         let warnings = self.limits.iter().map(|limit| limit.warning()).collect();
-        Outcome { warnings, ..state.outcome(self.records, left) }
+        Outcome { warnings, ..state.outcome(self.records, self.history, left) }
     }
 
     pub(super) fn time(&self) -> Time {

@@ -65,7 +65,9 @@ impl MeshSim<'_> {
 
     fn schedule_owner(&mut self, host: HostId) {
         let events = [true, false].map(|owner_active| MeshEvent::OwnerActive(host, owner_active));
-        self.availability.schedule(OutageKind::OwnerActive, host, &mut self.queue, events);
+        let outage =
+            self.availability.schedule(OutageKind::OwnerActive, host, &mut self.queue, events);
+        self.history.add_outage(outage);
     }
 
     pub(super) fn on_owner_active(&mut self, host: HostId, owner_active: bool) {
@@ -80,7 +82,9 @@ impl MeshSim<'_> {
 
     pub(super) fn schedule_outage(&mut self, host: HostId) {
         let events = [MeshEvent::HostDown(host), MeshEvent::HostUp(host)];
-        self.availability.schedule(OutageKind::HostDown, host, &mut self.queue, events);
+        let outage =
+            self.availability.schedule(OutageKind::HostDown, host, &mut self.queue, events);
+        self.history.add_outage(outage);
     }
 
     /// Takes a host down without notice, like a power failure. Its streams break when others detect

@@ -155,7 +155,7 @@ impl OracleSim<'_> {
             totals: self.totals,
             events: self.queue.fired(),
         };
-        state.outcome(self.records, left)
+        state.outcome(self.records, self.history, left)
     }
 
     fn apply(&mut self, event: OracleEvent) {

@@ -21,7 +21,9 @@ impl OracleSim<'_> {
 
     fn schedule_owner(&mut self, host: HostId) {
         let events = [true, false].map(|owner_active| OracleEvent::OwnerActive(host, owner_active));
-        self.availability.schedule(OutageKind::OwnerActive, host, &mut self.queue, events);
+        let outage =
+            self.availability.schedule(OutageKind::OwnerActive, host, &mut self.queue, events);
+        self.history.add_outage(outage);
     }
 
     /// Updates a host when its owner starts or stops using it.
@@ -38,7 +40,9 @@ impl OracleSim<'_> {
 
     fn schedule_outage(&mut self, host: HostId) {
         let events = [OracleEvent::HostDown(host), OracleEvent::HostUp(host)];
-        self.availability.schedule(OutageKind::HostDown, host, &mut self.queue, events);
+        let outage =
+            self.availability.schedule(OutageKind::HostDown, host, &mut self.queue, events);
+        self.history.add_outage(outage);
     }
 
     /// Stops a host's executions and transfers when it goes down.

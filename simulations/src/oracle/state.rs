@@ -10,7 +10,7 @@ use super::transfer::{Network, Transfer};
 use crate::kernel::{EventId, EventQueue, SimDuration, SimTime};
 use crate::network::Topology;
 use crate::platform::{Availability, CacheState, HostId, Hosts};
-use crate::simulation::{DataModel, RunError, Setup, TaskRecord, Totals};
+use crate::simulation::{DataModel, History, RunError, Setup, TaskRecord, Totals};
 use crate::workload::{JobId, ObjectId, ObjectOrigin, TaskId};
 
 #[derive(Clone, Copy, Debug)]
@@ -160,6 +160,7 @@ pub(super) struct OracleSim<'a> {
     pub(super) wake: Option<(SimTime, EventId)>,
     pub(super) records: Vec<TaskRecord>,
     pub(super) totals: Totals,
+    pub(super) history: History,
 }
 
 impl<'a> OracleSim<'a> {
@@ -197,6 +198,7 @@ impl<'a> OracleSim<'a> {
             wake: None,
             records: vec![TaskRecord::default(); graph.tasks().len()],
             totals: Totals::default(),
+            history: History::default(),
             setup,
             hosts,
             topology,

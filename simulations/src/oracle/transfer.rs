@@ -7,7 +7,7 @@ use super::state::{OracleEvent, OracleSim};
 use crate::kernel::{EventId, Purpose, RandomStream, SimDuration, SimTime};
 use crate::network::{FairShare, FlowId, Model, Topology};
 use crate::platform::HostId;
-use crate::simulation::DataModel;
+use crate::simulation::{DataModel, TransferRecord};
 use crate::workload::{ObjectId, ObjectOrigin};
 
 /// Transfer of an object to a host.
@@ -17,6 +17,8 @@ pub(super) struct Transfer {
     pub(super) to: HostId,
     /// `None` while no host that is up has the object.
     from: Option<HostId>,
+    /// Time at which this source was chosen.
+    started: SimTime,
     waiters: Vec<Key<Lease>>,
     /// Whether the transfer sends a result to its user.
     pub(super) is_result: bool,
@@ -62,6 +64,7 @@ impl OracleSim<'_> {
             object,
             to,
             from: None,
+            started: self.queue.now(),
             waiters: lease.into_iter().collect(),
             is_result: lease.is_none(),
             event: None,
@@ -103,7 +106,7 @@ impl OracleSim<'_> {
         };
         self.host_states[from.index()].outgoing.push(key);
         if let Some(transfer) = self.transfers.get_mut(key) {
-            transfer.from = Some(from);
+            (transfer.from, transfer.started) = (Some(from), now);
             transfer.event = Some(event);
         }
     }
@@ -174,12 +177,17 @@ impl OracleSim<'_> {
 
     /// Completes a transfer.
     pub(super) fn on_transfer_done(&mut self, key: Key<Transfer>) {
-        if let Some(transfer) = self.transfers.get_mut(key) {
+        let from = self.transfers.get_mut(key).and_then(|transfer| {
             transfer.event = None;
-        }
+            transfer.from
+        });
         self.stop_transfer(key);
         let Some(transfer) = self.remove_transfer(key) else { return };
         let bytes = self.setup.graph.object(transfer.object).bytes;
+        if let Some(from) = from {
+            let (to, started, finished) = (transfer.to, transfer.started, self.queue.now());
+            self.history.add_transfer(TransferRecord { from, to, bytes, started, finished });
+        }
         self.totals.bytes += bytes;
         self.totals.transfers += 1;
         if self.setup.data == DataModel::Objects {

@@ -47,11 +47,24 @@ struct HostOutages<'a> {
 
 /// Reason why a host is unavailable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum OutageKind {
+pub enum OutageKind {
     /// The host is down: [`HostGroup::churn`](super::HostGroup::churn).
     HostDown,
     /// The owner uses the host: [`HostGroup::owner`](super::HostGroup::owner).
     OwnerActive,
+}
+
+/// Period in which a host is unavailable.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Outage {
+    /// Host.
+    pub host: HostId,
+    /// Reason.
+    pub kind: OutageKind,
+    /// Start.
+    pub started: SimTime,
+    /// End.
+    pub finished: SimTime,
 }
 
 /// Outages of all hosts.
@@ -84,24 +97,22 @@ impl<'a> Availability<'a> {
         Self { host_down: of(OutageKind::HostDown), owner_active: of(OutageKind::OwnerActive) }
     }
 
-    /// Schedules the start and the end of a host's next outage, if it has one.
+    /// Schedules the start and the end of a host's next outage, and returns it if there is one.
     pub(crate) fn schedule<E>(
         &mut self,
         kind: OutageKind,
         host: HostId,
         queue: &mut EventQueue<E>,
         [begin, end]: [E; 2],
-    ) {
+    ) -> Option<Outage> {
         let all = match kind {
             OutageKind::HostDown => &mut self.host_down,
             OutageKind::OwnerActive => &mut self.owner_active,
         };
-        let now = queue.now();
-        let outages = all.get_mut(host.index()).and_then(Option::as_mut);
-        if let Some((from, to)) = outages.and_then(|outages| outages.next(now)) {
-            queue.schedule(from, begin);
-            queue.schedule(to, end);
-        }
+        let (started, finished) = all.get_mut(host.index())?.as_mut()?.next(queue.now())?;
+        queue.schedule(started, begin);
+        queue.schedule(finished, end);
+        Some(Outage { host, kind, started, finished })
     }
 }
 

@@ -13,8 +13,8 @@ mod profile;
 mod read;
 mod simgrid;
 
-pub(crate) use churn::{Availability, OutageKind};
-pub use churn::{Churn, OutageTrace};
+pub(crate) use churn::Availability;
+pub use churn::{Churn, Outage, OutageKind, OutageTrace};
 pub use hosts::{HostId, Hosts};
 pub use link::Link;
 pub use machine::{CpuCosts, SharedMachine};
@@ -42,6 +42,20 @@ pub struct Platform {
     pub detection_delay: SimDuration,
     /// Routes and speed profiles of a platform file, and the model of TCP.
     pub simgrid: SimGrid,
+}
+
+impl Platform {
+    /// Returns the name of a host's group, and the host's number in it if the group has several.
+    pub fn host_name(&self, host: HostId) -> String {
+        let mut number = host.0;
+        for group in &self.groups {
+            if number < group.count {
+                return group.host_name(number);
+            }
+            number -= group.count;
+        }
+        format!("host {}", host.0)
+    }
 }
 
 /// Group of equal hosts.
@@ -93,6 +107,10 @@ pub struct HostGroup {
 }
 
 impl HostGroup {
+    pub(crate) fn host_name(&self, number: u32) -> String {
+        if self.count == 1 { self.name.clone() } else { format!("{} {number}", self.name) }
+    }
+
     /// Creates a group with the defaults of a scenario.
     fn named(name: &str) -> Self {
         Self {

@@ -43,12 +43,22 @@ pub(super) struct List {
     ranks: Ranks,
     ready: BinaryHeap<Ranked>,
     count: u64,
+    /// Least memory of all tasks that have been ready.
+    least_memory: u64,
 }
 
 impl List {
     pub(super) fn new(name: &'static str, order: Order, choice: Choice) -> Self {
         let ranks = Ranks::new(order == Order::Upward);
-        Self { name, order, choice, ranks, ready: BinaryHeap::new(), count: 0 }
+        Self {
+            name,
+            order,
+            choice,
+            ranks,
+            ready: BinaryHeap::new(),
+            count: 0,
+            least_memory: u64::MAX,
+        }
     }
 
     fn host(&self, view: &View<'_>, task: TaskId) -> Option<HostId> {
@@ -89,6 +99,7 @@ impl Policy for List {
 
     fn on_task_ready(&mut self, view: &View<'_>, task: TaskId) {
         self.count += 1;
+        self.least_memory = self.least_memory.min(view.graph().task(task).memory);
         let rank = match self.order {
             Order::Fifo => 0.0,
             Order::Lifo => self.count as f64,
@@ -105,7 +116,7 @@ impl Policy for List {
         let mut found = None;
         // A task that needs at least as much memory as one that fits nowhere needs no search.
         let mut too_large: Option<u64> = None;
-        while passed.len() < PASSED_MAX {
+        while passed.len() < PASSED_MAX && too_large != Some(self.least_memory) {
             let Some(entry) = self.ready.pop() else { break };
             // Skip entries of tasks that ceased to be ready, or that were inserted twice.
             if !view.is_ready(entry.task) {

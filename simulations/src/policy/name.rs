@@ -145,11 +145,38 @@ pub enum PolicyChoice {
     External(Invocation),
 }
 
+/// Meaning of a policy's name.
+#[derive(Clone, Copy)]
+enum Source<'a, 'b> {
+    BuiltIn(PolicyName),
+    /// Program whose command is in this table.
+    Program(&'a Section<'b>),
+}
+
 impl PolicyChoice {
     /// Reads `name` and the keys of that policy. The keys in `taken` belong to another component.
     pub fn read(section: &Section<'_>, taken: &[&str]) -> Result<Self, ConfigError> {
-        let mut names = PolicyName::ALL.map(|(name, policy)| (name, Some(policy))).to_vec();
-        names.push(("external", None));
+        Self::read_among(section, taken, &[])
+    }
+
+    /// Like [`Self::read`], but `name` may also be that of one of the tables `[[policies]]`.
+    pub(crate) fn read_among<'a>(
+        section: &Section<'a>,
+        taken: &[&str],
+        own: &[Section<'a>],
+    ) -> Result<Self, ConfigError> {
+        let mut names =
+            PolicyName::ALL.map(|(name, policy)| (name, Source::BuiltIn(policy))).to_vec();
+        names.push(("external", Source::Program(section)));
+        for table in own {
+            let name = table.need("name", table.text("name")?, "a name for the policy")?;
+            if names.iter().any(|(known, _)| *known == name) {
+                return Err(table.wrong("name", "another policy has this name", "a new name"));
+            }
+            read_invocation(table)?;
+            table.finish()?;
+            names.push((name, Source::Program(table)));
+        }
         let allowed: Vec<&str> = names.iter().map(|(name, _)| *name).collect();
         let name = section.need("name", section.choice("name", &names)?, &allowed.join(", "))?;
         for (key, owner) in KEYS {
@@ -166,8 +193,8 @@ impl PolicyChoice {
             }
         }
         match name {
-            Some(name) => Ok(Self::Named(name.with_settings(section)?)),
-            None => Ok(Self::External(read_invocation(section)?)),
+            Source::BuiltIn(name) => Ok(Self::Named(name.with_settings(section)?)),
+            Source::Program(table) => Ok(Self::External(read_invocation(table)?)),
         }
     }
 

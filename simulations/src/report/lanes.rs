@@ -36,18 +36,21 @@ pub(super) fn lanes(records: &[TaskRecord]) -> Vec<u32> {
 }
 
 #[cfg(test)]
+impl TaskRecord {
+    /// Creates the record of an execution between two times, in seconds.
+    pub(super) fn span(host: u32, from: f64, to: f64) -> Self {
+        let at = |seconds| SimTime::ZERO + crate::kernel::SimDuration::from_seconds(seconds);
+        Self { host: HostId(host), started: at(from), finished: at(to), ..Self::default() }
+    }
+}
+
+#[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kernel::SimDuration;
 
     #[test]
     fn tasks_of_a_row_do_not_overlap() {
-        let record = |host, from, to| TaskRecord {
-            host: HostId(host),
-            started: SimTime::ZERO + SimDuration::from_seconds(from),
-            finished: SimTime::ZERO + SimDuration::from_seconds(to),
-            ..TaskRecord::default()
-        };
+        let record = TaskRecord::span;
         let records = [
             record(1, 0.0, 4.0),
             record(0, 0.0, 2.0),

@@ -8,7 +8,6 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::lanes::lanes;
-use super::run::host_name;
 use crate::experiment::Scenario;
 use crate::kernel::SimTime;
 use crate::platform::HostId;
@@ -134,7 +133,7 @@ impl<W: Write> TraceWriter<'_, W> {
 
     /// Writes the names of a host and of its rows.
     fn host(&mut self, host: HostId, rows: u32) -> io::Result<()> {
-        let machine = (0, "process_name", host_name(self.scenario, host));
+        let machine = (0, "process_name", self.scenario.platform.host_name(host));
         let rows = (1..=rows).map(|row| (row, "thread_name", format!("core {row}")));
         for (row, what, name) in std::iter::once(machine).chain(rows) {
             let args = json!({ "name": name });

@@ -3,12 +3,14 @@
 mod bound;
 mod cutoff;
 mod error;
+mod history;
 pub(crate) mod memory;
 mod outcome;
 mod setup;
 
 pub(crate) use cutoff::{Remainder, counted};
 pub use error::RunError;
+pub use history::{History, TransferRecord};
 pub(crate) use outcome::{FinalState, Totals};
 pub use outcome::{Outcome, Quantiles, Summary, TaskRecord};
 pub use setup::{DataModel, Setup};

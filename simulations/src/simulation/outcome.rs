@@ -1,7 +1,7 @@
 //! Output of a simulation.
 
 use super::bound::Capacity;
-use super::{Remainder, RunError, Setup};
+use super::{History, Remainder, RunError, Setup};
 use crate::kernel::SimTime;
 use crate::platform::{HostId, Hosts};
 use crate::workload::TaskId;
@@ -201,6 +201,8 @@ pub struct Outcome {
     pub cutoff: Option<String>,
     /// Limits of real nodes, or of the model, that affect the metrics.
     pub warnings: Vec<String>,
+    /// Transfers and outages.
+    pub history: History,
 }
 
 /// Final state of an engine, without the task records.
@@ -216,7 +218,12 @@ pub(crate) struct FinalState<'a> {
 
 impl FinalState<'_> {
     /// Computes the metrics. `left` is the state at the horizon, if the simulation reached it.
-    pub(crate) fn outcome(&self, mut records: Vec<TaskRecord>, left: Option<Remainder>) -> Outcome {
+    pub(crate) fn outcome(
+        &self,
+        mut records: Vec<TaskRecord>,
+        history: History,
+        left: Option<Remainder>,
+    ) -> Outcome {
         let graph = self.setup.graph;
         let first = self.setup.first_arrival();
         let last = self.job_done_at.iter().copied().max().unwrap_or(first);
@@ -279,7 +286,8 @@ impl FinalState<'_> {
         };
         let cutoff = left.as_ref().map(|left| self.explain(left, &summary));
         let unfinished = left.unwrap_or_default().tasks;
-        Outcome { summary, tasks: records, unfinished, cutoff, warnings: Vec::new() }
+        let history = history.until(last);
+        Outcome { summary, tasks: records, unfinished, cutoff, warnings: Vec::new(), history }
     }
 
     /// Returns true if the horizon has left a sample without values.

@@ -104,6 +104,11 @@ impl Workload {
         Ok(Self { kind, arrivals })
     }
 
+    /// Returns true for a stream of jobs, and false for a single job.
+    pub(crate) fn has_many_jobs(&self) -> bool {
+        self.is_batch() || self.arrivals.count > 1
+    }
+
     /// Builds the graph for a seed.
     pub fn build(&self, seed: u64) -> Result<Graph, TooLarge> {
         let tasks = match &self.kind {

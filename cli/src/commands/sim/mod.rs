@@ -1,5 +1,6 @@
 //! `mesh sim`: simulations of scheduling.
 
+mod directory;
 mod replay;
 mod results;
 
@@ -38,15 +39,7 @@ fn run_scenario(args: &SimRunArgs) -> Result<(), CliError> {
     let scenario = Scenario::read(&document)?;
     let seeds = seeds(&scenario, &args.settings);
     stderr::write_line(format_args!("{}: {}", scenario.title, counted(seeds.len(), "seed")));
-    let runs = simulate(&scenario, &seeds)?;
-    let mut json = results::json(&scenario.title, &runs.summaries);
-    results::describe(
-        &mut json,
-        (&document, &scenario.inputs, &seeds),
-        &runs.warnings,
-        runs.cutoff(),
-    );
-    results::report((args.out.as_deref(), args.json), (&document, &scenario), &runs, &json)
+    results::report(&args.output, (&document, &scenario, &seeds), serde_json::json!({}))
 }
 
 /// Simulates all seeds and prints the warnings. Fails with the error of the first seed that has one.
@@ -97,14 +90,11 @@ fn sweep(args: &SimSweepArgs) -> Result<(), CliError> {
         "{} simulated, {} found from an earlier sweep",
         progress.run, progress.found
     ));
-    let table = args.out.join("summary.csv");
-    results::write_sweep(&args.out, &table, &document, &scenario, args.over.len())?;
     let problems =
         Vec::from_iter(cutoffs.into_iter().chain(errors.iter().map(SweepError::to_string)));
     let mut json = serde_json::json!({ "title": scenario.title, "over": args.over });
     results::describe(&mut json, (&document, &sweep.inputs(), &seeds), &warnings, problems.clone());
-    results::write_description(&args.out, &json)?;
-    print_line(table.display())?;
+    results::report_sweep(args, (&document, &scenario), json)?;
     problems.iter().for_each(|problem| stderr::write_line(format_args!("{problem}")));
     ensure_complete((!problems.is_empty()).then(|| {
         format!(
@@ -236,7 +226,9 @@ fn finite(number: f64) -> Option<f64> {
 
 fn document(path: &Path, settings: &[String]) -> Result<Document, CliError> {
     // Reports a missing file with its own exit code.
-    fs::metadata(path).map_err(CliError::io(path))?;
+    if path != Path::new("-") {
+        fs::metadata(path).map_err(CliError::io(path))?;
+    }
     let mut document = Document::read(path)?;
     for setting in settings {
         document.set(setting)?;
@@ -255,7 +247,9 @@ fn read(
 }
 
 fn seeds(scenario: &Scenario, settings: &Settings) -> Vec<u64> {
-    (1..=u64::from(settings.seeds.unwrap_or(scenario.seeds))).collect()
+    (u64::from(settings.first_seed)..)
+        .take(settings.seeds.unwrap_or(scenario.seeds) as usize)
+        .collect()
 }
 
 impl From<ConfigError> for CliError {

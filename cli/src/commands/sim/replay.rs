@@ -6,7 +6,7 @@ use mesh_simulations::experiment::{Measured, Replay, Scenario};
 use mesh_simulations::workload::RecordedBuild;
 use serde_json::{Value, json};
 
-use super::{counted, figure, results, seeds, simulate};
+use super::{counted, figure, results, seeds};
 use crate::args::SimReplayArgs;
 use crate::error::CliError;
 use crate::ui::stderr;
@@ -49,18 +49,9 @@ pub(super) fn run(args: &SimReplayArgs) -> Result<(), CliError> {
     ));
     notes.iter().for_each(|note| stderr::write_line(format_args!("note: {note}")));
     let seeds = seeds(&scenario, &args.settings);
-    let runs = simulate(&scenario, &seeds)?;
-    let mut json = results::json(&scenario.title, &runs.summaries);
-    json["recorded"] = recorded_json(&recorded);
+    let mut json = json!({ "recorded": recorded_json(&recorded), "notes": notes });
     json["recorded"]["members"] = json!(mesh.members.len());
-    json["notes"] = json!(notes);
-    results::describe(
-        &mut json,
-        (&document, &scenario.inputs, &seeds),
-        &runs.warnings,
-        runs.cutoff(),
-    );
-    results::report((args.out.as_deref(), args.json), (&document, &scenario), &runs, &json)
+    results::report(&args.output, (&document, &scenario, &seeds), json)
 }
 
 fn recorded_json(recorded: &RecordedBuild) -> Value {

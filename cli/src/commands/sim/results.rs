@@ -1,20 +1,20 @@
-//! Results of simulations: on the terminal, as JSON, and as files.
+//! Results of simulations: on the terminal, and as JSON.
 
-use std::fs::{self, File};
-use std::io::{BufReader, BufWriter};
-use std::path::Path;
+use std::fs::File;
+use std::io::BufReader;
 
 use mesh_simulations::config::Document;
-use mesh_simulations::experiment::{
-    Runs, Scenario, SimulationError, mean_interval, write_summaries, write_tasks,
-};
+use mesh_simulations::experiment::{Scenario, SimulationError, mean_interval};
+use mesh_simulations::limits::HISTORY_MAX;
 use mesh_simulations::provenance::{InputFile, VERSION};
-use mesh_simulations::report::{RunReport, SweepReport, write_trace};
+use mesh_simulations::report::{RunReport, SweepReport, answer};
 use mesh_simulations::simulation::Summary;
 use serde_json::{Map, Value, json};
 
-use super::{counted, ensure_complete, figure, finite};
-use crate::commands::print_line;
+use super::directory::Directory;
+use super::{ensure_complete, figure, finite, simulate, warn};
+use crate::args::{SimOutput, SimSweepArgs};
+use crate::commands::{one_line, print_line};
 use crate::error::CliError;
 use crate::ui::stderr;
 
@@ -41,37 +41,67 @@ pub(super) fn describe(
     json["problems"] = json!(Vec::from_iter(problems));
 }
 
-/// Writes the files and prints the metrics. Fails afterwards if a simulation reached its horizon.
+/// Simulates the seeds, writes the files, and prints the metrics or adds them to `json`. Fails afterwards if a
+/// simulation reached its horizon.
 pub(super) fn report(
-    (directory, as_json): (Option<&Path>, bool),
-    (document, scenario): (&Document, &Scenario),
-    runs: &Runs,
-    json: &Value,
+    output: &SimOutput,
+    (document, scenario, seeds): (&Document, &Scenario, &[u64]),
+    mut json: Value,
 ) -> Result<(), CliError> {
-    if let Some(directory) = directory {
-        write(directory, document, scenario, &runs.summaries)?;
-        write_description(directory, json)?;
+    let mut runs = simulate(scenario, seeds)?;
+    if output.out.is_some() && runs.first.as_ref().is_some_and(|it| it.history.is_partial) {
+        let limit = [format!(
+            "the files and figures have only the first {HISTORY_MAX} transfers and outages"
+        )];
+        warn(&limit);
+        runs.warnings.extend(limit);
     }
-    if as_json {
-        print_line(json)?
+    let columns = means(&runs.summaries).into_iter().map(|(column, mean, half_width)| {
+        (column.to_owned(), json!({ "mean": mean, "half_width": half_width }))
+    });
+    let answer = answer(scenario, &runs.summaries);
+    json["title"] = json!(scenario.title);
+    json["answer"] = json!(answer);
+    json["seeds"] = json!(seeds.len());
+    json["columns"] = Value::Object(Map::from_iter(columns));
+    describe(&mut json, (document, &scenario.inputs, seeds), &runs.warnings, runs.cutoff());
+    if let (Some(path), Some(outcome)) = (&output.out, &runs.first) {
+        let graph = &scenario.workload.build(seeds[0]).map_err(SimulationError::from)?;
+        let report = RunReport { document, scenario, runs: &runs.summaries, graph, outcome };
+        let directory = Directory::create(path)?;
+        directory.write_tables(&report, seeds[0])?;
+        directory.write_report(&report.html(), &report.figures(), &mut json)?;
+        stderr::write_line(format_args!("wrote {}", path.display()));
+    }
+    if output.json {
+        print_line(json)?;
     } else {
-        print(&runs.summaries)?
+        // Scripts read the standard output as a table.
+        stderr::write_line(format_args!("{answer}"));
+        print(&runs.summaries)?;
     }
     ensure_complete(runs.cutoff())
 }
 
-pub(super) fn write_description(directory: &Path, json: &Value) -> Result<(), CliError> {
-    let path = directory.join("run.json");
-    fs::write(&path, format!("{json:#}\n")).map_err(CliError::io(&path))
-}
-
-/// Returns the title, the number of seeds, and each column.
-pub(super) fn json(title: &str, runs: &Summaries) -> Value {
-    let columns = means(runs).into_iter().map(|(column, mean, half_width)| {
-        (column.to_owned(), json!({ "mean": mean, "half_width": half_width }))
-    });
-    let columns: Map<String, Value> = columns.collect();
-    json!({ "title": title, "seeds": runs.len(), "columns": columns })
+/// Writes the report of a sweep next to its table, and prints the path of the table or `json`.
+pub(super) fn report_sweep(
+    args: &SimSweepArgs,
+    (document, scenario): (&Document, &Scenario),
+    mut json: Value,
+) -> Result<(), CliError> {
+    let table = args.out.join("summary.csv");
+    let file = File::open(&table).map_err(CliError::io(&table))?;
+    let report = SweepReport::read(BufReader::new(file), args.over.len());
+    let report = report.map_err(|error| CliError::io(&table)(error.into()))?;
+    let answer = report.answer(scenario);
+    json["answer"] = json!(answer);
+    let (page, figures) = (report.html(document, scenario), report.figures(scenario));
+    Directory::create(&args.out)?.write_report(&page, &figures, &mut json)?;
+    if args.json {
+        return print_line(json);
+    }
+    stderr::write_line(format_args!("{}", one_line(&answer)));
+    print_line(table.display())
 }
 
 /// Prints one line per column.
@@ -99,58 +129,4 @@ fn means(runs: &Summaries) -> Vec<(&'static str, f64, Option<f64>)> {
         (*name, interval.mean, finite(interval.half_width))
     });
     mean.collect()
-}
-
-/// Writes the files of `--out`.
-fn write(
-    directory: &Path,
-    document: &Document,
-    scenario: &Scenario,
-    runs: &Summaries,
-) -> Result<(), CliError> {
-    fs::create_dir_all(directory).map_err(CliError::io(directory))?;
-    let create = |name: &str| {
-        let path = directory.join(name);
-        let file = File::create(&path).map_err(CliError::io(&path))?;
-        Ok::<_, CliError>((BufWriter::new(file), path))
-    };
-    let (file, path) = create("summary.csv")?;
-    let rows = runs.iter().map(|(seed, summary)| (&[][..], *seed, summary));
-    write_summaries(file, &[], rows).map_err(|error| CliError::io(&path)(error.into()))?;
-    let Some((seed, _)) = runs.first() else { return Ok(()) };
-    let graph = scenario.workload.build(*seed).map_err(SimulationError::from)?;
-    let outcome = scenario.simulate(*seed)?;
-    let (file, path) = create("tasks.csv")?;
-    write_tasks(file, &graph, &outcome).map_err(|error| CliError::io(&path)(error.into()))?;
-    let (file, path) = create("trace.json")?;
-    let left_out = write_trace(file, scenario, *seed, (&graph, &outcome));
-    let left_out = left_out.map_err(CliError::io(&path))?;
-    if left_out > 0 {
-        stderr::write_line(format_args!(
-            "{}: omitted {} because of its size limit",
-            path.display(),
-            counted(left_out, "task")
-        ));
-    }
-    let path = directory.join("report.html");
-    let (graph, outcome) = (&graph, &outcome);
-    let report = RunReport { document, scenario, runs, graph, outcome };
-    fs::write(&path, report.html()).map_err(CliError::io(&path))?;
-    stderr::write_line(format_args!("wrote {}", directory.display()));
-    Ok(())
-}
-
-/// Writes the report of a sweep next to its table.
-pub(super) fn write_sweep(
-    directory: &Path,
-    table: &Path,
-    document: &Document,
-    scenario: &Scenario,
-    axes: usize,
-) -> Result<(), CliError> {
-    let file = File::open(table).map_err(CliError::io(table))?;
-    let report = SweepReport::read(BufReader::new(file), axes);
-    let report = report.map_err(|error| CliError::io(table)(error.into()))?;
-    let path = directory.join("report.html");
-    fs::write(&path, report.html(document, scenario)).map_err(CliError::io(&path))
 }

@@ -19,6 +19,10 @@ pub enum Message<'a> {
         seed: u64,
         /// Number of leases that a host accepts beyond its cores.
         ahead: u32,
+        /// True for batch jobs, which may take the idle cores of several hosts.
+        batch: bool,
+        /// True with `fidelity = "protocol"`, in which the tasks of a host do not share its memory.
+        protocol: bool,
         /// All hosts, by number.
         hosts: Vec<Host<'a>>,
     },
@@ -66,6 +70,10 @@ pub struct Instant {
 pub struct Known {
     /// Number.
     pub task: u32,
+    /// Name in the file of the workload; empty for a generated task.
+    pub name: String,
+    /// Number of its user.
+    pub user: u32,
     /// Number of its job.
     pub job: u32,
     /// Class, such as `compile`.

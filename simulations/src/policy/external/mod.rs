@@ -93,6 +93,7 @@ impl Invocation {
 #[derive(Debug)]
 pub(crate) struct Session {
     invocation: Invocation,
+    is_protocol: bool,
     program: Option<Program>,
     /// Changes to report in the next message.
     pub(crate) updates: Instant,
@@ -100,7 +101,12 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn new(invocation: Invocation) -> Self {
-        Self { invocation, program: None, updates: Instant::default() }
+        Self { invocation, is_protocol: false, program: None, updates: Instant::default() }
+    }
+
+    /// Creates the conversation of one requester in the protocol.
+    pub(crate) fn of_requester(invocation: Invocation) -> Self {
+        Self { is_protocol: true, ..Self::new(invocation) }
     }
 
     /// Sends the changes and the free hosts. Returns the placements, and the time of the next message.
@@ -112,7 +118,7 @@ impl Session {
     ) -> Result<(Vec<Assignment>, Option<SimTime>), String> {
         let program = match &mut self.program {
             Some(program) => program,
-            none => none.insert(start(&self.invocation, setup, hosts)?),
+            none => none.insert(start(&self.invocation, self.is_protocol, setup, hosts)?),
         };
         let instant = Instant { now: now.seconds(), free, ..std::mem::take(&mut self.updates) };
         let answer: Answer = program.ask(&Message::Instant(&instant))?;
@@ -157,7 +163,12 @@ impl External {
 }
 
 /// Starts the program and sends it the hosts.
-fn start(invocation: &Invocation, setup: &Setup<'_>, hosts: &Hosts) -> Result<Program, String> {
+fn start(
+    invocation: &Invocation,
+    protocol: bool,
+    setup: &Setup<'_>,
+    hosts: &Hosts,
+) -> Result<Program, String> {
     let mut program = Program::start(invocation)?;
     let hosts = (0..hosts.len() as u32).map(HostId).map(|host| {
         let group = hosts.group(setup.platform, host);
@@ -170,7 +181,9 @@ fn start(invocation: &Invocation, setup: &Setup<'_>, hosts: &Hosts) -> Result<Pr
         }
     });
     let Setup { seed, ahead, .. } = *setup;
-    let start = Message::Start { version: VERSION, seed, ahead, hosts: hosts.collect() };
+    let batch = setup.graph.is_batch();
+    let start =
+        Message::Start { version: VERSION, seed, ahead, batch, protocol, hosts: hosts.collect() };
     let hello: StartAnswer = program.ask(&start)?;
     if hello.version != VERSION {
         let theirs = hello.version;
@@ -200,6 +213,8 @@ pub(crate) fn describe_task(graph: &Graph, task: TaskId, work: f64, home: HostId
         |id: crate::workload::ObjectId| Object { object: id.0, bytes: graph.object(id).bytes };
     Known {
         task: task.0,
+        name: graph.name(task).to_owned(),
+        user: graph.jobs()[what.job.index()].user,
         job: what.job.0,
         class: graph.classes()[usize::from(what.class)].clone(),
         work,

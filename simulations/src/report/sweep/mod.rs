@@ -1,31 +1,63 @@
 //! Report of a sweep: metrics over settings.
 
-use super::html::{Page, counted};
-use super::svg::{Axis, COLOURS, Plot, figure};
-use crate::config::Document;
-use crate::experiment::{Scenario, mean_interval};
+mod plots;
 
-/// Maximum number of curves in a plot: one per colour.
-const CURVES_MAX: usize = COLOURS.len();
+use super::Figure;
+use super::html::{Page, counted};
+use super::units::Quantity;
+use crate::config::Document;
+use crate::experiment::{Interval, Scenario, mean_interval};
+
 /// Maximum number of rows in the table.
 const ROWS_MAX: usize = 1_000;
-/// Columns to plot if they are not all zero, with their labels.
-const DRAWN: [(&str, &str); 6] = [
-    ("makespan_s", "makespan, s"),
-    ("ratio", "makespan over the lower bound"),
-    ("utilisation", "utilisation"),
-    ("wasted_core_s", "wasted core-seconds"),
-    ("bytes_moved", "bytes moved"),
-    ("messages", "messages"),
+
+/// Column of `summary.csv` that the report shows.
+struct Metric {
+    column: &'static str,
+    /// Name of its figure.
+    name: &'static str,
+    label: &'static str,
+    quantity: Quantity,
+}
+
+const fn metric(
+    column: &'static str,
+    name: &'static str,
+    label: &'static str,
+    quantity: Quantity,
+) -> Metric {
+    Metric { column, name, label, quantity }
+}
+
+/// Metrics of a stream of jobs, whose makespan says little more than the last arrival.
+const OF_JOBS: [Metric; 2] = [
+    metric("slowdown_mean", "slowdown", "mean slowdown", Quantity::Plain),
+    metric("wait_mean_s", "wait", "mean wait", Quantity::Seconds),
 ];
+const METRICS: [Metric; 8] = [
+    metric("makespan_s", "makespan", "makespan", Quantity::Seconds),
+    metric("ratio", "ratio", "makespan over lower bound", Quantity::Plain),
+    metric("utilisation", "utilisation", "utilisation", Quantity::Share),
+    metric("wasted_core_s", "wasted", "wasted core time", Quantity::Seconds),
+    metric("bytes_moved", "bytes", "data moved", Quantity::Bytes),
+    metric("messages", "messages", "messages", Quantity::Count),
+    metric("replicated", "replicated", "replicated results", Quantity::Count),
+    metric("false_results", "false-results", "false results", Quantity::Count),
+];
+
+impl Metric {
+    fn text(&self, interval: &Interval) -> String {
+        self.quantity.with_interval(interval.mean, interval.half_width)
+    }
+}
 
 /// Table that a sweep wrote.
 #[derive(Debug)]
 pub struct SweepReport {
     axes: Vec<String>,
+    /// Names of the other columns, beginning with the seed.
     columns: Vec<String>,
     cells: Vec<Cell>,
-    seeds: usize,
 }
 
 /// Combination of settings, with the values of each column under all seeds.
@@ -39,8 +71,8 @@ impl SweepReport {
     /// Reads `summary.csv`, whose first columns are `axes` settings and the seed.
     pub fn read(table: impl std::io::Read, axes: usize) -> csv::Result<Self> {
         let mut reader = csv::Reader::from_reader(table);
-        let head: Vec<String> = reader.headers()?.iter().map(str::to_owned).collect();
-        let columns = head.get(axes + 1..).unwrap_or_default().to_vec();
+        let mut head: Vec<String> = reader.headers()?.iter().map(str::to_owned).collect();
+        let columns = head.split_off(axes.min(head.len()));
         let mut cells: Vec<Cell> = Vec::new();
         for row in reader.records() {
             let row = row?;
@@ -48,191 +80,203 @@ impl SweepReport {
             if cells.last().is_none_or(|cell| cell.values != values) {
                 cells.push(Cell { values, columns: vec![Vec::new(); columns.len()] });
             }
-            let numbers = row.iter().skip(axes + 1).map(|text| text.parse().unwrap_or(f64::NAN));
-            if let Some(cell) = cells.last_mut() {
-                cell.columns
-                    .iter_mut()
-                    .zip(numbers)
-                    .for_each(|(column, number)| column.push(number));
-            }
+            let numbers = row.iter().skip(axes).map(|text| text.parse().unwrap_or(f64::NAN));
+            let columns = cells.last_mut().into_iter().flat_map(|cell| &mut cell.columns);
+            columns.zip(numbers).for_each(|(column, number)| column.push(number));
         }
-        let seeds = cells.iter().filter_map(|cell| cell.columns.first()).map(Vec::len).max();
-        let axes = head.into_iter().take(axes).collect();
-        Ok(Self { axes, columns, cells, seeds: seeds.unwrap_or(0) })
+        Ok(Self { axes: head, columns, cells })
     }
 
     /// Returns the report as one self-contained HTML page.
     pub fn html(&self, document: &Document, scenario: &Scenario) -> String {
-        let mut page = Page::new(&scenario.title, &scenario.about);
-        let axis = self.main_axis();
+        let mut page = Page::new(&scenario.title, &self.answer(scenario));
+        let seeds = self.cells.iter().map(|cell| self.values(cell, "seed").len()).max();
         page.note(&format!(
-            "{}, {} each; means with their 95 % intervals.",
+            "{}, {} each.",
             counted(self.cells.len(), "combination"),
-            counted(self.seeds, "seed")
+            counted(seeds.unwrap_or(0), "seed")
         ));
-        let unfinished = self.columns.iter().position(|name| name == "unfinished_jobs");
-        let is_cut = |cell: &&Cell| {
-            unfinished.is_some_and(|at| cell.columns[at].iter().any(|jobs| *jobs > 0.0))
-        };
-        for cell in self.cells.iter().filter(is_cut).take(ROWS_MAX) {
+        for cell in self.cells.iter().filter(|cell| self.is_cut(cell)).take(ROWS_MAX) {
             page.note(&format!(
-                "{} reached the horizon: its metrics end there.",
-                cell.values.join(", ")
+                "{} reached the horizon: its metrics end there, and the figures omit it.",
+                self.name(cell, scenario)
             ));
         }
-        for (column, label) in DRAWN {
-            let Some(at) = self.columns.iter().position(|name| name == column) else { continue };
-            let is_drawn = self.cells.iter().any(|cell| cell.columns[at].iter().any(|v| *v != 0.0));
-            if is_drawn && axis.is_some() {
-                page.heading(label);
-                self.draw(&mut page, axis.unwrap_or(0), at, label);
-            }
-        }
-        self.table(&mut page);
-        page.scenario(document);
+        self.figures(scenario).iter().for_each(|figure| page.figure(figure));
+        self.table(&mut page, scenario);
+        page.scenario(&scenario.about, document);
         page.finish()
     }
 
-    /// Returns the axis for the plots: the first one with numeric values, or else the first one.
-    fn main_axis(&self) -> Option<usize> {
-        let is_number = |at: &usize| {
-            let mut values = self.cells.iter().map(|cell| &cell.values[*at]);
-            values.all(|value| value.parse::<f64>().is_ok_and(f64::is_finite))
+    /// Returns a figure for each of the main metrics that is not always zero.
+    pub fn figures(&self, scenario: &Scenario) -> Vec<Figure> {
+        self.metrics(scenario).filter_map(|metric| self.figure(scenario, metric)).collect()
+    }
+
+    /// Names the best combination, and compares it with the next one and with the worst one.
+    pub fn answer(&self, scenario: &Scenario) -> String {
+        let metric = if scenario.workload.has_many_jobs() { &OF_JOBS[0] } else { &METRICS[0] };
+        let mean = |cell: &Cell| self.interval(cell, metric).mean;
+        let mut ranked = Vec::from_iter(self.cells.iter().filter(|cell| !self.is_cut(cell)));
+        ranked.sort_by(|a, b| mean(a).total_cmp(&mean(b)));
+        let [best, others @ ..] = ranked.as_slice() else {
+            return "No combination has run to its end.".to_owned();
         };
-        let first = (!self.axes.is_empty()).then_some(0);
-        (0..self.axes.len()).find(is_number).or(first)
+        let text = |cell: &Cell| metric.text(&self.interval(cell, metric));
+        let mut answer = format!(
+            "The lowest {} is {}, with {}.",
+            metric.label,
+            text(best),
+            self.name(best, scenario)
+        );
+        if let Some(next) = others.first() {
+            let (name, verdict) = (self.name(next, scenario), self.verdict(metric, best, next));
+            answer += &format!(" Next is {name} with {}{verdict}.", text(next));
+        }
+        if let [_, .., worst] = others {
+            answer +=
+                &format!(" The highest is {}, with {}.", text(worst), self.name(worst, scenario));
+        }
+        if ranked.len() < self.cells.len() {
+            let cut = counted(self.cells.len() - ranked.len(), "combination");
+            answer += &format!(" This omits {cut} that reached the horizon.");
+        }
+        answer
     }
 
-    fn draw(&self, page: &mut Page, axis: usize, column: usize, label: &str) {
-        let (names, xs) = self.positions(axis);
-        let label_x = &self.axes[axis];
-        let x = match names {
-            Some(names) => Axis::of_words(label_x, names),
-            None => Axis::over(label_x, xs.iter().copied()),
-        };
-        let means: Vec<_> =
-            self.cells.iter().map(|cell| mean_interval(&cell.columns[column])).collect();
-        let tops = means.iter().map(|interval| {
-            interval.mean + if interval.half_width.is_finite() { interval.half_width } else { 0.0 }
-        });
-        let tops: Vec<f64> = tops.collect();
-        let y = Axis::from_zero(label, tops.into_iter());
-        let mut plot = Plot::new(x, y, 240.0);
-        let curves = self.curves(axis);
-        for (n, (name, cells)) in curves.iter().take(CURVES_MAX).enumerate() {
-            let mut cells = cells.clone();
-            cells.sort_by(|a, b| xs[*a].total_cmp(&xs[*b]));
-            plot.line(cells.iter().map(|at| (xs[*at], means[*at].mean)), COLOURS[n]);
-            for at in cells {
-                let interval = means[at];
-                let tooltip = format!(
-                    "{label_x}={} {name}: {} ± {}",
-                    self.cells[at].values[axis],
-                    figure(interval.mean),
-                    figure(interval.half_width)
-                );
-                plot.interval((xs[at], interval.mean), interval.half_width, COLOURS[n], &tooltip);
-            }
-            if !name.is_empty() {
-                plot.legend(name, COLOURS[n]);
-            }
-        }
-        page.plot(&plot.finish());
-        if curves.len() > CURVES_MAX {
-            page.note(&format!("The first {CURVES_MAX} of {} curves.", curves.len()));
+    /// Says if the seeds show a difference between two cells. Equal seeds are compared in pairs.
+    fn verdict(&self, metric: &Metric, best: &Cell, next: &Cell) -> &'static str {
+        let pairs = self.values(next, metric.column).iter().zip(self.values(best, metric.column));
+        let differences = Vec::from_iter(pairs.map(|(next, best)| next - best));
+        let Interval { mean, half_width, .. } = mean_interval(&differences);
+        if self.values(best, "seed") != self.values(next, "seed") {
+            ""
+        } else if differences.iter().all(|difference| *difference == 0.0) {
+            ", the same"
+        } else if half_width.is_infinite() {
+            "; one seed cannot show if the difference is chance"
+        } else if mean > half_width {
+            ", a significant difference (95 %)"
+        } else {
+            "; the difference may be chance"
         }
     }
 
-    /// Returns the position of each cell along an axis, and the labels if the values are not
-    /// numbers.
-    fn positions(&self, axis: usize) -> (Option<Vec<String>>, Vec<f64>) {
-        let values = || self.cells.iter().map(|cell| &cell.values[axis]);
-        let numbers: Option<Vec<f64>> =
-            values().map(|v| v.parse().ok().filter(|v: &f64| v.is_finite())).collect();
-        if let Some(numbers) = numbers {
-            return (None, numbers);
-        }
-        let mut names: Vec<String> = Vec::new();
-        let at = values().map(|value| {
-            let known = names.iter().position(|name| name == value);
-            known.unwrap_or_else(|| {
-                names.push(value.clone());
-                names.len() - 1
-            }) as f64
-        });
-        let at = at.collect();
-        (Some(names), at)
+    fn metrics(&self, scenario: &Scenario) -> impl Iterator<Item = &'static Metric> {
+        let of_jobs: &[Metric] = if scenario.workload.has_many_jobs() { &OF_JOBS } else { &[] };
+        of_jobs.iter().chain(&METRICS).filter(|metric| {
+            self.cells.iter().flat_map(|cell| self.values(cell, metric.column)).any(|it| *it != 0.0)
+        })
     }
 
-    /// Returns the cells that differ only along the axis, by the settings that they share.
-    fn curves(&self, axis: usize) -> Vec<(String, Vec<usize>)> {
-        let mut curves: Vec<(String, Vec<usize>)> = Vec::new();
-        for (at, cell) in self.cells.iter().enumerate() {
-            let others = self.axes.iter().zip(&cell.values).enumerate();
-            let others = others.filter(|(n, _)| *n != axis);
-            let name: Vec<_> = others.map(|(_, (key, value))| format!("{key}={value}")).collect();
-            let name = name.join(" ");
-            match curves.iter_mut().find(|(known, _)| *known == name) {
-                Some((_, cells)) => cells.push(at),
-                None => curves.push((name, vec![at])),
-            }
-        }
-        curves
+    fn values<'a>(&self, cell: &'a Cell, column: &str) -> &'a [f64] {
+        self.columns.iter().position(|name| name == column).map_or(&[], |at| &cell.columns[at])
     }
 
-    fn table(&self, page: &mut Page) {
+    fn interval(&self, cell: &Cell, metric: &Metric) -> Interval {
+        mean_interval(self.values(cell, metric.column))
+    }
+
+    fn is_cut(&self, cell: &Cell) -> bool {
+        self.values(cell, "unfinished_jobs").iter().any(|jobs| *jobs > 0.0)
+    }
+
+    fn name(&self, cell: &Cell, scenario: &Scenario) -> String {
+        let settings = self.axes.iter().zip(&cell.values);
+        Vec::from_iter(settings.map(|(key, value)| setting(key, value, scenario))).join(", ")
+    }
+
+    fn table(&self, page: &mut Page, scenario: &Scenario) {
         page.heading("Numbers");
-        let drawn: Vec<usize> = DRAWN
-            .iter()
-            .filter_map(|(column, _)| self.columns.iter().position(|name| name == column))
-            .collect();
-        let head = self.axes.iter().map(String::as_str);
-        let head: Vec<&str> =
-            head.chain(drawn.iter().map(|at| self.columns[*at].as_str())).collect();
+        let metrics = Vec::from_iter(self.metrics(scenario));
+        let head = self.axes.iter().map(String::as_str).chain(metrics.iter().map(|it| it.label));
         let rows = self.cells.iter().take(ROWS_MAX).map(|cell| {
-            let numbers = drawn.iter().map(|at| {
-                let interval = mean_interval(&cell.columns[*at]);
-                if interval.half_width.is_finite() {
-                    format!("{} ± {}", figure(interval.mean), figure(interval.half_width))
-                } else {
-                    figure(interval.mean)
-                }
-            });
+            let numbers = metrics.iter().map(|metric| metric.text(&self.interval(cell, metric)));
             cell.values.iter().cloned().chain(numbers).collect()
         });
-        page.table(&head, &rows.collect::<Vec<_>>());
+        page.table(&Vec::from_iter(head), &Vec::from_iter(rows));
         if self.cells.len() > ROWS_MAX {
             page.note(&format!("The first {ROWS_MAX} rows; summary.csv contains all rows."));
         }
     }
 }
 
+/// Returns a key in words: `platform.hosts.1.count` becomes `worker hosts`.
+fn label(key: &str, scenario: &Scenario) -> String {
+    let group = |number: &str| scenario.platform.groups.get(number.parse::<usize>().ok()?);
+    match Vec::from_iter(key.split('.')).as_slice() {
+        ["policy", "name"] => "policy".to_owned(),
+        ["platform", "control"] => "latency of messages".to_owned(),
+        ["platform", "hosts", number, rest @ ..] if let Some(group) = group(number) => {
+            format!(
+                "{} {}",
+                group.name,
+                if rest == ["count"] { "hosts".to_owned() } else { rest.join(" ") }
+            )
+        }
+        ["platform" | "workload" | "policy", rest @ ..] if !rest.is_empty() => rest.join(" "),
+        whole => whole.join(" "),
+    }
+}
+
+fn setting(key: &str, value: &str, scenario: &Scenario) -> String {
+    format!("{} = {value}", label(key, scenario))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const TABLE: &str = "policy.name,platform.hosts.0.count,seed,makespan_s,messages\n\
-        fifo,1,1,10,0\nfifo,1,2,12,0\nfifo,64,1,3,0\nfifo,64,2,3,0\n\
-        <lifo>,1,1,10,0\n<lifo>,1,2,10,0\n<lifo>,64,1,4,0\n<lifo>,64,2,4,0\n";
-
-    #[test]
-    fn a_plot_has_one_curve_per_policy_over_the_number_of_hosts() {
-        let report = SweepReport::read(TABLE.as_bytes(), 2).unwrap();
-        assert_eq!((report.cells.len(), report.seeds, report.main_axis()), (4, 2, Some(1)));
-        let curves = report.curves(1);
-        let expected = [("policy.name=fifo", vec![0, 1]), ("policy.name=<lifo>", vec![2, 3])];
-        assert_eq!(curves, expected.map(|(name, cells)| (name.to_owned(), cells)));
-        let (words, at) = report.positions(0);
-        assert_eq!(words, Some(vec!["fifo".to_owned(), "<lifo>".to_owned()]));
-        assert_eq!(at, [0.0, 0.0, 1.0, 1.0]);
-
+    fn report(table: &str, axes: usize) -> (SweepReport, Document, Scenario) {
         let text = "title = 't & u'\n[platform]\n[[platform.hosts]]\nname = 'a'\n[workload]\n\
             kind = 'bag'\ntasks = 1\nwork = 1\n[policy]\nname = 'fifo'\n";
         let document = Document::parse(text, "a", std::path::Path::new("")).unwrap();
-        let page = report.html(&document, &Scenario::read(&document).unwrap());
+        let scenario = Scenario::read(&document).unwrap();
+        (SweepReport::read(table.as_bytes(), axes).unwrap(), document, scenario)
+    }
+
+    #[test]
+    fn a_plot_has_one_curve_per_policy_over_the_number_of_hosts() {
+        let table = "policy.name,platform.hosts.0.count,seed,makespan_s,messages\n\
+            fifo,1,1,10,0\nfifo,1,2,12,0\nfifo,64,1,3,0\nfifo,64,2,3,0\n\
+            l<ifo>,1,1,10,0\nl<ifo>,1,2,10,0\nl<ifo>,64,1,4,0\nl<ifo>,64,2,4,0\n";
+        let (report, document, scenario) = report(table, 2);
+        assert_eq!(
+            report.answer(&scenario),
+            "The lowest makespan is 3 s, with policy = fifo, a hosts = 64. Next is policy = l<ifo>, a hosts = 64 \
+             with 4 s, a significant difference (95 %). The highest is 11.0 ± 12.7 s, with policy = fifo, a hosts = 1."
+        );
+        let page = report.html(&document, &scenario);
         assert!(page.contains("<title>t &amp; u</title>"));
-        assert!(page.contains("<td>11 ± 12.71</td>"), "t(0.975, 1) = 12.706: {page}");
+        assert!(page.contains("<td>11.0 ± 12.7 s</td>"), "t(0.975, 1) = 12.706: {page}");
         assert_eq!(page.matches("<polyline").count(), 2, "no messages, no plot of them");
-        assert!(!page.contains("<lifo>") && page.contains("policy.name=&lt;lifo&gt;"));
+        assert!(!page.contains("<ifo>") && page.contains(">l&lt;ifo&gt;</text>"));
+    }
+
+    #[test]
+    fn named_values_get_bars_and_values_with_units_get_curves() {
+        let svg = |values: [&str; 2]| {
+            let table =
+                format!("key,seed,makespan_s\n{},1,7200\n{},1,14400\n", values[0], values[1]);
+            let (report, _, scenario) = report(&table, 1);
+            report.figures(&scenario).remove(0).svg
+        };
+        let bars = svg(["fifo", "heft"]);
+        assert_eq!([bars.matches("<rect").count(), bars.matches("<polyline").count()], [2, 0]);
+        let curve = svg(["100 ms", "0.5 s"]);
+        assert_eq!([curve.matches("<rect").count(), curve.matches("<polyline").count()], [0, 1]);
+        assert!(curve.contains("key (ms)") && curve.contains("makespan (h)"), "{curve}");
+    }
+
+    #[test]
+    fn a_combination_that_reached_the_horizon_does_not_win() {
+        let table =
+            "key,seed,makespan_s,unfinished_jobs\na,1,5,1\nb,1,9,0\nb,2,11,0\nc,1,12,0\nc,2,10,0\n";
+        let (report, _, scenario) = report(table, 1);
+        assert_eq!(
+            report.answer(&scenario),
+            "The lowest makespan is 10.0 ± 12.7 s, with key = b. Next is key = c with 11.0 ± 12.7 s; the difference \
+             may be chance. This omits 1 combination that reached the horizon."
+        );
     }
 }
