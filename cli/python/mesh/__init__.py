@@ -12,6 +12,7 @@ import importlib
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
+    from . import sim as sim
     from ._calls import Executor, force, map
     from ._commands import run, xargs
     from ._jobs import submit
@@ -30,6 +31,8 @@ _PLACES = {
 
 
 def __getattr__(name: str) -> object:
+    if name == "sim":
+        return importlib.import_module("mesh.sim")
     # A worker has only the modules that it needs, and imports them for each chunk.
     for module, names in _PLACES.items():
         if name in names:

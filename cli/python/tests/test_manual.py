@@ -1,0 +1,30 @@
+"""Runs the examples of the manual."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+ROOT = Path(__file__).parents[3]
+
+
+def run_examples(page, directory, ending=""):
+    """Runs the blocks of Python in a page as one program, and returns the lines that it prints."""
+    blocks = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / page).read_text(), re.S)
+    (directory / "program.py").write_text("\n".join([*blocks, ending]))
+    done = subprocess.run([sys.executable, "program.py"], cwd=directory, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr) == (0, "")
+    return done.stdout.splitlines()
+
+
+def test_the_examples_for_functions(tmp_path):
+    (tmp_path / "a.txt").write_text("a" * 1000)
+    size = len(subprocess.check_output(["xz", "--stdout", tmp_path / "a.txt"]))
+    printed = run_examples("python.md", tmp_path, "print(sizes, fibonacci(20).result())")
+    assert printed == ["2", "4", f"[{size}] 6765"]
+
+
+def test_the_examples_for_the_simulator(tmp_path):
+    (tmp_path / "simulations").symlink_to(ROOT / "simulations")
+    assert run_examples("simulator-python.md", tmp_path)[0].startswith("The workload takes")
+    assert ">LongestFirst<" in (tmp_path / "makespan.svg").read_text()
