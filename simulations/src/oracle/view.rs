@@ -112,6 +112,17 @@ impl<'a> View<'a> {
         self.0.share(task, host).is_ok()
     }
 
+    /// Returns the memory and the cores that a task needs.
+    pub(crate) fn needs(&self, task: TaskId) -> (u64, u32) {
+        (self.graph().task(task).memory, self.graph().cores(task))
+    }
+
+    /// Returns upper bounds for the memory and the cores of a task that [fits](Self::fits) on a host.
+    pub(crate) fn free(&self, host: HostId) -> (u64, u32) {
+        let of_all = u32::try_from(self.idle_cores().max(1)).unwrap_or(u32::MAX);
+        (self.memory_free(host), if self.graph().is_batch() { of_all } else { self.room(host) })
+    }
+
     /// Returns the number of cores that a task needs on a single host.
     pub fn cores_needed(&self, task: TaskId) -> u32 {
         if self.graph().is_batch() { 1 } else { self.graph().cores(task) }

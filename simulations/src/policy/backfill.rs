@@ -69,7 +69,8 @@ impl Queue {
             State::Waiting { ticket } => {
                 self.waiting.remove(&ticket);
                 let lane = self.lanes.entry(view.graph().cores(task)).or_default();
-                let taken = lane.take(QueueEnd::First, estimate(view, task).ns(), |it| it == task);
+                let taken =
+                    lane.take(QueueEnd::First, (estimate(view, task).ns(), 1), |it| it == task);
                 debug_assert!(taken.is_some(), "a waiting task is in no lane");
             }
         }
@@ -116,7 +117,7 @@ impl Queue {
         for _ in 0..PASSED_MAX {
             let tickets = self.lanes.range(..=idle).filter_map(|(&cores, lane)| {
                 let longest = if u64::from(cores) <= spare { u64::MAX } else { window };
-                ticket(lane.first(longest, |task| ticket(task) > Some(after))?)
+                ticket(lane.first((longest, 1), |task| ticket(task) > Some(after))?)
             });
             after = tickets.min()?;
             let task = self.waiting[&after];
@@ -149,7 +150,7 @@ impl Policy for Queue {
         self.forget(view, task);
         self.tickets += 1;
         let lane = self.lanes.entry(view.graph().cores(task)).or_default();
-        lane.push(task, estimate(view, task).ns());
+        lane.push(task, (estimate(view, task).ns(), 1));
         self.waiting.insert(self.tickets, task);
         self.states[task.index()] = State::Waiting { ticket: self.tickets };
     }

@@ -113,6 +113,29 @@ impl Batch {
         }
     }
 
+    /// Places one batch job. Jobs have no data, so only the first one that fits, the shortest and the longest
+    /// can win.
+    fn place_job(&mut self, view: &View<'_>) -> Option<Placement> {
+        let (graph, idle) = (view.graph(), view.idle_cores());
+        let window = self.ready.iter().copied().enumerate().take(TASKS_MAX);
+        let mut fitting = window.filter(|(_, task)| u64::from(graph.cores(*task)) <= idle);
+        let first = fitting.next()?;
+        let (mut shortest, mut longest) = (first, first);
+        for job in fitting {
+            let estimate = view.estimate_s(job.1);
+            shortest = if estimate < view.estimate_s(shortest.1) { job } else { shortest };
+            longest = if estimate > view.estimate_s(longest.1) { job } else { longest };
+        }
+        let hosts =
+            Vec::from_iter(view.free_hosts().take(HOSTS_MAX).map(|id| Host { id, room: 1 }));
+        let finalists = [first, shortest, longest];
+        let candidates = finalists.map(|(_, task)| evaluate(view, task, &hosts));
+        let winner = self.pick(&candidates)?;
+        let task = self.ready.remove(finalists[winner].0)?;
+        self.listed[task.index()] = false;
+        Some(Placement { task, host: hosts[candidates[winner].best?.1].id })
+    }
+
     fn pick(&self, candidates: &[Candidate]) -> Option<usize> {
         let score = |candidate: &Candidate| match (candidate.best, self.rule) {
             (None, _) => None,
@@ -162,6 +185,9 @@ impl Policy for Batch {
     }
 
     fn next_placement(&mut self, view: &View<'_>) -> Option<Placement> {
+        if view.graph().is_batch() && view.ahead() == 0 {
+            return self.place_job(view);
+        }
         // Tasks with several cores take more room than the plan has counted.
         if self.plan.front().is_none_or(|next| !view.fits(next.host, next.task)) {
             self.plan.clear();

@@ -1,12 +1,17 @@
-//! Queue of tasks that finds the first or last one for a given amount of memory in O(log n).
+//! Queue that finds the first or last item for given memory and cores in O(log n).
 //!
 //! A plain queue is scanned in full for every free host that is too small, at every event. Backfilling
 //! stores run times in place of memory.
 
 use crate::workload::TaskId;
 
-/// Memory of an empty position.
-const EMPTY: u64 = u64::MAX;
+/// Memory and cores that an item needs, or that a host has free.
+pub(super) type Size = (u64, u32);
+
+/// Size into which every item fits.
+pub(super) const ANY: Size = (u64::MAX, u32::MAX);
+/// Size of an empty position. Sizes in the queue and in searches are limited to less memory.
+const EMPTY: Size = (u64::MAX, u32::MAX);
 
 /// End of a queue.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -15,22 +20,32 @@ pub(super) enum QueueEnd {
     Last,
 }
 
-/// Tasks in the order of their insertion.
-#[derive(Debug, Default)]
-pub(super) struct FitQueue {
-    /// Tasks by position, including removed ones.
-    tasks: Vec<TaskId>,
-    /// Complete binary tree, from index 1, of the least memory in each range of positions.
-    least: Vec<u64>,
+/// Items in the order of their insertion.
+#[derive(Debug)]
+pub(super) struct FitQueue<T = TaskId> {
+    /// Items by position, including removed ones.
+    items: Vec<T>,
+    /// Complete binary tree, from index 1, of the least memory and the fewest cores in each range of positions.
+    least: Vec<Size>,
 }
 
-impl FitQueue {
+impl<T> Default for FitQueue<T> {
+    fn default() -> Self {
+        Self { items: Vec::new(), least: Vec::new() }
+    }
+}
+
+fn least_of(a: Size, b: Size) -> Size {
+    (a.0.min(b.0), a.1.min(b.1))
+}
+
+impl<T: Copy> FitQueue<T> {
     pub(super) fn is_empty(&self) -> bool {
-        self.least_memory().is_none()
+        self.least().is_none()
     }
 
-    /// Returns the least memory that a task of the queue needs.
-    pub(super) fn least_memory(&self) -> Option<u64> {
+    /// Returns the least memory and the fewest cores that items need.
+    pub(super) fn least(&self) -> Option<Size> {
         self.least.get(1).copied().filter(|least| *least != EMPTY)
     }
 
@@ -38,70 +53,89 @@ impl FitQueue {
         self.least.len() / 2
     }
 
-    /// Appends a task that needs this much memory.
-    pub(super) fn push(&mut self, task: TaskId, memory: u64) {
-        if self.tasks.len() == self.capacity() {
+    /// Returns the items in order, with their sizes.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (T, Size)> {
+        let sizes = self.least[self.capacity()..].iter().copied();
+        self.items.iter().copied().zip(sizes).filter(|(_, size)| *size != EMPTY)
+    }
+
+    pub(super) fn push(&mut self, item: T, (memory, cores): Size) {
+        if self.items.len() == self.capacity() {
             self.rebuild();
         }
-        self.tasks.push(task);
-        self.set(self.tasks.len() - 1, memory.min(EMPTY - 1));
+        self.items.push(item);
+        self.set(self.items.len() - 1, (memory.min(EMPTY.0 - 1), cores));
     }
 
-    /// Drops the empty positions, and leaves at least as many free ones as there are tasks.
+    /// Drops the empty positions, and leaves at least as many free ones as there are items.
     fn rebuild(&mut self) {
-        let memories = self.least[self.capacity()..].iter().copied();
-        let kept = self.tasks.iter().copied().zip(memories).filter(|(_, memory)| *memory != EMPTY);
-        let (tasks, memories): (Vec<TaskId>, Vec<u64>) = kept.unzip();
-        let capacity = (2 * tasks.len()).next_power_of_two();
+        let (items, sizes): (Vec<T>, Vec<Size>) = self.iter().unzip();
+        let capacity = (2 * items.len()).next_power_of_two();
         let mut least = vec![EMPTY; 2 * capacity];
-        least[capacity..][..memories.len()].copy_from_slice(&memories);
+        least[capacity..][..sizes.len()].copy_from_slice(&sizes);
         for node in (1..capacity).rev() {
-            least[node] = least[2 * node].min(least[2 * node + 1]);
+            least[node] = least_of(least[2 * node], least[2 * node + 1]);
         }
-        *self = Self { tasks, least };
+        *self = Self { items, least };
     }
 
-    fn set(&mut self, position: usize, memory: u64) {
+    fn set(&mut self, position: usize, size: Size) {
         let mut node = self.capacity() + position;
-        self.least[node] = memory;
+        self.least[node] = size;
         while node > 1 {
             node /= 2;
-            self.least[node] = self.least[2 * node].min(self.least[2 * node + 1]);
+            self.least[node] = least_of(self.least[2 * node], self.least[2 * node + 1]);
         }
     }
 
-    /// Returns the first task that needs at most `memory` and that `accepts` accepts.
-    pub(super) fn first(&self, memory: u64, accepts: impl Fn(TaskId) -> bool) -> Option<TaskId> {
-        Some(self.tasks[self.find(1, QueueEnd::First, memory.min(EMPTY - 1), &accepts)?])
+    /// Returns the position of the item nearest to an end that fits into `free` and that `accepts` accepts.
+    /// It is valid until the next push.
+    pub(super) fn position(
+        &self,
+        end: QueueEnd,
+        free: Size,
+        accepts: impl Fn(T) -> bool,
+    ) -> Option<usize> {
+        self.find(1, end, (free.0.min(EMPTY.0 - 1), free.1), &accepts)
     }
 
-    /// Removes the task nearest to an end that needs at most `memory` and that `accepts` accepts.
+    pub(super) fn at(&mut self, position: usize) -> &mut T {
+        &mut self.items[position]
+    }
+
+    pub(super) fn remove(&mut self, position: usize) -> T {
+        self.set(position, EMPTY);
+        self.items[position]
+    }
+
+    /// Returns the first item that fits into `free` and that `accepts` accepts.
+    pub(super) fn first(&self, free: Size, accepts: impl Fn(T) -> bool) -> Option<T> {
+        Some(self.items[self.position(QueueEnd::First, free, accepts)?])
+    }
+
+    /// Removes the item nearest to an end that fits into `free` and that `accepts` accepts.
     pub(super) fn take(
         &mut self,
         end: QueueEnd,
-        memory: u64,
-        accepts: impl Fn(TaskId) -> bool,
-    ) -> Option<TaskId> {
-        let position = self.find(1, end, memory.min(EMPTY - 1), &accepts)?;
-        self.set(position, EMPTY);
-        Some(self.tasks[position])
+        free: Size,
+        accepts: impl Fn(T) -> bool,
+    ) -> Option<T> {
+        Some(self.remove(self.position(end, free, accepts)?))
     }
 
     fn find(
         &self,
         node: usize,
         end: QueueEnd,
-        memory: u64,
-        accepts: &impl Fn(TaskId) -> bool,
+        free: Size,
+        accepts: &impl Fn(T) -> bool,
     ) -> Option<usize> {
-        if *self.least.get(node)? > memory {
-            return None;
-        }
+        self.least.get(node).filter(|least| least.0 <= free.0 && least.1 <= free.1)?;
         if let Some(position) = node.checked_sub(self.capacity()) {
-            return accepts(self.tasks[position]).then_some(position);
+            return accepts(self.items[position]).then_some(position);
         }
         let near = 2 * node + usize::from(end == QueueEnd::Last);
-        self.find(near, end, memory, accepts).or_else(|| self.find(near ^ 1, end, memory, accepts))
+        self.find(near, end, free, accepts).or_else(|| self.find(near ^ 1, end, free, accepts))
     }
 }
 
@@ -113,22 +147,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_queue_agrees_with_a_scan(steps in prop::collection::vec((0_u8..5, 0_u64..6), 1..200)) {
+        fn the_queue_agrees_with_a_scan(steps in prop::collection::vec((0_u8..5, (0_u64..6, 1_u32..4)), 1..200)) {
             let (mut queue, mut plain) = (FitQueue::default(), Vec::new());
-            for (number, (action, memory)) in (0..).zip(steps) {
+            for (number, (action, size)) in (0..).zip(steps) {
                 if action > 1 {
-                    queue.push(TaskId(number), memory);
-                    plain.push((TaskId(number), memory));
+                    queue.push(TaskId(number), size);
+                    plain.push((TaskId(number), size));
                     continue;
                 }
                 let accepts = |task: TaskId| task.0 % 7 != number % 7;
-                let fits = |(task, needed): &(TaskId, u64)| *needed <= memory && accepts(*task);
+                let fits = |(task, needed): &(TaskId, Size)| needed.0 <= size.0 && needed.1 <= size.1 && accepts(*task);
                 let (end, at) = match action {
                     0 => (QueueEnd::First, plain.iter().position(fits)),
                     _ => (QueueEnd::Last, plain.iter().rposition(fits)),
                 };
-                prop_assert_eq!(queue.take(end, memory, accepts), at.map(|at| plain.remove(at).0));
-                prop_assert_eq!(queue.least_memory(), plain.iter().map(|(_, it)| *it).min());
+                prop_assert_eq!(queue.take(end, size, accepts), at.map(|at| plain.remove(at).0));
+                prop_assert_eq!(queue.least(), plain.iter().map(|(_, it)| *it).reduce(least_of));
             }
         }
     }

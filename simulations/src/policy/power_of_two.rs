@@ -13,9 +13,9 @@
 //! no leases beyond their cores, whatever `ahead` says, since the queues of reservations have the
 //! same purpose. Probes take no time.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::fit_queue::{FitQueue, QueueEnd};
+use super::fit_queue::{ANY, FitQueue, QueueEnd};
 use super::{Placement, Policy};
 use crate::kernel::{Purpose, RandomStream, SimTime};
 use crate::oracle::View;
@@ -36,9 +36,7 @@ pub(super) struct PowerOfTwo {
     arrived: BTreeMap<JobId, Vec<TaskId>>,
     arrived_at: SimTime,
     /// Reservations of each host: the number of a batch, and its number of consecutive reservations.
-    queues: Vec<VecDeque<(u64, usize)>>,
-    /// Least memory that any task so far has needed, in bytes.
-    least_memory: u64,
+    queues: Vec<FitQueue<(u64, usize)>>,
     /// Whether each task is in a batch.
     listed: Vec<bool>,
     rng: Option<RandomStream>,
@@ -62,7 +60,6 @@ impl PowerOfTwo {
             arrived: BTreeMap::new(),
             arrived_at: SimTime::ZERO,
             queues: Vec::new(),
-            least_memory: u64::MAX,
             listed: Vec::new(),
             rng: None,
         }
@@ -111,14 +108,13 @@ impl PowerOfTwo {
     }
 
     fn probe(&mut self, view: &View<'_>, batch: u64, count: usize) {
-        let Some(needs) = self.batches.get(&batch).map(|batch| (batch.memory, batch.cores)) else {
-            return;
-        };
+        let Some(Batch { tasks, memory, cores }) = self.batches.get(&batch) else { return };
+        let (least, needs) = (tasks.least().unwrap_or_default(), (*memory, *cores));
         for host in self.sample(view, count, needs) {
             let queue = &mut self.queues[host.index()];
-            match queue.back_mut() {
+            match queue.position(QueueEnd::Last, ANY, |_| true).map(|last| queue.at(last)) {
                 Some((last, count)) if *last == batch => *count += 1,
-                _ => queue.push_back((batch, 1)),
+                _ => queue.push((batch, 1), least),
             }
         }
     }
@@ -131,10 +127,9 @@ impl PowerOfTwo {
             let mut batch = Batch { tasks: FitQueue::default(), memory: 0, cores: 1 };
             for task in tasks {
                 let memory = view.graph().task(task).memory;
-                batch.tasks.push(task, memory);
+                batch.tasks.push(task, view.needs(task));
                 batch.memory = batch.memory.max(memory);
                 batch.cores = batch.cores.max(view.cores_needed(task));
-                self.least_memory = self.least_memory.min(memory);
             }
             let number = self.next_batch;
             self.next_batch += 1;
@@ -145,33 +140,29 @@ impl PowerOfTwo {
 
     /// Returns a task for the first reservation of the host that can be served.
     fn bind(&mut self, view: &View<'_>, host: HostId) -> Option<TaskId> {
-        let memory = view.memory_free(host);
-        if memory < self.least_memory {
-            return None;
-        }
-        let mut at = 0;
-        while let Some(&(number, count)) = self.queues[host.index()].get(at) {
-            let Some(batch) = self.batches.get_mut(&number) else {
-                self.queues[host.index()].remove(at);
+        let (queue, free) = (&mut self.queues[host.index()], view.free(host));
+        let fits = |task| view.fits(host, task);
+        loop {
+            let is_due = |(number, _)| {
+                self.batches.get(&number).is_none_or(|it| it.tasks.first(free, fits).is_some())
+            };
+            let at = queue.position(QueueEnd::First, free, is_due)?;
+            let (number, count) = queue.at(at);
+            let Some(batch) = self.batches.get_mut(number) else {
+                queue.remove(at);
                 continue;
             };
-            let Some(task) =
-                batch.tasks.take(QueueEnd::First, memory, |task| view.fits(host, task))
-            else {
-                at += 1;
-                continue;
-            };
+            let task = batch.tasks.take(QueueEnd::First, free, fits)?;
             if batch.tasks.is_empty() {
-                self.batches.remove(&number);
+                self.batches.remove(number);
             }
-            self.queues[host.index()][at].1 -= 1;
-            if count == 1 {
-                self.queues[host.index()].remove(at);
+            *count -= 1;
+            if *count == 0 {
+                queue.remove(at);
             }
             self.listed[task.index()] = false;
             return Some(task);
         }
-        None
     }
 }
 
@@ -181,17 +172,17 @@ impl Policy for PowerOfTwo {
     }
 
     fn bytes_per_task(&self) -> u64 {
-        100 + 4 * self.probes as u64
+        150 + 4 * self.probes as u64
     }
 
     fn on_tasks_revealed(&mut self, view: &View<'_>, _tasks: &[TaskId]) {
-        self.queues.resize_with(view.hosts(), VecDeque::new);
+        self.queues.resize_with(view.hosts(), FitQueue::default);
         self.listed.resize(view.graph().tasks().len(), false);
     }
 
     fn on_host_lost(&mut self, view: &View<'_>, host: HostId) {
         let queue = self.queues.get_mut(host.index()).map(std::mem::take);
-        for (batch, count) in queue.unwrap_or_default() {
+        for ((batch, count), _) in queue.unwrap_or_default().iter() {
             (0..count).for_each(|_| self.probe(view, batch, 1));
         }
     }
@@ -206,7 +197,7 @@ impl Policy for PowerOfTwo {
             tasks.retain(|&other| other != task);
         }
         self.batches.retain(|_, batch| {
-            batch.tasks.take(QueueEnd::First, u64::MAX, |other| other == task);
+            batch.tasks.take(QueueEnd::First, ANY, |other| other == task);
             !batch.tasks.is_empty()
         });
     }

@@ -262,13 +262,16 @@ impl Plan {
     }
 
     fn displace(&mut self, view: &View<'_>, task: TaskId) {
-        self.displaced.push(task, view.graph().task(task).memory);
+        self.displaced.push(task, view.needs(task));
     }
 
     /// Returns the first displaced task that fits on a free host, with the first such host.
     fn next_displaced(&mut self, view: &View<'_>) -> Option<Placement> {
-        self.displaced.least_memory()?;
-        let most = view.free_hosts().map(|host| view.memory_free(host)).max()?;
+        self.displaced.least()?;
+        let most = view
+            .free_hosts()
+            .map(|host| view.free(host))
+            .reduce(|a, b| (a.0.max(b.0), a.1.max(b.1)))?;
         let host = |task| view.free_hosts().find(|&host| view.fits(host, task));
         loop {
             let task = self

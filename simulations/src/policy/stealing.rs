@@ -91,8 +91,8 @@ impl Stealing {
         end: QueueEnd,
     ) -> Option<TaskId> {
         let queue = &mut self.queues[from.index()];
-        let task = queue
-            .take(end, view.memory_free(to), |task| view.is_ready(task) && view.fits(to, task))?;
+        let task =
+            queue.take(end, view.free(to), |task| view.is_ready(task) && view.fits(to, task))?;
         if queue.is_empty() {
             self.mark_empty(from);
         }
@@ -145,7 +145,7 @@ impl Policy for Stealing {
             return;
         }
         let host = self.target(view, task);
-        self.queues[host.index()].push(task, view.graph().task(task).memory);
+        self.queues[host.index()].push(task, view.needs(task));
         if self.place[host.index()].is_none() {
             self.place[host.index()] = Some(self.non_empty.len());
             self.non_empty.push(host);
