@@ -1,17 +1,17 @@
 """Tests of `mesh.sim`."""
 
 import hashlib
+import importlib
 import random
 import warnings
 from pathlib import Path
 from xml.etree import ElementTree
 
+import mesh
 import nbclient
 import nbformat
 import numpy
 import pytest
-
-import mesh
 from mesh import sim
 
 ROOT = Path(__file__).parents[3]
@@ -105,6 +105,8 @@ def test_a_class_places_tasks_in_the_protocol_and_jobs_on_several_hosts(tmp_path
     with pytest.warns(sim.ScenarioWarning, match="not modelled"):
         result = sim.run(scenario(workload={"kind": "jobs", "file": log}), policy=fifo())
     assert result.tasks.started_s.tolist() == [0, 10, 0]
+    boxes = ElementTree.fromstring(result.figures["gantt"].svg).findall("{*}rect")
+    assert [float(box.get("height")) for box in boxes] == [240, 80, 240], "a quarter of the chart for each core"
 
 
 def test_a_policy_sees_the_graph_and_may_print_wait_and_draw(capsys):
@@ -140,6 +142,33 @@ def test_a_failing_policy_shows_its_traceback_and_costs_a_sweep_no_other_row():
         sim.sweep(scenario(), {"policy.name": [Greedy]})
 
 
+def test_the_provenance_has_the_module_of_a_policy(tmp_path, monkeypatch):
+    module = tmp_path / "one_by_one.py"
+    module.write_text(
+        "from mesh import sim\nclass OneByOne(sim.Policy):\n    def schedule(self, state):\n"
+        "        for task in state.ready[:1]: state.place(task, state.free[0])\n"
+    )
+    monkeypatch.syspath_prepend(tmp_path)
+    result = sim.run(scenario(), policy=importlib.import_module("one_by_one").OneByOne)
+    assert result.summary.makespan_s.tolist() == [12, 12]
+    assert {"path": str(module), "sha256": hashlib.sha256(module.read_bytes()).hexdigest()} in result.provenance[
+        "inputs"
+    ]
+
+
+@pytest.mark.parametrize(
+    ("settings", "warning"),
+    [
+        ({"data": "edges", "workload.input": "1 GB"}, "inputs and results of the workload do not"),
+        ({"platform.hosts.0.speed": 0}, "count as 0.001"),
+        ({"platform.hosts.0.stragglers": {"share": 1, "slowdown": 0.5}}, "below 1 count as 1"),
+    ],
+)
+def test_a_value_that_is_not_used_as_written_gives_a_warning(settings, warning):
+    with pytest.warns(sim.ScenarioWarning, match=warning):
+        sim.run(scenario(), settings)
+
+
 def test_a_sweep_returns_the_values_that_it_was_given():
     work = [numpy.float64(0.5), "2 s", {"distribution": "uniform", "min": 1, "max": 1}]
     over = {"workload.work": work, "platform.hosts.0.count": numpy.linspace(1, 2, 2), "title": ['a, "b"', "true"]}
@@ -163,6 +192,8 @@ def test_mistakes_warnings_and_the_horizon_are_reported():
         sim.run("missing.toml")
     with pytest.raises(ValueError, match="two policies are called Mine"):
         sim.sweep(scenario(), {"policy.name": [fifo(), fifo()]})
+    with pytest.raises(ValueError, match="add the policy to these values"):
+        sim.sweep(scenario(), {"policy.name": ["fifo"]}, policy=fifo())
     with pytest.raises(TypeError, match="needs a list"):
         sim.sweep(scenario(), {"policy.name": "fifo"})
     with pytest.warns(sim.ScenarioWarning, match="policy.estimates has no effect"):
@@ -175,6 +206,7 @@ def test_mistakes_warnings_and_the_horizon_are_reported():
 def test_a_recording_is_replayed():
     result = sim.replay(ROOT / "simulations/scenarios/traces/steps.json", hosts=0, policy="fifo", seeds=1)
     assert result.summary.makespan_s[0] == pytest.approx(4.48, rel=0.02)
+    assert result.tasks.name.str.endswith("main.c").sum() == 1
 
 
 def test_the_notebook_runs(tmp_path):

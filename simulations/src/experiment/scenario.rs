@@ -4,7 +4,7 @@ use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::policy_name::{PolicyNames, allowed};
 use mesh_protocol::sched::speculation::SpeculationName;
 
-use super::warnings::unused_settings;
+use super::warnings::{ignored_by_edges, unused_settings};
 use crate::config::{ConfigError, Document, Section, Unit};
 use crate::kernel::{SimDuration, SimTime};
 use crate::limits::AHEAD_MAX;
@@ -151,10 +151,14 @@ impl Scenario {
     pub fn simulate(&self, seed: u64) -> Result<Outcome, SimulationError> {
         let graph = self.workload.build(seed)?;
         let setup = self.setup(&graph, seed);
-        Ok(match &self.protocol {
+        let mut outcome = match &self.protocol {
             Some((policies, options)) => mesh::simulate(setup, *policies, options)?,
             None => oracle::simulate(setup, self.policy.make().as_mut())?,
-        })
+        };
+        outcome
+            .warnings
+            .extend((self.data == DataModel::Edges).then(|| ignored_by_edges(&graph)).flatten());
+        Ok(outcome)
     }
 
     /// Simulates the scenario under a seed with another policy.

@@ -6,6 +6,7 @@ use crate::network::Model;
 use crate::platform::CacheState;
 use crate::policy::{PolicyChoice, PolicyName};
 use crate::simulation::DataModel;
+use crate::workload::{Graph, ObjectId, ObjectOrigin};
 
 /// Returns a warning for each such setting. `policy` is the table `[policy]`.
 pub(super) fn unused_settings(scenario: &Scenario, policy: &Section<'_>) -> Vec<String> {
@@ -75,4 +76,15 @@ pub(super) fn unused_settings(scenario: &Scenario, policy: &Section<'_>) -> Vec<
         warnings.push("policy.name: the plan reserves one core for each task; tasks with more cores wait for them".to_owned());
     }
     warnings
+}
+
+/// Returns a warning if a graph has data that `data = "edges"` does not move.
+pub(super) fn ignored_by_edges(graph: &Graph) -> Option<String> {
+    let objects = (0..).map(ObjectId).zip(graph.objects());
+    let mut ignored = objects.filter(|(id, object)| {
+        !matches!(object.origin, ObjectOrigin::Product(_)) || graph.consumers(*id).is_empty()
+    });
+    ignored.any(|(_, object)| object.bytes > 0).then(|| {
+        "with data = \"edges\", only data between tasks travel: the inputs and results of the workload do not".to_owned()
+    })
 }

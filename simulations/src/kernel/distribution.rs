@@ -83,6 +83,15 @@ impl Distribution {
         }
     }
 
+    /// Returns the lower bound of the samples.
+    pub(crate) fn minimum(&self) -> f64 {
+        match *self {
+            Self::Constant(min) | Self::Uniform { min, .. } | Self::Pareto { min, .. } => min,
+            Self::Bimodal { low, high, .. } => low.min(high),
+            Self::Exponential { .. } | Self::LogNormal { .. } | Self::Weibull { .. } => 0.0,
+        }
+    }
+
     /// Returns the mean.
     pub fn mean(&self) -> f64 {
         match *self {

@@ -26,7 +26,7 @@ pub struct Hosts {
 }
 
 /// Minimum of a random speed, and of a speed of 0. A slower host would make no progress.
-const SPEED_MIN: f64 = 1e-3;
+pub(super) const SPEED_MIN: f64 = 1e-3;
 
 impl Hosts {
     /// Draws the speed of each host.

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use super::hosts::SPEED_MIN;
 use super::{
     CacheState, Churn, CpuCosts, HostGroup, Liars, Lie, Link, OnDemand, OutageTrace, Platform,
     SharedMachine, SimGrid, Stragglers, Tcp, outages, simgrid,
@@ -127,7 +128,7 @@ fn read_group(
         name: section.need("name", name, "the name of the group")?.to_owned(),
         count: section.integer("count", 1..=HOSTS_MAX)?.map_or(base.count, |count| count as u32),
         cores: section.integer("cores", 1..=CORES_MAX)?.map_or(base.cores, |cores| cores as u32),
-        speed: section.distribution("speed", Unit::Plain)?.unwrap_or(base.speed),
+        speed: read_speed(section)?.unwrap_or(base.speed),
         memory: section.number("memory", Unit::Bytes, POSITIVE)?.map_or(u64::MAX, |b| b as u64),
         cache: section.choice("cache", &caches)?.unwrap_or(CacheState::Cold),
         start: section.distribution("start", Unit::Seconds)?.unwrap_or(Distribution::Constant(0.0)),
@@ -210,6 +211,18 @@ fn read_link(section: &Section<'_>) -> Result<Link, ConfigError> {
     Ok(link)
 }
 
+fn read_speed(section: &Section<'_>) -> Result<Option<Distribution>, ConfigError> {
+    let speed = section.distribution("speed", Unit::Plain)?;
+    let is_exact = matches!(speed, Some(Distribution::Constant(speed)) if speed > 0.0);
+    if !is_exact && speed.is_some_and(|speed| speed.mean() < 10.0 * SPEED_MIN) {
+        section.warn(
+            "speed",
+            format_args!("0, and random speeds below {SPEED_MIN}, count as {SPEED_MIN}"),
+        );
+    }
+    Ok(speed)
+}
+
 fn read_stragglers(section: &Section<'_>) -> Result<Stragglers, ConfigError> {
     let share = section.number("share", Unit::Plain, 0.0..=1.0)?;
     let slowdown = section.distribution("slowdown", Unit::Plain)?;
@@ -218,6 +231,9 @@ fn read_stragglers(section: &Section<'_>) -> Result<Stragglers, ConfigError> {
         slowdown: section.need("slowdown", slowdown, "a number or a distribution")?,
     };
     section.finish()?;
+    if stragglers.slowdown.minimum() < 1.0 {
+        section.warn("slowdown", "factors below 1 count as 1");
+    }
     Ok(stragglers)
 }
 

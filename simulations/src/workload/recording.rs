@@ -105,6 +105,7 @@ impl Recording {
             let spec = Spec { class: &call.kind, work_s: call.cpu_s, memory };
             let outputs = [size];
             let task = builder.task(spec, &inputs, if size > 0 { &outputs } else { &[] });
+            builder.name(task, if call.output.is_empty() { &call.source } else { &call.output });
             if size > 0 {
                 made.add(&call.kind, builder.output(task), size);
             }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import importlib.util
 import json
+import numbers
 import os
 import subprocess
 import sys
@@ -85,12 +86,24 @@ def sweep(
     """
     if not over:
         raise ValueError("a sweep needs at least one key with its values")
+    if policy is not None and POLICY_KEY in over:
+        raise ValueError(f"the sweep varies {POLICY_KEY}, so add the policy to these values")
     with _Call.of(settings, policy, seeds, out) as call:
         axes = {key: call.add_axis(key, values) for key, values in over.items()}
         result = Result(call.directory, call.simulate("sweep", scenario), axes)
         for key in axes.keys() & set(result.summary):
             result.summary[key] = result.summary[key].map(axes[key].__getitem__)
         return call.checked(result)
+
+
+def _sources(kind: type) -> list[str]:
+    """Returns the files of a policy's classes, and the modules in use that lie beside these or in this directory."""
+    files = {name: getattr(module, "__file__", None) or "" for name, module in list(sys.modules.items())}
+    own = [files.get(base.__module__) for base in kind.__mro__ if base not in Policy.__mro__]
+    places = {os.getcwd(), *(os.path.dirname(os.path.abspath(path)) for path in own if path)}
+    return sorted(
+        {os.path.abspath(it) for it in files.values() if it and os.path.dirname(os.path.abspath(it)) in places}
+    )
 
 
 class _Call:
@@ -118,8 +131,10 @@ class _Call:
                 if seeds.step != 1 or not seeds:
                     raise ValueError(f"seeds must be consecutive, and at least one, not {seeds}")
                 call.arguments += [f"--first-seed={seeds.start}", f"--seeds={len(seeds)}"]
-            elif seeds is not None:
+            elif isinstance(seeds, numbers.Integral):
                 call.arguments.append(f"--seeds={seeds}")
+            elif seeds is not None:
+                raise TypeError(f"seeds must be a number or a range, not {seeds!r}")
             yield call
 
     def add_axis(self, key: str, values: Iterable[object]) -> dict[str, object]:
@@ -143,7 +158,8 @@ class _Call:
             raise ValueError(f"two policies are called {name}; give each one its own `name`")
         pickled = self._scratch / f"policy-{len(self._policies)}.pickle"
         pickled.write_bytes(importlib.import_module("cloudpickle").dumps(value))
-        self._policies[name] = [sys.executable, "-u", "-c", START, str(pickled), os.getcwd()]
+        # The simulator hashes the files that a command names.
+        self._policies[name] = [sys.executable, "-u", "-c", START, str(pickled), os.getcwd(), *_sources(kind)]
         return name
 
     def simulate(self, command: str, scenario: Scenario) -> dict[str, Any]:
@@ -180,6 +196,8 @@ class _Call:
         """Replaces the commands of policies in a message by their names, and appends their first exception."""
         for name, words in self._policies.items():
             reason = reason.replace(f"external: {' '.join(words)}", name)
+        if len(self._policies) == 1:
+            reason = reason.replace("policy external", f"policy {next(iter(self._policies))}")
         return f"{reason}\n{self._text_of(TRACEBACK)}".strip()
 
     def _text_of(self, name: str) -> str:

@@ -23,7 +23,7 @@ TRACEBACK = "traceback"
 
 def main() -> None:
     """Takes the pickled policy and the working directory of its author from the command line."""
-    pickled, directory = map(Path, sys.argv[1:])
+    pickled, directory = map(Path, sys.argv[1:3])
     messages, answers = os.fdopen(os.dup(0), encoding="utf-8"), os.fdopen(os.dup(1), "w")
     # Nothing that the policy reads or prints may disturb the messages.
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)

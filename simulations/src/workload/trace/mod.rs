@@ -47,6 +47,7 @@ enum TimeSource {
 /// Run that becomes a task.
 #[derive(Debug)]
 struct TracedTask {
+    name: String,
     class: String,
     wall_s: f64,
     cpu_s: Option<f64>,
@@ -177,6 +178,7 @@ impl Trace {
             let memory = if self.mesh.runs_here { run.memory } else { run.memory.max(2) };
             let spec = Spec { class: &run.class, work_s: work, memory };
             let task = builder.task(spec, &inputs, &run.output_bytes);
+            builder.name(task, &run.name);
             first.push(builder.output(task));
         }
     }

@@ -125,6 +125,7 @@ fn link(
             returned: output_bytes.iter().copied().fold(0, u64::saturating_add),
         });
         trace.runs.push(TracedTask {
+            name: event.name.to_string(),
             class: class(&event.name),
             wall_s: event.run_us as f64 / 1e6,
             cpu_s: args.cpu_us.map(|us| us as f64 / 1e6),
