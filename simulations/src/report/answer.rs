@@ -16,6 +16,9 @@ pub fn answer(scenario: &Scenario, runs: &[(u64, Summary)]) -> String {
     };
     let cut = runs.iter().filter(|(_, run)| run.unfinished_jobs > 0).count();
     let mut sentences = vec![match cut {
+        0 if mean(&|run| run.lower_bound_s) == 0.0 => {
+            format!("The workload takes {}.", text(Seconds, &|run| run.makespan_s))
+        }
         0 => format!(
             "The workload takes {}, {} times its lower bound of {}.",
             text(Seconds, &|run| run.makespan_s),

@@ -108,27 +108,24 @@ impl Axis {
     /// Returns round values, each in the unit that fits it, and far enough apart for their labels.
     fn log_ticks(&self) -> Vec<(f64, String)> {
         let decades = libm::log10(self.high / self.low);
-        let steps: &[f64] = if decades > 2.5 { &[1.0] } else { &[1.0, 2.0, 5.0] };
-        let mut ticks: Vec<(f64, String)> = Vec::new();
-        let mut least = self.low;
-        while least <= self.high {
-            let size = self.quantity.unit(least).size;
-            let power = power_of_ten(libm::floor(libm::log10(least / size)));
-            let mut round = steps.iter().chain(&[10.0]).map(|step| step * power * size);
-            let Some(tick) = round.find(|tick| *tick >= least * (1.0 - 1e-9)) else { break };
-            if self.quantity.unit(tick).size == size && tick <= self.high {
-                let text = match self.quantity {
-                    Quantity::Plain => precise(tick),
-                    quantity => quantity.text(tick),
-                };
-                ticks.push((tick, text));
-                least = tick * power_of_ten(decades / 9.0);
-            } else {
-                // The round value belongs to a larger unit, in which it is not round.
-                least *= 1.25;
-            }
+        // Labels with units are wider.
+        let is_dense = decades <= if self.quantity == Quantity::Plain { 2.5 } else { 1.7 };
+        let steps: &[f64] = if is_dense { &[1.0, 2.0, 5.0] } else { &[1.0] };
+        let mut ticks = Vec::new();
+        for size in self.quantity.sizes() {
+            let [first, last] =
+                [self.low, self.high].map(|it| libm::floor(libm::log10(it / size)) as i32);
+            let round = (first..=last)
+                .flat_map(|n| steps.iter().map(move |it| it * power_of_ten(n.into()) * size));
+            ticks.extend(round.filter(|it| {
+                (self.low..=self.high).contains(it) && self.quantity.unit(*it).size == size
+            }));
         }
-        ticks
+        ticks.dedup_by(|tick, before| self.at(*tick) - self.at(*before) < 0.1);
+        let text = |tick| {
+            if self.quantity == Quantity::Plain { precise(tick) } else { self.quantity.text(tick) }
+        };
+        ticks.into_iter().map(|tick| (tick, text(tick))).collect()
     }
 }
 
@@ -173,6 +170,8 @@ mod tests {
         assert_eq!(hours.ticks()[1], (3_600.0, "1".to_owned()));
         let log = Axis::over(("latency", Quantity::Seconds), [0.001, 10.0].into_iter());
         assert_eq!(labels(&log), ["1 ms", "10 ms", "100 ms", "1 s", "10 s"]);
+        let rates = Axis::over(("link", Quantity::Rate), [1.25e6, 1.25e8].into_iter());
+        assert_eq!(labels(&rates), ["10 Mbit/s", "100 Mbit/s", "1 Gbit/s"]);
         let bytes = Axis::from_zero(("moved", Quantity::Bytes), [3.2e9].into_iter());
         assert_eq!(bytes.title(), "moved (GB)");
     }

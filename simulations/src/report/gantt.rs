@@ -1,13 +1,14 @@
 //! Gantt chart: the tasks, transfers and outages of the first hosts over time.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use super::Figure;
 use super::axis::Axis;
 use super::html::counted;
-use super::lanes::lanes;
+use super::lanes::{Lanes, assign};
 use super::svg::{COLOURS, PAGE, Plot, Symbol};
-use super::units::Quantity::Seconds;
+use super::units::Quantity::{Count, Seconds};
 use crate::kernel::SimTime;
 use crate::platform::{HostId, OutageKind, Platform};
 use crate::simulation::{History, Outcome, TaskRecord};
@@ -46,7 +47,7 @@ impl Band {
 #[derive(Default)]
 struct HostRows {
     /// Tasks with their lanes.
-    tasks: Vec<(TaskId, usize)>,
+    tasks: Vec<(TaskId, Vec<Range<u32>>)>,
     lanes: usize,
     bands: BTreeMap<Band, Vec<(f64, f64)>>,
 }
@@ -61,18 +62,19 @@ impl HostRows {
 /// Returns the first hosts on which anything happened, as many as fit, and the number of all such hosts.
 fn select(
     records: &[TaskRecord],
-    is_done: impl Fn(TaskId) -> bool,
+    cores_if_done: impl Fn(TaskId) -> u32,
     history: &History,
 ) -> (Vec<(HostId, HostRows)>, usize) {
     let mut all = BTreeMap::<HostId, HostRows>::new();
-    let tasks = (0..).map(TaskId).zip(records).zip(lanes(records));
-    for ((task, record), lane) in tasks.filter(|((task, _), _)| is_done(*task)) {
-        let (rows, lane) = (all.entry(record.host).or_default(), lane as usize);
-        if lane < ROWS_MAX && rows.tasks.len() < BARS_MAX {
-            rows.tasks.push((task, lane));
-            rows.lanes = rows.lanes.max(lane + 1);
+    let cores = |at| cores_if_done(TaskId(at as u32)).min(ROWS_MAX as u32);
+    assign(records, cores, |at, lanes| {
+        let Some(end) = lanes.last().map(|last| last.end as usize) else { return };
+        let rows = all.entry(records[at].host).or_default();
+        if end <= ROWS_MAX && rows.tasks.len() < BARS_MAX {
+            rows.tasks.push((TaskId(at as u32), lanes));
+            rows.lanes = rows.lanes.max(end);
         }
-    }
+    });
     let mut add = |host, band, from: SimTime, to: SimTime| {
         let ranges = all.entry(host).or_default().bands.entry(band).or_default();
         ranges.push((from.seconds(), to.seconds()));
@@ -95,7 +97,11 @@ fn select(
 
 /// Draws the chart of a simulation that ends at `end_s`.
 pub(super) fn figure(platform: &Platform, graph: &Graph, outcome: &Outcome, end_s: f64) -> Figure {
-    let (hosts, active) = select(&outcome.tasks, |task| outcome.is_done(task), &outcome.history);
+    if graph.is_batch() {
+        return of_jobs(platform, graph, outcome, end_s);
+    }
+    let cores = |task| if outcome.is_done(task) { graph.cores(task) } else { 0 };
+    let (hosts, active) = select(&outcome.tasks, cores, &outcome.history);
     let rows = hosts.iter().map(|(_, rows)| rows.len()).sum::<usize>().max(1);
     let height = ROW_HEIGHT.min(HEIGHT_MAX / rows as f64);
     let y = Axis::of_words("", names(platform, &hosts, height));
@@ -117,25 +123,24 @@ pub(super) fn figure(platform: &Platform, graph: &Graph, outcome: &Outcome, end_
             plot.band(ranges, y, band.name_and_colour().1);
             bands.insert(*band, band.name_and_colour());
         }
-        for &(task, lane) in &rows.tasks {
-            let (record, y) = (&outcome.tasks[task.index()], top - lane as f64);
-            let (from, to) = (record.started.seconds(), record.finished.seconds());
-            let class = usize::from(graph.task(task).class);
+        for (task, lanes) in &rows.tasks {
+            let (record, class) =
+                (&outcome.tasks[task.index()], usize::from(graph.task(*task).class));
             let tooltip = format!(
-                "{}, task {} {}, {}: {} from {}",
+                "{}, {}, {}",
                 graph.classes()[class],
-                task.0,
-                graph.name(task),
                 platform.host_name(host),
-                Seconds.text(to - from),
-                Seconds.text(from)
+                describe(graph, *task, record)
             );
-            plot.bar(
-                (from, to),
-                (y - 0.92, y - 0.08),
-                COLOURS[class.min(COLOURS.len() - 1)],
-                &tooltip,
-            );
+            for Range { start, end } in lanes {
+                let y = (top - f64::from(*end) + 0.08, top - f64::from(*start) - 0.08);
+                plot.bar(
+                    seconds(period(record)),
+                    y,
+                    COLOURS[class.min(COLOURS.len() - 1)],
+                    &tooltip,
+                );
+            }
         }
         (top, drawn) = (bottom, drawn + rows.tasks.len());
     }
@@ -152,6 +157,68 @@ pub(super) fn figure(platform: &Platform, graph: &Graph, outcome: &Outcome, end_
         "The last execution of each task, and completed transfers, under the first seed. {extent}"
     );
     Figure { name: "gantt", title: "Tasks on hosts", caption, svg: plot.finish() }
+}
+
+fn period(record: &TaskRecord) -> (SimTime, SimTime) {
+    (record.started, record.finished)
+}
+
+fn seconds((from, to): (SimTime, SimTime)) -> (f64, f64) {
+    (from.seconds(), to.seconds())
+}
+
+fn describe(graph: &Graph, task: TaskId, record: &TaskRecord) -> String {
+    let (from, to) = seconds(period(record));
+    format!(
+        "task {} {}: {} from {}",
+        task.0,
+        graph.name(task),
+        Seconds.text(to - from),
+        Seconds.text(from)
+    )
+}
+
+/// Draws batch jobs and outages over the cores of the whole platform, since a job spans hosts.
+fn of_jobs(platform: &Platform, graph: &Graph, outcome: &Outcome, end_s: f64) -> Figure {
+    let done = outcome.records().filter(|(task, _)| outcome.is_done(*task));
+    let jobs = done.map(|(task, record)| (period(record), graph.cores(task), Some(task)));
+    let hosts = Vec::from_iter(
+        platform.groups.iter().flat_map(|it| std::iter::repeat_n(it.cores, it.count as usize)),
+    );
+    let outages = outcome.history.outages.iter().filter(|it| it.kind == OutageKind::HostDown);
+    let mut all = Vec::from_iter(
+        jobs.chain(outages.map(|it| ((it.started, it.finished), hosts[it.host.index()], None))),
+    );
+    all.sort_by_key(|(period, ..)| period.0);
+    let (mut lanes, mut boxes, mut until) = (Lanes::new(), Vec::new(), None);
+    for (period, cores, task) in all {
+        if boxes.len() >= BARS_MAX {
+            until = Some(period.0.seconds());
+            break;
+        }
+        boxes.extend(lanes.occupy(period, cores).into_iter().map(|range| (period, range, task)));
+    }
+    let x = Axis::from_zero(("time", Seconds), [until.unwrap_or(end_s)].into_iter());
+    let y =
+        Axis::from_zero(("cores", Count), [hosts.iter().copied().map(f64::from).sum()].into_iter());
+    let mut plot = Plot::new(x, y, (PAGE, HEIGHT_MAX / 2.0));
+    let (down, pale) = Band::Down.name_and_colour();
+    if boxes.iter().any(|(.., task)| task.is_none()) {
+        plot.legend(down, Symbol::Band(pale));
+    }
+    for (period, Range { start, end }, task) in boxes {
+        let colour = task.map_or(pale, |task| COLOURS[task.index() % COLOURS.len()]);
+        let tooltip = task
+            .map_or(down.to_owned(), |task| describe(graph, task, &outcome.tasks[task.index()]));
+        plot.bar(seconds(period), (start.into(), end.into()), colour, &tooltip);
+    }
+    let extent =
+        until.map_or("All jobs".to_owned(), |until| format!("The first {}", Seconds.text(until)));
+    let caption = format!(
+        "{extent} under the first seed. The last execution of each job is drawn on the lowest free cores, whatever its \
+         hosts. Colours only distinguish jobs."
+    );
+    Figure { name: "gantt", title: "Jobs on cores", caption, svg: plot.finish() }
 }
 
 /// Returns the label of each row, from the bottom. Names that would overlap are left out.
@@ -177,7 +244,7 @@ mod tests {
     #[test]
     fn a_chart_shows_whole_hosts_up_to_its_limits() {
         let size = |records: &[TaskRecord]| {
-            let (hosts, _) = select(records, |_| true, &History::default());
+            let (hosts, _) = select(records, |_| 1, &History::default());
             let sum = |of: fn(&HostRows) -> usize| hosts.iter().map(|(_, rows)| of(rows)).sum();
             [hosts.len(), sum(HostRows::len), sum(|rows| rows.tasks.len())]
         };

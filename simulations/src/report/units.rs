@@ -52,6 +52,11 @@ impl Quantity {
         }
     }
 
+    /// Returns the sizes of all units, from the smallest.
+    pub(super) fn sizes(self) -> impl Iterator<Item = f64> {
+        self.units().iter().map(|unit| unit.1)
+    }
+
     /// Returns the unit for values up to `largest`.
     pub(super) fn unit(self, largest: f64) -> Unit {
         let size = if largest == 0.0 { 1.0 } else { largest.abs() };
