@@ -77,13 +77,15 @@ fn a_link_by_rustc_without_a_wrapper() {
 #[test]
 fn packages_of_cargo() {
     // mesh sees the calls of rustc only if the build command itself names Cargo.
-    let trial = Trial::of(&[]).builds(&["cargo run -q --offline -j1"]);
+    let trial =
+        Trial::of(&[]).builds(&["cargo run -q --offline -j1", "cat target/debug/program.d"]);
     let trial = workspace().iter().fold(trial, |trial, (path, text)| trial.file(path, text));
     let trial = variables().iter().fold(trial, |trial, (name, value)| trial.set(name, value));
     trial
         .fix(&format!("{FIX}; echo edited > text"))
-        // Cargo writes its own lists in any order.
-        .ignore(&["target/.rustc_info.json", "target/debug/.fingerprint"])
+        // Cargo writes its own lists in any order. It also compares program.d in a random order, and so rewrites it
+        // by chance: only its content, which the second command prints, must be equal.
+        .ignore(&["target/.rustc_info.json", "target/debug/.fingerprint", "target/debug/program.d"])
         .needs("cargo")
         // Cargo first asks rustc about itself and about its target. The expansion finds the error.
         .except(&[
