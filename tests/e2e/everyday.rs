@@ -194,7 +194,7 @@ const SHARE: usize = 12;
 /// Programs that stay on the requester.
 const ONLY_HERE: &[&str] = &["id"];
 
-/// Prints the numbers of queries for docs/performance.md.
+/// Prints the numbers of queries.
 #[test]
 fn everyday_commands_give_the_same_on_a_distant_member_without_programs() {
     let Some(network) = Network::new(2) else { return };

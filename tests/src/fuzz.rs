@@ -12,7 +12,7 @@
 //! ```
 //!
 //! [`Random`] draws all damage, so `MESH_TESTS_SEED` repeats a run. `MESH_FUZZ_SECONDS` sets the time of each
-//! target when it runs by hand.
+//! target for a long run.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -21,7 +21,7 @@ use std::time::{Duration, Instant};
 
 use crate::{Random, memory};
 
-/// Number of damaged inputs for a target, unless it runs by hand.
+/// Number of damaged inputs for a target, unless a time is set.
 const CASES: u64 = 2_000;
 
 /// Time after which a target that runs in CI stops early.

@@ -67,7 +67,7 @@ impl Planner {
         }
     }
 
-    #[allow(clippy::disallowed_macros)] // Run by hand.
+    #[allow(clippy::disallowed_macros)] // A benchmark prints its figures.
     fn pass(&self, name: &str, calls: &[Call], threads: usize) -> Result<(), Error> {
         let began = Instant::now();
         let cpu = std::thread::scope(|scope| {

@@ -44,7 +44,7 @@ pub(crate) fn install(args: &ServiceInstallArgs) -> Result<(), CliError> {
     }
     if Membership::open(&home::directory()?)?.is_none() {
         stderr::write_line(
-            "hint: this machine is not a member of a mesh yet; run `mesh join TICKET` once by hand",
+            "hint: this machine is not a member of a mesh yet; run `mesh join TICKET` once in a terminal",
         );
     }
     match systemctl(&["daemon-reload"]) {

@@ -6,8 +6,6 @@
 //! change time of a hashed file are remembered. Nobody, not even root, can write to a file without
 //! changing them. The disk may still damage a file to which nobody writes; that is detected in the
 //! next epoch (see [`crate::gc::session`]), when all stamps are dropped.
-//!
-//! `docs/performance.md` has measurements with a build of Lua and a full memo.
 
 use std::collections::HashMap;
 use std::fs::Metadata;

@@ -1,7 +1,7 @@
 //! Random projects that are built with random flags, edited, and built again. In each mode, mesh must give
 //! the same output, files and exit status as plain builds.
 //!
-//! `MESH_RANDOM_BUILDS` sets the number of projects (2,000 by hand). A failure prints the smallest project
+//! `MESH_RANDOM_BUILDS` sets the number of projects. A failure prints the smallest project
 //! that still fails, and the variables that generate the original one again.
 
 mod plan;
