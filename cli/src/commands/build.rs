@@ -217,10 +217,7 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
     let has_reused = store.as_ref().is_ok_and(|it| it.has_found_unconfirmed());
     // A single call cannot know if the build around it is about to replace earlier outputs.
     let whole = ended.root.as_deref().filter(|_| options.service.is_none());
-    if let Err(withdrawal) = reliance
-        .check(has_reused)
-        .and_then(|()| whole.map_or(Ok(()), |root| reliance.check_outputs(root)))
-    {
+    if let Err(withdrawal) = reliance.check_build(has_reused, whole) {
         // The outputs of this build may be false.
         console.note(format_args!("error: {withdrawal}"));
         ended.code = ended.code.map(|code| if code == exit::SUCCESS { exit::DATA } else { code });

@@ -30,22 +30,32 @@ impl Reliance {
     /// Fails if the project has received results that were withdrawn meanwhile. With `has_reused`, the command has
     /// found unconfirmed results in the memo, which any project may have received. Blocks.
     pub(super) fn check(&self, has_reused: bool) -> Result<(), CliError> {
-        let matters = |it: &Withdrawal| {
+        self.check_build(has_reused, None)
+    }
+
+    /// Like [`Self::check`], but also fails if the project at `root` has outputs from such results.
+    pub(super) fn check_build(
+        &self,
+        has_reused: bool,
+        root: Option<&Path>,
+    ) -> Result<(), CliError> {
+        let details = self.audience.accepts_unconfirmed().then(members::details);
+        let withdrawals = details.and_then(Result::ok).flatten().unwrap_or_default().withdrawals;
+        let matters = |it: &&Withdrawal| {
             it.removed.is_none_or(|removed| removed >= self.since)
                 && (has_reused || it.builds.iter().any(|it| it.project == self.audience.project))
         };
-        match self.withdrawals().into_iter().find(matters) {
+        match withdrawals.iter().find(matters) {
             Some(withdrawal) => Err(CliError::new(exit::DATA, withdrawal)),
-            None => Ok(()),
+            None => root.map_or(Ok(()), |root| self.check_outputs(root, &withdrawals)),
         }
     }
 
     /// Fails if a project still has outputs from the time in which it used results that were withdrawn later. A build
-    /// takes them to be up to date. Blocks.
-    pub(super) fn check_outputs(&self, root: &Path) -> Result<(), CliError> {
+    /// takes them to be up to date.
+    fn check_outputs(&self, root: &Path, withdrawals: &[Withdrawal]) -> Result<(), CliError> {
         let project = &self.audience.project;
-        for withdrawal in self.withdrawals() {
-            let Withdrawal { volunteer, builds, others, removed, .. } = &withdrawal;
+        for Withdrawal { volunteer, builds, others, removed, .. } in withdrawals {
             let is_named =
                 others.contains(project) || builds.iter().any(|it| it.project == *project);
             let Some(first_s) = builds.iter().map(|it| it.at_s).min().filter(|_| is_named) else {
@@ -74,10 +84,5 @@ impl Reliance {
             }
         }
         Ok(())
-    }
-
-    fn withdrawals(&self) -> Vec<Withdrawal> {
-        let details = self.audience.accepts_unconfirmed().then(members::details);
-        details.and_then(Result::ok).flatten().unwrap_or_default().withdrawals
     }
 }
