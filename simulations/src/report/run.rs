@@ -36,6 +36,11 @@ pub struct RunReport<'a> {
 impl RunReport<'_> {
     /// Returns the report as one self-contained HTML page.
     pub fn html(&self) -> String {
+        self.html_with(&self.figures())
+    }
+
+    /// Like [`Self::html`], for a caller that has the figures already.
+    pub fn html_with(&self, figures: &[Figure]) -> String {
         let mut page = Page::new(&self.scenario.title, &answer(self.scenario, self.runs));
         if let Some(cutoff) = &self.outcome.cutoff {
             page.note(&format!("Under the first seed, {cutoff}."));
@@ -43,7 +48,7 @@ impl RunReport<'_> {
         for warning in self.scenario.warnings.iter().chain(&self.outcome.warnings) {
             page.note(&format!("Warning: {warning}."));
         }
-        self.figures().iter().for_each(|figure| page.figure(figure));
+        figures.iter().for_each(|figure| page.figure(figure));
         self.numbers(&mut page);
         page.scenario(&self.scenario.about, self.document);
         page.finish()

@@ -70,7 +70,8 @@ pub(super) fn report(
         let report = RunReport { document, scenario, runs: &runs.summaries, graph, outcome };
         let directory = Directory::create(path)?;
         directory.write_tables(&report, seeds[0])?;
-        directory.write_report(&report.html(), &report.figures(), &mut json)?;
+        let figures = report.figures();
+        directory.write_report(&report.html_with(&figures), &figures, &mut json)?;
         stderr::write_line(format_args!("wrote {}", path.display()));
     }
     if output.json {
@@ -95,7 +96,8 @@ pub(super) fn report_sweep(
     let report = report.map_err(|error| CliError::io(&table)(error.into()))?;
     let answer = report.answer(scenario);
     json["answer"] = json!(answer);
-    let (page, figures) = (report.html(document, scenario), report.figures(scenario));
+    let figures = report.figures(scenario);
+    let page = report.html_with(document, scenario, &figures);
     Directory::create(&args.out)?.write_report(&page, &figures, &mut json)?;
     if args.json {
         return print_line(json);

@@ -89,6 +89,16 @@ impl SweepReport {
 
     /// Returns the report as one self-contained HTML page.
     pub fn html(&self, document: &Document, scenario: &Scenario) -> String {
+        self.html_with(document, scenario, &self.figures(scenario))
+    }
+
+    /// Like [`Self::html`], for a caller that has the figures already.
+    pub fn html_with(
+        &self,
+        document: &Document,
+        scenario: &Scenario,
+        figures: &[Figure],
+    ) -> String {
         let mut page = Page::new(&scenario.title, &self.answer(scenario));
         let seeds = self.cells.iter().map(|cell| self.values(cell, "seed").len()).max();
         page.note(&format!(
@@ -102,7 +112,7 @@ impl SweepReport {
                 self.name(cell, scenario)
             ));
         }
-        self.figures(scenario).iter().for_each(|figure| page.figure(figure));
+        figures.iter().for_each(|figure| page.figure(figure));
         self.table(&mut page, scenario);
         page.scenario(&scenario.about, document);
         page.finish()
