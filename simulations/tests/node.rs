@@ -154,6 +154,19 @@ fn lying_volunteers_are_excluded_and_never_believed() {
 }
 
 #[test]
+fn a_proven_liar_that_answers_at_once_cannot_outrun_its_check() {
+    let hosts = "platform.hosts=[{ name = 'user', cores = 4 }, { name = 'honest', count = 7, role = 'volunteer' }, \
+                 { name = 'liar', role = 'volunteer', liars = { share = 1, lie = 'result', after = 15 } }]";
+    let mut accepted = 0;
+    for seed in 0..10 {
+        let summary = scenario(&[hosts, "workload.tasks=1000"]).run(seed).unwrap().summary;
+        assert_eq!(summary.liars_found, 1, "{summary:?}");
+        accepted += summary.false_results;
+    }
+    assert!((1..300).contains(&accepted), "{accepted} false results in ten builds");
+}
+
+#[test]
 fn computed_heartbeats_change_no_result() {
     let base = [
         "platform.control=7 ms",

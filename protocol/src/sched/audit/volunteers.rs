@@ -138,6 +138,14 @@ fn insert_within(commands: &mut BTreeSet<u64>, command: u64, len_max: usize) -> 
     commands.insert(command)
 }
 
+/// The ballots of one volunteer that wait for another run.
+#[derive(Clone, Copy, Debug, Default)]
+struct Waiting {
+    ballots: u32,
+    /// Number of its later results that were accepted unchecked, since a run last confirmed one.
+    overtaken_by: u32,
+}
+
 /// State machine for the standing of volunteers. One per requester.
 #[derive(Debug)]
 pub struct Volunteers {
@@ -146,8 +154,7 @@ pub struct Volunteers {
     version: u64,
     spot_permille: u32,
     random: Random,
-    /// Number of each volunteer's ballots that wait for another run.
-    waiting: BTreeMap<PeerId, u32>,
+    waiting: BTreeMap<PeerId, Waiting>,
 }
 
 impl Default for Volunteers {
@@ -215,14 +222,21 @@ impl Volunteers {
     /// to be proven, because each of them runs twice.
     pub(crate) fn allowance(&self, peer: PeerId) -> u32 {
         let missing = match self.saved.peers.get(&peer) {
-            Some(it) if it.is_disputed || it.is_liar => return 0,
+            Some(it) if it.is_disputed || it.is_liar || self.is_ahead(peer) => return 0,
             Some(it) if it.is_proven => return u32::MAX,
             Some(it) => {
                 self.probation(it.cohort).saturating_sub(it.agreed).clamp(1, limits::AUDITS_PROVEN)
             }
             None => limits::AUDITS_PROVEN,
         };
-        missing.saturating_sub(self.waiting.get(&peer).copied().unwrap_or(0))
+        missing.saturating_sub(self.waiting.get(&peer).map_or(0, |it| it.ballots))
+    }
+
+    /// Returns true if a volunteer must wait for its checks. A liar answers without computing, and would otherwise take
+    /// a whole build while its first check runs. The lead grows with its trust, so that large machines stay busy.
+    pub(crate) fn is_ahead(&self, peer: PeerId) -> bool {
+        let lead_max = || self.good(peer).map_or(0, |it| it.agreed).max(limits::AUDITS_PROVEN);
+        self.waiting.get(&peer).is_some_and(|it| it.overtaken_by >= lead_max())
     }
 
     /// Returns true if a program is known not to be deterministic.
@@ -246,7 +260,7 @@ impl Volunteers {
 
     /// Records the last of a thunk's ballots, which waits from now on.
     pub(crate) fn cast(&mut self, ballot: &Ballot) {
-        *self.waiting.entry(ballot.peer).or_default() += 1;
+        self.waiting.entry(ballot.peer).or_default().ballots += 1;
         let peers = &mut self.saved.peers;
         if peers.len() >= limits::SCORES_KEPT && !peers.contains_key(&ballot.peer) {
             // An evicted volunteer is new again. Strangers must not displace those that have earned trust.
@@ -260,15 +274,16 @@ impl Volunteers {
     /// Records that ballots no longer wait.
     pub(crate) fn release(&mut self, ballots: &[Ballot]) {
         for Ballot { peer, .. } in ballots {
-            let count = self.waiting.remove(peer).unwrap_or(0);
-            debug_assert!(count > 0, "a ballot is released twice");
-            self.waiting.extend((count > 1).then(|| (*peer, count - 1)));
+            let all = self.waiting.remove(peer).unwrap_or_default();
+            debug_assert!(all.ballots > 0, "a ballot is released twice");
+            let rest = (all.ballots > 1).then(|| Waiting { ballots: all.ballots - 1, ..all });
+            self.waiting.extend(rest.map(|rest| (*peer, rest)));
         }
     }
 
     /// Returns the number of ballots that wait.
     pub(crate) fn waiting(&self) -> usize {
-        self.waiting.values().map(|count| *count as usize).sum()
+        self.waiting.values().map(|it| it.ballots as usize).sum()
     }
 
     /// Returns the run that a thunk needs after these ballots; `None` if the last one is accepted.
@@ -290,11 +305,13 @@ impl Volunteers {
         let is_replicated = agreed.is_none_or(|agreed| {
             self.random.permille((1000 / agreed).max(limits::REPLICAS_PERMILLE).into())
         });
+        self.waiting.entry(last.peer).and_modify(|it| it.overtaken_by += u32::from(!is_replicated));
         is_replicated.then_some(Need::Replica)
     }
 
     fn credit(&mut self, Ballot { peer, cohort, .. }: &Ballot) {
         let probation = self.probation(*cohort);
+        self.waiting.entry(*peer).and_modify(|it| it.overtaken_by = 0);
         self.change(*peer, |it| {
             it.agreed = it.agreed.saturating_add(1);
             it.is_proven |= it.agreed >= probation;
@@ -486,6 +503,26 @@ mod tests {
         }
         assert!(!all.may_run((peer(0), TICKET), work(99, false), &[]));
         assert!(all.may_run((peer(1), TICKET), work(0, false), &[]));
+    }
+
+    #[test]
+    fn a_volunteer_waits_when_as_many_results_as_were_confirmed_have_overtaken_its_check() {
+        let mut all = Volunteers::default();
+        (0..25).for_each(|_| assert!(!answer(&mut all, 0, work(0, true), 0, true)));
+        let (leased, earned) = (Time::ZERO, Span::ZERO);
+        let checked = Ballot { peer: peer(0), cohort: TICKET, answer: TRUE, leased, earned };
+        all.cast(&checked);
+        let mut accepted = 0;
+        while all.allowance(peer(0)) > 0 {
+            all.cast(&checked);
+            if all.weigh(work(0, true), &[checked]).is_none() {
+                accepted += 1;
+            }
+            all.release(&[checked]);
+        }
+        assert_eq!(accepted, 25);
+        all.compare(work(0, true), &checked, TRUE);
+        assert_eq!(all.allowance(peer(0)), u32::MAX);
     }
 
     #[test]

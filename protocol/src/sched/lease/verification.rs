@@ -137,6 +137,8 @@ impl Leases {
         claimant.window.slots > 0
             && task.class.fits(&claimant.capabilities)
             && !matches!(self.reputations.trust(now, claimant.peer), Trust::Nothing(_))
+            // Otherwise two volunteers could each wait for the other's replica.
+            && !claimant.cohort.and(claimant.peer).is_some_and(|it| self.volunteers.is_ahead(it))
             && self.admits(task, claimant)
     }
 
