@@ -16,6 +16,9 @@ pub(super) struct Replicas {
     hosts: Vec<Vec<HostId>>,
     /// Objects that each host stores, whether it is up or down.
     stored: Vec<Vec<ObjectId>>,
+    /// One [`bit`] for each host that stores each object. Policies ask for all inputs on all hosts, and in a large graph
+    /// each lookup in `replicas` misses the processor's cache.
+    masks: Vec<u64>,
     /// Only for lookups. Iterating over a hash map would make results depend on its order.
     replicas: HashMap<u64, Replica, BuildHasherDefault<Mixer>>,
 }
@@ -34,6 +37,7 @@ impl Replicas {
         Self {
             hosts: vec![Vec::new(); objects],
             stored: vec![Vec::new(); hosts],
+            masks: vec![0; objects],
             replicas: HashMap::default(),
         }
     }
@@ -41,6 +45,13 @@ impl Replicas {
     /// Returns the state of a replica.
     pub(super) fn get(&self, host: HostId, object: ObjectId) -> Option<Replica> {
         self.replicas.get(&key(host, object)).copied()
+    }
+
+    /// Returns true if a host stores an object.
+    pub(super) fn is_stored(&self, host: HostId, object: ObjectId) -> bool {
+        let is_exact = self.stored.len() <= u64::BITS as usize;
+        self.masks[object.index()] & bit(host) != 0
+            && (is_exact || matches!(self.get(host, object), Some(Replica::Stored(_))))
     }
 
     /// Returns the hosts that are up and store an object.
@@ -62,9 +73,10 @@ impl Replicas {
 
     /// Stores an object on a host that is up.
     pub(super) fn add(&mut self, host: HostId, object: ObjectId) {
-        if let Some(Replica::Stored(_)) = self.get(host, object) {
+        if self.is_stored(host, object) {
             return;
         }
+        self.masks[object.index()] |= bit(host);
         self.stored[host.index()].push(object);
         self.add_host(host, object);
     }
@@ -96,6 +108,11 @@ impl Replicas {
             self.add_host(host, object);
         }
     }
+}
+
+/// Returns the bit of a host in a mask. Hosts share bits if there are more than 64.
+fn bit(host: HostId) -> u64 {
+    1 << (host.0 % u64::BITS)
 }
 
 fn key(host: HostId, object: ObjectId) -> u64 {

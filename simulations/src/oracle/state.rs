@@ -259,8 +259,7 @@ impl<'a> OracleSim<'a> {
                 ObjectOrigin::Common => self.is_home[host.index()] || cache() != CacheState::Cold,
                 ObjectOrigin::Product(_) => false,
             };
-        is_cached
-            || matches!(self.replicas.get(host, object), Some(super::replicas::Replica::Stored(_)))
+        is_cached || self.replicas.is_stored(host, object)
     }
 
     pub(super) fn is_ready(&self, task: TaskId) -> bool {

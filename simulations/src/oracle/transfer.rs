@@ -17,6 +17,9 @@ pub(super) struct Transfer {
     pub(super) to: HostId,
     /// `None` while no host that is up has the object.
     from: Option<HostId>,
+    /// Positions in the `incoming` list of `to` and the `outgoing` list of `from`. A join may fetch a million inputs.
+    incoming_at: usize,
+    outgoing_at: usize,
     /// Time at which this source was chosen.
     started: SimTime,
     waiters: Vec<Key<Lease>>,
@@ -64,6 +67,8 @@ impl OracleSim<'_> {
             object,
             to,
             from: None,
+            incoming_at: self.host_states[to.index()].incoming.len(),
+            outgoing_at: 0,
             started: self.queue.now(),
             waiters: lease.into_iter().collect(),
             is_result: lease.is_none(),
@@ -104,8 +109,10 @@ impl OracleSim<'_> {
             self.queue
                 .schedule(now + SimDuration::from_seconds(seconds), OracleEvent::TransferDone(key))
         };
-        self.host_states[from.index()].outgoing.push(key);
         if let Some(transfer) = self.transfers.get_mut(key) {
+            let outgoing = &mut self.host_states[from.index()].outgoing;
+            transfer.outgoing_at = outgoing.len();
+            outgoing.push(key);
             (transfer.from, transfer.started) = (Some(from), now);
             transfer.event = Some(event);
         }
@@ -243,14 +250,22 @@ impl OracleSim<'_> {
             self.network.transfers[flow.0 as usize] = None;
         }
         if let Some(from) = transfer.from.take() {
-            remove(&mut self.host_states[from.index()].outgoing, key);
+            let at = transfer.outgoing_at;
+            let moved = remove(&mut self.host_states[from.index()].outgoing, at, key);
+            if let Some(moved) = moved.and_then(|key| self.transfers.get_mut(key)) {
+                moved.outgoing_at = at;
+            }
         }
     }
 
     /// Removes a stopped transfer.
     pub(super) fn remove_transfer(&mut self, key: Key<Transfer>) -> Option<Transfer> {
         let transfer = self.transfers.remove(key)?;
-        remove(&mut self.host_states[transfer.to.index()].incoming, key);
+        let incoming = &mut self.host_states[transfer.to.index()].incoming;
+        let moved = remove(incoming, transfer.incoming_at, key);
+        if let Some(moved) = moved.and_then(|key| self.transfers.get_mut(key)) {
+            moved.incoming_at = transfer.incoming_at;
+        }
         if self.setup.data == DataModel::Objects {
             self.replicas.remove_incoming(transfer.to, transfer.object);
         }
@@ -272,8 +287,9 @@ impl OracleSim<'_> {
     }
 }
 
-fn remove(list: &mut Vec<Key<Transfer>>, key: Key<Transfer>) {
-    if let Some(at) = list.iter().position(|&other| other == key) {
-        list.swap_remove(at);
-    }
+/// Removes a transfer from its position in a list, and returns the one that has moved there.
+fn remove(list: &mut Vec<Key<Transfer>>, at: usize, key: Key<Transfer>) -> Option<Key<Transfer>> {
+    let removed = list.swap_remove(at);
+    debug_assert!(removed == key, "a transfer knows its position");
+    list.get(at).copied()
 }

@@ -278,6 +278,8 @@ struct Task {
     queue_position: QueuePosition,
     class: ResourceClass,
     heavy: Vec<ValueName>,
+    /// Trees for offers, which are made after each event. A link may have thousands of other inputs.
+    trees: Vec<ValueName>,
     input_bytes: u64,
     inputs: InputPlaces,
     wish: Wish,
@@ -429,7 +431,7 @@ impl Leases {
             counts.clone_from(&self.overdue);
         }
         let heads = self.ready_queues.heads().filter_map(|run| self.tasks.get(&run));
-        let trees = heads.flat_map(|task| ready_queues::trees(&task.thunk));
+        let trees = heads.flat_map(|task| task.trees.iter().copied());
         (counts, trees.take(limits::OFFER_TREES).collect())
     }
 
@@ -621,6 +623,7 @@ impl Leases {
         let case = Case::new(audience, &thunk, &self.volunteers);
         let task = Task {
             case,
+            trees: ready_queues::trees(&thunk).take(limits::OFFER_TREES).collect(),
             name,
             thunk,
             level,

@@ -137,7 +137,7 @@ impl Leases {
         effects: &mut Vec<Effect>,
     ) {
         let Some(task) = self.tasks.get(&granted.run) else { return };
-        let (kind, policy) = (Kind::of(&task.thunk), task.wish.outputs);
+        let (kind, policy) = (granted.kind, task.wish.outputs);
         // Other workers never fetch from a volunteer.
         let holder = granted.cohort.is_none().then_some(peer);
         if let Some(peer) = holder {

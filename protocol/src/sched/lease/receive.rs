@@ -276,7 +276,7 @@ impl Leases {
         effects: &mut Vec<Effect>,
     ) {
         let Some(task) = self.tasks.get(&granted.run) else { return };
-        let kind = Kind::of(&task.thunk);
+        let kind = granted.kind;
         if signed.remembered {
             // A remembered result says nothing about run times.
             self.reputations.record_success(now, Some(peer), Span::ZERO, Span::ZERO);

@@ -1,0 +1,80 @@
+#!/usr/bin/env python3
+"""Prints how many times the CPU time of a simulation grows with ten times the tasks, for each policy and kind of graph.
+
+Usage: simulations/validation/scaling.py MESH [TASKS [SETTING...]]
+TASKS is the size of the smaller graph (default: 5000). A SETTING is a KEY=VALUE of `mesh sim run --set`.
+"""
+
+from __future__ import annotations
+
+import resource
+import subprocess
+import sys
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+POLICIES = (
+    "fifo lifo random critical-path b-level heft peft min-min max-min sufferage locality delay stealing power-of-two"
+    " fcfs easy"
+).split()
+PLATFORM = """title = "scaling"
+seeds = 1
+[[platform.hosts]]
+name = "host"
+count = 16
+cores = 4
+speed = { distribution = "uniform", min = 0.5, max = 2 }
+access = { bandwidth = "1 Gbit/s", latency = "1 ms" }
+"""
+WORK = "{ distribution = 'exponential', mean = '10 s' }"
+#: Other load on the machine only adds time, so the least of some runs counts.
+RUNS = 3
+
+
+def workloads(tasks: int) -> dict[str, str]:
+    """Returns graphs with about this many tasks, by name."""
+    fan = f"kind = 'fan'\nwork = {WORK}\nsplit = 1\njoin = 1\nobject = '1 MB'"
+    bag = f"kind = 'bag'\nwork = {WORK}\ninput = '1 MB'"
+    return {
+        "bag": f"{bag}\ntasks = {tasks}",
+        "many jobs": f"{bag}\ntasks = 10\narrivals = {{ count = {tasks // 10}, every = 1, users = 4 }}",
+        "wide fan": f"{fan}\nstages = 4\nwidth = {tasks // 4}",
+        "deep fan": f"{fan}\nstages = {tasks // 20}\nwidth = 18",
+        "make": f"kind = 'make'\nunits = {tasks}\nlibraries = 8\ncompile = {WORK}\narchive = 1\nlink = 2\n"
+        "object = '100 kB'\nheaders = '1 MB'",
+    }
+
+
+def cpu_seconds(mesh: str, scenario: str, settings: Sequence[str]) -> float:
+    """Returns the least CPU time of some simulations, with the start of the program."""
+    times = []
+    with tempfile.TemporaryDirectory() as directory:
+        path = Path(directory, "scenario.toml")
+        path.write_text(scenario)
+        for _ in range(RUNS):
+            before = sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+            command = [mesh, "sim", "run", str(path), *(f"--set={it}" for it in settings)]
+            done = subprocess.run(command, capture_output=True, text=True, check=False)
+            if done.returncode:
+                sys.exit(done.stderr)
+            times.append(sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - before)
+    return min(times)
+
+
+def main(mesh: str, tasks: str = "5000", *settings: str) -> None:
+    small, large = workloads(int(tasks)), workloads(10 * int(tasks))
+    print(f"| policy | {' | '.join(small)} |\n{'|---' * (len(small) + 1)}|")
+    for policy in POLICIES:
+        head = f"{PLATFORM}[policy]\nname = '{policy}'\n[workload]\n"
+        factors = (
+            cpu_seconds(mesh, head + large[name], settings) / cpu_seconds(mesh, head + small[name], settings)
+            for name in small
+        )
+        print(f"| `{policy}` | {' | '.join(f'{it:.1f}' for it in factors)} |", flush=True)
+
+
+if __name__ == "__main__":
+    if len(sys.argv) < 2 or sys.argv[1].startswith("-"):
+        sys.exit(__doc__)
+    main(*sys.argv[1:])
