@@ -78,6 +78,7 @@ fn patched(mesh: &MeshHome, old: &str, new: &str) -> Command {
     assert!(edit.unwrap().success());
     let mut command = Command::new(copy);
     command.env("MESH_HOME", mesh.home()).args(["join", "--ephemeral", "--idle-exit", "60s"]);
+    command.args(["--no-mdns", "--listen", "/ip4/127.0.0.1/tcp/0"]);
     command
 }
 
