@@ -99,6 +99,8 @@ pub struct Topology {
     groups_at: usize,
     routes: Option<Arc<Routes>>,
     tcp: Option<Tcp>,
+    /// Latency and rate that no path falls behind.
+    worst: (f64, f64),
 }
 
 impl Topology {
@@ -108,7 +110,7 @@ impl Topology {
         let factor = tcp.map_or(1.0, |tcp| tcp.bandwidth_factor);
         let parts =
             |RoutedLink { link, is_shared }| (link.bandwidth * factor, link.latency_s, is_shared);
-        let (bandwidth, latencies_s, is_shared) = match &routes {
+        let (bandwidth, latencies_s, is_shared): (Vec<f64>, Vec<f64>, _) = match &routes {
             Some(routes) => routes.links.iter().copied().map(parts).collect(),
             None => {
                 let groups = (0..hosts.len() as u32).map(|h| hosts.group(platform, HostId(h)));
@@ -132,7 +134,11 @@ impl Topology {
                     .collect()
             }
         };
-        Self { bandwidth, latencies_s, is_shared, groups_at: 2 * hosts.len(), routes, tcp }
+        // One link more than a path can have covers the rounding of sums.
+        let links = 1 + if routes.is_some() { HOPS_MAX } else { 5 };
+        let latency_s = links as f64 * latencies_s.iter().copied().fold(0.0, f64::max);
+        let worst = (latency_s, bandwidth.iter().copied().fold(f64::INFINITY, f64::min));
+        Self { bandwidth, latencies_s, is_shared, groups_at: 2 * hosts.len(), routes, tcp, worst }
     }
 
     /// Returns the bandwidth of every link, in bytes per second.
@@ -216,6 +222,15 @@ impl Topology {
             latency_s += self.latencies_s[link];
             rate = rate.min(self.bandwidth[link]);
         });
+        self.seconds((latency_s, rate), bytes)
+    }
+
+    /// Returns an upper bound of [`Self::uncontended_s`] for any two hosts.
+    pub(crate) fn uncontended_max_s(&self, bytes: u64) -> f64 {
+        self.seconds(self.worst, bytes)
+    }
+
+    fn seconds(&self, (latency_s, rate): (f64, f64), bytes: u64) -> f64 {
         let (delay_s, limit) = self.delay_and_limit(latency_s);
         delay_s + bytes as f64 / rate.min(limit)
     }

@@ -218,7 +218,6 @@ impl<'a> View<'a> {
     /// one idle path while the task waits for a core; then the sandbox starts and the task
     /// executes.
     pub fn completion_s(&self, host: HostId, task: TaskId) -> f64 {
-        let start = self.0.hosts.group(self.0.setup.platform, host).start.mean();
         let inputs = self.graph().inputs(task).iter();
         let missing = inputs.filter(|&&input| !self.has_object(host, input));
         let mut bytes = 0;
@@ -229,7 +228,23 @@ impl<'a> View<'a> {
         }
         let fetch = source
             .map_or(0.0, |from| self.0.topology.uncontended_s(&self.0.hosts, from, host, bytes));
-        fetch.max(self.core_wait_s(host)) + start + self.estimate_s(task) / self.speed(host)
+        self.completion_on(host)(task, fetch)
+    }
+
+    /// Returns a function from a task and the bytes of its inputs to the least and the largest value of
+    /// [`Self::completion_s`], wherever the inputs are.
+    pub(crate) fn completion_bounds(&self, host: HostId) -> impl Fn(TaskId, u64) -> [f64; 2] {
+        let completion = self.completion_on(host);
+        move |task, bytes| {
+            [0.0, self.0.topology.uncontended_max_s(bytes)].map(|fetch| completion(task, fetch))
+        }
+    }
+
+    /// Returns a function from a task and the seconds of its fetch to those of its completion.
+    fn completion_on(&self, host: HostId) -> impl Fn(TaskId, f64) -> f64 {
+        let start = self.0.hosts.group(self.0.setup.platform, host).start.mean();
+        let (wait, speed) = (self.core_wait_s(host), self.speed(host));
+        move |task, fetch| fetch.max(wait) + start + self.estimate_s(task) / speed
     }
 
     fn source(&self, object: ObjectId, task: TaskId) -> Option<HostId> {

@@ -39,13 +39,22 @@ pub(super) struct Batch {
     name: &'static str,
     rule: Rule,
     /// Ready tasks, first ready first.
-    ready: VecDeque<TaskId>,
+    ready: VecDeque<Ready>,
     /// Whether each task is in `ready`. A task may become ready more than once.
     listed: Vec<bool>,
     /// True if a task in `ready` has ceased to be ready since the last plan.
     has_unready: bool,
     /// Remaining placements of this instant.
     plan: VecDeque<Placement>,
+}
+
+/// A ready task with its needs, which each round would otherwise collect from all over a large graph.
+#[derive(Clone, Copy, Debug)]
+struct Ready {
+    task: TaskId,
+    cores: u32,
+    memory: u64,
+    input_bytes: u64,
 }
 
 struct Candidate {
@@ -78,21 +87,24 @@ impl Batch {
         let visited = if std::mem::take(&mut self.has_unready) { usize::MAX } else { TASKS_MAX };
         let mut kept = Vec::new();
         while kept.len() < visited
-            && let Some(task) = self.ready.pop_front()
+            && let Some(ready) = self.ready.pop_front()
         {
-            self.listed[task.index()] = view.is_ready(task);
-            kept.extend(view.is_ready(task).then_some(task));
+            self.listed[ready.task.index()] = view.is_ready(ready.task);
+            kept.extend(view.is_ready(ready.task).then_some(ready));
         }
-        kept.into_iter().rev().for_each(|task| self.ready.push_front(task));
-        let memories =
-            self.ready.iter().take(TASKS_MAX).map(|task| view.graph().task(*task).memory);
+        kept.into_iter().rev().for_each(|ready| self.ready.push_front(ready));
+        let memories = self.ready.iter().take(TASKS_MAX).map(|ready| ready.memory);
         let Some(least) = memories.min() else { return };
         let free = view.free_hosts().filter(|host| view.memory_free(*host) >= least);
         let mut hosts: Vec<Host> =
             free.take(HOSTS_MAX).map(|id| Host { id, room: view.slots(id) }).collect();
-        let tasks = self.ready.iter().take(TASKS_MAX);
+        let tasks = match hosts[..] {
+            [] => return,
+            [Host { id, room: 1 }] => self.contenders(view, id),
+            _ => self.ready.iter().take(TASKS_MAX).map(|ready| ready.task).collect(),
+        };
         let mut candidates: Vec<Candidate> =
-            tasks.map(|&task| evaluate(view, task, &hosts)).collect();
+            tasks.into_iter().map(|task| evaluate(view, task, &hosts)).collect();
         while let Some(at) = self.pick(&candidates) {
             let chosen = candidates.remove(at);
             let Some((_, place)) = chosen.best else { break };
@@ -113,11 +125,34 @@ impl Batch {
         }
     }
 
+    /// Returns the tasks that may win the only free slot, wherever their inputs are. Most rounds have one slot.
+    fn contenders(&self, view: &View<'_>, host: HostId) -> Vec<TaskId> {
+        let ((memory, cores), bounds) = (view.free(host), view.completion_bounds(host));
+        let window = self.ready.iter().take(TASKS_MAX);
+        let small = window.filter(|it| it.memory <= memory && it.cores <= cores);
+        let scores = small.map(|it| match (self.rule, bounds(it.task, it.input_bytes)) {
+            (Rule::MinMin, [least, most]) => (it.task, -most, -least),
+            (Rule::MaxMin, [least, most]) => (it.task, least, most),
+            // Without a second host, all tasks lose as much.
+            (Rule::Sufferage, _) => (it.task, 0.0, 0.0),
+        });
+        // A task must be able to beat the worst case of each earlier one, and to match that of each later one.
+        let (mut contenders, mut sure) = (Vec::new(), None);
+        for (task, worst, best) in scores {
+            if sure.is_none_or(|sure| best > sure) && view.fits(host, task) {
+                contenders.push((task, best));
+                sure = Some(worst.max(sure.unwrap_or(worst)));
+            }
+        }
+        contenders.retain(|(_, best)| Some(*best) >= sure);
+        contenders.into_iter().map(|(task, _)| task).collect()
+    }
+
     /// Places one batch job. Jobs have no data, so only the first one that fits, the shortest and the longest
     /// can win.
     fn place_job(&mut self, view: &View<'_>) -> Option<Placement> {
         let (graph, idle) = (view.graph(), view.idle_cores());
-        let window = self.ready.iter().copied().enumerate().take(TASKS_MAX);
+        let window = self.ready.iter().map(|ready| ready.task).enumerate().take(TASKS_MAX);
         let mut fitting = window.filter(|(_, task)| u64::from(graph.cores(*task)) <= idle);
         let first = fitting.next()?;
         let (mut shortest, mut longest) = (first, first);
@@ -131,7 +166,7 @@ impl Batch {
         let finalists = [first, shortest, longest];
         let candidates = finalists.map(|(_, task)| evaluate(view, task, &hosts));
         let winner = self.pick(&candidates)?;
-        let task = self.ready.remove(finalists[winner].0)?;
+        let task = self.ready.remove(finalists[winner].0)?.task;
         self.listed[task.index()] = false;
         Some(Placement { task, host: hosts[candidates[winner].best?.1].id })
     }
@@ -173,6 +208,10 @@ impl Policy for Batch {
         self.name
     }
 
+    fn bytes_per_task(&self) -> u64 {
+        80
+    }
+
     fn on_task_unready(&mut self, _view: &View<'_>, _task: TaskId) {
         self.has_unready = true;
     }
@@ -180,7 +219,9 @@ impl Policy for Batch {
     fn on_task_ready(&mut self, view: &View<'_>, task: TaskId) {
         self.listed.resize(view.graph().tasks().len(), false);
         if !std::mem::replace(&mut self.listed[task.index()], true) {
-            self.ready.push_back(task);
+            let (graph, (memory, cores)) = (view.graph(), view.needs(task));
+            let input_bytes = graph.inputs(task).iter().map(|it| graph.object(*it).bytes).sum();
+            self.ready.push_back(Ready { task, cores, memory, input_bytes });
         }
     }
 

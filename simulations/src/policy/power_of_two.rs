@@ -15,7 +15,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::fit_queue::{ANY, FitQueue, QueueEnd};
+use super::fit_queue::{ANY, FitQueue, QueueEnd, Size};
 use super::{Placement, Policy};
 use crate::kernel::{Purpose, RandomStream, SimTime};
 use crate::oracle::View;
@@ -35,8 +35,9 @@ pub(super) struct PowerOfTwo {
     /// Tasks that became ready at `arrived_at` and have not probed yet.
     arrived: BTreeMap<JobId, Vec<TaskId>>,
     arrived_at: SimTime,
-    /// Reservations of each host: the number of a batch, and its number of consecutive reservations.
-    queues: Vec<FitQueue<(u64, usize)>>,
+    /// Reservations of each host: the number of a batch, its number of consecutive reservations, and the least size of
+    /// its tasks when the host last looked.
+    queues: Vec<FitQueue<(u64, usize, Size)>>,
     /// Whether each task is in a batch.
     listed: Vec<bool>,
     rng: Option<RandomStream>,
@@ -113,8 +114,8 @@ impl PowerOfTwo {
         for host in self.sample(view, count, needs) {
             let queue = &mut self.queues[host.index()];
             match queue.position(QueueEnd::Last, ANY, |_| true).map(|last| queue.at(last)) {
-                Some((last, count)) if *last == batch => *count += 1,
-                _ => queue.push((batch, 1), least),
+                Some((last, count, _)) if *last == batch => *count += 1,
+                _ => queue.push((batch, 1, least), least),
             }
         }
     }
@@ -143,15 +144,23 @@ impl PowerOfTwo {
         let (queue, free) = (&mut self.queues[host.index()], view.free(host));
         let fits = |task| view.fits(host, task);
         loop {
-            let is_due = |(number, _)| {
-                self.batches.get(&number).is_none_or(|it| it.tasks.first(free, fits).is_some())
+            let is_due = |(number, _, seen)| {
+                self.batches.get(&number).is_none_or(|it| {
+                    it.tasks.least() != Some(seen) || it.tasks.first(free, fits).is_some()
+                })
             };
             let at = queue.position(QueueEnd::First, free, is_due)?;
-            let (number, count) = queue.at(at);
+            let (number, count, seen) = queue.at(at);
             let Some(batch) = self.batches.get_mut(number) else {
                 queue.remove(at);
                 continue;
             };
+            // Otherwise every search would visit the batches that have only large tasks left.
+            if let Some(least) = batch.tasks.least().filter(|least| least != seen) {
+                *seen = least;
+                queue.grow(at, least);
+                continue;
+            }
             let task = batch.tasks.take(QueueEnd::First, free, fits)?;
             if batch.tasks.is_empty() {
                 self.batches.remove(number);
@@ -172,7 +181,7 @@ impl Policy for PowerOfTwo {
     }
 
     fn bytes_per_task(&self) -> u64 {
-        150 + 4 * self.probes as u64
+        170 + 4 * self.probes as u64
     }
 
     fn on_tasks_revealed(&mut self, view: &View<'_>, _tasks: &[TaskId]) {
@@ -182,7 +191,7 @@ impl Policy for PowerOfTwo {
 
     fn on_host_lost(&mut self, view: &View<'_>, host: HostId) {
         let queue = self.queues.get_mut(host.index()).map(std::mem::take);
-        for ((batch, count), _) in queue.unwrap_or_default().iter() {
+        for (batch, count, _) in queue.unwrap_or_default().into_items() {
             (0..count).for_each(|_| self.probe(view, batch, 1));
         }
     }

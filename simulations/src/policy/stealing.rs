@@ -124,7 +124,7 @@ impl Policy for Stealing {
     }
 
     fn bytes_per_task(&self) -> u64 {
-        100
+        120
     }
 
     fn on_tasks_revealed(&mut self, view: &View<'_>, _tasks: &[TaskId]) {

@@ -1,6 +1,5 @@
 //! Main result of a scenario, in sentences.
 
-use super::html::counted;
 use super::units::Quantity::{self, Bytes, Count, Plain, Seconds, Share};
 use crate::experiment::{Scenario, mean_interval};
 use crate::simulation::Summary;
@@ -26,8 +25,11 @@ pub fn answer(scenario: &Scenario, runs: &[(u64, Summary)]) -> String {
             Seconds.text(mean(&|run| run.lower_bound_s))
         ),
         _ => format!(
-            "The workload does not end before the horizon under {cut} of {}: {} of its tasks are not done.",
-            counted(runs.len(), "seed"),
+            "The workload does not end before the horizon{}: {} of its tasks are not done.",
+            match runs.len() {
+                1 => String::new(),
+                seeds => format!(" under {cut} of {seeds} seeds"),
+            },
             Share.text(mean(&|run| run.unfinished_tasks as f64 / run.tasks as f64))
         ),
     }];

@@ -4,7 +4,9 @@
 //! A node `root` precedes all other nodes, and a node `end` follows them; these two need no size. An
 //! edge without a size above 0 is a dependency without data.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
+
+use foldhash::{HashMap, HashSet};
 
 use super::{FILE_BYTES_MAX, Step, class_of};
 use crate::input::{Notes, SECONDS_MAX, ensure_room, number};
@@ -50,7 +52,7 @@ struct Parser<'a, 'n> {
     token: Token<'a>,
     /// Names and sizes, in the order of their first mention.
     nodes: Vec<(&'a str, Option<&'a str>)>,
-    positions: BTreeMap<&'a str, usize>,
+    positions: HashMap<&'a str, usize>,
     edges: Vec<(usize, usize, Option<&'a str>)>,
     notes: &'n mut Notes,
 }
@@ -254,7 +256,7 @@ impl<'a> Parser<'a, '_> {
         };
         let mut steps = self.nodes.iter().map(step).collect::<Result<Vec<_>, String>>()?;
         let mut has_child = vec![false; steps.len()];
-        let mut with_data = BTreeSet::new();
+        let mut with_data = HashSet::default();
         for (from, to, size) in self.edges {
             let (parent, child) = (self.nodes[from].0, self.nodes[to].0);
             let place = format_args!("{parent} -> {child}");

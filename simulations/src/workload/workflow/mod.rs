@@ -5,11 +5,12 @@
 
 mod dax;
 mod dot;
+mod order;
 mod wfformat;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use self::order::{Links, order};
 use super::{Builder, Demand, ObjectId, Spec};
 use crate::config::{ConfigError, Section, Unit};
 use crate::input::{Format, Notes, SECONDS_MAX, read_text};
@@ -24,8 +25,8 @@ const FILE_BYTES_MAX: f64 = 1e15;
 /// Workload of `kind = "workflow"`: the tasks of a file, in topological order.
 #[derive(Debug)]
 pub struct Workflow {
-    /// Tasks, each with the positions of the parents that make none of its files.
-    steps: Vec<(Step, Vec<usize>)>,
+    /// Tasks, each with the numbers of its files and parents.
+    steps: Vec<(Step, Links)>,
     format: Format,
     /// Speed of the machine on which the times were measured, if it is not 1.
     flops: Option<f64>,
@@ -129,27 +130,28 @@ impl Workflow {
 
     pub(super) fn generate(&self, builder: &mut Builder) {
         let scale = self.flops.map_or(1.0, |flops| flops / UNIT_FLOPS);
-        let mut files: BTreeMap<&str, ObjectId> = BTreeMap::new();
+        let numbers = self.steps.iter().flat_map(|(_, it)| it.inputs.iter().chain(&it.outputs));
+        let mut files = vec![None; numbers.map(|(file, _)| file + 1).max().unwrap_or(0)];
         let mut done: Vec<ObjectId> = Vec::with_capacity(self.steps.len());
-        for (step, parents) in &self.steps {
-            let mut inputs: Vec<ObjectId> = Vec::with_capacity(step.inputs.len());
-            for (name, bytes) in &step.inputs {
-                let known = files.entry(name.as_str());
-                inputs.push(*known.or_insert_with(|| builder.source(*bytes)));
+        for (step, links) in &self.steps {
+            let mut inputs: Vec<ObjectId> = Vec::with_capacity(links.inputs.len());
+            for &(file, bytes) in &links.inputs {
+                inputs.push(*files[file].get_or_insert_with(|| builder.source(bytes)));
             }
-            inputs.extend(parents.iter().map(|&parent| done[parent]));
+            inputs.extend(links.parents.iter().map(|&parent| done[parent]));
             // The last output represents the completion of the task.
-            let sizes: Vec<u64> = step.outputs.iter().map(|(_, bytes)| *bytes).chain([0]).collect();
+            let sizes: Vec<u64> =
+                links.outputs.iter().map(|(_, bytes)| *bytes).chain([0]).collect();
             let memory = step.memory.unwrap_or(0);
             let spec = Spec { class: &step.class, work_s: step.work_s * scale, memory };
             let task = builder.task(spec, &inputs, &sizes);
             builder.name(task, &step.id);
             builder.demand(task, Demand { cores: step.cores.unwrap_or(1), requested_s: None });
             let first = builder.output(task).0;
-            for (n, (name, _)) in step.outputs.iter().enumerate() {
-                files.insert(name, ObjectId(first + n as u32));
+            for (n, &(file, _)) in links.outputs.iter().enumerate() {
+                files[file] = Some(ObjectId(first + n as u32));
             }
-            done.push(ObjectId(first + step.outputs.len() as u32));
+            done.push(ObjectId(first + links.outputs.len() as u32));
         }
     }
 }
@@ -169,70 +171,4 @@ fn whole_cores(count: f64) -> Result<u32, String> {
         return Err(format!("the core count is {count}, not a number up to {CORES_MAX}"));
     }
     Ok((count.ceil() as u32).max(1))
-}
-
-/// Returns the position of the task that makes each file: the first one that lists it.
-fn makers(steps: &[Step], notes: &mut Notes) -> BTreeMap<String, usize> {
-    let mut makers = BTreeMap::new();
-    for (at, step) in steps.iter().enumerate() {
-        for (file, _) in &step.outputs {
-            if *makers.entry(file.clone()).or_insert(at) != at {
-                notes.count("a file that several tasks make belongs to the first", file);
-            }
-        }
-    }
-    makers
-}
-
-/// Sorts tasks topologically by parents and files. Independent tasks keep their order.
-fn order(mut steps: Vec<Step>, notes: &mut Notes) -> Result<Vec<(Step, Vec<usize>)>, String> {
-    let mut index = BTreeMap::new();
-    for (at, step) in steps.iter().enumerate() {
-        if index.insert(step.id.clone(), at).is_some() {
-            return Err(format!("two tasks have the id {:?}", step.id));
-        }
-        if !(0.0..=SECONDS_MAX).contains(&step.work_s) {
-            return Err(format!("task {:?} takes {} s", step.id, step.work_s));
-        }
-    }
-    let makers = makers(&steps, notes);
-    let mut after: Vec<Vec<usize>> = vec![Vec::new(); steps.len()];
-    let (mut missing, mut bare_parents) = (Vec::new(), Vec::new());
-    for (at, step) in steps.iter_mut().enumerate() {
-        // A task does not read its own outputs.
-        step.inputs.retain(|(file, _)| makers.get(file) != Some(&at));
-        let mut listed = BTreeSet::new();
-        step.outputs
-            .retain(|(file, _)| makers.get(file) == Some(&at) && listed.insert(file.clone()));
-        let parents = std::mem::take(&mut step.parents).into_iter().map(|name| {
-            let unknown = || format!("task {:?} has the unknown parent {name:?}", step.id);
-            index.get(&name).copied().ok_or_else(unknown)
-        });
-        let parents = parents.collect::<Result<BTreeSet<usize>, String>>()?;
-        let by_file: BTreeSet<usize> =
-            step.inputs.iter().filter_map(|(file, _)| makers.get(file).copied()).collect();
-        parents.union(&by_file).for_each(|&parent| after[parent].push(at));
-        missing.push(parents.union(&by_file).count());
-        bare_parents.push(&parents - &by_file);
-    }
-    let mut ready: BTreeSet<usize> = (0..steps.len()).filter(|&at| missing[at] == 0).collect();
-    let mut places = vec![0; steps.len()];
-    let mut sorted = Vec::with_capacity(steps.len());
-    while let Some(at) = ready.pop_first() {
-        places[at] = sorted.len();
-        let parents = bare_parents[at].iter().map(|&parent| places[parent]).collect();
-        sorted.push((std::mem::take(&mut steps[at]), parents));
-        for &next in &after[at] {
-            missing[next] -= 1;
-            if missing[next] == 0 {
-                ready.insert(next);
-            }
-        }
-    }
-    match missing.iter().position(|&count| count > 0) {
-        Some(at) => {
-            Err(format!("the dependencies form a cycle, for which task {:?} waits", steps[at].id))
-        }
-        None => Ok(sorted),
-    }
 }
