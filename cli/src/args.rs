@@ -104,9 +104,8 @@ pub(crate) use xargs::XargsArgs;
 #[command(after_help = "Examples:
   mesh make -j4                   run make with cached, distributed compiles
   make CC='mesh cc'               the same for single calls of a compiler
-  mesh init && mesh join          create a mesh, and run its first node
-  mesh invite                     print a ticket for another machine
-  mesh join TICKET                join the mesh on that machine")]
+  mesh init --invite              create a mesh, start its node, and print a ticket
+  mesh join TICKET                join the mesh on another machine")]
 pub(crate) struct Args {
     /// Change to this directory first, as for git and make
     #[arg(short = 'C', value_name = "DIR")]
@@ -182,7 +181,7 @@ pub(crate) enum Command {
   find . -name '*.wav' | mesh xargs ffmpeg -y -i {} {.}.flac
   mesh xargs 'sort {} | uniq -c > {.}.counts' ::: *.txt
   mesh xargs --pipe --block 10M grep -c error < big.log
-  mesh xargs < jobs.txt")]
+  mesh xargs < commands.txt")]
     Xargs(XargsArgs),
     /// Run a test suite on all cores of the mesh, without the tests that have passed with the same inputs
     ///
@@ -306,7 +305,7 @@ pub(crate) enum Command {
     ///
     /// This also creates the key of the mesh, in MESH_HOME/identity/mesh.key. Only the machine that has this
     /// key can appoint other admins. Keep a copy of the file in a safe place.
-    #[command(after_help = "Example:\n  mesh init --name desk && mesh join")]
+    #[command(after_help = "Examples:\n  mesh init --invite\n  mesh init --name desk && mesh join")]
     Init(InitArgs),
     /// Print a ticket that lets another machine join: `mesh join TICKET`
     ///

@@ -165,3 +165,25 @@ fn two_nodes_cannot_share_a_port() {
     again.wait_for_line("listening on");
     again.interrupt();
 }
+
+#[test]
+fn one_command_creates_a_mesh_starts_its_node_and_prints_a_ticket() {
+    let (one, two) = (MeshHome::new(), MeshHome::new());
+    std::fs::create_dir_all(one.home()).unwrap();
+    let listen = |address: &str| {
+        let settings = format!("[join]\nmdns = false\nlisten = ['{address}']\n");
+        std::fs::write(one.home().join("config.toml"), settings).unwrap();
+    };
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    listen(&format!("/ip4/127.0.0.1/tcp/{}", taken.local_addr().unwrap().port()));
+    let failed = one.run(["init", "--invite"]);
+    assert!(failed.code != Some(0) && failed.stderr.contains("the mesh exists"), "{failed:?}");
+    one.ok(["leave", "--force"]);
+
+    listen("/ip4/127.0.0.1/tcp/0");
+    let ticket = one.ok(["init", "--invite", "--name", "one"]);
+    let mut second = NodeProcess::join(&two, &[&ticket, "--name", "two"]);
+    second.wait_for_line("one connected");
+    assert_eq!(members(&two), [("one".to_owned(), true)]);
+    one.ok(["stop"]);
+}

@@ -1,13 +1,13 @@
 //! Arguments of `mesh invite`.
 
-use clap::Args;
+use clap::Parser;
 use mesh_protocol::limits;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 
 use super::values::{parse_address, parse_span};
 
-#[derive(Args, Debug)]
+#[derive(Parser, Debug)]
 pub(crate) struct InviteArgs {
     /// Role of the new member: worker (runs thunks), submitter (sends thunks), member (both), admin (both,
     /// and may invite and revoke) or volunteer (a stranger that runs thunks of projects that opt in)
@@ -24,4 +24,10 @@ pub(crate) struct InviteArgs {
     /// Address at which the new member reaches this node, if not where it listens
     #[arg(long, value_name = "MULTIADDR", value_parser = parse_address)]
     pub(crate) address: Option<String>,
+}
+
+impl Default for InviteArgs {
+    fn default() -> Self {
+        Self::parse_from(["invite"])
+    }
 }

@@ -22,8 +22,8 @@ Machine   pause, resume, stop      control this machine's node
           gc                       free disk space
 Research  sim                      simulate how a workload is scheduled
 
-Start with `mesh make`. For a team: `mesh init`, `mesh join`, `mesh invite`.
-`mesh COMMAND --help` has the options, and `mesh help` all commands.";
+Start with `mesh make`. For a team: `mesh init --invite`, `mesh join TICKET`.
+`mesh help COMMAND` has the options, and `mesh help` all commands.";
 
 #[cfg(test)]
 mod tests {

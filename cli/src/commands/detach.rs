@@ -20,9 +20,13 @@ use crate::ui::stderr;
 /// Line by which the new process reports that it has joined.
 const READY: &str = "ready";
 
-/// Starts the process, and waits until it has joined or ended. Its log is in `home`, even if it is ephemeral
-/// and has its state elsewhere.
-pub(crate) fn start(home: &Path, ephemeral: bool) -> Result<(), CliError> {
+/// Starts the process for the words of a `mesh join --detach`, and waits until it has joined or ended. Its log is in
+/// `home`, even if it is ephemeral and has its state elsewhere.
+pub(crate) fn start(
+    home: &Path,
+    words: impl IntoIterator<Item = OsString>,
+    ephemeral: bool,
+) -> Result<(), CliError> {
     files::create_private_directory(home).map_err(CliError::io(home))?;
     if !ephemeral {
         // Fails if a node runs, before its log is touched.
@@ -34,7 +38,7 @@ pub(crate) fn start(home: &Path, ephemeral: bool) -> Result<(), CliError> {
     let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
     let instead = |word: OsString| if word == "--detach" { "--detached".into() } else { word };
     let mut child = mesh_watch::inherit_only_streams(&mut Command::new(&own))
-        .args(std::env::args_os().skip(1).map(instead))
+        .args(words.into_iter().map(instead))
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(file)

@@ -3,8 +3,8 @@
 use mesh_node::control::with_home_locked;
 use mesh_node::net::membership::{Membership, now_s};
 
-use super::print_line;
-use crate::args::InitArgs;
+use super::{detach, invite, print_line};
+use crate::args::{InitArgs, InviteArgs};
 use crate::config::{self, Config, home};
 use crate::error::CliError;
 use crate::ui::stderr;
@@ -14,9 +14,11 @@ pub(crate) fn run(args: &InitArgs) -> Result<(), CliError> {
     let name = config::name(&Config::of_home()?, args.name.as_ref()).value;
     let is_restored = Membership::has_key_file(&home);
     let membership = with_home_locked(&home, || Membership::found(&home, &name, now_s()))?;
-    print_line(membership.mesh())?;
+    if !args.invite {
+        print_line(membership.mesh())?;
+    }
+    let name = membership.name();
     if is_restored {
-        let name = membership.name();
         stderr::write_line(format_args!(
             "mesh: restored the mesh of identity/mesh.key; this machine is its founder, named {name}"
         ));
@@ -24,14 +26,21 @@ pub(crate) fn run(args: &InitArgs) -> Result<(), CliError> {
             "hint: run `mesh join` at the address of the lost founder, or give one member a new \
              ticket; then `mesh revoke` the lost founder",
         );
-        return Ok(());
+    } else {
+        stderr::write_line(format_args!(
+            "mesh: created a mesh; this machine is its first member, named {name}"
+        ));
     }
-    stderr::write_line(format_args!(
-        "mesh: created a mesh; this machine is its first member, named {}",
-        membership.name()
-    ));
-    stderr::write_line(
-        "hint: `mesh join` starts its node; then `mesh invite` prints tickets for others",
-    );
+    if args.invite {
+        let again = "the mesh exists: continue with `mesh join --detach` and `mesh invite`";
+        detach::start(&home, ["join".into(), "--detach".into()], false)
+            .inspect_err(|_| stderr::write_line(format_args!("mesh: {again}")))?;
+        return invite::run(&InviteArgs::default());
+    }
+    if !is_restored {
+        stderr::write_line(
+            "hint: `mesh join --detach` starts its node; then `mesh invite` prints tickets for others",
+        );
+    }
     Ok(())
 }

@@ -55,7 +55,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         return Ok(());
     }
     if args.detach {
-        return detach::start(&home::directory()?, args.ephemeral);
+        return detach::start(&home::directory()?, std::env::args_os().skip(1), args.ephemeral);
     }
     let mut starter = Starter::new(args.detached);
     let temporary = args.ephemeral.then(TemporaryHome::new).transpose();

@@ -125,7 +125,9 @@ impl fmt::Display for IdleCause {
                 write!(f, "one step took {} s; --trace FILE shows which", time.s())
             }
             Self::Jobs(1) => f.write_str("the build command ran one job at a time; give it -j"),
-            Self::Jobs(jobs) => write!(f, "the build command ran only {jobs} jobs; raise its -j"),
+            Self::Jobs(jobs) => {
+                write!(f, "the build command ran only {jobs} commands at once; raise its -j")
+            }
             Self::CallsWaited(reason) => {
                 write!(f, "calls waited for their tools ({reason}); a higher -j hides that")
             }

@@ -61,7 +61,7 @@ fn expected() -> Value {
         "ahead": {"taken_back": true, "ended_because": null},
         "peers": [{"peer": "ab", "name": null, "executed": 2, "busy_ms": 4, "bytes_in": 5, "bytes_out": 6}],
         "machines": 1, "parallelism": 1.31, "work_ms": 50_000, "saved_ms": 0,
-        "idle": {"cause": "jobs", "hint": "slots idled because the build command ran only 4 jobs; raise its -j"},
+        "idle": {"cause": "jobs", "hint": "slots idled because the build command ran only 4 commands at once; raise its -j"},
         "sent": [],
         "path_bound": {"-g": 2}, "local_count": 1, "local": [{"argv": ["sed", "s/a/b/"], "reason": "why"}],
         "wall_ms": 38_200, "cpu_ms": 1, "infer_ms": 7, "bytes_in": 11, "bytes_out": 13,
