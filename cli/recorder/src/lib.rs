@@ -45,6 +45,7 @@ mod replacing;
 mod scripts;
 mod system;
 pub mod team;
+mod timer;
 mod trace;
 mod waiting;
 
@@ -64,3 +65,4 @@ pub use options::{ItemStreams, RecordOptions, Role};
 pub use project::root_of;
 pub use recorder::Recorder;
 pub use system::is_time_zone;
+pub use timer::sleep;

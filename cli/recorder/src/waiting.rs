@@ -45,7 +45,7 @@ pub(crate) async fn run_until(
         }
         let time_is_up = async {
             match due {
-                Some((at, _)) => tokio::time::sleep_until(at).await,
+                Some((at, _)) => crate::sleep(at - Instant::now()).await,
                 None => std::future::pending().await,
             }
         };

@@ -195,7 +195,10 @@ impl Dispatcher {
         let now = self.board.now();
         let due = self.look(Offloader::next_deadline).map(|due| Duration::from(due.max(now) - now));
         let time = due.map_or(UPDATE_INTERVAL, |due| due.min(UPDATE_INTERVAL));
-        let _ = tokio::time::timeout(time, self.board.started.notified()).await;
+        tokio::select! {
+            () = self.board.started.notified() => {}
+            () = mesh_recorder::sleep(time) => {}
+        }
         self.tell(Input::Tick);
     }
 

@@ -49,7 +49,7 @@ impl Pace {
     /// Waits until a call may be answered early.
     pub(crate) async fn allows_early_answer(&self) {
         while let Some(patience) = self.patience() {
-            tokio::time::sleep(patience).await;
+            mesh_recorder::sleep(patience).await;
         }
     }
 
