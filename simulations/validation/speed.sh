@@ -39,7 +39,9 @@ echo "| hosts | tasks | input | makespan, s: SimGrid, mesh | CPU, s: SimGrid, me
 echo "|---|---|---|---|---|---|"
 TIMEFORMAT='%U %S'
 while read -r hosts tasks bytes; do
-  read -r their_end their_cpu < <("$work/simgrid" "$hosts" "$tasks" "$bytes" --log=root.thresh:error)
+  # The shell must wait for SimGrid here. Otherwise `time` would count it as part of mesh.
+  theirs=$("$work/simgrid" "$hosts" "$tasks" "$bytes" --log=root.thresh:error)
+  read -r their_end their_cpu <<< "$theirs"
   scenario "$hosts" "$tasks" "$bytes" > "$work/bag.toml"
   { time "$mesh" sim run "$work/bag.toml" --seeds 1 > "$work/said" 2> "$work/talk"; } 2> "$work/time" || { cat "$work/talk" >&2; exit 1; }
   our_end=$(awk '$1 == "makespan_s" { print $2 }' "$work/said")
