@@ -228,23 +228,20 @@ impl<'a> View<'a> {
         }
         let fetch = source
             .map_or(0.0, |from| self.0.topology.uncontended_s(&self.0.hosts, from, host, bytes));
-        self.completion_on(host)(task, fetch)
+        self.completion_on(host)(fetch, self.estimate_s(task) / self.speed(host))
     }
 
-    /// Returns a function from a task and the bytes of its inputs to the least and the largest value of
-    /// [`Self::completion_s`], wherever the inputs are.
-    pub(crate) fn completion_bounds(&self, host: HostId) -> impl Fn(TaskId, u64) -> [f64; 2] {
-        let completion = self.completion_on(host);
-        move |task, bytes| {
-            [0.0, self.0.topology.uncontended_max_s(bytes)].map(|fetch| completion(task, fetch))
-        }
+    /// Returns the most seconds that [`Self::completion_s`] counts for the inputs of a task, wherever they are.
+    pub(crate) fn fetch_max_s(&self, task: TaskId) -> f64 {
+        let bytes = self.graph().inputs(task).iter().map(|it| self.graph().object(*it).bytes);
+        self.0.topology.uncontended_max_s(bytes.sum())
     }
 
-    /// Returns a function from a task and the seconds of its fetch to those of its completion.
-    fn completion_on(&self, host: HostId) -> impl Fn(TaskId, f64) -> f64 {
+    /// Returns a function from the seconds of a fetch and of an execution to those of the completion.
+    pub(crate) fn completion_on(&self, host: HostId) -> impl Fn(f64, f64) -> f64 {
         let start = self.0.hosts.group(self.0.setup.platform, host).start.mean();
-        let (wait, speed) = (self.core_wait_s(host), self.speed(host));
-        move |task, fetch| fetch.max(wait) + start + self.estimate_s(task) / speed
+        let wait = self.core_wait_s(host);
+        move |fetch, execution| fetch.max(wait) + start + execution
     }
 
     fn source(&self, object: ObjectId, task: TaskId) -> Option<HostId> {

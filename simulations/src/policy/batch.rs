@@ -44,6 +44,8 @@ pub(super) struct Batch {
     listed: Vec<bool>,
     /// True if a task in `ready` has ceased to be ready since the last plan.
     has_unready: bool,
+    /// Tasks that were placed since the last plan.
+    placed: Vec<TaskId>,
     /// Remaining placements of this instant.
     plan: VecDeque<Placement>,
 }
@@ -54,7 +56,8 @@ struct Ready {
     task: TaskId,
     cores: u32,
     memory: u64,
-    input_bytes: u64,
+    estimate_s: f64,
+    fetch_max_s: f64,
 }
 
 struct Candidate {
@@ -78,21 +81,29 @@ impl Batch {
             ready: VecDeque::new(),
             listed: Vec::new(),
             has_unready: false,
+            placed: Vec::new(),
             plan: VecDeque::new(),
         }
     }
 
-    fn make_plan(&mut self, view: &View<'_>) {
-        // Placed tasks are among the first, so the rest of the queue needs no visit.
-        let visited = if std::mem::take(&mut self.has_unready) { usize::MAX } else { TASKS_MAX };
-        let mut kept = Vec::new();
-        while kept.len() < visited
-            && let Some(ready) = self.ready.pop_front()
-        {
-            self.listed[ready.task.index()] = view.is_ready(ready.task);
-            kept.extend(view.is_ready(ready.task).then_some(ready));
+    fn drop_unready(&mut self, view: &View<'_>) {
+        for task in self.placed.drain(..).filter(|task| !view.is_ready(*task)) {
+            // Placed tasks are among the first, so the search is short.
+            if let Some(at) = self.ready.iter().position(|ready| ready.task == task) {
+                self.ready.remove(at);
+                self.listed[task.index()] = false;
+            }
         }
-        kept.into_iter().rev().for_each(|ready| self.ready.push_front(ready));
+        if std::mem::take(&mut self.has_unready) {
+            self.ready.retain(|ready| {
+                self.listed[ready.task.index()] = view.is_ready(ready.task);
+                view.is_ready(ready.task)
+            });
+        }
+    }
+
+    fn make_plan(&mut self, view: &View<'_>) {
+        self.drop_unready(view);
         let memories = self.ready.iter().take(TASKS_MAX).map(|ready| ready.memory);
         let Some(least) = memories.min() else { return };
         let free = view.free_hosts().filter(|host| view.memory_free(*host) >= least);
@@ -127,10 +138,15 @@ impl Batch {
 
     /// Returns the tasks that may win the only free slot, wherever their inputs are. Most rounds have one slot.
     fn contenders(&self, view: &View<'_>, host: HostId) -> Vec<TaskId> {
-        let ((memory, cores), bounds) = (view.free(host), view.completion_bounds(host));
+        let ((memory, cores), speed) = (view.free(host), view.speed(host));
+        let completion = view.completion_on(host);
+        let bounds = |it: &Ready| {
+            let execution = it.estimate_s / speed;
+            [completion(0.0, execution), completion(it.fetch_max_s, execution)]
+        };
         let window = self.ready.iter().take(TASKS_MAX);
         let small = window.filter(|it| it.memory <= memory && it.cores <= cores);
-        let scores = small.map(|it| match (self.rule, bounds(it.task, it.input_bytes)) {
+        let scores = small.map(|it| match (self.rule, bounds(it)) {
             (Rule::MinMin, [least, most]) => (it.task, -most, -least),
             (Rule::MaxMin, [least, most]) => (it.task, least, most),
             // Without a second host, all tasks lose as much.
@@ -209,7 +225,7 @@ impl Policy for Batch {
     }
 
     fn bytes_per_task(&self) -> u64 {
-        80
+        88
     }
 
     fn on_task_unready(&mut self, _view: &View<'_>, _task: TaskId) {
@@ -219,9 +235,9 @@ impl Policy for Batch {
     fn on_task_ready(&mut self, view: &View<'_>, task: TaskId) {
         self.listed.resize(view.graph().tasks().len(), false);
         if !std::mem::replace(&mut self.listed[task.index()], true) {
-            let (graph, (memory, cores)) = (view.graph(), view.needs(task));
-            let input_bytes = graph.inputs(task).iter().map(|it| graph.object(*it).bytes).sum();
-            self.ready.push_back(Ready { task, cores, memory, input_bytes });
+            let (memory, cores) = view.needs(task);
+            let (estimate_s, fetch_max_s) = (view.estimate_s(task), view.fetch_max_s(task));
+            self.ready.push_back(Ready { task, cores, memory, estimate_s, fetch_max_s });
         }
     }
 
@@ -234,6 +250,6 @@ impl Policy for Batch {
             self.plan.clear();
             self.make_plan(view);
         }
-        self.plan.pop_front()
+        self.plan.pop_front().inspect(|next| self.placed.push(next.task))
     }
 }
