@@ -124,7 +124,7 @@ impl fmt::Display for IdleCause {
             Self::LongStep(time) => {
                 write!(f, "one step took {} s; --trace FILE shows which", time.s())
             }
-            Self::Jobs(1) => f.write_str("the build command ran one job at a time; give it -j"),
+            Self::Jobs(1) => f.write_str("the build command ran one command at a time; give it -j"),
             Self::Jobs(jobs) => {
                 write!(f, "the build command ran only {jobs} commands at once; raise its -j")
             }
