@@ -83,7 +83,10 @@ pub(super) fn order(mut steps: Vec<Step>, notes: &mut Notes) -> Result<Vec<(Step
         places[at] = sorted.len();
         let mut links = std::mem::take(&mut all[at]);
         links.parents.iter_mut().for_each(|parent| *parent = places[*parent]);
-        sorted.push((std::mem::take(&mut steps[at]), links));
+        let mut step = std::mem::take(&mut steps[at]);
+        // The links replace these names, which would stay in memory throughout a sweep.
+        (step.parents, step.inputs, step.outputs) = Default::default();
+        sorted.push((step, links));
         for &next in &after[at] {
             missing[next] -= 1;
             if missing[next] == 0 {
