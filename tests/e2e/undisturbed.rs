@@ -7,8 +7,10 @@ use std::process::Command;
 use mesh_tests::{Finished, MeshHome, finished};
 
 /// Counts the failures of calls that never wait, while the source that its argument names sends signals. Then checks that
-/// a signal still ends the calls that do wait.
+/// a signal still ends the calls that do wait. With some schedules, hundreds of signals miss the moment in which a call can
+/// be interrupted, and mesh then has nothing to doubt. So the program goes on until it has seen calls restart.
 const SIGNALLED: &str = r#"
+#define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
 #include <signal.h>
@@ -19,10 +21,15 @@ const SIGNALLED: &str = r#"
 #include <sys/wait.h>
 #include <time.h>
 #include <unistd.h>
-static volatile int ticks;
-static void tick(int number) { ticks++; }
+static volatile int ticks, restarts;
+static void tick(int number, siginfo_t *info, void *context) {
+  // A system call leaves its return address in RCX, and a restart goes back by its two bytes.
+  greg_t *registers = ((ucontext_t *)context)->uc_mcontext.gregs;
+  restarts += registers[REG_RCX] == registers[REG_RIP] + 2;
+  ticks++;
+}
 int main(int count, char **words) {
-  struct sigaction action = {.sa_handler = tick};
+  struct sigaction action = {.sa_sigaction = tick, .sa_flags = SA_SIGINFO};
   struct itimerval often = {{0, 500}, {0, 500}};
   struct stat found;
   int failures = 0, ends[2], child = 0;
@@ -40,7 +47,8 @@ int main(int count, char **words) {
   }
   if (!strcmp(words[1], "kill") && !(child = fork()))
     for (;; usleep(500)) kill(getppid(), SIGALRM);
-  while (ticks < 300) failures += stat(".", &found) != 0 || close(open(".", O_RDONLY)) != 0;
+  while (!failures && (ticks < 300 || restarts < 3))
+    failures += stat(".", &found) != 0 || close(open(".", O_RDONLY)) != 0;
   int is_read_ended = read(ends[0], &found, 1) < 0 && errno == EINTR;
   int is_open_ended = open("fifo", O_RDONLY) < 0 && errno == EINTR;
   if (child) kill(child, SIGKILL);
