@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Evaluates the files that tests/real leaves.
 
-real_figures.py tables DIRECTORY…    prints the tables of docs/performance.md; each directory is one package
+real_figures.py tables DIRECTORY…    prints tables; each directory is one package
 real_figures.py compiles TRACE       prints the number of compiles that ran and succeeded in a build
 """
 
