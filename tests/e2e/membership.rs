@@ -178,6 +178,7 @@ fn one_command_creates_a_mesh_starts_its_node_and_prints_a_ticket() {
     listen(&format!("/ip4/127.0.0.1/tcp/{}", taken.local_addr().unwrap().port()));
     let failed = one.run(["init", "--invite"]);
     assert!(failed.code != Some(0) && failed.stderr.contains("the mesh exists"), "{failed:?}");
+    assert!(failed.stderr.contains("hint: use another port"), "{failed:?}");
     one.ok(["leave", "--force"]);
 
     listen("/ip4/127.0.0.1/tcp/0");
@@ -185,5 +186,17 @@ fn one_command_creates_a_mesh_starts_its_node_and_prints_a_ticket() {
     let mut second = NodeProcess::join(&two, &[&ticket, "--name", "two"]);
     second.wait_for_line("one connected");
     assert_eq!(members(&two), [("one".to_owned(), true)]);
+
+    let join = ["join", "--detach", "--no-mdns", "--listen", "/ip4/127.0.0.1/tcp/0", &ticket];
+    let spent = MeshHome::new().run(join);
+    assert!(spent.stderr.contains("hint: ask for another ticket"), "{spent:?}");
+    let while_running = one.run(["init", "--invite"]);
     one.ok(["stop"]);
+    for (again, code) in [(while_running, 1), (one.run(["init", "--invite"]), 64)] {
+        assert!(again.code == Some(code) && again.stderr.contains("`mesh invite`"), "{again:?}");
+    }
+
+    let late = MeshHome::new();
+    NodeProcess::start(&mut late.command(join)).wait_for_line("trying again until `mesh stop`");
+    late.ok(["stop"]);
 }

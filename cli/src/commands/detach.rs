@@ -65,6 +65,7 @@ pub(crate) fn start(
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::INTERNAL);
     let messages = read_from(&log, before).unwrap_or_default();
     let last = messages.lines().rfind(|line| line.starts_with("mesh: "));
+    let hint = messages.lines().next_back().and_then(|line| line.strip_prefix("hint: "));
     if code == exit::FULL {
         // The log is on the same disk, so that the reason may be missing.
         let disk_full = format!("no space left on the disk of {}", home.display());
@@ -72,8 +73,8 @@ pub(crate) fn start(
         return Err(CliError::full(last.unwrap_or(&disk_full)));
     }
     let last = last.unwrap_or("mesh: the node ended without a message");
-    Err(CliError::new(code, last.trim_start_matches("mesh: "))
-        .hint(format!("{} contains its messages", log.display())))
+    let hint = hint.map_or_else(|| format!("{} contains its messages", log.display()), Into::into);
+    Err(CliError::new(code, last.trim_start_matches("mesh: ")).hint(hint))
 }
 
 fn read_from(log: &Path, at: u64) -> io::Result<String> {

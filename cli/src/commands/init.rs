@@ -1,7 +1,7 @@
 //! `mesh init`
 
-use mesh_node::control::with_home_locked;
-use mesh_node::net::membership::{Membership, now_s};
+use mesh_node::control::{ServeError, with_home_locked};
+use mesh_node::net::membership::{Membership, MembershipError, now_s};
 
 use super::{detach, invite, print_line};
 use crate::args::{InitArgs, InviteArgs};
@@ -13,7 +13,8 @@ pub(crate) fn run(args: &InitArgs) -> Result<(), CliError> {
     let home = home::directory()?;
     let name = config::name(&Config::of_home()?, args.name.as_ref()).value;
     let is_restored = Membership::has_key_file(&home);
-    let membership = with_home_locked(&home, || Membership::found(&home, &name, now_s()))?;
+    let membership =
+        with_home_locked(&home, || Membership::found(&home, &name, now_s())).map_err(explain)?;
     if !args.invite {
         print_line(membership.mesh())?;
     }
@@ -43,4 +44,14 @@ pub(crate) fn run(args: &InitArgs) -> Result<(), CliError> {
         );
     }
     Ok(())
+}
+
+/// Adds a hint for those who repeat the command, which mostly means that they want another ticket.
+fn explain(error: ServeError) -> CliError {
+    match error {
+        ServeError::Running | ServeError::Membership(MembershipError::Already(_)) => CliError::from(error).hint(
+            "`mesh invite` prints a ticket for another machine; for a new mesh, run `mesh leave` first",
+        ),
+        error => error.into(),
+    }
 }

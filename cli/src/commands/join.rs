@@ -229,6 +229,8 @@ fn membership(
 
 /// Returns the message for an event, or `None` if it needs none.
 fn text(notice: &NodeNotice, is_detached: bool) -> Option<String> {
+    // A detached node outlives the command that waits for it, even if Ctrl-C ends that.
+    let again = if is_detached { "trying again until `mesh stop`" } else { "trying again" };
     let text = match notice {
         NodeNotice::Listening(addresses) => format!("listening on {}", addresses.join(", ")),
         NodeNotice::Join(JoinState::Waiting) => "redeeming the ticket".to_owned(),
@@ -237,11 +239,11 @@ fn text(notice: &NodeNotice, is_detached: bool) -> Option<String> {
             format!("member of the mesh; {stop} stops the node")
         }
         NodeNotice::Join(JoinState::Unreachable(why)) => {
-            format!("the node that issued the ticket cannot be reached ({why}); trying again")
+            format!("the node that issued the ticket cannot be reached ({why}); {again}")
         }
         NodeNotice::Join(JoinState::Unsaved(why)) => why.to_string(),
         NodeNotice::Join(JoinState::Refused(why)) => {
-            format!("the node that issued the ticket refused it: {why}; trying again")
+            format!("the node that issued the ticket refused it: {why}; {again}")
         }
         NodeNotice::Node(NodeEvent::Connected(peer, name)) => format!("{name} connected ({peer})"),
         NodeNotice::Node(NodeEvent::Disconnected(peer)) => format!("{peer} disconnected"),

@@ -28,7 +28,7 @@ pub enum MembershipError {
     #[error("{} is damaged or replaced: this node joined with another key", .0.display())]
     WrongKey(PathBuf),
     /// This node is already a member of a mesh.
-    #[error("this node is already a member of mesh {0:?}; run `mesh leave` first")]
+    #[error("this node is already a member of mesh {0:?}")]
     Already(MeshId),
     /// Only admins may admit and revoke members.
     #[error("only admins can do that, and this node is not an admin")]
