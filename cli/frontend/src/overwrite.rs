@@ -28,6 +28,13 @@ pub enum OverwriteMode {
     /// Like [`OverwriteMode::Replace`], but leaves a file with the same content alone, so that
     /// `make` does not compile its users again: modules of gfortran.
     ReplaceIfChanged,
+    /// Like [`OverwriteMode::Replace`], with the permissions of an input: LLVM's strip and objcopy.
+    ReplaceWith {
+        /// Permission bits.
+        mode: u32,
+        /// True if the umask applies to them.
+        is_masked: bool,
+    },
     /// Writes into the existing file: GCC's `-S` and `-E`, dependency files, archives, `strip`.
     InPlace,
 }
@@ -36,7 +43,7 @@ impl OverwriteMode {
     /// Returns true if the tool writes into an existing file with this metadata.
     pub fn writes_in_place(self, existing: &Metadata) -> bool {
         match self {
-            Self::Replace | Self::ReplaceIfChanged => false,
+            Self::Replace | Self::ReplaceIfChanged | Self::ReplaceWith { .. } => false,
             Self::ReplaceUnlessEmpty => existing.len() == 0,
             Self::InPlace => true,
         }
@@ -74,7 +81,8 @@ pub(crate) fn check(path: &str, kind: OutputKind) -> PlanResult<()> {
     if !may(directory, Access::WRITE_OK | Access::EXEC_OK) {
         return Err(unwritable().into());
     }
-    if kind.executable && has_default_acl(directory) {
+    let sets_mode = kind.executable || matches!(kind.overwrite, OverwriteMode::ReplaceWith { .. });
+    if sets_mode && has_default_acl(directory) {
         // Linkers set the execute bits by rules of their own.
         return Err(LocalReason::DefaultAcl(path.to_owned()).into());
     }

@@ -35,7 +35,9 @@ pub enum LocalReason {
     #[error("precompiled header {0} may not be valid")]
     PrecompiledHeader(String),
     /// The call makes a precompiled header with clang.
-    #[error("a precompiled header of clang may contain the times of files")]
+    #[error(
+        "a precompiled header of clang has the times of files (-Xclang -fno-pch-timestamp omits them)"
+    )]
     TimesInHeader,
     /// The object would contain the date or time.
     #[error("uses {macro_name} without SOURCE_DATE_EPOCH ({file})")]
@@ -114,6 +116,9 @@ pub enum LocalReason {
     /// The tool writes times into its output.
     #[error("{0} writes times into its output")]
     NotDeterministic(String),
+    /// The compiler with this name has no model.
+    #[error("{start}{0}", start = Self::UNKNOWN_COMPILER)]
+    UnknownCompiler(String),
     /// The compiler is a script.
     #[error("{0} is a script")]
     Script(String),
@@ -144,12 +149,16 @@ pub enum LocalReason {
 }
 
 impl LocalReason {
+    /// Beginning of the text of [`LocalReason::UnknownCompiler`].
+    pub const UNKNOWN_COMPILER: &str = "unknown compiler ";
+
     /// Returns true if the call is an ordinary one, whose files the model cannot find or no sandbox can have.
     pub fn is_gap_in_model(&self) -> bool {
         matches!(
             self,
             Self::Question(_)
                 | Self::PrecompiledHeader(_)
+                | Self::TimesInHeader
                 | Self::Option(_)
                 | Self::UnknownOption(_)
                 | Self::Environment(_)

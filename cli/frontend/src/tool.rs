@@ -1,4 +1,6 @@
-//! Names of the tools that have a model.
+//! Recognition of the tools that have a model, by their names and their files.
+
+mod signature;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -57,6 +59,7 @@ const NAMES: &[(&str, Tool)] = &[
     ("ld", Tool::Linker),
     ("ld.bfd", Tool::Linker),
     ("ld.gold", Tool::Linker),
+    ("ld.lld", Tool::Linker),
     ("ranlib", Tool::Ranlib),
     ("objcopy", Tool::Objcopy),
     ("nm", Tool::Nm),
@@ -68,28 +71,53 @@ const NAMES: &[(&str, Tool)] = &[
 ];
 
 impl Tool {
-    /// Returns the tool with this name, for example `gcc`, `g++-12`, `x86_64-linux-gnu-ar` or
-    /// `aarch64-linux-gnu-gcc-12.2`.
+    /// Returns the tool with this name, for example `gcc`, `g++-12`, `llvm-ar` or `aarch64-linux-gnu-gcc-12.2`.
     pub fn of(name: &str) -> Option<Self> {
-        // Debian's compilers for MinGW end with their model of threads.
-        let name = name.strip_suffix("-win32").or(name.strip_suffix("-posix")).unwrap_or(name);
-        let unversioned = strip_version(name);
-        let exact = |wanted: &str| NAMES.iter().find(|(known, _)| *known == wanted);
-        if let Some((_, tool)) = exact(unversioned) {
-            return Some(*tool);
-        }
-        let (target, tool) = NAMES.iter().find_map(|(bare, tool)| {
-            Some((unversioned.strip_suffix(bare)?.strip_suffix('-')?, tool))
-        })?;
-        // `gcc-ar` and `git-ld` are other programs, even with a target before their names.
-        let is_wrapper = target.split('-').any(|word| exact(word).is_some());
-        (is_target(target) && !is_wrapper).then_some(*tool)
+        let (prefix, tool) = split(name)?;
+        // `llvm-as` reads another language than an assembler.
+        let is_of_llvm = prefix == "llvm" && tool != Self::Assembler;
+        (prefix.is_empty() || is_of_llvm || is_target(prefix)).then_some(tool)
+    }
+
+    /// Returns the tool at this path. Its name may begin with any target, if its file confirms that it is this tool.
+    pub fn at(path: &Path) -> Option<Self> {
+        Self::of(path.file_name()?.to_str()?).or_else(|| Self::confirmed(path, path))
+    }
+
+    /// Returns the tool that the name of a file suggests, whatever its target is. `test-size` suggests one too.
+    pub fn suggested_by(path: &Path) -> Option<Self> {
+        split(path.file_name()?.to_str()?).map(|(_, tool)| tool)
+    }
+
+    /// Returns the tool that `path` suggests, if the content of `file` is that of such a tool.
+    pub fn confirmed(path: &Path, file: &Path) -> Option<Self> {
+        let tool = Self::suggested_by(path)?;
+        let mut texts = signature::of(tool).to_vec();
+        texts.extend(Self::of(path.file_name()?.to_str()?).map(|_| signature::GNU));
+        signature::is_in(file, &texts).then_some(tool)
     }
 
     /// Returns true for a compiler driver.
     pub fn is_compiler(self) -> bool {
         matches!(self, Self::CompilerC | Self::CompilerCxx)
     }
+}
+
+/// Splits a name into its prefix, which may be empty, and its tool.
+fn split(name: &str) -> Option<(&str, Tool)> {
+    // Debian's compilers for MinGW end with their model of threads.
+    let name = name.strip_suffix("-win32").or(name.strip_suffix("-posix")).unwrap_or(name);
+    let unversioned = strip_version(name);
+    let exact = |wanted: &str| NAMES.iter().find(|(known, _)| *known == wanted);
+    if let Some((_, tool)) = exact(unversioned) {
+        return Some(("", *tool));
+    }
+    let (prefix, tool) = NAMES.iter().find_map(|(bare, tool)| {
+        Some((unversioned.strip_suffix(bare)?.strip_suffix('-')?, *tool))
+    })?;
+    // `gcc-ar` starts `ar`, and that call becomes the thunk.
+    let is_wrapper = prefix.split('-').any(|word| exact(word).is_some());
+    (!prefix.is_empty() && !is_wrapper).then_some((prefix, tool))
 }
 
 /// Removes a version: `gcc-12` and `gcc-12.2.0` become `gcc`.
@@ -106,7 +134,7 @@ fn strip_version(name: &str) -> &str {
 }
 
 /// Returns true for a target such as `x86_64-linux-gnu`, `arm-none-eabi` or `x86_64-w64-mingw32`:
-/// two to four words, of which the first is a machine.
+/// two to four words, of which the first is a machine. A few common targets have one word.
 fn is_target(text: &str) -> bool {
     const MACHINES: &[&str] = &[
         "x86_64",
@@ -139,7 +167,8 @@ fn is_target(text: &str) -> bool {
         "microblaze",
     ];
     let words = text.split('-').count();
-    (2..=4).contains(&words) && MACHINES.iter().any(|machine| text.starts_with(machine))
+    ["avr", "bpf", "msp430", "pru"].contains(&text)
+        || (2..=4).contains(&words) && MACHINES.iter().any(|machine| text.starts_with(machine))
 }
 
 /// Returns the paths of all modelled tools in these directories, in the order of the directories.
@@ -215,6 +244,9 @@ mod tests {
             ("x86_64-linux-gnu-g++-12", Tool::CompilerCxx),
             ("aarch64-linux-gnu-gcc-12.2.0", Tool::CompilerC),
             ("x86_64-conda-linux-gnu-clang-scan-deps-23", Tool::ModuleScanner),
+            ("avr-gcc-5.4.0", Tool::CompilerC),
+            ("llvm-ranlib-14", Tool::Ranlib),
+            ("ld.lld-14", Tool::Linker),
             ("arm-none-eabi-ar", Tool::Archiver),
             ("x86_64-w64-mingw32-gcc-12-win32", Tool::CompilerC),
             ("x86_64-linux-gnu-ld.bfd", Tool::Linker),
@@ -230,7 +262,8 @@ mod tests {
             "gcc-nm-12",
             "x86_64-linux-gnu-gcc-ar",
             "x86_64-linux-gnu-gcc-ranlib-12",
-            "llvm-ar",
+            "llvm-as",
+            "test-size",
             "git-ld",
             "cpp",
             "gccgo",

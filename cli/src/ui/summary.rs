@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use mesh_frontend::{CROSSES_ROOT, RUN_PATH};
+use mesh_frontend::{CROSSES_ROOT, LocalReason, RUN_PATH};
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
@@ -229,6 +229,11 @@ impl fmt::Display for Summary {
         }
         if peers > 0 {
             write!(f, "{}, ", self.gain())?;
+        }
+        let reasons = self.calls.iter().map(|call| &call.reason);
+        let unknown = reasons.filter(|it| it.starts_with(LocalReason::UNKNOWN_COMPILER));
+        for reason in BTreeSet::from_iter(unknown).into_iter().take(REASONS_SHOWN) {
+            write!(f, "{reason}, ")?;
         }
         write!(f, "{} local, {:.1} s", self.local, self.elapsed.as_secs_f64())
     }

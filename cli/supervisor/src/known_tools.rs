@@ -21,7 +21,7 @@ const DIRECTORIES: &[&str] = &["/usr/bin", "/usr/lib/qt5/bin", "/usr/lib/qt6/lib
 
 /// Other programs that known tools start.
 const HELPERS: &[&str] =
-    &["cc1", "cc1obj", "cc1objplus", "cc1plus", "collect2", "f951", "ld.lld", "ld.mold", "xmllint"];
+    &["cc1", "cc1obj", "cc1objplus", "cc1plus", "collect2", "f951", "ld.mold", "xmllint"];
 
 /// Parts of options whose effect depends on the moment, or on the process of the caller.
 const UNSTEADY: &[&str] = &["-flto", "-ftime-", "-report", "-stats", "-time", "-wrapper", "=uuid"];
@@ -36,8 +36,7 @@ pub(crate) fn generators() -> impl Iterator<Item = PathBuf> {
 
 /// Returns true for a generator, or for a tool that has a model. rustc runs the macros of crates.
 pub(crate) fn is_known(program: &Path) -> bool {
-    let tool = program.file_name().and_then(OsStr::to_str).and_then(Tool::of);
-    tool.is_some_and(|tool| tool != Tool::Rustc)
+    Tool::at(program).is_some_and(|tool| tool != Tool::Rustc)
         || program.canonicalize().is_ok_and(|file| is_generator(&file))
 }
 

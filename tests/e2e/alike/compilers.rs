@@ -143,8 +143,7 @@ trials! {
         .file("m.c", "int g(int);\nint main(void) { return g(3); }\n")
         .file("g.c", "int g(int x) { return x * 2; }\n").fix("touch ok.c");
     archive_of_bitcode: files(
-        "clang -flto -c f.c\nar rcs f.a f.o\nar rcS u.a f.o\nranlib u.a\nnm f.o f.a > out").needs("clang")
-        .except(&[Watched]);
+        "clang -flto -c f.c\nar rcs f.a f.o\nar rcS u.a f.o\nranlib u.a\nnm f.o f.a > out").needs("clang");
     thin_archive_with_plugin: files("gcc -c f.c m.c\ngcc-ar rcT f.a f.o\ngcc m.o f.a -Wl,-u,f -o u")
         .except(&[WatchedWithoutReuse]);
     indirect_library_in_library_path: files(
@@ -211,8 +210,7 @@ m.o: m.c
         .fix("echo 'PRAGMA(once)' > b/all.h; touch m.c").except(&[Local("have the same content")]);
     several_sources_one_bad: Trial::recipe("gcc -c ok.c bad.c main.c; ls *.o > out");
     failure_with_dependencies: Trial::recipe("gcc -MMD -c bad.c; ls *.d > out; true");
-    failure_with_listing: Trial::recipe("gcc -Wa,-al=list -c bad.c; gcc -Wa,-al=list -c ok.c; touch out").stamped(&["list"])
-        .except(&[NoThunks, Watched]);
+    failure_with_listing: Trial::recipe("gcc -Wa,-al=list -c bad.c; gcc -Wa,-al=list -c ok.c; touch out").stamped(&["list"]);
     many_failures: Trial::recipe("for i in 1 2 3 4 5 6 7 8 9; do gcc -DI=$$i -c bad.c; done; touch out");
     same_output_twice: Trial::recipe("gcc -c ok.c -o x.o; gcc -c bad.c -o x.o; ls > out");
 
@@ -245,7 +243,7 @@ m.o: m.c
     clang_pch: clang("touch -d 2010-01-01 i/h.h; clang -x c-header i/h.h -o h.pch; clang -include-pch h.pch -c ok.c -o out; \
         clang -O2 -include-pch h.pch -c ok.c -o other.o; touch -d 2020-02-02 i/h.h; clang -include-pch h.pch -MD -c ok.c; \
         clang -Ii i/h.h -o i/h.h.pch; clang -Wall -include i/h.h -c warned.c; rm i/h.h.pch")
-        .stamped(&["h.pch"]).except(&[WatchedWithoutReuse, Local("precompiled header")]);
+        .stamped(&["h.pch"]).except(&[Watched]);
     clang_unknown_option: clang("clang -Wfoo -c ok.c; clang --no-such -c ok.c; echo $$? > out")
         .except(&[WatchedWithoutReuse]);
     header_on_standard_input: Trial::recipe("echo 'int k;' | gcc -c ok.c -include /dev/stdin; nm ok.o > out")

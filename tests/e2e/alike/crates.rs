@@ -95,3 +95,45 @@ fn packages_of_cargo() {
         ])
         .check(BuildMode::Lazy);
 }
+
+/// A program and a static library, which use a crate through another one.
+fn with_profile(profile: &str) -> Trial {
+    let package = |name: &str, more: &str| {
+        format!("[package]\nname = \"{name}\"\nversion = \"1.0.0\"\nedition = \"2021\"\n{more}")
+    };
+    let top = "[workspace]\n[lib]\ncrate-type = [\"staticlib\"]\n[dependencies]\na.path = \"a\"";
+    let trial = Trial::of(&[
+        ("Cargo.toml", &package("top", &format!("{top}\n[profile.release]\n{profile}"))),
+        ("src/main.rs", "fn main() { println!(\"{}\", a::f()); }"),
+        ("src/lib.rs", "pub use a::f;"),
+        ("a/Cargo.toml", &package("a", "[dependencies]\nb.path = \"../b\"")),
+        ("a/src/lib.rs", "pub use b::f;"),
+        ("b/Cargo.toml", &package("b", "")),
+        ("b/src/lib.rs", "pub fn f() -> bool { cfg!(target_feature = \"avx2\") }"),
+    ]);
+    let trial = variables().iter().fold(trial, |trial, (name, value)| trial.set(name, value));
+    trial
+        .builds(&["cargo build -q --release --offline -j1", "target/release/top"])
+        .ignore(&["target/.rustc_info.json", "target/release/.fingerprint"])
+        .ignore(&["target/release/top.d", "target/release/libtop.d"])
+        .times_vary()
+        .needs("cargo")
+        .except(&[Local("asks the tool about itself"), Local("reads standard input")])
+}
+
+#[test]
+fn a_profile_for_small_programs() {
+    with_profile("lto = true\nstrip = true\npanic = 'abort'\nopt-level = 0").check(BuildMode::Lazy);
+}
+
+#[test]
+fn a_profile_with_separate_debug_information() {
+    with_profile("debug = true\nsplit-debuginfo = 'packed'\nrpath = true").check(BuildMode::Lazy);
+}
+
+/// The metadata of a library have a hash of the options, so only the program is compared.
+#[test]
+fn crates_for_this_processor() {
+    let trial = with_profile("").set("RUSTFLAGS", "-C target-cpu=native");
+    trial.ignore(&["target/release/deps"]).check(BuildMode::Lazy);
+}

@@ -63,6 +63,16 @@ impl Arguments {
         self.letters.contains(['t', 'p'])
     }
 
+    /// Returns true if the call does the work of `ranlib`.
+    pub(crate) fn only_indexes(&self) -> bool {
+        !self.letters.contains(['r', 'q', 'd', 'm'])
+    }
+
+    /// Returns true if the call keeps members that are newer than their files.
+    pub(crate) fn updates(&self) -> bool {
+        self.letters.contains('u')
+    }
+
     /// Returns the files that the call adds. Other operations name members of the archive.
     pub(crate) fn files(&self) -> &[String] {
         if self.letters.contains(['d', 'm', 't', 'p']) { &[] } else { &self.members }
@@ -122,6 +132,12 @@ impl Arguments {
             && !parsed.is_thin()
             && held.iter().collect::<BTreeSet<_>>().len() == held.len()
     }
+}
+
+/// Returns true if a member of an archive has a modification time.
+pub(crate) fn has_times<'d>(archive: impl ReadRef<'d>) -> bool {
+    ArchiveFile::parse(archive)
+        .is_ok_and(|it| it.members().map_while(Result::ok).any(|member| member.date() != Some(0)))
 }
 
 fn base_name(path: &str) -> &str {

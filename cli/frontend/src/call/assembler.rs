@@ -1,8 +1,15 @@
 //! Assembler options that a compiler driver passes on (`-Wa,`).
 
+/// Returns true for an option that requests a listing, such as `-adhlns=a.lst`. The letter `g` would add the time.
+pub(crate) fn is_listing(word: &str) -> bool {
+    let letters = word.strip_prefix("-a").and_then(|rest| rest.split('=').next());
+    letters.is_some_and(|letters| letters.chars().all(|it| "cdhlmns".contains(it)))
+}
+
 /// Returns true for an option that makes the assembler read and write no other files.
 pub(crate) fn is_harmless(word: &str) -> bool {
     const EXACT: &[&str] = &[
+        "--mlink-relax",
         "--32",
         "--64",
         "--x32",
@@ -47,6 +54,8 @@ pub(crate) fn is_harmless(word: &str) -> bool {
         "-m",
         "--gdwarf",
         "--gstabs",
+        "-gstabs",
+        "-gdwarf",
         "--compress-debug-sections",
         "--hash-size",
         "--listing-",

@@ -133,6 +133,10 @@ pub(crate) struct Invocation {
     pub(crate) precompiled: Option<String>,
     /// True if the output is a precompiled header.
     pub(crate) precompiles: bool,
+    /// True if clang writes no times of files into a precompiled header.
+    pub(crate) omits_times: bool,
+    /// File of `-Wa,-a…=`.
+    pub(crate) listing: Option<String>,
     /// `-B` and its directories, which change where the driver finds other programs.
     pub(crate) tool_flags: Vec<String>,
     /// Files of `-specs=`.
@@ -227,6 +231,8 @@ pub(crate) fn parse(arguments: &[String], is_cxx: bool) -> PlanResult<Invocation
         dump: None,
         dump_name: None,
         pending_word: None,
+        emits_header: false,
+        lists: false,
     };
     parser.run()?;
     parser.finish()
@@ -246,6 +252,10 @@ struct Parser<'a> {
     dump_name: Option<String>,
     /// Option of the last `-Xclang`, if its value is the next one.
     pending_word: Option<String>,
+    /// True for `-Xclang -emit-pch`.
+    emits_header: bool,
+    /// True if the assembler makes a listing.
+    lists: bool,
 }
 
 impl Parser<'_> {
@@ -327,7 +337,7 @@ impl Parser<'_> {
             M::LinkValue => call.link_words.push(format!("{}{value}", given.name)),
             M::LinkerWords if given.name == "-Xlinker" => call.link_words.push(value),
             M::LinkerWords => call.link_words.extend(value.split(',').map(str::to_owned)),
-            M::AssemblerWords => return assembler_words(call, &value),
+            M::AssemblerWords => return assembler_words(call, &value, &mut self.lists),
             M::PreprocessorWords => return preprocessor_words(call, &value),
             M::SplitDebug => call.split_debug = true,
             M::NoSplitDebug => call.split_debug = false,
@@ -391,7 +401,8 @@ impl Parser<'_> {
             None if COMPILER_WORDS_WITH_VALUE.contains(&word) => {
                 self.pending_word = Some(word.to_owned());
             }
-            None if word == "-emit-pch" => return Err(LocalReason::TimesInHeader.into()),
+            None if word == "-emit-pch" => self.emits_header = true,
+            None if word == "-fno-pch-timestamp" => self.invocation.omits_times = true,
             None => {
                 let is_plain = matches!(table::row(word), Some(((_, _, Meaning::Plain), _)));
                 if !is_plain && !COMPILER_WORDS.contains(&word) {
@@ -478,7 +489,13 @@ impl Parser<'_> {
         if call.mode != Mode::Link && inputs_to_link {
             return Err(LocalReason::Unclear("linker input file unused").into());
         }
+        if self.lists && call.listing.is_none() {
+            return Err(LocalReason::Option("-Wa,-a".to_owned()).into());
+        }
         self.check_headers()?;
+        if self.emits_header && !(self.invocation.precompiles && self.invocation.omits_times) {
+            return Err(LocalReason::TimesInHeader.into());
+        }
         match self.dump_name {
             Some(option) if self.invocation.has_named_outputs() => {
                 Err(LocalReason::Option(option).into())
@@ -516,7 +533,7 @@ impl Parser<'_> {
 pub(crate) fn are_plain_specs(text: &str) -> bool {
     use Meaning as M;
     let is_plain = |word: &str| {
-        let Some(((.., meaning), _)) = table::row(word) else { return false };
+        let Some(((.., meaning), _)) = table::row(word) else { return word == "--mlink-relax" };
         match meaning {
             M::Plain => plain(word).is_ok() && !location::may_write_path(word),
             M::Search | M::LinkPlain | M::LinkValue | M::Library | M::LibraryDirectory => true,
@@ -646,14 +663,19 @@ fn charset(word: &str, value: &str) -> PlanResult<()> {
     Err(LocalReason::Option(word.to_owned()).into())
 }
 
-/// Parses `-Wa,…`. Accepts include directories, and options without effect on other files.
-fn assembler_words(call: &mut Invocation, words: &str) -> PlanResult<()> {
+/// Parses `-Wa,…`. Accepts include directories, listings, and options without effect on other files.
+fn assembler_words(call: &mut Invocation, words: &str, lists: &mut bool) -> PlanResult<()> {
     let mut words = words.split(',');
     while let Some(word) = words.next() {
         match word {
             "-I" => call.bracket.extend(words.next().map(str::to_owned)),
             "--defsym" | "-fdebug-compilation-dir" => drop(words.next()),
             word if word.starts_with("-I") => call.bracket.push(word[2..].to_owned()),
+            word if assembler::is_listing(word) => {
+                *lists = true;
+                let file = word.split_once('=').map(|(_, file)| file.to_owned());
+                call.listing = file.or(call.listing.take());
+            }
             word if assembler::is_harmless(word) => {}
             word => return Err(LocalReason::Option(format!("-Wa,{word}")).into()),
         }

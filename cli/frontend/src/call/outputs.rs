@@ -31,6 +31,10 @@ pub(crate) fn expected(call: &Invocation) -> Vec<Expected> {
         }
         all.extend(beside(call, source, &base));
     }
+    let assembles = call.mode <= Mode::Object && !call.precompiles && !call.sources.is_empty();
+    if let Some(path) = call.listing.clone().filter(|_| assembles) {
+        all.push(Expected { tag: "listing", path, required: true, language: Language::Assembler });
+    }
     if let Some(path) = &call.database {
         let language = call.sources.first().map_or(Language::C, |source| source.language);
         all.push(Expected { tag: "cdb", path: path.clone(), required: true, language });

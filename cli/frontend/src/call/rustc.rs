@@ -35,6 +35,12 @@ pub(crate) struct Arguments {
     pub(crate) link_words: Vec<String>,
     /// True if the outputs contain debug information.
     pub(crate) has_debug: bool,
+    /// True for `-C target-cpu=native`.
+    pub(crate) is_native: bool,
+    /// True for `-C rpath`.
+    pub(crate) has_run_path: bool,
+    /// Value of `-C split-debuginfo=`.
+    split_debug: String,
     /// True if messages are written as JSON, as Cargo requests them.
     has_json: bool,
 }
@@ -50,6 +56,8 @@ pub(crate) enum Product {
     Archive,
     /// Program or shared library, which a linker writes.
     Linked,
+    /// Debug information of such a file.
+    DebugPackage,
 }
 
 /// Options with a value that names no file.
@@ -75,13 +83,16 @@ const WITH_VALUE: &[&str] = &[
 const CODEGEN: &[&str] = &[
     "code-model",
     "codegen-units",
+    "collapse-macro-debuginfo",
     "control-flow-guard",
     "debug-assertions",
     "default-linker-libraries",
+    "dwarf-version",
     "embed-bitcode",
     "force-frame-pointers",
     "force-unwind-tables",
     "inline-threshold",
+    "jump-tables",
     "link-dead-code",
     "lto",
     "metadata",
@@ -211,11 +222,11 @@ impl Arguments {
             "link-arg" => self.link_words.push(value.to_owned()),
             "link-args" => self.link_words.extend(value.split_whitespace().map(str::to_owned)),
             "incremental" => return Err(LocalReason::Incremental.into()),
-            "target-cpu" if value == "native" => {
-                return Err(LocalReason::Native(format!("-C {option}")).into());
-            }
-            "target-cpu" => {}
-            "split-debuginfo" if value == "off" => {}
+            "target-cpu" => self.is_native = value == "native",
+            "rpath" => self.has_run_path = true,
+            "split-debuginfo" => self.split_debug = value.to_owned(),
+            // Another value is the path of a plugin.
+            "linker-plugin-lto" if matches!(value, "" | "yes" | "no" | "on" | "off") => {}
             name if CODEGEN.contains(&name) => {}
             _ => return Err(LocalReason::Option(format!("-C {option}")).into()),
         }
@@ -237,6 +248,10 @@ impl Arguments {
         }
         if let Some(kind) = self.crate_types.iter().find(|kind| !TYPES.contains(&kind.as_str())) {
             return Err(LocalReason::Option(format!("--crate-type {kind}")).into());
+        }
+        if self.has_debug && self.split_debug == "unpacked" {
+            // The names of its files depend on how rustc divides the crate.
+            return Err(LocalReason::Option("-C split-debuginfo=unpacked".to_owned()).into());
         }
         if self.emits.is_empty() || self.crate_types.is_empty() && !self.is_test {
             return Err(LocalReason::Unclear("not a call by Cargo").into());
@@ -268,8 +283,18 @@ impl Arguments {
                 })),
             }
         }
+        if self.has_debug && self.split_debug == "packed" {
+            let linked = products.iter().filter(|(product, _)| *product == Product::Linked);
+            let packages = linked.map(|(_, path)| (Product::DebugPackage, format!("{path}.dwp")));
+            products.extend(Vec::from_iter(packages));
+        }
         products.sort_by_key(|(product, _)| *product);
         products
+    }
+
+    /// Returns true if an output contains the code of other crates.
+    pub(crate) fn bundles(&self) -> bool {
+        self.links() || self.products().iter().any(|(_, path)| path.ends_with(".a"))
     }
 
     /// Returns true if a linker runs.
@@ -337,8 +362,8 @@ mod tests {
         for more in [
             "-C incremental=t/i",
             "-Cincremental=t/i",
-            "-C target-cpu=native",
-            "-C split-debuginfo=packed",
+            "-C linker-plugin-lto=/x.so",
+            "-g -C split-debuginfo=unpacked",
             "-C save-temps",
             "-C profile-use=x",
             "-Z time-passes",

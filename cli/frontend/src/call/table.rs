@@ -362,6 +362,7 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-fdeps-file=", Prefix, M::ModuleList),
     ("-fdeps-target=", Prefix, M::Plain),
     ("-fpch-", Prefix, M::Local),
+    ("-fpch-instantiate-templates", Exact, M::Plain),
     ("-fpch-deps", Exact, M::Plain),
     ("-fpch-preprocess", Exact, M::Plain),
     // A compiler that crashes runs again outside of its sandbox.
@@ -414,6 +415,10 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-static-libtsan", Exact, M::LinkPlain),
     ("-shared", Exact, M::LinkPlain),
     ("-shared-libgcc", Exact, M::LinkPlain),
+    ("--shared", Exact, M::LinkPlain),
+    ("--static", Exact, M::LinkPlain),
+    ("-rtlib=", Prefix, M::LinkPlain),
+    ("--rtlib=", Prefix, M::LinkPlain),
     ("-nostdlib", Exact, M::LinkPlain),
     ("-nostdlib++", Exact, M::LinkPlain),
     ("-nodefaultlibs", Exact, M::LinkPlain),

@@ -17,6 +17,10 @@ use crate::view::{ResolvedPath, View};
 /// Maximum size of a linker script.
 const SCRIPT_BYTES_MAX: u64 = 1024 * 1024;
 
+/// Names of a library for Windows, in the order of the search (GNU ld manual, "ld and WIN32").
+const WINDOWS_NAMES: &[&str] =
+    &["lib*.dll.a", "*.dll.a", "lib*.a", "*.lib", "lib*.lib", "lib*.dll", "*.dll"];
+
 /// Rules by which a linker finds libraries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct LibrarySearch {
@@ -24,6 +28,10 @@ pub(crate) struct LibrarySearch {
     pub(crate) directories: Vec<String>,
     /// True if the linker also reads the libraries that shared libraries need.
     pub(crate) follows_needed: bool,
+    /// True if it writes programs for Windows, whose libraries have other names.
+    pub(crate) is_for_windows: bool,
+    /// Its default script, if that is a file. Options select a variant with another extension.
+    pub(crate) script: Option<std::path::PathBuf>,
 }
 
 /// Collector of the files that one link reads.
@@ -40,6 +48,7 @@ pub(crate) struct Libraries<'c, 'a> {
     /// Target of the link: the machine of the first ELF file.
     machine: Option<(object::elf::Machine, bool)>,
     follows_needed: bool,
+    is_for_windows: bool,
 }
 
 impl<'c, 'a> Libraries<'c, 'a> {
@@ -60,6 +69,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
             placeholders: Vec::new(),
             machine: None,
             follows_needed: search.follows_needed,
+            is_for_windows: search.is_for_windows,
         };
         let defaults = if line.only_given_directories { &[][..] } else { &search.directories[..] };
         for directory in line.directories.iter().chain(defaults) {
@@ -124,6 +134,9 @@ impl<'c, 'a> Libraries<'c, 'a> {
     fn library(&mut self, name: &str, shared: bool) -> PlanResult<()> {
         let names = match name.strip_prefix(':') {
             Some(exact) => vec![exact.to_owned()],
+            None if shared && self.is_for_windows => {
+                WINDOWS_NAMES.iter().map(|it| it.replace('*', name)).collect()
+            }
             None if shared => vec![format!("lib{name}.so"), format!("lib{name}.a")],
             None => vec![format!("lib{name}.a")],
         };

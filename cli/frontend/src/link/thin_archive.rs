@@ -79,9 +79,9 @@ pub(crate) fn members(
 /// Returns the working directory and the members of a call of `ar` that writes a thin archive.
 fn given(thunk: &Thunk) -> Option<(String, Vec<String>)> {
     let function = &thunk.spec().function;
-    let (program, words) = function.arguments.split_first()?;
-    let name = program.rsplit('/').next().unwrap_or(program);
-    let call = (Tool::of(name) == Some(Tool::Archiver)).then(|| archiver::parse(words))?.ok()?;
+    let (_, words) = function.arguments.split_first()?;
+    let tool = Tool::suggested_by(function.executable.as_str().as_ref());
+    let call = (tool == Some(Tool::Archiver)).then(|| archiver::parse(words))?.ok()?;
     call.is_thin().then(|| (function.working_directory.as_str().to_owned(), call.members))
 }
 

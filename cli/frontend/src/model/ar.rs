@@ -4,12 +4,13 @@ use std::fs::File;
 
 use object::read::ReadCache;
 
-use super::plugins::{require_plugins_for_symbols, take_plugin};
+use super::family::Family;
+use super::plugins::take_plugin;
 use super::{check_deterministic, check_probe, finish_utility};
-use crate::call::archiver::{Arguments, parse};
+use crate::call::archiver::{Arguments, has_times, parse};
 use crate::context::Context;
 use crate::link::thin_archive;
-use crate::overwrite::{OutputKind, OverwriteMode};
+use crate::overwrite::OutputKind;
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 
@@ -38,11 +39,23 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     if arguments.is_thin() && context.resolve(&arguments.archive).is_ok() {
         return Err(LocalReason::ThinArchive(arguments.archive).into());
     }
+    let family = Family::of(&context)?;
+    if family == Family::Llvm
+        && arguments.updates()
+        && let Ok(archive) = context.resolve(&arguments.archive)
+        && has_times(&context.view.read_parts(&archive.real)?)
+    {
+        return Err(LocalReason::NotDeterministic("an earlier ar".to_owned()).into());
+    }
     if !is_made_anew(&context, &arguments) {
         existing_archive(&mut context, &arguments.archive)?;
     }
-    require_plugins_for_symbols(&mut context)?;
-    context.output("out", &arguments.archive, OutputKind::file(OverwriteMode::InPlace))?;
+    family.read_symbols(&mut context)?;
+    let overwrite = match arguments.only_indexes() {
+        true => family.indexing(&context, &arguments.archive),
+        false => family.archiving(),
+    };
+    context.output("out", &arguments.archive, OutputKind::file(overwrite))?;
     finish_utility(context, words, "ar", &arguments.archive)
 }
 

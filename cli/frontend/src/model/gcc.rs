@@ -34,7 +34,7 @@ use crate::context::{Context, Draft};
 use crate::diagnostics::DiagnosticFormat;
 use crate::link::intermediate_code;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::plan::PlannedThunk;
+use crate::plan::{PathDependence, PlannedThunk};
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::search::{self, SearchLanguage};
 use crate::toolchain::closure;
@@ -173,9 +173,21 @@ fn plan_with(
     if let Some(dependence) = path_dependence::find(&context, kind, &call, &all_words, &words) {
         context.depend_on_path(dependence);
     }
+    if kind == CompilerKind::Clang && call.precompiles {
+        // It has the absolute paths of all headers.
+        context.depend_on_path(PathDependence::Yes("a precompiled header".to_owned()));
+    }
+    if call.listing.is_some() {
+        // It cuts long lines, and so may have parts of a path.
+        context.view.pin_if(true);
+        context.use_of_names = Some("a listing of the assembler");
+    }
     // A driver that only assembles or links would warn that the option is unused.
     let diagnoses = call.sources.iter().any(|source| source.language != Language::Assembler);
-    let colour = diagnoses && !(call.colour || call.records || call.link_time);
+    let records = call.records || kind == CompilerKind::Clang && call.precompiles;
+    let colour = diagnoses
+        && !(call.colour || records || call.link_time)
+        && has_colours(&context, &compiler)?;
     let mut arguments = vec![name];
     arguments.extend(colour.then(|| super::COLOUR.to_owned()));
     arguments.extend(words);
@@ -206,12 +218,21 @@ fn plan_with(
         // clang's driver writes its database when it ends.
         tag if tag.starts_with("trace") || tag.starts_with("cdb") => 3,
         // clang writes the dependencies last.
+        "listing" => 2,
         tag if tag.starts_with("map") || tag.starts_with(CLANG_DEPENDENCIES) => 2,
         DEPENDENCIES if call.precompiles => 2,
         tag if tag.starts_with("out") => 1,
         _ => 0,
     });
     Ok(planned)
+}
+
+/// Returns false for GCC before 4.9, which the SDKs of some microcontrollers still have.
+fn has_colours(context: &Context<'_>, compiler: &ToolBinary) -> PlanResult<bool> {
+    let version = context.prober().ask(compiler, &["--version"])?;
+    let may_be_old = [") 3.", ") 4."].iter().any(|number| version.stdout.contains(number));
+    let test = [super::COLOUR, "-E", "-xc", option_test::NOTHING];
+    Ok(!may_be_old || context.prober().ask(compiler, &test)?.success)
 }
 
 /// Returns the words of a call after those from the configuration of its compiler, which mostly has none.
@@ -287,8 +308,8 @@ impl CompilerKind {
         } else if output.stdout.contains("Free Software Foundation") {
             Ok(Self::Gcc)
         } else {
-            let name = compiler.program.display();
-            Err(LocalReason::Toolchain(format!("{name} is neither GCC nor clang")).into())
+            let name = compiler.program.file_name().unwrap_or_default();
+            Err(LocalReason::UnknownCompiler(name.display().to_string()).into())
         }
     }
 
@@ -315,7 +336,8 @@ impl CompilerKind {
         if call.mode == Mode::Link && call.link_time && beside {
             return Err(LocalReason::Unclear("link-time optimisation with extra outputs").into());
         }
-        if self == Self::Clang && call.precompiles {
+        // The default name of the output depends on the version.
+        if self == Self::Clang && call.precompiles && !(call.omits_times && call.output.is_some()) {
             return Err(LocalReason::TimesInHeader.into());
         }
         if self == Self::Clang && call.has_fortran_source() {
@@ -324,6 +346,9 @@ impl CompilerKind {
         let is_single = call.mode != Mode::Link && call.sources.len() == 1;
         if call.saved_files.is_some() && !is_single && call.mode != Mode::Preprocess {
             return Err(LocalReason::Option("-save-temps".to_owned()).into());
+        }
+        if call.listing.is_some() && call.link_time && call.mode == Mode::Link {
+            return Err(LocalReason::Unclear("link-time optimisation with a listing").into());
         }
         if call.time_trace && !(is_single && call.mode == Mode::Object) {
             return Err(LocalReason::Option("-ftime-trace".to_owned()).into());
@@ -366,6 +391,7 @@ impl CompilerKind {
             || call.split_debug
             || call.precompiles
             || call.time_trace
+            || call.listing.is_some()
             || call.modules.option.is_some()
             || call.saved_files.is_some()
             || call.database.is_some();

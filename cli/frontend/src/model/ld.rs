@@ -5,6 +5,7 @@ use std::path::Path;
 use super::plugins::require_plugins;
 use super::{check_probe, finish_utility};
 use crate::context::Context;
+use crate::link::intermediate_code;
 use crate::link::ldargs::{self, LinkLine};
 use crate::link::libraries::{Libraries, LibrarySearch};
 use crate::overwrite::{OutputKind, OverwriteMode};
@@ -12,16 +13,20 @@ use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::toolchain::probe::ToolBinary;
 
-pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<PlannedThunk> {
+/// Option with which ThinLTO does not count the cores in `/proc/cpuinfo`. Sandboxes lack that file, of which LLVM would
+/// complain. The number of threads does not change the output.
+pub(super) const ALL_JOBS: &str = "-Wl,-plugin-opt=jobs=all";
+
+pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResult<PlannedThunk> {
     let line = ldargs::parse(&words)?;
     if line.items.is_empty() {
         return Err(LocalReason::Unclear("no input files").into());
     }
     let linker = ToolBinary::at(&context.program)?;
-    let search = library_search(&context, &linker)?;
+    let search = library_search(&context, &linker, &words)?;
     let output = line.output.clone().unwrap_or_else(|| "a.out".to_owned());
     check_probe(&output)?;
-    for name in ["LD_RUN_PATH", "LD_LIBRARY_PATH", "LIBRARY_PATH"] {
+    for name in ["LD_RUN_PATH", "LD_LIBRARY_PATH", "LIBRARY_PATH", "LLD_REPRODUCE", "LLD_VERSION"] {
         if context.variable(name).is_some() {
             return Err(LocalReason::Environment(name.to_owned()).into());
         }
@@ -33,6 +38,12 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     // Linkers skip directories that they may not search.
     context.view.inaccessible.take();
     let overwrite = overwrite_mode(&context.program);
+    if overwrite == OverwriteMode::Replace && intermediate_code::is_in_view(&context)? {
+        context.use_of_names = Some("link-time optimisation");
+        if !words.iter().any(|word| word.contains("jobs=")) {
+            words.push(ALL_JOBS.trim_start_matches("-Wl,").to_owned());
+        }
+    }
     let kind = OutputKind { required: true, executable: !line.relocatable, overwrite };
     context.output("out", &output, kind)?;
     finish_utility(context, words, "ld", &output)
@@ -46,6 +57,15 @@ pub(super) fn collect(
 ) -> PlanResult<()> {
     let installations = context.view.installations();
     context.view.pin_if(line.run_path.iter().any(|path| installations.are_in(path)));
+    if search.is_for_windows {
+        // The address of a library is a hash of its path.
+        context.use_of_names = Some("a link for Windows");
+    }
+    if let Some(script) = &search.script {
+        let beside = std::fs::read_dir(script.with_file_name("")).into_iter().flatten().flatten();
+        let paths = beside.map(|entry| entry.path());
+        context.roots.extend(paths.filter(|path| path.file_stem() == script.file_stem()));
+    }
     for input in &line.inputs {
         context.input(input)?;
     }
@@ -76,21 +96,33 @@ pub(super) fn overwrite_mode(linker: &Path) -> OverwriteMode {
     }
 }
 
-/// Returns the rules by which this linker finds libraries.
+/// Returns the rules by which this linker finds libraries with these arguments.
 pub(super) fn library_search(
     context: &Context<'_>,
     linker: &ToolBinary,
+    words: &[String],
 ) -> PlanResult<LibrarySearch> {
-    let output = context.prober().ask(linker, &["--verbose"])?;
+    let emulation = words.iter().enumerate().rev().find_map(|(at, word)| {
+        match word.strip_prefix("-m").filter(|name| !name.contains(['-', '=']))? {
+            "" => words.get(at + 1).map(String::as_str),
+            joined => Some(joined),
+        }
+    });
+    let query = emulation.into_iter().flat_map(|name| ["-m", name]).chain(["--verbose"]);
+    let output = context.prober().ask(linker, &Vec::from_iter(query))?;
     let built_in = output.stdout.split("SEARCH_DIR(\"").skip(1);
     let directories = built_in.filter_map(|rest| rest.split('"').next().map(str::to_owned));
-    let directories: Vec<String> = directories.collect();
+    let mut directories: Vec<String> = directories.collect();
     // Only GNU ld has a script. The others do not read the libraries that libraries need.
-    Ok(match directories.is_empty() {
-        false => LibrarySearch { directories, follows_needed: true },
-        true => LibrarySearch {
-            directories: ["/lib", "/usr/lib"].map(str::to_owned).to_vec(),
-            follows_needed: false,
-        },
+    let follows_needed = !directories.is_empty();
+    if !follows_needed {
+        directories = ["/lib", "/usr/lib"].map(str::to_owned).to_vec();
+    }
+    let script = output.stdout.lines().find_map(|line| line.strip_prefix("opened script file "));
+    Ok(LibrarySearch {
+        directories,
+        follows_needed,
+        is_for_windows: output.stdout.contains("OUTPUT_FORMAT(pe"),
+        script: script.filter(|path| path.starts_with('/')).map(Into::into),
     })
 }

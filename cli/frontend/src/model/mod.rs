@@ -3,6 +3,7 @@
 mod ar;
 mod r#as;
 mod configure_probe;
+mod family;
 pub(crate) mod gcc;
 mod ld;
 mod nasm;
@@ -14,8 +15,6 @@ mod ranlib;
 mod rustc;
 mod strip;
 mod version;
-
-use object::read::ReadRef as _;
 
 use crate::call::environment::{ToolClass, environment};
 use crate::call::response;
@@ -98,20 +97,6 @@ fn is_default(help: &str, marker: &str) -> bool {
     let first = lines.next().into_iter();
     let mut description = first.chain(lines.take_while(|line| !line.starts_with(['-', '['])));
     description.any(|line| line.contains("(default)"))
-}
-
-/// The same for strip and objcopy, which mostly get other files than archives.
-fn check_copy_deterministic(
-    context: &Context<'_>,
-    given: Option<bool>,
-    input: &str,
-) -> PlanResult<()> {
-    let Err(reason) = check_deterministic(context, given, "-D") else { return Ok(()) };
-    let file = context.view.read_parts(&context.resolve(input)?.real)?;
-    match (&file).read_at(0) == Ok(b"!<") {
-        true => Err(reason),
-        false => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Model of `nm` and `size`, which print the symbols and the sections of files.
 
+use super::family::Family;
 use super::finish_utility;
-use super::plugins::{require_plugins_for_symbols, take_plugin};
+use super::plugins::take_plugin;
 use crate::context::Context;
 use crate::link::thin_archive;
 use crate::plan::PlannedThunk;
@@ -66,7 +67,7 @@ pub(super) fn plan(
         let (resolved, source) = context.input(file)?;
         thin_archive::add_members(&mut context, &resolved, &source)?;
     }
-    require_plugins_for_symbols(&mut context)?;
+    Family::of(&context)?.read_symbols(&mut context)?;
     context.sorts = tool == Tool::Nm;
     finish_utility(context, words, verb, &files.join(" "))
 }

@@ -1,10 +1,9 @@
 //! Model of `objcopy`, which copies one file to another, or changes it in place (GNU objcopy
 //! manual).
 
-use super::plugins::require_plugins;
-use super::{check_copy_deterministic, finish_utility};
+use super::family::Family;
+use super::finish_utility;
 use crate::context::Context;
-use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::{PathDependence, PlannedThunk};
 use crate::reason::{LocalReason, PlanResult};
 
@@ -143,9 +142,6 @@ fn parse(words: &[String]) -> PlanResult<Arguments> {
 
 pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<PlannedThunk> {
     let arguments = parse(&words)?;
-    check_copy_deterministic(&context, arguments.deterministic, &arguments.source)?;
-    require_plugins(&mut context);
-    let (_, source) = context.input(&arguments.source)?;
     for file in &arguments.inputs {
         context.input(file)?;
     }
@@ -153,12 +149,8 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     if arguments.names_source && is_absolute {
         context.depend_on_path(PathDependence::Yes("-I binary".to_owned()));
     }
-    let (target, overwrite) = match &arguments.output {
-        Some(output) if *output != arguments.source => (output, OverwriteMode::ReplaceUnlessEmpty),
-        _ => (&arguments.source, OverwriteMode::InPlace),
-    };
-    let kind = OutputKind { required: true, executable: source.executable, overwrite };
-    context.output("out", target, kind)?;
+    let target = arguments.output.as_ref().unwrap_or(&arguments.source);
+    Family::of(&context)?.copy(&mut context, &arguments.source, target, arguments.deterministic)?;
     finish_utility(context, words, "objcopy", target)
 }
 

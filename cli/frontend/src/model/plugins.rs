@@ -15,8 +15,8 @@ const DIRECTORIES: &[&str] =
 /// Plugins that every thunk of these tools gets. That of LLVM needs a hundred megabytes of libraries.
 const SMALL: &[&str] = &["liblto_plugin.so", "libdep.so"];
 
-/// Adds the small plugins to the toolchain. Returns true if there are others.
-pub(super) fn require_plugins(context: &mut Context<'_>) -> bool {
+/// Adds the small plugins to the toolchain. Returns the others.
+pub(super) fn require_plugins(context: &mut Context<'_>) -> Vec<PathBuf> {
     let real = context.program.canonicalize().unwrap_or_default();
     let directories = DIRECTORIES.iter().map(|directory| real.with_file_name(directory));
     let entries = directories.flat_map(std::fs::read_dir).flatten().flatten();
@@ -25,13 +25,14 @@ pub(super) fn require_plugins(context: &mut Context<'_>) -> bool {
         .filter(|path| path.exists())
         .partition(|path| SMALL.iter().any(|name| path.ends_with(name)));
     context.roots.extend(small);
-    !others.is_empty()
+    others
 }
 
-/// The same for a tool that reads the symbols of the files in the view. Rejects files that need another plugin.
+/// The same for a tool that reads the symbols of the files in the view. Adds all plugins if a file has bitcode.
 pub(super) fn require_plugins_for_symbols(context: &mut Context<'_>) -> PlanResult<()> {
     let names_plugin = |word: &String| word.starts_with("--plugin");
-    if !require_plugins(context) || context.call.arguments.iter().any(names_plugin) {
+    let others = require_plugins(context);
+    if others.is_empty() || context.call.arguments.iter().any(names_plugin) {
         return Ok(());
     }
     let is_for_bitcode =
@@ -40,7 +41,8 @@ pub(super) fn require_plugins_for_symbols(context: &mut Context<'_>) -> PlanResu
     for (real, input) in &context.view.regular_files {
         match &input.file.source {
             Source::Value(_) if has_bitcode(real) => {
-                return Err(LocalReason::Unclear("LLVM's bitcode needs its plugin").into());
+                context.roots.extend(others);
+                return Ok(());
             }
             Source::Value(_) => {}
             Source::Output(output) => {

@@ -1,10 +1,11 @@
 //! Model of the archive indexer, which changes an archive in place.
 
 use super::ar::existing_archive;
-use super::plugins::{require_plugins_for_symbols, take_plugin};
+use super::family::Family;
+use super::plugins::take_plugin;
 use super::{check_deterministic, finish_utility};
 use crate::context::Context;
-use crate::overwrite::{OutputKind, OverwriteMode};
+use crate::overwrite::OutputKind;
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 
@@ -26,13 +27,15 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     if archives.is_empty() {
         return Err(LocalReason::Unclear("ranlib without an archive").into());
     }
+    let family = Family::of(&context)?;
     for archive in &archives {
         if !existing_archive(&mut context, archive)? {
             return Err(LocalReason::Missing(archive.clone()).into());
         }
-        context.output("out", archive, OutputKind::file(OverwriteMode::InPlace))?;
+        let overwrite = family.indexing(&context, archive);
+        context.output("out", archive, OutputKind::file(overwrite))?;
     }
-    require_plugins_for_symbols(&mut context)?;
+    family.read_symbols(&mut context)?;
     let subject = archives.join(" ");
     finish_utility(context, words, "ranlib", &subject)
 }

@@ -6,6 +6,7 @@
 //! other times, listings and programs, and a macro may silently fall back on a default.
 
 mod expansion;
+mod native;
 mod sources;
 mod tokens;
 
@@ -60,6 +61,7 @@ const KEEP_HERE: &[&str] = &[
 const METADATA: &str = "metadata";
 const ARCHIVE: &str = "archive";
 const OUT: &str = "out";
+const DEBUG: &str = "dwp";
 
 /// Libraries that the standard library needs (`library/unwind`, `library/std` and the `libc` crate).
 const STANDARD: &[&str] = &["-lgcc_s", "-lutil", "-lrt", "-lpthread", "-lm", "-ldl", "-lc"];
@@ -78,8 +80,9 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
     context.variable(PACKAGE).ok_or(LocalReason::Unclear("not a call by Cargo"))?;
     let packages = cargo_home(&context);
     context.move_installations(packages);
+    native::spell_out(&context, &arguments, &mut words)?;
     let links = arguments.links();
-    crates::add(&mut context, &arguments.externs, &arguments.dependencies, links)?;
+    crates::add(&mut context, &arguments.externs, &arguments.dependencies, arguments.bundles())?;
     sysroot::add(&mut context, arguments.target.as_deref(), links)?;
     let reads = sources::add(&mut context, &words, &arguments)?;
     let environment = environment(&context, &reads, links)?;
@@ -105,7 +108,7 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
     })?;
     planned.omitted_width = omitted_width;
     // The files appear in this order.
-    let order = [RUST_DEPENDENCIES, METADATA, ARCHIVE, OUT];
+    let order = [RUST_DEPENDENCIES, METADATA, ARCHIVE, OUT, DEBUG];
     planned
         .outputs
         .sort_by_key(|output| order.iter().position(|tag| output.tag.as_str().starts_with(tag)));
@@ -138,6 +141,7 @@ fn outputs(context: &mut Context<'_>, arguments: &Arguments) -> PlanResult<()> {
             Product::DependencyFile => (RUST_DEPENDENCIES, false, OverwriteMode::InPlace),
             Product::Metadata => (METADATA, false, OverwriteMode::Replace),
             Product::Archive => (ARCHIVE, false, OverwriteMode::Replace),
+            Product::DebugPackage => (DEBUG, false, OverwriteMode::InPlace),
             Product::Linked => (OUT, true, OverwriteMode::Replace),
         };
         context.output(tag, &path, OutputKind { required: true, executable, overwrite })?;
@@ -276,13 +280,18 @@ fn path_dependence(
     arguments: &Arguments,
     environment: &BTreeMap<String, String>,
 ) {
+    if arguments.has_run_path && arguments.links() {
+        // It may lead from the output to the toolchain.
+        context.view.pin_if(true);
+        context.depend_on_path(PathDependence::Yes("-C rpath".to_owned()));
+    }
     if context.maps_paths() {
         return;
     }
     let Some(relocation) = context.view.relocation() else { return };
     let is_in_project = relocation.is_in(&context.view.path_of(context.cwd));
     let is_program = arguments.products().iter().all(|(product, path)| match product {
-        Product::DependencyFile => true,
+        Product::DependencyFile | Product::DebugPackage => true,
         Product::Linked => !path.ends_with(".so"),
         Product::Metadata | Product::Archive => false,
     });

@@ -1,9 +1,8 @@
 //! Model of the symbol remover, which changes files in place or writes to `-o`.
 
-use super::plugins::require_plugins;
-use super::{check_copy_deterministic, finish_utility};
+use super::family::Family;
+use super::finish_utility;
 use crate::context::Context;
-use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 
@@ -76,16 +75,10 @@ fn parse(words: &[String]) -> PlanResult<Arguments> {
 
 pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<PlannedThunk> {
     let arguments = parse(&words)?;
-    require_plugins(&mut context);
+    let family = Family::of(&context)?;
     for file in &arguments.files {
-        check_copy_deterministic(&context, arguments.deterministic, file)?;
-        let (_, source) = context.input(file)?;
         let target = arguments.output.as_ref().unwrap_or(file);
-        let is_in_place = arguments.output.is_none();
-        let overwrite =
-            if is_in_place { OverwriteMode::InPlace } else { OverwriteMode::ReplaceUnlessEmpty };
-        let kind = OutputKind { required: true, executable: source.executable, overwrite };
-        context.output("out", target, kind)?;
+        family.copy(&mut context, file, target, arguments.deterministic)?;
     }
     let subject = arguments.files.join(" ");
     finish_utility(context, words, "strip", &subject)

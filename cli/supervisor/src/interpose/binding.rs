@@ -170,7 +170,8 @@ pub(crate) fn below(real: &Path, path: &Path) -> PathBuf {
 /// works from another place.
 fn is_tool_itself(file: &Path) -> bool {
     let name = file.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-    Tool::of(name).is_some() && !name.contains("clang") && is_program(file)
+    let is_of_llvm = ["clang", "llvm", "lld"].iter().any(|part| name.contains(part));
+    Tool::of(name).is_some() && !is_of_llvm && is_program(file)
 }
 
 /// Returns true for a program in ELF format.

@@ -5,36 +5,28 @@
 //! [redirected](mesh_watch::Listener::redirect) to an interposer [for that tool](super::interposer::for_tool).
 
 use std::collections::BTreeMap;
-use std::fs::File;
-use std::io::Read;
+use std::ffi::OsString;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use memchr::memmem;
 use mesh_frontend::{Inode, Tool};
 use mesh_watch::Pid;
 
 use super::binding::{SYSTEM, below, is_program, real_path};
 use super::interposer;
 
-/// Texts of which each modelled tool contains one: those of GNU, clang, NASM and Yasm. A project may have a program of its
-/// own with the name of a tool, and some SDKs have wrappers. Running these to ask them would have effects.
-const SIGNATURES: &[&str] =
-    &["Free Software Foundation", "CCC_OVERRIDE_OPTIONS", "clang-scan-deps", "NASMENV", "Libyasm"];
+/// File of LLVM's linkers, which select their mode by the name of a link to it.
+const LLD: &str = "lld";
 
-/// Maximum length of a signature, and the number of bytes that are searched at once.
-const SIGNATURE_BYTES_MAX: usize = 32;
-const PIECE_BYTES: u64 = 256 * 1024;
-
-/// Programs that are known to have a signature or to lack one, by their inodes and change times.
+/// Programs that are known to be tools or not, by their names, inodes and change times.
 #[derive(Debug, Default)]
-pub(crate) struct ToolFiles(BTreeMap<(Inode, i64, i64), bool>);
+pub(crate) struct ToolFiles(BTreeMap<(Option<OsString>, Inode, i64, i64), bool>);
 
 impl ToolFiles {
     /// Returns the real path of the tool that a process is about to execute at `path`, if its call is a step of the build.
     pub(crate) fn started_at(&mut self, path: &Path, caller: Pid) -> Option<PathBuf> {
         let file = real_program(path).filter(|file| is_seen_by(caller, file))?;
-        (self.is_tool(&file) && !self.is_part_of_call(caller)).then_some(file)
+        (self.is_tool(path, &file) && !self.is_part_of_call(caller)).then_some(file)
     }
 
     /// Returns true if a process starts this generator as a step of the build.
@@ -42,12 +34,15 @@ impl ToolFiles {
         is_seen_by(caller, file) && !self.is_part_of_call(caller)
     }
 
-    fn is_tool(&mut self, file: &Path) -> bool {
+    /// Returns true if `file` is the tool that the name of `path` suggests.
+    fn is_tool(&mut self, path: &Path, file: &Path) -> bool {
         // The system has no other programs with these names.
-        file.parent() == Some(SYSTEM.as_ref())
+        let is_usual = file.file_name().and_then(|name| Tool::of(name.to_str()?)).is_some();
+        is_usual && file.parent() == Some(SYSTEM.as_ref())
             || file.metadata().is_ok_and(|found| {
-                let version = (Inode::of(&found), found.ctime(), found.ctime_nsec());
-                *self.0.entry(version).or_insert_with(|| has_signature(file))
+                let name = path.file_name().map(ToOwned::to_owned);
+                let version = (name, Inode::of(&found), found.ctime(), found.ctime_nsec());
+                *self.0.entry(version).or_insert_with(|| Tool::confirmed(path, file).is_some())
             })
     }
 
@@ -58,32 +53,22 @@ impl ToolFiles {
         link.metadata().is_ok_and(|found| interposer::is_any(&link, &found))
             || file.ends_with("collect2")
             || has_name_of_tool(&file)
-                && self.is_tool(if file.parent() == Some(SYSTEM.as_ref()) { &file } else { &link })
+                && self.is_tool(
+                    &file,
+                    if file.parent() == Some(SYSTEM.as_ref()) { &file } else { &link },
+                )
     }
 }
 
 /// Returns the real path of a program that has the name of a tool, and is neither a script nor a link to a launcher.
 pub(super) fn real_program(path: &Path) -> Option<PathBuf> {
     let file = has_name_of_tool(path).then(|| real_path(path))??;
-    (has_name_of_tool(&file) && is_program(&file)).then_some(file)
+    ((has_name_of_tool(&file) || file.ends_with(LLD)) && is_program(&file)).then_some(file)
 }
 
 /// Cargo has [its own way](super::launcher) for rustc.
 fn has_name_of_tool(file: &Path) -> bool {
-    let tool = file.file_name().and_then(|name| Tool::of(name.to_str()?));
-    tool.is_some_and(|tool| tool != Tool::Rustc)
-}
-
-fn has_signature(program: &Path) -> bool {
-    let Ok(file) = File::open(program) else { return false };
-    let mut bytes = Vec::new();
-    while (&file).take(PIECE_BYTES).read_to_end(&mut bytes).is_ok_and(|count| count > 0) {
-        if SIGNATURES.iter().any(|text| memmem::find(&bytes, text.as_bytes()).is_some()) {
-            return true;
-        }
-        bytes.drain(..bytes.len().saturating_sub(SIGNATURE_BYTES_MAX));
-    }
-    false
+    Tool::suggested_by(file).is_some_and(|tool| tool != Tool::Rustc)
 }
 
 /// Returns true if the caller has our root directory, and finds this file at its path.

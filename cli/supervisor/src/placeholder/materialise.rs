@@ -177,7 +177,12 @@ pub(crate) fn mode_for(output: &PlannedOutput, executable: bool, umask: u32) -> 
     if let Some(existing) = written_into(&output.path, output.overwrite) {
         return existing.mode() & 0o7777;
     }
-    let all = if executable { 0o777 } else { 0o666 };
+    let all = match output.overwrite {
+        OverwriteMode::ReplaceWith { mode, is_masked: false } => return mode,
+        OverwriteMode::ReplaceWith { mode, is_masked: true } => mode,
+        _ if executable => 0o777,
+        _ => 0o666,
+    };
     let is_masked = !output.path.parent().is_some_and(has_default_acl);
     if is_masked { all & !umask } else { all }
 }

@@ -79,7 +79,7 @@ pub(super) fn place_queries(context: &mut Context<'_>, call: &Invocation) {
 }
 
 /// Rejects most targets of clang. For each system, its driver has other variables, files and helpers. Those for Linux are
-/// modelled, and those of compiles for machines without a system.
+/// modelled, and those for machines without a system.
 pub(super) fn check_target(
     context: &mut Context<'_>,
     clang: &ToolBinary,
@@ -92,9 +92,15 @@ pub(super) fn check_target(
     if is_one_of(&["linux"]) {
         return Ok(());
     }
-    let is_bare =
-        is_one_of(&["none", "elf", "eabi", "wasm", "bpf"]) && !is_one_of(&["apple", "win"]);
-    if !is_bare || call.mode == Mode::Link {
+    let is_bare = is_one_of(&["none", "elf", "eabi", "wasm", "bpf", "avr", "msp430"])
+        && !is_one_of(&["apple", "win"]);
+    // For these links, clang looks for the libraries of GCC, or starts an optimiser afterwards.
+    let has_helpers = || {
+        let optimiser = || context.prober().line(clang, &["-print-prog-name=wasm-opt"]).ok()?;
+        is_one_of(&["avr", "msp430"])
+            || is_one_of(&["wasm"]) && optimiser().is_none_or(|path| path.contains('/'))
+    };
+    if !is_bare || call.mode == Mode::Link && has_helpers() {
         return Err(LocalReason::Option(format!("--target={target}")).into());
     }
     // This file selects the directories of headers.

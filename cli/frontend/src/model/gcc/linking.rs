@@ -12,6 +12,7 @@ use crate::link::ldargs;
 use crate::model::ld;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::reason::{LocalReason, PlanResult};
+use crate::tool::Tool;
 use crate::toolchain::probe::{ToolBinary, words as words_of};
 
 /// Files by which clang recognises the distribution, for which it selects options of the linker such as `-z relro`.
@@ -24,10 +25,6 @@ const DISTRIBUTION_FILES: &[&str] = &[
     "/etc/redhat-release",
     "/usr/lib/os-release",
 ];
-
-/// Option with which ThinLTO does not count the cores in `/proc/cpuinfo`. Sandboxes lack that file, of which LLVM would
-/// complain. The number of threads does not change the output.
-const ALL_JOBS: &str = "-Wl,-plugin-opt=jobs=all";
 
 /// Adds everything that a link by another compiler reads, which starts this driver with these
 /// options and its own objects.
@@ -72,7 +69,7 @@ pub(super) fn link(
     call: &Invocation,
 ) -> PlanResult<Option<&'static str>> {
     const STAND_IN: &str = "/dev/null";
-    const OUTPUT: &str = "stand-in.out";
+    const OUTPUT: &str = "stand-in";
     let mut arguments: Vec<&str> = vec!["-###", "-o", OUTPUT];
     arguments.extend(call.link_flags.iter().map(String::as_str));
     arguments.push(STAND_IN);
@@ -105,9 +102,11 @@ pub(super) fn link(
         gcc_file(context, compiler, call, "libgfortran.spec")?;
     }
     let mut parsed = ldargs::parse(&all)?;
-    if parsed.output.as_ref().is_some_and(|output| output != OUTPUT) {
+    // Drivers for Windows complete a name that has no extension.
+    let suffix = parsed.output.as_deref().map_or(Some(""), |it| it.strip_prefix(OUTPUT));
+    let Some(suffix @ ("" | ".exe")) = suffix else {
         return Err(LocalReason::Option("-Wl,-o".to_owned()).into());
-    }
+    };
     // The driver's plugin belongs to the toolchain.
     let plugins = parsed.inputs.extract_if(.., |path| is_plugin(path));
     context.roots.extend(plugins.map(PathBuf::from));
@@ -117,15 +116,20 @@ pub(super) fn link(
         // lld rejects the empty option that GCC's driver passes if it does not find the program.
         context.roots.extend(plugin_programs);
     }
-    let search = ld::library_search(context, &ToolBinary::at(&linker)?)?;
+    let search = ld::library_search(context, &ToolBinary::at(&linker)?, &all)?;
     ld::collect(context, &parsed, &search)?;
-    let output = call.output.as_deref().unwrap_or("a.out");
+    let output = match &call.output {
+        Some(name) if Path::new(name).extension().is_none() => format!("{name}{suffix}"),
+        Some(name) => name.clone(),
+        None if search.is_for_windows => "a.exe".to_owned(),
+        None => "a.out".to_owned(),
+    };
     let output_kind = OutputKind { required: true, executable: !parsed.relocatable, overwrite };
-    context.output("out", output, output_kind)?;
+    context.output("out", &output, output_kind)?;
     let optimises = overwrite == OverwriteMode::Replace || all.iter().any(|it| is_plugin(it));
     let has_jobs = all.iter().chain(&call.link_flags).any(|word| word.contains("jobs="));
     Ok((kind == CompilerKind::Clang && call.link_time && optimises && !has_jobs)
-        .then_some(ALL_JOBS))
+        .then_some(ld::ALL_JOBS))
 }
 
 /// Returns true for the plugins with which GCC and clang optimise during a link.
@@ -152,6 +156,9 @@ fn linkers(
         CompilerKind::Clang => shown,
         CompilerKind::Gcc => program(context, compiler, call, &name)?,
     };
+    if Tool::suggested_by(&linker).is_some_and(Tool::is_compiler) {
+        return Err(LocalReason::Unclear("clang passes the link to another compiler").into());
+    }
     // Its inputs have other names in each run, and it starts programs that are not known here.
     if linker.ends_with("gcc-ld/ld.lld") {
         return Err(LocalReason::Unclear("a link by rustc without RUSTC_WRAPPER").into());
