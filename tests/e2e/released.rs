@@ -1,4 +1,4 @@
-//! The files and command lines of release 0.1.0 keep working. `tests/released/README.md` describes the files.
+//! The files and command lines of all releases keep working. `tests/released/README.md` describes the files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,11 +12,13 @@ use serde_json::{Value, json};
 
 const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released");
 
-/// Unpacks the released home into this one, with its project in `project/`.
-fn unpack(mesh: &MeshHome) {
+const VERSIONS: [&str; 2] = ["0.1.0", "0.2.0"];
+
+/// Unpacks a released home into this one, with its project in `project/`.
+fn unpack(mesh: &MeshHome, version: &str) {
     let mut tar = Command::new("tar");
     tar.args(["--no-same-owner", "--transform=s,^home,.,", "-xzpf"]);
-    tar.arg(format!("{RELEASED}/0.1.0.tar.gz")).current_dir(mesh.home());
+    tar.arg(format!("{RELEASED}/{version}.tar.gz")).current_dir(mesh.home());
     finished(tar.output().unwrap()).ok();
 }
 
@@ -30,12 +32,17 @@ fn json_of(mesh: &MeshHome, line: &str) -> Value {
 
 #[test]
 fn the_store_and_the_settings_of_a_released_home_open_whole() {
+    VERSIONS.into_iter().for_each(check_store_and_settings);
+}
+
+fn check_store_and_settings(version: &str) {
     let mesh = MeshHome::new();
-    unpack(&mesh);
+    unpack(&mesh, version);
     let verified = mesh.run(["store", "verify", "--json"]);
     assert_eq!(verified.stderr, "", "nothing is repaired or rebuilt");
     let verified: Value = serde_json::from_str(&verified.ok()).unwrap();
-    assert_eq!((&verified["checked"], &verified["corrupt"]), (&json!(17), &json!([])));
+    let objects = if version == "0.1.0" { 17 } else { 21 };
+    assert_eq!((&verified["checked"], &verified["corrupt"]), (&json!(objects), &json!([])));
     let stats = json_of(&mesh, "store stats");
     assert_eq!([&stats["pins"], &stats["reductions"], &stats["quarantined"]], [3, 2, 0]);
     assert_eq!(mesh.ok(["cat", &noted(&mesh, "object.name")]), "loose");
@@ -76,8 +83,12 @@ fn the_store_and_the_settings_of_a_released_home_open_whole() {
 
 #[test]
 fn the_history_of_a_released_home_explains_a_file() {
+    VERSIONS.into_iter().for_each(check_history);
+}
+
+fn check_history(version: &str) {
     let mesh = MeshHome::new();
-    unpack(&mesh);
+    unpack(&mesh, version);
     // The history of a project has its path, in its content and in its name.
     let (project, history) = (mesh.home().join("project"), mesh.home().join("history"));
     let project = project.canonicalize().unwrap().display().to_string();
@@ -91,10 +102,14 @@ fn the_history_of_a_released_home_explains_a_file() {
 
 #[test]
 fn the_node_of_a_released_home_has_its_members_tickets_records_and_jobs() {
+    VERSIONS.into_iter().for_each(check_node);
+}
+
+fn check_node(version: &str) {
     // The home and its ticket name fixed ports on loopback, so they need a network of their own.
     let Some(network) = Network::new(1) else { return };
     let (desk, late) = (MeshHome::at(network.host(0)), MeshHome::at(network.host(0)));
-    unpack(&desk);
+    unpack(&desk, version);
     assert_eq!(mesh_node::records::open_kept(desk.home()).unwrap().size().0, 1);
     let membership = Membership::open(desk.home()).unwrap().unwrap();
     assert!(membership.has_mesh_key());

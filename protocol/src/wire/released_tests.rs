@@ -7,16 +7,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use data_encoding::HEXLOWER;
 
+use super::activity::{Claim, Contribution, Report};
 use super::admission::*;
+use super::card::*;
 use super::claim::*;
 use super::offer::*;
 use super::outboard;
+use super::reach::*;
 use super::records::*;
+use super::relay::{self, Ask, Notice, Referral};
 use super::roster::*;
 use super::submission::*;
 use super::transfer::*;
+use super::upkeep::*;
 use crate::codec::Message;
 use crate::name::{Digest, OutputRef, ThunkName, ValueName};
+use crate::overlay::differences::{Fingerprint, Held};
 use crate::peer::PeerId;
 use crate::sched::failover::{Role, Status, Vote};
 use crate::sched::force::FailureClass;
@@ -305,10 +311,95 @@ fn objects(samples: &mut Samples) {
     samples.add("thunk", limits.map(thunk));
 }
 
+fn cards(samples: &mut Samples) {
+    use RosterMessage::*;
+    let (version, isolation) = ("0.2.0".to_owned(), Isolation::Container);
+    let profile = Some(Profile { version, isolation, devices: devices() });
+    let face =
+        CardFace { number: 3, addresses: vec![ADDRESS.to_owned()], profile, signature: SIGNATURE };
+    samples.bytes("signed.card", &face.signed_bytes(MESH, peer(1)).unwrap());
+    let card = Card { certificate: certificate(Roles::VOLUNTEER), face, seen_s: 4 };
+    let print = Fingerprint::of_card(&card.certificate, &[[5; 32], [6; 32]]);
+    samples
+        .add("announcement", [Announcement { card: card.clone(), offer: Some(b"offer".to_vec()) }]);
+    let verdict =
+        Verdict { peer: peer(5), judge: certificate(Roles::MEMBER), at_s: 6, signature: SIGNATURE };
+    samples.bytes("signed.verdict", &verdict.signed_bytes().unwrap());
+    let messages = [
+        Entries(Roster { members: vec![], revocations: vec![], farewells: vec![], note: None }),
+        Cards(vec![card]),
+        Total(7),
+        Pull,
+        Buckets(vec![8, 9]),
+        Held(self::Held { differs: vec![true, false], prints: [print].into() }),
+        Release,
+        Agreed,
+        Verdicts(vec![verdict]),
+    ];
+    samples.add("roster-message", messages);
+}
+
+fn upkeep(samples: &mut Samples) {
+    use Declined::*;
+    let greeting = || Greeting { instance: 1, now_s: 2 };
+    let (current, origin) = (certificate(Roles::MEMBER), certificate(Roles::WORKER));
+    let renewed = UpkeepReply::Renewed(Box::new(current.clone()));
+    let renew =
+        UpkeepRequest::Renew(Box::new(RenewalRequest { certificate: current, origin, now_s: 3 }));
+    samples.add("upkeep-request", [UpkeepRequest::Greet(greeting()), UpkeepRequest::Cloned, renew]);
+    samples.add("upkeep-reply", [UpkeepReply::Greeting(greeting()), renewed]);
+    let reasons = [Clock, NotAdmin, Invalid, Revoked, NotDue, NoLonger, NotSaved];
+    samples.add("declined", reasons.map(UpkeepReply::Declined));
+}
+
+fn reach(samples: &mut Samples) {
+    let sighting = Sighting { address: ADDRESS.to_owned(), relays: true, is_hidden: false };
+    let ticket = Secret([3; 32]).id();
+    let introduction = Introduction { holder: peer(1), inviter: peer(2), ticket, proof: [4; 32] };
+    let messages = [
+        ReachMessage::Sighting(sighting),
+        ReachMessage::Check { peer: peer(5), addresses: vec![ADDRESS.to_owned()] },
+        ReachMessage::Introduction(introduction),
+        ReachMessage::Answer(true),
+    ];
+    samples.add("reach", messages);
+}
+
+fn relays(samples: &mut Samples) {
+    let ask = |role| Ask { want: Want { items: vec![WantedRange::whole(value(1))] }, role };
+    let origin = relay::Role::Origin { avoid: [peer(2)].into(), bytes_per_s: Some(3) };
+    samples.add("ask", [origin, relay::Role::Relay { is_announced: true }].map(ask));
+    let referral = Referral { relay: peer(4), is_announced: true };
+    let referred = Notice::Referred { item: 5, referral, root: Some([6; 32]) };
+    samples.add("notice", [referred, Notice::Waiting]);
+    samples.add("kept", [FromWorker::Kept(LeaseId(7), [(value(8), true)].into())]);
+    let places = [(peer(1), [value(2)].into())].into();
+    let terms = Terms { lease: LeaseId(3), keep_above: Some(4), places };
+    samples.add("terms", [FromRequester::Terms(terms)]);
+}
+
+fn activity(samples: &mut Samples) {
+    let [given, given_daily, used] = [10, 11, 12].map(Span::from_us);
+    let report = Report {
+        slots: 1,
+        rest: Some("why".to_owned()),
+        busy: [(peer(2), 3)].into(),
+        workers: [(peer(4), Claim { slots: 5, cores: 6 })].into(),
+        waiting: 7,
+        received_per_s: 8,
+        sent_per_s: 9,
+        credit: Contribution { given, given_daily, used },
+    };
+    samples.add("report", [report]);
+}
+
 #[test]
 fn messages_have_the_bytes_of_the_release() {
     let mut samples = Samples::default();
-    for add in [admission, rosters, leasing, transfer, records, jobs, objects] {
+    for add in [
+        admission, rosters, leasing, transfer, records, jobs, objects, cards, upkeep, reach,
+        relays, activity,
+    ] {
         add(&mut samples);
     }
     for line in include_str!("released.txt").lines() {
