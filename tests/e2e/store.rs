@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use mesh_tests::MeshHome;
+use mesh_tests::{MeshHome, Project, binary, skip, wait_until};
 use serde_json::Value;
 
 fn json(text: &str) -> Value {
@@ -218,4 +218,25 @@ fn standard_output_may_be_a_socket_with_its_path_as_an_option() {
         let printed = std::io::read_to_string(ours).unwrap();
         assert!(printed.starts_with(start), "{line:?}: {printed}");
     }
+}
+
+/// strace plays a disk that is an hour behind. The second build ends while its commit in the background is stuck.
+#[test]
+fn the_end_of_a_command_waits_for_no_data_of_other_programs() {
+    if !skip::has_program("strace") {
+        return;
+    }
+    let rules = "late: b.o ; until grep -q syncfs calls; do sleep 0.1; done\n";
+    let project = Project::made([("a.c", "int a;\n"), ("b.c", "int b;\n"), ("Makefile", rules)]);
+    let mesh = MeshHome::new();
+    let script = "$0 make a.o && $0 make late && $0 run -- sort a.c -o sorted; echo $? > status";
+    let mut strace = project.command("strace");
+    strace.args(["-fo", "calls", "-e", "trace=syncfs", "-e", "inject=syncfs:delay_enter=3600s"]);
+    strace.args(["sh", "-c", script]).arg(binary()).env("MESH_HOME", mesh.home());
+    let mut strace = strace.spawn().unwrap();
+    let status = || fs::read_to_string(project.directory().join("status")).unwrap_or_default();
+    wait_until("the commands end", || !status().is_empty());
+    strace.kill().unwrap();
+    strace.wait().unwrap();
+    assert_eq!(status(), "0\n");
 }

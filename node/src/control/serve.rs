@@ -195,7 +195,7 @@ pub async fn serve_describing(
     tasks.shutdown().await;
     credit.save();
     let _ = std::fs::remove_file(&socket);
-    store.close()?;
+    store.flush().and(store.close())?;
     ended
 }
 

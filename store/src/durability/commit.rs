@@ -5,18 +5,20 @@
 //!
 //! 1. records the time;
 //! 2. calls `syncfs`, which writes all previous objects and the log to the disk;
-//! 3. calls `fdatasync` for the log, in case it is on another file system;
-//! 4. writes the durable mark with the recorded time.
+//! 3. writes the durable mark with the recorded time.
 //!
 //! So after a power failure, anything older than the mark is safe, and the rest is checked (see
 //! [`crate::durability::recovery`]). One `syncfs` costs about as much as one `fsync`, however many
 //! objects there are. But it also writes the pending data of other programs on the same disk, so
 //! the committer waits longer after a slow one.
+//!
+//! For the same reason, a process that ends neither commits nor waits for a commit. Its last results
+//! stay younger than the mark, and the kernel writes them like the files of the build itself. Only
+//! pins and revocations cannot be computed again, so [`Committer::close`] waits for those.
 
 use std::fs::File;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
 use parking_lot::{Condvar, Mutex};
@@ -26,6 +28,7 @@ use crate::durability::mark::DurableMark;
 use crate::durability::sync;
 use crate::fault::{self, FaultPoint};
 use crate::memo::Memo;
+use crate::memo::log::record::Kind;
 use crate::store::error::{Context, StoreError};
 use crate::store::layout::Layout;
 use crate::store::notice::{Notice, Notices};
@@ -36,6 +39,10 @@ const INTERVAL_MIN: Duration = Duration::from_millis(250);
 
 /// Maximum interval, however slow the disk is.
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
+
+/// Age of the mark at which new objects cause a commit without a result. Otherwise the mark would never advance under
+/// commands that end with their first result, and a restart would check all their objects.
+const MARK_AGE_MAX: Duration = Duration::from_secs(60);
 
 /// The state of the committer.
 #[derive(Debug)]
@@ -49,6 +56,10 @@ pub(crate) struct Committer {
     durable: bool,
     /// True if the log has records that are not on the disk.
     log_dirty: AtomicBool,
+    /// True if this process has pinned an object since the last flush.
+    has_pinned: AtomicBool,
+    /// True if it has revoked a result or a pin since then.
+    has_revoked: AtomicBool,
     /// Held during a commit.
     committing: Mutex<()>,
     wanted: Mutex<Wanted>,
@@ -59,7 +70,9 @@ pub(crate) struct Committer {
 struct Wanted {
     pending: bool,
     stop: bool,
-    thread: Option<JoinHandle<()>>,
+    has_thread: bool,
+    /// Time of the mark at the first new object, or of the last commit that new objects caused.
+    renewed_at: Option<SystemTime>,
 }
 
 /// Everything that the committer needs.
@@ -85,6 +98,8 @@ impl Committer {
             boot_id,
             durable,
             log_dirty: AtomicBool::new(false),
+            has_pinned: AtomicBool::new(false),
+            has_revoked: AtomicBool::new(false),
             committing: Mutex::default(),
             wanted: Mutex::default(),
             wake: Condvar::new(),
@@ -92,18 +107,40 @@ impl Committer {
     }
 
     /// Schedules a commit, because a record was appended to the log.
-    pub(crate) fn request(self: &Arc<Self>) {
+    pub(crate) fn request(self: &Arc<Self>, kind: Kind) {
         self.log_dirty.store(true, Ordering::Release);
+        match kind {
+            Kind::Reduction => {}
+            Kind::Pin => self.has_pinned.store(true, Ordering::Release),
+            Kind::Forget | Kind::Unpin => self.has_revoked.store(true, Ordering::Release),
+        }
+        self.schedule(&mut self.wanted.lock());
+    }
+
+    /// Schedules a commit if there are new objects, and the mark is old.
+    pub(crate) fn renew_mark(self: &Arc<Self>) {
+        if !self.blobs.dirty.load(Ordering::Acquire) {
+            return;
+        }
+        let (mut wanted, now) = (self.wanted.lock(), SystemTime::now());
+        let marked = || self.mark.read().ok().flatten().map_or(now, |mark| mark.until);
+        let renewed_at = wanted.renewed_at.get_or_insert_with(marked);
+        if now.duration_since(*renewed_at).is_ok_and(|age| age > MARK_AGE_MAX) {
+            *renewed_at = now;
+            self.schedule(&mut wanted);
+        }
+    }
+
+    fn schedule(self: &Arc<Self>, wanted: &mut Wanted) {
         if !self.durable {
             return;
         }
-        let mut wanted = self.wanted.lock();
         wanted.pending = true;
-        if wanted.thread.is_none() && !wanted.stop {
+        if !wanted.has_thread && !wanted.stop {
             let this = Arc::clone(self);
             let thread = std::thread::Builder::new().name("store-commit".to_owned());
-            // Without a thread, `flush` and the end of the session still commit.
-            wanted.thread = thread.spawn(move || this.run()).ok();
+            // Without a thread, `flush` still commits.
+            wanted.has_thread = thread.spawn(move || this.run()).is_ok();
         }
         self.wake.notify_all();
     }
@@ -132,7 +169,19 @@ impl Committer {
     }
 
     /// Writes everything so far to the disk, unless it is there already.
-    pub(crate) fn commit(&self) -> Result<(), StoreError> {
+    pub(crate) fn flush(&self) -> Result<(), StoreError> {
+        self.has_pinned.store(false, Ordering::Release);
+        self.commit()?;
+        // FUSE does not pass `syncfs` on.
+        self.flush_log()
+    }
+
+    fn flush_log(&self) -> Result<(), StoreError> {
+        self.has_revoked.store(false, Ordering::Release);
+        self.memo.sync()
+    }
+
+    fn commit(&self) -> Result<(), StoreError> {
         let _one = self.committing.lock();
         let log_dirty = self.log_dirty.swap(false, Ordering::AcqRel);
         let blobs_dirty = self.blobs.dirty.swap(false, Ordering::AcqRel);
@@ -153,27 +202,38 @@ impl Committer {
         let directory = File::open(&blobs).with_path("open", &blobs)?;
         fault::at(FaultPoint::Commit).with_path("write", &blobs)?;
         sync::sync_file_system(&directory).with_path("write", &blobs)?;
-        self.memo.sync()?;
         let _lock = self.mark.lock()?;
         self.mark.write(begun, &self.boot_id)
     }
 
-    /// Stops the thread. If results must be durable, commits the remaining ones.
-    pub(crate) fn close(&self) {
-        let thread = {
-            let mut wanted = self.wanted.lock();
-            wanted.stop = true;
-            wanted.thread.take()
-        };
+    /// Stops the thread without waiting for it. Writes pins with their objects, and revocations, to the disk.
+    pub(crate) fn close(&self) -> Result<(), StoreError> {
+        self.wanted.lock().stop = true;
         self.wake.notify_all();
-        if let Some(thread) = thread {
-            // The thread reports its own errors.
-            let _ = thread.join();
+        if self.durable && self.has_pinned.load(Ordering::Acquire) {
+            self.flush()?;
         }
-        if self.durable
-            && let Err(error) = self.commit()
-        {
-            self.notices.push(Notice::CommitFailed(error.to_string()));
+        if self.durable && self.has_revoked.load(Ordering::Acquire) {
+            self.flush_log()?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Store, StoreOptions};
+
+    #[test]
+    fn a_new_object_causes_a_commit_only_if_the_mark_is_old() {
+        for age in [Duration::ZERO, 2 * MARK_AGE_MAX] {
+            let home = tempfile::tempdir().unwrap();
+            let store = Store::open(StoreOptions::new(home.path())).unwrap();
+            let committer = &store.inner().committer;
+            committer.mark.write(SystemTime::now() - age, &committer.boot_id).unwrap();
+            store.put_bytes(b"source").unwrap();
+            assert_eq!(committer.wanted.lock().has_thread, !age.is_zero());
         }
     }
 }

@@ -83,7 +83,11 @@ impl DurableMark {
         let mark = Mark { until: begun - SLACK, boot_id: boot_id.to_owned(), number };
         let offset = number % 2 * SLOT_BYTES as u64;
         fault::at(FaultPoint::Mark).with_path("write", &self.path)?;
-        self.file.write_all_at(&encode(&mark), offset).with_path("write", &self.path)?;
+        self.file.write_all_at(&encode(&mark), offset).with_path("write", &self.path)
+    }
+
+    /// Writes the mark itself to the disk. Later marks need not be there, because an earlier one only causes more checks.
+    pub(crate) fn sync(&self) -> Result<(), StoreError> {
         self.file.sync_data().with_path("write", &self.path)
     }
 }

@@ -42,7 +42,8 @@ pub(crate) fn recover(
         }
     }
     // Objects that survived were read from the disk, so they are durable.
-    mark.write(begun, boot_id)
+    mark.write(begun, boot_id)?;
+    mark.sync()
 }
 
 /// Returns true if the mark was written since the machine was started, and not by a clock that was

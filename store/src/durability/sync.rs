@@ -1,7 +1,7 @@
 //! Synchronises a whole file system with its disk (syncfs(2)), in a child process.
 //!
 //! On a busy disk, that takes minutes and cannot be interrupted, and a process does not end before
-//! all its threads do. So interrupting a build would have to wait for data that other programs have
+//! all its threads do. So the end of a build would have to wait for data that other programs have
 //! written. The child process waits instead. It may outlive this process, and has nothing open but
 //! the directory. It shares the memory of this process, because a copy would cost a page fault for
 //! each page that is written afterwards, several times a second.

@@ -169,8 +169,9 @@ impl Usage {
 }
 
 impl Store {
-    /// Checks the total if this process has added many bytes, and collects if necessary.
+    /// Checks the total if this process has added many bytes, and collects if necessary. Also keeps the durable mark recent.
     pub(crate) fn check_growth(&self) {
+        self.inner().committer.renew_mark();
         if self.inner().blobs.growth.is_due() {
             self.collect_in_background();
         }

@@ -78,6 +78,8 @@ impl Layout {
         let temporary = sys::Temporary::file(&self.path("tmp"))?;
         temporary.write_all(VERSION.as_bytes())?;
         rustix::fs::fchmod(temporary.file_handle(), 0o644.into()).with_path("write", format)?;
+        // An empty file after a power failure would count as another version.
+        temporary.file_handle().sync_data().with_path("write", format)?;
         temporary.persist(format)?;
         Ok(self)
     }

@@ -34,7 +34,7 @@ use crate::memo::recorded::Recorded;
 use crate::sys::{self, open_files};
 use crate::{ExportOptions, Notice, ObjectReader, ReceiveResult, StoreError, StoreOptions};
 
-/// A handle to an open store. Clones share it, and dropping the last one commits and closes it.
+/// A handle to an open store. Clones share it, and dropping the last one closes it.
 #[derive(Clone, Debug)]
 pub struct Store(Arc<StoreInner>);
 
@@ -56,7 +56,8 @@ pub(crate) struct StoreInner {
 
 impl Drop for StoreInner {
     fn drop(&mut self) {
-        self.committer.close();
+        // `Store::close` reports errors.
+        let _ = self.committer.close();
         self.memo.close();
         // If this fails, the size of the store is underestimated until the next collection.
         let _ = quota::note_growth(&self.layout, &self.blobs.growth);
@@ -302,7 +303,7 @@ impl Store {
     }
 
     /// Records a reduction. All processes see it at once, and it survives the end of this process.
-    /// It is on the disk within moments, or after [`Store::flush`].
+    /// It is on the disk within moments while this process runs, and after [`Store::flush`].
     pub fn record(&self, reduction: &Reduction) -> Result<(), StoreError> {
         let bytes =
             reduction.encode().map_err(|source| StoreError::form(reduction.thunk, source))?;
@@ -347,7 +348,7 @@ impl Store {
 
     fn append(&self, kind: Kind, digest: Digest, body: &[u8]) -> Result<(), StoreError> {
         self.0.memo.append(kind, digest, body)?;
-        self.0.committer.request();
+        self.0.committer.request(kind);
         Ok(())
     }
 
@@ -360,16 +361,16 @@ impl Store {
     }
 
     /// Writes everything that this process stored and recorded to the disk. Afterwards, it survives
-    /// a power failure.
+    /// a power failure. This also waits for the data of other programs on the same disk.
     pub fn flush(&self) -> Result<(), StoreError> {
-        self.0.committer.commit()
+        self.0.committer.flush()
     }
 
-    /// Flushes the store like [`Store::flush`], and releases the index on disk to the next process,
+    /// Writes new pins and revocations to the disk, and releases the index on disk to the next process,
     /// even while clones of this handle exist. For the end of a process that does not wait for its
     /// threads. Ends the session, and collects garbage if the store exceeds its quota.
     pub fn close(&self) -> Result<(), StoreError> {
-        let flushed = self.flush();
+        let flushed = self.0.committer.close();
         self.0.session.end();
         self.collect_before_exit();
         self.0.memo.close();
@@ -377,7 +378,7 @@ impl Store {
     }
 
     /// Closes the store like [`Store::close`], but skips everything that may take long, for a
-    /// process that must end at once. A power failure within moments may lose some of its results.
+    /// process that must end at once. A power failure within moments may lose its pins and revocations.
     pub fn close_quickly(&self) {
         self.0.session.end();
         self.0.memo.close();

@@ -13,7 +13,7 @@ pub struct StoreOptions {
     pub root: PathBuf,
     /// Maximum size of the store, in bytes, apart from objects that are pinned or in use.
     pub quota_bytes: u64,
-    /// True to write results to the disk in groups, and before the store is closed. Otherwise they
+    /// True to write results to the disk in groups, and pins before the store is closed. Otherwise they
     /// survive the end of the process, but the last ones may not survive a power failure (those
     /// that do are still checked before use).
     pub durable: bool,

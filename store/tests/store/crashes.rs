@@ -161,3 +161,43 @@ fn a_power_failure_loses_no_flushed_results() {
         fs::remove_file(&copy).unwrap();
     }
 }
+
+/// The names of the last objects reach the disk with the revocation, and their contents do not.
+#[test]
+fn a_power_failure_after_closing_keeps_pins_and_revocations_and_no_damaged_result() {
+    if !rustix::process::geteuid().is_root() {
+        return mesh_tests::skip::unable("only root can mount a file system");
+    }
+    let place = tempfile::tempdir().unwrap();
+    let (image, copy) = (place.path().join("image"), place.path().join("copy"));
+    for pins in [false, true] {
+        File::create(&image).unwrap().set_len(64 * 1024 * 1024).unwrap();
+        assert!(
+            Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image).status().unwrap().success()
+        );
+        let disk = Mounted::new("ext4", "loop", &image).unwrap();
+        let store = open(&disk.directory.path().join("store"));
+        let [last, revoked] = ["last", "revoked"].map(|label| reduction(&store, label));
+        let output = Digest::of(b"output of last");
+        store.record(&last).unwrap();
+        store.record(&revoked).unwrap();
+        store.forget(revoked.thunk).unwrap();
+        if pins {
+            store.pin(output, "").unwrap();
+        }
+        store.close().unwrap();
+        fs::copy(&image, &copy).unwrap();
+
+        let after = Mounted::new("ext4", "loop", &copy).unwrap();
+        let mut options = StoreOptions::new(after.directory.path().join("store"));
+        options.boot_id = Some("another boot".to_owned());
+        let store = Store::open(options).unwrap();
+        assert!(store.is_forgotten(revoked.thunk).unwrap());
+        assert_eq!(store.pins().unwrap().contains_key(&output), pins);
+        if pins || store.find_reduction(last.thunk).unwrap().is_some() {
+            assert_eq!(store.read(output, 100).unwrap(), b"output of last");
+        }
+        check_after_crash(&store, 0);
+        [&image, &copy].into_iter().for_each(|path| fs::remove_file(path).unwrap());
+    }
+}
