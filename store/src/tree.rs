@@ -14,6 +14,7 @@ use mesh_protocol::tree::{Tree, TreeEntry};
 
 use crate::Store;
 use crate::blob::FileForm;
+use crate::gc::tree_size::own_bytes;
 use crate::store::error::{Context, StoreError};
 use crate::store::layout;
 use crate::store::options::ExportOptions;
@@ -168,6 +169,7 @@ impl Store {
         temporary.persist_unless_there(&path)?;
         blobs.touch(FileForm::Tree, digest);
         blobs.mark_verified_tree(digest, watched);
+        self.check_growth();
         Ok(relative)
     }
 
@@ -310,12 +312,17 @@ impl Store {
                 }
             }
         }
+        let made = fs::symlink_metadata(dir).with_path("look at", dir)?;
+        self.inner().blobs.growth.add_file(own_bytes(&made));
         sys::set_object_mtime(dir)
     }
 
     fn link_object(&self, digest: Digest, executable: bool, path: &Path) -> Result<(), StoreError> {
         let blobs = &self.inner().blobs;
-        blobs.present(digest)?;
+        if executable {
+            // The twin may outlast its object.
+            blobs.present(digest)?;
+        }
         let source = self.verified_source(digest, executable)?;
         match fs::hard_link(&source, path) {
             // An empty file reaches the maximum number of links (65,000 on ext4).

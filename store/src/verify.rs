@@ -8,7 +8,7 @@ use mesh_protocol::name::{Digest, ValueName};
 use crate::Store;
 use crate::blob::{CheckResult, FileForm};
 use crate::durability::recovery::for_each_object;
-use crate::gc::session;
+use crate::gc::{session, tree_size};
 use crate::store::error::{Context, StoreError};
 use crate::store::layout;
 use crate::sys;
@@ -50,7 +50,7 @@ pub struct StoreStats {
     pub blobs: u64,
     /// Total size of the objects, in bytes.
     pub blob_bytes: u64,
-    /// Total size of the executable twins, which are derived from objects, in bytes.
+    /// Total size of the executable twins and of the directories and copies in materialised trees, in bytes.
     pub derived_bytes: u64,
     /// Number of materialised trees.
     pub trees: u64,
@@ -149,7 +149,7 @@ impl Store {
         Ok(candidates)
     }
 
-    /// Returns statistics of the store. Looks up the metadata of every object once.
+    /// Returns statistics of the store. Looks up the metadata of every file once.
     pub fn stats(&self) -> Result<StoreStats, StoreError> {
         let layout = &self.inner().layout;
         let mut stats = StoreStats::default();
@@ -162,7 +162,12 @@ impl Store {
             stats.derived_bytes += metadata.len();
             Ok(())
         })?;
-        stats.trees = count(&layout.path("trees"))?;
+        let trees = layout.path("trees");
+        for entry in fs::read_dir(&trees).with_path("list", &trees)? {
+            let path = entry.with_path("list", &trees)?.path();
+            stats.trees += 1;
+            stats.derived_bytes += tree_size::measure(&path, &mut |_| {})?;
+        }
         stats.quarantined = count(&layout.path("quarantine"))?;
         stats.sessions = session::find_live_sessions(layout, None)?.count;
         stats.pins = self.pins()?.len() as u64;

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use mesh_protocol::name::Digest;
@@ -11,8 +11,8 @@ use mesh_protocol::name::Digest;
 use crate::Store;
 use crate::durability::recovery::for_each_object;
 use crate::gc::free_space::FreeSpace;
-use crate::gc::quota::BLOCK_BYTES;
 use crate::gc::session::{self, Live, StoreSession};
+use crate::gc::tree_size;
 use crate::store::error::{Context, StoreError};
 use crate::store::layout;
 use crate::sys;
@@ -225,16 +225,9 @@ impl Store {
             let Ok(metadata) = fs::symlink_metadata(&path) else { continue };
             // Without a digest, because a pinned tree can be created again from its objects.
             let used = sys::access_time(&metadata);
-            let mut bytes = BLOCK_BYTES;
-            walk(&path, &mut |metadata| {
-                if metadata.is_dir() {
-                    bytes += BLOCK_BYTES;
-                } else if metadata.nlink() == 1 {
-                    bytes += sys::disk_bytes(metadata);
-                } else {
-                    let entry = linked.entry(metadata.ino()).or_insert(used);
-                    *entry = used.max(*entry);
-                }
+            let bytes = tree_size::measure(&path, &mut |inode| {
+                let entry = linked.entry(inode).or_insert(used);
+                *entry = used.max(*entry);
             })?;
             candidates.push(GcCandidate { path, digest: None, bytes, inode: metadata.ino(), used });
         }
@@ -275,20 +268,4 @@ impl Store {
         }
         Ok(removed)
     }
-}
-
-fn walk(dir: &Path, take: &mut dyn FnMut(&fs::Metadata)) -> Result<(), StoreError> {
-    let entries = match fs::read_dir(dir) {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        result => result.with_path("list", dir)?,
-    };
-    for entry in entries {
-        let entry = entry.with_path("list", dir)?;
-        let Ok(metadata) = entry.metadata() else { continue };
-        take(&metadata);
-        if metadata.is_dir() {
-            walk(&entry.path(), take)?;
-        }
-    }
-    Ok(())
 }

@@ -20,6 +20,7 @@ mod free_space;
 pub(crate) mod quota;
 pub(crate) mod reachability;
 pub(crate) mod session;
+pub(crate) mod tree_size;
 
 pub use eviction::{GcOptions, GcReport, QUOTA_BYTES_DEFAULT};
 pub use quota::RELEASE_TIMEOUT;

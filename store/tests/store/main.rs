@@ -730,3 +730,26 @@ fn pieces_become_an_object_only_if_they_match_its_name() {
     short.write_at(1, b"bc").unwrap();
     assert_eq!(short.finish().unwrap(), ReceiveResult::Refused, "a piece is missing");
 }
+
+#[test]
+fn the_directories_of_trees_count_and_are_collected() {
+    const QUOTA: u64 = 100 * 4096;
+    let home = tempfile::tempdir().unwrap();
+    let store = Store::open(StoreOptions::new(home.path()).quota_bytes(QUOTA)).unwrap();
+    let usage = || fs::read_to_string(home.path().join("usage")).unwrap().trim().parse::<u64>();
+    let empty = store.put_tree_value(&Tree::new(BTreeMap::new()).unwrap()).unwrap();
+    let entries = (0..10).map(|n| (n.to_string(), TreeEntry::Directory(empty)));
+    let tree = store.put_tree_value(&Tree::new(entries.collect()).unwrap()).unwrap();
+    store.gc(&GcOptions { quota_bytes: QUOTA, dry_run: false }).unwrap();
+    let before = usage().unwrap();
+    let path = home.path().join(store.tree_directory(tree).unwrap());
+    drop(store);
+    assert_eq!(usage().unwrap() - before, 11 * 4096);
+
+    let long_ago = SystemTime::now() - Duration::from_secs(100_000);
+    File::open(&path).unwrap().set_times(fs::FileTimes::new().set_accessed(long_ago)).unwrap();
+    let store = open(home.path());
+    assert_eq!(store.stats().unwrap().derived_bytes, 11 * 4096);
+    store.gc(&GcOptions { quota_bytes: before, dry_run: false }).unwrap();
+    assert!(!path.exists(), "counting a tree is no use of it");
+}
