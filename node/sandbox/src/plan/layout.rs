@@ -12,9 +12,8 @@ use mesh_watch::notify::relay;
 
 use super::resolve::{PathResolver, relative, value};
 use super::{
-    COPY_FILE_BYTES, COPY_ROOT_ENTRIES, COPY_TREE_BYTES, COPY_TREE_ENTRIES, COPY_TREE_FILE_BYTES,
-    COPY_TWICE_BYTES, Entry, Layer, Lower, Mount, MountKind, PART_ENTRIES_MIN, PARTS_MAX,
-    PlanError,
+    COPY_FILE_BYTES, COPY_ROOT_ENTRIES, COPY_SELECTION, COPY_TREE, COPY_TWICE_BYTES, Entry, Layer,
+    Lower, Mount, MountKind, PART_ENTRIES_MIN, PARTS_MAX, PlanError,
 };
 use crate::devices::DeviceEdits;
 use crate::huge_pages;
@@ -43,6 +42,10 @@ struct LayerPlanner<'a> {
     parts_left: usize,
     /// Names of the mounted ones and of their files.
     in_parts: HashSet<ValueName>,
+    /// Number of entries that those mounts save.
+    saved_entries: usize,
+    /// Share of each directory that is copied, in percent.
+    copies: BTreeMap<ValueName, usize>,
 }
 
 #[derive(Default)]
@@ -70,6 +73,8 @@ pub(super) fn layout(
         // Only for the steps of builds. Programs such as `find -xdev` would notice the mount points.
         parts_left: if spec.limits.only_outputs { PARTS_MAX } else { 0 },
         in_parts: HashSet::new(),
+        saved_entries: 0,
+        copies: BTreeMap::new(),
     };
     planner.outputs(spec)?;
     planner.inputs(spec)?;
@@ -98,6 +103,7 @@ pub(super) fn layout(
         planner.huge_pages()?;
     }
     planner.copy_trees(spec)?;
+    planner.copies.iter().for_each(|(name, percent)| resolver.record_copy(*name, *percent));
     planner.finish()
 }
 
@@ -275,17 +281,17 @@ impl LayerPlanner<'_> {
             // A job can write to a copy there, but not to a mount. Its result must not depend on earlier jobs.
             let may_be_written =
                 !spares_trees && at.ancestors().any(|it| self.writable.contains(it));
+            let is_reused = self.resolver.is_reused(*name);
             // A tree at a second path is copied, so that its files do not look like hard links.
-            if !may_be_written
-                && self.resolver.is_reused(*name)
-                && !self.has_entries_below(at)
-                && mounted.insert(*name)
+            if !may_be_written && is_reused && !self.has_entries_below(at) && mounted.insert(*name)
             {
                 continue;
             }
-            if let Some(size) = self.size_of(*name, COPY_TREE_ENTRIES)?
-                && size.largest_bytes <= COPY_TREE_FILE_BYTES
-                && size.bytes <= COPY_TREE_BYTES
+            let bounds =
+                if spec.limits.only_outputs && !is_reused { COPY_SELECTION } else { COPY_TREE };
+            if let Some(size) = self.size_of(*name, bounds.entries)?
+                && size.largest_bytes <= bounds.file_bytes
+                && size.bytes <= bounds.bytes
                 && let Some(rest) = left.checked_sub(size.entries)
             {
                 left = rest;
@@ -352,6 +358,7 @@ impl LayerPlanner<'_> {
         }
         self.entries.entry(place.clone()).or_insert(Entry::Directory);
         let tree = self.resolver.tree(name)?;
+        let (left_before, saved_before) = (*left, self.saved_entries);
         for (component, entry) in tree.entries() {
             *left = left.checked_sub(1).ok_or_else(|| PlanError::TooLarge(root.clone()))?;
             let at = place.join(component).map_err(|_| PlanError::Links(place.clone()))?;
@@ -385,6 +392,8 @@ impl LayerPlanner<'_> {
             };
             self.entries.insert(at, made);
         }
+        let (copied, saved) = (1 + left_before - *left, self.saved_entries - saved_before);
+        self.copies.insert(name, (100 * copied).div_ceil(copied + saved));
         Ok(())
     }
 
@@ -405,7 +414,7 @@ impl LayerPlanner<'_> {
         {
             return Ok(false);
         }
-        let Some(mut size) = self.size_of(name, COPY_TREE_ENTRIES)? else { return Ok(false) };
+        let Some(mut size) = self.size_of(name, COPY_SELECTION.entries)? else { return Ok(false) };
         // Equal files or directories in two mounts would have the same inode.
         size.files.push(name);
         let is_mounted = |it: &ValueName| {
@@ -416,6 +425,7 @@ impl LayerPlanner<'_> {
             return Ok(false);
         }
         self.parts_left -= 1;
+        self.saved_entries += size.entries - PART_ENTRIES_MIN;
         self.in_parts.extend(size.files);
         self.entries.insert(at.clone(), Entry::Directory);
         self.mounts.insert(at.clone(), MountKind::Tree(name));

@@ -27,9 +27,11 @@ pub trait Trees {
     /// Returns the tree of that name.
     fn tree(&self, name: ValueName) -> Result<Arc<Tree>, Box<dyn std::error::Error + Send + Sync>>;
 
-    /// Records that a job has this tree, and returns true if it is used often. A directory that
-    /// jobs share is then cheaper than a copy for each.
+    /// Returns true if the copies of this tree have cost as much as a directory that jobs share.
     fn is_reused(&self, name: ValueName) -> bool;
+
+    /// Records that a job gets a copy of this share of a tree's entries. The others are in mounted directories.
+    fn record_copy(&self, name: ValueName, percent: usize);
 }
 
 /// Maximum size of a file that is copied into the sandbox, in bytes; larger ones are mounted. A copy of 4 KiB
@@ -44,15 +46,26 @@ pub const COPY_TREE_ENTRIES: usize = 2048;
 /// The root then needs no overlay, which slows down every look-up of a path.
 pub const COPY_ROOT_ENTRIES: usize = 128;
 
-/// Maximum size of a file in any other tree that is copied, and of all its files.
-const COPY_TREE_FILE_BYTES: u64 = 1024 * 1024;
-const COPY_TREE_BYTES: u64 = 16 * 1024 * 1024;
+/// Maximum size of any other tree that is copied.
+struct CopyBounds {
+    entries: usize,
+    bytes: u64,
+    file_bytes: u64,
+}
+
+const COPY_TREE: CopyBounds =
+    CopyBounds { entries: COPY_TREE_ENTRIES, bytes: 16 << 20, file_bytes: 1 << 20 };
+
+/// Bounds for a new tree of a build step, most of whose directories can soon be mounted. A source with gtkmm and Boost
+/// has 3,000 headers, and the largest one of Boost has 2.2 MiB.
+const COPY_SELECTION: CopyBounds =
+    CopyBounds { entries: 8192, bytes: 64 << 20, file_bytes: 4 << 20 };
 
 /// Minimum number of entries of a reused directory that is mounted inside a copied tree. Fewer are cheaper to copy.
 const PART_ENTRIES_MIN: usize = 12;
 
 /// Maximum number of such directories in one sandbox.
-const PARTS_MAX: usize = 64;
+const PARTS_MAX: usize = 128;
 
 /// Maximum total size of larger files that one sandbox copies because they are inputs at several paths.
 pub const COPY_TWICE_BYTES: u64 = 64 * 1024 * 1024;

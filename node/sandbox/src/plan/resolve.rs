@@ -52,6 +52,10 @@ impl<'a> PathResolver<'a> {
         self.trees.is_reused(name)
     }
 
+    pub(super) fn record_copy(&self, name: ValueName, percent: usize) {
+        self.trees.record_copy(name, percent);
+    }
+
     pub(super) fn tree(&self, name: ValueName) -> Result<Arc<Tree>, PlanError> {
         self.trees.tree(name).map_err(|source| PlanError::Tree { name, source })
     }

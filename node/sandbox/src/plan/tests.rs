@@ -29,6 +29,8 @@ impl Trees for World {
     fn is_reused(&self, name: ValueName) -> bool {
         self.reused.contains(&name)
     }
+
+    fn record_copy(&self, _: ValueName, _: usize) {}
 }
 
 impl World {

@@ -17,9 +17,9 @@ use rustix::fs::MemfdFlags;
 use crate::plan::{COPY_FILE_BYTES, Trees};
 use crate::{BoxError, EngineError, huge_pages};
 
-/// Number of jobs that get a copy of a tree before it is mounted. A directory of links on the disk costs about as much as
+/// Number of whole copies of a tree before it is mounted. A directory of links on the disk costs about as much as
 /// that many copies, so that neither choice is ever much worse than the other (Karlin et al., Algorithmica 1988).
-const COPIES_BEFORE_MOUNT: u8 = 3;
+const COPIES_BEFORE_MOUNT: usize = 3;
 
 /// A memory file with the verified contents of small files, from which init processes copy the inputs of their jobs.
 /// It only grows, so that all of them can read it at the same time.
@@ -53,15 +53,15 @@ pub(crate) struct CachedStore {
     /// The file for new jobs. A full one ends with the last job that has it.
     small_files: Mutex<Option<Arc<SmallFiles>>>,
     trees: Mutex<LruCache<Digest, Arc<Tree>>>,
-    /// Number of earlier jobs that had each tree.
-    uses: Mutex<LruCache<Digest, u8>>,
+    /// Sum of the copies of each tree, in percent of a whole one.
+    copied_percent: Mutex<LruCache<Digest, usize>>,
 }
 
 impl CachedStore {
     pub(crate) fn new(store: Store) -> Self {
         let trees = Mutex::new(LruCache::new(limits::TREES_KEPT));
-        let uses = Mutex::new(LruCache::new(limits::TREES_KEPT));
-        Self { store, small_files: Mutex::default(), trees, uses }
+        let copied_percent = Mutex::new(LruCache::new(limits::TREES_KEPT));
+        Self { store, small_files: Mutex::default(), trees, copied_percent }
     }
 
     /// Returns the store without the caches.
@@ -115,10 +115,14 @@ impl Trees for CachedStore {
     }
 
     fn is_reused(&self, name: ValueName) -> bool {
-        let mut uses = self.uses.lock();
-        let earlier = uses.get(&name.digest()).copied().unwrap_or(0);
-        uses.insert(name.digest(), earlier.saturating_add(1));
-        earlier >= COPIES_BEFORE_MOUNT
+        let mut copied = self.copied_percent.lock();
+        copied.get(&name.digest()).is_some_and(|sum| *sum >= 100 * COPIES_BEFORE_MOUNT)
+    }
+
+    fn record_copy(&self, name: ValueName, percent: usize) {
+        let mut copied = self.copied_percent.lock();
+        let earlier = copied.get(&name.digest()).copied().unwrap_or(0);
+        copied.insert(name.digest(), earlier.saturating_add(percent));
     }
 }
 
