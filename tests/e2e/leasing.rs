@@ -290,3 +290,51 @@ fn pause_and_resume_change_the_slots_for_others() {
     let status: Value = serde_json::from_str(&idle.ok(["status", "--json"])).unwrap();
     assert_eq!(gives(status), (0, "in use by its owner".to_owned()));
 }
+
+/// Each source includes a large library, and one header of its own beside it.
+#[test]
+fn a_worker_shares_the_directories_that_selections_of_headers_have_in_common() {
+    let rules = "CFLAGS = -Iinclude\nall: $(patsubst %.c,%.o,$(wildcard *.c))\n";
+    let mut files = vec![("Makefile".to_owned(), rules.to_owned())];
+    files.extend(
+        (0..2100).map(|n| (format!("include/all/{}/{n}.h", n % 7), format!("int a{n};\n"))),
+    );
+    let all = (0..2100).map(|n| format!("#include <all/{}/{n}.h>\n", n % 7));
+    files.push(("include/all.h".to_owned(), all.collect()));
+    for n in 0..10 {
+        files.push((format!("include/own/{n}.h"), format!("int own = {n};\n")));
+        files.push((format!("{n}.c"), format!("#include <all.h>\n#include <own/{n}.h>\n")));
+    }
+    let project = Project::made(files.iter().map(|(path, text)| (&**path, &**text)));
+    let (expected, cluster) = (plain(&project, "make"), Cluster::new(1));
+    let (said, report) = end(&project, start(&project, cluster.home(), &["--slots", "0"], "make"));
+    project.snapshot().differences(&expected, &[]).assert_none(&said.stderr);
+    assert_eq!(elsewhere(&report), (10, 1), "{report}");
+    let trees = fs::read_dir(cluster.workers[0].0.home().join("store/trees")).unwrap();
+    let trees = Vec::from_iter(trees.map(|tree| tree.unwrap().path()));
+    let count = |path| trees.iter().filter(|tree| tree.join(path).exists()).count();
+    assert_eq!((count("all.h"), count("0/0.h")), (0, 1));
+}
+
+#[test]
+fn a_worker_takes_rust_from_its_own_home() {
+    let manifest = "[package]\nname='a'\nedition='2021'\n[workspace]\n";
+    let mut project = Project::made([("Cargo.toml", manifest), ("src/lib.rs", "pub fn a() {}\n")]);
+    crate::alike::crates::variables().into_iter().for_each(|(name, it)| project.set(name, it));
+    let (mut cluster, worker) = (Cluster::new(0), MeshHome::new());
+    let install = r#"cd "$(rustc --print sysroot)"; test -e lib/rustlib/multirust-config.toml || exit 9
+        own=$0/.rustup/toolchains/own; mkdir -p $own; chmod 700 $0/.rustup; cp -a bin lib $own"#;
+    let installed = project.command("sh").args(["-ec", install]).arg(worker.home()).status();
+    if installed.unwrap().code() == Some(9) {
+        return mesh_tests::skip::unable("Rust was not installed by rustup");
+    }
+    let words = ["join", "--no-mdns", "--listen", "/ip4/127.0.0.1/tcp/0", "--name", "lab"];
+    let mut join = worker.command_with_parent(words);
+    join.arg(&cluster.ticket).env("HOME", worker.home()).env_remove("RUSTUP_HOME");
+    let _node = NodeProcess::start(&mut join);
+    cluster.requester.1.wait_for_line("lab connected");
+    let build = start(&project, cluster.home(), &["--slots", "0"], "cargo build --offline");
+    let (_, report) = end(&project, build);
+    assert_eq!(elsewhere(&report), (1, 1), "{report}");
+    assert!(number(&report["peers"][0], "bytes_in") < 1_000_000, "{report}");
+}

@@ -1,13 +1,15 @@
 //! Composes a lease just before it is sent: adds the encoded thunk, and the small inputs that this
-//! stream has not carried yet and that no other worker can relay.
+//! stream has not carried yet and that no other worker can relay. It also adds the new directories of
+//! trees, because a worker would need a round trip for each level of them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::{InputMode, OutputObject, Reduction, Source, Thunk};
+use mesh_protocol::tree::TreeEntry;
 use mesh_protocol::wire::claim::{InlineObject, Lease, LeaseId, Terms};
 use mesh_store::Store;
 
@@ -76,15 +78,51 @@ impl Composer {
             files(&thunk).into_iter().filter(|it| !self.sent.contains(it) && !placed.contains(it));
         let small = fitting(new, limits::LEASE_INLINE_BYTES);
         self.sent.extend(&small);
-        let carried = match &self.readable {
+        let mut directories = self.new_directories(&thunk, &small);
+        let mut carried = match &self.readable {
             // A volunteer neither has relays nor is one.
             Some(readable) => readable.add(&self.store, name, &thunk).map(|()| small)?,
             None => self.transfers.to_inline(self.worker, small),
         };
+        // Only many directories repay the round trips to a relay.
+        if self.readable.is_none() && bytes_of(&directories) > limits::LEASE_INLINE_BYTES {
+            directories = self.transfers.to_inline(self.worker, directories);
+        }
+        carried.extend(directories);
         let objects = inline(&self.store, carried, limits::LEASE_INLINE_BYTES);
         let rerun = self.store.is_forgotten(name).map_err(|error| error.to_string())?;
         Ok(Lease { lease, thunk: name, bytes, sources, objects, rerun })
     }
+
+    /// Returns the directories of a thunk's trees that this stream has not carried, as far as they fit into a lease
+    /// beside `files`, the outer ones first.
+    fn new_directories(&mut self, thunk: &Thunk, files: &[ValueName]) -> Vec<ValueName> {
+        // A worker announces a toolchain only if it has fetched the top directory itself.
+        let trees = values(thunk).1.into_iter().filter(|it| Some(*it) != thunk.toolchain());
+        let (mut open, mut new) = (VecDeque::from_iter(trees), Vec::new());
+        let mut bytes_left = (limits::CLAIM_INLINE_BYTES as u64).saturating_sub(bytes_of(files));
+        while files.len() + new.len() < limits::CLAIM_INLINE_OBJECTS
+            && let Some(name) = open.pop_front()
+        {
+            let length = name.digest().length;
+            if length > bytes_left.min(limits::LEASE_INLINE_BYTES) || !self.sent.insert(name) {
+                continue;
+            }
+            // The worker tries to fetch it, and gets the reason.
+            let Ok(tree) = self.store.read_tree(name) else { continue };
+            bytes_left -= length;
+            new.push(name);
+            open.extend(tree.entries().filter_map(|(_, entry)| match entry {
+                TreeEntry::Directory(name) => Some(*name),
+                TreeEntry::File { .. } | TreeEntry::Symlink(_) => None,
+            }));
+        }
+        new
+    }
+}
+
+fn bytes_of(names: &[ValueName]) -> u64 {
+    names.iter().map(|name| name.digest().length).sum()
 }
 
 /// Returns the values that a thunk reads: files, and trees.

@@ -67,7 +67,6 @@ pub(crate) use grants::Readable;
 pub use suspects::Suspicion;
 pub use traffic::Traffic;
 
-use crate::in_place::in_place;
 use crate::leasing::values;
 use crate::net::{BoxStream, Network, Service};
 
@@ -239,7 +238,17 @@ impl Transfers {
         names: BTreeSet<ValueName>,
         sources: &Sources,
     ) -> Result<(), FetchError> {
+        self.fetch_files(names, tree::Places::new(), sources).await
+    }
+
+    async fn fetch_files(
+        &self,
+        names: BTreeSet<ValueName>,
+        places: tree::Places,
+        sources: &Sources,
+    ) -> Result<(), FetchError> {
         self.0.caps.count_inputs(&mut 0, &names)?;
+        let names = self.0.copy_installed(names, places).await?;
         self.0.fetch(names, Route::relayed(sources)).await
     }
 
@@ -263,8 +272,8 @@ impl Transfers {
         Ok(())
     }
 
-    /// Gets the values that a thunk reads into the store. Copies those that are [installed] on this machine at the
-    /// same paths, and fetches the others.
+    /// Gets the values that a thunk reads into the store. Copies those that are [installed] on this machine,
+    /// and fetches the others.
     pub(crate) async fn fetch_inputs(
         &self,
         thunk: &Thunk,
@@ -278,18 +287,10 @@ impl Transfers {
             let path = PathBuf::from(path.as_str());
             state.installed.may_have(&path).then_some((name, path))
         });
-        let (of_trees, mut of_files): (tree::Places, tree::Places) =
+        let (of_trees, of_files): (tree::Places, tree::Places) =
             places.partition(|(name, _)| trees.contains(name));
-        in_place(|| of_files.retain(|name, _| !state.store.contains(name.digest())));
-        if !of_files.is_empty() {
-            let (store, installed) = (state.store.clone(), Arc::clone(&state.installed));
-            let copy = move || {
-                of_files.iter().for_each(|(name, path)| installed.copy(&store, path, *name))
-            };
-            blocking(copy).await?;
-        }
         let trees = self.fetch_lingering(trees, of_trees, sources);
-        tokio::try_join!(self.fetch_relayed(files, sources), trees)?;
+        tokio::try_join!(self.fetch_files(files, of_files, sources), trees)?;
         Ok(())
     }
 

@@ -1,25 +1,45 @@
-//! Fetching trees with everything that they reach, level by level. Only missing objects are
-//! fetched.
+//! Fetching trees with everything that they reach. Each round requests all missing objects that the directories in the
+//! store name. A lease usually carries the new directories, so that one round is enough.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::tree::TreeEntry;
+use mesh_store::Store;
 
+use super::installed::Installed;
 use super::{FetchError, Route, TransferState, blocking};
 
 /// Paths at which this machine may have the content of objects.
 pub(super) type Places = BTreeMap<ValueName, PathBuf>;
 
-/// Objects that the trees of one level name.
+/// A directory that has not been read yet.
+struct Directory {
+    name: ValueName,
+    place: Option<PathBuf>,
+    depth: usize,
+}
+
+/// A walk through trees, which pauses at missing directories.
+struct Walk {
+    open: VecDeque<Directory>,
+    seen: BTreeSet<ValueName>,
+    objects: usize,
+    /// True if the open directories have been fetched.
+    is_fetched: bool,
+}
+
+/// Objects that one round of a walk has found.
 #[derive(Default)]
-struct TreeChildren {
+struct Round {
+    /// Directories that are not in the store.
     directories: BTreeSet<ValueName>,
+    /// Files of incomplete directories.
     files: BTreeSet<ValueName>,
-    /// Places of the directories.
+    /// Places of the files.
     places: Places,
 }
 
@@ -30,80 +50,93 @@ impl TransferState {
         mut places: Places,
         route: Route<'_>,
     ) -> Result<(), FetchError> {
-        let mut level = self.incomplete(roots).await?;
-        let mut seen = level.clone();
-        let (mut objects, mut bytes) = (0, 0);
-        // The files of a level are fetched together with the directories of the next.
-        let mut wanted = level.clone();
-        for _ in 0..=limits::TREE_DEPTH {
-            let Some(first) = wanted.first().copied() else { return Ok(()) };
-            objects += wanted.len();
-            if objects > limits::TRANSFER_TREE_OBJECTS {
-                return Err(FetchError::TooMuch(first, "in a tree with too many objects"));
-            }
-            if let Some(tree) = level.iter().find(|tree| tree.digest().length > limits::TREE_BYTES)
-            {
-                return Err(FetchError::TooMuch(*tree, "too large for a tree"));
-            }
+        let root = |&name| Directory { name, place: places.remove(&name), depth: 0 };
+        let open = roots.iter().map(root).collect();
+        let mut walk = Walk { open, seen: roots, objects: 0, is_fetched: false };
+        let mut bytes = 0;
+        while !walk.open.is_empty() {
+            let (store, installed) = (self.store.clone(), Arc::clone(&self.installed));
+            let round;
+            (round, walk) = blocking(move || (walk.advance(&store, &installed), walk)).await?;
+            let Round { directories, mut files, places } = round?;
             if route.is_relayed {
-                self.caps.count_inputs(&mut bytes, &wanted)?;
+                self.caps.count_inputs(&mut bytes, files.union(&directories))?;
+                files = self.copy_installed(files, places).await?;
             }
-            self.fetch(wanted, route).await?;
-            let children = self.children(level, places).await?;
-            places = children.places;
-            level = self.incomplete(children.directories).await?;
-            level.retain(|tree| seen.insert(*tree));
-            wanted = &children.files | &level;
+            files.extend(directories);
+            self.fetch(files, route).await?;
+            walk.is_fetched = true;
         }
-        match level.first() {
-            Some(tree) => Err(FetchError::TooMuch(*tree, "nested too deeply for a tree")),
-            None => self.fetch(wanted, route).await,
-        }
+        Ok(())
     }
+}
 
-    async fn incomplete(
-        &self,
-        trees: BTreeSet<ValueName>,
-    ) -> Result<BTreeSet<ValueName>, FetchError> {
-        if trees.is_empty() {
-            return Ok(trees);
-        }
-        let store = self.store.clone();
-        blocking(move || trees.into_iter().filter(|tree| !store.contains_tree(*tree)).collect())
-            .await
-    }
-
-    /// Reads the trees of a level, and copies those of their files that are installed here.
-    async fn children(
-        &self,
-        level: BTreeSet<ValueName>,
-        places: Places,
-    ) -> Result<TreeChildren, FetchError> {
-        if level.is_empty() {
-            return Ok(TreeChildren::default());
-        }
-        let (store, installed) = (self.store.clone(), Arc::clone(&self.installed));
-        let read = move || {
-            let mut children = TreeChildren::default();
-            for tree in level {
-                for (own, entry) in store.read_tree(tree)?.entries() {
-                    let place = places.get(&tree).map(|directory| directory.join(own));
-                    let place = place.filter(|path| installed.may_have(path));
-                    match entry {
-                        TreeEntry::File { name, .. } => {
-                            place.iter().for_each(|path| installed.copy(&store, path, *name));
-                            children.files.insert(*name);
-                        }
-                        TreeEntry::Directory(name) => {
-                            children.places.extend(place.map(|path| (*name, path)));
-                            children.directories.insert(*name);
-                        }
-                        TreeEntry::Symlink(_) => {}
+impl Walk {
+    /// Reads all directories that are in the store. The others stay open.
+    fn advance(&mut self, store: &Store, installed: &Installed) -> Result<Round, FetchError> {
+        let (mut round, mut todo) = (Round::default(), std::mem::take(&mut self.open));
+        // One of these that has vanished again causes an error, so that each round makes progress.
+        let mut fetched = 0..if self.is_fetched { todo.len() } else { 0 };
+        while let Some(directory) = todo.pop_front() {
+            let name = directory.name;
+            if name.digest().length > limits::TREE_BYTES {
+                return Err(FetchError::TooMuch(name, "too large for a tree"));
+            }
+            if directory.depth > limits::TREE_DEPTH {
+                return Err(FetchError::TooMuch(name, "nested too deeply for a tree"));
+            }
+            if fetched.next().is_none() && !store.contains(name.digest()) {
+                round.directories.insert(name);
+                self.open.push_back(directory);
+                continue;
+            }
+            if store.contains_tree(name) {
+                continue;
+            }
+            for (own, entry) in store.read_tree(name)?.entries() {
+                let place = directory.place.as_ref().map(|it| it.join(own));
+                let place = place.filter(|path| installed.may_have(path));
+                match *entry {
+                    TreeEntry::File { name, .. } => {
+                        self.objects += usize::from(round.files.insert(name));
+                        round.places.extend(place.map(|path| (name, path)));
                     }
+                    TreeEntry::Directory(name) if self.seen.insert(name) => {
+                        self.objects += 1;
+                        todo.push_back(Directory { name, place, depth: directory.depth + 1 });
+                    }
+                    TreeEntry::Directory(_) | TreeEntry::Symlink(_) => {}
                 }
             }
-            Ok(children)
-        };
-        blocking(read).await?
+            if self.objects > limits::TRANSFER_TREE_OBJECTS {
+                return Err(FetchError::TooMuch(name, "in a tree with too many objects"));
+            }
+        }
+        Ok(round)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh_protocol::tree::Tree;
+    use mesh_store::StoreOptions;
+
+    use super::*;
+
+    #[test]
+    fn one_round_finds_the_missing_objects_of_all_levels() {
+        let home = tempfile::tempdir().unwrap();
+        let store = Store::open(StoreOptions::new(home.path())).unwrap();
+        let (absent, files) =
+            (ValueName::of(b"tree"), [b"a", b"b", b"c"].map(|it| ValueName::of(it)));
+        let name = files.iter().fold(absent, |inner, &name| {
+            let file = ("file".to_owned(), TreeEntry::File { name, executable: false });
+            let tree = Tree::new([file, ("inner".to_owned(), TreeEntry::Directory(inner))].into());
+            store.put_tree_value(&tree.unwrap()).unwrap()
+        });
+        let open = [Directory { name, place: None, depth: 0 }].into();
+        let mut walk = Walk { open, seen: BTreeSet::new(), objects: 0, is_fetched: false };
+        let round = walk.advance(&store, &Installed::of_system()).unwrap();
+        assert_eq!((round.directories, round.files), ([absent].into(), files.into()));
     }
 }

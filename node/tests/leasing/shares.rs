@@ -7,11 +7,12 @@ use std::sync::atomic::Ordering::SeqCst;
 use mesh_node::driver::Progress;
 use mesh_node::net::memory::MemoryMesh;
 use mesh_protocol::random::Random;
+use mesh_protocol::thunk::Input;
 use mesh_protocol::time::Span;
 use mesh_protocol::tree::{Tree, TreeEntry};
 use parking_lot::Mutex;
 
-use crate::world::{Node, answers, build, many, thunk, until};
+use crate::world::{Node, answers, build, many, path, thunk, until};
 
 fn noise(seed: u64, length: usize) -> Vec<u8> {
     let mut random = Random::new(seed);
@@ -109,9 +110,12 @@ async fn each_worker_receives_a_toolchain_once_and_partly_from_other_workers() {
     let entries: BTreeMap<String, TreeEntry> = (0..3).map(|i| (format!("{i}"), file(i))).collect();
     let tree = requester.store.put_tree_value(&Tree::new(entries).unwrap()).unwrap();
     let bytes = 3 * 2_000_000 + tree.digest().length;
-    let use_tree = |from: usize| {
-        (from..from + 100).map(|i| thunk(200, &format!("{i}"), &[], &[tree])).collect()
+    let compile = |i: usize| {
+        let mut spec = thunk(200, &format!("{i}"), &[], &[]).spec().clone();
+        spec.inputs.insert(path("/"), Input::tree(tree));
+        spec.try_into().unwrap()
     };
+    let use_tree = |from: usize| (from..from + 100).map(compile).collect();
     let first = Node::start(&net, 2, 8).await;
     let driver = requester.driver(0);
     build(&requester, &driver, use_tree(0)).await;

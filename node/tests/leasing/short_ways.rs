@@ -142,3 +142,23 @@ async fn workers_that_cannot_reach_each_other_get_everything_from_the_requester(
     assert!(workers.iter().all(|worker| worker.engine.runs() > 1));
     assert_eq!(workers.iter().map(|worker| worker.engine.runs()).sum::<u64>(), 7);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_lease_carries_the_new_directories_of_its_trees() {
+    let net = MemoryMesh::new();
+    let (requester, worker) = (Node::start(&net, 1, 0).await, Node::start(&net, 2, 1).await);
+    let file = |seed| TreeEntry::File { name: requester.put(&noise(seed, 100)), executable: false };
+    let mut directories = std::collections::BTreeSet::new();
+    let mut put = |inner, seed| {
+        let tree = Tree::new([("a".to_owned(), inner), ("b".to_owned(), file(seed))].into());
+        let name = requester.store.put_tree_value(&tree.unwrap()).unwrap();
+        directories.insert(name);
+        name
+    };
+    let shared = (1..5).fold(file(0), |inner, seed| TreeEntry::Directory(put(inner, seed)));
+    let compiles = (5..8).map(|seed| thunk(1000, "compile", &[], &[put(shared.clone(), seed)]));
+    build(&requester, &requester.driver(0), compiles.collect()).await;
+    let traffic = &worker.transfers.traffic()[0].1;
+    let carried: u64 = directories.iter().map(|name| name.digest().length).sum();
+    assert_eq!((traffic.inline_received_bytes, traffic.received_bytes), (carried, 8 * 100));
+}
