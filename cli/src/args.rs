@@ -30,6 +30,7 @@ mod run;
 mod send;
 mod service;
 mod sim;
+pub(crate) mod spelling;
 mod store;
 mod submit;
 mod test;
@@ -103,6 +104,7 @@ pub(crate) use xargs::XargsArgs;
 #[command(name = "mesh", version, max_term_width = 100)]
 #[command(after_help = "Examples:
   mesh make -j4                   run make with cached, distributed compiles
+  mesh ninja -C build             the same for ninja, cmake, meson and cargo
   make CC='mesh cc'               the same for single calls of a compiler
   mesh init --invite              create a mesh, start its node, and print a ticket
   mesh join TICKET                join the mesh on another machine")]
@@ -141,7 +143,7 @@ pub(crate) enum Command {
     ///
     /// With MESH_RECACHE=1, every step runs again and replaces the stored result.
     #[command(after_help = "Examples:
-  mesh build -- ninja
+  mesh build -- ./build.sh
   mesh build -C src --report report.json -- make -k
   mesh build --prefer lab -- make          run thunks on the member lab first
   mesh build --slots 0 -- make             run thunks on other members only")]

@@ -15,6 +15,7 @@ use std::path::Path;
 
 use args::{
     Args, Command, ConfigCommand, ServiceCommand, StoreCommand, ThunkCommand, ToolchainCommand,
+    spelling,
 };
 use clap::Parser;
 use commands::submissions;
@@ -47,12 +48,13 @@ fn main() -> std::process::ExitCode {
         }
         _ => {}
     }
-    let args = match Args::try_parse_from(words) {
+    let args = match Args::try_parse_from(spelling::expanded(&words)) {
         Ok(args) => args,
         Err(error) => {
             // Help and version are data, not errors.
             let code = if error.use_stderr() { exit::USAGE } else { exit::SUCCESS };
             let _ = error.print();
+            print_hint(error.use_stderr().then(|| spelling::for_refused(&words)).flatten());
             return code.into();
         }
     };
@@ -61,11 +63,20 @@ fn main() -> std::process::ExitCode {
         let _ = set_parent_process_death_signal(Some(Signal::TERM));
     }
     match change_directory(&args).and_then(|()| dispatch(args.command)) {
-        Ok(code) => code.into(),
+        Ok(code) => {
+            print_hint((code != exit::SUCCESS).then(|| spelling::for_failed(&words)).flatten());
+            code.into()
+        }
         Err(error) => {
             error.print();
             error.code().into()
         }
+    }
+}
+
+fn print_hint(hint: Option<String>) {
+    if let Some(hint) = hint {
+        ui::stderr::write_line(format_args!("hint: {hint}"));
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use mesh_tests::{Finished, MeshHome, Project, finished};
+use mesh_tests::{Finished, MeshHome, Project, finished, skip};
 
 fn project() -> Project {
     let makefile = "out: ok.c\n\tgcc -c ok.c\n\tgcc -S ok.c -o out\n";
@@ -75,5 +75,60 @@ fn a_report_that_cannot_be_written_is_refused_before_the_build() {
         let built = finished(build.output().unwrap());
         assert_eq!(built.code, Some(code), "{built:#?}");
         assert!(!fs::exists(project.directory().join("ran")).unwrap());
+    }
+}
+
+fn typed(mesh: &MeshHome, project: &Project, line: &str) -> Finished {
+    let mut command = project.command(mesh_tests::binary());
+    finished(command.args(line.split(' ')).env("MESH_HOME", mesh.home()).output().unwrap())
+}
+
+#[test]
+fn the_name_of_a_build_tool_is_a_command() {
+    let project = Project::made([
+        ("a.c", "int main(void) { return 0; }\n"),
+        ("CMakeLists.txt", "project(p C)\nadd_executable(a a.c)\n"),
+        ("meson.build", "project('p', 'c')\nexecutable('a', 'a.c')\n"),
+    ]);
+    for (setup, line) in [
+        ("cmake -B b", "cmake --build b -- -s"),
+        ("cmake -B b -G Ninja", "-C b ninja -v"),
+        ("meson setup b", "meson compile -C b"),
+    ] {
+        if ["cmake", "ninja", "meson"].into_iter().all(skip::has_program) {
+            project.reset();
+            project.edit(setup);
+            let built = typed(&MeshHome::new(), &project, line);
+            assert!(
+                built.code == Some(0)
+                    && built.stderr.contains(" 0 local")
+                    && !built.stderr.contains(" 0 run"),
+                "{built:#?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_misplaced_program_or_option_gets_the_right_spelling() {
+    let (mesh, project) = (MeshHome::new(), project());
+    for (line, right) in [
+        ("sh -c a;b", Some("mesh build -- sh -c 'a;b'")),
+        ("-C . /bin/sh x", Some("mesh -C . build -- /bin/sh x")),
+        ("build --eager make -j2", Some("mesh build --eager -- make -j2")),
+        ("--slots 1 cargo build", Some("mesh build --slots 1 -- cargo build")),
+        ("-q build -- make", Some("mesh build -q -- make")),
+        (
+            "make -k --slots 1 out --map-paths",
+            Some("mesh build --slots 1 --map-paths -- make -k out"),
+        ),
+        ("make --quiet --trace missing", None),
+        ("test --nonsense", None),
+        ("no-such-program", None),
+    ] {
+        let ended = typed(&mesh, &project, line);
+        let hint =
+            ended.stderr.lines().last().and_then(|it| it.strip_prefix("hint: ")?.split('`').nth(1));
+        assert!(ended.code != Some(0) && hint == right, "{line}: {ended:#?}");
     }
 }

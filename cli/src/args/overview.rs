@@ -7,6 +7,7 @@ Run builds and other commands on the idle machines of a team, and reuse results
 Usage: mesh [-C DIR] COMMAND [OPTIONS]
 
 Build     make, build              run make, or any build, on all members
+          ninja, cmake, cargo      the same for these tools, and for meson
           cc, install-links        send single compiler calls through mesh
           explain, stats, forget   see why steps ran, or have one run again
 Run       run, xargs, test         run one command, one per item, or a suite
@@ -44,6 +45,8 @@ mod tests {
         let shown = command.get_subcommands().filter(|it| !it.is_hide_set());
         // The name of any tool is a command, which clap never sees.
         let mut all = Vec::from_iter(shown.map(|it| it.get_name()).chain(["cc"]));
+        all.extend(crate::args::spelling::BUILD_TOOLS);
+        listed.push("meson");
         listed.sort_unstable();
         all.sort_unstable();
         assert_eq!(listed, all);
