@@ -188,3 +188,38 @@ fn ninja_leaves_the_objects_of_a_target_as_placeholders_and_shows_their_warnings
         built.finished
     );
 }
+
+/// Changes that are expensive or difficult to save. None gives the same files if it runs twice.
+const AWKWARD_CHANGES: [&str; 5] = [
+    "(echo a; mv open d/moved; echo b) >> open",
+    "echo more >> large; mv large larger",
+    "head -c 2000000 /dev/zero >> new; cc -c b.c; echo more >> new",
+    "cp a.o d/sub; mv d e; echo more >> e/sub/file; ln -s e d",
+    "mkdir new; cp a.o new; mv new open d",
+];
+
+fn project_around(change: &str, last: &str) -> Project {
+    let rules = format!("app:\n\tcc -c late.c; sleep 0.3\n\tcc -c a.c\n\t{change}\n\t{last}\n");
+    let large = "x".repeat(2 << 20);
+    let files =
+        [("Makefile", &*rules), ("large", &large), ("open", "old\n"), ("d/sub/file", "old\n")];
+    Project::made(SOURCES.into_iter().chain(files))
+}
+
+#[test]
+fn a_build_runs_ahead_after_awkward_changes_and_makes_them_once() {
+    // The link fails after a long time, and after it was answered.
+    let last = "perl -e 'print qq(int f$$_(int x) { return x / $$_; }\\n) for 1..1500' > long.c\n\
+        \tcc -O2 -c long.c\n\tcc -o app long.o\n\ttouch too-far";
+    for change in AWKWARD_CHANGES {
+        let project = project_around(change, last);
+        let expected = project.build(With::Plain, "make");
+        project.reset();
+        let built = project.build(With::Lazy(&MeshHome::new()), "make");
+        let said = &built.finished.stderr;
+        assert!(built.report().is_rolled_back && !said.contains("kept"), "{change}: {said}");
+        assert!(built.report().json["ahead"]["ended_because"].is_null(), "{change}");
+        assert_eq!(built.finished.code, expected.finished.code);
+        built.snapshot.differences(&expected.snapshot, &[]).assert_none(change);
+    }
+}

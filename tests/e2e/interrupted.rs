@@ -520,3 +520,58 @@ fn a_build_under_mesh_finishes_an_interrupted_one() {
         }
     }
 }
+
+/// A program that takes a second to save the number of signals that it has received.
+const SERVER: &str = "import signal
+all = [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]
+signal.pthread_sigmask(signal.SIG_BLOCK, all)
+open('ready', 'w').close()
+signal.sigwait(all)
+with open('state', 'w') as state:
+    state.write('twice' if signal.sigtimedwait(all, 1) else 'once')
+";
+
+/// Interrupts a build that runs [`SERVER`], once the file `last` exists.
+fn interrupt_server(makefile: &str, last: &str, signal: Signal, whole_group: bool) -> Project {
+    let (project, mesh) = (endless_project(makefile), MeshHome::new());
+    let at = |name: &str| project.directory().join(name);
+    fs::write(at("server.py"), SERVER).unwrap();
+    fs::write(at("state"), "old").unwrap();
+    let mut command = project.command(binary());
+    command.args(["build", "--slots=2", "--", "make", "-j2"]).env("MESH_HOME", mesh.home());
+    let build = Timed::start(command, project.outside(), false);
+    until(last, || at(last).exists());
+    match whole_group {
+        true => build.signal_group(signal),
+        false => kill_process(build.pid(), signal).unwrap(),
+    }
+    let context = format!("{signal:?}, to the group: {whole_group}");
+    assert_died_by(signal, build.wait().unwrap(), &context);
+    assert_eq!(fs::read_to_string(at("state")).unwrap(), "once", "{context}");
+    project
+}
+
+#[test]
+fn a_program_gets_one_signal_and_the_time_to_save() {
+    let makefile = "run: x.o\n\ttest -s x.o\n\tpython3 server.py\n";
+    for (signal, whole_group) in
+        [(Signal::INT, true), (Signal::INT, false), (Signal::HUP, true), (Signal::TERM, false)]
+    {
+        assert!(
+            interrupt_server(makefile, "ready", signal, whole_group)
+                .directory()
+                .join("x.o")
+                .exists()
+        );
+    }
+}
+
+#[test]
+fn a_program_beside_an_unfinished_compile_saves_its_state() {
+    let makefile = format!(
+        "all: run stamp\nrun:\n\tpython3 server.py\n\
+         stamp:\n\tuntil test -e ready; do :; done\n\t{ENDLESS_COMPILE} && touch stamp\n"
+    );
+    let project = interrupt_server(&makefile, "stamp", Signal::INT, true);
+    assert!(["stamp", "slow.o"].iter().all(|name| !project.directory().join(name).exists()));
+}

@@ -1,5 +1,7 @@
 //! Progress on a terminal, and the plain output that a file gets instead.
 
+mod interactive;
+
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::fd::OwnedFd;

@@ -5,6 +5,7 @@ use std::process::{Child, ExitStatus};
 use std::sync::LazyLock;
 
 use mesh_watch::process::ancestors::status_of;
+use mesh_watch::process::witness::{SPREADS_WITHIN, Witness};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::io::retry_on_intr;
 use rustix::process::{
@@ -50,6 +51,18 @@ impl Signals {
             () = comes(&mut self.hang_up) => Number::HUP,
             () = comes(&mut self.quit) => Number::QUIT,
         }
+    }
+
+    /// Returns true if the signal that has just arrived went to the whole process group.
+    pub async fn went_to_group(&mut self, witness: &mut Witness) -> bool {
+        // The witness dies only once, so the signals of this moment count as one.
+        let absorb = async {
+            loop {
+                self.next().await;
+            }
+        };
+        let _ = tokio::time::timeout(SPREADS_WITHIN, absorb).await;
+        witness.has_seen()
     }
 }
 
@@ -123,13 +136,15 @@ impl RunningCommand {
     }
 }
 
-/// Runs a command to its end, and forwards signals.
+/// Runs a command to its end, and forwards the signals that it does not receive anyway.
 pub async fn run_to_end(child: Child, mut signals: Signals) -> Result<ExitStatus, BuildError> {
-    let mut running = RunningCommand::new(child);
+    let (mut running, mut witness) = (RunningCommand::new(child), Witness::start());
     loop {
         tokio::select! {
             status = running.ended() => return status,
-            number = signals.next() => running.signal(number),
+            number = signals.next() => if !signals.went_to_group(&mut witness).await {
+                running.signal(number);
+            },
         }
     }
 }

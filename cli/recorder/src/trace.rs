@@ -150,7 +150,10 @@ impl Trace {
             SystemCall::Lock(path) => self.lock(path),
             SystemCall::Connect(peer) => self.connect(pid, peer),
             SystemCall::Affect(whom) => self.affect(*whom),
-            SystemCall::Identify | SystemCall::Locate | SystemCall::Random(..) => {}
+            SystemCall::Identify
+            | SystemCall::Locate
+            | SystemCall::Random(..)
+            | SystemCall::Terminal(..) => {}
             SystemCall::Use(files) => files.iter().for_each(|file| self.use_open_file(file)),
             SystemCall::ChangeRoot => self.doubt("it changed its root directory or a namespace"),
             SystemCall::Final(what) => self.doubt(format_args!("it made {what}")),

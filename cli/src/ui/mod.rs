@@ -31,7 +31,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use build_progress::BuildProgress;
 pub(crate) use description::{command_line, describe};
@@ -49,6 +49,9 @@ use ticker::Ticker;
 use trace::Trace;
 
 use crate::step_log::StepLog;
+
+/// Time without steps after which the block disappears, because the build runs a program of its own.
+const BLOCK_LINGERS: Duration = Duration::from_millis(300);
 
 /// Amount of output on standard error.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -100,6 +103,8 @@ struct ConsoleShared {
     screen: Mutex<Screen>,
     /// Number of programs that write to the terminal themselves; the block is hidden while there are any.
     sharers: AtomicUsize,
+    /// Time of the last event.
+    updated: Mutex<Instant>,
     ticker: Mutex<Option<Ticker>>,
     /// Set if a report has to list what other members receive.
     sent: Mutex<Option<SentLedger>>,
@@ -123,6 +128,7 @@ impl BuildConsole {
             state: Mutex::new(BuildProgress::new(Instant::now())),
             screen: Mutex::new(Screen::new(out)),
             sharers: AtomicUsize::new(0),
+            updated: Mutex::new(Instant::now()),
             ticker: Mutex::new(None),
             sent: Mutex::default(),
         }))
@@ -238,6 +244,7 @@ impl BuildConsole {
 
     fn update(&self, what: impl FnOnce(&mut BuildProgress, Instant)) {
         let now = Instant::now();
+        *self.0.updated.lock() = now;
         let shown = self.0.mode.live && !self.0.is_shared();
         let plain = !shown && self.0.mode.verbosity == Verbosity::Normal;
         let due: Vec<String> = {
@@ -255,7 +262,11 @@ impl BuildConsole {
     }
 
     fn start_ticker(&self) {
-        let draw = |shared: &ConsoleShared| shared.draw(Instant::now(), size());
+        let draw = |shared: &ConsoleShared| {
+            if !is_in_background() {
+                shared.draw(Instant::now(), size());
+            }
+        };
         *self.0.ticker.lock() = Ticker::start(&self.0, draw);
     }
 }
@@ -285,8 +296,11 @@ impl ConsoleShared {
 
     fn draw(&self, now: Instant, (columns, rows): (usize, usize)) {
         self.print_news();
-        let block = progress_text::render(&self.state.lock(), now, columns, self.mode.colour);
-        let block = fitting(&block, rows);
+        let is_quiet = now.saturating_duration_since(*self.updated.lock()) > BLOCK_LINGERS;
+        let block = match &*self.state.lock() {
+            state if is_quiet && state.counts().thunks >= state.total() => String::new(),
+            state => fitting(&progress_text::render(state, now, columns, self.mode.colour), rows),
+        };
         let mut screen = self.screen.lock();
         // Checked under the lock of the screen, because `hide_block` removes what was drawn before.
         if !self.is_shared() {
@@ -313,6 +327,11 @@ pub(crate) fn escaped(text: &str) -> String {
 /// scrolled off cannot be erased.
 fn fitting(block: &str, rows: usize) -> String {
     block.split_inclusive('\n').take(rows.saturating_sub(1)).collect()
+}
+
+/// Returns true if the terminal belongs to another job of the shell.
+fn is_in_background() -> bool {
+    rustix::termios::tcgetpgrp(io::stderr()).is_ok_and(|group| group != rustix::process::getpgrp())
 }
 
 /// Returns the columns and rows of the terminal, which may change at any time.

@@ -1,6 +1,8 @@
 //! The supervisor: runs the user's build command with its tools interposed, pass by pass.
 
+mod interruption;
 mod pass_run;
+mod suspension;
 
 use std::ffi::{OsStr, OsString};
 use std::os::fd::AsRawFd;
@@ -10,6 +12,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use interruption::Interruption;
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_node::driver::Driver;
 use mesh_node::node::raise_open_files;
@@ -19,12 +22,14 @@ use mesh_recorder::child::{RunningCommand, Signals, code_of, run_to_end, signal_
 use mesh_recorder::{BuildError, ErrorKind};
 use mesh_sandbox::{BestEngine, SandboxOptions};
 use mesh_store::{Store, files};
+use mesh_watch::process::witness::Witness;
 use mesh_watch::{SpawnOptions, WatchedCalls};
 use pass_run::{PassEnd, PassRun, complain};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit};
 use rustix::rand::GetRandomFlags;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
+use tokio::task::JoinSet;
 
 use crate::interpose::binding::REAL_VARIABLE;
 use crate::interpose::tools::InterposedTools;
@@ -399,7 +404,7 @@ impl Build<'_> {
                 changed = tokio::time::timeout(patience, calls.changed()) => changed,
                 _ = signals.next() => break,
             };
-            match (changed, *calls.borrow()) {
+            match (changed, calls.borrow().len()) {
                 (Ok(_), _) => is_saved = false,
                 (Err(_), 0) if is_saved => break,
                 (Err(_), 0) => {
@@ -428,11 +433,15 @@ impl Build<'_> {
         let mut process = self.command(&run)?;
         // Without substitutes for the streams, the build command writes to ours directly.
         let covers = run.pass.output.covers_all();
-        let sharing = (!covers).then(|| self.context.console.hide_block());
+        let _sharing = (!covers).then(|| self.context.console.hide_block());
         let child = self.spawn(&mut process, &run)?;
         // Closes our copies of the streams that the build command has now.
         drop(process);
         let mut running = RunningCommand::new(child);
+        let witness = Witness::start();
+        // The task ends with this set.
+        let (mut tasks, pass) = (JoinSet::new(), Arc::clone(&run.pass));
+        tasks.spawn(async move { suspension::follow(&pass).await });
         let targets = self.options.targets.as_deref();
         let event = {
             let whole = async {
@@ -458,7 +467,6 @@ impl Build<'_> {
                 () = run.pass.output.wait_unread() => PassEvent::Signal(Signal::PIPE),
             }
         };
-        drop(sharing);
         match event {
             // A target is missing because its step has failed. The next pass shows the messages of the tool.
             PassEvent::Ended(Err(_))
@@ -467,7 +475,9 @@ impl Build<'_> {
                 run.roll_back(&*self.context.console, running).await
             }
             PassEvent::Ended(status) => run.succeed(status).await,
-            PassEvent::Signal(signal) => run.interrupt(signal, running).await,
+            PassEvent::Signal(signal) => {
+                Interruption { run, running, signals, witness, signal }.finish().await
+            }
             PassEvent::Failed => run.roll_back(&*self.context.console, running).await,
         }
     }
@@ -504,8 +514,10 @@ impl Build<'_> {
         });
         let cover = if mode != ExecutionMode::Eager || !printed.is_empty() {
             Cover::All
-        } else {
+        } else if is_watched {
             Cover::LiveTerminal
+        } else {
+            Cover::Nothing
         };
         let output = OutputCapture::open(&self.context.console, cover, printed);
         let pass = Pass::new(Parts {
@@ -617,8 +629,10 @@ impl Build<'_> {
             self.context.tools.binding.as_ref().map(|binding| Arc::clone(binding.mounts()));
         let by_descriptor = run.command.client == Client::Descriptors;
         let inherited = if by_descriptor { vec![run.shared.as_raw_fd()] } else { Vec::new() };
-        let options =
-            SpawnOptions { inherited, foreign: Vec::new(), mounts, open_files: self.open_files };
+        // A lazy build reports the reads of its input anyway.
+        let may_prompt = run.mode == ExecutionMode::Eager && run.pass.output.terminal.is_some();
+        let foreign = Vec::from_iter(may_prompt.then_some(0));
+        let options = SpawnOptions { inherited, foreign, mounts, open_files: self.open_files };
         if !run.is_watched {
             return mesh_watch::spawn_unwatched(process, options).map_err(not_started(words));
         }

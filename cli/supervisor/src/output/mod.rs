@@ -11,13 +11,16 @@
 //!                                          ▲ step 1 finishes, with its warnings
 //! ```
 //!
-//! Programs still see a terminal where there is one, with its width. Signals come from the real
-//! one, which remains the controlling terminal and standard input.
+//! Programs still see a terminal where there is one, with its size and modes. Signals come from the real
+//! one, which remains the controlling terminal and standard input. Interactive programs get the real one for their
+//! output too ([`OutputCapture::yield_terminal`]).
 
 pub(crate) mod console;
 mod printed_lines;
 mod source;
+pub(crate) mod terminal;
 
+use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::Metadata;
 use std::io::{self, IsTerminal, Write};
@@ -34,11 +37,12 @@ use parking_lot::Mutex;
 pub(crate) use printed_lines::PrintedLines;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use source::Source;
+use terminal::Terminal;
 use tokio::sync::watch;
 
 use crate::undo::journal::StepNumber;
 
-/// Time for which the beginning of a line is held back for its rest, in seconds.
+/// Time for which the beginning of a line is held back if an earlier pass may have printed it, in seconds.
 const PARTIAL_LINE_S: i64 = 1;
 
 /// Maximum number of bytes that are held back before the build has to wait. It is the capacity of a
@@ -52,6 +56,8 @@ pub(crate) enum Cover {
     All,
     /// A terminal with a live block, which the build's output would damage.
     LiveTerminal,
+    /// None, because mesh would not notice a program that needs the real terminal.
+    Nothing,
 }
 
 /// Receives the output of a build, and prints it.
@@ -63,6 +69,9 @@ pub(crate) struct OutputCapture {
     covers: bool,
     /// Files that the build's own output goes to, each with the stream that prints it.
     own: Vec<((u64, u64), Stream)>,
+    pub(crate) terminal: Option<Terminal>,
+    /// Hides the live block once the build has the real terminal.
+    yielded: Mutex<Option<Box<dyn Any + Send>>>,
     /// Wakes the thread, and ends it when closed.
     wake: UnixStream,
 }
@@ -92,8 +101,6 @@ struct CaptureState {
     held: usize,
     /// Output of finished steps whose mark has not been reached.
     finished: BTreeMap<StepNumber, Vec<(Stream, Vec<u8>)>>,
-    /// The beginning of a line for a terminal, with its stream.
-    partial: Option<(Stream, Vec<u8>)>,
     printed: PrintedLines,
     /// Our standard output is closed.
     is_gone: bool,
@@ -132,7 +139,8 @@ impl OutputCapture {
             .spawn(move || copying.copy(&woken))?;
         let given = [ends.stdout, ends.stderr];
         let covers = given.iter().any(Option::is_some);
-        Ok(Self { shared, given: Mutex::new(given), covers, own, wake })
+        let (terminal, yielded) = (Terminal::find(given.iter().flatten()), Mutex::default());
+        Ok(Self { shared, given: Mutex::new(given), covers, own, terminal, yielded, wake })
     }
 
     /// Passes the substitutes to a command. Works once.
@@ -155,6 +163,31 @@ impl OutputCapture {
     pub(crate) fn stream_to(&self, file: &Metadata) -> Option<Stream> {
         let inode = (file.dev(), file.ino());
         self.own.iter().find(|(own, _)| *own == inode).map(|(_, stream)| *stream)
+    }
+
+    /// Gives the substitute the present size and modes of the terminal.
+    pub(crate) fn follow_terminal(&self) {
+        self.shared.state.lock().sources.iter().for_each(|source| source.follow_terminal());
+    }
+
+    /// Prints all output so far that waits for no step.
+    pub(crate) fn catch_up(&self) {
+        let mut state = self.shared.state.lock();
+        self.shared.read(&mut state);
+        self.shared.show(&mut state);
+    }
+
+    /// Removes the live block for good, and prints all output, because a program is about to use the real terminal.
+    pub(crate) fn yield_terminal(&self) {
+        self.yielded.lock().get_or_insert_with(|| self.shared.out.console.hide_block());
+        self.catch_up();
+        self.shared.flush(&mut self.shared.state.lock());
+        self.follow_terminal();
+    }
+
+    /// Returns true once [`Self::yield_terminal`] was called.
+    pub(crate) fn has_yielded(&self) -> bool {
+        self.yielded.lock().is_some()
     }
 
     /// Returns true if more was printed than the next pass could leave out.
@@ -189,11 +222,8 @@ impl OutputCapture {
     /// Prints all remaining output after the end of the build command. Starts a relay for programs
     /// that outlive the build.
     pub(crate) fn finish(&self) {
-        let mut state = self.shared.state.lock();
-        self.shared.read(&mut state);
-        self.shared.show(&mut state);
-        self.shared.flush(&mut state);
-        for source in std::mem::take(&mut state.sources) {
+        self.catch_up();
+        for source in std::mem::take(&mut self.shared.state.lock().sources) {
             output_relay::start(&source, source.stream);
         }
     }
@@ -213,7 +243,6 @@ impl OutputCapture {
         let mut state = self.shared.state.lock();
         state.sources.clear();
         state.queue.clear();
-        self.shared.flush(&mut state);
         std::mem::take(&mut state.printed).shown()
     }
 }
@@ -242,16 +271,10 @@ impl CaptureShared {
             }
             let mut byte = [0; 64];
             let _ = io::Read::read(&mut &*woken, &mut byte);
-            sources.iter().for_each(|source| source.follow_size());
+            sources.iter().for_each(|source| source.follow_terminal());
             let mut state = self.state.lock();
             match ready {
-                Ok(0) => {
-                    let rest = state.printed.give_up_on_partial_lines();
-                    for (stream, bytes) in rest {
-                        self.write(&mut state, stream, &bytes);
-                    }
-                    self.flush(&mut state);
-                }
+                Ok(0) => self.flush(&mut state),
                 Ok(_) if state.held <= HELD_BYTES_MAX => {
                     self.read(&mut state);
                     self.show(&mut state);
@@ -270,8 +293,9 @@ impl CaptureShared {
             match rustix::io::read(&*source, &mut bytes) {
                 Ok(0) => drop(state.sources.remove(at)),
                 Ok(count) => {
-                    state.held += count;
-                    state.queue.push_back(Item::Bytes(source, bytes[..count].to_vec()));
+                    let bytes = source.as_written(&bytes[..count]);
+                    state.held += bytes.len();
+                    state.queue.push_back(Item::Bytes(source, bytes));
                 }
                 Err(rustix::io::Errno::INTR) => {}
                 Err(rustix::io::Errno::AGAIN) => at += 1,
@@ -287,11 +311,7 @@ impl CaptureShared {
             match item {
                 Item::Bytes(source, bytes) => {
                     state.held -= bytes.len();
-                    if source.is_terminal {
-                        self.emit_lines(state, source.stream, &bytes);
-                    } else {
-                        self.emit(state, source.stream, &bytes);
-                    }
+                    self.emit(state, source.stream, &bytes);
                 }
                 Item::Step(step) => match state.finished.remove(&step) {
                     Some(output) => {
@@ -308,29 +328,15 @@ impl CaptureShared {
         }
     }
 
-    /// Prints whole lines only, because a live block may be below them.
-    fn emit_lines(&self, state: &mut CaptureState, stream: Stream, bytes: &[u8]) {
-        let (_, mut lines) = state.partial.take().unwrap_or((stream, Vec::new()));
-        lines.extend_from_slice(bytes);
-        let end = lines.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
-        let rest = lines.split_off(end);
-        state.partial = Some((stream, rest)).filter(|(_, rest)| !rest.is_empty());
-        self.print_new(state, stream, &lines);
-    }
-
-    fn emit(&self, state: &mut CaptureState, stream: Stream, bytes: &[u8]) {
-        self.flush(state);
-        self.print_new(state, stream, bytes);
-    }
-
+    /// Prints the beginnings of lines that wait for a comparison with an earlier pass.
     fn flush(&self, state: &mut CaptureState) {
-        if let Some((stream, partial)) = state.partial.take() {
-            self.print_new(state, stream, &partial);
+        for (stream, bytes) in state.printed.give_up_on_partial_lines() {
+            self.write(state, stream, &bytes);
         }
     }
 
     /// Prints the output, except for what was printed before.
-    fn print_new(&self, state: &mut CaptureState, stream: Stream, bytes: &[u8]) {
+    fn emit(&self, state: &mut CaptureState, stream: Stream, bytes: &[u8]) {
         let new = state.printed.filter_new(stream, bytes);
         self.write(state, stream, &new);
     }

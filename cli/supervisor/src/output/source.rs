@@ -5,10 +5,11 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::Arc;
 
 use mesh_watch::streams::open_terminal;
-use parking_lot::Mutex;
 use rustix::fs::OFlags;
 use rustix::pipe::PipeFlags;
-use rustix::termios::{Winsize, tcgetwinsize, tcsetwinsize};
+use rustix::termios::{
+    OptionalActions, OutputModes, tcgetattr, tcgetwinsize, tcsetattr, tcsetwinsize,
+};
 
 use super::{Cover, Stream, are_terminals, is_same, leads_somewhere};
 
@@ -18,10 +19,7 @@ pub(super) struct Source {
     end: OwnedFd,
     /// The stream to which the output goes.
     pub(super) stream: Stream,
-    /// Lines are kept whole, because the terminal also shows other output.
-    pub(super) is_terminal: bool,
-    /// Rows and columns that the build sees.
-    size: Mutex<Option<(u16, u16)>>,
+    is_terminal: bool,
 }
 
 /// The ends for the build, and those that this process reads.
@@ -35,7 +33,7 @@ pub(super) struct Ends {
 /// Opens a substitute for each of our streams that `cover` includes.
 pub(super) fn open(cover: Cover, is_live: bool) -> io::Result<Ends> {
     let mut ends = Ends::default();
-    if cover == Cover::LiveTerminal && !is_live {
+    if cover == Cover::Nothing || cover == Cover::LiveTerminal && !is_live {
         return Ok(ends);
     }
     let (stdout, stderr) = are_terminals();
@@ -78,7 +76,7 @@ impl Ends {
     fn pipe(&mut self, stream: Stream) -> io::Result<OwnedFd> {
         let (ours, theirs) = rustix::pipe::pipe_with(PipeFlags::CLOEXEC)?;
         rustix::fs::fcntl_setfl(&ours, OFlags::NONBLOCK)?;
-        self.add(Source { end: ours, stream, is_terminal: false, size: Mutex::new(None) });
+        self.add(Source { end: ours, stream, is_terminal: false });
         Ok(theirs)
     }
 
@@ -87,8 +85,8 @@ impl Ends {
         rustix::fs::fcntl_setfl(&ours, OFlags::NONBLOCK)?;
         let (_, stderr) = are_terminals();
         let stream = if stderr { Stream::Err } else { Stream::Out };
-        let source = Source { end: ours, stream, is_terminal: true, size: Mutex::new(None) };
-        source.follow_size();
+        let source = Source { end: ours, stream, is_terminal: true };
+        source.follow_terminal();
         self.add(source);
         Ok(theirs)
     }
@@ -99,22 +97,32 @@ impl Ends {
 }
 
 impl Source {
-    /// Sets the size of a build's terminal to that of ours.
-    pub(super) fn follow_size(&self) {
+    /// Gives a build's terminal the size and the modes of ours. A program restores the modes that it has found here.
+    pub(super) fn follow_terminal(&self) {
         if !self.is_terminal {
             return;
         }
-        let Ok(size) = tcgetwinsize(io::stderr()).or_else(|_| tcgetwinsize(io::stdout())) else {
-            return;
-        };
-        let mut known = self.size.lock();
-        let seen = Some((size.ws_row, size.ws_col));
-        if *known != seen {
-            *known = seen;
-            let size = Winsize { ws_row: size.ws_row, ws_col: size.ws_col, ..size };
-            // If this fails, programs see the old size.
-            let _ = tcsetwinsize(self.end.as_fd(), size);
+        let (stdout, stderr) = (io::stdout(), io::stderr());
+        let real = if self.stream == Stream::Err { stderr.as_fd() } else { stdout.as_fd() };
+        // If these fail, programs see the old values.
+        let _ = tcgetwinsize(real).and_then(|size| tcsetwinsize(self, size));
+        let _ = tcgetattr(real).and_then(|modes| tcsetattr(self, OptionalActions::Now, &modes));
+    }
+
+    /// Returns bytes that were just read as the build has written them. The real terminal converts line ends itself.
+    pub(super) fn as_written(&self, read: &[u8]) -> Vec<u8> {
+        let (mut bytes, converting) = (read.to_vec(), OutputModes::OPOST | OutputModes::ONLCR);
+        if !self.is_terminal
+            || !tcgetattr(self).is_ok_and(|it| it.output_modes.contains(converting))
+        {
+            return bytes;
         }
+        let mut next = [0];
+        if bytes.ends_with(b"\r") && rustix::io::read(self, &mut next) == Ok(1) {
+            bytes.extend(next);
+        }
+        let kept = (0..bytes.len()).filter(|at| !bytes[*at..].starts_with(b"\r\n"));
+        kept.map(|at| bytes[at]).collect()
     }
 }
 

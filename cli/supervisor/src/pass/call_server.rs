@@ -8,6 +8,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
+use mesh_watch::Pid;
 use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use rustix::net::Shutdown;
@@ -65,9 +66,12 @@ impl Threads {
             if was_last && self.spawn().is_err() {
                 continue;
             }
-            self.pass.calls.send_modify(|calls| *calls += 1);
-            serve_call(&socket, &self.pass);
-            self.pass.calls.send_modify(|calls| *calls -= 1);
+            // The id is 0 for a caller in an outer namespace, which the type of rustix cannot represent.
+            let pid =
+                getsockopt(&socket, PeerCredentials).map_or(0, |peer| peer.pid().cast_unsigned());
+            self.pass.calls.add(pid);
+            serve_call(&socket, &self.pass, pid);
+            self.pass.calls.remove(pid);
         }
     }
 
@@ -78,9 +82,7 @@ impl Threads {
 }
 
 /// Serves one call. Errors are ignored: they mean that the calling process has died.
-fn serve_call(socket: &UnixStream, pass: &Arc<Pass>) {
-    // The id is 0 for a caller in an outer namespace, which the type of rustix cannot represent.
-    let pid = getsockopt(socket, PeerCredentials).map_or(0, |peer| peer.pid().cast_unsigned());
+fn serve_call(socket: &UnixStream, pass: &Arc<Pass>, pid: Pid) {
     let Ok(Some((request, streams))) = protocol::receive_request(socket) else { return };
     let caller = ToolCaller::of(&request);
     let call = request.arguments.join(" ");

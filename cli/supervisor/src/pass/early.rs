@@ -80,6 +80,7 @@ impl Pass {
     ) -> Result<bool, BuildError> {
         let _writing = self.writing()?;
         let Some(transaction) = &self.transaction else { return Ok(false) };
+        transaction.undo.authors.add_caller(pid);
         let open = |number| self.recipes.step(pid, number);
         let Some(number) = transaction.begin(step, open) else { return Ok(false) };
         let saved = step.outputs.iter().try_for_each(|output| {

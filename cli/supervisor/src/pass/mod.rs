@@ -27,7 +27,9 @@ mod saving;
 mod siblings;
 pub(crate) mod stdin;
 pub(crate) mod syscall_handler;
+mod terminal;
 pub(crate) mod transaction;
+mod waiters;
 pub(crate) mod watched;
 mod workers;
 
@@ -54,8 +56,9 @@ use mesh_watch::{Channel, Pid, orphan_handler};
 use parking_lot::{Mutex, RwLock};
 use recipes::Recipes;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore, watch};
-use transaction::{COMMAND_ENDED, Phase, Transaction};
+use tokio::sync::{Notify, Semaphore};
+use transaction::{COMMAND_ENDED, Pause, Phase, Transaction};
+use waiters::Waiters;
 
 use crate::mode::ExecutionMode;
 use crate::output::OutputCapture;
@@ -112,13 +115,15 @@ pub(crate) struct Pass {
     /// Standard input, if its content cannot be read again.
     pub(super) input: Option<Inode>,
     pub(super) runtime: Handle,
-    processes: Processes,
+    pub(super) processes: Processes,
     state: Mutex<PassState>,
     failed: FailedRuns,
-    /// Number of tool calls that are being served.
-    pub(crate) calls: watch::Sender<usize>,
-    /// Number of system calls of the build that wait for their answers.
-    pub(super) waiting_calls: watch::Sender<usize>,
+    /// Tool calls that are being served.
+    pub(crate) calls: Waiters,
+    /// System calls of the build that wait for their answers.
+    pub(super) waiting_calls: Waiters,
+    /// Those of them that wait for steps, also for ones that have failed.
+    pub(super) waiting_for_steps: Waiters,
     /// Receives these calls.
     channel: OnceLock<Arc<Channel>>,
     /// Locked for reading while a file of the build is written. True once no more may be written.
@@ -186,8 +191,9 @@ impl Pass {
             processes: Processes::before_build(parts.is_watched),
             state: Mutex::default(),
             failed,
-            calls: watch::Sender::new(0),
-            waiting_calls: watch::Sender::new(0),
+            calls: Waiters::default(),
+            waiting_calls: Waiters::default(),
+            waiting_for_steps: Waiters::default(),
             channel: OnceLock::new(),
             is_over: RwLock::default(),
         }))
@@ -466,6 +472,11 @@ impl Pass {
         }
     }
 
+    /// Waits until nothing is pending, and answers no call early until the result is dropped.
+    async fn pause(&self) -> Option<Pause<'_>> {
+        Some(self.transaction.as_ref().filter(|_| self.mode == ExecutionMode::Lazy)?.pause().await)
+    }
+
     /// Waits until a step that was answered early has failed.
     pub(crate) async fn wait_failed(&self) {
         match &self.transaction {
@@ -498,7 +509,7 @@ impl Pass {
             return;
         }
         let mut waiting = self.waiting_calls.subscribe();
-        let _ = tokio::time::timeout(PATIENCE, waiting.wait_for(|count| *count == 0)).await;
+        let _ = tokio::time::timeout(PATIENCE, waiting.wait_for(Vec::is_empty)).await;
         // If this fails, the kernel refuses their calls.
         let _ = orphan_handler::start(channel);
     }
@@ -506,11 +517,6 @@ impl Pass {
     /// Returns true if this process belongs to the build.
     pub(super) fn has_process(&self, pid: Pid) -> bool {
         self.processes.contains(pid)
-    }
-
-    /// Sends a signal to the build's processes, as a terminal does.
-    pub(crate) fn signal_all(&self, signal: rustix::process::Signal) {
-        self.processes.signal(signal);
     }
 
     /// Kills all processes of the build. `command` is the build command.

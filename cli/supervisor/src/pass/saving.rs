@@ -2,12 +2,12 @@
 
 use std::path::PathBuf;
 
-use mesh_watch::{Change, Pid, SystemCall};
+use mesh_watch::{Change, Notification, Pid, SystemCall};
 
 use crate::undo::{CannotUndo, Guard, Intent, UndoLog};
 
 /// Saves the old state before a change.
-pub(super) type Save = Box<dyn FnOnce(&UndoLog) -> Result<(), CannotUndo> + Send>;
+pub(super) type Save = Box<dyn Fn(&UndoLog) -> Result<(), CannotUndo> + Send>;
 
 /// Returns the thread that makes a change, and true if that is the current one. The recorder repeats the changes of a
 /// watched tool under the id of this process.
@@ -24,7 +24,9 @@ pub(super) fn this_thread() -> Pid {
 pub(super) fn before_open(pid: Pid, path: PathBuf, flags: u64) -> Save {
     let (by, is_own) = author(pid);
     let intent = if is_own { Intent::Output } else { Intent::Open(flags as i32) };
-    Box::new(move |undo| undo.change(by, (&path, true), intent, || undo.save_content(&path)))
+    Box::new(move |undo| {
+        undo.change(by, (&path, true), intent.clone(), || undo.save_content(&path))
+    })
 }
 
 /// Returns the request for any other change. `is_runner`: the process is `make` or `ninja` itself.
@@ -79,6 +81,12 @@ pub(super) fn is_refused(guard: &Guard, call: &SystemCall) -> bool {
         }
         _ => false,
     }
+}
+
+/// Returns true for a move that has to fail, because a directory has the new name. `mv FILE DIRECTORY` begins with it.
+pub(super) fn only_probes_directory(notification: &Notification) -> bool {
+    let SystemCall::Change(Change::MoveWithFlags(_, to)) = &notification.call else { return false };
+    notification.raw.arguments[4] as u32 == libc::RENAME_NOREPLACE && to.is_dir()
 }
 
 /// Returns true for a system call that sets the times of a file.

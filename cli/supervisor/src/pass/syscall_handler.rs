@@ -21,7 +21,8 @@ use mesh_watch::notify::metadata::Original;
 use mesh_watch::process::ancestors::{RUN_RECIPES, parent_of, process_of, program_of};
 use mesh_watch::process::{interpreter, programs};
 use mesh_watch::{
-    Change, Listener, MetadataChange, Notification, Peer, Pid, SystemCall, read_arguments,
+    Change, Listener, MetadataChange, Notification, Peer, Pid, SystemCall, TerminalRequest,
+    read_arguments,
 };
 
 use super::copies::{self, FileCopy};
@@ -31,6 +32,7 @@ use super::{ExecutionMode, Pass};
 use crate::interpose::binding::Binding;
 use crate::interpose::by_path::ToolFiles;
 use crate::interpose::interposer;
+use crate::output::terminal::OWN_TERMINAL;
 use crate::step::StepEnd;
 
 /// Maximum number of words in a command that may name programs.
@@ -39,9 +41,6 @@ const NAMES_MAX: usize = 4096;
 /// Character devices without side effects: major and minor numbers (Linux, `devices.txt`).
 const MEMORY_DEVICES: u32 = 1;
 const HARMLESS_MEMORY_DEVICES: &[u32] = &[3, 5, 7, 8, 9];
-
-/// Device that is the caller's own terminal, `/dev/tty`.
-const OWN_TERMINAL: (u32, u32) = (5, 0);
 
 /// Answers calls until no process of the build is left. Blocks.
 pub(crate) fn serve(listener: Listener, pass: &Arc<Pass>) {
@@ -93,6 +92,8 @@ struct Requirements {
     tool: Option<PathBuf>,
     /// Copy of a placeholder that the call starts.
     copy: Option<FileCopy>,
+    /// The caller needs the real terminal.
+    terminal: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -127,6 +128,12 @@ impl SyscallHandler {
             {
                 return drop(self.shared.reply_with_time(&notification, path));
             }
+            SystemCall::Terminal(path, TerminalRequest::GetGroup(address))
+                if self.shared.pass.report_group(pid, path, *address) =>
+            {
+                return drop(self.shared.listener.reply_with_value(&notification, 0));
+            }
+            _ if saving::only_probes_directory(&notification) => Requirements::default(),
             call if self.shared.pass.refuses(call) => {
                 let error = -i64::from(libc::EBUSY);
                 return drop(self.shared.listener.reply_with_value(&notification, error));
@@ -167,11 +174,11 @@ impl SyscallHandler {
             return;
         }
         let shared = Arc::clone(shared);
-        shared.pass.waiting_calls.send_modify(|count| *count += 1);
+        shared.pass.waiting_calls.add(notification.pid);
         self.shared.pass.runtime.spawn(async move {
             let pass = Arc::clone(&shared.pass);
             shared.wait(requirements, &notification).await;
-            pass.waiting_calls.send_modify(|count| *count -= 1);
+            pass.waiting_calls.remove(notification.pid);
         });
     }
 
@@ -196,7 +203,8 @@ impl SyscallHandler {
         let is_interposer = pass.context.tools.interposer.is(&metadata)
             || pass.context.tools.binding.as_ref().is_some_and(is_bound)
             || interposer::is_any(&path, &metadata);
-        let mut requirements = Requirements::default();
+        let mut requirements =
+            Requirements { terminal: pass.output.has_yielded(), ..Requirements::default() };
         requirements.materialise.extend(self.shared.rules().placeholder(&path, &metadata));
         let is_free =
             is_interposer || programs::needs_no_slot(name, || read_arguments(pid, arguments));
@@ -271,6 +279,10 @@ impl Rules<'_> {
             SystemCall::Connect(peer) => self.connect(peer),
             SystemCall::Affect(whom) => self.affect(pid, *whom),
             SystemCall::Use(files) => self.read_input(files),
+            SystemCall::Terminal(path, request) if self.pass.needs_terminal(path, *request) => {
+                self.interact()
+            }
+            SystemCall::Terminal(..) => Requirements::default(),
             SystemCall::ChangeRoot => {
                 Requirements::after_quiesce("a change of the root directory or of a namespace")
             }
@@ -282,6 +294,11 @@ impl Rules<'_> {
     fn reach_out(&self, reason: &str) -> Requirements {
         self.pass.reaches_out.notify_one();
         Requirements::after_quiesce(reason)
+    }
+
+    /// Returns the requirements of a call with which a program turns to the user.
+    fn interact(&self) -> Requirements {
+        Requirements { terminal: true, ..self.reach_out("a program that uses the terminal") }
     }
 
     fn stat(&self, path: &Path) -> Requirements {
@@ -324,6 +341,10 @@ impl Rules<'_> {
             }
             Some(found) if found.is_dir() => return Opened::Needs(requirements),
             Some(found) if tests_terminal(pid, flags, found) => {}
+            // `> /dev/stderr` is ordinary output.
+            Some(_) if (is_reader || !path.starts_with("/proc")) && pass.is_terminal(&path) => {
+                requirements = self.interact()
+            }
             Some(found) => requirements.quiesce = device(&path, found),
             None => {}
         }
@@ -402,6 +423,7 @@ impl Rules<'_> {
             std::fs::metadata(file).is_ok_and(|found| self.pass.input == Some(Inode::of(&found)))
         };
         match files.iter().any(is_ours) {
+            _ if files.iter().any(|file| self.pass.is_terminal(file)) => self.interact(),
             true => self.reach_out("a read of the build's input"),
             false => Requirements::default(),
         }
@@ -454,18 +476,18 @@ impl Rules<'_> {
             .collect()
     }
 
-    fn save(&self, save: Save) -> Option<String> {
+    fn save(&self, save: &Save) -> Option<String> {
         self.pass.transaction.as_ref()?.save(save)
     }
 
     /// Meets the requirements for which nobody has to wait.
     fn meet_at_once(&self, requirements: &mut Requirements) {
         if requirements.materialise.is_empty() {
-            if let Some(save) = requirements.save.take() {
-                requirements.quiesce = self.save(save).or(requirements.quiesce.take());
-            }
-            if let Some(reason) = requirements.quiesce.take_if(|_| !self.pass.must_quiesce()) {
-                self.pass.stop_early_answers(&reason);
+            requirements.save.take_if(|save| self.save(save).is_none());
+            if let Some(reason) = &requirements.quiesce {
+                // First, so that no step becomes pending after the check.
+                self.pass.stop_early_answers(reason);
+                requirements.quiesce.take_if(|_| !self.pass.must_quiesce());
             }
         }
     }
@@ -477,6 +499,7 @@ impl Rules<'_> {
             return true;
         }
         pass.slot_manager.begin_wait(pid).await;
+        pass.waiting_for_steps.add(pid);
         for (path, inode, output) in placeholders {
             // A failed placeholder of an earlier build is removed, if that is possible.
             remains = remains
@@ -484,16 +507,30 @@ impl Rules<'_> {
                     && (pass.has_failed() || path.exists());
         }
         pass.slot_manager.end_wait(pid).await;
+        if !remains || !pass.has_failed() {
+            pass.waiting_for_steps.remove(pid);
+        }
         !remains
     }
 
-    /// Saves the old state, or else waits until nothing is pending.
-    async fn secure(&self, save: Option<Save>, quiesce: Option<String>, pid: Pid) {
-        if let Some(reason) = save.and_then(|save| self.save(save)).or(quiesce) {
-            self.pass.slot_manager.begin_wait(pid).await;
-            self.pass.quiesce(&reason).await;
-            self.pass.slot_manager.end_wait(pid).await;
+    /// Saves the old state, if necessary after a pause. If that fails too, ends the transaction.
+    async fn secure(&self, save: Option<Save>, mut quiesce: Option<String>, pid: Pid) {
+        let (pass, unsaved) = (self.pass, save.filter(|save| self.save(save).is_some()));
+        if unsaved.is_none() && quiesce.is_none() {
+            return;
         }
+        pass.slot_manager.begin_wait(pid).await;
+        pass.waiting_for_steps.add(pid);
+        if let Some(save) = unsaved {
+            let _pause = pass.pause().await;
+            quiesce = self.save(&save).or(quiesce);
+        }
+        if let Some(reason) = quiesce {
+            pass.stop_early_answers(&reason);
+            pass.quiesce(&reason).await;
+        }
+        pass.waiting_for_steps.remove(pid);
+        pass.slot_manager.end_wait(pid).await;
     }
 }
 
@@ -587,6 +624,11 @@ impl HandlerContext {
         }
         drop(waiting);
         self.rules().secure(requirements.save, requirements.quiesce, pid).await;
+        if requirements.terminal {
+            let (shared, call) = (Arc::clone(&self), notification.raw);
+            let give = move || shared.pass.give_terminal(&shared.listener, &call);
+            let _ = tokio::task::spawn_blocking(give).await;
+        }
         match requirements.starts {
             None => {}
             Some(Program::Coordinator) => pass.slot_manager.process_ended(pid).await,
@@ -616,6 +658,7 @@ impl Requirements {
             && self.sibling.is_none()
             && self.tool.is_none()
             && self.copy.is_none()
+            && !self.terminal
     }
 }
 
@@ -644,10 +687,9 @@ fn device(path: &Path, found: &Metadata) -> Option<String> {
 /// Returns true if a shell opens its terminal only to see whether it has one. bash does this at
 /// every start, and closes the terminal at once.
 fn tests_terminal(pid: Pid, flags: u64, found: &Metadata) -> bool {
-    let (major, minor) = (libc::major(found.rdev()), libc::minor(found.rdev()));
     let kind = libc::O_ACCMODE | libc::O_NONBLOCK | libc::O_CREAT;
     found.file_type().is_char_device()
-        && (major, minor) == OWN_TERMINAL
+        && found.rdev() == OWN_TERMINAL
         && flags & kind as u64 == (libc::O_RDWR | libc::O_NONBLOCK) as u64
         && program_of(pid).is_some_and(|program| program == "bash")
 }

@@ -14,10 +14,13 @@
 //!   closed, nothing pending ◀──── closed: no further call is answered early
 //!   = committed: changes are no longer saved
 //! ```
+//!
+//! Some changes can be saved only while nothing is pending. They wait for a [`Pause`], and the transaction stays open.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mesh_watch::process::remaining::{self, Ticks};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -34,6 +37,8 @@ pub(crate) struct Transaction {
     pub(crate) undo: Arc<UndoLog>,
     state: Mutex<TransactionState>,
     phase: watch::Sender<Phase>,
+    /// Times at which the steps were answered that have not succeeded.
+    unconfirmed: watch::Sender<BTreeMap<StepNumber, Ticks>>,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +46,8 @@ struct TransactionState {
     pending: BTreeMap<StepNumber, Arc<Step>>,
     /// Reason why no further call is answered early.
     closed: Option<String>,
+    /// Number of reasons why calls wait for now.
+    pauses: usize,
     failed: bool,
     /// A step has finished with another result than the build has seen.
     is_mispredicted: bool,
@@ -57,10 +64,25 @@ pub(crate) enum Phase {
     Failed,
 }
 
+/// A time in which no call is answered early.
+pub(crate) struct Pause<'a>(&'a Transaction);
+
+impl Drop for Pause<'_> {
+    fn drop(&mut self) {
+        self.0.state.lock().pauses -= 1;
+    }
+}
+
 impl Transaction {
     /// Creates the state without pending steps.
     pub(crate) fn new(undo: Arc<UndoLog>) -> Self {
-        Self { undo, state: Mutex::default(), phase: watch::Sender::new(Phase::Running) }
+        undo.set_idle(true);
+        Self {
+            undo,
+            unconfirmed: watch::Sender::default(),
+            state: Mutex::default(),
+            phase: watch::Sender::new(Phase::Running),
+        }
     }
 
     /// Adds a step that is answered early; `None` if that is no longer allowed. `open`: see
@@ -71,11 +93,13 @@ impl Transaction {
         open: impl FnOnce(StepNumber) -> OpenRecipes,
     ) -> Option<StepNumber> {
         let mut state = self.state.lock();
-        if state.closed.is_some() || state.failed {
+        if state.closed.is_some() || state.failed || state.pauses > 0 {
             return None;
         }
+        self.undo.set_idle(false);
         let number = self.undo.savepoint(open).ok()?;
         state.pending.insert(number, Arc::clone(step));
+        self.unconfirmed.send_modify(|all| all.extend([(number, remaining::now())]));
         Some(number)
     }
 
@@ -85,6 +109,10 @@ impl Transaction {
         let _ = self.undo.finished(number);
         let mut state = self.state.lock();
         state.pending.remove(&number);
+        self.unconfirmed.send_modify(|all| {
+            all.remove(&number);
+            self.undo.set_idle(all.is_empty());
+        });
         self.end_if_done(&mut state);
     }
 
@@ -129,6 +157,21 @@ impl Transaction {
     pub(crate) async fn quiesce(&self, reason: &str) {
         self.stop(reason);
         self.reached(Phase::Committed).await;
+    }
+
+    /// Begins a pause, and waits until all steps have succeeded. After a failure it waits forever.
+    pub(crate) async fn pause(&self) -> Pause<'_> {
+        self.state.lock().pauses += 1;
+        let pause = Pause(self);
+        // Cannot fail, because `self` has the sender.
+        let _ = self.unconfirmed.subscribe().wait_for(BTreeMap::is_empty).await;
+        pause
+    }
+
+    /// Begins a pause without an end. Returns the time since which the build has run ahead of a step, if it does.
+    pub(crate) fn interrupt(&self) -> Option<Ticks> {
+        self.state.lock().pauses += 1;
+        self.unconfirmed.borrow().values().next().copied()
     }
 
     /// Waits for a phase.

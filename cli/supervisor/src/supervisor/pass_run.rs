@@ -1,10 +1,9 @@
-//! The three ends of a pass: success, a signal, and a rollback.
+//! The ends of a pass without a signal: success and rollback.
 
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitStatus;
 use std::sync::Arc;
-use std::time::Duration;
 
 use mesh_recorder::child::RunningCommand;
 use mesh_recorder::{BuildError, ErrorKind};
@@ -21,11 +20,6 @@ use crate::slots::build_command::BuildCommand;
 use crate::undo::cleanup_process::CleanupProcess;
 use crate::undo::journal::Journal;
 use crate::undo::{Conflict, Guard};
-
-/// Time that the build command gets to end after a signal. `GRACE` starts when all its processes
-/// have received the signal.
-const FIRST_GRACE: Duration = Duration::from_millis(100);
-const GRACE: Duration = Duration::from_millis(250);
 
 /// Outcome of a pass.
 pub(super) enum PassEnd {
@@ -77,51 +71,6 @@ impl PassRun {
         Ok(PassEnd::Ended(status?, transaction.and_then(Transaction::stop_reason)))
     }
 
-    /// Ends the build because of a signal. Finished steps stay. Unfinished ones are undone, with
-    /// everything that came after them.
-    pub(super) async fn interrupt(
-        self,
-        signal: Signal,
-        mut running: RunningCommand,
-    ) -> Result<PassEnd, BuildError> {
-        // Read first, because the shells of the recipes die by the signal, too.
-        let recipes = self.pass.recipes.running();
-        self.pass.cancel("interrupted").await;
-        running.signal(signal);
-        let mut ended = tokio::time::timeout(FIRST_GRACE, running.ended()).await;
-        if ended.is_err() || *self.pass.calls.borrow() > 0 {
-            // Like a terminal: a command that received the signal alone may wait for its children. Those that wait for
-            // a step would start their real tools.
-            self.pass.signal_all(signal);
-        }
-        if ended.is_err() {
-            ended = tokio::time::timeout(GRACE, running.ended()).await;
-        }
-        let is_pending =
-            self.pass.transaction.as_ref().is_some_and(|transaction| transaction.is_pending());
-        if ended.is_err() || is_pending {
-            self.kill(&mut running).await?;
-        }
-        self.pass.forbid_writes();
-        if let Some(transaction) = &self.pass.transaction {
-            self.pass.files.placeholders.close_all();
-            let undone = transaction.undo.undo_unfinished(&recipes);
-            complain(&*self.pass.context.console, undone.map_err(BuildError::io("the undo log"))?);
-        }
-        if is_pending {
-            self.pass.output.discard();
-        } else {
-            self.pass.hand_over().await;
-            self.pass.output.finish();
-        }
-        self.close()?;
-        // A command that handled the signal itself determines the outcome.
-        match ended {
-            Ok(Ok(status)) if !is_pending && status.success() => Ok(PassEnd::Ended(status, None)),
-            _ => Ok(PassEnd::Interrupted(signal)),
-        }
-    }
-
     /// Rolls the build back to its start, because a step that was answered early has failed.
     pub(super) async fn roll_back(
         self,
@@ -141,7 +90,7 @@ impl PassRun {
         Ok(PassEnd::RolledBack(Box::new(printed), Arc::new(guard)))
     }
 
-    async fn kill(&self, running: &mut RunningCommand) -> Result<(), BuildError> {
+    pub(super) async fn kill(&self, running: &mut RunningCommand) -> Result<(), BuildError> {
         let (pass, pid) = (Arc::clone(&self.pass), running.pid());
         let killed = tokio::task::spawn_blocking(move || pass.kill_all(pid)).await;
         killed.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;

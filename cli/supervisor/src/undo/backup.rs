@@ -64,7 +64,7 @@ impl BackupDirectories {
             let target = File::options().write(true).create_new(true).open(backup)?;
             if found.len() > 0 && rustix::fs::ioctl_ficlone(&target, &source).is_ok() {
                 copied = Some(0);
-            } else if found.len() <= most {
+            } else if found.len() <= most && has_room(&target, found.len()) {
                 copied = Some(io::copy(&mut &source, &mut &target)?);
             }
             Ok(())
@@ -104,6 +104,11 @@ impl BackupDirectories {
         Err(problem.unwrap_or_else(|| io::ErrorKind::CrossesDevices.into()))
     }
 
+    /// Returns true for one of the directories.
+    pub(super) fn contains(&self, directory: &Path) -> bool {
+        self.made.iter().any(|made| made == directory)
+    }
+
     /// Removes all directories with their content.
     pub(super) fn remove(&mut self) {
         for directory in self.made.drain(..) {
@@ -131,6 +136,14 @@ impl BackupDirectories {
         let top = parent.ancestors().take_while(is_fit).last().unwrap_or(parent);
         top.join(format!("{BESIDE_PREFIX}{}", self.suffix))
     }
+}
+
+/// Returns true if a copy of this size leaves most of the free space to the build.
+fn has_room(target: &File, bytes: u64) -> bool {
+    const SHARE: u64 = 8;
+    bytes <= super::COPY_BYTES_MAX
+        || rustix::fs::fstatvfs(target)
+            .is_ok_and(|it| bytes <= it.f_bavail.saturating_mul(it.f_frsize) / SHARE)
 }
 
 /// Returns the journal that belongs to a directory of kept files.

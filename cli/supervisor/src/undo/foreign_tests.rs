@@ -100,7 +100,7 @@ proptest! {
         let before = text_below(&root);
         match end {
             0 => drop(build.undo.undo().unwrap()),
-            1 => drop(build.undo.undo_unfinished(&BTreeSet::new()).unwrap()),
+            1 => drop(build.undo.undo_unfinished(&BTreeSet::new(), &Spared::new()).unwrap()),
             _ => {
                 // The tracker's thread does this within milliseconds.
                 build.undo.tracker.settle_programs().unwrap();
@@ -182,6 +182,35 @@ fn an_edit_while_the_build_has_the_file_open_stays() {
         drop(file);
         assert_conflict(&build, path, "bux");
     });
+}
+
+#[test]
+fn an_edit_of_an_open_file_under_its_new_name_stays() {
+    with_file(|mut build, path| {
+        announce_write(&build, path);
+        let mut file = File::options().append(true).open(path).unwrap();
+        build.act(&Action::Move(1, 4));
+        let moved = build.root.join(NAMES[4]);
+        append(&moved, "u").unwrap();
+        file.write_all(b"x").unwrap();
+        drop(file);
+        assert!(!build.undo.undo().unwrap().0.is_empty());
+        assert_eq!(read(moved), "bux");
+    });
+}
+
+#[test]
+fn a_new_file_under_the_old_name_of_an_open_one_stays() {
+    for from in [1, 4] {
+        with_file(|mut build, _| {
+            build.act(&Action::MoveOpen(from, 2));
+            for it in [Edit::Rename(3, 2), Edit::Append(from)] {
+                edit(&build.root, &it, "u".to_owned(), &mut Vec::new());
+            }
+            build.undo.undo().unwrap();
+            assert_eq!(read(build.root.join(NAMES[from])), "u");
+        });
+    }
 }
 
 #[test]

@@ -8,7 +8,8 @@
 //! has changed stays ([`ledger`], [`tracker`], [`conflicts`]).
 //!
 //! Non-goals: changes that cannot be saved, or that are not worth it. The caller receives
-//! [`CannotUndo`], and lets the change wait until no pending step can fail.
+//! [`CannotUndo`], and lets the change wait until no pending step can fail. The log is then *idle*: only the start can
+//! still be restored, which needs at most one copy of each file. It therefore accepts more in a second attempt.
 //!
 //! ```text
 //!   savepoint 1 ─ a.o ─ stamp ─ savepoint 2 ─ b.o ─ …        one record before each first change
@@ -21,10 +22,12 @@
 //! so that the cleanup process of a killed build restores the same files as the build itself
 //! ([`restore`]).
 
+mod authors;
 mod backup;
 pub(crate) mod cleanup_process;
 mod conflicts;
 mod directory_events;
+mod directory_move;
 mod guard;
 pub(crate) mod journal;
 mod ledger;
@@ -41,7 +44,9 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+pub(crate) use authors::{Authors, Spared};
 use backup::BackupDirectories;
 pub(crate) use conflicts::{Conflict, take_unreported};
 pub(crate) use guard::Guard;
@@ -53,7 +58,7 @@ use mesh_watch::walk::Walk;
 use parking_lot::Mutex;
 use restoration::Restored;
 pub(crate) use tracker::Intent;
-use tracker::Tracker;
+use tracker::{ForeignChange, Tracker};
 pub(crate) use writers::Lease;
 
 /// Maximum size of a file that is copied before a change, in bytes, where the file system cannot
@@ -62,6 +67,9 @@ const COPY_BYTES_MAX: u64 = 1 << 20;
 
 /// Maximum number of bytes that are copied in one build.
 const COPIED_BYTES_MAX: u64 = 64 << 20;
+
+/// Maximum number of further bytes that are copied while the log is idle, for files of any size.
+const IDLE_BYTES_MAX: u64 = 1 << 30;
 
 /// Maximum number of records. After as many changes, a build stops answering calls early.
 const RECORDS_MAX: usize = 1_000_000;
@@ -78,6 +86,9 @@ pub(crate) struct UndoLog {
     /// socket.
     excluded: Vec<PathBuf>,
     tracker: Tracker,
+    pub(crate) authors: Authors,
+    /// No step is pending.
+    is_idle: AtomicBool,
     state: Mutex<UndoState>,
 }
 
@@ -103,6 +114,7 @@ struct UndoState {
     contents: HashMap<Inode, usize>,
     attributes: HashMap<Inode, usize>,
     copied: u64,
+    copied_idle: u64,
     /// Nothing is saved any more.
     closed: bool,
 }
@@ -123,10 +135,31 @@ impl UndoLog {
             contents: HashMap::new(),
             attributes: HashMap::new(),
             copied: 0,
+            copied_idle: 0,
             closed: false,
         };
         let tracker = Tracker::new(Arc::clone(&journal));
-        Self { journal, excluded, tracker, state: Mutex::new(state) }
+        Self {
+            journal,
+            excluded,
+            tracker,
+            authors: Authors::default(),
+            is_idle: false.into(),
+            state: Mutex::new(state),
+        }
+    }
+
+    /// Records whether all steps so far have succeeded.
+    pub(crate) fn set_idle(&self, is_idle: bool) {
+        self.is_idle.store(is_idle, Ordering::SeqCst);
+    }
+
+    fn is_idle(&self) -> bool {
+        self.is_idle.load(Ordering::SeqCst)
+    }
+
+    fn forget(&self, foreign: &[ForeignChange]) {
+        foreign.iter().for_each(|(path, inode)| self.state.lock().forget(path, *inode));
     }
 
     /// Announces a change that the thread `by` is about to make at a path, and calls `save` for the old state. `follow`:
@@ -150,9 +183,17 @@ impl UndoLog {
             let path = path.display();
             return Err(CannotUndo(format!("a write to a file with several names: {path}")));
         }
+        if !self.is_idle() {
+            // Another name may lead to a placeholder.
+            let is_own = matches!(intent, Intent::Output | Intent::Link(_));
+            self.authors.add_change(&path, (!is_own).then_some(by));
+            if let Intent::Move(to) = &intent {
+                self.authors.add_change(to, Some(by));
+            }
+        }
         let foreign = self.tracker.announce(by, &path, &intent).map_err(cannot(&path));
         let saved = foreign.and_then(|foreign| {
-            foreign.iter().for_each(|(path, inode)| self.state.lock().forget(path, *inode));
+            self.forget(&foreign);
             save()
         });
         if saved.is_err() {
@@ -264,7 +305,7 @@ impl UndoLog {
         }
     }
 
-    /// Saves what is needed to undo the move of a file.
+    /// Saves what is needed to undo the move of a file or a directory.
     pub(crate) fn save_move(&self, from: &Path, to: &Path) -> Result<(), CannotUndo> {
         let (Some(from), Some(to)) = (self.place_of(from, false), self.place_of(to, false)) else {
             return Err(CannotUndo(format!(
@@ -274,22 +315,35 @@ impl UndoLog {
         };
         let kind = |path: &Path| std::fs::symlink_metadata(path).ok();
         let Some(found) = kind(&from) else { return Ok(()) };
-        if found.is_dir() || kind(&to).is_some_and(|found| found.is_dir()) {
-            return Err(CannotUndo(format!("a move of a directory: {}", from.display())));
+        if found.is_dir() {
+            return self.save_directory_move(&from, &to);
         }
-        let inode = Inode::of(&found);
+        if kind(&to).is_some_and(|found| found.is_dir()) {
+            // The call fails. An exchange would have the directory as its source.
+            return Ok(());
+        }
         self.save_entry(&to, None)?;
-        let mut state = self.state.lock();
-        self.times_of_parent(&mut state, &from)?;
+        self.departure(&mut self.state.lock(), &from, &to, &found)
+    }
+
+    /// Saves the old name of a file that is about to move.
+    fn departure(
+        &self,
+        state: &mut UndoState,
+        from: &Path,
+        to: &Path,
+        found: &Metadata,
+    ) -> Result<(), CannotUndo> {
+        let inode = Inode::of(found);
+        self.times_of_parent(state, from)?;
         // A link would be cheaper, but `gzip` refuses a file with several names.
-        if found.is_file() && !state.closed && !state.names.contains_key(&from) {
-            let copy = self.copy(&mut state, &from, &found)?;
-            self.save(&mut state, &Record::Spare { path: from.clone(), copy, inode })?;
+        if found.is_file() && !state.closed && !state.names.contains_key(from) {
+            let copy = self.copy(state, from, found)?;
+            self.save(state, &Record::Spare { path: from.to_owned(), copy, inode })?;
         }
         state.renamed.insert(inode);
-        let at = state.count;
-        state.names.insert(from.clone(), at);
-        self.save(&mut state, &Record::Moved { from, to, inode })
+        state.names.insert(from.to_owned(), state.count);
+        self.save(state, &Record::Moved { from: from.to_owned(), to: to.to_owned(), inode })
     }
 
     /// Saves what is needed to undo a new hard link.
@@ -361,7 +415,9 @@ impl UndoLog {
         let Some(path) = self.place_of(path, follow) else { return Ok(()) };
         let state = self.state.lock();
         let Ok(found) = std::fs::symlink_metadata(&path) else { return Ok(()) };
-        if !state.closed && state.is_old(&path, Inode::of(&found)) {
+        let inode = Inode::of(&found);
+        let disappears = self.is_idle() && state.is_of_build(&path, inode);
+        if !state.closed && state.is_old(&path, inode) && !disappears {
             return Err(CannotUndo(format!("a change of owner or attributes: {}", path.display())));
         }
         Ok(())
@@ -393,7 +449,7 @@ impl UndoLog {
     /// Restores the state at the start of the build. Returns the conflicts, and the guard for the next run.
     pub(crate) fn undo(&self) -> io::Result<(Vec<Conflict>, Guard)> {
         Ok(self
-            .restore(restore::RestorePoint::Start, None)?
+            .restore(restore::RestorePoint::Start, None, &Spared::new())?
             .map(Restored::guarded)
             .unwrap_or_default())
     }
@@ -403,8 +459,10 @@ impl UndoLog {
     pub(crate) fn undo_unfinished(
         &self,
         running: &BTreeSet<StepNumber>,
+        spared: &Spared,
     ) -> io::Result<Vec<Conflict>> {
-        let restored = self.restore(restore::RestorePoint::FirstUnfinished, Some(running))?;
+        let restored =
+            self.restore(restore::RestorePoint::FirstUnfinished, Some(running), spared)?;
         Ok(restored.map(|restored| restored.conflicts).unwrap_or_default())
     }
 
@@ -412,6 +470,7 @@ impl UndoLog {
         &self,
         to: restore::RestorePoint,
         running: Option<&BTreeSet<StepNumber>>,
+        spared: &Spared,
     ) -> io::Result<Option<Restored>> {
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.closed, true) {
@@ -420,7 +479,9 @@ impl UndoLog {
         // Without their notes, the undo keeps copies of the files.
         let _ = self.tracker.settle_programs();
         self.tracker.stop();
-        let restored = restore::restore(&self.journal.read()?, to, running, self.journal.setting());
+        let mut records = self.journal.read()?;
+        records.retain(|record| !restore::is_spared(record, spared));
+        let restored = restore::restore(&records, to, running, self.journal.setting());
         self.journal.clear()?;
         state.backups.remove();
         Ok(Some(restored))
@@ -492,7 +553,9 @@ impl UndoLog {
     ) -> Result<(), CannotUndo> {
         let inode = Inode::of(found);
         let is_saved = state.contents.get(&inode).is_some_and(|at| *at >= state.savepoint);
-        if is_saved || !state.is_old(path, inode) {
+        let has_start = state.contents.contains_key(&inode) || state.is_of_build(path, inode);
+        let is_needless = self.is_idle() && has_start && found.len() > state.room();
+        if is_saved || is_needless || !state.is_old(path, inode) {
             return Ok(());
         }
         let copy = self.copy(state, path, found)?;
@@ -507,14 +570,19 @@ impl UndoLog {
         path: &Path,
         found: &Metadata,
     ) -> Result<PathBuf, CannotUndo> {
-        let room = COPY_BYTES_MAX.min(COPIED_BYTES_MAX.saturating_sub(state.copied));
+        let is_extra = self.is_idle() && found.len() > state.room();
+        let room =
+            if is_extra { IDLE_BYTES_MAX.saturating_sub(state.copied_idle) } else { state.room() };
         let made =
             |directory: &Path| self.journal.write(&Record::BackupDirectory(directory.to_owned()));
         let copied = state.backups.copy(path, found, room, made);
         let Some((copy, bytes)) = copied.map_err(cannot(path))? else {
             return Err(CannotUndo(format!("a change of a large file: {}", path.display())));
         };
-        state.copied += bytes;
+        match is_extra {
+            true => state.copied_idle += bytes,
+            false => state.copied += bytes,
+        }
         Ok(copy)
     }
 
@@ -563,6 +631,18 @@ impl UndoState {
             self.contents.remove(&inode);
             self.attributes.remove(&inode);
         }
+    }
+
+    /// Returns the size up to which a file is copied at any time, in bytes.
+    fn room(&self) -> u64 {
+        COPY_BYTES_MAX.min(COPIED_BYTES_MAX.saturating_sub(self.copied))
+    }
+
+    /// Returns true if the build has created this file, so that a rollback removes it.
+    fn is_of_build(&self, path: &Path, inode: Inode) -> bool {
+        self.names.contains_key(path)
+            && !self.renamed.contains(&inode)
+            && !self.kept.contains_key(&inode)
     }
 
     /// Returns true if this name was saved after the last savepoint.

@@ -371,7 +371,7 @@ impl<'a> Restoration<'a> {
 
     fn make_directory(&mut self, path: &Path, attributes: Attributes) -> Result<(), Cause> {
         self.directories.insert(path.to_owned());
-        if !path.is_dir() {
+        if !path.symlink_metadata().is_ok_and(|found| found.is_dir()) {
             self.put(path, None, self.records.len())?;
             fs::create_dir(path).map_err(Cause::Failed)?;
         } else if self.examine(path).1 != Origin::Build {

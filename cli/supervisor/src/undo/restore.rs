@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::Spared;
 use super::journal::{Record, StepNumber};
 use super::ledger::Note;
 use super::restoration::{Restoration, Restored, Setting};
@@ -78,6 +79,20 @@ pub(super) fn restore(
     }
     restoration.remove_half_filled();
     restoration.finish()
+}
+
+/// Returns true if a record is about a change by a program that has to stay.
+pub(super) fn is_spared(record: &Record, spared: &Spared) -> bool {
+    match record {
+        Record::Moved { from, to, .. } => spared.contains(from) && spared.contains(to),
+        Record::Absent { path, step: None }
+        | Record::Entry { path, step: None, .. }
+        | Record::Directory { path, .. }
+        | Record::Spare { path, .. }
+        | Record::Content { path, .. }
+        | Record::Attributes { path, .. } => spared.contains(path),
+        _ => false,
+    }
 }
 
 /// Returns the latest steps of recipes that had not ended when this step was answered.

@@ -53,6 +53,10 @@ pub(super) enum Action {
     Touch(usize),
     MakeDirectory,
     RemoveDirectory,
+    /// Moves `d` to `e`, or back.
+    MoveDirectory(bool),
+    /// Moves a file between two writes through one descriptor.
+    MoveOpen(usize, usize),
     Step(usize, String),
     /// Finishes the first or the second of the unfinished steps.
     Finish(usize),
@@ -72,6 +76,8 @@ pub(super) fn action() -> impl Strategy<Value = Action> {
         name().prop_map(Action::Touch),
         Just(Action::MakeDirectory),
         Just(Action::RemoveDirectory),
+        any::<bool>().prop_map(Action::MoveDirectory),
+        (name(), name()).prop_map(|(a, b)| Action::MoveOpen(a, b)),
         (name(), text()).prop_map(|(a, b)| Action::Step(a, b)),
         (0_usize..2).prop_map(Action::Finish),
     ]
@@ -101,6 +107,12 @@ impl Build {
             let save = || undo.save_attributes(path, true);
             undo.change(*THREAD, (path, true), Intent::Attributes, save).unwrap();
         };
+        let rename = |from: PathBuf, to: PathBuf| {
+            let save = || undo.save_move(&from, &to);
+            if undo.change(*THREAD, (&from, false), Intent::Move(to.clone()), save).is_ok() {
+                drop(fs::rename(from, to));
+            }
+        };
         match action {
             Action::Write(name, text) => {
                 if write(&at(name)) {
@@ -118,10 +130,20 @@ impl Build {
                 entry(&at(name), Intent::Remove);
                 drop(fs::remove_file(at(name)));
             }
-            Action::Move(from, to) => {
-                let save = || undo.save_move(&at(from), &at(to));
-                if undo.change(*THREAD, (&at(from), false), Intent::Move(at(to)), save).is_ok() {
-                    drop(fs::rename(at(from), at(to)));
+            Action::Move(from, to) => rename(at(from), at(to)),
+            Action::MoveDirectory(is_back) => {
+                let [from, to] = if *is_back { ["e", "d"] } else { ["d", "e"] };
+                undo.set_idle(true);
+                rename(self.root.join(from), self.root.join(to));
+                undo.set_idle(false);
+            }
+            Action::MoveOpen(from, to) => {
+                if write(&at(from))
+                    && let Ok(mut file) = File::options().append(true).create(true).open(at(from))
+                {
+                    file.write_all(b"v").unwrap();
+                    rename(at(from), at(to));
+                    file.write_all(b"w").unwrap();
                 }
             }
             Action::Link(from, to) => {
@@ -154,6 +176,8 @@ impl Build {
                 drop(fs::remove_dir(path));
             }
             Action::Step(name, text) => {
+                // mesh has a thread of its own, so that its `settle` never covers the changes of programs.
+                undo.tracker.settle_programs().unwrap();
                 let path = at(name);
                 let step = self
                     .undo
@@ -250,7 +274,7 @@ fn a_killed_build_keeps_the_outputs_of_later_steps() {
         build.act(&Action::Step(1, "second".into()));
         between.iter().for_each(|action| build.act(action));
         build.act(&Action::Finish(1));
-        build.undo.undo_unfinished(&BTreeSet::new()).unwrap();
+        build.undo.undo_unfinished(&BTreeSet::new(), &Spared::new()).unwrap();
         let read = |name: &str| fs::read_to_string(build.root.join(name)).unwrap();
         assert_eq!(read("a"), "a");
         assert_eq!(read("b"), if stays { "second" } else { "b" });
@@ -275,7 +299,7 @@ fn an_unfinished_recipe_leaves_no_outputs() {
             drop(build);
             journal::clean(&journal, FlockOperation::LockExclusive, None).unwrap();
         } else {
-            build.undo.undo_unfinished(&running).unwrap();
+            build.undo.undo_unfinished(&running, &Spared::new()).unwrap();
         }
         let read = |name: &str| fs::read_to_string(root.join(name)).unwrap();
         assert_eq!(read("a"), if open { "a" } else { "first" });
@@ -317,7 +341,7 @@ fn a_file_keeps_its_times_if_a_directory_took_its_name() {
 }
 
 #[test]
-fn changes_of_large_files_and_moves_of_directories_cannot_be_undone() {
+fn changes_of_large_files_and_moves_of_directories_wait_until_the_log_is_idle() {
     let place = tempfile::tempdir().unwrap();
     let build = start(place.path());
     let large = build.root.join("large");
@@ -334,8 +358,11 @@ fn changes_of_large_files_and_moves_of_directories_cannot_be_undone() {
     assert!(open("a").is_err(), "it has another name");
     open("b").unwrap();
     let _writer = File::options().append(true).open(build.root.join("b")).unwrap();
-    let moved = Intent::Move(build.root.join("e"));
-    assert!(build.undo.change(*THREAD, (&build.root.join("b"), false), moved, || Ok(())).is_err());
+    let linked = Intent::Link(build.root.join("b"));
+    assert!(build.undo.change(*THREAD, (&build.root.join("e"), false), linked, || Ok(())).is_err());
+    build.undo.set_idle(true);
+    build.undo.save_content(&large).unwrap();
+    build.undo.save_move(&build.root.join("d"), &build.root.join("e")).unwrap();
     build.undo.commit().unwrap();
     build.undo.save_content(&large).unwrap();
 }

@@ -13,10 +13,12 @@
 //! close, which the kernel queues. A close, a write or a replacement without an announcement is foreign. Neither check
 //! depends on the time at which it runs.
 //!
-//! The kernel queues events by name. A file that is written to under one name while it has another is therefore refused.
+//! The kernel queues events by name. A file that is written to under one name while it has another is therefore refused. A write follows its
+//! file to a new name at the event of the move.
 //!
 //! Non-goal: a write by another machine while a program of the build has the file open.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::AsRawFd;
@@ -30,6 +32,7 @@ use mesh_watch::process::is_alive;
 use parking_lot::{Condvar, Mutex};
 
 use super::directory_events::{DirectoryEvents, Event};
+use super::directory_move::Moving;
 use super::journal::{Journal, Record};
 use super::ledger::{Freedom, Ledger, Look, Note, Occupant, Origin, Writer};
 use super::{look, writers};
@@ -99,6 +102,12 @@ struct Pending {
     end: End,
     /// Its system call has returned.
     has_returned: bool,
+    /// The name to which the file moves.
+    destination: Option<PathBuf>,
+    /// The open file has left its old name, and the event of the new one follows.
+    is_arriving: bool,
+    /// Results for the old and new paths below a directory that moves.
+    below: BTreeMap<PathBuf, Occupant>,
 }
 
 /// The event with which a change is complete.
@@ -148,6 +157,33 @@ impl Tracker {
                 state.has_thread = true;
             }
             self.shared.has_work.notify_one();
+        }
+        Ok(std::mem::take(&mut state.foreign))
+    }
+
+    /// Adds the entries of a directory whose move was just announced. Returns foreign changes, as [`Self::announce`] does.
+    pub(super) fn announce_below(
+        &self,
+        directory: &Path,
+        entries: &[Moving],
+    ) -> io::Result<Vec<ForeignChange>> {
+        let mut state = self.shared.state.lock();
+        let is_inside = |it: &Pending| it.path.starts_with(directory) && it.path != directory;
+        state.advance(|it| !is_alive(it.by), is_inside)?;
+        if state.pending.iter().any(|it| is_inside(it) && it.is_open()) {
+            return Err(io::Error::other(
+                "a move of a directory with a file that is open for writing",
+            ));
+        }
+        let mut below = BTreeMap::new();
+        for Moving { from, to, .. } in entries {
+            let occupant = state.compare(from, false)?.occupant();
+            state.compare(to, false)?;
+            below.extend([(from.clone(), Occupant::Nothing), (to.clone(), occupant)]);
+        }
+        state.write(below.iter().map(|(path, it)| Note::MayHold(path.clone(), *it)).collect())?;
+        if let Some(moving) = state.pending.iter_mut().rfind(|it| it.path == directory) {
+            moving.below = below;
         }
         Ok(std::mem::take(&mut state.foreign))
     }
@@ -228,7 +264,18 @@ impl Shared {
 impl Pending {
     fn new(by: Pid, path: &Path, before: Look, end: End) -> Self {
         let path = path.to_owned();
-        Self { by, path, before, occupants: Vec::new(), freedom: None, end, has_returned: false }
+        Self {
+            by,
+            path,
+            before,
+            occupants: Vec::new(),
+            freedom: None,
+            end,
+            has_returned: false,
+            destination: None,
+            is_arriving: false,
+            below: BTreeMap::new(),
+        }
     }
 
     fn is_filling(&self) -> bool {
@@ -262,6 +309,9 @@ impl State {
             }
         }
         let before = self.compare(path, matches!(intent, Intent::Open(_) | Intent::Attributes))?;
+        // The file of an earlier move has left, so that further events of this name are about another one.
+        let has_left = |it: &&mut Pending| it.path == path && it.before.inode() != before.inode();
+        self.pending.iter_mut().filter(has_left).for_each(|it| it.destination = None);
         if matches!(intent, Intent::Remove | Intent::Output) {
             self.follow_by_inode(path, before)?;
         }
@@ -271,8 +321,18 @@ impl State {
         match intent {
             Intent::Make if !is_there => new.occupants = vec![Occupant::Special],
             Intent::Remove if is_there => new.occupants = vec![Occupant::Nothing],
-            Intent::Move(to) if is_there => {
-                self.check_closed(path)?;
+            Intent::Move(to) if is_there && to != path => {
+                if let Some(directory) = to.parent().filter(|_| self.is_open(path)) {
+                    self.events.watch(directory)?;
+                    // The open has created its file, and must not excuse a further one under the old name.
+                    let writes = self
+                        .pending
+                        .iter_mut()
+                        .filter(|it| it.path == path && matches!(it.end, End::Close { .. }));
+                    writes.for_each(|it| it.occupants.clear());
+                    self.record(path, &before)?;
+                }
+                new.destination = Some(to.clone());
                 let replaced = self.compare(to, false)?;
                 self.follow_by_inode(to, replaced)?;
                 let occupants = vec![before.occupant()];
@@ -303,7 +363,9 @@ impl State {
         let mut sources = Vec::new();
         for follow in [false, true] {
             if let Some(path) = super::resolve(from, follow) {
-                self.check_closed(&path)?;
+                if self.is_open(&path) {
+                    return Err(io::Error::other("a link to a file that is open for writing"));
+                }
                 sources.push(self.compare(&path, false)?.occupant());
             }
         }
@@ -313,11 +375,41 @@ impl State {
         }
     }
 
-    fn check_closed(&self, path: &Path) -> io::Result<()> {
-        match self.pending.iter().any(|it| it.path == path && it.is_open()) {
-            true => Err(io::Error::other("a new name for a file that is open for writing")),
-            false => Ok(()),
+    fn is_open(&self, path: &Path) -> bool {
+        self.pending.iter().any(|it| it.path == path && it.is_open())
+    }
+
+    /// Returns the new name of a file whose move is pending.
+    fn destination_of(&self, path: &Path) -> Option<&PathBuf> {
+        self.pending.iter().rev().find_map(|it| it.destination.as_ref().filter(|_| it.path == path))
+    }
+
+    /// Applies the event of a name to the writes whose file the build moves. Returns true if there are any.
+    fn follow_move(&mut self, path: &Path) -> bool {
+        let (destination, mut is_expected) = (self.destination_of(path).cloned(), false);
+        let is_write = |it: &&mut Pending| matches!(it.end, End::Close { .. }) && it.path == path;
+        for write in self.pending.iter_mut().filter(is_write) {
+            if std::mem::take(&mut write.is_arriving) {
+                is_expected = true;
+            } else if let Some(to) = &destination {
+                write.path.clone_from(to);
+                (write.is_arriving, is_expected) = (true, true);
+            }
         }
+        if is_expected && destination.is_some() {
+            // A later file under the old name may get the same inode number. The ledger has this note even if the journal fails.
+            let _ = self.record(path, &Look::Nothing);
+        }
+        is_expected
+    }
+
+    /// Removes a pending change, and records its result.
+    fn complete(&mut self, at: usize) -> io::Result<()> {
+        let Pending { path, below, end, .. } = self.pending.remove(at);
+        if let End::LastClose(file) = end {
+            return self.record(&path, &look::at_open(&file));
+        }
+        below.keys().chain([&path]).try_for_each(|path| self.compare(path, false).map(drop))
     }
 
     /// Continues to follow a file that is open for writing, although it is about to lose its name.
@@ -343,8 +435,7 @@ impl State {
     /// Settles the selected changes, whatever their state is.
     fn settle(&mut self, is_selected: impl Fn(&Pending) -> bool) -> io::Result<()> {
         while let Some(at) = self.pending.iter().position(&is_selected) {
-            let path = self.pending.remove(at).path;
-            self.compare(&path, false)?;
+            self.complete(at)?;
         }
         Ok(())
     }
@@ -376,19 +467,12 @@ impl State {
                 End::Return
                     if pending.has_returned || may_ask(pending) && self.is_done(pending) =>
                 {
-                    self.pending.remove(at);
-                    self.compare(&path, false)?;
+                    self.complete(at)?;
                 }
-                End::Close { .. }
-                    if !self.pending.iter().any(|it| it.path == path && it.is_open()) =>
-                {
+                End::Close { .. } if !self.is_open(&path) => {
                     self.settle_write(&path)?;
                 }
-                End::LastClose(file) if pending.freedom.is_none() => {
-                    let look = look::at_open(file);
-                    self.pending.remove(at);
-                    self.record(&path, &look)?;
-                }
+                End::LastClose(_) if pending.freedom.is_none() => self.complete(at)?,
                 _ => at += 1,
             }
         }
@@ -402,6 +486,7 @@ impl State {
             it.is_open() && !it.has_returned && it.concerns(&write.path, write.before.inode())
         };
         !self.pending.iter().any(is_opening)
+            && self.destination_of(&write.path).is_none()
             && !match &write.end {
                 End::LastClose(file) => {
                     writers::has_writer(format!("/proc/self/fd/{}", file.as_raw_fd()).as_ref())
@@ -423,6 +508,9 @@ impl State {
     /// Counts the events of files that the build has opened for writing.
     fn receive_events(&mut self) {
         for event in self.events.take() {
+            if matches!(&event, Event::Replaced(path) if self.follow_move(path)) {
+                continue;
+            }
             let path = match &event {
                 Event::Written(path) | Event::Closed(path) | Event::Replaced(path) => Some(path),
                 Event::Lost => None,
@@ -502,6 +590,8 @@ impl State {
             }
             notes.extend(pending.notes());
         }
+        let moving = self.pending.iter().filter_map(|it| it.below.get(path));
+        notes.extend(moving.map(|it| Note::MayHold(path.to_owned(), *it)));
         self.write(notes)
     }
 

@@ -317,10 +317,12 @@ fn report(call: &Watched) -> Vec<libc::sock_filter> {
         Unless::IsNoneOf(at, numbers) => {
             let mut report = vec![statement(LOAD, argument_at(at))];
             for (at, number) in numbers.iter().enumerate() {
-                // Jumps over the numbers that follow, and over the return that allows other calls.
-                report.push(jump(JUMP_EQUAL, *number, (numbers.len() - at) as u8, 0));
+                // Jumps over the numbers that follow, and over the two instructions for other calls.
+                report.push(jump(JUMP_EQUAL, *number, (numbers.len() - at + 1) as u8, 0));
             }
-            report.extend([allow, notify]);
+            // Another condition for the same call may follow.
+            let skip = statement(libc::BPF_JMP | libc::BPF_JA, 1);
+            report.extend([statement(LOAD, NUMBER_AT), skip, notify]);
             report
         }
         Unless::IsNull(at) => vec![

@@ -22,10 +22,11 @@ mod redirect;
 pub mod shield;
 mod signals;
 mod system_calls;
+mod terminal;
 
 use std::fs::File;
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -44,6 +45,7 @@ pub use redirect::can_redirect;
 use rustix::fs::{AtFlags, CWD};
 use signals::SignalCall;
 pub use system_calls::{Change, INPUT_AND_SAVED, Peer, SystemCall, read_arguments};
+pub use terminal::TerminalRequest;
 
 pub use crate::notify::metadata::MetadataChange;
 use crate::notify::{self, Answer, Call, memory, metadata, relay, restart};
@@ -240,6 +242,15 @@ impl Listener {
             Err(_) => self.allow(notification),
             Ok(()) => Ok(()),
         }
+    }
+
+    /// Makes an open descriptor of the caller lead to another file. The call still waits for its answer.
+    pub fn replace_file(&self, call: &Call, number: u32, file: &impl AsRawFd) -> io::Result<()> {
+        let about = std::fs::read_to_string(format!("/proc/{}/fdinfo/{number}", call.pid))?;
+        let flags = about.lines().find_map(|line| line.strip_prefix("flags:"));
+        let flags = flags.and_then(|flags| i32::from_str_radix(flags.trim(), 8).ok()).unwrap_or(0);
+        let close_on_exec = flags & libc::O_CLOEXEC != 0;
+        notify::replace_file(&self.channel.descriptor, call.id, file, number, close_on_exec)
     }
 
     /// Answers a listing of a directory with these entries.

@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use super::terminal::{self, TerminalRequest};
 use super::{WatchedCalls, io_uring};
 use crate::notify::naming::{NamedFile, SYS_FCHMODAT2, SYS_REMOVEXATTRAT, SYS_SETXATTRAT};
 use crate::notify::{Call, memory};
@@ -57,6 +58,8 @@ pub enum SystemCall {
     Affect(i32),
     /// Reads, writes or duplicates the open files at these paths.
     Use(Vec<PathBuf>),
+    /// Makes a request to the open terminal at this path. Only builds report it.
+    Terminal(PathBuf, TerminalRequest),
     /// Changes the meaning of paths, as chroot(2) does.
     ChangeRoot,
     /// Does something that cannot be undone. The text names it in reports, also after "it made".
@@ -161,6 +164,7 @@ enum CallKind {
     /// Affects the process whose id is in this argument.
     Affect(usize),
     Use,
+    Terminal,
     Root,
     /// Creates an io_uring, or submits requests to one.
     Ring,
@@ -373,6 +377,10 @@ pub const INPUT_AND_SAVED: [u32; 4] = [0, 10, 11, 12];
 /// Reads of input that cannot be read again.
 const INPUT: &[Watched] = &[unless(libc::SYS_read, Unless::IsNoneOf(0, &[0]), CallKind::Use)];
 
+/// Calls that a substitute for the terminal cannot answer.
+const TERMINAL: &[Watched] =
+    &[unless(libc::SYS_ioctl, Unless::IsNoneOf(1, terminal::REQUESTS), CallKind::Terminal)];
+
 /// `PTRACE_ATTACH` and `PTRACE_SEIZE`.
 const TRACE_OTHERS: &[u32] = &[16, 0x4206];
 
@@ -436,7 +444,7 @@ pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
         WatchedCalls::Executions => &[EXECUTIONS],
     };
     let all = sets.iter().copied().flatten().filter(|call| !is_left_out(call));
-    all.chain(if is_all { LOCKS } else { &[] }).collect()
+    all.chain(if is_all { LOCKS } else { TERMINAL }).collect()
 }
 
 /// Returns true for a call of another architecture, whose numbers have another meaning.
@@ -445,7 +453,7 @@ pub(super) fn is_foreign(raw: &Call) -> bool {
 }
 
 fn watched_call(raw: &Call) -> Option<&'static Watched> {
-    let all = [OPENS, EXECUTIONS, CHANGES, READS, IDENTITY, ANSWERS, LOCKS, INPUT];
+    let all = [OPENS, EXECUTIONS, CHANGES, READS, IDENTITY, ANSWERS, LOCKS, INPUT, TERMINAL];
     all.into_iter().flatten().find(|call| call.matches(raw))
 }
 
@@ -589,6 +597,9 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
         CallKind::Connect => return Some(SystemCall::Connect(caller.address(arguments)?)),
         CallKind::Affect(at) => return Some(SystemCall::Affect(arguments[at] as i32)),
         CallKind::Use => return decode_use(raw, caller),
+        CallKind::Terminal => {
+            return Some(SystemCall::Terminal(of_descriptor(0), TerminalRequest::of(raw)?));
+        }
         CallKind::Root => return Some(SystemCall::ChangeRoot),
         CallKind::Ring if io_uring::is_harmless(raw) => return None,
         CallKind::Ring => return Some(SystemCall::Final("a request through io_uring")),

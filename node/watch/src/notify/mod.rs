@@ -199,7 +199,7 @@ pub fn deliver(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<bool> 
         Answer::Value(value) => send(value, 0),
         Answer::File(file, close_on_exec) => {
             let flags = libc::SECCOMP_ADDFD_FLAG_SEND as u32;
-            let give = |flags| give(listener, id, file.as_raw_fd(), flags, close_on_exec);
+            let give = |flags| give(listener, id, file.as_raw_fd(), (flags, 0), close_on_exec);
             match give(flags) {
                 // Before Linux 5.14, the descriptor and the answer are two steps.
                 Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {
@@ -218,19 +218,30 @@ pub fn deliver(listener: &OwnedFd, id: u64, answer: Answer) -> io::Result<bool> 
 /// Gives the caller a descriptor of this file until its next execve(2), and returns the number (Linux 5.9). The call still
 /// waits for its answer.
 pub fn add_file(listener: &OwnedFd, id: u64, file: &impl AsRawFd) -> io::Result<u32> {
-    give(listener, id, file.as_raw_fd(), 0, true)
+    give(listener, id, file.as_raw_fd(), (0, 0), true)
+}
+
+/// Makes a descriptor of the caller lead to this file, as dup3(2) does. The call still waits for its answer.
+pub fn replace_file(
+    listener: &OwnedFd,
+    id: u64,
+    file: &impl AsRawFd,
+    number: u32,
+    close_on_exec: bool,
+) -> io::Result<()> {
+    let flags = libc::SECCOMP_ADDFD_FLAG_SETFD as u32;
+    give(listener, id, file.as_raw_fd(), (flags, number), close_on_exec).map(drop)
 }
 
 fn give(
     listener: &OwnedFd,
     id: u64,
     file: RawFd,
-    flags: u32,
+    (flags, newfd): (u32, u32),
     close_on_exec: bool,
 ) -> io::Result<u32> {
     let newfd_flags = if close_on_exec { libc::O_CLOEXEC as u32 } else { 0 };
-    let mut given =
-        libc::seccomp_notif_addfd { id, flags, srcfd: file as u32, newfd: 0, newfd_flags };
+    let mut given = libc::seccomp_notif_addfd { id, flags, srcfd: file as u32, newfd, newfd_flags };
     ioctl(listener, libc::SECCOMP_IOCTL_NOTIF_ADDFD as _, (&raw mut given).cast())
 }
 

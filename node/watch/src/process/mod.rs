@@ -9,6 +9,7 @@ pub mod remaining;
 pub mod signal;
 pub mod sockets;
 pub mod state;
+pub mod witness;
 
 use std::fmt::Display;
 use std::fs::File;

@@ -47,7 +47,7 @@ impl Processes {
     }
 
     /// Returns the processes of the build, including those that have ended and were not waited for.
-    fn alive(&self) -> Vec<Pid> {
+    pub fn alive(&self) -> Vec<Pid> {
         let (this, own_filters) = (std::process::id(), filters("self"));
         let parents = parents();
         let mut children: BTreeMap<Pid, Vec<Pid>> = BTreeMap::new();
@@ -77,12 +77,10 @@ impl Processes {
 
     /// Sends a signal to the processes in our process group, as a terminal does.
     pub fn signal(&self, signal: Signal) {
-        let group = getpgrp();
-        for pid in self.alive().into_iter().filter_map(process) {
-            if getpgid(Some(pid)) == Ok(group) {
-                let _ = kill_process(pid, signal);
-            }
-        }
+        self.alive()
+            .into_iter()
+            .filter(|pid| is_in_own_group(*pid))
+            .for_each(|pid| send(pid, signal));
     }
 
     /// Returns true if this process belongs to the build.
@@ -110,6 +108,16 @@ impl Processes {
             std::thread::sleep(LOOK_EVERY);
         }
     }
+}
+
+/// Returns true if a process is in our process group, and so receives the same signals from the terminal.
+pub fn is_in_own_group(pid: Pid) -> bool {
+    process(pid).is_some_and(|pid| getpgid(Some(pid)) == Ok(getpgrp()))
+}
+
+/// Sends a signal to a process, unless it has ended.
+pub fn send(pid: Pid, signal: Signal) {
+    let _ = process(pid).map(|pid| kill_process(pid, signal));
 }
 
 /// Kills the processes of a build that was killed. They know the socket of the build, which is in

@@ -14,7 +14,7 @@ use super::processes::{all_processes, filters, is_child};
 use crate::Pid;
 
 /// Time in the unit of proc_pid_stat(5), which is 10 ms on both architectures.
-pub(crate) type Ticks = u64;
+pub type Ticks = u64;
 
 /// Maximum number of attempts to get the same result twice.
 const READINGS_MAX: usize = 8;

@@ -14,6 +14,17 @@ pub fn end_by(signal: Signal) {
     let _ = kill_process(getpid(), signal);
 }
 
+/// Stops this process as if it had no handler for `SIGTSTP`. Returns when it continues.
+pub fn suspend() {
+    // SAFETY: all-zero is the default action. The second call installs the action that the first one has removed.
+    unsafe {
+        let (default, mut handler) = std::mem::zeroed::<(libc::sigaction, libc::sigaction)>();
+        libc::sigaction(libc::SIGTSTP, &raw const default, &raw mut handler);
+        libc::raise(libc::SIGTSTP);
+        libc::sigaction(libc::SIGTSTP, &raw const handler, std::ptr::null_mut());
+    }
+}
+
 /// Makes a write beyond the file size limit (`ulimit -f`) fail like one to a full disk, instead of
 /// ending this process. Programs that it starts get the previous handling of the signal.
 pub fn outlive_file_limit() {

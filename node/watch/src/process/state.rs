@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use rustix::process::Signal;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::ancestors::status_of;
+use super::remaining::Ticks;
 use crate::Pid;
 
 /// Returns the largest resident memory that this process has had (proc_pid_status(5)).
@@ -24,6 +26,30 @@ pub fn cpu_time_of(pid: Pid) -> Duration {
     let fields = status.rsplit(')').next().unwrap_or_default().split_whitespace();
     let ticks: u64 = fields.skip(11).take(4).filter_map(|it| it.parse::<u64>().ok()).sum();
     Duration::from_millis(ticks.saturating_mul(1000) / rustix::param::clock_ticks_per_second())
+}
+
+/// Returns the time at which a process was created.
+pub fn start_of(pid: Pid) -> Option<Ticks> {
+    super::read_proc(pid, "stat")?.rsplit(')').next()?.split_whitespace().nth(19)?.parse().ok()
+}
+
+/// Returns true if a process ignores a signal.
+pub fn ignores(pid: Pid, signal: Signal) -> bool {
+    is_in_mask(pid, "SigIgn", signal)
+}
+
+/// Returns true if a process that has received `SIGTSTP` may still run a handler before it stops.
+pub fn is_about_to_stop(pid: Pid) -> bool {
+    let runs =
+        || status_of(&pid.to_string(), "State").is_some_and(|it| it.starts_with(['R', 'S', 'D']));
+    // A handler removes itself before it sends the signal again.
+    let has = |mask| is_in_mask(pid, mask, Signal::TSTP);
+    (has("SigCgt") || !has("ShdPnd") && !has("SigIgn")) && runs()
+}
+
+fn is_in_mask(pid: Pid, mask: &str, signal: Signal) -> bool {
+    let mask = status_of(&pid.to_string(), mask).and_then(|it| u64::from_str_radix(&it, 16).ok());
+    mask.is_some_and(|mask| mask >> (signal.as_raw() - 1) & 1 == 1)
 }
 
 /// Returns true if a process was started with this variable, or if that is unknown.
