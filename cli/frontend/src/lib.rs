@@ -15,14 +15,13 @@
 //! trees. The frontends themselves read directories, links and toolchains. All caches are in
 //! [`Frontends`]. Threads share them, and every use checks them against the file system.
 //!
-//! **Non-goal:** to find out which of the headers the preprocessor would read. The scan follows
-//! both sides of nearly every `#if`. If it misses a header, the tool fails in its sandbox, and the
-//! caller runs it locally.
+//! If the scan misses a header, the tool fails in its sandbox, and the caller runs it locally.
 
 mod call;
 mod command;
 mod context;
 mod diagnostics;
+mod disk_cache;
 mod lex;
 mod link;
 pub mod manual_links;
@@ -37,7 +36,6 @@ mod turns;
 mod view;
 
 pub use call::location::RUN_PATH;
-use call::location::preprocessed::PathSearch;
 pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
 pub use context::projects::{PROJECT_FILE, VERSION_CONTROL, other_project_at_or_below};
 use context::{Caches, Context, HeaderDiscovery};
@@ -45,15 +43,13 @@ pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
 pub use model::width_argument;
 pub use overwrite::{OverwriteMode, has_default_acl};
 pub use plan::{
-    Call, FileSource, Files, PathDependence, Plan, PlannedOutput, PlannedThunk, Preprocessing,
-    ReadError, Settings,
+    Call, FileSource, Files, PathDependence, Plan, PlannedOutput, PlannedThunk, ReadError, Settings,
 };
 use reason::FrontendError;
 pub use reason::LocalReason;
 pub use tool::{Tool, first_by_name, is_executable, plain_path, tool_names_in, tools_in};
 pub use toolchain::closure::likely_libraries;
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of, uses_origin};
-use toolchain::probe::Prober;
 pub use view::CROSSES_ROOT;
 pub use view::identity::Inode;
 pub use view::store_files::{StoreFiles, regular_file};
@@ -100,18 +96,6 @@ impl Frontends {
             Err(FrontendError::Local(reason)) => Plan::Local(reason),
             Err(FrontendError::NeedsContent(paths)) => Plan::NeedsContent(paths),
         }
-    }
-
-    /// Returns true if the preprocessed source of a call contains the path of the project, or may
-    /// refer to it in another way. Runs the preprocessor up to the first such place.
-    pub fn expands_path(&self, call: &Call, preprocessing: &Preprocessing) -> bool {
-        let Some(relocation) = &self.settings.relocation else { return true };
-        let Preprocessing { program, arguments, path } = preprocessing;
-        let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        let (cache, environment) = (&self.caches.queries, &call.environment);
-        let prober = Prober { cache, environment, path, directory: &call.working_directory };
-        let mut search = PathSearch::new(relocation);
-        !prober.succeeds_without(program, &arguments, |line| search.matches(line))
     }
 
     /// Returns the dependency file that a compile of GCC or clang will probably write. Runs the preprocessor.

@@ -146,18 +146,6 @@ pub enum PathDependence {
     DebugInformation,
     /// The result depends on it, for this reason.
     Yes(String),
-    /// The result depends on it if the preprocessor expands `__FILE__` in a source that is named by
-    /// an absolute path. [`crate::Frontends::expands_path`] answers that.
-    IfExpanded(Preprocessing),
-}
-
-/// Arguments with which a compiler only preprocesses.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Preprocessing {
-    pub(crate) program: PathBuf,
-    pub(crate) arguments: Vec<String>,
-    /// `PATH` without the directories of the interposer.
-    pub(crate) path: String,
 }
 
 /// One file that the tool would have written.

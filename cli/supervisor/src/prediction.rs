@@ -59,7 +59,7 @@ pub fn predict(
     let (name, _) = encoded.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
     let variant = project::relocation_of(relocation.as_ref(), &planned);
     let known = find_result(store, variant.as_deref(), name, &planned.thunk)?;
-    let path_bound = project::path_dependence(&frontends, relocation.is_some(), call, &planned);
+    let path_bound = project::path_dependence(relocation.is_some(), &planned);
     let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
     Ok(Ok(PredictedStep { name, planned, is_known: known.is_some(), path_bound }))
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use mesh_frontend::{Call, Frontends, PathDependence, PlannedThunk};
+use mesh_frontend::{PathDependence, PlannedThunk};
 use mesh_protocol::relocation::Relocation;
 
 /// Reason for a step that runs in the common root, but names a source by a path that other copies do not have.
@@ -22,26 +22,17 @@ pub(crate) fn relocation_of(
     let relocation = (**relocation?).clone().with_installations(planned.installations.clone());
     Some(Arc::new(match planned.path_dependence {
         PathDependence::Yes(_) => return None,
-        PathDependence::No | PathDependence::IfExpanded(_) => relocation,
+        PathDependence::No => relocation,
         PathDependence::DebugInformation => relocation.accepting_in_objects(),
     }))
 }
 
-/// Returns the reason why a call has to run at the path of its project. May run the preprocessor.
-pub(crate) fn path_dependence(
-    frontends: &Frontends,
-    has_relocation: bool,
-    call: &Call,
-    planned: &PlannedThunk,
-) -> Option<String> {
+/// Returns the reason why a call has to run at the path of its project.
+pub(crate) fn path_dependence(has_relocation: bool, planned: &PlannedThunk) -> Option<String> {
     match &planned.path_dependence {
         _ if !has_relocation => Some("unusual characters in the path".to_owned()),
         PathDependence::No | PathDependence::DebugInformation => None,
         PathDependence::Yes(reason) => Some(reason.clone()),
-        PathDependence::IfExpanded(preprocessing) => {
-            let is_expanded = frontends.expands_path(call, preprocessing);
-            is_expanded.then(|| "__FILE__".to_owned())
-        }
     }
 }
 

@@ -185,12 +185,6 @@ impl Invocation {
         })
     }
 
-    /// Returns true if a source is C or C++ that needs no preprocessing.
-    pub(crate) fn has_preprocessed_source(&self) -> bool {
-        let languages = [Language::CPreprocessed, Language::CxxPreprocessed];
-        self.sources.iter().any(|source| languages.contains(&source.language))
-    }
-
     /// Returns true if a source is in Fortran.
     pub(crate) fn has_fortran_source(&self) -> bool {
         self.sources.iter().any(|source| source.language.is_fortran())

@@ -4,31 +4,30 @@ mod installations;
 pub(crate) mod layout;
 pub(crate) mod projects;
 mod secrets;
+mod texts;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use foldhash::HashMap;
 use layout::{ThunkInputs, abs};
 use mesh_protocol::disclosure::Rule;
-use mesh_protocol::name::{Tag, ValueName};
+use mesh_protocol::name::Tag;
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{Function, Limits, Output, Platform, Source, Thunk, ThunkSpec};
-use parking_lot::RwLock;
 
 use crate::call::location::FileNameUses;
 use crate::diagnostics::DiagnosticFormat;
-use crate::lex::has_include_macros::{self, Uses};
-use crate::lex::macros::{self, Macros};
-use crate::lex::nasm::{self, NasmDirectives};
-use crate::lex::{self, Directives, SourceSyntax};
+use crate::disk_cache::DiskCache;
+use crate::lex::tokens::Symbols;
 use crate::link::crates::ContentCache;
 use crate::overwrite::{self, OutputKind, OverwriteMode};
 use crate::plan::{Call, FileSource, Files, PathDependence, PlannedOutput, PlannedThunk, Settings};
 use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
+use crate::scan::evaluation::dialect::Dialects;
 use crate::tool::is_program;
 use crate::toolchain::closure::{Closure, Closures, Roots};
 use crate::toolchain::prefix::Prefixes;
@@ -46,8 +45,6 @@ const SANDBOX_PATH: &[&str] = &["/usr/bin", "/bin"];
 const NO_OUTPUT: &str = "/tmp/.mesh-no-output";
 const NO_OUTPUT_TAG: &str = "none";
 
-type ByContent<T> = RwLock<HashMap<(ValueName, SourceSyntax), Arc<T>>>;
-
 /// Caches shared by all plans.
 #[derive(Debug, Default)]
 pub(crate) struct Caches {
@@ -61,11 +58,9 @@ pub(crate) struct Caches {
     prefixes: Prefixes,
     inherited_secrets: secrets::Inherited,
     projects: projects::Projects,
-    directives: ByContent<Directives>,
-    macros: ByContent<Macros>,
-    nasm: ByContent<NasmDirectives>,
-    uses: ByContent<Uses>,
-    file_names: ByContent<BTreeSet<Box<str>>>,
+    texts: texts::Texts,
+    pub(crate) symbols: Symbols,
+    pub(crate) dialects: Dialects,
     /// True once a call had `-flto`.
     pub(crate) has_intermediate_code: AtomicBool,
 }
@@ -122,6 +117,10 @@ pub(crate) struct Context<'a> {
     pub(crate) has_typographic_quotes: bool,
     /// True if a source or header may use the time of the build.
     pub(crate) names_clock: bool,
+    /// True if a file has changed between its hashing and its reading.
+    pub(crate) has_read_changed_file: Cell<bool>,
+    /// Directories of headers that the call names by a path with the root of the project.
+    pub(crate) absolute_directories: Vec<DirId>,
     /// True if the tool sorts its output by the rules of the locale.
     pub(crate) sorts: bool,
     /// Reason why the output depends on the paths by which the call names its files, although it may not contain them.
@@ -182,6 +181,8 @@ impl<'a> Context<'a> {
             file_name_uses: FileNameUses::default(),
             has_typographic_quotes: false,
             names_clock: false,
+            has_read_changed_file: Cell::new(false),
+            absolute_directories: Vec::new(),
             sorts: false,
             use_of_names: None,
             path_dependence: PathDependence::No,
@@ -427,66 +428,9 @@ impl<'a> Context<'a> {
         text
     }
 
-    /// Returns the directives of a file, cached by its content.
-    pub(crate) fn directives(
-        &self,
-        real: &str,
-        file: &FileSource,
-        syntax: SourceSyntax,
-    ) -> PlanResult<Arc<Directives>> {
-        let make = |bytes: &[u8]| lex::directives(bytes, syntax);
-        self.by_content(&self.caches.directives, real, file, syntax, make)
-    }
-
-    /// Returns the directives of a source for NASM, cached by its content.
-    pub(crate) fn nasm_directives(&self, real: &str) -> PlanResult<Arc<NasmDirectives>> {
-        let file = self.view.source(real)?;
-        self.by_content(&self.caches.nasm, real, &file, SourceSyntax::Assembler, nasm::directives)
-    }
-
-    /// Returns the macros that a file defines, cached by its content.
-    pub(crate) fn macros(&self, real: &str, file: &FileSource) -> PlanResult<Arc<Macros>> {
-        self.by_content(&self.caches.macros, real, file, SourceSyntax::C, macros::macros)
-    }
-
-    /// Returns the macros that the directives of a file use, cached by its content.
-    pub(crate) fn uses(&self, real: &str, file: &FileSource) -> PlanResult<Arc<Uses>> {
-        self.by_content(&self.caches.uses, real, file, SourceSyntax::C, has_include_macros::uses)
-    }
-
-    /// Returns the names of files in a precompiled header, cached by its content.
-    pub(crate) fn file_names(
-        &self,
-        real: &str,
-        file: &FileSource,
-    ) -> PlanResult<Arc<BTreeSet<Box<str>>>> {
-        let make = lex::precompiled::file_names;
-        self.by_content(&self.caches.file_names, real, file, SourceSyntax::C, make)
-    }
-
-    fn by_content<T>(
-        &self,
-        cache: &ByContent<T>,
-        real: &str,
-        file: &FileSource,
-        syntax: SourceSyntax,
-        make: impl FnOnce(&[u8]) -> T,
-    ) -> PlanResult<Arc<T>> {
-        let Source::Value(name) = file.source else {
-            return Err(crate::reason::FrontendError::NeedsContent(vec![real.into()]));
-        };
-        let key = (name, syntax);
-        if let Some(known) = cache.read().get(&key) {
-            return Ok(Arc::clone(known));
-        }
-        let bytes = self.view.read(real)?;
-        let made = Arc::new(make(&bytes));
-        // The file may have changed since it was hashed. The result must not be cached under the
-        // old name then.
-        if ValueName::of(&bytes) == name {
-            cache.write().insert(key, Arc::clone(&made));
-        }
-        Ok(made)
+    /// Returns the findings that earlier builds have kept.
+    pub(crate) fn disk_cache(&self) -> DiskCache<'a> {
+        DiskCache(self.home)
     }
 
     /// Returns the finished thunk of a modelled tool.

@@ -225,14 +225,14 @@ impl Lexer<'_> {
         }
     }
 
-    fn accept(&mut self, text: &[u8]) -> bool {
+    pub(super) fn accept(&mut self, text: &[u8]) -> bool {
         self.blanks();
         let is_there = self.bytes[self.at..].starts_with(text);
         self.at += if is_there { text.len() } else { 0 };
         is_there
     }
 
-    fn is_at_line_end(&mut self) -> bool {
+    pub(super) fn is_at_line_end(&mut self) -> bool {
         self.blanks();
         matches!(self.bytes[self.at..], [] | [b'\n', ..] | [b'/', b'/', ..])
     }

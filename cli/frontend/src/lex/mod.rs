@@ -9,8 +9,10 @@ pub(crate) mod fortran;
 pub(crate) mod has_include_macros;
 pub(crate) mod macros;
 pub(crate) mod nasm;
+pub(crate) mod outline;
 pub(crate) mod precompiled;
 mod readings;
+pub(crate) mod tokens;
 
 use std::cell::OnceCell;
 use std::collections::{BTreeSet, HashSet};
@@ -89,6 +91,8 @@ pub(crate) struct Directives {
     pub(crate) timestamp: bool,
     /// True if the file uses `__FILE__`, or something with the same effect.
     pub(crate) names_file: bool,
+    /// True if it uses such a name that can stand for the path of another file, as `__builtin_FILE` does.
+    pub(crate) names_other_file: bool,
     /// True if the file uses `__PRETTY_FUNCTION__`, or something with the same effect.
     pub(crate) names_function: bool,
     /// True if the text contains ‘ or ’.
@@ -120,16 +124,7 @@ pub(crate) enum SourceSyntax {
 pub(crate) fn directives(bytes: &[u8], syntax: SourceSyntax) -> Directives {
     let (mut found, mut facts) = (Directives::default(), Vec::new());
     for bytes in readings(bytes) {
-        let mut lexer = Lexer {
-            bytes: &bytes,
-            at: 0,
-            syntax,
-            found: &mut found,
-            facts: &mut facts,
-            branches: Branches::default(),
-            is_raw_unclosed: false,
-            unclosed: [0; 2],
-        };
+        let mut lexer = Lexer::new(&bytes, syntax, &mut found, &mut facts);
         lexer.run();
         if !lexer.branches.are_balanced() {
             lexer.facts.append(&mut lexer.branches.repeated);
@@ -220,6 +215,25 @@ struct Lexer<'a> {
 }
 
 impl<'a> Lexer<'a> {
+    fn new(
+        bytes: &'a [u8],
+        syntax: SourceSyntax,
+        found: &'a mut Directives,
+        facts: &'a mut Vec<Fact>,
+    ) -> Self {
+        let branches = Branches::default();
+        Self {
+            bytes,
+            at: 0,
+            syntax,
+            found,
+            facts,
+            branches,
+            is_raw_unclosed: false,
+            unclosed: [0; 2],
+        }
+    }
+
     fn run(&mut self) {
         if self.bytes.starts_with(BYTE_ORDER_MARK) {
             self.at = BYTE_ORDER_MARK.len();
@@ -330,6 +344,7 @@ impl<'a> Lexer<'a> {
         };
         let (names_once, names_clock) = (is_part_of_once(word), is_part_of(NAMING_CLOCK, word));
         self.found.names_file |= names_file(word);
+        self.found.names_other_file |= NAMING_FILE[1..].contains(&word);
         self.found.names_function |= names_function(word);
         self.found.names_once |= names_once;
         self.found.names_clock |= names_clock;

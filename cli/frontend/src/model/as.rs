@@ -8,7 +8,7 @@ use crate::lex::SourceSyntax;
 use crate::overwrite::{OutputKind, OverwriteMode};
 use crate::plan::{PathDependence, PlannedThunk};
 use crate::reason::{LocalReason, PlanResult};
-use crate::scan::{Scan, SearchPath};
+use crate::scan::{self, SearchPath, Unit};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Arguments {
@@ -67,11 +67,9 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     for directory in &arguments.directories {
         search.assembler.extend(context.directory(directory));
     }
-    let mut scan = Scan::new(&mut context, &search, "");
-    for source in &arguments.sources {
-        scan.source(source, SourceSyntax::Assembler)?;
-    }
-    scan.run(|_, _| Ok(String::new()))?;
+    let sources = arguments.sources.iter().map(String::as_str).collect();
+    let unit = Unit::new(&search, sources, SourceSyntax::Assembler);
+    scan::add(&mut context, &unit, &|_, _| Ok(String::new()))?;
     let output = arguments.output.as_deref().unwrap_or("a.out");
     context.output("out", output, OutputKind::file(OverwriteMode::ReplaceUnlessEmpty))?;
     if let Some(file) = &arguments.dependencies {

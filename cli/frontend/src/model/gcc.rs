@@ -12,6 +12,7 @@ mod linking;
 mod modules;
 mod named_files;
 mod path_dependence;
+mod preprocessor;
 mod run_paths;
 mod specs;
 
@@ -170,7 +171,7 @@ fn plan_with(
         }
     }
     let all_words = with_configured(&configured, &words);
-    if let Some(dependence) = path_dependence::find(&context, kind, &call, &all_words, &words) {
+    if let Some(dependence) = path_dependence::find(&context, kind, &call, &all_words) {
         context.depend_on_path(dependence);
     }
     if kind == CompilerKind::Clang && call.precompiles {

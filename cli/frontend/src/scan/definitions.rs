@@ -8,7 +8,6 @@ use crate::lex::Directives;
 use crate::lex::conditions::{Clause, Fact};
 
 /// Texts with definitions.
-#[derive(Default)]
 pub(super) struct Definitions {
     texts: Vec<Arc<Directives>>,
     /// For each fact that was asked for, the number of texts at the beginning that do not imply it.
@@ -18,6 +17,12 @@ pub(super) struct Definitions {
 }
 
 impl Definitions {
+    /// Begins with the predefined macros. Without them, any condition may be true.
+    pub(super) fn new(predefined: Option<&Arc<Directives>>) -> Self {
+        let texts = Vec::from_iter(predefined.cloned());
+        Self { texts, searched: HashMap::default(), are_complete: predefined.is_some() }
+    }
+
     pub(super) fn add(&mut self, text: &Arc<Directives>) {
         self.texts.push(Arc::clone(text));
     }

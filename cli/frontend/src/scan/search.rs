@@ -16,7 +16,7 @@ pub(crate) enum SearchLanguage {
 
 impl SearchLanguage {
     /// Returns the value of `-x` for this language.
-    fn option(self) -> &'static str {
+    pub(crate) fn option(self) -> &'static str {
         match self {
             Self::C => "c",
             Self::Cxx => "c++",

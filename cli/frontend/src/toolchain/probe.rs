@@ -4,7 +4,6 @@
 //! variables are the same. These are therefore the key of the cache.
 
 use std::collections::{BTreeMap, HashMap};
-use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, OnceLock};
@@ -126,25 +125,6 @@ impl Prober<'_> {
         self.run_with(program, arguments, directory, self.environment.iter())
     }
 
-    /// Runs a query with the complete environment of the call, and returns true if it succeeds without printing a line
-    /// that `matches`. The query ends at the first such line, by `SIGPIPE`.
-    pub(crate) fn succeeds_without(
-        &self,
-        program: &Path,
-        arguments: &[&str],
-        mut matches: impl FnMut(&str) -> bool,
-    ) -> bool {
-        let mut command = self.command(program, arguments, self.directory, self.environment.iter());
-        let Ok(mut query) = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() else {
-            return false;
-        };
-        let is_absent = query.stdout.take().is_some_and(|output| {
-            let mut lines = BufReader::new(output).split(b'\n');
-            lines.all(|line| line.is_ok_and(|line| !matches(&String::from_utf8_lossy(&line))))
-        });
-        query.wait().is_ok_and(|status| status.success()) && is_absent
-    }
-
     fn command<'e>(
         &self,
         program: &Path,
@@ -216,20 +196,5 @@ mod tests {
         let line = " /usr/cc1 -quiet \"-mtune=generic\" \"a b\" --param \"x=1\" c\\\"d \"\"";
         let wanted = ["/usr/cc1", "-quiet", "-mtune=generic", "a b", "--param", "x=1", "c\"d", ""];
         assert_eq!(words(line), wanted);
-    }
-
-    #[test]
-    fn a_search_ends_its_query_at_the_first_hit() {
-        let (cache, environment) = (&QueryCache::default(), &BTreeMap::new());
-        let prober =
-            Prober { cache, environment, path: "/usr/bin:/bin", directory: Path::new("/") };
-        let is_free_of_hits = |script| {
-            prober.succeeds_without(Path::new("/bin/sh"), &["-c", script], |line| line == "hit")
-        };
-        assert!(is_free_of_hits("echo miss; printf '\\377'"));
-        assert!(!is_free_of_hits("echo miss; printf hit"));
-        assert!(!is_free_of_hits("echo miss; exit 1"));
-        // This query has no end of its own.
-        assert!(!is_free_of_hits("echo hit; exec yes"));
     }
 }

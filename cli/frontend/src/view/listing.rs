@@ -48,8 +48,6 @@ pub(crate) struct Listing {
     /// True if any change after the listing changes the directory's stamp.
     settled: bool,
     entries: HashMap<Box<str>, EntryKind>,
-    /// True if there is a precompiled header.
-    pub(crate) has_gch: bool,
 }
 
 impl Listing {
@@ -60,13 +58,12 @@ impl Listing {
     fn read(path: &Path) -> Option<Self> {
         let stamp = FileStamp::at(path).filter(|_| !is_closed(path))?;
         let settled = stamp.is_settled();
-        let mut listing = Self { stamp, settled, entries: HashMap::default(), has_gch: false };
+        let mut listing = Self { stamp, settled, entries: HashMap::default() };
         for entry in fs::read_dir(path).ok()? {
             let entry = entry.ok()?;
             let kind = EntryKind::of(entry.file_type().ok()?);
             // Paths in calls are UTF-8, so other names are never looked up.
             let Ok(name) = entry.file_name().into_string() else { continue };
-            listing.has_gch |= name.ends_with(".gch");
             listing.entries.insert(name.into_boxed_str(), kind);
         }
         Some(listing)

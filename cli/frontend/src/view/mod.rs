@@ -12,7 +12,6 @@ pub(crate) mod trees;
 
 use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::path::Path;
@@ -171,6 +170,11 @@ impl<'a> View<'a> {
         self.root.as_ref().map(|root| root.relocation.root().as_str())
     }
 
+    /// Returns true if a text contains a path in the project.
+    pub(crate) fn names_root(&self, text: &str) -> bool {
+        self.root.as_ref().is_some_and(|root| root.relocation.is_in(text))
+    }
+
     /// Returns true if a real path is outside of the project, but a root other than `/` would contain both.
     pub(crate) fn is_beside_root(&self, path: &str) -> bool {
         let top = |path| Path::new(path).iter().nth(1);
@@ -290,15 +294,6 @@ impl<'a> View<'a> {
         kind
     }
 
-    /// Returns true if this directory has a precompiled version of the header `name`.
-    pub(crate) fn has_gch(&self, id: DirId, name: &str) -> bool {
-        let listed = {
-            let interned = self.interned.borrow();
-            interned.directories[id.0 as usize].listing.as_ref().map(|l| l.has_gch)
-        };
-        listed.unwrap_or(true) && self.kind(id, &format!("{name}.gch")).is_some()
-    }
-
     fn link_target(&self, path: &Rc<str>) -> Option<Rc<str>> {
         if let Some(known) = self.interned.borrow().links.get(path) {
             return known.clone();
@@ -341,15 +336,24 @@ impl<'a> View<'a> {
         resolved: &ResolvedPath,
         groupable: bool,
     ) -> PlanResult<FileSource> {
-        self.add_traversed(resolved);
-        let known = match self.regular_files.entry(Rc::clone(&resolved.real)) {
-            Entry::Occupied(known) => known.into_mut(),
-            Entry::Vacant(place) => {
-                place.insert(ViewFile { file: source_of(self.files, &resolved.real)?, groupable })
-            }
+        let file = match self.regular_files.get(&resolved.real) {
+            Some(known) => known.file.clone(),
+            None => self.source(&resolved.real)?,
         };
-        known.groupable &= groupable;
-        Ok(known.file.clone())
+        self.add_known(resolved, &file, groupable);
+        Ok(file)
+    }
+
+    /// Adds a file whose content [`View::source`] has returned.
+    pub(crate) fn add_known(
+        &mut self,
+        resolved: &ResolvedPath,
+        file: &FileSource,
+        groupable: bool,
+    ) {
+        self.add_traversed(resolved);
+        let entry = self.regular_files.entry(Rc::clone(&resolved.real));
+        entry.or_insert_with(|| ViewFile { file: file.clone(), groupable }).groupable &= groupable;
     }
 
     /// Makes a file of the view an input of its own.
@@ -435,7 +439,7 @@ struct Walk<'v, 'a> {
 impl<'v, 'a> Walk<'v, 'a> {
     fn new(view: &'v View<'a>, base: DirId, text: &'v str) -> Self {
         let (at, text) = if text.starts_with('/') { view.start_of(text) } else { (base, text) };
-        let names_root = view.root.as_ref().is_some_and(|root| root.relocation.is_in(text));
+        let names_root = view.names_root(text);
         let rest = components(text).map(|name| (name.into(), true)).collect();
         let traversed = TraversedPath::default();
         Self { view, rest, at, includer: at, links: 0, names_root, traversed }

@@ -339,7 +339,7 @@ impl Pass {
             }
         }
         self.context.store.put_bytes(&bytes)?;
-        let path_bound = self.on_own_core(|| self.context.path_dependence(call, &planned));
+        let path_bound = self.context.path_dependence(&planned);
         relocation.take_if(|_| path_bound.is_some());
         let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
         if let Some(reason) = &path_bound {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mesh_frontend::{Call, Frontends, PlannedThunk, Settings};
+use mesh_frontend::{Frontends, PlannedThunk, Settings};
 use mesh_node::driver::Offload;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
@@ -145,10 +145,9 @@ impl BuildContext {
         project::relocation_of(self.relocation.as_ref(), planned)
     }
 
-    /// Returns the reason why a call has to run at the path of its project. May run the
-    /// preprocessor.
-    pub(crate) fn path_dependence(&self, call: &Call, planned: &PlannedThunk) -> Option<String> {
-        project::path_dependence(&self.frontends, self.relocation.is_some(), call, planned)
+    /// Returns the reason why a call has to run at the path of its project.
+    pub(crate) fn path_dependence(&self, planned: &PlannedThunk) -> Option<String> {
+        project::path_dependence(self.relocation.is_some(), planned)
     }
 
     /// Records that the sandbox of a call failed, so that the call does not run in one again.

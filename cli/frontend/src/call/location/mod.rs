@@ -1,12 +1,12 @@
 //! Options because of which the output of a compiler depends on the path of its project.
 
 pub(crate) mod prefix_maps;
-pub(crate) mod preprocessed;
 
 use mesh_protocol::relocation::{Installations, Relocation};
 
 use super::options::{Invocation, Mode};
 use super::table::{self, Form, Meaning};
+use crate::view::is_below;
 use prefix_maps::{DEBUG_MAPS, MACRO_MAPS, is_mapped};
 
 /// Options that write the path of the project into the output, or data that depends on it.
@@ -39,11 +39,11 @@ pub const RUN_PATH: &str = "a run path";
 /// Use of the source's name in a translation unit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct FileNameUses {
-    /// A file of the project contains `__FILE__`, or something with the same effect.
+    /// It may expand `__FILE__`, or something with the same effect.
     pub(crate) is_named: bool,
-    /// The translation unit includes `assert.h`.
+    /// It includes `assert.h`, and may therefore do the same.
     pub(crate) has_assert: bool,
-    /// A file of the project contains `__PRETTY_FUNCTION__`, in which clang names lambdas by their place.
+    /// It may use `__PRETTY_FUNCTION__`, in which clang names lambdas by their place.
     pub(crate) is_in_types: bool,
     /// The search path for headers names a directory of the project by its absolute path.
     pub(crate) has_absolute_headers: bool,
@@ -56,7 +56,7 @@ pub(crate) enum Found {
     Nothing,
     /// The output contains it because of this option.
     Dependence(String),
-    /// The output contains it if the source uses `__FILE__`.
+    /// The output may contain it, because the source uses `__FILE__`.
     FileName,
     /// The output is intermediate code that names its sources. These names reach a program only as
     /// debug information.
@@ -117,8 +117,7 @@ pub(crate) fn path_dependence(
     }
     if is_absolute && !is_mapped(MACRO_MAPS) {
         let asserts = uses.has_assert && !call.defines.iter().any(|it| it.starts_with("NDEBUG"));
-        let is_defined = call.defines.iter().any(|it| it.contains("__") && it.contains("FILE"));
-        if uses.is_named || is_defined || asserts {
+        if uses.is_named || asserts {
             return Found::FileName;
         }
     }
@@ -126,12 +125,14 @@ pub(crate) fn path_dependence(
 }
 
 /// Returns true for the path of a header that comes with a compiler outside of the project.
-pub(crate) fn belongs_to_compiler(header: &str, relocation: &Relocation) -> bool {
+pub(crate) fn belongs_to_compiler(header: &str, root: Option<&str>) -> bool {
     // Debian has the configuration of libstdc++ in a directory for each architecture.
     let is_configuration = header.starts_with("/usr/include/") && header.contains("/c++/");
     let has_usual_place =
         ["/include/c++/", "/lib/gcc/", "/lib/clang/"].iter().any(|part| header.contains(part));
-    (is_configuration || has_usual_place) && header.starts_with('/') && !relocation.is_in(header)
+    (is_configuration || has_usual_place)
+        && header.starts_with('/')
+        && root.is_none_or(|root| !is_below(header, root))
 }
 
 /// Returns true for an option that compresses debug information, so that no search would find a path in it. Directives
@@ -256,7 +257,6 @@ mod tests {
             ("-c a.c", FileNameUses { has_absolute_headers: true, ..named }, Found::FileName),
             ("-c /home/p/a.c", asserts, Found::FileName),
             ("-DNDEBUG -c /home/p/a.c", asserts, Found::Nothing),
-            ("-DPLACE=__FILE__ -c /home/p/a.c", none, Found::FileName),
             ("-M -MT /home/p/a.o a.c", none, yes("-E")),
             ("-fmacro-prefix-map=/home/p=. -c /home/p/a.c", named, Found::Nothing),
             ("-g -c a.c", none, yes("-g")),

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use super::headers::{ask_compiler, directories};
-use crate::call::location::preprocessed::marked_file;
 use crate::call::options::{Invocation, Language, Mode, SourceFile};
 use crate::context::Context;
 use crate::lex::fortran::FortranFiles;
@@ -167,4 +166,12 @@ fn columns(words: &[String]) -> usize {
         // `none` and `0` remove the limit.
         Some(value) => value.parse().ok().filter(|columns| *columns > 0).unwrap_or(usize::MAX),
     }
+}
+
+/// Returns the file of a line marker, such as `# 1 "a.h" 1 3` (manual of GNU cpp, "Preprocessor Output").
+fn marked_file(line: &str) -> Option<&str> {
+    let (number, rest) = line.strip_prefix("# ")?.split_once(" \"")?;
+    let (file, flags) = rest.split_once('"')?;
+    let is_numeric = |text: &str| text.bytes().all(|byte| byte == b' ' || byte.is_ascii_digit());
+    (is_numeric(number) && is_numeric(flags)).then_some(file)
 }

@@ -4,10 +4,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::path::Path;
 
-use mesh_protocol::relocation::Relocation;
-
 use super::named_files::check_directories;
-use super::{BUILD_TIME, CompilerKind, specs};
+use super::{BUILD_TIME, CompilerKind, path_dependence, preprocessor, specs};
 use crate::call::options::{Invocation, Language, Mode, STANDARD_INPUT, SYSROOT};
 use crate::call::table::{self, Form, Meaning};
 use crate::context::{Context, HeaderDiscovery};
@@ -16,11 +14,8 @@ use crate::model::option_test;
 use crate::plan::PathDependence;
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::search::{self, Defaults, SearchLanguage};
-use crate::scan::{self, Query, Scan, SearchPath};
+use crate::scan::{self, Precompiled, Query, SearchPath, Unit};
 use crate::toolchain::probe::ToolBinary;
-
-/// Header of glibc that compilers include into every translation unit.
-const PREINCLUDED: &str = "stdc-predef.h";
 
 /// Header whose compiled interface GCC 16 would import instead of any standard header.
 const WHOLE_LIBRARY: &str = "bits/stdc++.h";
@@ -78,32 +73,30 @@ pub(super) fn add(
             context.input(header)?;
             context.depend_on_path(PathDependence::Yes("a precompiled header".to_owned()));
         }
-        let mut scan = Scan::new(context, search, &given);
-        if let Some(macros) = predefined.as_ref().filter(|_| !may_hide_macros(call, words)) {
-            scan = scan.with_predefined(macros);
-        }
-        if kind == CompilerKind::Clang {
-            scan = scan.by_inode();
-            if call.precompiled.is_some() && preprocessed {
-                scan = scan.with_compiler();
-            }
-        } else if syntax == SourceSyntax::C && call.mode != Mode::Preprocess && !call.precompiles {
-            scan = scan.with_precompiled();
-        }
-        if ![option_test::NOTHING, STANDARD_INPUT].contains(&source.path.as_str()) {
-            scan.source(&source.path, syntax)?;
+        let is_file = ![option_test::NOTHING, STANDARD_INPUT].contains(&source.path.as_str());
+        let mut unit = Unit::new(search, Vec::from_iter(is_file.then_some(&*source.path)), syntax);
+        (unit.given, unit.is_clang) = (&given, kind == CompilerKind::Clang);
+        unit.asks_compiler = context.scanning == HeaderDiscovery::WithCompiler
+            || unit.is_clang && call.precompiled.is_some() && preprocessed;
+        if !unit.is_clang
+            && syntax == SourceSyntax::C
+            && call.mode != Mode::Preprocess
+            && !call.precompiles
+        {
+            let warns = words.iter().any(|it| it.ends_with("invalid-pch") || it == "-H");
+            unit.precompiled = Some(Precompiled { is_cxx: language == SearchLanguage::Cxx, warns });
         }
         if preprocessed {
-            scan.preincluded(PREINCLUDED)?;
-            if call.modules.option.is_some() {
-                scan.looked_up(WHOLE_LIBRARY)?;
-            }
-            for name in call.forced.iter().chain(&added.forced) {
-                scan.forced(name)?;
-            }
+            unit.is_preprocessed = true;
+            unit.predefined = predefined.as_ref().filter(|_| !may_hide_macros(call, words));
+            unit.looked_up = call.modules.option.as_ref().map(|_| WHOLE_LIBRARY);
+            unit.forced = call.forced.iter().chain(&added.forced).map(String::as_str).collect();
+            // Compilers read the files of `-imacros` first.
+            unit.forced.sort_by_key(|name| call.replaceable.iter().any(|it| it == name));
+            unit.watched |= path_dependence::deciding_names(context, kind, call, words);
+            unit.preprocessor = preprocessor::of(context, compiler, call, words, language, &unit);
         }
-        let path = source.path.clone();
-        scan.run(|context, query| match path.as_str() {
+        scan::add(context, &unit, &|context, query| match source.path.as_str() {
             option_test::NOTHING if call.forced.is_empty() => Ok(String::new()),
             STANDARD_INPUT => Err(LocalReason::ComputedInclude("standard input".to_owned()).into()),
             path => ask_compiler(context, words, call, path, query),
@@ -137,10 +130,13 @@ fn check_clock(context: &Context<'_>, definition: &str) -> PlanResult<()> {
 }
 
 pub(super) fn directories(context: &mut Context<'_>, list: &[String]) -> Vec<crate::view::DirId> {
-    let is_absolute = |it: &Relocation| list.iter().any(|directory| it.is_in(directory));
-    context.file_name_uses.has_absolute_headers |=
-        context.view.relocation().is_some_and(is_absolute);
-    list.iter().filter_map(|directory| context.directory(directory)).collect()
+    let find = |path: &String| {
+        let (found, is_absolute) = (context.directory(path), context.view.names_root(path));
+        context.file_name_uses.has_absolute_headers |= is_absolute;
+        context.absolute_directories.extend(found.filter(|_| is_absolute));
+        found
+    };
+    list.iter().filter_map(find).collect()
 }
 
 fn search_path(
@@ -182,7 +178,8 @@ fn search_path(
     system.extend(directories(context, &rooted(&call.after)));
     let embed = directories(context, &call.embed);
     let bracket = scan::without_repeats(&context.view, user, system);
-    SearchPath { quote, bracket, unordered: Vec::new(), assembler, embed }
+    let in_project = context.absolute_directories.clone();
+    SearchPath { quote, bracket, unordered: Vec::new(), assembler, embed, in_project }
 }
 
 /// Runs the compiler to preprocess one source or to list its dependencies.
@@ -255,7 +252,7 @@ pub(super) fn preprocessing<'w>(
 }
 
 /// Returns true for an option that selects a result, or names a file that the compiler writes.
-fn writes_files(word: &str, meaning: Meaning) -> bool {
+pub(super) fn writes_files(word: &str, meaning: Meaning) -> bool {
     match meaning {
         Meaning::Object
         | Meaning::Assembly

@@ -1,20 +1,19 @@
 //! Decides whether the result of a compiler's call depends on the path of its project.
 
 use super::CompilerKind;
-use super::headers::preprocessing;
-use crate::call::location::{self, Found, prefix_maps};
+use crate::call::location::{self, FileNameUses, Found, prefix_maps};
 use crate::call::options::{Invocation, Mode};
 use crate::context::Context;
-use crate::plan::{PathDependence, Preprocessing};
+use crate::plan::PathDependence;
+use crate::scan::BuiltIns;
 
-/// `words` are the arguments of the thunk, and `all_words` also has those of configuration files. The context has all
+/// `all_words` are the arguments of the thunk with those of configuration files. The context has all
 /// inputs of the call.
 pub(super) fn find(
     context: &Context<'_>,
     kind: CompilerKind,
     call: &Invocation,
     all_words: &[String],
-    words: &[String],
 ) -> Option<PathDependence> {
     let relocation = context.view.relocation()?;
     context.view.pin_if(location::uses_installation(call, all_words, context.view.installations()));
@@ -42,17 +41,26 @@ pub(super) fn find(
             Mode::Object => PathDependence::DebugInformation,
             _ => PathDependence::No,
         },
-        // `-E` would print nothing for these.
-        Found::FileName if context.call.input.is_some() || call.has_preprocessed_source() => {
-            PathDependence::Yes("__FILE__".to_owned())
-        }
-        Found::FileName => {
-            let arguments = preprocessing(words, call, None).into_iter().chain(["-E"]);
-            PathDependence::IfExpanded(Preprocessing {
-                program: context.program.clone(),
-                arguments: arguments.map(str::to_owned).collect(),
-                path: context.path.clone(),
-            })
-        }
+        Found::FileName => PathDependence::Yes("__FILE__".to_owned()),
     })
+}
+
+/// Returns the built-in names whose use would bind a call to its path, unless its options do so anyway.
+pub(super) fn deciding_names(
+    context: &Context<'_>,
+    kind: CompilerKind,
+    call: &Invocation,
+    words: &[String],
+) -> BuiltIns {
+    let Some(relocation) = context.view.relocation() else { return BuiltIns::NONE };
+    let has_absolute_headers = context.file_name_uses.has_absolute_headers;
+    let none = FileNameUses { has_absolute_headers, ..FileNameUses::default() };
+    let binds = |uses| location::path_dependence(call, words, uses, relocation) != Found::Nothing;
+    if binds(none) {
+        return BuiltIns::NONE;
+    }
+    let has_places_in_types = kind == CompilerKind::Clang && !context.maps_paths();
+    BuiltIns::PATHS.only_if(binds(FileNameUses { is_named: true, ..none }))
+        | BuiltIns::FUNCTION
+            .only_if(has_places_in_types && binds(FileNameUses { is_in_types: true, ..none }))
 }

@@ -1,0 +1,124 @@
+//! What the lexers have read from files, cached by their contents.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use foldhash::HashMap;
+use mesh_protocol::name::ValueName;
+use mesh_protocol::thunk::Source;
+use parking_lot::RwLock;
+
+use super::Context;
+use crate::lex::has_include_macros::{self, Uses};
+use crate::lex::macros::{self, Macros};
+use crate::lex::nasm::{self, NasmDirectives};
+use crate::lex::outline::{Outline, outline};
+use crate::lex::{self, Directives, SourceSyntax};
+use crate::plan::FileSource;
+use crate::reason::PlanResult;
+
+type ByContent<T> = RwLock<HashMap<(ValueName, SourceSyntax), Arc<T>>>;
+
+/// The caches of one build.
+#[derive(Debug, Default)]
+pub(super) struct Texts {
+    directives: ByContent<Directives>,
+    macros: ByContent<Macros>,
+    nasm: ByContent<NasmDirectives>,
+    uses: ByContent<Uses>,
+    file_names: ByContent<BTreeSet<Box<str>>>,
+    /// Without and with the text between the directives.
+    outlines: [ByContent<Outline>; 2],
+}
+
+impl Context<'_> {
+    /// Returns the directives of a file, cached by its content.
+    pub(crate) fn directives(
+        &self,
+        real: &str,
+        file: &FileSource,
+        syntax: SourceSyntax,
+    ) -> PlanResult<Arc<Directives>> {
+        let make = |bytes: &[u8]| lex::directives(bytes, syntax);
+        self.by_content(&self.caches.texts.directives, real, file, syntax, make)
+    }
+
+    /// Returns the directives of a source for NASM, cached by its content.
+    pub(crate) fn nasm_directives(&self, real: &str) -> PlanResult<Arc<NasmDirectives>> {
+        let file = self.view.source(real)?;
+        self.by_content(
+            &self.caches.texts.nasm,
+            real,
+            &file,
+            SourceSyntax::Assembler,
+            nasm::directives,
+        )
+    }
+
+    /// Returns the macros that a file defines, cached by its content.
+    pub(crate) fn macros(&self, real: &str, file: &FileSource) -> PlanResult<Arc<Macros>> {
+        self.by_content(&self.caches.texts.macros, real, file, SourceSyntax::C, macros::macros)
+    }
+
+    /// Returns the macros that the directives of a file use, cached by its content.
+    pub(crate) fn uses(&self, real: &str, file: &FileSource) -> PlanResult<Arc<Uses>> {
+        self.by_content(
+            &self.caches.texts.uses,
+            real,
+            file,
+            SourceSyntax::C,
+            has_include_macros::uses,
+        )
+    }
+
+    /// Returns the names of files in a precompiled header, cached by its content.
+    pub(crate) fn file_names(
+        &self,
+        real: &str,
+        file: &FileSource,
+    ) -> PlanResult<Arc<BTreeSet<Box<str>>>> {
+        let make = lex::precompiled::file_names;
+        self.by_content(&self.caches.texts.file_names, real, file, SourceSyntax::C, make)
+    }
+
+    /// Returns the outline of a file. It is cached only if other units may read the file too.
+    pub(crate) fn outline(
+        &self,
+        real: &str,
+        file: &FileSource,
+        with_text: bool,
+        is_shared: bool,
+    ) -> PlanResult<Arc<Outline>> {
+        let shared = &self.caches.texts.outlines[usize::from(with_text)];
+        let cache = if is_shared { shared } else { &ByContent::default() };
+        let make = |bytes: &[u8]| outline(bytes, &self.caches.symbols, with_text);
+        self.by_content(cache, real, file, SourceSyntax::C, make)
+    }
+
+    fn by_content<T>(
+        &self,
+        cache: &ByContent<T>,
+        real: &str,
+        file: &FileSource,
+        syntax: SourceSyntax,
+        make: impl FnOnce(&[u8]) -> T,
+    ) -> PlanResult<Arc<T>> {
+        let Source::Value(name) = file.source else {
+            return Err(crate::reason::FrontendError::NeedsContent(vec![real.into()]));
+        };
+        let key = (name, syntax);
+        if let Some(known) = cache.read().get(&key) {
+            return Ok(Arc::clone(known));
+        }
+        let bytes = self.view.read(real)?;
+        let made = Arc::new(make(&bytes));
+        // The file may have changed since it was hashed. The result must not be cached under the
+        // old name then.
+        if ValueName::of(&bytes) == name {
+            cache.write().insert(key, Arc::clone(&made));
+        } else {
+            self.has_read_changed_file.set(true);
+        }
+        Ok(made)
+    }
+}

@@ -1,0 +1,113 @@
+//! What only the compiler knows: its predefined macros, and the values of tests such as `__has_builtin(x)`.
+//!
+//! It answers from an otherwise empty source, once for each set of options. The answers outlast the build.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write as _;
+use std::sync::{Arc, OnceLock};
+
+use foldhash::HashMap;
+use mesh_protocol::name::Digest;
+use parking_lot::Mutex;
+
+use super::Preprocessor;
+use crate::context::Context;
+use crate::lex::outline::{Outline, outline};
+
+/// Operators whose existence nearly every library tests. Asking for them at once saves a round.
+const USUAL_OPERATORS: &[&str] = &[
+    "__has_attribute",
+    "__has_builtin",
+    "__has_cpp_attribute",
+    "__has_extension",
+    "__has_feature",
+    "__has_include",
+    "__is_identifier",
+];
+
+/// Word before each answer. With `-g3`, the output has further lines.
+const MARK: &str = "mesh_answer";
+
+/// The dialects of a build, by [`Preprocessor::identity`].
+pub(crate) type Dialects = Mutex<HashMap<Digest, Arc<OnceLock<Option<Arc<Dialect>>>>>>;
+
+/// The answers of one compiler with one set of options.
+#[derive(Debug)]
+pub(crate) struct Dialect {
+    pub(super) predefined: Outline,
+    /// The same, as `-dM` has printed it.
+    printed: String,
+    /// Values of expressions for `#if`.
+    values: Mutex<BTreeMap<String, i64>>,
+}
+
+impl Dialect {
+    /// Returns `None` if the compiler does not answer.
+    pub(super) fn of(context: &Context<'_>, preprocessor: &Preprocessor) -> Option<Arc<Self>> {
+        let slot =
+            Arc::clone(context.caches.dialects.lock().entry(preprocessor.identity).or_default());
+        slot.get_or_init(|| Self::load(context, preprocessor).map(Arc::new)).clone()
+    }
+
+    fn load(context: &Context<'_>, preprocessor: &Preprocessor) -> Option<Self> {
+        let stored = context.disk_cache().get(preprocessor.identity);
+        let (printed, values): (String, _) =
+            stored.or_else(|| Some((run(context, preprocessor, "-dM", "")?, BTreeMap::new())))?;
+        let predefined = outline(printed.as_bytes(), &context.caches.symbols, false);
+        let dialect = Self { predefined, printed, values: Mutex::new(values) };
+        let usual = USUAL_OPERATORS.iter().map(|name| format!("defined {name}"));
+        dialect.learn(context, preprocessor, usual.collect())?;
+        Some(dialect)
+    }
+
+    /// Returns true if GCC would look for the header with the predefined macros of the C library.
+    pub(super) fn is_hosted(&self) -> bool {
+        ["__STDC_HOSTED__ 1\n", "__linux__ 1\n"].iter().all(|line| self.printed.contains(line))
+    }
+
+    pub(super) fn value(&self, expression: &str) -> Option<i64> {
+        self.values.lock().get(expression).copied()
+    }
+
+    /// Asks for the values of these expressions. Other plans wait meanwhile, because they mostly need the same.
+    pub(super) fn learn(
+        &self,
+        context: &Context<'_>,
+        preprocessor: &Preprocessor,
+        mut expressions: BTreeSet<String>,
+    ) -> Option<()> {
+        let mut values = self.values.lock();
+        expressions.retain(|expression| !values.contains_key(expression));
+        if expressions.is_empty() {
+            return Some(());
+        }
+        let question = |expression: &String| {
+            // Only operators and built-in macros have a value outside of directives.
+            let value = if expression.starts_with("__") { expression } else { "1" };
+            format!("#if {expression}\n{MARK} {value}\n#else\n{MARK} 0\n#endif\n")
+        };
+        let source = String::from_iter(expressions.iter().map(question));
+        let printed = run(context, preprocessor, "-P", &source)?;
+        let parse = |text: &str| text.split_whitespace().next()?.trim_end_matches('L').parse().ok();
+        let answers: Vec<i64> = printed.split(MARK).skip(1).map(parse).collect::<Option<_>>()?;
+        (answers.len() == expressions.len()).then_some(())?;
+        values.extend(expressions.into_iter().zip(answers));
+        context.disk_cache().put(preprocessor.identity, &(&self.printed, &*values));
+        Some(())
+    }
+}
+
+fn run(
+    context: &Context<'_>,
+    preprocessor: &Preprocessor,
+    option: &str,
+    source: &str,
+) -> Option<String> {
+    let mut file = tempfile::NamedTempFile::new().ok()?;
+    file.write_all(source.as_bytes()).ok()?;
+    let own = ["-E", "-w", "-nostdinc", option, file.path().to_str()?];
+    let arguments = Vec::from_iter(preprocessor.options.iter().map(String::as_str).chain(own));
+    let output =
+        context.prober().run(&context.program, &arguments, &context.call.working_directory);
+    output.ok().filter(|output| output.success).map(|output| output.stdout)
+}
