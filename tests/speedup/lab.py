@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import signal
 import subprocess
+import sys
+import tempfile
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
@@ -89,6 +91,25 @@ class Lab:
         """Ends all daemons, the newest first."""
         while self.daemons:
             stop(self.daemons.pop())
+
+
+def start_inside(more: list[str]) -> int:
+    """Runs this program again in new namespaces, with further arguments and `--inside`. Returns its status."""
+    # The process namespace ends all processes that remain.
+    unshare = "unshare --net --mount --pid --fork --kill-child --mount-proc".split()
+    with tempfile.TemporaryDirectory(prefix="speedup.") as directory:
+        # The daemons of distcc and icecream change to other users.
+        os.chmod(directory, 0o755)
+        return subprocess.run([*unshare, sys.executable, "-B", *sys.argv, *more, "--inside", directory]).returncode
+
+
+def enter(directory: Path) -> Lab:
+    """Returns the lab of a program that `start_inside` has started."""
+    if os.getpid() != 1:
+        raise LabError("--inside is only for the first process of a new namespace")
+    lab = Lab(directory)
+    lab.run(["mount", "-t", "tmpfs", "tmpfs", "/run"])
+    return lab
 
 
 def stop(process: subprocess.Popen[bytes], grace_s: float = 0) -> None:

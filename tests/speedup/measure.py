@@ -48,6 +48,24 @@ def cpu_time_s(daemon: int | None) -> float:
     return own.children_user + own.children_system + sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
 
 
+def cpu_of_tree_s(pid: int) -> float:
+    """Returns the CPU time of an idle process with all its descendants, also those that have ended."""
+    try:
+        ticks = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]
+    except (FileNotFoundError, ProcessLookupError):
+        return 0
+    children = subprocess.run(["pgrep", "-P", str(pid)], capture_output=True).stdout.split()
+    return sum(map(int, ticks)) / os.sysconf("SC_CLK_TCK") + sum(cpu_of_tree_s(int(child)) for child in children)
+
+
+def cpu_of_command_s(process: subprocess.Popen[bytes], log: Path) -> float:
+    """Waits for a command that must succeed, and returns its CPU time."""
+    _, status, usage = os.wait4(process.pid, 0)
+    if status != 0:
+        raise LabError(f"a build failed:\n{log.read_text(errors='replace')[-2000:]}")
+    return usage.ru_utime + usage.ru_stime
+
+
 def idle_time_s() -> float:
     """Returns the time in which the processors of this machine have been idle, divided by their number."""
     return float(Path("/proc/uptime").read_text().split()[1]) / (os.cpu_count() or 1)
@@ -69,8 +87,14 @@ def prepare(tool: Tool, shape: Shape, size: Size) -> Path:
 
 def measure(tool: Tool, shape: Shape, size: Size, options: list[str], limit_s: float) -> Build:
     """Builds a new project with further options for its build command."""
-    lab, network, tree = tool.lab, tool.network, prepare(tool, shape, size)
-    words, log = tool.command([*shape.build.split(), *options]), lab.directory / "build.log"
+    compiles = None if shape.package else size.compiles
+    return run_build(tool, prepare(tool, shape, size), [*shape.build.split(), *options], compiles, limit_s)
+
+
+def run_build(tool: Tool, tree: Path, command: list[str], compiles: int | None, limit_s: float) -> Build:
+    """Runs a build command, which must make this number of objects, or else any."""
+    lab, network = tool.lab, tool.network
+    words, log = tool.command(command), lab.directory / "build.log"
     (sent, received), cpu_s, idle_s = network.traffic(), cpu_time_s(tool.daemon), idle_time_s()
     start = time.monotonic()
     build = lab.start([*network.requester.enter, *words], log, {**tool.variables, "CC": tool.compiler}, tree)
@@ -82,7 +106,7 @@ def measure(tool: Tool, shape: Shape, size: Size, options: list[str], limit_s: f
     stop(build, grace_s=20)
     cpu_s, (sent_now, received_now) = cpu_time_s(tool.daemon) - cpu_s, network.traffic()
     output = log.read_text(errors="replace")
-    is_complete = build.returncode == 0 and (len(times) == size.compiles or bool(shape.package and times))
+    is_complete = build.returncode == 0 and bool(times) and compiles in (None, len(times))
     if not is_stopped and not is_complete:
         raise LabError(f"{' '.join(words)}: status {build.returncode} after {len(times)} compiles:\n{output[-2000:]}")
     return Build(

@@ -170,3 +170,19 @@ class Icecream(Tool):
     def send_compiler(self) -> None:
         # By itself, the scheduler would use only some of the workers at first.
         self.compile([host.name for host in self.network.workers], "ICECC_PREFERRED_HOST=$* icecc gcc -c $<")
+
+
+class Ccache(Tool):
+    """A cache on the requester, which needs no workers."""
+
+    compiler = "ccache gcc"
+
+    def __init__(self, network: Network) -> None:
+        super().__init__(network)
+        self.variables = {"CCACHE_DIR": str(self.directory)}
+
+    def wait_until_ready(self) -> None:
+        """Does nothing, because there is no daemon."""
+
+    def send_compiler(self) -> None:
+        """Does nothing, because all compiles run on the requester."""
