@@ -512,7 +512,11 @@ impl<'a> Lexer<'a> {
             b"if" | b"elif" => {
                 let clauses = self.clauses_of_expression();
                 self.branches.open(clauses);
-                return self.conditional(None);
+                // libstdc++ only tests whether such a function exists.
+                let names_other_file = self.found.names_other_file;
+                self.conditional(None);
+                self.found.names_other_file = names_other_file;
+                return;
             }
             b"ifdef" => {
                 let clauses = self.clauses_of_name();

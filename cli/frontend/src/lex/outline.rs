@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use memchr::memmem;
+use parking_lot::Mutex;
 
 use super::readings::continuation;
 use super::tokens::{Kind, Symbol, Symbols, Table, Token};
@@ -20,7 +21,7 @@ const TOKENS_MAX: usize = 1 << 20;
 const PARAMETERS_MAX: usize = 2048;
 
 /// Definition of a macro.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Definition {
     /// Number of parameters, or `None` for a macro without parentheses.
     pub(crate) parameters: Option<usize>,
@@ -28,12 +29,27 @@ pub(crate) struct Definition {
     pub(crate) body: Box<[Token]>,
 }
 
+/// The expression of an `#if`, with costly expansions of it. Most units of a build reach it with the same macros.
+#[derive(Debug)]
+pub(crate) struct Condition {
+    pub(crate) tokens: Box<[Token]>,
+    pub(crate) expansions: Mutex<Vec<Expansion>>,
+}
+
+/// The tokens that a [`Condition`] has given, and all that they depend on.
+#[derive(Debug)]
+pub(crate) struct Expansion {
+    pub(crate) is_clang: bool,
+    pub(crate) macros: Box<[(Symbol, Option<Arc<Definition>>)]>,
+    pub(crate) tokens: Box<[Token]>,
+}
+
 /// Condition of a branch.
 #[derive(Debug)]
 pub(crate) enum Test {
     Defined(Symbol),
     Undefined(Symbol),
-    Expression(Box<[Token]>),
+    Expression(Box<Condition>),
     Else,
 }
 
@@ -243,7 +259,10 @@ impl<'a> Reader<'a> {
             b"ifdef" => Test::Defined(self.name()?),
             b"ifndef" => Test::Undefined(self.name()?),
             b"else" => Test::Else,
-            _ => Test::Expression(self.tokens(is_before_header)?),
+            _ => Test::Expression(Box::new(Condition {
+                tokens: self.tokens(is_before_header)?,
+                expansions: Mutex::default(),
+            })),
         };
         let is_first = name.starts_with(b"if");
         if !is_first {

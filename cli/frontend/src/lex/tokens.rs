@@ -8,7 +8,7 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use super::is_word_byte;
 
 /// Number of a text in [`Symbols`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Symbol(u32);
 
 macro_rules! known_symbols {
@@ -96,6 +96,11 @@ impl Symbols {
 
     pub(crate) fn text(&self, symbol: Symbol) -> Arc<[u8]> {
         Arc::clone(&self.0.read().texts[symbol.0 as usize])
+    }
+
+    pub(crate) fn begins_with_any(&self, symbol: Symbol, beginnings: &[&[u8]]) -> bool {
+        let text = &self.0.read().texts[symbol.0 as usize];
+        beginnings.iter().any(|it| text.starts_with(it))
     }
 
     /// Returns the text of tokens, with one space for the blanks between two of them.

@@ -4,7 +4,7 @@ use std::ops::{BitAnd, BitOr, BitOrAssign};
 
 use serde::{Deserialize, Serialize};
 
-use crate::lex::tokens::Symbol;
+use crate::lex::tokens::{Symbol, Token};
 
 /// Set of such names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -34,6 +34,10 @@ impl BuiltIns {
             Symbol::TIMESTAMP => Self::TIMESTAMP,
             _ => Self::NONE,
         }
+    }
+
+    pub(super) fn among(tokens: &[Token]) -> Self {
+        tokens.iter().fold(Self::NONE, |all, token| all | Self::of(token.symbol))
     }
 
     /// Returns this set if the condition is true, and otherwise the empty one.

@@ -264,6 +264,8 @@ fn the_computed_includes_of_boost_are_resolved() {
         &["BOOST_PP_ADD(20, 22) == 42"],
     );
     compilers().for_each(|compiler| world.assert_exact(&format!("{compiler} -x c++ -O2 -c a.c")));
+    world.write("b.cc", &format!("#include <version>\n{includes}#define BUILT __DATE__\n"));
+    assert_eq!(world.thunk("g++ -c $PWD/b.cc", true).path_dependence, PathDependence::No);
 }
 
 #[test]

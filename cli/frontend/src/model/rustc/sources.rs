@@ -1,12 +1,10 @@
 //! Sources of a crate: from its [tokens], from its [expansion], or from an earlier answer that still holds.
 //!
 //! An expansion reads the same again while the call, the crates that it loads, and all that it has
-//! read are the same. The digest of all this is its *state*. Each call has a small file with the state
-//! and the names that it has read, but without any value. Nothing depends on these files: without
-//! them, rustc expands the crate again.
+//! read are the same. The digest of all this is its *state*. The [disk cache](crate::disk_cache) has the state of each call
+//! and the names that it has read, but no value.
 
 use std::fmt::Write as _;
-use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -15,7 +13,7 @@ use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::Source;
 use mesh_store::{files, times};
 
-use super::expansion::{self, GUARD, LIST_BYTES_MAX, Reads};
+use super::expansion::{self, GUARD, Reads};
 use super::{OF_THE_COMPILER, tokens};
 use crate::call::rustc::Arguments;
 use crate::context::Context;
@@ -23,13 +21,6 @@ use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 use crate::toolchain::probe::ToolBinary;
 use crate::view::identity::FileStamp;
-
-/// Directory of the files in the home.
-const DIRECTORY: &str = "expansions";
-
-/// Length of the name of a file, in hexadecimal digits. It bounds their number: calls whose digests
-/// begin alike replace each other.
-const NAME_DIGITS: usize = 4;
 
 /// Number of expansions of one call. The second one confirms the first if a source is very new.
 const ATTEMPTS: usize = 2;
@@ -47,15 +38,13 @@ pub(super) fn add(
     arguments: &Arguments,
 ) -> PlanResult<Reads> {
     let call = format!("{:?}", (&context.program, &context.call.working_directory, words));
-    let place = context
-        .home
-        .map(|home| home.join(DIRECTORY).join(&Digest::of(call.as_bytes()).hex()[..NAME_DIGITS]));
+    let key = Digest::of(call.as_bytes());
     let base = base_of(context, call)?;
     let look = || match read_tokens(context, arguments) {
         Some(reads) => Ok(reads),
         None => context.caches.expansions.run(|| expansion::run(context, words)),
     };
-    let (state, reads) = find(context, look, &base, place.as_deref())?;
+    let (state, reads) = find(context, look, &base, key)?;
     for path in &reads.files {
         let resolved = context.resolve(path)?;
         context.view.add(&resolved, true)?;
@@ -88,10 +77,11 @@ fn find(
     context: &Context<'_>,
     look: impl Fn() -> PlanResult<Reads>,
     base: &str,
-    place: Option<&Path>,
+    key: Digest,
 ) -> PlanResult<(String, Reads)> {
     let mut before = None;
-    if let Some((state, reads)) = place.and_then(load) {
+    if let Some((state, files, variables)) = context.disk_cache().get(key) {
+        let reads = Reads { files, variables };
         before = state_of(context, base, &reads).ok();
         if before.as_ref() == Some(&state) {
             return Ok((state, reads));
@@ -103,8 +93,7 @@ fn find(
         let state = state_of(context, base, &reads)?;
         // Otherwise, rustc may have read another version of a file than the state has.
         if before.as_ref() == Some(&state) || were_at_rest(context, &reads, started) {
-            // If this fails, the next build only takes longer.
-            let _ = place.map(|place| save(place, &state, &reads));
+            context.disk_cache().put(key, &(&state, &reads.files, &reads.variables));
             return Ok((state, reads));
         }
         before = Some(state);
@@ -166,26 +155,4 @@ fn were_at_rest(context: &Context<'_>, reads: &Reads, started: SystemTime) -> bo
             times::is_stable(changed, changed, started)
         })
     })
-}
-
-/// Writes the state, the files, an empty text and the variables, each with a zero behind it.
-fn save(place: &Path, state: &str, reads: &Reads) -> io::Result<()> {
-    let directory = place.parent().unwrap_or(place);
-    files::create_private_directory(directory)?;
-    let files = reads.files.iter().map(String::as_str);
-    let texts = [state].into_iter().chain(files).chain([""]);
-    let texts = texts.chain(reads.variables.iter().map(String::as_str));
-    let mut file = tempfile::NamedTempFile::new_in(directory)?;
-    file.write_all(String::from_iter(texts.flat_map(|text| [text, "\0"])).as_bytes())?;
-    file.persist(place)?;
-    Ok(())
-}
-
-/// Reads a file of [`save`]. The state covers the names, so that a damaged file never holds.
-fn load(place: &Path) -> Option<(String, Reads)> {
-    let text = String::from_utf8(files::read(place, LIST_BYTES_MAX).ok()?).ok()?;
-    let mut texts = text.split_terminator('\0').map(str::to_owned);
-    let state = texts.next()?;
-    let files = texts.by_ref().take_while(|text| !text.is_empty()).collect();
-    Some((state, Reads { files, variables: texts.collect() }))
 }

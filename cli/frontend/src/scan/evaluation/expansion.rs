@@ -6,7 +6,7 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt as _, HashSet};
 
 use super::{Evaluated, Stop};
-use crate::lex::outline::Definition;
+use crate::lex::outline::{Condition, Definition, Expansion};
 use crate::lex::tokens::{Kind, Symbol, Symbols, Token};
 use crate::scan::BuiltIns;
 
@@ -15,6 +15,13 @@ const DEPTH_MAX: usize = 256;
 
 /// Number of macros that a typical translation unit defines.
 const USUAL_MACROS: usize = 4096;
+
+/// Minimum work of an expansion that is kept, and the maximum of its tokens.
+const KEPT_WORK_MIN: usize = 24;
+const KEPT_TOKENS_MAX: usize = 1024;
+
+/// Maximum number of expansions that are kept of one condition. Boost includes some files once for each value of a counter.
+const KEPT_MAX: usize = 24;
 
 /// Place of the tokens that are expanded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +41,8 @@ pub(super) struct Macros<'s> {
     pub(super) met: BuiltIns,
     /// Macros whose expansions are being read.
     active: Vec<Symbol>,
+    /// Names that the last expansion has looked up.
+    consulted: Vec<Symbol>,
     depth: usize,
     /// Number of tokens and bytes that the expansion may still produce.
     budget: usize,
@@ -42,7 +51,15 @@ pub(super) struct Macros<'s> {
 impl<'s> Macros<'s> {
     pub(super) fn new(symbols: &'s Symbols) -> Self {
         let defined = HashMap::with_capacity(USUAL_MACROS);
-        Self { symbols, defined, met: BuiltIns::NONE, active: Vec::new(), depth: 0, budget: 0 }
+        Self {
+            symbols,
+            defined,
+            met: BuiltIns::NONE,
+            active: Vec::new(),
+            consulted: Vec::new(),
+            depth: 0,
+            budget: 0,
+        }
     }
 
     /// Expands all macros, and subtracts the work from a budget.
@@ -53,10 +70,52 @@ impl<'s> Macros<'s> {
         budget: &mut usize,
     ) -> Evaluated<Vec<Token>> {
         self.active.clear();
+        self.consulted.clear();
         (self.met, self.depth, self.budget) = (BuiltIns::NONE, 0, *budget);
         let expanded = self.rescan(tokens, place);
         *budget = self.budget;
         expanded
+    }
+
+    /// The same for a directive. Its value is unknown if it has a built-in name.
+    pub(super) fn expand_directive(
+        &mut self,
+        tokens: &[Token],
+        place: Place,
+        budget: &mut usize,
+    ) -> Evaluated<Vec<Token>> {
+        let expanded = self.expand(tokens, place, budget)?;
+        if self.met == BuiltIns::NONE { Ok(expanded) } else { Err(Stop::Unclear) }
+    }
+
+    /// The same for a condition, which an earlier unit may have expanded with the same macros.
+    pub(super) fn expand_condition(
+        &mut self,
+        condition: &Condition,
+        is_clang: bool,
+        budget: &mut usize,
+    ) -> Evaluated<Vec<Token>> {
+        let mut kept = condition.expansions.lock();
+        let holds = |it: &&Expansion| {
+            it.is_clang == is_clang
+                && it.macros.iter().all(|(name, then)| self.defined.get(name) == then.as_ref())
+        };
+        if let Some(known) = kept.iter().find(holds) {
+            return Ok(known.tokens.to_vec());
+        }
+        let before = *budget;
+        let tokens =
+            self.expand_directive(&condition.tokens, Place::Condition { is_clang }, budget)?;
+        if before - *budget >= KEPT_WORK_MIN
+            && tokens.len() <= KEPT_TOKENS_MAX
+            && kept.len() < KEPT_MAX
+        {
+            self.consulted.sort_unstable();
+            self.consulted.dedup();
+            let macros = self.consulted.iter().map(|name| (*name, self.defined.get(name).cloned()));
+            kept.push(Expansion { is_clang, macros: macros.collect(), tokens: tokens[..].into() });
+        }
+        Ok(tokens)
     }
 
     /// Returns false if no expansion of these tokens can have one of these names. Reads each definition only once.
@@ -88,13 +147,15 @@ impl<'s> Macros<'s> {
     fn rescan(&mut self, tokens: &[Token], place: Place) -> Evaluated<Vec<Token>> {
         self.depth += 1;
         self.spend(tokens.len())?;
-        let mut stack = Vec::from_iter(tokens.iter().rev().copied());
+        let mut stack = Vec::with_capacity(tokens.len() + 16);
+        stack.extend(tokens.iter().rev());
         let mut output = Vec::with_capacity(tokens.len());
         while let Some(token) = self.next(&mut stack) {
             if token.kind != Kind::Word {
                 output.push(token);
                 continue;
             }
+            self.consulted.push(token.symbol);
             let Some(definition) = self.defined.get(&token.symbol).cloned() else {
                 self.met |= BuiltIns::of(token.symbol);
                 output.push(token);
@@ -127,8 +188,7 @@ impl<'s> Macros<'s> {
     fn shields_operand(&self, name: Symbol, place: Place) -> bool {
         const TESTS: &[&[u8]] = &[b"__has_builtin", b"__has_feature", b"__has_extension", b"__is_"];
         let Place::Condition { is_clang } = place else { return false };
-        let is_test = |text: Arc<[u8]>| TESTS.iter().any(|test| text.starts_with(test));
-        name == Symbol::DEFINED || is_clang && is_test(self.symbols.text(name))
+        name == Symbol::DEFINED || is_clang && self.symbols.begins_with_any(name, TESTS)
     }
 
     fn leave_finished(&mut self, stack: &mut Vec<Token>) {

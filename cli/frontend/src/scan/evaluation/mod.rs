@@ -108,6 +108,7 @@ pub(super) fn evaluate(
             symbols,
             watch,
             macros: Macros::new(symbols),
+            in_definitions: BuiltIns::NONE,
             pushed: HashMap::default(),
             once: HashSet::default(),
             guessed: BTreeSet::new(),
@@ -156,6 +157,8 @@ struct Round<'r, 'a, 'f> {
     symbols: &'r Symbols,
     watch: Watch,
     macros: Macros<'r>,
+    /// Built-in names in the definitions so far, if any are watched everywhere.
+    in_definitions: BuiltIns,
     pushed: HashMap<Symbol, Vec<Option<Arc<Definition>>>>,
     once: HashSet<Identity>,
     guessed: BTreeSet<String>,
@@ -226,6 +229,9 @@ impl Round<'_, '_, '_> {
                 Line::Branch { next, .. } => at = *next,
                 Line::End => is_searching = false,
                 Line::Define(name, definition) => {
+                    if self.watch.everywhere != BuiltIns::NONE {
+                        self.in_definitions |= BuiltIns::among(&definition.body);
+                    }
                     self.macros.defined.insert(*name, Arc::clone(definition));
                 }
                 Line::Undefine(name) => drop(self.macros.defined.remove(name)),
@@ -259,9 +265,14 @@ impl Round<'_, '_, '_> {
     /// then waits in `unfinished`.
     fn text(&mut self, tokens: &[Token], unfinished: &mut Vec<Token>, frame: &Frame) {
         let watched = self.watched_in(frame);
-        if watched == BuiltIns::NONE
-            || unfinished.is_empty() && !self.macros.may_reach(tokens, watched)
-        {
+        // Libraries such as Boost paste millions of tokens, but compose no built-in name from parts.
+        let is_library = !frame.is_in_project
+            && frame.file.as_ref().is_some_and(|it| it.resolved.real.starts_with("/usr/"));
+        let may_expand = || match is_library && !self.in_definitions.intersects(watched) {
+            true => BuiltIns::among(tokens).intersects(watched),
+            false => self.macros.may_reach(tokens, watched),
+        };
+        if watched == BuiltIns::NONE || unfinished.is_empty() && !may_expand() {
             return;
         }
         unfinished.extend_from_slice(tokens);
@@ -296,18 +307,16 @@ impl Round<'_, '_, '_> {
     fn include(&mut self, operand: &[Token], is_next: bool, frame: &Frame) -> Evaluated<()> {
         let header = match operand.first().is_some_and(|token| token.is_word()) {
             true => {
-                let operand = self.expand(operand, Place::Elsewhere)?;
+                let operand = self.macros.expand_directive(
+                    operand,
+                    Place::Elsewhere,
+                    &mut self.directives_budget,
+                )?;
                 self.header(&operand, is_next, frame)
             }
             false => self.header(operand, is_next, frame),
         };
         self.file(&header?.ok_or(Stop::Unclear)?)
-    }
-
-    /// Expands the tokens of a directive.
-    fn expand(&mut self, tokens: &[Token], place: Place) -> Evaluated<Vec<Token>> {
-        let expanded = self.macros.expand(tokens, place, &mut self.directives_budget)?;
-        if self.macros.met == BuiltIns::NONE { Ok(expanded) } else { Err(Stop::Unclear) }
     }
 
     /// Searches the header that tokens name.
@@ -358,9 +367,9 @@ impl Round<'_, '_, '_> {
             Test::Else => Ok(true),
             Test::Defined(name) => Ok(self.is_defined(*name)),
             Test::Undefined(name) => Ok(!self.is_defined(*name)),
-            Test::Expression(tokens) => {
-                let tokens =
-                    self.expand(tokens, Place::Condition { is_clang: self.unit.is_clang })?;
+            Test::Expression(condition) => {
+                let budget = &mut self.directives_budget;
+                let tokens = self.macros.expand_condition(condition, self.unit.is_clang, budget)?;
                 match expression::is_true(&tokens, self.symbols, &mut |term| {
                     self.value_of(term, frame)
                 }) {
@@ -424,11 +433,10 @@ impl Round<'_, '_, '_> {
             Symbol::FILE_NAME,
             Symbol::PRAGMA,
         ];
-        let text = self.symbols.text(name);
-        let may_be_built_in = BEGINNINGS.iter().any(|it| text.starts_with(it))
+        let may_be_built_in = self.symbols.begins_with_any(name, BEGINNINGS)
             || CHANGING.contains(&name)
             || BuiltIns::of(name) != BuiltIns::NONE;
-        may_be_built_in.then(|| String::from_utf8_lossy(&text).into_owned())
+        may_be_built_in.then(|| String::from_utf8_lossy(&self.symbols.text(name)).into_owned())
     }
 
     fn ask(&mut self, expression: String, guess: i64) -> i64 {
