@@ -84,8 +84,7 @@ impl Frontends {
     }
 
     fn plan_by(&self, scanning: HeaderDiscovery, call: &Call, files: &dyn Files) -> Plan {
-        let Some(tool) = call.program.file_name().and_then(|n| n.to_str()).and_then(Tool::of)
-        else {
+        let Some(tool) = Tool::at(&call.program) else {
             return Plan::Local(LocalReason::Unclear("not a modelled tool"));
         };
         let planned = Context::new(&self.settings, &self.caches, call, files)

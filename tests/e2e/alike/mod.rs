@@ -9,6 +9,7 @@ mod compilers;
 mod configured;
 pub(crate) mod crates;
 mod failing;
+mod families;
 mod left_behind;
 mod making;
 mod programs;

@@ -8,4 +8,5 @@ pub(crate) mod launcher;
 pub(crate) mod preload;
 pub(crate) mod protocol;
 pub(crate) mod tools;
+pub(crate) mod unknown;
 pub(crate) mod unmask;

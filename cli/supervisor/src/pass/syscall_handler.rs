@@ -32,6 +32,7 @@ use super::{ExecutionMode, Pass};
 use crate::interpose::binding::Binding;
 use crate::interpose::by_path::ToolFiles;
 use crate::interpose::interposer;
+use crate::interpose::unknown::UnknownCompilers;
 use crate::output::terminal::OWN_TERMINAL;
 use crate::step::StepEnd;
 
@@ -52,6 +53,7 @@ pub(crate) fn serve(listener: Listener, pass: &Arc<Pass>) {
         }),
         recipe_runners: BTreeSet::new(),
         tool_files: ToolFiles::default(),
+        unknown_compilers: UnknownCompilers::default(),
     };
     pass.watched_through(handler.shared.listener.channel());
     // Without a listener, the remaining processes' calls fail, and so does the build.
@@ -65,6 +67,7 @@ struct SyscallHandler {
     /// Processes that run one of [`RUN_RECIPES`].
     recipe_runners: BTreeSet<Pid>,
     tool_files: ToolFiles,
+    unknown_compilers: UnknownCompilers,
 }
 
 struct HandlerContext {
@@ -113,6 +116,9 @@ impl SyscallHandler {
 
     fn on_call(&mut self, notification: Notification) {
         let pid = notification.pid;
+        if let Some((words, reason)) = self.unknown_compilers.notice(pid, &notification.call) {
+            self.shared.pass.context.console.local_call(&words, &reason);
+        }
         let mut requirements = match &notification.call {
             SystemCall::Execute { path, arguments } if asks_for_socket(path) => {
                 let socket = self.shared.pass.socket.as_os_str().as_bytes();
