@@ -45,7 +45,8 @@ KINDS = [
     Kind("meson-clang", "meson", 300, "meson", "clang"),
     Kind("boost", "libboost(?!-all)", 150),
     Kind("qt", "^(?!.*libkf5).*qtbase5-dev", 120),
-    Kind("embedded", "gcc-(avr|arm-none-eabi|riscv64-unknown-elf|xtensa|or1k|sh-elf)|avr-libc", 5000),
+    # Debian has hardly any firmware, so this is a build for embedded Linux, of a package that needs no library.
+    Kind("embedded", r"^((debhelper|dh-|auto|libtool)[^,]*(, |$))+$", 600, "autotools", "cross"),
     Kind("python", "python3-(all-)?dev", 300, "setuptools"),
     Kind("rust", "dh-cargo", 150, "cargo"),
 ]
@@ -71,8 +72,7 @@ def draw(kind: Kind, seed: str) -> list[str]:
         f"debian:{it.name}"
         for it in index().values()
         if SIZE_KIB_MIN <= it.size_kib <= kind.size_kib_max
-        # Firmware is the same for all hosts.
-        and (kind.name == "embedded" or not it.is_portable)
+        and not it.is_portable
         and re.search(kind.depends, it.depends)
     ]
     return sorted(names, key=lambda name: hashlib.sha256(f"{seed} {kind.name} {name}".encode()).digest())

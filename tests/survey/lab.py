@@ -19,7 +19,7 @@ from pathlib import Path
 
 import tomllib
 from accounting import TICKS_PER_S, Accounting
-from projects import Unfit, detect
+from projects import COMPILERS, Unfit, detect
 
 REQUESTER, WORKER = 61001, 61002
 # Mount point of the laboratory. mesh has special rules for sources in /tmp.
@@ -68,7 +68,7 @@ def reasons_in(report: Path) -> list[str]:
 class Lab:
     def __init__(self, compiler: str) -> None:
         self.system = detect(PLACE / "source")
-        self.variables = {"CC": "clang", "CXX": "clang++"} if compiler == "clang" else {}
+        self.variables = COMPILERS[compiler].variables
 
     def start(self, user: int, command: str, log: str) -> subprocess.Popen[bytes]:
         home = PLACE / str(user)

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import debian
 from lab import Verdict, examine
-from projects import ROOT, TARGET, Unfit, detect, fetch
+from projects import COMPILERS, ROOT, TARGET, Unfit, detect, fetch
 
 # Columns: seed, kind, project, outcome and summary of its first try.
 TRIED = Path(__file__).with_name("tried.tsv")
@@ -31,7 +31,7 @@ def attempt(project: str, mesh: Path, compiler: str, kind: debian.Kind | None = 
         system = detect(source)
         if kind and kind.system not in (None, system.name):
             raise Unfit(f"it uses {system.name}")
-        tools = [system.packages, "iproute2, pkgconf", "clang, llvm" if compiler == "clang" else "g++"]
+        tools = [system.packages, "iproute2, pkgconf", COMPILERS[compiler].packages]
         debian.install(tools + debian.dependencies(project), PACKAGES_MAX if kind else None)
         verdict = examine(source, mesh, compiler, CPU_S_MAX if kind else float("inf"), logs)
     except Unfit as unfit:
@@ -69,7 +69,7 @@ def binary() -> Path:
 def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/real --survey", description=__doc__)
     parser.add_argument("projects", nargs="*", metavar="PROJECT", help="debian:NAME, crate:NAME, pypi:NAME or a folder")
-    parser.add_argument("--compiler", choices=["gcc", "clang"], default="gcc", help="for the named projects")
+    parser.add_argument("--compiler", choices=COMPILERS, default="gcc", help="for the named projects")
     parser.add_argument("--round", metavar="SEED", help="draws ten projects that were never tried, or continues")
     options = parser.parse_args()
     if bool(options.projects) == bool(options.round):
