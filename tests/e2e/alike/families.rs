@@ -34,6 +34,7 @@ trials! {
         "clang --target=armv7m-none-eabi -nostdlib -Wl,-e,main main.c -o arm
          clang --target=wasm32 -nostdlib -Wl,--no-entry,--export-all main.c -o p.wasm")
         .needs("clang").needs("ld.lld");
+    link_of_qmake: script("clang -c main.c; clang++ -ccc-gcc-name g++ -Wl,-O1 main.o -o p").needs("clang");
     header_without_times: script(
         "echo '#include <stdio.h>' > h.h; touch h.c; c='clang -Xclang -include -Xclang h.h'
          $c -Xclang -fno-pch-timestamp -fpch-instantiate-templates -Xclang -emit-pch -x c-header -MD -c h.c -o h.pch

@@ -415,6 +415,7 @@ pub(crate) const OPTIONS: &[Row] = &[
     ("-static-libtsan", Exact, M::LinkPlain),
     ("-shared", Exact, M::LinkPlain),
     ("-shared-libgcc", Exact, M::LinkPlain),
+    ("-ccc-gcc-name", Separate, M::LinkPlain),
     ("--shared", Exact, M::LinkPlain),
     ("--static", Exact, M::LinkPlain),
     ("-rtlib=", Prefix, M::LinkPlain),
