@@ -102,8 +102,7 @@ class Lab:
         for user, command, log in [
             (REQUESTER, f"mesh init --name requester && {join}", "requester"),
             (REQUESTER, "mesh invite 2> /dev/null", "ticket"),
-            # On a busy machine, guests would starve.
-            (WORKER, f"{join} --name worker --guest-priority normal $(cat {PLACE}/logs/ticket)", "worker"),
+            (WORKER, f"{join} --name worker $(cat {PLACE}/logs/ticket)", "worker"),
             (REQUESTER, "until mesh peers | grep '^connected.* worker'; do sleep 0.2; done", "peers"),
         ]:
             if self.start(user, command, log).wait(120):
