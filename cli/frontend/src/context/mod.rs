@@ -225,6 +225,7 @@ impl<'a> Context<'a> {
     pub(crate) fn prober(&self) -> Prober<'_> {
         Prober {
             cache: &self.caches.queries,
+            disk_cache: self.disk_cache(),
             environment: &self.call.environment,
             path: &self.path,
             directory: match self.asks_in_directory {

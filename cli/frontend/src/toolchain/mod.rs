@@ -3,6 +3,7 @@
 pub(crate) mod closure;
 pub(crate) mod elf;
 pub(crate) mod native;
+mod packaged;
 pub(crate) mod prefix;
 pub(crate) mod probe;
 pub(crate) mod sysroot;

@@ -1,15 +1,18 @@
 //! Queries to a tool about itself. Each one runs once.
 //!
 //! An output is valid while the program file, its configuration, the directory and the few relevant environment
-//! variables are the same. These are therefore the key of the cache.
+//! variables are the same. These are therefore the key of the cache. Those of [packaged tools](packaged) outlast the build.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, OnceLock};
 
+use mesh_protocol::name::Digest;
 use parking_lot::Mutex;
 
+use super::packaged;
+use crate::disk_cache::DiskCache;
 use crate::lex::Directives;
 use crate::reason::{LocalReason, PlanResult};
 use crate::view::identity::FileStamp;
@@ -75,6 +78,7 @@ pub(crate) struct QueryCache {
 /// Runner of queries for one call.
 pub(crate) struct Prober<'a> {
     pub(crate) cache: &'a QueryCache,
+    pub(crate) disk_cache: DiskCache<'a>,
     pub(crate) environment: &'a BTreeMap<String, String>,
     /// `PATH` without the directories of the interposer.
     pub(crate) path: &'a str,
@@ -99,8 +103,23 @@ impl Prober<'_> {
         if let Some(output) = &*known {
             return Ok(Arc::clone(output));
         }
+        Ok(Arc::clone(known.insert(Arc::new(self.recall_or_run(tool, arguments)?))))
+    }
+
+    /// Returns the output that an earlier build has kept, or runs the query.
+    fn recall_or_run(&self, tool: &ToolBinary, arguments: &[&str]) -> PlanResult<QueryOutput> {
+        let state = packaged::state(&tool.program, arguments, self.environment, self.path);
+        let key = state.filter(|_| self.directory == Path::new("/")).map(|state| {
+            Digest::of(format!("{:?}", (tool, arguments, self.path, state)).as_bytes())
+        });
+        if let Some((stdout, stderr)) = key.and_then(|key| self.disk_cache.get(key)) {
+            return Ok(QueryOutput { success: true, stdout, stderr, directives: OnceLock::new() });
+        }
         let output = self.run(&tool.program, arguments, self.directory)?;
-        Ok(Arc::clone(known.insert(Arc::new(output))))
+        if let Some(key) = key.filter(|_| output.success) {
+            self.disk_cache.put(key, &(&output.stdout, &output.stderr));
+        }
+        Ok(output)
     }
 
     /// Runs a query in `directory`, without the cache.
@@ -125,19 +144,6 @@ impl Prober<'_> {
         self.run_with(program, arguments, directory, self.environment.iter())
     }
 
-    fn command<'e>(
-        &self,
-        program: &Path,
-        arguments: &[&str],
-        directory: &Path,
-        environment: impl Iterator<Item = (&'e String, &'e String)>,
-    ) -> Command {
-        let mut command = Command::new(program);
-        command.args(arguments).current_dir(directory).stdin(Stdio::null());
-        command.env_clear().envs(environment).env("PATH", self.path).env("LC_ALL", "C");
-        command
-    }
-
     fn run_with<'e>(
         &self,
         program: &Path,
@@ -145,8 +151,14 @@ impl Prober<'_> {
         directory: &Path,
         environment: impl Iterator<Item = (&'e String, &'e String)>,
     ) -> PlanResult<QueryOutput> {
-        let output = self
-            .command(program, arguments, directory, environment)
+        let output = Command::new(program)
+            .args(arguments)
+            .current_dir(directory)
+            .stdin(Stdio::null())
+            .env_clear()
+            .envs(environment)
+            .env("PATH", self.path)
+            .env("LC_ALL", "C")
             .output()
             .map_err(|error| LocalReason::Toolchain(format!("{}: {error}", program.display())))?;
         let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();

@@ -14,17 +14,6 @@ use super::Preprocessor;
 use crate::context::Context;
 use crate::lex::outline::{Outline, outline};
 
-/// Operators whose existence nearly every library tests. Asking for them at once saves a round.
-const USUAL_OPERATORS: &[&str] = &[
-    "__has_attribute",
-    "__has_builtin",
-    "__has_cpp_attribute",
-    "__has_extension",
-    "__has_feature",
-    "__has_include",
-    "__is_identifier",
-];
-
 /// Word before each answer. With `-g3`, the output has further lines.
 const MARK: &str = "mesh_answer";
 
@@ -50,14 +39,12 @@ impl Dialect {
     }
 
     fn load(context: &Context<'_>, preprocessor: &Preprocessor) -> Option<Self> {
-        let stored = context.disk_cache().get(preprocessor.identity);
+        let (cache, key) = (context.disk_cache(), preprocessor.identity);
+        let ask = || Some((run(context, preprocessor, "-dM", "")?, BTreeMap::new()));
         let (printed, values): (String, _) =
-            stored.or_else(|| Some((run(context, preprocessor, "-dM", "")?, BTreeMap::new())))?;
+            cache.get(key).or_else(|| ask().inspect(|it| cache.put(key, it)))?;
         let predefined = outline(printed.as_bytes(), &context.caches.symbols, false);
-        let dialect = Self { predefined, printed, values: Mutex::new(values) };
-        let usual = USUAL_OPERATORS.iter().map(|name| format!("defined {name}"));
-        dialect.learn(context, preprocessor, usual.collect())?;
-        Some(dialect)
+        Some(Self { predefined, printed, values: Mutex::new(values) })
     }
 
     /// Returns true if GCC would look for the header with the predefined macros of the C library.
@@ -81,12 +68,7 @@ impl Dialect {
         if expressions.is_empty() {
             return Some(());
         }
-        let question = |expression: &String| {
-            // Only operators and built-in macros have a value outside of directives.
-            let value = if expression.starts_with("__") { expression } else { "1" };
-            format!("#if {expression}\n{MARK} {value}\n#else\n{MARK} 0\n#endif\n")
-        };
-        let source = String::from_iter(expressions.iter().map(question));
+        let source = String::from_iter(expressions.iter().map(|it| question(it)));
         let printed = run(context, preprocessor, "-P", &source)?;
         let parse = |text: &str| text.split_whitespace().next()?.trim_end_matches('L').parse().ok();
         let answers: Vec<i64> = printed.split(MARK).skip(1).map(parse).collect::<Option<_>>()?;
@@ -94,6 +76,15 @@ impl Dialect {
         values.extend(expressions.into_iter().zip(answers));
         context.disk_cache().put(preprocessor.identity, &(&self.printed, &*values));
         Some(())
+    }
+}
+
+/// Returns lines that print the value of an expression.
+fn question(expression: &str) -> String {
+    // Only operators and built-in macros have a value outside of directives. A guess may have led to one that is missing.
+    match expression.split('(').next().filter(|name| name.starts_with("__")) {
+        Some(name) => format!("#ifdef {name}\n{MARK} {expression}\n#else\n{MARK} 0\n#endif\n"),
+        None => format!("#if {expression}\n{MARK} 1\n#else\n{MARK} 0\n#endif\n"),
     }
 }
 

@@ -408,7 +408,8 @@ impl Round<'_, '_, '_> {
                 let name = self.unlisted(name).filter(|name| name != "__has_embed");
                 let name = name.ok_or(Stop::Unclear)?;
                 let operand = self.symbols.spelling(operand);
-                self.ask(format!("{name}({})", String::from_utf8_lossy(&operand)), 1)
+                let is_likely = name.ends_with("builtin") || name.ends_with("attribute");
+                self.ask(format!("{name}({})", String::from_utf8_lossy(&operand)), is_likely.into())
             }
             Term::Word(Symbol::LINE | Symbol::COUNTER | Symbol::INCLUDE_LEVEL) => {
                 return Err(Stop::Unclear);
@@ -420,7 +421,7 @@ impl Round<'_, '_, '_> {
 
     fn is_defined(&mut self, name: Symbol) -> bool {
         self.macros.defined.contains_key(&name)
-            || self.unlisted(name).is_some_and(|name| self.ask(format!("defined {name}"), 0) != 0)
+            || self.unlisted(name).is_some_and(|name| self.ask(format!("defined {name}"), 1) != 0)
     }
 
     /// Returns the text of a name that may be built into the compiler, although `-dM` does not list it.
