@@ -155,6 +155,19 @@ fn content_is_kept_that_the_build_has_overwritten_after_a_failed_link() {
 }
 
 #[test]
+fn content_is_kept_that_the_build_has_overwritten_under_another_name() {
+    with_file(|mut build, _| {
+        for action in [Action::Move(1, 4), Action::Write(4, "x".into()), Action::Move(4, 1)] {
+            build.act(&action);
+        }
+        edit(&build.root, &Edit::Append(4), "u".to_owned(), &mut Vec::new());
+        let (conflicts, _) = build.undo.undo().unwrap();
+        let kept = Vec::from_iter(conflicts.iter().filter_map(|it| it.kept.as_ref()).map(read));
+        assert!(kept.iter().any(|text| text == "b"), "{conflicts:?}");
+    });
+}
+
+#[test]
 fn an_edit_with_the_same_length_and_time_stays() {
     for is_settled in [false, true] {
         with_file(|mut build, path| {

@@ -106,11 +106,8 @@ impl<'a> Restoration<'a> {
         }
         let (path, old, done) = match record {
             Record::Absent { path, .. } => (path, None, self.put(path, None, at)),
-            Record::Entry { path, inode, .. } | Record::Spare { path, inode, .. }
-                if inode_at(path) == Some(*inode) =>
-            {
-                return;
-            }
+            Record::Entry { path, inode, .. } if inode_at(path) == Some(*inode) => return,
+            Record::Spare { path, inode, copy } if self.is_back(path, *inode, copy) => return,
             Record::Entry { path, backup, .. } => {
                 (path, Some(backup), self.put(path, Some(backup), at))
             }
@@ -155,6 +152,14 @@ impl<'a> Restoration<'a> {
         let is_absent = matches!(record, Record::Absent { .. });
         let version = old.map(PathBuf::as_path).or(later.filter(|_| !is_absent));
         self.unrestored.insert(path.clone(), (cause, version));
+    }
+
+    /// Returns true if a moved file needs its spare copy no more. The build may have changed it under another name and moved
+    /// it back, and a conflict at that name prevents the undo of this change.
+    fn is_back(&self, path: &Path, inode: Inode, copy: &Path) -> bool {
+        let content = |path| look::at(path, |_| true).digest();
+        let is_unchanged = || content(path).is_some_and(|now| Some(now) == content(copy));
+        inode_at(path) == Some(inode) && (!self.foreign_files.contains(&inode) || is_unchanged())
     }
 
     /// Returns true if the version to keep of a path is the copy of a write after the record at this position.
