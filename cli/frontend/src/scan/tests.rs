@@ -248,6 +248,7 @@ fn random_expressions_have_the_values_of_the_compiler() {
     let (world, mut random) = (World::new(), Random::new());
     world.write_conditions("", &Vec::from_iter((0..400).map(|it| expression(&mut random, it % 4))));
     world.assert_exact("gcc -c a.c");
+    world.assert_exact("g++ -fno-operator-names -fms-extensions -fexec-charset=UTF-8 -c a.c");
 }
 
 #[test]

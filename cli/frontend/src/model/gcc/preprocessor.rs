@@ -19,7 +19,6 @@ const OTHER_RULES: &[&str] = &[
     "-fexec-charset",
     "-fms",
     "-fno-dollars",
-    "-fno-operator-names",
     "-fpreprocessed",
     "-ftrigraphs",
     "-traditional",
@@ -57,6 +56,11 @@ pub(super) fn of(
                 defined.or_else(|| word.strip_prefix("-U").map(undefinition))
             })),
             Meaning::ForcedInclude => forced += 1,
+            _ if word.eq_ignore_ascii_case("-fexec-charset=utf-8")
+                || word == "-fms-extensions" && !unit.is_clang =>
+            {
+                options.push(word);
+            }
             _ if OTHER_RULES.iter().any(|it| word.starts_with(it) || value.starts_with(it)) => {
                 return None;
             }
