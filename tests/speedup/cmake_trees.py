@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import json
+import re
 import shlex
 import shutil
 from dataclasses import dataclass
@@ -35,17 +36,18 @@ def configure(lab: Lab, package: str) -> tuple[Path, list[Compile]]:
     shutil.copytree(TARGET / "sources" / package, tree, symlinks=True)
     lab.run(["cmake", "-B", "out", "-G", "Ninja", *OPTIONS], cwd=tree)
     wanted = set(lab.run(["ninja", "-t", "commands"], cwd=tree / "out").split())
-    compiles, missing = [], []
+    compiles = []
     for entry in json.loads((tree / "out/compile_commands.json").read_text()):
         words, source = shlex.split(entry["command"]), Path(entry["file"])
         at = words.index("-o")
         if words[at + 1] in wanted:
             compiles.append(Compile(str(source.relative_to(tree)), words[at + 1], words[:at] + words[at + 2 :]))
-            missing += [] if source.exists() else [source]
-    for source in missing:
+    described = lab.run(["ninja", "-t", "query", *(it.output for it in compiles)], cwd=tree / "out")
+    inputs = {name for block in re.findall(r"input: .*\n((?:    .*\n)*)", described) for name in block.split()}
+    for name in sorted(name for name in inputs - {"|", "||"} if not (tree / "out" / name).exists()):
         # Some generators wait for a library, which is not built here.
-        if "Building " not in lab.run(["ninja", "-n", source], cwd=tree / "out"):
-            lab.run(["ninja", source], cwd=tree / "out")
+        if "Building " not in lab.run(["ninja", "-n", name], cwd=tree / "out"):
+            lab.run(["ninja", name], cwd=tree / "out")
     return tree, [it for it in compiles if (tree / it.source).exists()]
 
 

@@ -17,6 +17,8 @@ from measure import cpu_of_command_s, cpu_of_tree_s
 from network import LINES, OWN_SLOTS, Network
 from tools import Mesh
 
+NINJA = ["ninja", "-C", "out"]
+
 PICTURE = '<svg xmlns="http://www.w3.org/2000/svg" width="64" height="48"><circle cx="32" cy="24" r="20"/></svg>'
 
 
@@ -32,10 +34,10 @@ class Built:
 
 
 def build(mesh: Mesh, tree: Path, name: str, *words: str) -> Built:
-    """Runs ninja on a requester without slots."""
+    """Runs a build on a requester without slots."""
     lab = mesh.lab
     report, trace, log = (lab.directory / f"{tree.name}.{name}.{kind}" for kind in ("json", "trace", "log"))
-    command = [mesh.program, "build", "--slots", "0", "--report", report, "--trace", trace, "--", "ninja", "-C", "out"]
+    command = [mesh.program, "build", "--slots", "0", "--report", report, "--trace", trace]
     before = [cpu_of_tree_s(daemon.pid) for daemon in lab.daemons]
     own_s = cpu_of_command_s(lab.start([*mesh.network.requester.enter, *command, *words], log, mesh.variables, tree), log)
     node_s, worker_s = (cpu_of_tree_s(daemon.pid) - start for daemon, start in zip(lab.daemons, before))
@@ -50,9 +52,12 @@ def compare(mesh: Mesh, tree: Path, sample: list[Compile]) -> tuple[Built, float
     lab = mesh.lab
     objects = [lab.directory / f"plain{number}.o" for number in range(len(sample))]
     script, log = lab.directory / "plain.sh", lab.directory / "plain.log"
-    script.write_text("\n".join(shlex.join([*it.words, "-o", str(path)]) for it, path in zip(sample, objects)))
+    script.write_text("\n".join(shlex.join([*it.words, "-MD", "-o", str(path)]) for it, path in zip(sample, objects)))
+    # ninja itself would first build the libraries that these objects wait for.
+    calls = lab.run(["ninja", "-t", "commands", "-s", *(it.output for it in sample)], cwd=tree / "out")
+    (lab.directory / "sample.sh").write_text(f"cd out\n{calls}\n")
     plain = lab.start(["sh", "-e", script], log, cwd=tree / "out")
-    built = build(mesh, tree, "sample", "-j1", *(it.output for it in sample))
+    built = build(mesh, tree, "sample", "--eager", "--", "sh", "-e", "../sample.sh")
     plain_s = cpu_of_command_s(plain, log)
     print(f"{tree.name}, plain: {plain_s:.1f} s", file=sys.stderr)
     for it, path in zip(sample, objects):
@@ -79,13 +84,15 @@ def run(lab: Lab, program: Path, package: str, samples: int) -> dict[str, object
     mesh = Mesh(network, program, is_cold=False)
     mesh.wait_until_ready()
     first, plain_s = compare(mesh, tree, random.Random(1).sample(compiles, samples))
-    rest = build(mesh, tree, "rest")
+    # The generators have to run under mesh too. The sample is reused.
+    lab.run([*NINJA, "-t", "clean"], cwd=tree)
+    rest = build(mesh, tree, "rest", "--", *NINJA)
     times = {name.partition(f"{tree}/")[2]: cpu_s for name, cpu_s in {**first.runs, **rest.runs}.items()}
     sizes = {it.source: (tree / "out" / it.output).stat().st_size for it in compiles if it.source in times}
     write_times(package, {source: (times[source], size) for source, size in sizes.items()})
     node_kib = int(re.findall(r"VmHWM:\s*(\d+)", Path(f"/proc/{mesh.daemon}/status").read_text())[0])
-    lab.run(["ninja", "-C", "out", "-t", "clean"], cwd=tree)
-    again = build(mesh, tree, "again")
+    lab.run([*NINJA, "-t", "clean"], cwd=tree)
+    again = build(mesh, tree, "again", "--", *NINJA)
     network.remove()
     requester_s = first.requester_s + rest.requester_s
     total_s = requester_s + first.worker_s + rest.worker_s
