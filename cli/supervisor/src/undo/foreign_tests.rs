@@ -168,6 +168,20 @@ fn content_is_kept_that_the_build_has_overwritten_under_another_name() {
 }
 
 #[test]
+fn a_new_file_with_the_inode_number_of_a_renamed_one_may_change_its_owner() {
+    with_file(|mut build, _| {
+        build.act(&Action::Move(1, 4));
+        let (moved, new) = (build.root.join(NAMES[4]), build.root.join("temporary"));
+        assert!(build.undo.check_owner_change(&moved, true).is_err());
+        announce_write(&build, &new);
+        fs::write(&new, "").unwrap();
+        // Whether a file system reuses a number is a matter of chance.
+        build.undo.state.lock().renamed.extend(Inode::at(&new));
+        build.undo.check_owner_change(&new, true).unwrap();
+    });
+}
+
+#[test]
 fn an_edit_with_the_same_length_and_time_stays() {
     for is_settled in [false, true] {
         with_file(|mut build, path| {

@@ -110,6 +110,8 @@ struct UndoState {
     kept: HashMap<Inode, PathBuf>,
     /// Files that got another name, under which they have the same content.
     renamed: BTreeSet<Inode>,
+    /// Their old and new names.
+    renamed_paths: BTreeSet<PathBuf>,
     /// Last record of each file's content, and of its attributes.
     contents: HashMap<Inode, usize>,
     attributes: HashMap<Inode, usize>,
@@ -132,6 +134,7 @@ impl UndoLog {
             directories: HashMap::new(),
             kept: HashMap::new(),
             renamed: BTreeSet::new(),
+            renamed_paths: BTreeSet::new(),
             contents: HashMap::new(),
             attributes: HashMap::new(),
             copied: 0,
@@ -342,6 +345,7 @@ impl UndoLog {
             self.save(state, &Record::Spare { path: from.to_owned(), copy, inode })?;
         }
         state.renamed.insert(inode);
+        state.renamed_paths.extend([from, to].map(Path::to_owned));
         state.names.insert(from.to_owned(), state.count);
         self.save(state, &Record::Moved { from: from.to_owned(), to: to.to_owned(), inode })
     }
@@ -353,7 +357,9 @@ impl UndoLog {
         if let Some(from) = self.place_of(from, false)
             && let Ok(found) = std::fs::symlink_metadata(&from)
         {
-            self.state.lock().renamed.insert(Inode::of(&found));
+            let mut state = self.state.lock();
+            state.renamed.insert(Inode::of(&found));
+            state.renamed_paths.extend(self.place_of(to, false).into_iter().chain([from]));
         }
         Ok(())
     }
@@ -417,7 +423,11 @@ impl UndoLog {
         let Ok(found) = std::fs::symlink_metadata(&path) else { return Ok(()) };
         let inode = Inode::of(&found);
         let disappears = self.is_idle() && state.is_of_build(&path, inode);
-        if !state.closed && state.is_old(&path, inode) && !disappears {
+        // A new file, such as that of `sed -i`, may get the inode number of a renamed one that is gone.
+        let is_new = state.is_named(&path)
+            && !state.renamed_paths.contains(&path)
+            && !state.kept.contains_key(&inode);
+        if !state.closed && state.is_old(&path, inode) && !is_new && !disappears {
             return Err(CannotUndo(format!("a change of owner or attributes: {}", path.display())));
         }
         Ok(())
