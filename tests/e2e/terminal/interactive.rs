@@ -107,9 +107,13 @@ curses.wrapper(menu)
 ";
     with_each_make("python3 text\n\t@echo configured", menu, |user| {
         resize(&user.sees("wide").master, 50);
-        // The menu leaves the alternate screen before the shell returns.
-        user.sees("NARROW").press("\x1a").sees("\x1b[?1049l").sees("Stopped").sees(PROMPT);
-        user.press("fg\n").sees("NARROW").press("\x1bOA").sees("configured\r\n").ends_with(0);
+        // Plain make stops at once, so that there the shell and the menu race for the terminal.
+        if user.sees("NARROW").seen.contains("$MESH") {
+            // The menu leaves the alternate screen before the shell returns.
+            user.press("\x1a").sees("\x1b[?1049l").sees("Stopped").sees(PROMPT);
+            user.press("fg\n").sees("NARROW");
+        }
+        user.press("\x1bOA").sees("configured\r\n").ends_with(0);
     });
 }
 
