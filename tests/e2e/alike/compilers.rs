@@ -73,7 +73,7 @@ trials! {
         .file("q.cc", "#include \"q.h\"\n#if HAVE(<sys/quota.h>) && HAVE(\"x.h\")\nint y;\n#endif\nint n;\n")
         .file("x.h", "\n")
         .builds(&["make -i", "make -i"])
-        .fix("rm -f x.h *.o").except(&[Watched]);
+        .fix("rm -f x.h *.o");
     cpath_missing: surroundings(&["make", "env CPATH=nowhere make", "env CPATH=p1 make"]);
     cpath_of_mesh: surroundings(&["make"]).set("CPATH", "p1");
     include_paths: surroundings(&["env C_INCLUDE_PATH=p2 CPLUS_INCLUDE_PATH=p1 make"]);
@@ -144,6 +144,8 @@ trials! {
         .file("g.c", "int g(int x) { return x * 2; }\n").fix("touch ok.c");
     archive_of_bitcode: files(
         "clang -flto -c f.c\nar rcs f.a f.o\nar rcS u.a f.o\nranlib u.a\nnm f.o f.a > out").needs("clang");
+    archive_of_bitcode_by_two_families: files(
+        "clang -flto -c f.c\ngcc -c m.c\nllvm-ar rcS u.a f.o\nllvm-ar rS u.a m.o\nranlib u.a").needs("llvm-ar");
     thin_archive_with_plugin: files("gcc -c f.c m.c\ngcc-ar rcT f.a f.o\ngcc m.o f.a -Wl,-u,f -o u")
         .except(&[WatchedWithoutReuse]);
     indirect_library_in_library_path: files(

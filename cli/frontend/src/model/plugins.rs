@@ -1,12 +1,15 @@
 //! Plugins with which binutils read objects for link-time optimisation (`bfd/plugin.c`).
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use mesh_protocol::thunk::Source;
+use mesh_protocol::name::ThunkName;
+use mesh_protocol::thunk::{InputMode, Source};
 
 use crate::context::Context;
 use crate::link::intermediate_code::has_bitcode;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
+use crate::tool::Tool;
 
 /// Directories in which binutils search for plugins, relative to that of their own file.
 const DIRECTORIES: &[&str] =
@@ -35,8 +38,6 @@ pub(super) fn require_plugins_for_symbols(context: &mut Context<'_>) -> PlanResu
     if others.is_empty() || context.call.arguments.iter().any(names_plugin) {
         return Ok(());
     }
-    let is_for_bitcode =
-        |word: &String| word.starts_with("-flto") || word == "-emit-llvm" || names_plugin(word);
     let mut unknown = Vec::new();
     for (real, input) in &context.view.regular_files {
         match &input.file.source {
@@ -44,16 +45,45 @@ pub(super) fn require_plugins_for_symbols(context: &mut Context<'_>) -> PlanResu
                 context.roots.extend(others);
                 return Ok(());
             }
-            Source::Value(_) => {}
-            Source::Output(output) => {
-                let maker = context.view.files.thunk(output.thunk);
-                if maker.is_none_or(|it| it.spec().function.arguments.iter().any(is_for_bitcode)) {
-                    unknown.push(Path::new(&**real).to_owned());
-                }
+            Source::Output(output) if may_write_bitcode(context, output.thunk) => {
+                unknown.push(Path::new(&**real).to_owned());
             }
+            Source::Value(_) | Source::Output(_) => {}
         }
     }
     if unknown.is_empty() { Ok(()) } else { Err(FrontendError::NeedsContent(unknown)) }
+}
+
+/// Returns false if a pending step neither makes bitcode nor passes some on, as an archiver does.
+fn may_write_bitcode(context: &Context<'_>, step: ThunkName) -> bool {
+    let (mut left, mut seen) = (vec![step], BTreeSet::new());
+    while let Some(step) = left.pop() {
+        let Some(thunk) = context.view.files.thunk(step) else { return true };
+        let words = &thunk.spec().function.arguments;
+        if words
+            .iter()
+            .any(|word| ["-flto", "-emit-llvm", "--plugin"].iter().any(|it| word.starts_with(it)))
+        {
+            return true;
+        }
+        let program = thunk.spec().function.executable.as_str().rsplit('/').next();
+        if matches!(program.and_then(Tool::of), Some(Tool::CompilerC | Tool::CompilerCxx)) {
+            continue;
+        }
+        for (path, input) in thunk.spec().inputs.iter().filter(|(_, it)| it.mode != InputMode::Tree)
+        {
+            let is_there =
+                || context.view.source(path.as_str()).is_ok_and(|it| it.source == input.source);
+            match &input.source {
+                Source::Output(output) => {
+                    left.extend(seen.insert(output.thunk).then_some(output.thunk))
+                }
+                Source::Value(_) if !is_there() || has_bitcode(path.as_str()) => return true,
+                Source::Value(_) => {}
+            }
+        }
+    }
+    false
 }
 
 /// Returns the arguments without `--plugin FILE`, with which `gcc-ar` and `gcc-ranlib` call binutils. Adds the plugin to the
