@@ -19,7 +19,9 @@ int main(int count, char **arguments) {
   }
   if (preprocesses || milliseconds < 0 || !output) {
     if (asprintf(&arguments[0], "%s/%s", REAL, basename(arguments[0])) > 0) execv(arguments[0], arguments);
-    err(127, "cannot run the real compiler");
+    if (preprocesses || !output) err(127, "cannot run the real compiler");
+    // A worker lacks the real program. Such a compile only brings it the toolchain.
+    milliseconds = 1000;
   }
   // icecream pipes the source, and takes an early end for a failure.
   static char unused[1 << 16];
