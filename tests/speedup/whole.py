@@ -39,7 +39,9 @@ def build(mesh: Mesh, tree: Path, name: str, *words: str) -> Built:
     report, trace, log = (lab.directory / f"{tree.name}.{name}.{kind}" for kind in ("json", "trace", "log"))
     command = [mesh.program, "build", "--slots", "0", "--report", report, "--trace", trace]
     before = [cpu_of_tree_s(daemon.pid) for daemon in lab.daemons]
-    own_s = cpu_of_command_s(lab.start([*mesh.network.requester.enter, *command, *words], log, mesh.variables, tree), log)
+    own_s = cpu_of_command_s(
+        lab.start([*mesh.network.requester.enter, *command, *words], log, mesh.variables, tree), log
+    )
     node_s, worker_s = (cpu_of_tree_s(daemon.pid) - start for daemon, start in zip(lab.daemons, before))
     events = json.loads(trace.read_text())["traceEvents"]
     runs = {it["name"]: it["args"].get("cpu_us", 0) / 1e6 for it in events if it.get("cat") == "run"}

@@ -83,11 +83,11 @@ pub(crate) struct Directives {
     pub(crate) assembler: Vec<AsmFile>,
     /// Files that `#line` names. The compiler shows their lines in messages.
     pub(crate) line_files: BTreeSet<Box<str>>,
-    /// `__DATE__` or `__TIME__`, if the file uses one outside comments and strings.
+    /// `__DATE__` or `__TIME__`, if the file has one, or half of one, outside comments and strings.
     pub(crate) clock: Option<&'static str>,
     /// True if the file has `__DATE__`, `__TIME__`, or a part of them that `##` may complete.
     pub(crate) names_clock: bool,
-    /// True if the file uses `__TIMESTAMP__` outside comments and strings.
+    /// True if the same holds for `__TIMESTAMP__`.
     pub(crate) timestamp: bool,
     /// True if the file uses `__FILE__`, or something with the same effect.
     pub(crate) names_file: bool,
@@ -335,24 +335,19 @@ impl<'a> Lexer<'a> {
             return;
         }
         let is_pragma = word == b"_Pragma";
-        let (is_raw, clock) = match word {
-            b"__DATE__" => (false, Some("__DATE__")),
-            b"__TIME__" => (false, Some("__TIME__")),
-            b"__TIMESTAMP__" => (false, Some("__TIMESTAMP__")),
-            b"R" | b"u8R" | b"uR" | b"UR" | b"LR" => (true, None),
-            _ => (false, None),
-        };
+        let is_raw = matches!(word, b"R" | b"u8R" | b"uR" | b"UR" | b"LR");
         let (names_once, names_clock) = (is_part_of_once(word), is_part_of(NAMING_CLOCK, word));
         self.found.names_file |= names_file(word);
         self.found.names_other_file |= NAMING_FILE[1..].contains(&word);
         self.found.names_function |= names_function(word);
         self.found.names_once |= names_once;
         self.found.names_clock |= names_clock;
-        match clock {
-            Some("__TIMESTAMP__") => self.found.timestamp = true,
-            Some(name) => self.found.clock = Some(name),
-            None => {}
-        }
+        // Of two parts that `##` joins, one has at least half of the name.
+        let may_become =
+            |name: &&str| 2 * word.len() >= name.len() && is_part_of(&[name.as_bytes()], word);
+        self.found.clock =
+            ["__DATE__", "__TIME__"].into_iter().find(may_become).or(self.found.clock);
+        self.found.timestamp |= may_become(&"__TIMESTAMP__");
         if is_raw && self.syntax == SourceSyntax::C && self.bytes.get(self.at) == Some(&b'"') {
             self.raw_string();
         }

@@ -18,6 +18,7 @@ use mesh_protocol::thunk::Source;
 
 use super::definitions::Definitions;
 use super::duplicates::Contents;
+use super::evaluation::Evaluation;
 use super::finder::{Finder, Found, Role};
 use super::{Ask, BuiltIns, Findings, PREINCLUDED, Query, Unit, dependencies_in, precompiled};
 use crate::context::Context;
@@ -38,8 +39,8 @@ const USUAL_FILES: usize = 384;
 pub(super) enum Method<'m> {
     /// None. The scan ends with [`LocalReason::ComputedInclude`] at a computed name, and at a mention of a watched one.
     Alone,
-    /// An evaluation, which has found these files.
-    Evaluated(&'m [Rc<Found>]),
+    /// An evaluation.
+    Evaluated(&'m Evaluation),
     /// The compiler's own `-M`. That does not list the files of `__has_include`, so such a call runs locally.
     Compiler,
 }
@@ -135,7 +136,8 @@ impl Scan<'_, '_, '_> {
                 found.use_as(Role::Header);
             }
         }
-        if let Method::Evaluated(files) = self.method {
+        if let Method::Evaluated(Evaluation { files, computed, .. }) = self.method {
+            computed.iter().try_for_each(|(from, name)| self.add_precompiled(*from, name))?;
             files.iter().for_each(|found| self.enqueue(found, Role::Header, SourceSyntax::C));
         }
         self.contents.add(&given, None);
@@ -169,6 +171,9 @@ impl Scan<'_, '_, '_> {
                 for path in listed.iter().filter(|path| *path != "/dev/null") {
                     let found = self.finder.required(self.view, path)?;
                     self.enqueue(&found, Role::Header, SourceSyntax::C);
+                    if !self.unit.asks_compiler {
+                        self.add_precompiled(Some(self.context.cwd), path)?;
+                    }
                 }
             } else if let Some(file) = self.computed_assembler.take() {
                 self.preprocessed(file, &ask(self.context, Query::Text)?)?;
@@ -456,6 +461,8 @@ impl Scan<'_, '_, '_> {
             match value {
                 MacroValue::Headers(headers) => {
                     for header in headers {
+                        literal(at, &header)
+                            .map_or(Ok(()), |(from, name)| self.add_precompiled(from, name))?;
                         self.include(at, directive, &header)?;
                     }
                 }

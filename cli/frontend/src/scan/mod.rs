@@ -226,11 +226,10 @@ impl Findings {
         if let Some(file) = self.with_timestamp.filter(|_| uses(BuiltIns::TIMESTAMP)) {
             return Err(LocalReason::Timestamp(file).into());
         }
-        if let Some((file, is_date)) = self.with_clock.filter(|_| uses(BuiltIns::CLOCK))
-            && context.variable("SOURCE_DATE_EPOCH").is_none()
-        {
+        if let Some((file, is_date)) = self.with_clock.filter(|_| uses(BuiltIns::CLOCK)) {
             let macro_name = if is_date { "__DATE__" } else { "__TIME__" };
-            return Err(LocalReason::Clock { macro_name, file }.into());
+            context.variable("SOURCE_DATE_EPOCH").ok_or(LocalReason::Clock { macro_name, file })?;
+            evaluation::dialect::check_fixed_time(context)?;
         }
         context.names_clock |= self.names_clock;
         context.has_typographic_quotes |= self.has_typographic_quotes;
@@ -292,7 +291,7 @@ fn scan_by_evaluation(
     let paths = unit.watched & BuiltIns::PATHS;
     let watch = Watch { in_project: paths, everywhere: BuiltIns::NONE };
     let Some(first) = evaluate(context, unit, finder, watch)? else { return Ok(None) };
-    let mut findings = follow(context, unit, finder, Method::Evaluated(&first.files), ask)?;
+    let mut findings = follow(context, unit, finder, Method::Evaluated(&first), ask)?;
     if findings.has_precompiled {
         return Ok(Some(findings));
     }

@@ -30,6 +30,7 @@ struct World {
     store: Store,
     files: StoreFiles,
     reads: AtomicUsize,
+    variables: Vec<(&'static str, &'static str)>,
 }
 
 impl Files for World {
@@ -56,7 +57,14 @@ impl World {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().canonicalize().unwrap().join("project");
         let store = Store::open(StoreOptions::new(directory.path().join("store"))).unwrap();
-        Self { directory, root, files: StoreFiles::new(store.clone()), store, reads: 0.into() }
+        Self {
+            directory,
+            root,
+            files: StoreFiles::new(store.clone()),
+            store,
+            reads: 0.into(),
+            variables: vec![("PATH", "/usr/bin")],
+        }
     }
 
     fn write(&self, name: &str, text: &str) {
@@ -80,7 +88,11 @@ impl World {
             program: Path::new("/usr/bin").join(&arguments[0]),
             arguments,
             working_directory: self.root.clone(),
-            environment: [("PATH".to_owned(), "/usr/bin".to_owned())].into(),
+            environment: self
+                .variables
+                .iter()
+                .map(|&(name, value)| (name.into(), value.into()))
+                .collect(),
             input: None,
         };
         let relocation = Relocation::of(root.parse().unwrap()).map(Arc::new);
@@ -323,6 +335,47 @@ fn only_an_expansion_of_the_time_keeps_a_compile_local() {
                 Plan::Thunk(_) if !is_local => {}
                 other => panic!("{text}: {other:?}"),
             }
+        }
+    }
+}
+
+#[test]
+fn a_time_that_is_pasted_from_parts_keeps_a_compile_local() {
+    let world = World::new();
+    for name in ["__TIME__", "__TIMESTAMP__"] {
+        for (left, right) in (1..name.len()).map(|at| name.split_at(at)) {
+            world.write("a.c", &format!("{MACROS}char a[] = CAT({left}, {right});\n"));
+            assert!(matches!(world.plan("gcc -c a.c", true), Plan::Local(_)), "{left} {right}");
+        }
+    }
+}
+
+#[test]
+fn a_fixed_time_counts_only_if_the_compiler_takes_it() {
+    let mut world = World::new();
+    world.variables.push(("SOURCE_DATE_EPOCH", "1"));
+    world.write("a.c", "char a[] = __DATE__;\n");
+    for compiler in compilers() {
+        let is_taken =
+            world.shell(&format!("SOURCE_DATE_EPOCH=1 {compiler} -E a.c")).contains("1970");
+        let plan = world.plan(&format!("{compiler} -c a.c"), true);
+        assert_eq!(matches!(plan, Plan::Thunk(_)), is_taken, "{compiler}");
+    }
+}
+
+#[test]
+fn a_computed_include_finds_its_precompiled_header() {
+    let world = World::new();
+    world.write("h.h", "int v;\n");
+    world.shell("gcc h.h");
+    for name in ["\"h.h\"", "STR(h.h)"] {
+        // The pragma prevents an evaluation.
+        for end in ["", "#pragma GCC optimize(\"O1\")\n"] {
+            world.write("a.c", &format!("{MACROS}#define H {name}\n#include H\n{end}"));
+            assert!(
+                world.scanned("gcc -c a.c").contains(&world.root.join("h.h.gch")),
+                "{name} {end}"
+            );
         }
     }
 }

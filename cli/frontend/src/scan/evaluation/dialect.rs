@@ -13,6 +13,8 @@ use parking_lot::Mutex;
 use super::Preprocessor;
 use crate::context::Context;
 use crate::lex::outline::{Outline, outline};
+use crate::reason::{LocalReason, PlanResult};
+use crate::toolchain::probe::Prober;
 
 /// Word before each answer. With `-g3`, the output has further lines.
 const MARK: &str = "mesh_answer";
@@ -88,17 +90,39 @@ fn question(expression: &str) -> String {
     }
 }
 
+/// Rejects a compiler that takes the time from the clock in spite of `SOURCE_DATE_EPOCH`, as clang 15 and GCC 6 do.
+pub(in crate::scan) fn check_fixed_time(context: &Context<'_>) -> PlanResult<()> {
+    let mut environment = context.call.environment.clone();
+    environment.insert("SOURCE_DATE_EPOCH".to_owned(), "0".to_owned());
+    let prober = Prober { environment: &environment, ..context.prober() };
+    match preprocess(context, &prober, vec!["-P", "-x", "c"], "__DATE__\n") {
+        Some(date) if date.contains("1970") => Ok(()),
+        _ => Err(LocalReason::NotDeterministic(
+            "a compiler that ignores SOURCE_DATE_EPOCH".to_owned(),
+        )
+        .into()),
+    }
+}
+
 fn run(
     context: &Context<'_>,
     preprocessor: &Preprocessor,
     option: &str,
     source: &str,
 ) -> Option<String> {
+    let options = preprocessor.options.iter().map(String::as_str).chain([option]);
+    preprocess(context, &context.prober(), options.collect(), source)
+}
+
+fn preprocess(
+    context: &Context<'_>,
+    prober: &Prober<'_>,
+    options: Vec<&str>,
+    source: &str,
+) -> Option<String> {
     let mut file = tempfile::NamedTempFile::new().ok()?;
     file.write_all(source.as_bytes()).ok()?;
-    let own = ["-E", "-w", "-nostdinc", option, file.path().to_str()?];
-    let arguments = Vec::from_iter(preprocessor.options.iter().map(String::as_str).chain(own));
-    let output =
-        context.prober().run(&context.program, &arguments, &context.call.working_directory);
+    let arguments = [options, vec!["-E", "-w", "-nostdinc", file.path().to_str()?]].concat();
+    let output = prober.run(&context.program, &arguments, &context.call.working_directory);
     output.ok().filter(|output| output.success).map(|output| output.stdout)
 }

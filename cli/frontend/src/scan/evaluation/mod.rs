@@ -69,6 +69,8 @@ pub(super) struct Watch {
 pub(super) struct Evaluation {
     /// Files that the compiler reads, or whose existence it tests. They may repeat.
     pub(super) files: Vec<Rc<Found>>,
+    /// Computed includes of the source itself, for `"…"` with the directory in which the search begins.
+    pub(super) computed: Vec<(Option<DirId>, Rc<str>)>,
     /// Watched names that the compiler may expand.
     pub(super) expanded: BuiltIns,
 }
@@ -312,11 +314,18 @@ impl Round<'_, '_, '_> {
                     Place::Elsewhere,
                     &mut self.directives_budget,
                 )?;
-                self.header(&operand, is_next, frame)
+                let header = self.header(&operand, is_next, frame)?;
+                if let Some(Frame { file: Some(found), depth: 2, .. }) = &header {
+                    let is_quoted = self.symbols.spelling(&operand).starts_with(b"\"");
+                    self.result
+                        .computed
+                        .push((is_quoted.then_some(frame.directory), Rc::clone(&found.name)));
+                }
+                header
             }
-            false => self.header(operand, is_next, frame),
+            false => self.header(operand, is_next, frame)?,
         };
-        self.file(&header?.ok_or(Stop::Unclear)?)
+        self.file(&header.ok_or(Stop::Unclear)?)
     }
 
     /// Searches the header that tokens name.
