@@ -64,5 +64,6 @@ def headline() -> list[Series]:
     return [
         Series("lan", 64, 3, builds, stretch=2, job_factors=(1, 2), tunes_once=True),
         Series("lan", 8, 1.5, {"flat": with_j}, job_factors=(1,)),
+        Series("lan", 256, 6, {"flat": with_j}, job_factors=(1,)),
         Series("home", 64, 3, {"flat": with_j}, job_factors=(1,)),
     ]
