@@ -3,7 +3,7 @@
 //! The first of these ways that gives an answer counts:
 //!
 //! 1. The look-ups of an earlier scan have the same outcomes ([`finder`]). No file is read.
-//! 2. The includes [are followed](follow), and no file computes one or mentions a [built-in name](BuiltIns) that matters.
+//! 2. The includes [are followed](mod@follow), and no file computes one or mentions a [built-in name](BuiltIns) that matters.
 //! 3. The directives [are evaluated](evaluation).
 //! 4. The compiler lists the files of computed includes, and each mention counts as a use.
 
