@@ -18,7 +18,7 @@ use crate::view::identity::FileStamp;
 /// Directory of the entries in the home.
 const DIRECTORY: &str = "scans";
 
-/// Maximum space of the entries in one directory, in bytes. A compile with 1,500 headers needs 12 KiB.
+/// Maximum space of the entries in one directory, in bytes. A compile of Inkscape needs about 20 KiB.
 const SHARD_BYTES_MAX: u64 = 1 << 20;
 
 /// Maximum size of an entry before compression, in bytes.

@@ -287,7 +287,7 @@ impl Parser<'_> {
                 next.ok_or_else(|| LocalReason::MissingArgument(word.to_owned()))?.clone()
             }
         };
-        let is_separate = form == Form::Separate || (form == Form::Either && joined.is_empty());
+        let is_separate = form.is_separate(joined);
         self.apply(Given { word, name, value, is_separate }, meaning)
     }
 

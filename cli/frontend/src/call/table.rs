@@ -19,6 +19,13 @@ pub(crate) enum Form {
     Either,
 }
 
+impl Form {
+    /// Returns true if the value is the next argument. `joined` is the text that follows the option directly.
+    pub(crate) fn is_separate(self, joined: &str) -> bool {
+        self == Self::Separate || self == Self::Either && joined.is_empty()
+    }
+}
+
 /// Meaning of an option.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Meaning {

@@ -4,7 +4,7 @@ mod installations;
 pub(crate) mod layout;
 pub(crate) mod projects;
 mod secrets;
-mod texts;
+pub(crate) mod texts;
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,7 @@
-//! What the lexers have read from files, cached by their contents.
+//! Results of reading files, cached by their contents.
 
 use std::collections::BTreeSet;
+use std::hash::Hash;
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -17,18 +18,19 @@ use crate::lex::{self, Directives, SourceSyntax};
 use crate::plan::FileSource;
 use crate::reason::PlanResult;
 
-type ByContent<T> = RwLock<HashMap<(ValueName, SourceSyntax), Arc<T>>>;
+/// A cache by the content of a file and by the way `K` of reading it.
+pub(crate) type ByContent<K, T> = RwLock<HashMap<(ValueName, K), Arc<T>>>;
 
 /// The caches of one build.
 #[derive(Debug, Default)]
 pub(super) struct Texts {
-    directives: ByContent<Directives>,
-    macros: ByContent<Macros>,
-    nasm: ByContent<NasmDirectives>,
-    uses: ByContent<Uses>,
-    file_names: ByContent<BTreeSet<Box<str>>>,
+    directives: ByContent<SourceSyntax, Directives>,
+    macros: ByContent<SourceSyntax, Macros>,
+    nasm: ByContent<SourceSyntax, NasmDirectives>,
+    uses: ByContent<SourceSyntax, Uses>,
+    file_names: ByContent<SourceSyntax, BTreeSet<Box<str>>>,
     /// Without and with the text between the directives.
-    outlines: [ByContent<Outline>; 2],
+    outlines: [ByContent<SourceSyntax, Outline>; 2],
 }
 
 impl Context<'_> {
@@ -95,18 +97,19 @@ impl Context<'_> {
         self.by_content(cache, real, file, SourceSyntax::C, make)
     }
 
-    fn by_content<T>(
+    /// Returns the result of `make` for the content of a file, from the cache if it is there.
+    pub(crate) fn by_content<K: Eq + Hash, T>(
         &self,
-        cache: &ByContent<T>,
+        cache: &ByContent<K, T>,
         real: &str,
         file: &FileSource,
-        syntax: SourceSyntax,
+        key: K,
         make: impl FnOnce(&[u8]) -> T,
     ) -> PlanResult<Arc<T>> {
         let Source::Value(name) = file.source else {
             return Err(crate::reason::FrontendError::NeedsContent(vec![real.into()]));
         };
-        let key = (name, syntax);
+        let key = (name, key);
         if let Some(known) = cache.read().get(&key) {
             return Ok(Arc::clone(known));
         }

@@ -87,7 +87,7 @@ pub(crate) struct Directives {
     pub(crate) clock: Option<&'static str>,
     /// True if the file has `__DATE__`, `__TIME__`, or a part of them that `##` may complete.
     pub(crate) names_clock: bool,
-    /// True if the same holds for `__TIMESTAMP__`.
+    /// True if the file has `__TIMESTAMP__`, or half of it, outside comments and strings.
     pub(crate) timestamp: bool,
     /// True if the file uses `__FILE__`, or something with the same effect.
     pub(crate) names_file: bool,

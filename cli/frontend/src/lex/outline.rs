@@ -1,12 +1,11 @@
 //! The directives of a file in their order and with their tokens, for the [evaluation](crate::scan::evaluation).
 
-use std::borrow::Cow;
 use std::sync::Arc;
 
 use memchr::memmem;
 use parking_lot::Mutex;
 
-use super::readings::continuation;
+use super::readings::without_continuations;
 use super::tokens::{Kind, Symbol, Symbols, Table, Token};
 use super::{BYTE_ORDER_MARK, Directives, Lexer, SourceSyntax};
 
@@ -103,21 +102,6 @@ fn is_ambiguous(bytes: &[u8]) -> bool {
     let has = |text: &str| memmem::find(bytes, text.as_bytes()).is_some();
     memchr::memchr2_iter(0, b'\r', bytes).any(|at| !bytes[at..].starts_with(b"\r\n"))
         || ["??/\n", "??/\r", "\"GCC target", "\"GCC optimize"].into_iter().any(has)
-}
-
-fn without_continuations(bytes: &[u8]) -> Cow<'_, [u8]> {
-    let (mut joined, mut copied) = (Vec::new(), 0);
-    for at in memchr::memchr_iter(b'\\', bytes) {
-        if let length @ 1.. = continuation(&bytes[at..]) {
-            joined.extend_from_slice(&bytes[copied..at]);
-            copied = at + length;
-        }
-    }
-    if copied == 0 {
-        return bytes.into();
-    }
-    joined.extend_from_slice(&bytes[copied..]);
-    joined.into()
 }
 
 /// State of reading one file. Its methods return `None` if the file has no reliable outline.

@@ -33,6 +33,22 @@ pub(super) fn continuation(text: &[u8]) -> usize {
     if rest.get(blanks) == Some(&b'\n') { blanks + 2 } else { 0 }
 }
 
+/// Returns a text with its continued lines joined.
+pub(super) fn without_continuations(bytes: &[u8]) -> Cow<'_, [u8]> {
+    let (mut joined, mut copied) = (Vec::new(), 0);
+    for at in memchr::memchr_iter(b'\\', bytes) {
+        if let length @ 1.. = continuation(&bytes[at..]) {
+            joined.extend_from_slice(&bytes[copied..at]);
+            copied = at + length;
+        }
+    }
+    if copied == 0 {
+        return bytes.into();
+    }
+    joined.extend_from_slice(&bytes[copied..]);
+    joined.into()
+}
+
 /// Returns true if there is a NUL, a line that ends with a carriage return alone, or one that continues within a token.
 fn has_unusual_line(bytes: &[u8]) -> bool {
     let is_visible = |at: usize| bytes.get(at).is_some_and(|byte| !byte.is_ascii_whitespace());
@@ -55,11 +71,5 @@ fn is_other_blank(character: char) -> bool {
 fn regular(text: &str) -> Vec<u8> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let text = text.replace(|it| it == '\0' || is_other_blank(it), " ");
-    let (mut joined, mut rest) = (Vec::with_capacity(text.len()), text.as_bytes());
-    while let [first, ..] = rest {
-        let skipped = continuation(rest);
-        joined.extend((skipped == 0).then_some(first));
-        rest = &rest[skipped.max(1)..];
-    }
-    joined
+    without_continuations(text.as_bytes()).into_owned()
 }

@@ -7,18 +7,16 @@
 //! A library that is also a `cdylib` or `dylib` has no suffix. It is recognised by the hash in the header of its metadata,
 //! the only part that is parsed. A crate that is overlooked makes the sandbox fail, and the real tool runs.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
 use aho_corasick::AhoCorasick;
-use mesh_protocol::name::ValueName;
-use mesh_protocol::thunk::Source;
-use parking_lot::Mutex;
 
 use crate::context::Context;
+use crate::context::texts::ByContent;
 use crate::plan::FileSource;
-use crate::reason::{FrontendError, LocalReason, PlanResult};
+use crate::reason::{LocalReason, PlanResult};
 
 /// Length of a suffix in hexadecimal digits.
 const DIGITS: usize = 16;
@@ -26,7 +24,6 @@ const DIGITS: usize = 16;
 type Suffix = [u8; DIGITS];
 /// "Strict version hash" (Rust Compiler Development Guide, "Libraries and metadata").
 type CrateHash = [u8; 16];
-type ByContent<K, T> = Mutex<HashMap<(ValueName, K), Arc<T>>>;
 
 /// Bytes by which other crates refer to a crate.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,7 +42,7 @@ impl CrateId {
                 let real = context.view.resolve(context.cwd, path)?.real;
                 let (file, cache) =
                     (context.view.source(&real).ok()?, &context.caches.contents.hashes);
-                by_content(context, cache, &real, &file, (), hash_of).ok()?.map(Self::Hash)
+                context.by_content(cache, &real, &file, (), hash_of).ok()?.map(Self::Hash)
             }
             _ => None,
         }
@@ -162,7 +159,7 @@ fn suffixes(
     path: &str,
     file: &FileSource,
 ) -> PlanResult<Arc<BTreeSet<Suffix>>> {
-    by_content(context, &context.caches.contents.suffixes, path, file, (), |bytes| {
+    context.by_content(&context.caches.contents.suffixes, path, file, (), |bytes| {
         let dashes = memchr::memchr_iter(b'-', bytes);
         let digits = dashes.filter_map(|at| bytes[at + 1..].first_chunk().copied());
         digits.filter(is_suffix).collect()
@@ -193,34 +190,10 @@ impl Words {
             return Ok(Arc::default());
         }
         let cache = &context.caches.contents.found;
-        by_content(context, cache, path, file, Arc::clone(&self.all), |bytes| {
+        context.by_content(cache, path, file, Arc::clone(&self.all), |bytes| {
             self.finder.find_overlapping_iter(bytes).map(|it| it.pattern().as_usize()).collect()
         })
     }
-}
-
-fn by_content<K: Eq + std::hash::Hash, T>(
-    context: &Context<'_>,
-    cache: &ByContent<K, T>,
-    path: &str,
-    file: &FileSource,
-    key: K,
-    make: impl FnOnce(&[u8]) -> T,
-) -> PlanResult<Arc<T>> {
-    let Source::Value(name) = file.source else {
-        return Err(FrontendError::NeedsContent(vec![path.into()]));
-    };
-    let key = (name, key);
-    if let Some(known) = cache.lock().get(&key) {
-        return Ok(Arc::clone(known));
-    }
-    let bytes = context.view.read(path)?;
-    let made = Arc::new(make(&bytes));
-    // The file may have changed since it was hashed.
-    if ValueName::of(&bytes) == name {
-        cache.lock().insert(key, Arc::clone(&made));
-    }
-    Ok(made)
 }
 
 #[cfg(test)]

@@ -218,8 +218,8 @@ fn plan_with(
     planned.outputs.sort_by_key(|output| match output.tag.as_str() {
         // clang's driver writes its database when it ends.
         tag if tag.starts_with("trace") || tag.starts_with("cdb") => 3,
-        // clang writes the dependencies last.
         "listing" => 2,
+        // clang writes the dependencies last.
         tag if tag.starts_with("map") || tag.starts_with(CLANG_DEPENDENCIES) => 2,
         DEPENDENCIES if call.precompiles => 2,
         tag if tag.starts_with("out") => 1,

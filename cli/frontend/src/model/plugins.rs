@@ -67,7 +67,7 @@ fn may_write_bitcode(context: &Context<'_>, step: ThunkName) -> bool {
             return true;
         }
         let program = thunk.spec().function.executable.as_str().rsplit('/').next();
-        if matches!(program.and_then(Tool::of), Some(Tool::CompilerC | Tool::CompilerCxx)) {
+        if program.and_then(Tool::of).is_some_and(Tool::is_compiler) {
             continue;
         }
         for (path, input) in thunk.spec().inputs.iter().filter(|(_, it)| it.mode != InputMode::Tree)

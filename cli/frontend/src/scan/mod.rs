@@ -174,7 +174,7 @@ impl<'u> Unit<'u> {
     }
 }
 
-/// What a scan has found out, besides the files.
+/// Results of a scan, besides the files.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Findings {
     /// Built-in names that the unit may use.

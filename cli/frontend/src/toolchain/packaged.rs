@@ -1,6 +1,6 @@
 //! Answers of the system's own tools, which can outlast a build.
 //!
-//! What a driver answers depends on files that it does not name, such as those of a newer GCC. For a tool from a package,
+//! A driver's answers depend on files that it does not name, such as those of a newer GCC. For a tool from a package,
 //! they change with the database of packages, or with one of a few directories. Nothing tells that for other tools.
 
 use std::collections::BTreeMap;

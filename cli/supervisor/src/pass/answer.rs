@@ -315,7 +315,7 @@ impl Pass {
         self.context.console.planned(name, &planned.description);
         let rules = origin.output_rules(call, &planned);
         self.context.revoke_earlier_result(name)?;
-        let mut relocation = self.context.relocation_of(&planned);
+        let relocation = self.context.relocation_of(&planned);
         if self.mode != ExecutionMode::OnUse
             && let Some(reduction) =
                 find_result(&self.context.store, relocation.as_deref(), name, &planned.thunk)?
@@ -340,7 +340,6 @@ impl Pass {
         }
         self.context.store.put_bytes(&bytes)?;
         let path_bound = self.context.path_dependence(&planned);
-        relocation.take_if(|_| path_bound.is_some());
         let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
         if let Some(reason) = &path_bound {
             self.context.console.path_bound(reason);

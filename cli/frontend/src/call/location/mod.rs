@@ -5,7 +5,7 @@ pub(crate) mod prefix_maps;
 use mesh_protocol::relocation::{Installations, Relocation};
 
 use super::options::{Invocation, Mode};
-use super::table::{self, Form, Meaning};
+use super::table::{self, Meaning};
 use crate::view::is_below;
 use prefix_maps::{DEBUG_MAPS, MACRO_MAPS, is_mapped};
 
@@ -209,7 +209,7 @@ fn recorded_word(words: &[String], relocation: &Relocation) -> Option<String> {
     let mut words = words.iter();
     while let Some(word) = words.next() {
         let Some(((name, form, meaning), joined)) = table::row(word) else { continue };
-        let is_separate = form == Form::Separate || form == Form::Either && joined.is_empty();
+        let is_separate = form.is_separate(joined);
         let value = if is_separate { words.next() } else { Some(word) };
         let Some(value) = value.filter(|value| relocation.is_in(value)) else { continue };
         let is_harmless = match meaning {

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use super::headers::preprocessing;
 use crate::call::options::{self, Mode};
-use crate::call::table::{self, Form};
+use crate::call::table;
 use crate::context::Context;
 
 /// Beginnings of options with which `-M` lists other files than a compile, or writes files.
@@ -39,7 +39,7 @@ fn listing<'w>(
     let mut rest = words.iter().map(String::as_str);
     while let Some(word) = rest.next() {
         let Some(((_, form, _), joined)) = table::row(word) else { continue };
-        let is_separate = form == Form::Separate || form == Form::Either && joined.is_empty();
+        let is_separate = form.is_separate(joined);
         let value = if is_separate { rest.next() } else { None };
         let is_target = word.starts_with("-MT") || word.starts_with("-MQ");
         let passed = word.strip_prefix("-Wp,").and_then(|it| it.split(',').next());

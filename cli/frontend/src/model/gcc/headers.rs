@@ -7,7 +7,7 @@ use std::path::Path;
 use super::named_files::check_directories;
 use super::{BUILD_TIME, CompilerKind, path_dependence, preprocessor, specs};
 use crate::call::options::{Invocation, Language, Mode, STANDARD_INPUT, SYSROOT};
-use crate::call::table::{self, Form, Meaning};
+use crate::call::table::{self, Meaning};
 use crate::context::{Context, HeaderDiscovery};
 use crate::lex::{SourceSyntax, macros};
 use crate::model::option_test;
@@ -242,7 +242,7 @@ pub(super) fn preprocessing<'w>(
             arguments.push(word);
             continue;
         };
-        let is_separate = form == Form::Separate || form == Form::Either && joined.is_empty();
+        let is_separate = form.is_separate(joined);
         let value = if is_separate { rest.next() } else { None };
         if !writes_files(word, meaning) {
             arguments.extend([word].into_iter().chain(value));

@@ -4,7 +4,7 @@ use mesh_protocol::name::Digest;
 
 use super::headers::writes_files;
 use crate::call::options::Invocation;
-use crate::call::table::{self, Form, Meaning};
+use crate::call::table::{self, Meaning};
 use crate::context::Context;
 use crate::lex::SourceSyntax;
 use crate::lex::macros::directive_of_option;
@@ -44,7 +44,7 @@ pub(super) fn of(
     let mut rest = words.iter().map(String::as_str);
     while let Some(word) = rest.next() {
         let Some(((name, form, meaning), joined)) = table::row(word) else { continue };
-        let is_separate = form == Form::Separate || form == Form::Either && joined.is_empty();
+        let is_separate = form.is_separate(joined);
         let value = if is_separate { rest.next()? } else { joined };
         match meaning {
             Meaning::Define => definitions += &directive_of_option(value),

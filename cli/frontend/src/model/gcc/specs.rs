@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::configuration::{named_after, read};
 use super::headers::preprocessing;
 use crate::call::options::{self, Invocation, Language, Mode, SYSROOT};
-use crate::call::table::{self, Form, Meaning};
+use crate::call::table::{self, Meaning};
 use crate::context::Context;
 use crate::model::option_test::NOTHING;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
@@ -226,9 +226,7 @@ struct Word<'w> {
 fn grouped<'w>(mut rest: &'w [&'w str]) -> impl Iterator<Item = Word<'w>> {
     std::iter::from_fn(move || {
         let row = table::row(rest.first()?);
-        let is_separate = row.is_some_and(|((_, form, _), joined)| {
-            form == Form::Separate || form == Form::Either && joined.is_empty()
-        });
+        let is_separate = row.is_some_and(|((_, form, _), joined)| form.is_separate(joined));
         let all;
         (all, rest) = rest.split_at(rest.len().min(1 + usize::from(is_separate)));
         let value = all.get(1).copied().or(row.map(|(_, joined)| joined)).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! What only the compiler knows: its predefined macros, and the values of tests such as `__has_builtin(x)`.
+//! Facts that only the compiler knows: its predefined macros, and the values of tests such as `__has_builtin(x)`.
 //!
 //! It answers from an otherwise empty source, once for each set of options. The answers outlast the build.
 
