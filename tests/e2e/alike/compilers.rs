@@ -190,6 +190,15 @@ trials! {
          mkdir -p y; cp fast y/specs; cp fast opt; touch flag; done\n\
          LIBRARY_PATH=$$PWD/y gcc -c f.c; LIBRARY_PATH=y gcc -c m.c")
         .file("fast", "*cc1:\n+ -O2\n\n").except(&[Watched]);
+    another_compiler_proper: Trial::makefile("
+m.o: m.c variant
+    mkdir -p sdk/bin; test -e sdk/bin/gcc || { cat `command -v gcc` > sdk/bin/gcc; chmod +x sdk/bin/gcc; }
+    real=`gcc -print-prog-name=cc1`; own=sdk$${real#/usr}; mkdir -p $${own%/*}; perl -pe \"s/__ATOMIC_RELAXED/`cat variant`/\" $$real > $$own; chmod +x $$own
+    sdk/bin/gcc -c m.c
+").file("variant", "__ATOMIC_RELAXED").file("old.h", "int old;\n").file("new.h", "int new;\n")
+        .file("m.c", "#ifdef __ATOMIC_RELAXED\n#define NAME old.h\n#else\n#define NAME new.h\n#endif\n\
+            #define TEXT(x) #x\n#define FILE(x) TEXT(x)\n#if __has_include(FILE(NAME))\n#include FILE(NAME)\n#endif\n")
+        .fix("echo __ATOMIC_RENAMED > variant");
     names_of_extra_outputs: files(
         "gcc -fsyntax-only -MMD f.c; gcc -fsyntax-only -fstack-usage f.c; gcc -fsyntax-only -save-temps m.c\n\
          clang -MMD m.c; clang -S -g -gsplit-dwarf f.c; clang -save-temps -flto -c f.c").needs("clang")

@@ -2,6 +2,7 @@
 
 use mesh_protocol::name::Digest;
 
+use super::ask_place;
 use super::headers::writes_files;
 use crate::call::options::Invocation;
 use crate::call::table::{self, Meaning};
@@ -11,7 +12,9 @@ use crate::lex::macros::directive_of_option;
 use crate::scan::Unit;
 use crate::scan::evaluation::Preprocessor;
 use crate::scan::search::SearchLanguage;
+use crate::toolchain::native;
 use crate::toolchain::probe::ToolBinary;
+use crate::view::identity::FileStamp;
 
 /// Options that change the tokens of directives, or their meaning.
 const OTHER_RULES: &[&str] = &[
@@ -74,11 +77,35 @@ pub(super) fn of(
     (forced == unit.forced.len()).then_some(())?;
     options.extend(["-x", language.option()]);
     let directory = context.prober().directory;
+    let parts = if unit.is_clang {
+        None
+    } else {
+        Some(parts_of_gcc(context, compiler, call, words, language)?)
+    };
     Some(Preprocessor {
-        identity: Digest::of(format!("{:?}", (compiler, directory, &options)).as_bytes()),
+        identity: Digest::of(format!("{:?}", (compiler, parts, directory, &options)).as_bytes()),
         options: options.into_iter().map(str::to_owned).collect(),
         definitions: definitions + &passed,
     })
+}
+
+/// Returns what can change the macros of GCC while its driver and its options stay the same: the compiler proper, and the
+/// meaning of `-march=native`.
+fn parts_of_gcc(
+    context: &Context<'_>,
+    compiler: &ToolBinary,
+    call: &Invocation,
+    words: &[String],
+    language: SearchLanguage,
+) -> Option<(Option<FileStamp>, Option<String>)> {
+    let name = if language == SearchLanguage::Cxx { "cc1plus" } else { "cc1" };
+    let proper = ask_place(context, compiler, call, &format!("-print-prog-name={name}")).ok()?;
+    let processor = if words.iter().any(|word| call.native.contains(word)) {
+        native::spell_out(&context.prober(), compiler, words, call).ok()?.specs
+    } else {
+        None
+    };
+    Some((proper.and_then(FileStamp::at), processor))
 }
 
 fn undefinition(name: &str) -> String {

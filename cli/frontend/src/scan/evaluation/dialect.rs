@@ -14,7 +14,7 @@ use super::Preprocessor;
 use crate::context::Context;
 use crate::lex::outline::{Outline, outline};
 use crate::reason::{LocalReason, PlanResult};
-use crate::toolchain::probe::Prober;
+use crate::toolchain::probe::{Prober, ToolBinary};
 
 /// Word before each answer. With `-g3`, the output has further lines.
 const MARK: &str = "mesh_answer";
@@ -92,11 +92,19 @@ fn question(expression: &str) -> String {
 
 /// Rejects a compiler that takes the time from the clock in spite of `SOURCE_DATE_EPOCH`, as clang 15 and GCC 6 do.
 pub(in crate::scan) fn check_fixed_time(context: &Context<'_>) -> PlanResult<()> {
+    let key =
+        Digest::of(format!("fixed time of {:?}", ToolBinary::at(&context.program)?).as_bytes());
+    if context.disk_cache().get(key) == Some(true) {
+        return Ok(());
+    }
     let mut environment = context.call.environment.clone();
     environment.insert("SOURCE_DATE_EPOCH".to_owned(), "0".to_owned());
     let prober = Prober { environment: &environment, ..context.prober() };
     match preprocess(context, &prober, vec!["-P", "-x", "c"], "__DATE__\n") {
-        Some(date) if date.contains("1970") => Ok(()),
+        Some(date) if date.contains("1970") => {
+            context.disk_cache().put(key, &true);
+            Ok(())
+        }
         _ => Err(LocalReason::NotDeterministic(
             "a compiler that ignores SOURCE_DATE_EPOCH".to_owned(),
         )
