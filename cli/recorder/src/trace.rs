@@ -66,7 +66,8 @@ pub(super) struct Trace {
     contents: Box<dyn Contents + Send>,
     /// The habits of all programs, if the user has set them.
     habits: Option<Habits>,
-    ways: BTreeMap<PathBuf, Way>,
+    /// By the bytes of their paths. Each name on each path is looked up here, and `Path` compares slowly.
+    ways: BTreeMap<OsString, Way>,
     pub(super) seen: BTreeMap<PathBuf, Observation>,
     pub(super) own: BTreeMap<PathBuf, Own>,
     replaced: Replaced,
@@ -569,7 +570,7 @@ impl Trace {
                 }
                 return Some(place);
             }
-            if !self.ways.contains_key(walk.here()) {
+            if self.supplier.is_some() && !self.ways.contains_key(walk.here().as_os_str()) {
                 self.supply(walk.here(), |supplier, next| supplier.place(next, walk.rest()));
             }
             if walk.is_last() && !follows {
@@ -616,7 +617,7 @@ impl Trace {
     }
 
     fn way(&mut self, place: &Path) -> Way {
-        if let Some(way) = self.ways.get(place) {
+        if let Some(way) = self.ways.get(place.as_os_str()) {
             return way.clone();
         }
         let kind = fs::symlink_metadata(place).map(|found| found.file_type());
@@ -628,7 +629,7 @@ impl Trace {
             }
             _ => return Way::End,
         };
-        self.ways.insert(place.to_owned(), way.clone());
+        self.ways.insert(place.into(), way.clone());
         way
     }
 
@@ -717,13 +718,12 @@ impl Trace {
 
     /// Records that the command may change a path next.
     fn claim(&mut self, place: PathBuf, is_entry: bool) {
-        let stale: Vec<PathBuf> = self
-            .ways
-            .range(place.clone()..)
-            .map(|(path, _)| path)
-            .take_while(|path| path.starts_with(&place))
-            .cloned()
-            .collect();
+        let first = PathBuf::from_iter(&place).into_os_string();
+        let later = self.ways.range(first.clone()..).map(|(path, _)| path);
+        let similar =
+            later.take_while(|path| path.as_encoded_bytes().starts_with(first.as_encoded_bytes()));
+        let stale =
+            Vec::from_iter(similar.filter(|path| Path::new(path).starts_with(&place)).cloned());
         for path in stale {
             self.ways.remove(&path);
         }

@@ -24,7 +24,7 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mesh_frontend::Inode;
 use mesh_watch::Pid;
@@ -39,6 +39,9 @@ use super::{look, writers};
 
 /// Interval between checks of pending changes. If mesh is killed, the results of the last interval are unknown.
 const INTERVAL: Duration = Duration::from_millis(5);
+
+/// The same while the build announces nothing. ninja has its log open all the time, and short intervals cost 1 % of a core.
+const INTERVAL_MAX: Duration = Duration::from_millis(200);
 
 /// A change that the build is about to make at a path.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -245,10 +248,16 @@ impl Shared {
     /// Settles changes after which the build announces nothing more. Blocks until the tracker stops.
     fn follow(&self) {
         let mut state = self.state.lock();
+        let mut announced = Instant::now();
         while state.journal.is_some() {
             if state.pending.is_empty() {
                 self.has_work.wait(&mut state);
+                announced = Instant::now();
                 continue;
+            }
+            let rest = (announced.elapsed() / 8).min(INTERVAL_MAX).saturating_sub(INTERVAL);
+            if !rest.is_zero() && !self.has_work.wait_for(&mut state, rest).timed_out() {
+                announced = Instant::now();
             }
             parking_lot::MutexGuard::unlocked(&mut state, || std::thread::sleep(INTERVAL));
             // Without a note, the result stays unknown, and a rollback keeps a copy of it.

@@ -461,13 +461,13 @@ impl Watched {
     /// Returns true if a filter may report a call because of this entry.
     pub(super) fn matches(&self, call: &Call) -> bool {
         let low = |at: usize| call.arguments[at] as u32;
-        let is_exempt = match self.unless {
+        let is_exempt = || match self.unless {
             Unless::Never | Unless::IsOfDescriptor(_) | Unless::IsOfDescriptorOrMarked(_) => false,
             Unless::Is(at, number) => low(at) == number,
             Unless::IsNull(at) => call.arguments[at] == 0,
             Unless::IsNoneOf(at, numbers) => !numbers.contains(&low(at)),
         };
-        self.number == call.number && !is_exempt
+        self.number == call.number && !is_exempt()
     }
 
     /// Returns true if the call reads the metadata of a file.
