@@ -192,6 +192,8 @@ fn a_member_warns_without_an_admin_and_a_ticket_repairs_its_expiry() {
 fn the_doctor_checks_the_membership_and_the_network() {
     let Some([desk, lab]) = machines_with_clocks(["desk", "lab"]) else { return };
     let (founder, _node) = (desk.found(ANY_PORT), desk.admit(&lab, "member"));
+    // In its first second, the certificate has a whole year left.
+    std::thread::sleep(std::time::Duration::from_secs(1));
     assert_has(&lab.check("membership"), "works    membership: the certificate is valid for 364 d");
     founder.interrupt();
     lab.wait_for(&desk, "a reason", |it| {
