@@ -29,7 +29,7 @@ fn project_of(objects: &str, recipe: &str) -> Project {
 }
 
 /// Lets no step run until the build has reached its last one, `app`. Compares the files with those of a plain build.
-fn runs_ahead(cluster: &Cluster, project: &Project, line: &str) -> Report {
+pub(crate) fn runs_ahead(cluster: &Cluster, project: &Project, line: &str) -> Report {
     let expected = plain(project, line);
     let worker = &cluster.workers[0].0;
     worker.ok(["pause"]);

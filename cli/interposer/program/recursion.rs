@@ -9,7 +9,7 @@ use core::sync::atomic::{AtomicPtr, Ordering};
 
 use crate::{PRELOAD, is_preload};
 
-type Texts = *const *const c_char;
+pub(crate) type Texts = *const *const c_char;
 type Spawn = unsafe extern "C" fn(*mut c_int, *const c_char, Opaque, Opaque, Texts, Texts) -> c_int;
 type Opaque = *const c_void;
 
@@ -60,6 +60,7 @@ pub unsafe extern "C" fn posix_spawn(
     arguments: Texts,
     environment: Texts,
 ) -> c_int {
+    crate::checkpoint::before_start();
     // SAFETY: the caller ensures the conditions, and both functions have the type `Spawn`.
     unsafe {
         let next = DLSYM.and_then(|dlsym| dlsym(RTLD_NEXT, c"posix_spawn".as_ptr()));

@@ -10,11 +10,15 @@
 //! The child processes of `make` must not do this, nor see the library. It therefore removes itself
 //! from the environment before `main`, and marks nothing if that fails. Only another `make` gets it too
 //! ([`recursion`]).
+//!
+//! The library also makes the [`checkpoint`]s of a build.
 #![no_std]
 #![no_builtins]
 #![allow(unsafe_code)] // Functions of libc, the initial environment, and a system call.
 
+mod checkpoint;
 mod mark;
+mod question;
 mod recursion;
 mod syscall;
 

@@ -1,20 +1,19 @@
 //! The supervisor: runs the user's build command with its tools interposed, pass by pass.
 
+pub(crate) mod checkpoint;
 mod interruption;
 mod pass_run;
+mod preparation;
+mod standstill;
 mod suspension;
 
-use std::ffi::{OsStr, OsString};
-use std::os::fd::AsRawFd;
-use std::os::unix::net::UnixListener;
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::time::Duration;
 
 use interruption::Interruption;
-use mesh_interposer::frame::SOCKET_VARIABLE;
-use mesh_node::driver::Driver;
 use mesh_node::node::raise_open_files;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::relocation::Relocation;
@@ -23,47 +22,23 @@ use mesh_recorder::{BuildError, ErrorKind};
 use mesh_sandbox::{BestEngine, SandboxOptions};
 use mesh_store::{Store, files};
 use mesh_watch::process::witness::Witness;
-use mesh_watch::{SpawnOptions, WatchedCalls};
 use pass_run::{PassEnd, PassRun, complain};
 use rustix::process::{Resource, Rlimit, Signal, getrlimit};
-use rustix::rand::GetRandomFlags;
-use tempfile::TempDir;
+use standstill::Standstill;
 use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
-use crate::interpose::binding::REAL_VARIABLE;
 use crate::interpose::tools::InterposedTools;
-use crate::interpose::{launcher, preload};
 use crate::mode::ExecutionMode;
+use crate::output::PrintedLines;
 use crate::output::console::Console;
-use crate::output::{Cover, OutputCapture, PrintedLines};
 use crate::pass::build_context::BuildContext;
-use crate::pass::call_server::CallServer;
-use crate::pass::stdin::{self, Input};
-use crate::pass::transaction::Transaction;
-use crate::pass::{Parts, Pass, syscall_handler};
-use crate::placeholder::Placeholders;
-use crate::slots::build_command::{BuildCommand, Client, Surroundings};
-use crate::slots::jobserver::Jobserver;
-use crate::slots::slot_manager::SlotManager;
-use crate::slots::{Jobs, Slots, jobs_for};
+use crate::pass::question::Question;
+use crate::pass::stdin::Input;
 use crate::step::driver::ExecutionResources;
 use crate::tree_lock::TreeLock;
-use crate::undo::cleanup_process::CleanupProcess;
-use crate::undo::journal::{self, Journal};
-use crate::undo::{self, Guard, UndoLog};
-
-/// Program whose calls of rustc need a variable.
-const CARGO: &str = "cargo";
-
-/// Variables that turn ccache off and on (ccache manual, `disable`). If it is off, it only executes
-/// the compiler, so that the call becomes a thunk.
-const CCACHE_SWITCHES: [&str; 2] = ["CCACHE_DISABLE", "CCACHE_NODISABLE"];
-
-/// Variable that selects how ccache identifies a compiler. By default it uses size and time, which
-/// here are those of the interposer, and the interposer outlives compilers (ccache manual,
-/// `compiler_check`).
-const CCACHE_CHECK: &str = "CCACHE_COMPILERCHECK";
+use crate::undo::journal::{self};
+use crate::undo::{self, Guard};
 
 /// Time without calls after which a service stores their history.
 const SAVED_AFTER: Duration = Duration::from_millis(100);
@@ -73,15 +48,6 @@ const INCOMPLETE: u8 = 1;
 
 /// Maximum number of passes that look for the reason why a target is missing. Calls with random arguments would need ever more.
 const EXPLAINING_PASSES_MAX: usize = 8;
-
-/// Name of the jobserver's pipe.
-const PIPE: &str = "slots";
-
-/// Name of the socket.
-const SOCKET: &str = "socket";
-
-/// Size of `sun_path` (unix(7)), in bytes, including the zero byte at the end.
-const SOCKET_PATH_BYTES: usize = 108;
 
 /// Receiver of the events of watched calls that other members may run.
 #[derive(Clone)]
@@ -347,7 +313,7 @@ impl Build<'_> {
 
     async fn passes(&self, guards: &mut Vec<Arc<Guard>>) -> Result<BuildEnd, BuildError> {
         let mut mode = self.options.mode;
-        let (mut printed, mut rolled_back) = (PrintedLines::default(), false);
+        let mut printed = PrintedLines::default();
         let input = Input::at_start();
         let mut signals = Signals::listen()?;
         loop {
@@ -358,10 +324,8 @@ impl Build<'_> {
                     }
                     PassEnd::Interrupted(signal) => (None, Some(signal), None),
                     PassEnd::RolledBack(lines, guard) => {
-                        // A guard protects its files from one further run.
-                        let stays_lazy = self.context.pace.roll_back() && guard.is_empty();
-                        guards.push(guard);
-                        (printed, rolled_back) = (*lines, true);
+                        let stays_lazy = self.may_stay_lazy(guard, guards);
+                        printed = *lines;
                         input.rewind();
                         if mode == ExecutionMode::Lazy && !stays_lazy {
                             mode = ExecutionMode::Eager;
@@ -369,8 +333,17 @@ impl Build<'_> {
                         continue;
                     }
                 };
+            let rolled_back = !guards.is_empty();
             return Ok(BuildEnd { code, signal, rolled_back, early_commit_reason, ..self.end() });
         }
+    }
+
+    /// Records a rollback with its guard. Returns true if the build may run ahead again.
+    fn may_stay_lazy(&self, guard: Guard, guards: &mut Vec<Arc<Guard>>) -> bool {
+        // A guard protects its files from one further run.
+        let stays_lazy = self.context.pace.roll_back() && guard.is_empty();
+        guards.push(Arc::new(guard));
+        stays_lazy
     }
 
     /// Returns what is known about all passes.
@@ -426,10 +399,10 @@ impl Build<'_> {
         &self,
         mode: ExecutionMode,
         printed: PrintedLines,
-        guards: &[Arc<Guard>],
+        guards: &mut Vec<Arc<Guard>>,
         signals: &mut Signals,
     ) -> Result<PassEnd, BuildError> {
-        let run = self.prepare(mode, printed, guards).await?;
+        let mut run = self.prepare(mode, printed, guards).await?;
         let mut process = self.command(&run)?;
         // Without substitutes for the streams, the build command writes to ours directly.
         let covers = run.pass.output.covers_all();
@@ -442,249 +415,76 @@ impl Build<'_> {
         // The task ends with this set.
         let (mut tasks, pass) = (JoinSet::new(), Arc::clone(&run.pass));
         tasks.spawn(async move { suspension::follow(&pass).await });
-        let targets = self.options.targets.as_deref();
-        let event = {
-            let whole = async {
-                let status = running.ended().await?;
-                // A command that has failed has said why a target is missing.
-                let is_wanted = |target: &&PathBuf| status.success() || target.exists();
-                let targets =
-                    targets.map(|all| Vec::from_iter(all.iter().filter(is_wanted).cloned()));
-                run.pass.drain(targets.as_deref()).await?;
-                Ok::<_, BuildError>(status)
-            };
-            // A server, or a command that starts a build through one (ssh, docker), must not keep other builds waiting.
-            let unlocking = async {
-                run.pass.wait_until_reaching_out().await;
-                self.lock.release();
-                std::future::pending().await
-            };
-            tokio::select! {
-                never = unlocking => never,
-                status = whole => PassEvent::Ended(status),
-                signal = signals.next() => PassEvent::Signal(signal),
-                () = run.pass.wait_failed() => PassEvent::Failed,
-                () = run.pass.output.wait_unread() => PassEvent::Signal(Signal::PIPE),
+        let mut standstill = Standstill::new(running.pid());
+        loop {
+            match self.next_event(&mut run, &mut running, signals).await {
+                // A target is missing because its step has failed. The next pass shows the messages of the tool.
+                PassEvent::Ended(Err(_))
+                    if run.pass.has_failed()
+                        && run.pass.owner.is_none()
+                        && guards.len() < EXPLAINING_PASSES_MAX =>
+                {
+                    return run.roll_back(running).await;
+                }
+                PassEvent::Ended(status) => return run.succeed(status).await,
+                PassEvent::Signal(signal) => {
+                    return Interruption { run, running, signals, witness, signal }.finish().await;
+                }
+                PassEvent::Question(question) => {
+                    self.try_checkpoint(&mut run, &mut standstill, question).await
+                }
+                PassEvent::Failed(asked) => {
+                    let Some(owner) = run.pass.owner else { return run.roll_back(running).await };
+                    if let Err(error) =
+                        self.return_to_checkpoint(&mut run, owner, asked, guards).await
+                    {
+                        run.kill(&mut running).await?;
+                        return run.abandon().and(Err(error));
+                    }
+                }
             }
-        };
-        match event {
-            // A target is missing because its step has failed. The next pass shows the messages of the tool.
-            PassEvent::Ended(Err(_))
-                if run.pass.has_failed() && guards.len() < EXPLAINING_PASSES_MAX =>
-            {
-                run.roll_back(&*self.context.console, running).await
-            }
-            PassEvent::Ended(status) => run.succeed(status).await,
-            PassEvent::Signal(signal) => {
-                Interruption { run, running, signals, witness, signal }.finish().await
-            }
-            PassEvent::Failed => run.roll_back(&*self.context.console, running).await,
         }
     }
 
-    /// Sets up everything that a pass needs besides its command.
-    async fn prepare(
+    async fn next_event(
         &self,
-        mode: ExecutionMode,
-        mut printed: PrintedLines,
-        guards: &[Arc<Guard>],
-    ) -> Result<PassRun, BuildError> {
-        let (journal, cleanup, place) = self.create_journal()?;
-        let is_watched = mesh_watch::is_available();
-        let mode = if is_watched { mode } else { ExecutionMode::Eager };
-        if !is_watched {
-            self.context.console.note(&"mesh cannot watch the build here; building in eager mode");
-        }
-        let pipe = place.path().join(PIPE);
-        let slots = self.options.resources.slots;
-        let jobserver = Jobserver::create(&pipe, slots).map_err(BuildError::io(&pipe))?;
-        let shared = jobserver.shared().try_clone().map_err(BuildError::io(&pipe))?;
-        let driver = Pass::driver(&self.context, self.home, self.options.resources).await;
-        driver.0.set_output_policy(mode.output_policy()).await;
-        let (command, slot_manager) = self.share_slots(&driver.0, jobserver);
-        let variable = command.variable(&pipe, &shared);
-        if let Some(notice) = variable.as_ref().and_then(|(_, value)| command.notice(value)) {
-            printed.hide(&notice);
-        }
-        let socket = place.path().join(SOCKET);
-        let listener = UnixListener::bind(&socket).map_err(BuildError::io(&socket))?;
-        let undo = (mode != ExecutionMode::Eager).then(|| {
-            let excluded = [self.home, place.path()].map(canonical);
-            Arc::new(UndoLog::new(Arc::clone(&journal), excluded.into()))
-        });
-        let cover = if mode != ExecutionMode::Eager || !printed.is_empty() {
-            Cover::All
-        } else if is_watched {
-            Cover::LiveTerminal
-        } else {
-            Cover::Nothing
+        run: &mut PassRun,
+        running: &mut RunningCommand,
+        signals: &mut Signals,
+    ) -> PassEvent {
+        let (pass, targets) = (&run.pass, self.options.targets.as_deref());
+        let whole = async {
+            let status = running.ended().await?;
+            // A command that has failed has said why a target is missing.
+            let is_wanted = |target: &&PathBuf| status.success() || target.exists();
+            let targets = targets.map(|all| Vec::from_iter(all.iter().filter(is_wanted).cloned()));
+            pass.drain(targets.as_deref()).await?;
+            Ok::<_, BuildError>(status)
         };
-        let output = OutputCapture::open(&self.context.console, cover, printed);
-        let pass = Pass::new(Parts {
-            context: Arc::clone(&self.context),
-            placeholders: Placeholders::new(Some(Arc::clone(&journal))).reporting_to(undo.clone()),
-            driver,
-            slot_manager,
-            mode,
-            transaction: undo.map(Transaction::new),
-            guards: guards.to_vec(),
-            output: output.map_err(BuildError::io("the build's streams"))?,
-            socket: socket.clone(),
-            is_watched,
-            input: stdin::read_once(),
-        })?;
-        let server = CallServer::start(listener, Arc::clone(&pass));
-        Ok(PassRun {
-            command,
-            variable,
-            mode,
-            is_watched,
-            pass,
-            shared,
-            socket,
-            server: server.map_err(BuildError::io("starting a thread"))?,
-            journal,
-            _cleanup: cleanup,
-            _place: place,
-        })
-    }
-
-    /// Gives the build command the jobs that the mesh can use, and starts the task that shares the slots.
-    fn share_slots(&self, driver: &Driver, jobserver: Jobserver) -> (BuildCommand, SlotManager) {
-        let (own, has_node) = (self.options.resources.slots, driver.has_leasing());
-        let follow = has_node.then_some(self.options.remote_slots);
-        let remote = follow.map_or(0, |remote_slots| remote_slots());
-        let around = Surroundings {
-            variable: &|name| std::env::var_os(name),
-            version: &version_of,
-            has_node,
-            width: (remote > 0).then(|| jobs_for(own, remote)),
+        // A server, or a command that starts a build through one (ssh, docker), must not keep other builds waiting.
+        let unlocking = async {
+            pass.wait_until_reaching_out().await;
+            self.lock.release();
+            std::future::pending().await
         };
-        let command = BuildCommand::new(self.options.command.clone(), around);
-        let jobs = if has_node { command.jobs } else { Jobs::Limited(0) };
-        let mut slots = Slots::new(own, command.client != Client::No).with_jobs(jobs);
-        slots.set_remote(remote);
-        let pace = self.context.pace.clone();
-        (command, SlotManager::start(driver.clone(), jobserver, slots, pace, follow))
-    }
-
-    /// Returns the build command with its environment.
-    fn command(&self, run: &PassRun) -> Result<Command, BuildError> {
-        let mut process = plain_command(&run.command.words)?;
-        process.env(SOCKET_VARIABLE, &run.socket);
-        if let Some(links) = &self.context.tools.links {
-            process.env("PATH", path_with(links)?);
-        }
-        let binding = self.context.tools.binding.as_ref();
-        process.envs(binding.map(|binding| (REAL_VARIABLE, binding.real())));
-        if binding.is_some() && !rustix::process::geteuid().is_root() {
-            // In a user namespace, chown(2) fails with an error that fakeroot does not expect.
-            process.env("FAKEROOTDONTTRYCHOWN", "1");
-        }
-        let check = std::env::var_os(CCACHE_CHECK).is_none_or(|check| check == "mtime");
-        process.envs(check.then_some((CCACHE_CHECK, "%compiler% -v")));
-        let is_chosen = CCACHE_SWITCHES.iter().any(|name| std::env::var_os(name).is_some());
-        process.envs((!is_chosen).then_some((CCACHE_SWITCHES[0], "1")));
-        // Other builds keep the environment of the user.
-        if run.command.words.iter().any(|word| word.to_string_lossy().contains(CARGO)) {
-            let directory = std::env::current_dir().map_err(BuildError::io("."))?;
-            let launcher = launcher::for_cargo(self.context.tools.interposer.path(), &directory);
-            let launcher = launcher.map_err(BuildError::io(self.home))?;
-            process.envs(launcher.map(|launcher| (launcher::VARIABLE, launcher)));
-        }
-        if run.mode != ExecutionMode::Eager {
-            let libraries = preload::libraries(self.home, process.get_program());
-            process.envs(libraries.map(|libraries| (preload::VARIABLE, libraries)));
-        }
-        run.pass.output.redirect(&mut process);
-        process.envs(run.variable.clone());
-        Ok(process)
-    }
-
-    /// Creates the journal and the directory of a pass, and starts the process that removes both if
-    /// this one is killed. It starts first, so that neither ever exists without it.
-    fn create_journal(&self) -> Result<(Arc<Journal>, CleanupProcess, TempDir), BuildError> {
-        let journal = Journal::new_path(self.builds).map_err(BuildError::io(self.builds))?;
-        let mut random = [0; 8];
-        rustix::rand::getrandom(&mut random, GetRandomFlags::empty())
-            .map_err(|error| BuildError::io("random bytes")(error.into()))?;
-        let name = format!("mesh-build-{:016x}", u64::from_le_bytes(random));
-        let parents = [std::env::temp_dir(), PathBuf::from("/tmp"), self.builds.to_owned()];
-        // Compilers work without a usable TMPDIR, so their build has to work too.
-        let usable = || parents.iter().filter(|parent| takes_sockets(parent, &name));
-        let usable =
-            usable().find(|parent| Jobserver::is_plain(parent)).or_else(|| usable().next());
-        let parent = usable.unwrap_or(&parents[0]);
-        let cleanup = CleanupProcess::start(&journal, &parent.join(&name), self.lock.share());
-        let cleanup = cleanup.map_err(BuildError::io("starting the cleanup process"))?;
-        let journal = Journal::create(journal).map_err(BuildError::io(self.builds))?;
-        let place = tempfile::Builder::new().prefix(&name).rand_bytes(0).tempdir_in(parent);
-        let place = place.map_err(BuildError::io(parent))?;
-        Ok((Arc::new(journal), cleanup, place))
-    }
-
-    fn spawn(&self, process: &mut Command, run: &PassRun) -> Result<Child, BuildError> {
-        let words = &self.options.command;
-        let mounts =
-            self.context.tools.binding.as_ref().map(|binding| Arc::clone(binding.mounts()));
-        let by_descriptor = run.command.client == Client::Descriptors;
-        let inherited = if by_descriptor { vec![run.shared.as_raw_fd()] } else { Vec::new() };
-        // A lazy build reports the reads of its input anyway.
-        let may_prompt = run.mode == ExecutionMode::Eager && run.pass.output.terminal.is_some();
-        let foreign = Vec::from_iter(may_prompt.then_some(0));
-        let options = SpawnOptions { inherited, foreign, mounts, open_files: self.open_files };
-        if !run.is_watched {
-            return mesh_watch::spawn_unwatched(process, options).map_err(not_started(words));
-        }
-        let watched = match run.mode {
-            ExecutionMode::Lazy if run.pass.input.is_some() => WatchedCalls::ChangesAndInput,
-            ExecutionMode::Lazy | ExecutionMode::OnUse => WatchedCalls::Changes,
-            ExecutionMode::Eager if run.pass.guards.iter().any(|guard| guard.is_active()) => {
-                WatchedCalls::Changes
+        tokio::select! {
+            never = unlocking => never,
+            status = whole => PassEvent::Ended(status),
+            signal = signals.next() => PassEvent::Signal(signal),
+            () = pass.wait_failed() => PassEvent::Failed(None),
+            () = pass.output.wait_unread() => PassEvent::Signal(Signal::PIPE),
+            Some(question) = run.questions.recv() => {
+                if pass.has_failed() { PassEvent::Failed(Some(question)) } else { PassEvent::Question(question) }
             }
-            ExecutionMode::Eager if self.context.tools.binding.is_some() => WatchedCalls::Opens,
-            // Without placeholders and bound tools, opens do not matter.
-            ExecutionMode::Eager => WatchedCalls::Executions,
-        };
-        let pass = Arc::clone(&run.pass);
-        let serve = move |listener| syscall_handler::serve(listener, &pass);
-        mesh_watch::spawn(process, watched, options, serve).map_err(not_started(words))
+        }
     }
-}
-
-fn canonical(path: &Path) -> PathBuf {
-    path.canonicalize().unwrap_or_else(|_| path.to_owned())
-}
-
-/// Returns true if the build's socket fits into a new directory of this name in `parent`. Its path
-/// has to be absolute, because the build's processes have different working directories.
-fn takes_sockets(parent: &Path, name: &str) -> bool {
-    let socket = parent.join(name).join(SOCKET);
-    socket.is_absolute()
-        && socket.as_os_str().len() < SOCKET_PATH_BYTES
-        && tempfile::tempfile_in(parent).is_ok()
-}
-
-/// Returns the version that a program prints.
-fn version_of(program: &OsStr) -> Option<String> {
-    let answer = Command::new(program).arg("--version").stdin(Stdio::null()).output().ok()?;
-    String::from_utf8(answer.stdout).ok()
-}
-
-/// Returns `PATH` with the directory of links in front.
-fn path_with(links: &Path) -> Result<OsString, BuildError> {
-    let path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
-    let all = std::iter::once(links.to_owned()).chain(std::env::split_paths(&path));
-    std::env::join_paths(all).map_err(|error| BuildError::Other {
-        kind: ErrorKind::Data,
-        text: error.to_string(),
-        hint: Some("set MESH_HOME to a path without a colon"),
-    })
 }
 
 /// Event that ends the wait for a pass.
 enum PassEvent {
     Ended(Result<ExitStatus, BuildError>),
     Signal(Signal),
-    Failed,
+    /// A step has failed. A `make` may have asked a question since.
+    Failed(Option<Question>),
+    Question(Question),
 }

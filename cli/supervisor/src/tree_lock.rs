@@ -19,7 +19,6 @@ use std::time::Duration;
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_watch::Pid;
 use mesh_watch::process::ancestors::{RUN_RECIPES, ancestors};
-use parking_lot::Mutex;
 use rustix::fs::Access;
 
 use crate::output::console::Console;
@@ -36,7 +35,7 @@ const PAUSE_MS: u32 = 40;
 
 /// The locks of one build: on its directory first, then on those above.
 #[derive(Debug, Default)]
-pub(crate) struct TreeLock(Mutex<Vec<(File, i64)>>);
+pub(crate) struct TreeLock(Vec<(File, i64)>);
 
 impl TreeLock {
     /// Waits until no other build runs in the tree of this command. Leaves out directories in which this user cannot build.
@@ -45,16 +44,10 @@ impl TreeLock {
         let above = directory.ancestors().skip(1).filter(|path| !is_common(path));
         let all = [(directory.as_path(), HERE)].into_iter().chain(above.map(|path| (path, BELOW)));
         let all = all.filter(|(path, _)| rustix::fs::access(*path, Access::WRITE_OK).is_ok());
-        let directories =
-            Vec::from_iter(all.filter_map(|(path, range)| Some((File::open(path).ok()?, range))));
+        let lock =
+            Self(all.filter_map(|(path, range)| Some((File::open(path).ok()?, range))).collect());
         let (this, mut awaited) = (std::process::id(), None);
-        loop {
-            set_all(&directories, libc::F_RDLCK);
-            // The outer build waits for a nested one.
-            let Some(other) = rival(&directories).filter(|_| !is_nested(&directories)) else {
-                return Self(Mutex::new(directories));
-            };
-            set_all(&directories, libc::F_UNLCK);
+        while let Err(other) = lock.attempt() {
             if awaited.replace(other).is_none() {
                 let directory = directory.display();
                 console.warn(&format_args!(
@@ -63,16 +56,31 @@ impl TreeLock {
             }
             std::thread::sleep(Duration::from_millis((PAUSE_MS + this % PAUSE_MS).into()));
         }
+        lock
+    }
+
+    /// Sets the locks again after [`Self::release`]. Returns false if another build has begun meanwhile.
+    pub(crate) fn try_acquire(&self) -> bool {
+        self.attempt().is_ok()
+    }
+
+    /// Sets the locks, or returns the process of another build.
+    fn attempt(&self) -> Result<(), Pid> {
+        set_all(&self.0, libc::F_RDLCK);
+        // The outer build waits for a nested one.
+        let Some(other) = rival(&self.0).filter(|_| !is_nested(&self.0)) else { return Ok(()) };
+        self.release();
+        Err(other)
     }
 
     /// Returns a descriptor with which another process keeps the build's directory locked if this one is killed.
     pub(crate) fn share(&self) -> Option<File> {
-        self.0.lock().first().and_then(|(directory, _)| directory.try_clone().ok())
+        self.0.first().and_then(|(directory, _)| directory.try_clone().ok())
     }
 
     /// Lets other builds start.
     pub(crate) fn release(&self) {
-        set_all(&std::mem::take(&mut *self.0.lock()), libc::F_UNLCK);
+        set_all(&self.0, libc::F_UNLCK);
     }
 }
 

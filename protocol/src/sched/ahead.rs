@@ -92,6 +92,12 @@ impl Ahead {
         debt.max(caution.checked_sub(waited)).unwrap_or(Span::ZERO)
     }
 
+    /// Records that no rollback will repeat the work so far.
+    pub fn checkpoint(&mut self, now: Time) {
+        self.update(now, self.activity);
+        (self.repeated, self.saved) = (Span::ZERO, Span::ZERO);
+    }
+
     /// Records a rollback. Returns true if the next pass may run ahead again.
     pub fn roll_back(&mut self, now: Time) -> bool {
         self.update(now, self.activity);
@@ -132,6 +138,13 @@ mod tests {
         let mut ahead = after_work(60_000, WAITING);
         assert_eq!(ahead.patience(at(60_000)), Span::from_ms(14_900));
         assert_eq!(ahead.patience(at(74_900)), Span::ZERO);
+    }
+
+    #[test]
+    fn work_before_a_checkpoint_delays_no_call() {
+        let mut ahead = after_work(60_000, WAITING);
+        ahead.checkpoint(at(60_000));
+        assert_eq!(ahead.patience(at(60_000)), CAUTION);
     }
 
     #[test]

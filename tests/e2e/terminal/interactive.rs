@@ -140,6 +140,16 @@ fn prompts_appear_in_order_and_hide_secrets() {
 }
 
 #[test]
+fn a_failure_after_a_prompt_does_not_ask_again() {
+    let recipe =
+        "printf 'name? '; read name; echo $$name >> names\n\t@cc -x c -c text\n\t@echo too far";
+    with_each_make(recipe, "#error wrong\n", |user| {
+        user.sees("name? ").press("bob\n").sees("#error wrong").ends_with(2);
+        assert!(user.file("names") == "bob\n" && !user.seen.contains("too far"), "{}", user.seen);
+    });
+}
+
+#[test]
 fn a_line_without_an_end_appears_while_it_grows() {
     with_each_make("while printf '\\rbusy'; do sleep 0.05; done", "", |user| {
         user.sees("\rbusy\rbusy").press("\x03").sees(PROMPT);

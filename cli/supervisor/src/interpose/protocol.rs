@@ -11,6 +11,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 
+use mesh_watch::process::programs::changes_user;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
 use mesh_interposer::frame::{
@@ -141,9 +142,11 @@ fn read_request(socket: &mut dyn Read, head: &[u8; REQUEST_HEAD]) -> io::Result<
         let at = text.char_indices().skip(1).find(|(_, letter)| *letter == '=')?.0;
         Some((text[..at].to_owned(), text[at + 1..].to_owned()))
     });
+    let is_direct = super::binding::may_be_bound(file.as_ref())
+        || std::fs::metadata(file).is_ok_and(|it| changes_user(&it));
     Ok(Request {
         arguments,
-        file: super::binding::may_be_bound(file.as_ref()).then(|| file.to_owned()),
+        file: is_direct.then(|| file.to_owned()),
         working_directory: directory.to_owned(),
         environment: variables.collect(),
         umask,

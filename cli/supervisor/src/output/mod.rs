@@ -29,6 +29,7 @@ use std::os::unix::fs::{FileTypeExt, MetadataExt};
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use console::Console;
 use mesh_watch::output_relay;
@@ -70,8 +71,9 @@ pub(crate) struct OutputCapture {
     /// Files that the build's own output goes to, each with the stream that prints it.
     own: Vec<((u64, u64), Stream)>,
     pub(crate) terminal: Option<Terminal>,
-    /// Hides the live block once the build has the real terminal.
-    yielded: Mutex<Option<Box<dyn Any + Send>>>,
+    /// Hides the live block once the build has had the real terminal.
+    hidden: Mutex<Option<Box<dyn Any + Send>>>,
+    has_yielded: AtomicBool,
     /// Wakes the thread, and ends it when closed.
     wake: UnixStream,
 }
@@ -139,8 +141,18 @@ impl OutputCapture {
             .spawn(move || copying.copy(&woken))?;
         let given = [ends.stdout, ends.stderr];
         let covers = given.iter().any(Option::is_some);
-        let (terminal, yielded) = (Terminal::find(given.iter().flatten()), Mutex::default());
-        Ok(Self { shared, given: Mutex::new(given), covers, own, terminal, yielded, wake })
+        let has_yielded = AtomicBool::new(false);
+        let (terminal, hidden) = (Terminal::find(given.iter().flatten()), Mutex::default());
+        Ok(Self {
+            shared,
+            given: Mutex::new(given),
+            covers,
+            own,
+            terminal,
+            hidden,
+            has_yielded,
+            wake,
+        })
     }
 
     /// Passes the substitutes to a command. Works once.
@@ -179,15 +191,16 @@ impl OutputCapture {
 
     /// Removes the live block for good, and prints all output, because a program is about to use the real terminal.
     pub(crate) fn yield_terminal(&self) {
-        self.yielded.lock().get_or_insert_with(|| self.shared.out.console.hide_block());
+        self.has_yielded.store(true, Ordering::SeqCst);
+        self.hidden.lock().get_or_insert_with(|| self.shared.out.console.hide_block());
         self.catch_up();
         self.shared.flush(&mut self.shared.state.lock());
         self.follow_terminal();
     }
 
-    /// Returns true once [`Self::yield_terminal`] was called.
+    /// Returns true if [`Self::yield_terminal`] was called since the last checkpoint.
     pub(crate) fn has_yielded(&self) -> bool {
-        self.yielded.lock().is_some()
+        self.has_yielded.load(Ordering::SeqCst)
     }
 
     /// Returns true if more was printed than the next pass could leave out.
@@ -235,6 +248,31 @@ impl OutputCapture {
         if unread.wait_for(|unread| *unread).await.is_err() {
             std::future::pending::<()>().await;
         }
+    }
+
+    /// Prints all output so far, which no rollback will repeat. Later programs keep their substitutes.
+    pub(crate) fn checkpoint(&self) {
+        self.catch_up();
+        self.shared.state.lock().printed.checkpoint();
+        self.has_yielded.store(false, Ordering::SeqCst);
+    }
+
+    /// Discards output that was not printed, and holds back all that follows.
+    pub(crate) fn drop_unprinted(&self) {
+        let mut state = self.shared.state.lock();
+        self.shared.read(&mut state);
+        state.queue = [Item::Step(StepNumber::MAX)].into();
+        state.held = 0;
+    }
+
+    /// Discards the rest of a pass, and leaves out what it has printed when that appears again.
+    pub(crate) fn return_to_checkpoint(&self) {
+        self.drop_unprinted();
+        let mut state = self.shared.state.lock();
+        state.queue.clear();
+        state.finished.clear();
+        state.printed = std::mem::take(&mut state.printed).shown();
+        let _ = (&self.wake).write(&[0]);
     }
 
     /// Discards output that was not printed, because the pass is rolled back. Returns what was

@@ -74,6 +74,14 @@ impl PrintedLines {
         self.streams.iter().all(|lines| lines.skip.is_empty() && lines.skip_open.is_empty())
     }
 
+    /// Forgets the lines so far, which no rollback will repeat.
+    pub(super) fn checkpoint(&mut self) {
+        for lines in &mut self.streams {
+            lines.written.clear();
+            lines.open.clear();
+        }
+    }
+
     /// Returns the value for the next pass, which leaves out everything that was printed.
     pub(super) fn shown(mut self) -> Self {
         for lines in &mut self.streams {

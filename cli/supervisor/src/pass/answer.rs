@@ -20,6 +20,7 @@ use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::{ObjectReader, Store};
 use mesh_watch::Pid;
 use mesh_watch::process::ancestors::launcher_above;
+use mesh_watch::process::programs::changes_user;
 use mesh_watch::process::state::{ResourceLimits, has_ended};
 
 use super::saving::this_thread;
@@ -68,6 +69,13 @@ impl Pass {
         streams: Streams,
         pid: Pid,
     ) -> CallReply {
+        if let Some(file) = request
+            .file
+            .as_ref()
+            .filter(|it| std::fs::metadata(it).is_ok_and(|it| changes_user(&it)))
+        {
+            return self.run_privileged(file, &request, streams, pid);
+        }
         let reply = self.find_answer(request, streams, pid);
         if let Some(transaction) = &self.transaction {
             transaction.undo.settle(this_thread());

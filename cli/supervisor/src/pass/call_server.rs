@@ -13,9 +13,9 @@ use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use rustix::net::Shutdown;
 
-use super::Pass;
 use super::answer::CallReply;
 use super::real_tool::ToolCaller;
+use super::{CurrentPass, Pass};
 use crate::interpose::protocol::{self, Answer};
 
 /// Number of idle threads at which a thread ends after its call.
@@ -26,12 +26,12 @@ pub(crate) struct CallServer(Weak<Threads>);
 
 struct Threads {
     listener: UnixListener,
-    pass: Arc<Pass>,
+    pass: CurrentPass,
     idle: AtomicUsize,
 }
 
 impl CallServer {
-    pub(crate) fn start(listener: UnixListener, pass: Arc<Pass>) -> io::Result<Self> {
+    pub(crate) fn start(listener: UnixListener, pass: CurrentPass) -> io::Result<Self> {
         let threads = Arc::new(Threads { listener, pass, idle: AtomicUsize::new(0) });
         threads.spawn()?;
         Ok(Self(Arc::downgrade(&threads)))
@@ -69,9 +69,10 @@ impl Threads {
             // The id is 0 for a caller in an outer namespace, which the type of rustix cannot represent.
             let pid =
                 getsockopt(&socket, PeerCredentials).map_or(0, |peer| peer.pid().cast_unsigned());
-            self.pass.calls.add(pid);
-            serve_call(&socket, &self.pass, pid);
-            self.pass.calls.remove(pid);
+            let pass = Arc::clone(&self.pass.borrow());
+            pass.calls.add(pid);
+            serve_call(&socket, &pass, pid);
+            pass.calls.remove(pid);
         }
     }
 

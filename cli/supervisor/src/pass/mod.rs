@@ -1,4 +1,5 @@
-//! One pass of a build: the build command runs once, and the calls of its tools become steps.
+//! One pass of a build: the build command runs from its start or from a checkpoint, and the calls of its tools become
+//! steps.
 //!
 //! ```text
 //!   call ──plan──▶ memo has it ─────────────────────────▶ files written, answered
@@ -10,7 +11,7 @@
 //! A step that fails in its sandbox is recorded, because the source or the model may be wrong. At
 //! its place in the build, the failure is proven ([`proof`]), or the real tool runs. A call that
 //! waits is at its place already. After the failure of a call that was answered early, the pass is
-//! rolled back ([`transaction`]), and the build command runs again.
+//! rolled back ([`transaction`]), and the build command runs again from there.
 
 mod answer;
 pub(crate) mod build_context;
@@ -20,9 +21,12 @@ pub(crate) mod dependencies;
 mod early;
 mod failures;
 mod links;
+mod privileged;
 mod proof;
+pub(crate) mod question;
 mod real_tool;
 pub(crate) mod recipes;
+mod requirements;
 mod saving;
 mod siblings;
 pub(crate) mod stdin;
@@ -54,9 +58,10 @@ use mesh_watch::process::processes::Processes;
 use mesh_watch::process::state::ResourceLimits;
 use mesh_watch::{Channel, Pid, orphan_handler};
 use parking_lot::{Mutex, RwLock};
+use question::Question;
 use recipes::Recipes;
 use tokio::runtime::Handle;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Semaphore, mpsc, watch};
 use transaction::{COMMAND_ENDED, Pause, Phase, Transaction};
 use waiters::Waiters;
 
@@ -67,7 +72,8 @@ use crate::placeholder::{Fill, Placeholders};
 use crate::slots::slot_manager::SlotManager;
 use crate::step::driver::{DriverOptions, ExecutionResources};
 use crate::step::{Step, StepEnd};
-use crate::undo::Guard;
+use crate::undo::journal::Journal;
+use crate::undo::{Guard, UndoLog};
 
 /// Beginning of the reason for a call that runs locally because its thunk failed. What the tool printed follows.
 pub const SANDBOX_FAILED: &str = "its sandbox failed";
@@ -75,19 +81,47 @@ pub const SANDBOX_FAILED: &str = "its sandbox failed";
 /// The outputs that a step has made.
 pub(super) type Reduced = Result<Vec<(PlannedOutput, OutputObject)>, ForceError>;
 
+/// Numbers of calls, by the digests of their commands.
+type Occurrences = BTreeMap<Digest, u32>;
+
+/// The pass that receives the calls of a build command.
+pub(crate) type CurrentPass = watch::Receiver<Arc<Pass>>;
+
 /// Parts of a new pass.
 pub(super) struct Parts {
     pub(super) context: Arc<BuildContext>,
-    pub(super) placeholders: Placeholders,
-    pub(super) driver: (Driver, FailedRuns),
-    pub(super) slot_manager: SlotManager,
+    pub(super) journal: Arc<Journal>,
+    pub(super) scheduling: Scheduling,
     pub(super) mode: ExecutionMode,
-    pub(super) transaction: Option<Transaction>,
-    pub(super) output: OutputCapture,
+    pub(super) undo: Option<Arc<UndoLog>>,
+    pub(super) output: Arc<OutputCapture>,
     pub(super) socket: PathBuf,
     pub(super) guards: Vec<Arc<Guard>>,
-    pub(super) is_watched: bool,
-    pub(super) input: Option<Inode>,
+    pub(super) processes: Arc<Processes>,
+    pub(super) channel: Arc<OnceLock<Arc<Channel>>>,
+    pub(super) questions: mpsc::Sender<Question>,
+    pub(super) owner: Option<Pid>,
+    pub(super) earlier_calls: Occurrences,
+}
+
+/// The parts that run thunks and share the slots. They last until a rollback.
+pub(super) struct Scheduling {
+    driver: Driver,
+    failed: FailedRuns,
+    slot_manager: SlotManager,
+    exits: Arc<Exits>,
+}
+
+impl Scheduling {
+    pub(super) fn new(
+        (driver, failed): (Driver, FailedRuns),
+        slot_manager: SlotManager,
+    ) -> Result<Self, BuildError> {
+        let ended = slot_manager.clone();
+        let exits = Exits::start(move |pid| ended.process_ended_blocking(pid));
+        let exits = Arc::new(exits.map_err(BuildError::io("watching processes"))?);
+        Ok(Self { driver, failed, slot_manager, exits })
+    }
 }
 
 /// One pass of a build.
@@ -95,27 +129,34 @@ pub(crate) struct Pass {
     pub(crate) context: Arc<BuildContext>,
     pub(crate) files: BuildFiles,
     pub(crate) slot_manager: SlotManager,
-    pub(crate) exits: Exits,
+    pub(crate) exits: Arc<Exits>,
     pub(super) driver: Driver,
     pub(super) mode: ExecutionMode,
     /// `None` if no call may be answered early.
     pub(super) transaction: Option<Transaction>,
+    journal: Arc<Journal>,
+    /// The `make` at whose checkpoint the pass began.
+    pub(super) owner: Option<Pid>,
+    /// Calls before that checkpoint.
+    earlier_calls: Occurrences,
+    /// Closed if the build makes no checkpoints.
+    questions: mpsc::Sender<Question>,
     /// Files that earlier rollbacks have left to other programs.
     pub(super) guards: Vec<Arc<Guard>>,
-    /// Notified when a program of the build connects to another one, or reads the build's input.
-    reaches_out: Notify,
+    /// True once a program of the build connects to another one, or reads the build's input.
+    reaches_out: watch::Sender<bool>,
     /// Resource limits of mesh, which the build's processes inherit.
     pub(super) limits: Option<ResourceLimits>,
     /// Permits for the planning of calls.
     cores: Semaphore,
     pub(super) recipes: Recipes,
-    pub(super) output: OutputCapture,
+    pub(super) output: Arc<OutputCapture>,
     /// Socket to which the interposers connect.
     pub(super) socket: PathBuf,
     /// Standard input, if its content cannot be read again.
     pub(super) input: Option<Inode>,
     pub(super) runtime: Handle,
-    pub(super) processes: Processes,
+    pub(super) processes: Arc<Processes>,
     state: Mutex<PassState>,
     failed: FailedRuns,
     /// Tool calls that are being served.
@@ -125,7 +166,9 @@ pub(crate) struct Pass {
     /// Those of them that wait for steps, also for ones that have failed.
     pub(super) waiting_for_steps: Waiters,
     /// Receives these calls.
-    channel: OnceLock<Arc<Channel>>,
+    channel: Arc<OnceLock<Arc<Channel>>>,
+    /// Callers for which a program runs as another user.
+    privileged: Waiters,
     /// Locked for reading while a file of the build is written. True once no more may be written.
     is_over: RwLock<bool>,
 }
@@ -133,8 +176,7 @@ pub(crate) struct Pass {
 #[derive(Default)]
 pub(super) struct PassState {
     pub(super) names: BTreeSet<ThunkName>,
-    /// Number of calls so far, by the digest of their command.
-    occurrences: BTreeMap<Digest, u32>,
+    occurrences: Occurrences,
     pub(super) by_placeholder: BTreeMap<Inode, Arc<Step>>,
 }
 
@@ -167,36 +209,71 @@ impl Pass {
     }
 
     /// Creates a pass without steps.
-    pub(super) fn new(parts: Parts) -> Result<Arc<Self>, BuildError> {
-        let ended = parts.slot_manager.clone();
-        let exits = Exits::start(move |pid| ended.process_ended_blocking(pid));
-        let (driver, failed) = parts.driver;
-        Ok(Arc::new(Self {
-            files: BuildFiles::new(parts.context.store.clone(), parts.placeholders),
+    pub(super) fn new(parts: Parts) -> Arc<Self> {
+        let Scheduling { driver, failed, slot_manager, exits } = parts.scheduling;
+        let placeholders =
+            Placeholders::new(Some(Arc::clone(&parts.journal))).reporting_to(parts.undo.clone());
+        let state = PassState { occurrences: parts.earlier_calls.clone(), ..PassState::default() };
+        Arc::new(Self {
+            files: BuildFiles::new(parts.context.store.clone(), placeholders),
             context: parts.context,
-            slot_manager: parts.slot_manager,
-            exits: exits.map_err(BuildError::io("watching processes"))?,
+            slot_manager,
+            exits,
             driver,
             mode: parts.mode,
-            transaction: parts.transaction,
+            transaction: parts.undo.map(Transaction::new),
+            journal: parts.journal,
+            owner: parts.owner,
+            earlier_calls: parts.earlier_calls,
+            questions: parts.questions,
             guards: parts.guards,
-            reaches_out: Notify::new(),
+            reaches_out: watch::Sender::new(false),
             limits: ResourceLimits::own(),
             cores: Semaphore::new(mesh_node::node::cores() as usize + 1),
             recipes: Recipes::default(),
             output: parts.output,
             socket: parts.socket,
-            input: parts.input,
+            input: stdin::read_once(),
             runtime: Handle::current(),
-            processes: Processes::before_build(parts.is_watched),
-            state: Mutex::default(),
+            processes: parts.processes,
+            state: Mutex::new(state),
             failed,
             calls: Waiters::default(),
             waiting_calls: Waiters::default(),
             waiting_for_steps: Waiters::default(),
-            channel: OnceLock::new(),
+            privileged: Waiters::default(),
+            channel: parts.channel,
             is_over: RwLock::default(),
-        }))
+        })
+    }
+
+    /// Returns the parts of an eager pass that begins where this one began.
+    pub(super) fn parts(&self) -> Parts {
+        Parts {
+            context: Arc::clone(&self.context),
+            journal: Arc::clone(&self.journal),
+            scheduling: Scheduling {
+                driver: self.driver.clone(),
+                failed: self.failed.clone(),
+                slot_manager: self.slot_manager.clone(),
+                exits: Arc::clone(&self.exits),
+            },
+            mode: ExecutionMode::Eager,
+            undo: None,
+            output: Arc::clone(&self.output),
+            socket: self.socket.clone(),
+            guards: self.guards.clone(),
+            processes: Arc::clone(&self.processes),
+            channel: Arc::clone(&self.channel),
+            questions: self.questions.clone(),
+            owner: None,
+            earlier_calls: self.earlier_calls.clone(),
+        }
+    }
+
+    /// Returns the calls since the start of the build command.
+    pub(super) fn calls_so_far(&self) -> Occurrences {
+        self.state.lock().occurrences.clone()
     }
 
     /// Makes the placeholder at `path` a file, or waits until another caller has done so.
@@ -381,6 +458,8 @@ impl Pass {
         let reduction = self.reduction(step)?;
         let (stdout, stderr) = self.tool_output(&reduction, step.output_rules)?;
         let output = step.destination.address(stdout, stderr);
+        // After a rollback, its number belongs to another step.
+        let _writing = self.writing()?;
         match step.number.get().filter(|_| self.mode == ExecutionMode::Lazy) {
             Some(number) => self.output.finished(*number, output),
             None => self.output.print(output),
@@ -487,7 +566,8 @@ impl Pass {
 
     /// Waits until the build may depend on a program outside of it, and has no placeholders any more.
     pub(crate) async fn wait_until_reaching_out(&self) {
-        self.reaches_out.notified().await;
+        // Cannot fail, because `self` has the sender.
+        let _ = self.reaches_out.subscribe().wait_for(|it| *it).await;
         if let Some(transaction) = &self.transaction {
             transaction.reached(Phase::Committed).await;
         }
@@ -502,6 +582,7 @@ impl Pass {
     pub(super) async fn hand_over(&self) {
         /// Maximum time for calls to get the slot for which they wait.
         const PATIENCE: Duration = Duration::from_millis(500);
+        self.wait_for_privileged().await;
         let Some(channel) = self.channel.get() else { return };
         let is_over = channel.is_unused() || self.processes.is_empty();
         channel.stop();

@@ -16,6 +16,7 @@
 //! ```
 //!
 //! Some changes can be saved only while nothing is pending. They wait for a [`Pause`], and the transaction stays open.
+//! After a commit, another pass may begin at a [checkpoint](crate::supervisor::checkpoint).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -274,7 +274,7 @@ fn items_of(command: &RecordedCommand) -> Items {
 }
 
 /// Waits for `work`, unless the process ends first.
-async fn while_alive<T>(pid: Pid, work: impl Future<Output = T>) -> Option<T> {
+pub(super) async fn while_alive<T>(pid: Pid, work: impl Future<Output = T>) -> Option<T> {
     // Outside of a task, a timer panics when the runtime shuts down.
     let mut end = JoinSet::new();
     end.spawn(async move {

@@ -66,6 +66,11 @@ impl Pace {
         let _ = self.ahead.subscribe().wait_for(is_free).await;
     }
 
+    /// Records that no rollback will repeat the work so far.
+    pub(crate) fn checkpoint(&self) {
+        self.ask(Ahead::checkpoint);
+    }
+
     /// Records a rollback. Returns true if the next pass may run ahead again.
     pub(crate) fn roll_back(&self) -> bool {
         self.ask(Ahead::roll_back)

@@ -7,7 +7,6 @@
 //! - Otherwise, a plain build would have died in that step. mesh kills and undoes what came afterwards. Programs that ran
 //!   beside the step may shut down first, and their last changes stay.
 
-use std::collections::BTreeSet;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -22,10 +21,10 @@ use mesh_watch::process::witness::Witness;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use super::pass_run::{PassEnd, PassRun, complain};
+use super::pass_run::{PassEnd, PassRun};
+use super::standstill::is_beside;
 use crate::mode::ExecutionMode;
 use crate::pass::transaction::Transaction;
-use crate::undo::journal::StepNumber;
 use crate::undo::{Authors, Spared};
 
 /// Time in which a build command that has run ahead can remove its targets and end.
@@ -46,11 +45,12 @@ pub(super) struct Interruption<'a> {
 impl Interruption<'_> {
     /// Leads the pass to its end.
     pub(super) async fn finish(mut self) -> Result<PassEnd, BuildError> {
+        self.run.refuse_questions();
         // Read first, because the shells of the recipes die by the signal, too.
         let (recipes, now) = (self.run.pass.recipes.running(), remaining::now());
         if let Some(ahead) = self.run.pass.transaction.as_ref().and_then(Transaction::interrupt) {
             let spared = self.end_ahead(ahead, now).await?;
-            self.undo(&recipes, &spared)?;
+            self.run.undo_unfinished(&recipes, &spared)?;
             self.run.pass.output.discard();
             return self.run.close().map(|()| PassEnd::Interrupted(self.signal));
         }
@@ -64,7 +64,7 @@ impl Interruption<'_> {
         pass.cancel("interrupted").await;
         // They would start their real tools.
         pass.calls.all().into_iter().for_each(|pid| send(pid, self.signal));
-        self.undo(&recipes, &Spared::new())?;
+        self.run.undo_unfinished(&recipes, &Spared::new())?;
         pass.hand_over().await;
         pass.output.finish();
         self.run.close()?;
@@ -143,7 +143,7 @@ impl Interruption<'_> {
 
     /// Returns true if a program is shutting down that a plain build would have started too.
     fn has_bystander(&self, authors: &Authors, ahead: Ticks) -> bool {
-        self.run.pass.processes.alive().into_iter().filter(|pid| !has_ended(*pid)).any(|pid| {
+        self.run.pass.processes.alive().into_iter().filter(|pid| is_beside(&[], *pid)).any(|pid| {
             authors.job_of(pid).is_some_and(|job| {
                 // Daemons and background jobs of scripts do not end by the signal.
                 let is_reached = is_in_own_group(job.pid) && !ignores(job.pid, self.signal);
@@ -152,17 +152,5 @@ impl Interruption<'_> {
                     && (is_reached || runner.is_some_and(|it| RUN_RECIPES.contains(&it.as_str())))
             })
         })
-    }
-
-    /// Undoes unfinished steps and recipes.
-    fn undo(&self, recipes: &BTreeSet<StepNumber>, spared: &Spared) -> Result<(), BuildError> {
-        let pass = &self.run.pass;
-        pass.forbid_writes();
-        if let Some(transaction) = &pass.transaction {
-            pass.files.placeholders.close_all();
-            let undone = transaction.undo.undo_unfinished(recipes, spared);
-            complain(&*pass.context.console, undone.map_err(BuildError::io("the undo log"))?);
-        }
-        Ok(())
     }
 }

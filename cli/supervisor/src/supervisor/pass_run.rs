@@ -1,5 +1,6 @@
 //! The ends of a pass without a signal: success and rollback.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::ExitStatus;
@@ -9,17 +10,19 @@ use mesh_recorder::child::RunningCommand;
 use mesh_recorder::{BuildError, ErrorKind};
 use rustix::process::Signal;
 use tempfile::TempDir;
+use tokio::sync::{mpsc, watch};
 
 use crate::mode::ExecutionMode;
 use crate::output::PrintedLines;
 use crate::output::console::Console;
 use crate::pass::Pass;
 use crate::pass::call_server::CallServer;
+use crate::pass::question::Question;
 use crate::pass::transaction::Transaction;
 use crate::slots::build_command::BuildCommand;
 use crate::undo::cleanup_process::CleanupProcess;
-use crate::undo::journal::Journal;
-use crate::undo::{Conflict, Guard};
+use crate::undo::journal::{Journal, StepNumber};
+use crate::undo::{Conflict, Guard, Spared};
 
 /// Outcome of a pass.
 pub(super) enum PassEnd {
@@ -28,10 +31,10 @@ pub(super) enum PassEnd {
     /// This signal ended the pass.
     Interrupted(Signal),
     /// The pass was rolled back. Only its printed output remains, and the command has to run again.
-    RolledBack(Box<PrintedLines>, Arc<Guard>),
+    RolledBack(Box<PrintedLines>, Guard),
 }
 
-/// Everything that a pass has around its command.
+/// One run of the build command, with its current pass.
 pub(super) struct PassRun {
     pub(super) command: BuildCommand,
     /// Variable that leads the command to the jobserver.
@@ -40,6 +43,9 @@ pub(super) struct PassRun {
     /// The kernel reports opens and executions.
     pub(super) is_watched: bool,
     pub(super) pass: Arc<Pass>,
+    /// The same pass, for the threads that receive calls.
+    pub(super) current: watch::Sender<Arc<Pass>>,
+    pub(super) questions: mpsc::Receiver<Question>,
     /// The jobserver's pipe.
     pub(super) shared: File,
     pub(super) socket: PathBuf,
@@ -47,15 +53,16 @@ pub(super) struct PassRun {
     pub(super) journal: Arc<Journal>,
     pub(super) _cleanup: CleanupProcess,
     /// Contains the socket and the pipe.
-    pub(super) _place: TempDir,
+    pub(super) place: TempDir,
 }
 
 impl PassRun {
     /// Ends a pass in which everything was done. Remaining placeholders stay.
     pub(super) async fn succeed(
-        self,
+        mut self,
         status: Result<ExitStatus, BuildError>,
     ) -> Result<PassEnd, BuildError> {
+        self.refuse_questions();
         // Calls of programs that outlive the build run their real tools.
         self.pass.cancel("the build has ended").await;
         self.pass.forbid_writes();
@@ -74,20 +81,41 @@ impl PassRun {
     /// Rolls the build back to its start, because a step that was answered early has failed.
     pub(super) async fn roll_back(
         self,
-        console: &dyn Console,
         mut running: RunningCommand,
     ) -> Result<PassEnd, BuildError> {
         self.pass.cancel("another step failed").await;
         self.kill(&mut running).await?;
+        let guard = self.undo()?;
+        let printed = self.pass.output.discard();
+        self.close()?;
+        Ok(PassEnd::RolledBack(Box::new(printed), guard))
+    }
+
+    /// Restores the files as they were when the pass began.
+    pub(super) fn undo(&self) -> Result<Guard, BuildError> {
         self.pass.forbid_writes();
         self.pass.files.placeholders.close_all();
         let undone = self.pass.transaction.as_ref().map(|transaction| transaction.undo.undo());
         let undone = undone.transpose().map_err(BuildError::io("the undo log"))?;
         let (conflicts, guard) = undone.unwrap_or_default();
-        complain(console, conflicts);
-        let printed = self.pass.output.discard();
-        self.close()?;
-        Ok(PassEnd::RolledBack(Box::new(printed), Arc::new(guard)))
+        complain(&*self.pass.context.console, conflicts);
+        Ok(guard)
+    }
+
+    /// Undoes unfinished steps and recipes.
+    pub(super) fn undo_unfinished(
+        &self,
+        recipes: &BTreeSet<StepNumber>,
+        spared: &Spared,
+    ) -> Result<(), BuildError> {
+        let pass = &self.pass;
+        pass.forbid_writes();
+        if let Some(transaction) = &pass.transaction {
+            pass.files.placeholders.close_all();
+            let undone = transaction.undo.undo_unfinished(recipes, spared);
+            complain(&*pass.context.console, undone.map_err(BuildError::io("the undo log"))?);
+        }
+        Ok(())
     }
 
     pub(super) async fn kill(&self, running: &mut RunningCommand) -> Result<(), BuildError> {

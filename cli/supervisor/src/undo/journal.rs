@@ -12,11 +12,13 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::SystemTime;
 
 use mesh_frontend::Inode;
 use mesh_store::files;
 use mesh_watch::Pid;
 use mesh_watch::process::is_alive;
+use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 
 use super::conflicts::{self, KeptFiles};
@@ -37,6 +39,8 @@ pub(crate) type OpenRecipes = BTreeMap<StepNumber, Pid>;
 pub(crate) struct Journal {
     file: File,
     path: PathBuf,
+    /// Time of the last checkpoint.
+    began: Mutex<Option<SystemTime>>,
 }
 
 /// An intended change, with everything that undoes it.
@@ -128,7 +132,12 @@ impl Journal {
         let mut options = OpenOptions::new();
         let file = options.append(true).create_new(true).mode(0o600).open(&path)?;
         flock(&file, FlockOperation::LockExclusive)?;
-        Ok(Self { file, path })
+        Ok(Self { file, path, began: Mutex::default() })
+    }
+
+    /// Prepares an empty journal for another pass. Files from before are not new in that pass.
+    pub(crate) fn begin_again(&self) {
+        *self.began.lock() = Some(SystemTime::now());
     }
 
     /// Returns its path.
@@ -156,7 +165,8 @@ impl Journal {
 
     /// Returns the circumstances of an undo by the build itself.
     pub(super) fn setting(&self) -> Setting {
-        setting(&self.path, &self.file, false)
+        let setting = setting(&self.path, &self.file, false);
+        Setting { began: self.began.lock().or(setting.began), ..setting }
     }
 
     pub(super) fn read(&self) -> io::Result<Vec<Record>> {

@@ -1,6 +1,8 @@
 //! Classes of programs that a build starts, by their names.
 
 use super::ancestors::RUN_RECIPES;
+use std::fs::Metadata;
+use std::os::unix::fs::MetadataExt;
 
 /// Programs that mostly wait for others.
 const COORDINATORS: &[&str] = &[
@@ -21,6 +23,11 @@ const RENAMERS: &[&str] = &["ln", "mv", "rm"];
 
 /// Programs that write a file from a placeholder without waiting for it.
 const COPIERS: &[&str] = &["cp", "install", "objcopy", "strip"];
+
+/// Returns true if a program runs as another user, unless it is watched.
+pub fn changes_user(file: &Metadata) -> bool {
+    file.mode() & libc::S_ISUID != 0 && file.uid() != rustix::process::geteuid().as_raw()
+}
 
 /// Returns true for a program that needs no slot, because it mostly waits or ends at once.
 pub fn needs_no_slot(name: &str, arguments: impl FnOnce() -> Vec<std::ffi::OsString>) -> bool {

@@ -33,6 +33,12 @@ pub fn start_of(pid: Pid) -> Option<Ticks> {
     super::read_proc(pid, "stat")?.rsplit(')').next()?.split_whitespace().nth(19)?.parse().ok()
 }
 
+/// Returns the number of the system call in which a process sleeps (proc_pid_syscall(5)): `None` if it runs, and -1 if
+/// that is unknown.
+pub fn system_call_of(pid: Pid) -> Option<i64> {
+    super::read_proc(pid, "syscall").map_or(Some(-1), |text| text.split(' ').next()?.parse().ok())
+}
+
 /// Returns true if a process ignores a signal.
 pub fn ignores(pid: Pid, signal: Signal) -> bool {
     is_in_mask(pid, "SigIgn", signal)
