@@ -144,6 +144,10 @@ impl<'a> Restoration<'a> {
             self.closed.insert(path.clone());
         }
         self.foreign.insert(path.clone());
+        if let Record::Entry { inode, .. } = record {
+            // A link that the build has made may be the last name of the file in the tree.
+            self.foreign_files.insert(*inode);
+        }
         // The backup of an entry is a link, so it has what the build wrote into the file afterwards.
         if matches!(record, Record::Entry { .. }) && self.has_unrestored_content(path, at) {
             self.report(path);
