@@ -198,7 +198,7 @@ m.o: m.c variant
 ").file("variant", "__ATOMIC_RELAXED").file("old.h", "int old;\n").file("new.h", "int new;\n")
         .file("m.c", "#ifdef __ATOMIC_RELAXED\n#define NAME old.h\n#else\n#define NAME new.h\n#endif\n\
             #define TEXT(x) #x\n#define FILE(x) TEXT(x)\n#if __has_include(FILE(NAME))\n#include FILE(NAME)\n#endif\n")
-        .fix("echo __ATOMIC_RENAMED > variant");
+        .fix("echo __ATOMIC_RENAMED > variant").except(&[Watched]);
     names_of_extra_outputs: files(
         "gcc -fsyntax-only -MMD f.c; gcc -fsyntax-only -fstack-usage f.c; gcc -fsyntax-only -save-temps m.c\n\
          clang -MMD m.c; clang -S -g -gsplit-dwarf f.c; clang -save-temps -flto -c f.c").needs("clang")
