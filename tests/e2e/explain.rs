@@ -88,3 +88,22 @@ fn watched_calls_appear_with_their_reasons_and_outputs() {
     project.build(With::Lazy(&mesh), "gcc -O1 -c a.c").ok();
     assert!(explain(&project, &mesh, "a.o")["thunk"].is_string());
 }
+
+#[test]
+fn control_characters_in_a_name_stay_text() {
+    let (name, mesh) = ("d\x1b[42m.c", MeshHome::new());
+    // The closing lines would cut a longer path.
+    let project = tempfile::tempdir_in("/tmp").unwrap();
+    std::fs::write(project.path().join(name), "char *s = __TIME__;\n").unwrap();
+    let build = ["build", "--", "cc", "-c", name, "-o", "d.o"];
+    for words in [&build[..], &["explain", "d.o"], &["stats"], &["put", &format!("no/{name}")]] {
+        let output = mesh
+            .command(words)
+            .current_dir(&project)
+            .env_remove("SOURCE_DATE_EPOCH")
+            .output()
+            .unwrap();
+        let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(said.contains("[42m.c") && !said.contains('\x1b'), "{words:?}: {said:?}");
+    }
+}

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::tool_names_in;
 
-use super::{counted, print_line};
+use super::{counted, print_data, print_line};
 use crate::args::InstallLinksArgs;
 use crate::error::CliError;
 use crate::exit;
@@ -26,7 +26,7 @@ pub(crate) fn run(args: &InstallLinksArgs) -> Result<(), CliError> {
         counted(names.len(), "link"),
         directory.display()
     ))?;
-    print_line(format_args!("export PATH={}:$PATH", directory.display()))
+    print_data(format_args!("export PATH={}:$PATH", directory.display()))
 }
 
 fn link(path: &Path, own: &Path) -> Result<(), CliError> {

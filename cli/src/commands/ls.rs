@@ -4,7 +4,7 @@ use mesh_protocol::name::ValueName;
 use mesh_protocol::tree::TreeEntry;
 use mesh_store::Store;
 
-use super::{print_line, resolve};
+use super::{print_data, print_line, resolve};
 use crate::args::LsArgs;
 use crate::error::CliError;
 
@@ -19,7 +19,7 @@ fn list(store: &Store, tree: ValueName, below: &str, args: &LsArgs) -> Result<()
         if args.json {
             print_line(serde_json::json!({ "path": path, "entry": entry }))?;
         } else {
-            print_line(line(&path, entry))?;
+            print_data(line(&path, entry))?;
         }
         if let (true, TreeEntry::Directory(tree)) = (args.recursive, entry) {
             list(store, *tree, &format!("{path}/"), args)?;

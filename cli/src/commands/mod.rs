@@ -65,7 +65,7 @@ pub(crate) mod withheld;
 pub(crate) mod xargs;
 
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_node::control::{NodeStatus, Reply, Request, ask};
@@ -75,6 +75,7 @@ use mesh_protocol::wire::records::RecordKey;
 use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
+use crate::ui::inert::{inert, is_control};
 
 /// Sends a request to this machine's node. Fails if no node runs or if it refuses.
 pub(crate) fn request_node(request: &Request) -> Result<Reply, CliError> {
@@ -125,7 +126,16 @@ pub(crate) fn fetch_by_node(key: RecordKey) -> Result<bool, CliError> {
 
 /// Writes one line to standard output.
 pub(crate) fn print_line(line: impl Display) -> Result<(), CliError> {
-    print_bytes(format!("{line}\n").as_bytes())
+    print_bytes((inert(line) + "\n").as_bytes())
+}
+
+/// Writes a line with names that another program may read. Only a terminal gets their control characters as escapes.
+pub(crate) fn print_data(line: impl Display) -> Result<(), CliError> {
+    if io::stdout().is_terminal() {
+        print_line(line)
+    } else {
+        print_bytes(format!("{line}\n").as_bytes())
+    }
 }
 
 /// Writes data to standard output.
@@ -173,6 +183,5 @@ pub(crate) fn size(bytes: u64) -> String {
 
 /// Replaces control characters, so that the output of others' programs cannot control the terminal.
 pub(crate) fn one_line(text: &str) -> String {
-    let reverses = |c| matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    text.chars().map(|c| if c.is_control() || reverses(c) { ' ' } else { c }).collect()
+    text.chars().map(|c| if is_control(c) { ' ' } else { c }).collect()
 }

@@ -8,6 +8,7 @@ mod build_progress;
 mod description;
 mod gain;
 pub(crate) mod idle;
+pub(crate) mod inert;
 mod job_line;
 pub(crate) mod journal;
 mod lease_times;
@@ -206,7 +207,7 @@ impl BuildConsole {
     /// Writes `mesh: …` on a line of its own.
     pub(crate) fn note(&self, text: impl Display) {
         if self.0.mode.verbosity == Verbosity::Normal {
-            self.0.screen.lock().print_line(&format!("mesh: {text}\n"));
+            self.0.screen.lock().print_line(&inert::inert(format_args!("mesh: {text}\n")));
         }
     }
 

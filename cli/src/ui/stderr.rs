@@ -6,11 +6,12 @@
 use std::fmt::Display;
 use std::io::{self, Write};
 
+use super::inert::inert;
 use crate::error::CliError;
 
 /// Writes one line in a single call, so that lines of other processes do not mix with it.
 pub(crate) fn write_line(line: impl Display) {
-    write(format!("{line}\n"));
+    write(inert(line) + "\n");
 }
 
 /// Writes text without a line break.

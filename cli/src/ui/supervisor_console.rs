@@ -54,6 +54,10 @@ impl mesh_supervisor::Console for BuildConsole {
         Self::note(self, text);
     }
 
+    fn warn(&self, text: &dyn Display) {
+        Self::print(self, crate::ui::inert::inert(format_args!("mesh: {text}\n")).as_bytes());
+    }
+
     fn with_block_hidden(&self, work: &mut dyn FnMut() -> io::Result<()>) -> io::Result<()> {
         Self::with_block_hidden(self, work)
     }

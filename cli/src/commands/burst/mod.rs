@@ -24,7 +24,9 @@ use self::invocation::Credentials;
 use self::launch::{Launch, News};
 use self::target::Order;
 use super::runtime::{self, Termination};
-use super::{counted, invite, members, no_node_error, node_status, print_line, request_node};
+use super::{
+    counted, invite, members, no_node_error, node_status, print_data, print_line, request_node,
+};
 use crate::args::{Budget, BurstArgs, Target};
 use crate::error::CliError;
 use crate::exit;
@@ -137,7 +139,7 @@ fn print_commands(args: &BurstArgs) -> Result<(), CliError> {
         let (name, place) = (format!("burst-{start}"), start as usize % args.target.places());
         let count = end - start;
         let order = Order { name: &name, count, place, ticket, credentials, requests_memory: true };
-        print_line(order.command(args))
+        print_data(order.command(args))
     })
 }
 

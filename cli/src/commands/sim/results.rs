@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 use super::directory::Directory;
 use super::{ensure_complete, figure, finite, simulate, warn};
 use crate::args::{SimOutput, SimSweepArgs};
-use crate::commands::{one_line, print_line};
+use crate::commands::{one_line, print_data, print_line};
 use crate::error::CliError;
 use crate::ui::stderr;
 
@@ -103,7 +103,7 @@ pub(super) fn report_sweep(
         return print_line(json);
     }
     stderr::write_line(format_args!("{}", one_line(&answer)));
-    print_line(table.display())
+    print_data(table.display())
 }
 
 /// Prints one line per column.

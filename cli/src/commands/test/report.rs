@@ -9,7 +9,7 @@ use mesh_runner::test::{Reason, TestEvent, TestResult, Verdict};
 
 use super::junit;
 use crate::args::TestArgs;
-use crate::commands::{counted, output_file, print_bytes, print_line};
+use crate::commands::{counted, output_file, print_bytes, print_data, print_line};
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::{JobLine, Verbosity, stderr};
@@ -82,7 +82,7 @@ impl<'a> Report<'a> {
     pub(super) fn render(&mut self, event: TestEvent<'_>) -> Result<(), CliError> {
         let TestArgs { quiet, json, explain, .. } = *self.args;
         match event {
-            TestEvent::Listed(name) => print_line(name)?,
+            TestEvent::Listed(name) => print_data(name)?,
             TestEvent::Expected(count) => self.total += count,
             TestEvent::NoneSelected => stderr::write_line(
                 "mesh: no test was selected; `mesh test --list` shows their names",
