@@ -90,12 +90,25 @@ proptest! {
         let (mut build, mut marks) = (start(place.path()), Vec::new());
         let root = build.root.clone();
         build.act(&Action::Step(4, "unfinished".into()));
+        // Texts that were at the outputs of later steps, and how many of these steps have finished.
+        let (mut replaced, mut finished) = (Vec::new(), 0);
         for (number, turn) in turns.iter().enumerate() {
             match turn {
                 Turn::Build(Action::Finish(0)) => {}
-                Turn::Build(action) => build.act(action),
+                Turn::Build(action) => {
+                    match action {
+                        Action::Step(name, _) => replaced.push(fs::read_to_string(root.join(NAMES[*name])).unwrap_or_default()),
+                        Action::Finish(_) => finished = replaced.len().min(finished + 1),
+                        _ => {}
+                    }
+                    build.act(action);
+                }
                 Turn::User(it) => edit(&root, it, format!("<{number}>"), &mut marks),
             }
+        }
+        // An interrupted build keeps the outputs of finished steps, whose tools have overwritten these texts.
+        if end > 0 && build.undo.journal.read().unwrap().iter().all(restore::is_of_steps) {
+            marks.retain(|mark| !replaced[..finished].concat().contains(mark));
         }
         let before = text_below(&root);
         match end {

@@ -111,7 +111,7 @@ fn step_of(record: &Record) -> Option<StepNumber> {
 }
 
 /// Returns true if the record is not about a change by a program of the build.
-fn is_of_steps(record: &Record) -> bool {
+pub(super) fn is_of_steps(record: &Record) -> bool {
     match record {
         Record::Step { .. }
         | Record::Finished(_)
