@@ -88,10 +88,10 @@ const STEPS: &str = "one two three:\n\t./send $@\nnote:\n\techo note | tee -a lo
 
 #[test]
 fn a_failure_repeats_no_earlier_action_and_prevents_later_ones() {
-    for after in ["a.o", "two", "a.o read", "talk"] {
+    for after in ["a.o", "two", "a.o read", "talk", "end"] {
         let rules = format!(
             "all: main.o one note late.o {after}\n{STEPS}read:\n\techo $(file <late.o)\n\
-             talk:\n\t$(foreach n,$(shell seq 50000),$(info $n))\n"
+             end:\n\tkill -9 $$PPID\ntalk:\n\t$(foreach n,$(shell seq 50000),$(info $n))\n"
         );
         Scene::new(&rules).rolls_back("make", &["one"]);
     }
@@ -108,8 +108,14 @@ fn a_build_continues_after_failures_that_it_ignores() {
 
 #[test]
 fn an_inner_make_returns_to_its_own_checkpoint_or_to_that_of_the_outer_one() {
-    for inner in ["$(MAKE) two note late.o a.o", "./send two\n\tcd . && $(MAKE) note late.o a.o"] {
-        let rules = format!("all: one\n\t{inner}\n\t./send three\n{STEPS}");
+    for inner in [
+        "$(MAKE) two note late.o a.o",
+        "cd . && $(MAKE) two variables late.o a.o; exit",
+        "./send two\n\tcd . && $(MAKE) note late.o a.o",
+    ] {
+        let rules = format!(
+            "all: one\n\t{inner}\n\t./send three\n{STEPS}variables:\n\techo $$LD_PRELOAD\n"
+        );
         Scene::new(&rules).rolls_back("make", &["one", "two"]);
     }
 }
@@ -169,4 +175,28 @@ fn a_signal_reaches_a_checkpoint_that_has_continued() {
         assert!(ended.code.is_none() && ended.stderr.contains("Deleting file 'out'"), "{ended:#?}");
         assert_eq!(scene.received(), ["one", "two"]);
     }
+}
+
+#[test]
+fn make_does_not_wait_for_its_checkpoint() {
+    // Its handler of the signal may wait for a command that it has already reaped.
+    let scene = Scene::new(&format!("all: one\n\tkill $$PPID\n{STEPS}"));
+    let mesh = MeshHome::new();
+    for _ in 0..20 {
+        let mut child = start(&scene.project, &mesh, &[], "make");
+        wait_until("the end of the build", || child.try_wait().unwrap().is_some());
+        assert!(!child.wait().unwrap().success());
+    }
+}
+
+#[test]
+fn a_write_to_an_inherited_file_happens_once_and_not_after_a_failure() {
+    let (scene, mesh) = (Scene::new("all: x late.o y\nx y:\n\techo $@ >&3\n"), MeshHome::new());
+    let mut shell = scene.project.command("sh");
+    shell
+        .args(["-c", "\"$0\" make 3>&1 >&2"])
+        .arg(mesh_tests::binary())
+        .env("MESH_HOME", mesh.home());
+    let ended = finished(shell.output().unwrap());
+    assert_eq!((ended.code, &*ended.stdout), (Some(2), "x\n"), "{ended:#?}");
 }

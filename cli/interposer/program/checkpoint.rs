@@ -9,9 +9,13 @@ use core::sync::atomic::{AtomicI32, Ordering};
 
 use crate::question::{CHECKPOINT, CHECKPOINT_NAME, DESCRIPTORS, ENDS, RESUME, STARTS};
 use crate::recursion::Texts;
+use crate::syscall::call_six;
 
 /// `sigset_t` of glibc.
 type Signals = [u64; 16];
+
+const CLONE: usize = if cfg!(target_arch = "x86_64") { 56 } else { 220 };
+const EXECVE: usize = if cfg!(target_arch = "x86_64") { 59 } else { 221 };
 
 const SIGHUP: c_int = 1;
 const SIGINT: c_int = 2;
@@ -32,7 +36,7 @@ const F_GETFL: c_int = 3;
 const O_ACCMODE: c_int = 3;
 const SEEK_SET: c_int = 0;
 const SEEK_CUR: c_int = 1;
-const WNOHANG: c_int = 1;
+const WALL: c_int = 0x4000_0000;
 const EINTR: c_int = 4;
 
 /// Exit code of a `make` that has failed.
@@ -57,7 +61,6 @@ unsafe extern "C" {
     safe fn waitpid(pid: c_int, status: &mut c_int, options: c_int) -> c_int;
     fn execvpe(file: *const c_char, arguments: Texts, environment: Texts) -> c_int;
     fn fcntl(descriptor: c_int, command: c_int, ...) -> c_int;
-    fn fork() -> c_int;
     fn prctl(option: c_int, ...) -> c_int;
     fn signal(signal: c_int, handler: usize) -> usize;
     fn sigwaitinfo(signals: &Signals, about: *mut u8) -> c_int;
@@ -91,11 +94,9 @@ pub unsafe extern "C" fn execvp(file: *const c_char, arguments: Texts) -> c_int 
 
 /// Returns the answer, unless the copy has to continue.
 fn ask(question: &CStr) -> isize {
-    const EXECVE: usize = if cfg!(target_arch = "x86_64") { 59 } else { 221 };
     loop {
         // SAFETY: the kernel reads only the path.
-        match unsafe { crate::syscall::call_six(EXECVE, [question.as_ptr().addr(), 0, 0, 0, 0, 0]) }
-        {
+        match unsafe { call_six(EXECVE, [question.as_ptr().addr(), 0, 0, 0, 0, 0]) } {
             RESUME => resume(),
             error if error == -EINTR as isize => {}
             answer => return answer,
@@ -120,7 +121,8 @@ fn copy() -> bool {
     let copy = unsafe {
         prctl(PR_GET_NAME, name.as_mut_ptr());
         prctl(PR_SET_NAME, CHECKPOINT_NAME.as_ptr());
-        let copy = fork();
+        // Unlike fork(2), this hides the child from wait(2). After a signal, `make` may wait until it has no child.
+        let copy = call_six(CLONE, [0; 6]) as c_int;
         if copy == 0 {
             sleep(original);
         }
@@ -154,10 +156,9 @@ fn sleep(original: c_int) {
 
 fn discard() {
     let copy = COPY.swap(0, Ordering::Relaxed);
-    // If `make` has reaped the copy, its id may belong to another process.
-    if copy > 0 && waitpid(copy, &mut 0, WNOHANG) == 0 {
+    if copy > 0 {
         kill(copy, SIGKILL);
-        waitpid(copy, &mut 0, 0);
+        waitpid(copy, &mut 0, WALL);
     }
 }
 
@@ -180,7 +181,7 @@ fn resume() -> ! {
     sigprocmask(SIG_SETMASK, &[0; 16], None);
     kill(copy, WAKE);
     // SAFETY: libc returns a valid pointer to the error number of this thread.
-    while waitpid(copy, &mut status, 0) < 0 && unsafe { *crate::__errno_location() } == EINTR {}
+    while waitpid(copy, &mut status, WALL) < 0 && unsafe { *crate::__errno_location() } == EINTR {}
     if let number @ 1.. = status & 0x7f {
         // SAFETY: this installs no function.
         unsafe { signal(number, SIG_DFL) };

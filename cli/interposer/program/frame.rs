@@ -56,3 +56,7 @@ pub const TOOL_MARK: u8 = b'=';
 
 /// Size of that place, in bytes: the maximum length of a path in Linux.
 pub const ROOM: usize = 4096;
+
+/// First byte in that place if `LD_PRELOAD=LIBRARY PROGRAM` follows instead. The program then only starts that one with this
+/// variable.
+pub const PRELOAD_MARK: u8 = b'+';

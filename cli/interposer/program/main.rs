@@ -20,8 +20,8 @@ mod syscall;
 use core::ffi::CStr;
 
 use frame::{
-    ANSWER_HEAD, DONE, LAUNCHER, MAGIC, REQUEST_HEAD, ROOM, ROOM_MAGIC, SCRUBBED, SOCKET_VARIABLE,
-    TOOL, TOOL_MARK, WATCHED_TOOL,
+    ANSWER_HEAD, DONE, LAUNCHER, MAGIC, PRELOAD_MARK, REQUEST_HEAD, ROOM, ROOM_MAGIC, SCRUBBED,
+    SOCKET_VARIABLE, TOOL, TOOL_MARK, WATCHED_TOOL,
 };
 use sys::{Buffer, Descriptor, Error, Kind, Start};
 
@@ -47,6 +47,9 @@ static REAL: Real = Real { magic: ROOM_MAGIC, path: [0; ROOM] };
 
 /// Carries out the call and returns the exit status.
 fn run(start: &mut Start) -> u8 {
+    if room().next() == Some(PRELOAD_MARK) {
+        return run_with_library(start);
+    }
     let called = start.arguments.first().unwrap_or(c"").to_bytes();
     if called.ends_with(LAUNCHER.as_bytes()) {
         start.arguments.remove_first();
@@ -63,6 +66,21 @@ fn run(start: &mut Start) -> u8 {
     }
     // There is no supervisor, or no valid answer: execute the real tool.
     run_unsupervised(start)
+}
+
+/// Executes the program that follows [`PRELOAD_MARK`]. It gets the library if the loader will find that.
+fn run_with_library(start: &mut Start) -> u8 {
+    let (mut variable, mut library, mut program) = (Buffer::new(), Buffer::new(), Buffer::new());
+    let first = || room().skip(1).take_while(|byte| *byte != b' ');
+    first().for_each(|byte| _ = variable.push(&[byte]));
+    first().skip_while(|byte| *byte != b'/').for_each(|byte| _ = library.push(&[byte]));
+    room().skip_while(|byte| *byte != b' ').skip(1).for_each(|byte| _ = program.push(&[byte]));
+    let is_usable =
+        start.environment.variable("LD_PRELOAD").is_none() && Kind::of(library.text()).is_some();
+    match sys::keep(variable.text()).filter(|_| is_usable) {
+        Some(variable) => become_program(start.with_variable(variable), program.text()),
+        None => become_program(start, program.text()),
+    }
 }
 
 /// Connects to the supervisor. Returns `None` if there is none, or if the call belongs to a local

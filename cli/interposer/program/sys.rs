@@ -97,6 +97,19 @@ pub(crate) struct Start {
     pub(crate) environment: StringArray,
 }
 
+impl Start {
+    /// Adds a variable at the end of the environment.
+    pub(crate) fn with_variable(&mut self, variable: &'static CStr) -> &Self {
+        let StringArray { first, count } = self.environment;
+        // SAFETY: the auxiliary vector follows the null pointer, and nothing reads it. The count stays, so that a
+        // second call writes to the same places.
+        unsafe {
+            first.add(count).cast::<[*const u8; 2]>().write([variable.as_ptr().cast(), ptr::null()])
+        };
+        self
+    }
+}
+
 unsafe extern "C" fn enter(stack: *mut usize) -> ! {
     // SAFETY: `stack` has the kernel's layout: argc, as many pointers, null, the environment's
     // pointers, null (System V ABI, "process initialization"; the same on aarch64). Nothing else

@@ -13,9 +13,11 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::Inode;
 use mesh_interposer::PROGRAM;
-use mesh_interposer::frame::{ROOM, ROOM_MAGIC, TOOL_MARK};
+use mesh_interposer::frame::{PRELOAD_MARK, ROOM, ROOM_MAGIC, TOOL_MARK};
 use mesh_protocol::name::Digest;
 use mesh_store::{Store, files};
+use mesh_watch::Pid;
+use mesh_watch::process::ancestors::program_of;
 use rustix::fs::{MemfdFlags, StatVfsMountFlags, memfd_create};
 
 /// Directory of its files in this user's state.
@@ -60,13 +62,28 @@ pub fn program_for_calls(home: &Path) -> io::Result<PathBuf> {
 
 /// Returns an interposer that stands for the tool at this real path, in a file without a name.
 pub(crate) fn for_tool(tool: &Path) -> io::Result<File> {
+    in_memory(&[&[TOOL_MARK], tool.as_os_str().as_bytes()].concat())
+}
+
+/// Returns an interposer that starts a program with a library, whose path has no blank.
+pub(super) fn with_library(library: &Path, program: &Path) -> io::Result<File> {
+    let [library, program] = [library, program].map(|it| it.as_os_str().as_bytes());
+    in_memory(&[&[PRELOAD_MARK][..], b"LD_PRELOAD=", library, b" ", program].concat())
+}
+
+/// Returns true if a process runs an interposer from a file without a name.
+pub(super) fn is_redirected(pid: Pid) -> bool {
+    program_of(pid).is_some_and(|name| name.starts_with(&format!("memfd:{DIRECTORY}")))
+}
+
+fn in_memory(text: &[u8]) -> io::Result<File> {
     let create = |flags| memfd_create(DIRECTORY, MemfdFlags::CLOEXEC | flags);
     // Before Linux 6.3, there is no such flag, and all these files can be executed.
     let mut file = File::from(match create(MemfdFlags::EXEC) {
         Err(rustix::io::Errno::INVAL) => create(MemfdFlags::empty())?,
         created => created?,
     });
-    file.write_all(&program(&[&[TOOL_MARK], tool.as_os_str().as_bytes()].concat())?)?;
+    file.write_all(&program(text)?)?;
     Ok(file)
 }
 

@@ -3,15 +3,20 @@
 //!
 //! The library is [`mesh_interposer::STAT_PRELOAD`]. It marks these calls, and the filter
 //! ([`mesh_watch`]) allows marked calls. The supervisor would let them continue in any case.
-//! Where the library cannot be preloaded, the calls are reported, which only takes longer.
+//! Where the library cannot be preloaded, the calls are reported, and the build has no checkpoints.
 
+use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
+use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use mesh_frontend::{is_executable, loader_of};
 use mesh_interposer::STAT_PRELOAD;
+use mesh_watch::notify::Call;
 use mesh_watch::process::ancestors::RUN_RECIPES;
+use mesh_watch::{can_redirect, read_arguments};
 
 use super::interposer;
 
@@ -44,6 +49,38 @@ pub(crate) fn libraries(home: &Path, program: &OsStr) -> Option<OsString> {
     libraries.push(":");
     libraries.push(library);
     Some(libraries)
+}
+
+/// Interposers that give the library to a `make` which a shell starts, by the path of that `make`. It needs the library for
+/// checkpoints.
+#[derive(Debug, Default)]
+pub(crate) struct Starters(BTreeMap<PathBuf, Option<Arc<File>>>);
+
+impl Starters {
+    /// Returns the program that a call of execve(2) should start instead of `program`.
+    pub(crate) fn replacing(
+        &mut self,
+        home: &Path,
+        program: &Path,
+        call: &Call,
+    ) -> Option<Arc<File>> {
+        // Paths that lead through /proc are not those of the call.
+        let is_make = (program.ends_with("make") || program.ends_with("gmake"))
+            && !program.starts_with("/proc");
+        let is_preload = |it: &OsString| it.as_bytes().starts_with(VARIABLE.as_bytes());
+        let lacks_library = is_make
+            && call.number == libc::SYS_execve
+            && std::env::var_os(VARIABLE).is_none()
+            && program.metadata().is_ok_and(|found| is_executable(&found))
+            && !interposer::is_redirected(call.pid)
+            && !read_arguments(call.pid, call.arguments[2]).iter().any(is_preload);
+        lacks_library.then_some(())?;
+        let create = || {
+            let library = libraries(home, program.as_os_str()).filter(|_| can_redirect())?;
+            interposer::with_library(library.as_ref(), program).ok().map(Arc::new)
+        };
+        self.0.entry(program.to_owned()).or_insert_with(create).clone()
+    }
 }
 
 /// Returns the file that execvp(3) finds.

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use mesh_frontend::{Frontends, PlannedThunk, Settings};
+use mesh_frontend::{Frontends, Inode, PlannedThunk, Settings};
 use mesh_node::driver::Offload;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
@@ -50,6 +50,8 @@ pub(crate) struct BuildContext {
     pub(crate) relocation: Option<Arc<Relocation>>,
     pub(crate) console: Arc<dyn Console>,
     pub(crate) tools: InterposedTools,
+    /// Open files that the build inherits beside its standard streams, by their descriptors.
+    pub(crate) inherited: BTreeMap<u32, Inode>,
     /// True if each call is a build of its own, which must not rely on what earlier ones found.
     pub(super) is_service: bool,
     /// Outcomes of tools whose sandboxes failed.
@@ -119,6 +121,7 @@ impl BuildContext {
             relocation,
             console,
             tools,
+            inherited: super::stdin::inherited(),
             is_service: options.service.is_some(),
             failures: FoundErrors::default(),
             failed_calls: Mutex::default(),

@@ -53,6 +53,7 @@ use mesh_protocol::thunk::OutputObject;
 use mesh_recorder::host::Permit;
 use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::Store;
+use mesh_watch::process::ancestors::ancestors;
 use mesh_watch::process::exits::Exits;
 use mesh_watch::process::processes::Processes;
 use mesh_watch::process::state::ResourceLimits;
@@ -595,9 +596,14 @@ impl Pass {
         let _ = orphan_handler::start(channel);
     }
 
-    /// Returns true if this process belongs to the build.
-    pub(super) fn has_process(&self, pid: Pid) -> bool {
-        self.processes.contains(pid)
+    /// Returns true if a rollback would undo what `caller` does to another process.
+    pub(super) fn may_affect(&self, caller: Pid, pid: Pid) -> bool {
+        match self.owner {
+            // It removes its previous checkpoint.
+            Some(owner) if question::is_checkpoint(pid) => caller == owner,
+            Some(owner) => ancestors(pid).any(|it| it == owner),
+            None => self.processes.contains(pid),
+        }
     }
 
     /// Kills all processes of the build. `command` is the build command.

@@ -4,8 +4,9 @@ use std::ffi::{CStr, OsStr};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-use mesh_interposer::question::{CONTINUE, ENDS, STARTS};
+use mesh_interposer::question::{CHECKPOINT_NAME, CONTINUE, ENDS, STARTS};
 use mesh_watch::Pid;
+use mesh_watch::process::ancestors::name_of;
 use tokio::sync::oneshot;
 
 use super::Pass;
@@ -30,6 +31,11 @@ impl Intention {
 pub(super) fn asks(path: &Path, question: &CStr) -> bool {
     let question = Path::new(OsStr::from_bytes(question.to_bytes()));
     path.starts_with("/proc") && path.file_name() == question.file_name()
+}
+
+/// Returns true for a copy of `make` that sleeps.
+pub(crate) fn is_checkpoint(pid: Pid) -> bool {
+    name_of(pid).as_bytes() == CHECKPOINT_NAME.to_bytes()
 }
 
 /// A `make` that waits for the supervisor. It continues when this is dropped.

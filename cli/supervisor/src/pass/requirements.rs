@@ -46,6 +46,8 @@ pub(super) struct Requirements {
     pub(super) tool: Option<PathBuf>,
     /// Program that the call starts, although [mesh has to run it](super::privileged).
     pub(super) privileged: Option<PathBuf>,
+    /// Program that starts a `make` with the library of mesh.
+    pub(super) starter: Option<Arc<File>>,
     /// Copy of a placeholder that the call starts.
     pub(super) copy: Option<FileCopy>,
     /// The caller needs the real terminal.
@@ -92,7 +94,7 @@ impl Rules<'_> {
             SystemCall::Change(change) => self.change(pid, change, is_runner),
             SystemCall::Connect(peer) => self.connect(peer),
             SystemCall::Affect(whom) => self.affect(pid, *whom),
-            SystemCall::Use(files) => self.read_input(files),
+            SystemCall::Use(files) => self.use_files(files),
             SystemCall::Terminal(path, request) if self.pass.needs_terminal(path, *request) => {
                 self.interact()
             }
@@ -224,21 +226,28 @@ impl Rules<'_> {
         // Most programs send signals only to their own threads.
         let is_own = || Path::new(&format!("/proc/{caller}/task/{whom}")).exists();
         let is_of_build =
-            || Pid::try_from(whom).is_ok_and(|pid| self.pass.has_process(process_of(pid)));
+            || Pid::try_from(whom).is_ok_and(|pid| self.pass.may_affect(caller, process_of(pid)));
         match is_own() || is_of_build() {
             true => Requirements::default(),
             false => Requirements::after_quiesce("a change of another process, or a signal to it"),
         }
     }
 
-    /// Input from a terminal or a pipe cannot be read again.
-    fn read_input(&self, files: &[PathBuf]) -> Requirements {
+    /// Input from a terminal or a pipe cannot be read again, and a write to an inherited file cannot be undone.
+    fn use_files(&self, files: &[PathBuf]) -> Requirements {
         let is_ours = |file| {
             std::fs::metadata(file).is_ok_and(|found| self.pass.input == Some(Inode::of(&found)))
+        };
+        let is_inherited = |file| {
+            Inode::at(file)
+                .is_some_and(|it| self.pass.context.inherited.values().any(|file| *file == it))
         };
         match files.iter().any(is_ours) {
             _ if files.iter().any(|file| self.pass.is_terminal(file)) => self.interact(),
             true => self.reach_out("a read of the build's input"),
+            false if files.iter().any(is_inherited) => {
+                self.reach_out("a file that was open before the build")
+            }
             false => Requirements::default(),
         }
     }
@@ -373,6 +382,7 @@ impl Requirements {
             && self.sibling.is_none()
             && self.tool.is_none()
             && self.privileged.is_none()
+            && self.starter.is_none()
             && self.copy.is_none()
             && !self.terminal
     }

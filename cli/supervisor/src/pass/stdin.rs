@@ -3,6 +3,7 @@
 //! Input from a file can be read again. Input from a terminal or a pipe cannot, so that a program
 //! that reads it has to wait until nothing is pending.
 
+use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileTypeExt;
@@ -49,6 +50,17 @@ pub(crate) fn read_once() -> Option<Inode> {
     let kind = found.file_type();
     let is_once = kind.is_fifo() || kind.is_socket() || io::stdin().is_terminal();
     is_once.then(|| Inode::of(&found))
+}
+
+/// Returns the further open files that the build inherits, except for a jobserver and `/dev/null`.
+pub(super) fn inherited() -> BTreeMap<u32, Inode> {
+    /// A jump in the filter has to reach over all of them.
+    const DESCRIPTORS_MAX: usize = 32;
+    let numbers =
+        mesh_recorder::descriptors_of("self", &std::env::var("MAKEFLAGS").unwrap_or_default());
+    let files =
+        numbers.into_iter().filter_map(|it| Some((it, Inode::at(format!("/proc/self/fd/{it}"))?)));
+    files.filter(|(_, file)| Some(*file) != Inode::at("/dev/null")).take(DESCRIPTORS_MAX).collect()
 }
 
 /// Returns all that a tool would read from its standard input, and leaves it there, because the

@@ -33,6 +33,7 @@ use super::{CurrentPass, ExecutionMode, Pass, privileged};
 use crate::interpose::binding::Binding;
 use crate::interpose::by_path::ToolFiles;
 use crate::interpose::interposer;
+use crate::interpose::preload::Starters;
 use crate::interpose::unknown::UnknownCompilers;
 
 /// Answers calls until no process of the build is left. Blocks.
@@ -50,6 +51,7 @@ pub(crate) fn serve(listener: Listener, current: &CurrentPass) {
         shared: context(),
         recipe_runners: BTreeSet::new(),
         tool_files: ToolFiles::default(),
+        starters: Starters::default(),
         unknown_compilers: UnknownCompilers::default(),
     };
     handler.shared.pass.watched_through(listener.channel());
@@ -69,6 +71,7 @@ struct SyscallHandler {
     /// Processes that run one of [`RUN_RECIPES`].
     recipe_runners: BTreeSet<Pid>,
     tool_files: ToolFiles,
+    starters: Starters,
     unknown_compilers: UnknownCompilers,
 }
 
@@ -98,7 +101,12 @@ impl SyscallHandler {
                     socket,
                 ));
             }
-            SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
+            SystemCall::Execute { path, arguments } => {
+                let pass = &self.shared.pass;
+                let find = || self.starters.replacing(&pass.context.home, path, &notification.raw);
+                let starter = (!pass.questions.is_closed()).then(find).flatten();
+                Requirements { starter, ..self.execute(pid, path, *arguments) }
+            }
             SystemCall::Stat(path)
                 if self.recipe_runners.contains(&pid) || self.only_renames(pid, path) =>
             {
@@ -316,6 +324,14 @@ impl HandlerContext {
             && self.interpose(tool, notification).await
         {
             return;
+        }
+        if let Some(starter) = requirements.starter {
+            let (listener, call) = (Arc::clone(&self.listener), notification.raw);
+            if let Ok(Ok(())) =
+                tokio::task::spawn_blocking(move || listener.redirect(&call, &starter)).await
+            {
+                return;
+            }
         }
         if let Some(parent) = requirements.sibling {
             self.siblings.wait(parent).await;

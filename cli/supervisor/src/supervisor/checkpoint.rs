@@ -25,9 +25,9 @@ use rustix::process::Signal;
 
 use super::Build;
 use super::pass_run::PassRun;
-use super::standstill::{Standstill, is_beside, is_checkpoint, line_of};
+use super::standstill::{Standstill, is_beside, line_of};
 use crate::mode::ExecutionMode;
-use crate::pass::question::Question;
+use crate::pass::question::{Question, is_checkpoint};
 use crate::pass::{Parts, Pass};
 use crate::undo::{Guard, Spared};
 

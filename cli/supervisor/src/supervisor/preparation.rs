@@ -225,7 +225,8 @@ impl Build<'_> {
         let inherited = if by_descriptor { vec![run.shared.as_raw_fd()] } else { Vec::new() };
         // A lazy build reports the reads of its input anyway.
         let may_prompt = run.mode == ExecutionMode::Eager && run.pass.output.terminal.is_some();
-        let foreign = Vec::from_iter(may_prompt.then_some(0));
+        let mut foreign = Vec::from_iter(may_prompt.then_some(0));
+        foreign.extend(self.context.inherited.keys().filter(|_| run.mode == ExecutionMode::Lazy));
         let options = SpawnOptions { inherited, foreign, mounts, open_files: self.open_files };
         if !run.is_watched {
             return mesh_watch::spawn_unwatched(process, options).map_err(not_started(words));

@@ -5,12 +5,13 @@ use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use mesh_frontend::Inode;
-use mesh_interposer::question::{CHECKPOINT_NAME, DESCRIPTORS};
-use mesh_watch::process::ancestors::{ancestors, name_of, program_of, status_of};
+use mesh_interposer::question::DESCRIPTORS;
+use mesh_watch::process::ancestors::{ancestors, program_of, status_of};
 use mesh_watch::process::state::{has_ended, system_call_of};
 use mesh_watch::{Pid, is_inherited};
 
 use crate::pass::Pass;
+use crate::pass::question::is_checkpoint;
 
 /// Interval and number of looks at a parent that has just started its child, and is about to wait for it.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
@@ -67,11 +68,6 @@ pub(super) fn line_of(pid: Pid) -> Vec<Pid> {
 /// Returns true for a process that may act, and is not in `line`.
 pub(super) fn is_beside(line: &[Pid], pid: Pid) -> bool {
     !line.contains(&pid) && !has_ended(pid) && !is_checkpoint(pid)
-}
-
-/// Returns true for a copy of `make` that sleeps.
-pub(super) fn is_checkpoint(pid: Pid) -> bool {
-    name_of(pid).as_bytes() == CHECKPOINT_NAME.to_bytes()
 }
 
 fn mounts_of(pid: Pid) -> Option<Vec<u8>> {
