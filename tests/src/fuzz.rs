@@ -270,7 +270,7 @@ mod tests {
     #[should_panic(expected = "ns for")]
     fn quadratic_time_fails() {
         run(|bytes| {
-            let ends = (0..bytes.len()).step_by(64);
+            let ends = (0..bytes.len()).step_by(16);
             let sums = ends.map(|end| bytes[..end].iter().fold(0, |sum, byte| sum ^ byte));
             std::hint::black_box(sums.max());
             true
