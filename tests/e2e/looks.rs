@@ -36,7 +36,8 @@ all:
 \t@env | grep ^LD_PRELOAD; grep -c interposers /proc/self/maps; :
 \t@$(MAKE) -s below
 \t@$(MAKE) -s own
-\t@$(MAKE) -s without; :
+\t@$(MAKE) -s below; :
+\t@LD_PRELOAD=libm.so.6 $(MAKE) -s without; :
 \t@other/make
 \t@./bare
 below:
