@@ -44,7 +44,9 @@ impl ProcessCounter {
         for pid in descendants(&all, self.root) {
             let known = &all[&pid];
             let runs = !matches!(known.state, 'Z' | 'X');
-            if runs && self.names.contains(&known.name.as_str()) {
+            // Until its exec, which waits for mesh, the child of a shell has the name of that shell.
+            let is_fork = all.get(&known.parent).is_some_and(|parent| parent.name == known.name);
+            if runs && !is_fork && self.names.contains(&known.name.as_str()) {
                 self.seen.insert(known.name.clone());
                 now.insert((pid, known.started));
             }
