@@ -71,3 +71,15 @@ fn the_build_waits_while_the_program_shuts_down() {
     kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
     assert!(!child.wait().unwrap().success() && scene.1.join("saved").exists());
 }
+
+#[test]
+fn a_program_that_the_user_may_not_execute_fails() {
+    let Some(scene) = scene("./as-other true; exit") else { return };
+    assert!(
+        Command::new("chmod").arg("4700").arg(scene.1.join("as-other")).status().unwrap().success()
+    );
+    let mut child = make(&scene).stderr(Stdio::piped()).spawn().unwrap();
+    wait_until("the end of the build", || child.try_wait().unwrap().is_some());
+    let ended = finished(child.wait_with_output().unwrap());
+    assert!(ended.code == Some(2) && ended.stderr.contains("permission denied"), "{ended:#?}");
+}

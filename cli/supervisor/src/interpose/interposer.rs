@@ -72,7 +72,7 @@ pub(super) fn with_library(library: &Path, program: &Path) -> io::Result<File> {
 }
 
 /// Returns true if a process runs an interposer from a file without a name.
-pub(super) fn is_redirected(pid: Pid) -> bool {
+pub(crate) fn is_redirected(pid: Pid) -> bool {
     program_of(pid).is_some_and(|name| name.starts_with(&format!("memfd:{DIRECTORY}")))
 }
 

@@ -3,7 +3,7 @@
 //!
 //! The library is [`mesh_interposer::STAT_PRELOAD`]. It marks these calls, and the filter
 //! ([`mesh_watch`]) allows marked calls. The supervisor would let them continue in any case.
-//! Where the library cannot be preloaded, the calls are reported, and the build has no checkpoints.
+//! Without the library, the calls are reported, and the build has no checkpoints.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};

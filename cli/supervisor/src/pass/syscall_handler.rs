@@ -195,7 +195,11 @@ impl SyscallHandler {
         if !metadata.is_file() {
             return Requirements::default();
         }
-        if programs::changes_user(&metadata) && privileged::is_unconfined(pid) {
+        // The interposer executes such a program only if mesh could not start it.
+        if programs::changes_user(&metadata)
+            && !interposer::is_redirected(pid)
+            && privileged::is_unconfined(pid)
+        {
             let outside = self.shared.rules().reach_out("a program that runs as another user");
             return Requirements {
                 privileged: path.canonicalize().ok(),
