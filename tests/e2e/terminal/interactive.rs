@@ -98,17 +98,21 @@ fn with_each_make(recipe: &str, text: &str, user: impl Fn(&mut Session)) {
 
 #[test]
 fn a_menu_gets_keys_and_sizes_and_can_be_suspended() {
-    let menu = "import curses
-def menu(screen):
+    // curses ignores Ctrl-Z while it draws, so the menu draws only changes, and says when it has finished.
+    let menu = "import curses, os
+def menu(screen, drawn=None):
     screen.timeout(50)
-    while (key := screen.getch()) != curses.KEY_UP:
-        screen.addstr(0, 0, {80: 'wide', 50: 'NARROW'}[screen.getmaxyx()[1]])
+    while screen.getch() != curses.KEY_UP:
+        if drawn != (drawn := screen.getmaxyx()[1]):
+            screen.addstr(0, 0, {80: 'wide', 50: 'NARROW'}[drawn])
+            screen.refresh()
+            os.write(1, b'drawn')
 curses.wrapper(menu)
 ";
     with_each_make("python3 text\n\t@echo configured", menu, |user| {
         resize(&user.sees("wide").master, 50);
         // Plain make stops at once, so that there the shell and the menu race for the terminal.
-        if user.sees("NARROW").seen.contains("$MESH") {
+        if user.sees("NARROW").sees("drawn").seen.contains("$MESH") {
             // The menu leaves the alternate screen before the shell returns.
             user.press("\x1a").sees("\x1b[?1049l").sees("Stopped").sees(PROMPT);
             user.press("fg\n").sees("NARROW");
