@@ -462,7 +462,7 @@ impl Node {
                 None
             }
             Service::Relay => {
-                self.transfers.serve_relayed(peer, stream);
+                self.transfers.serve_forwarded(peer, stream);
                 None
             }
             Service::Submissions => {

@@ -23,6 +23,7 @@ pub mod pool;
 pub mod random;
 pub mod reach;
 pub mod records;
+mod released;
 pub mod sched;
 pub mod time;
 pub mod typed;

@@ -13,7 +13,7 @@ from mesh import sim
 
 HERE = Path(__file__).parent
 DOCS = HERE.parents[1] / "docs"
-VOLUNTEERS, BUILD = HERE / "volunteers.toml", HERE / "build.toml"
+DESKTOPS, BUILD = HERE / "desktops.toml", HERE / "build.toml"
 #: Settings of the first group of workers begin with this.
 WORKERS = "platform.hosts.1"
 POLICY = "policy.name"
@@ -65,7 +65,7 @@ def schedulers() -> str:
         "pull, with second copies": {},
     }
     over = {length: ["0.3 s", "1 s", "10 s", "1 min", "10 min"]}
-    runs = pandas.concat(sim.sweep(VOLUNTEERS, over, it, seeds=20).summary.assign(way=way) for way, it in ways.items())
+    runs = pandas.concat(sim.sweep(DESKTOPS, over, it, seeds=20).summary.assign(way=way) for way, it in ways.items())
     return pages.table(["mean task", *ways], comparison(runs, length, "way"))
 
 
@@ -80,7 +80,7 @@ def speculation() -> str:
     redis = {"workload.build": "redis", f"{WORKERS}.count": 4}
     hanging = {f"{WORKERS}.stragglers": {"share": 0.05, "slowdown": 10_000}}
     cases: list[tuple[str, Path, Settings]] = [
-        *((f"volunteers, {100 * it:.0f} % of runs slow", VOLUNTEERS, slow(it)) for it in (0, 0.01, 0.05, 0.2)),
+        *((f"desktops, {100 * it:.0f} % of runs slow", DESKTOPS, slow(it)) for it in (0, 0.01, 0.05, 0.2)),
         ("redis on 16 slots", BUILD, redis),
         ("the same, 5 % of runs slow", BUILD, {**redis, **slow(0.05)}),
         ("the same, 5 % of runs hang", BUILD, {**redis, **hanging}),
@@ -107,10 +107,10 @@ def replication() -> str:
         ("a tenth lie after 30 results", 3_000, liars(30)),
         ("the same, with `confirm = true`", 3_000, {**liars(30), "policy.confirm": True}),
     ]
-    trusted = {tasks: sim.run(VOLUNTEERS, {**pool, "workload.tasks": tasks}).summary for _, tasks, _ in cases[:3]}
+    trusted = {tasks: sim.run(DESKTOPS, {**pool, "workload.tasks": tasks}).summary for _, tasks, _ in cases[:3]}
     rows = []
     for name, tasks, settings in cases:
-        runs = sim.run(VOLUNTEERS, {**pool, **untrusted, "workload.tasks": tasks, **settings}).summary
+        runs = sim.run(DESKTOPS, {**pool, **untrusted, "workload.tasks": tasks, **settings}).summary
         longer = against(runs["makespan_s"], trusted[tasks]["makespan_s"])
         replicated, false = runs["replicated"].mean() / tasks, runs["false_results"].mean()
         rows.append([name, f"{tasks:,}", f"{100 * replicated:.0f} %", longer, f"{false:.0f}"])
@@ -156,7 +156,7 @@ def placement() -> str:
         ("the same, sources in reverse", BUILD, {"workload": reverse, f"{WORKERS}.count": 4}),
         ("ninja, 8 slots", BUILD, {"workload.build": "ninja", f"{WORKERS}.count": 2}),
         ("video, 48 slots", BUILD, {"workload": {"kind": "video", "chunks": 192, "batch": 16}}),
-        ("bag on volunteers", VOLUNTEERS, {}),
+        ("bag on desktops", DESKTOPS, {}),
     ]
     with scratch:
         runs = pandas.concat(sim.sweep(it, {POLICY: names}, more).summary.assign(case=case) for case, it, more in cases)

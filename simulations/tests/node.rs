@@ -67,17 +67,17 @@ fn two_leases_wait_for_the_one_transfer_of_their_common_input() {
 }
 
 #[test]
-fn workers_relay_a_common_input_and_volunteers_do_not() {
+fn workers_forward_a_common_input_and_volunteers_do_not() {
     let common = [
         "workload.common=40 MB",
         "platform.hosts.0.access.bandwidth=20 MB/s",
         "platform.hosts.1.access.bandwidth=1 GB/s",
     ];
     // One copy takes 2 s.
-    let relayed = run(&common).summary;
+    let forwarded = run(&common).summary;
     assert!(
-        (3.0..5.0).contains(&relayed.makespan_s) && relayed.bytes_moved == 400_000_000,
-        "{relayed:?}"
+        (3.0..5.0).contains(&forwarded.makespan_s) && forwarded.bytes_moved == 400_000_000,
+        "{forwarded:?}"
     );
     // Volunteers share the link, so none has its copy when the members have long had theirs.
     let early = |role: &str| {
@@ -91,7 +91,7 @@ fn workers_relay_a_common_input_and_volunteers_do_not() {
 }
 
 #[test]
-fn every_task_completes_although_relays_and_holders_go_down() {
+fn every_task_completes_although_forwarders_and_holders_go_down() {
     let rough = [
         "workload={ kind = 'make', units = 40, libraries = 4, compile = 1, link = 2, archive = 1, toolchain = '30 MB', object = '2 MB', memory = '1 MB' }",
         "platform.control=20 ms",

@@ -119,7 +119,7 @@ fn false_bytes_cost_little_and_unchecked_false_results_most_answers() {
 }
 
 #[test]
-fn long_tasks_waste_more_work_of_volunteers() {
+fn long_tasks_waste_more_work_of_desktops() {
     let small = ["workload.tasks=300", "platform.hosts.1.count=50"];
     let share = |work: &str| {
         let seen = run("volunteers", &[small[0], small[1], work]);
@@ -278,7 +278,7 @@ fn a_burst_rents_functions_as_far_as_they_pay_and_the_budget_lasts() {
 }
 
 #[test]
-fn volunteers_finish_tasks_of_an_hour_despite_outages() {
+fn desktops_finish_tasks_of_an_hour_despite_outages() {
     let small = ["platform.hosts.1.count=40", "workload.tasks=10", "workload.arrivals.count=12"];
     let week = run("week", &small);
     assert!(week.aborted > 0 && week.unfinished_tasks == 0 && week.ratio < 3.0, "{week:?}");

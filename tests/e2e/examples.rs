@@ -37,7 +37,7 @@ fn the_examples_for_ephemeral_workers_work() {
 
 #[test]
 fn the_examples_for_settings_and_the_store_work() {
-    for page in ["docs/volunteer.md", "docs/trust.md", "docs/troubleshooting.md"] {
+    for page in ["docs/lending.md", "docs/trust.md", "docs/troubleshooting.md"] {
         run_examples(page);
     }
 }

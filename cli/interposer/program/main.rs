@@ -59,7 +59,7 @@ fn run(start: &mut Start) -> u8 {
         && let Ok(answer) = Answer::receive(&socket)
     {
         match answer.kind {
-            DONE => return answer.relay(&socket),
+            DONE => return answer.print(&socket),
             TOOL | WATCHED_TOOL => return answer.be_tool(start, &socket),
             _ => {}
         }
@@ -143,10 +143,10 @@ impl Answer {
     }
 
     /// Writes the output of the tool, and returns its exit status.
-    fn relay(&self, socket: &Descriptor) -> u8 {
-        let written = socket.relay(self.lengths[0], &Descriptor::of_number(1));
+    fn print(&self, socket: &Descriptor) -> u8 {
+        let written = socket.copy_to(self.lengths[0], &Descriptor::of_number(1));
         // Tools do not check whether their messages arrive, but their results must.
-        let _ = socket.relay(self.lengths[1], &Descriptor::of_number(2));
+        let _ = socket.copy_to(self.lengths[1], &Descriptor::of_number(2));
         if written.is_err() {
             let _ = Descriptor::of_number(2).write_all(b"mesh: cannot write to standard output\n");
             return self.status.max(1);

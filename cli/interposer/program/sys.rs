@@ -19,7 +19,7 @@ const PATH_BYTES: usize = 2 * 4096;
 /// Maximum size of a text in an answer, in bytes. A variable has at most 128 KiB (execve(2)).
 const TEXT_BYTES_MAX: usize = 256 * 1024;
 
-/// Number of bytes relayed at once.
+/// Number of bytes copied at once.
 const CHUNK: usize = 16 * 1024;
 
 #[cfg(target_arch = "x86_64")]
@@ -499,7 +499,7 @@ impl Descriptor {
     }
 
     /// Copies the next `length` bytes to `target`. Reads all of them, even if a write fails.
-    pub(crate) fn relay(&self, mut length: usize, target: &Self) -> Result<(), Error> {
+    pub(crate) fn copy_to(&self, mut length: usize, target: &Self) -> Result<(), Error> {
         let mut chunk = MaybeUninit::<[u8; CHUNK]>::uninit();
         let mut written = Ok(());
         while length > 0 {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use mesh_protocol::limits;
 use mesh_watch::streams::Stream;
-use mesh_watch::{PATIENCE, output_relay as relay};
+use mesh_watch::{PATIENCE, output_pump};
 use parking_lot::Mutex;
 
 use super::host::{Host, HostStream};
@@ -40,7 +40,7 @@ impl Copier {
         host: Option<Arc<dyn Host>>,
     ) -> io::Result<Self> {
         let pipe = Arc::new(File::from(pipe));
-        // No relay has the streams of a host, so the thread serves programs that remain.
+        // No pump has the streams of a host, so the thread serves programs that remain.
         let copied = if host.is_some() { Weak::new() } else { Arc::downgrade(&pipe) };
         let unprinted =
             (!prints && host.is_none()).then(|| Arc::new(Mutex::new(Some(Kept::default()))));
@@ -79,7 +79,7 @@ impl Copier {
             return Ok(take(&kept));
         }
         if let Some(pipe) = self.pipe.upgrade() {
-            relay::start(&*pipe, self.to);
+            output_pump::start(&*pipe, self.to);
         }
         Ok(None)
     }

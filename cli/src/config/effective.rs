@@ -122,8 +122,8 @@ impl JoinSettings {
         let addresses = if args.ephemeral { LISTEN_ANYWHERE } else { LISTEN };
         let slots = Setting::pick(args.slots, &keys.slots, || default.slots);
         let owner = OwnerSettings::of(keys, args, slots.value);
-        let is_volunteer = owner.volunteer.value;
-        let share = |bytes: u64| if is_volunteer { bytes / 2 } else { bytes };
+        let is_lent = owner.is_lent.value;
+        let share = |bytes: u64| if is_lent { bytes / 2 } else { bytes };
         Self {
             is_local: SendSettings::of(config).local.value,
             engine: Setting::pick(args.engine, &config.engine, || default.engine),
@@ -132,7 +132,7 @@ impl JoinSettings {
                 default.min_isolation
             }),
             listen: Setting::pick(listen, &keys.listen, || addresses.map(str::to_owned).into()),
-            reach: ReachSettings::of(keys, &args.reach, is_volunteer),
+            reach: ReachSettings::of(keys, &args.reach, is_lent),
             owner,
             mdns: Setting::pick(mdns, &keys.mdns, || !args.ephemeral),
             view: Setting::pick(args.view, &keys.view, || default.network.peers_wanted as u32),
@@ -143,9 +143,7 @@ impl JoinSettings {
             files_bytes: Setting::pick(args.files, &keys.files_bytes, || {
                 share(default.files_bytes)
             }),
-            only_when_idle: Setting::pick(args.only_when_idle, &keys.only_when_idle, || {
-                is_volunteer
-            }),
+            only_when_idle: Setting::pick(args.only_when_idle, &keys.only_when_idle, || is_lent),
             check_percent: Setting::pick(args.check, &keys.check_percent, || 0),
             idle_exit: Setting::pick(args.idle_exit, &keys.idle_exit, || IdleExit::Never),
             metrics: Setting::pick(args.metrics, &keys.metrics, || Metrics::Off),

@@ -21,14 +21,14 @@ use super::syntax::{self, Key};
 use crate::args::{Cap, GuestPriority, JoinArgs};
 use crate::error::CliError;
 
-/// Keys whose flags only a volunteer remembers. For other members, they hold for one call.
-const OF_VOLUNTEERS: [&str; 5] =
+/// Keys whose flags only a lent machine remembers. For other members, they hold for one call.
+const OF_LENT_MACHINES: [&str; 5] =
     ["join.slots", "join.memory", "join.files", "join.only-when-idle", "join.relay"];
 
 /// Those settings of `mesh join`.
 #[derive(Clone, Debug)]
 pub(crate) struct OwnerSettings {
-    pub(super) volunteer: Setting<bool>,
+    pub(super) is_lent: Setting<bool>,
     hours: Setting<Hours>,
     freeze_grace: Setting<Span>,
     guest_priority: Setting<GuestPriority>,
@@ -44,7 +44,7 @@ impl OwnerSettings {
         // Such a machine has no user to give way to, and guests that start together finish sooner at normal priority.
         let is_dedicated = join.ephemeral || slots > mesh_node::node::cores();
         Self {
-            volunteer: volunteer(keys, join),
+            is_lent: is_lent(keys, join),
             hours: Setting::pick(args.hours.clone(), &keys.hours, Hours::always),
             freeze_grace: Setting::pick(args.freeze_grace, &keys.freeze_grace, || {
                 limits::FREEZE_GRACE
@@ -81,7 +81,7 @@ impl OwnerSettings {
             json!(cap.map_or("unlimited".to_owned(), |number| format!("{number} {unit}")))
         };
         [
-            self.volunteer.row("join.volunteer", |it| json!(it)),
+            self.is_lent.row("join.volunteer", |it| json!(it)),
             self.hours.row("join.hours", |hours| json!(hours.to_string())),
             self.freeze_grace.row("join.freeze-grace", |time| json!(format!("{}s", time.s()))),
             self.guest_priority.row("join.guest-priority", |it| json!(it.to_string())),
@@ -96,7 +96,7 @@ impl OwnerSettings {
     pub(super) fn remember(&self, home: &Path, rows: Vec<Row>) -> Result<(), CliError> {
         let own = self.rows().map(|row| row.key);
         let is_choice = |row: &Row| {
-            own.contains(&row.key) || self.volunteer.value && OF_VOLUNTEERS.contains(&row.key)
+            own.contains(&row.key) || self.is_lent.value && OF_LENT_MACHINES.contains(&row.key)
         };
         let is_chosen = |row: &Row| matches!(row.origin, Origin::Flag | Origin::Remembered);
         let chosen: Vec<Row> = rows.into_iter().filter(is_choice).filter(is_chosen).collect();
@@ -110,7 +110,7 @@ impl OwnerSettings {
     }
 }
 
-fn volunteer(keys: &JoinKeys, join: &JoinArgs) -> Setting<bool> {
+fn is_lent(keys: &JoinKeys, join: &JoinArgs) -> Setting<bool> {
     Setting::pick(join.owner.volunteer, &keys.volunteer, || false)
 }
 
@@ -134,7 +134,7 @@ impl Config {
             add(&mut keys.upload_rate, chosen.upload_rate, is_later);
             add(&mut keys.disk, chosen.disk, is_later);
             add(&mut keys.fair_share, chosen.fair_share, is_later);
-            if volunteer(keys, args).value {
+            if is_lent(keys, args).value {
                 add(&mut keys.slots, chosen.slots, is_later);
                 add(&mut keys.memory_bytes, chosen.memory_bytes, is_later);
                 add(&mut keys.files_bytes, chosen.files_bytes, is_later);

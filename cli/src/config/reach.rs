@@ -18,14 +18,12 @@ pub(crate) struct ReachSettings {
 }
 
 impl ReachSettings {
-    pub(super) fn of(keys: &JoinKeys, args: &ReachArgs, is_volunteer: bool) -> Self {
+    pub(super) fn of(keys: &JoinKeys, args: &ReachArgs, is_lent: bool) -> Self {
         let default = RelayLimits::default();
         let announce = Some(args.announce.clone()).filter(|it| !it.is_empty());
         Self {
             announce: Setting::pick(announce, &keys.announce, Vec::new),
-            relay: Setting::pick(args.no_relay.map(|no_relay| !no_relay), &keys.relay, || {
-                !is_volunteer
-            }),
+            relay: Setting::pick(args.no_relay.map(|no_relay| !no_relay), &keys.relay, || !is_lent),
             members: Setting::pick(args.relay_members, &keys.relay_members, || default.members),
             circuits: Setting::pick(args.relay_circuits, &keys.relay_circuits, || default.circuits),
             rate: Setting::pick(args.relay_rate, &keys.relay_rate, || {

@@ -44,11 +44,11 @@ pub use supervisor::{
 };
 
 /// Runs as a helper if this process was started as one: the cleanup process, the orphan handler, a
-/// relay for the output of programs that outlive the build, or the recorder of a sandbox.
+/// pump for the output of programs that outlive the build, or the recorder of a sandbox.
 pub fn run_helper_if_asked() -> Option<ExitCode> {
     let cleanup = undo::cleanup_process::run_if_asked();
     cleanup
-        .or_else(mesh_watch::output_relay::run_if_asked)
+        .or_else(mesh_watch::output_pump::run_if_asked)
         .or_else(mesh_watch::orphan_handler::run_if_asked)
         .or_else(mesh_recorder::run_if_asked)
 }

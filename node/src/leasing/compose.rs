@@ -1,5 +1,5 @@
 //! Composes a lease just before it is sent: adds the encoded thunk, and the small inputs that this
-//! stream has not carried yet and that no other worker can relay. It also adds the new directories of
+//! stream has not carried yet and that no other worker can forward. It also adds the new directories of
 //! trees, because a worker would need a round trip for each level of them.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -80,11 +80,11 @@ impl Composer {
         self.sent.extend(&small);
         let mut directories = self.new_directories(&thunk, &small);
         let mut carried = match &self.readable {
-            // A volunteer neither has relays nor is one.
+            // A volunteer neither has forwarders nor is one.
             Some(readable) => readable.add(&self.store, name, &thunk).map(|()| small)?,
             None => self.transfers.to_inline(self.worker, small),
         };
-        // Only many directories repay the round trips to a relay.
+        // Only many directories repay the round trips to a forwarder.
         if self.readable.is_none() && bytes_of(&directories) > limits::LEASE_INLINE_BYTES {
             directories = self.transfers.to_inline(self.worker, directories);
         }

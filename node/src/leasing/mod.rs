@@ -383,7 +383,7 @@ impl Leasing {
     }
 }
 
-/// Reports new verdicts and revocations to the task, until the network or the task ends.
+/// Reports new convictions and revocations to the task, until the network or the task ends.
 async fn report_exclusions(
     mut exclusions: watch::Receiver<()>,
     inbox: mpsc::WeakSender<LeasingMessage>,

@@ -127,7 +127,7 @@ impl Queries {
                 }
                 JobRequest::Fetch(names) => {
                     let sources = Sources::only(requester);
-                    let fetch = self.transfers.fetch_relayed(names, &sources);
+                    let fetch = self.transfers.fetch_forwarded(names, &sources);
                     let fetched = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await?;
                     fetched.map(drop).map_err(io::Error::other)
                 }

@@ -1,4 +1,4 @@
-//! The requester's dealings with volunteers: offers, trials, verdicts and withdrawals; and the file with the standing
+//! The requester's dealings with volunteers: offers, trials, convictions and withdrawals; and the file with the standing
 //! of all workers.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -49,7 +49,7 @@ struct Saved {
 pub(crate) enum VolunteerEvent {
     /// A driver has this choice of workers.
     Audience(ClientId, Audience),
-    /// There are new verdicts or revocations.
+    /// There are new convictions or revocations.
     Exclusions,
     Notices(oneshot::Sender<Notices>),
     Decided(Arc<Dispute>, Option<AuditResult>),
@@ -264,7 +264,7 @@ impl LeasingLoop {
             match swarm.convict(peer).await {
                 Ok(()) => tracing::warn!(%peer, name, "excluded a volunteer for a false result"),
                 // It gets no more work here, and the next start tries again.
-                Err(error) => tracing::error!(%peer, name, %error, "cannot save a verdict"),
+                Err(error) => tracing::error!(%peer, name, %error, "cannot save a conviction"),
             }
             TaskResult::Volunteers(VolunteerEvent::Done)
         });

@@ -40,7 +40,7 @@ pub struct Withdrawal {
 #[derive(Default)]
 pub(crate) struct Notices {
     pub(crate) withdrawals: Vec<Withdrawal>,
-    /// Warnings about volunteers that differ from trusted members without a verdict.
+    /// Warnings about volunteers that differ from trusted members without a conviction.
     pub(crate) differences: Vec<String>,
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use mesh_protocol::overlay::cards::Cards;
 use mesh_protocol::overlay::differences::{Fingerprint, Held};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::admission::{PeerRegistry as _, Revocation, Verdict};
+use mesh_protocol::wire::admission::{Conviction, PeerRegistry as _, Revocation};
 use mesh_protocol::wire::card::{Card, CardFace};
 use mesh_protocol::wire::roster::{Profile, Roster, RosterMember};
 use parking_lot::Mutex;
@@ -60,9 +60,9 @@ fn convincing(membership: &Membership) -> impl Iterator<Item = &Revocation> {
     membership.revocations().filter(|it| membership.has_revocation(it.peer))
 }
 
-/// Returns the verdicts that other nodes would accept.
-fn valid_verdicts(membership: &Membership) -> impl Iterator<Item = &Verdict> {
-    membership.verdicts().filter(|it| !membership.excludes(&it.judge))
+/// Returns the convictions that other nodes would accept.
+fn valid_convictions(membership: &Membership) -> impl Iterator<Item = &Conviction> {
+    membership.convictions().filter(|it| !membership.excludes(&it.judge))
 }
 
 impl Directory {
@@ -174,23 +174,23 @@ impl Directory {
             .chain(cards.listed_own().map(|(print, _)| print))
             .chain(convincing(&membership).map(Fingerprint::of_revocation))
             .chain(membership.farewells().map(Fingerprint::of_farewell))
-            .chain(valid_verdicts(&membership).map(Fingerprint::of_verdict))
+            .chain(valid_convictions(&membership).map(Fingerprint::of_conviction))
             .collect()
     }
 
-    /// Returns the verdicts that another node lacks.
-    pub(super) fn missing_verdicts(&self, held: &Held) -> Vec<Verdict> {
-        valid_verdicts(&self.membership.lock())
-            .filter(|it| held.lacks(Fingerprint::of_verdict(it)))
+    /// Returns the convictions that another node lacks.
+    pub(super) fn missing_convictions(&self, held: &Held) -> Vec<Conviction> {
+        valid_convictions(&self.membership.lock())
+            .filter(|it| held.lacks(Fingerprint::of_conviction(it)))
             .cloned()
             .collect()
     }
 
-    /// Checks a verdict, and applies it. Returns true if it is new.
-    pub(super) fn learn_verdict(&self, verdict: &Verdict) -> bool {
+    /// Checks a conviction, and applies it. Returns true if it is new.
+    pub(super) fn learn_conviction(&self, conviction: &Conviction) -> bool {
         let mesh = self.membership.lock().mesh();
-        verdict.verify(mesh, now_s(), &Ed25519).is_ok()
-            && self.membership.lock().learn_verdict(verdict)
+        conviction.verify(mesh, now_s(), &Ed25519).is_ok()
+            && self.membership.lock().learn_conviction(conviction)
     }
 
     /// Returns the other entries that another node lacks.

@@ -57,7 +57,7 @@ pub enum Service {
     Queries,
     /// Variables of a submitted job, for its keepers. Release 0.1.0 does not have it.
     Variables,
-    /// Transfers with referrals ([`mesh_protocol::wire::relay`]). Release 0.1.0 does not have it.
+    /// Forwarded transfers, under their released name ([`mesh_protocol::wire::forwarding`]). Release 0.1.0 does not have it.
     Relay,
     /// Reports for users who watch the pool ([`mesh_protocol::wire::activity`]). Release 0.1.0 does not have it.
     Activity,

@@ -74,10 +74,10 @@ impl Dialogue {
                     &self.directory.membership,
                 )),
                 Some(RosterMessage::Cards(cards)) => RosterEvent::Changed(self.apply_cards(cards)),
-                Some(RosterMessage::Verdicts(verdicts)) => {
-                    let verdicts =
-                        verdicts.iter().filter(|it| self.directory.learn_verdict(it)).count();
-                    RosterEvent::Changed(RosterChanges { verdicts, ..Default::default() })
+                Some(RosterMessage::Verdicts(convictions)) => {
+                    let convictions =
+                        convictions.iter().filter(|it| self.directory.learn_conviction(it)).count();
+                    RosterEvent::Changed(RosterChanges { convictions, ..Default::default() })
                 }
                 Some(RosterMessage::Total(total)) => RosterEvent::Total(self.peer, total),
                 Some(RosterMessage::Pull) => return self.serve_pull().await,
@@ -111,10 +111,12 @@ impl Dialogue {
             return Err(out_of_turn());
         };
         let (roster, cards) = self.directory.missing(&held);
-        let verdicts = self.directory.missing_verdicts(&held);
+        let convictions = self.directory.missing_convictions(&held);
         let mut all = messages(roster, &cards);
         all.extend(
-            verdicts.chunks(limits::ROSTER_ENTRIES).map(|it| RosterMessage::Verdicts(it.to_vec())),
+            convictions
+                .chunks(limits::ROSTER_ENTRIES)
+                .map(|it| RosterMessage::Verdicts(it.to_vec())),
         );
         self.push(all).await
     }

@@ -33,8 +33,8 @@ pub(super) struct RosterChanges {
     pub(super) revocations: Vec<Revocation>,
     /// New farewells.
     pub(super) farewells: Vec<Farewell>,
-    /// Number of new verdicts.
-    pub(super) verdicts: usize,
+    /// Number of new convictions.
+    pub(super) convictions: usize,
     /// Note of the sender.
     pub(super) note: Option<(PeerId, RosterNote)>,
 }

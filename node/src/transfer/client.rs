@@ -8,9 +8,9 @@ use mesh_protocol::codec::{CodecError, Message};
 use mesh_protocol::limits;
 use mesh_protocol::outboard;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::relay::{Lines, RelayEnd};
+use mesh_protocol::sched::forwarding::{ForwarderEnd, Lines};
 use mesh_protocol::time::{Span, Time};
-use mesh_protocol::wire::relay::{Ask, Notice, Referral, Role};
+use mesh_protocol::wire::forwarding::{Ask, Notice, Referral, Role};
 use mesh_protocol::wire::transfer::{Answer, AnswerPart, AnswerTracker, Encoding, Want};
 use parking_lot::Mutex;
 use thiserror::Error;
@@ -50,14 +50,14 @@ pub(super) enum TimeLimit {
     Brief,
     /// Long: no other peer has the object.
     Patient,
-    /// For a relay, whose bytes the origin has too.
-    Relay(Span),
+    /// For a forwarder, whose bytes the origin has too.
+    Forwarder(Span),
 }
 
 /// Manner of a request.
 #[derive(Clone, Debug)]
 pub(super) struct Request {
-    /// Role of the peer in a relayed transfer; `None` for a plain one.
+    /// Role of the peer in a forwarded transfer; `None` for a plain one.
     pub(super) role: Option<Role>,
     pub(super) time_limit: TimeLimit,
 }
@@ -73,7 +73,7 @@ impl TimeLimit {
         match self {
             Self::Brief => limits::TRANSFER_BRIEF,
             Self::Patient => limits::TRANSFER_ANSWER,
-            Self::Relay(span) => span,
+            Self::Forwarder(span) => span,
         }
     }
 }
@@ -140,17 +140,17 @@ impl TransferClient {
         self.lines.lock().patience(origin, bytes)
     }
 
-    /// Records the end of a request to a relay.
-    pub(super) fn record_relay(&self, relay: PeerId, error: Option<&AskError>) {
+    /// Records the end of a request to a forwarder.
+    pub(super) fn record_forwarder(&self, forwarder: PeerId, error: Option<&AskError>) {
         let end = match error {
-            None => RelayEnd::Answered,
-            Some(AskError::Network(_)) => RelayEnd::Unreachable,
-            Some(_) => RelayEnd::Failed,
+            None => ForwarderEnd::Answered,
+            Some(AskError::Network(_)) => ForwarderEnd::Unreachable,
+            Some(_) => ForwarderEnd::Failed,
         };
-        self.lines.lock().record_relay(self.now(), relay, end);
+        self.lines.lock().record_forwarder(self.now(), forwarder, end);
     }
 
-    /// Sends a request, and waits for the beginning of the answer. A peer without relayed transfers
+    /// Sends a request, and waits for the beginning of the answer. A peer without forwarded transfers
     /// receives a plain request.
     pub(super) async fn ask(
         &self,

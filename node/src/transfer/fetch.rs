@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::relay::Referral;
+use mesh_protocol::wire::forwarding::Referral;
 use mesh_protocol::wire::transfer::{Want, WantedRange};
 use mesh_store::ReceiveResult;
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ pub(super) enum BatchResult {
     Answered {
         /// True if it sent all objects.
         is_complete: bool,
-        /// Objects that it referred to relays.
+        /// Objects that it referred to forwarders.
         referred: Vec<(ValueName, Referral)>,
     },
     /// The peer exceeded the brief time limit. The objects that arrived are stored.
@@ -107,7 +107,7 @@ impl TransferState {
             leads.complete(empty);
         }
         if let Some(origin) = route.referrer() {
-            self.lead_relayed(&mut leads, origin).await?;
+            self.lead_forwarded(&mut leads, origin).await?;
         }
         let sources = route.sources;
         let peers = self.suspects.order(sources.origin.iter().chain(&sources.hints).copied());
@@ -153,8 +153,8 @@ impl TransferState {
         let time_limit = request.time_limit;
         let (Collected { whole: held, referred }, end) =
             self.collect_batch(peer, request, batch).await;
-        if let TimeLimit::Relay(_) = time_limit {
-            self.client.record_relay(peer, end.as_ref().err());
+        if let TimeLimit::Forwarder(_) = time_limit {
+            self.client.record_forwarder(peer, end.as_ref().err());
         }
         let store = self.store.clone();
         let check = move || {

@@ -12,7 +12,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::outboard::{self, Outboard};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::relay::Referral;
+use mesh_protocol::wire::forwarding::Referral;
 use mesh_protocol::wire::transfer::{Want, WantedRange};
 use mesh_store::{Incoming, ReceiveResult, Store, StoreError};
 use parking_lot::Mutex;
@@ -28,7 +28,7 @@ struct LargeFetch {
     name: ValueName,
     store: Store,
     in_flight: Arc<InFlightFetches>,
-    /// Origin that may refer this node to relays.
+    /// Origin that may refer this node to forwarders.
     referrer: Option<PeerId>,
     /// Selects the first part, so that workers ask an origin for different parts.
     first_part: u64,
@@ -82,7 +82,7 @@ enum StopReason {
     Dissents(outboard::Root),
     /// The peer exceeded the brief time limit, so other peers send the rest.
     IsSlow,
-    /// The origin named a relay for the part, and the root of its pieces.
+    /// The origin named a forwarder for the part, and the root of its pieces.
     Referred(Referral, outboard::Root),
     Failed(AskError),
     Store(FetchError),
@@ -93,9 +93,9 @@ enum StopReason {
 enum Sender {
     /// The peer answers for its pieces.
     Direct(PeerId),
-    /// The relay passes on pieces of the origin, which answers for those with this root. The relay
+    /// The forwarder passes on pieces of the origin, which answers for those with this root. The forwarder
     /// cannot know yet whether they are right.
-    Relayed { relay: PeerId, origin: PeerId, root: outboard::Root },
+    Forwarded { forwarder: PeerId, origin: PeerId, root: outboard::Root },
 }
 
 impl TransferState {
@@ -208,13 +208,13 @@ impl TransferState {
         peer: PeerId,
         time_limit: TimeLimit,
     ) -> StopReason {
-        let mut failed_relays = BTreeSet::new();
+        let mut failed_forwarders = BTreeSet::new();
         loop {
             let Some(part) = file.next_part() else { return StopReason::Idle };
             let mut assigned = AssignedPart { file: &file, part, length: 0 };
             let fetched = match fetch.referrer == Some(peer) {
                 true => {
-                    self.fetch_from_origin(&mut assigned, peer, time_limit, &mut failed_relays)
+                    self.fetch_from_origin(&mut assigned, peer, time_limit, &mut failed_forwarders)
                         .await
                 }
                 false => {
@@ -240,7 +240,7 @@ impl TransferState {
         }
     }
 
-    /// Fetches a part from the origin, or from the relays that it names.
+    /// Fetches a part from the origin, or from the forwarders that it names.
     async fn fetch_from_origin(
         &self,
         assigned: &mut AssignedPart<'_>,
@@ -257,26 +257,28 @@ impl TransferState {
         while assigned.left() > 0 {
             let role = self.client.role_of(origin, failed).filter(|_| may_refer);
             let asked = self.fetch_part(assigned, direct, Request { role, time_limit }, u64::MAX);
-            let (relay, root) = match asked.await {
+            let (forwarder, root) = match asked.await {
                 Err(StopReason::Referred(referral, root)) => (referral.relay, root),
                 other => return other,
             };
-            if !self.suspects.is_liar(relay) {
-                let request = self.relay_request(origin, assigned.left(), false);
-                let sender = Sender::Relayed { relay, origin, root };
+            if !self.suspects.is_liar(forwarder) {
+                let request = self.forwarder_request(origin, assigned.left(), false);
+                let sender = Sender::Forwarded { forwarder, origin, root };
                 match self.fetch_part(assigned, sender, request, u64::MAX).await {
                     Ok(()) => {
-                        self.client.record_relay(relay, None);
+                        self.client.record_forwarder(forwarder, None);
                         break;
                     }
-                    Err(StopReason::Failed(error)) => self.client.record_relay(relay, Some(&error)),
+                    Err(StopReason::Failed(error)) => {
+                        self.client.record_forwarder(forwarder, Some(&error))
+                    }
                     Err(stop @ (StopReason::Dissents(_) | StopReason::Store(_))) => {
                         return Err(stop);
                     }
                     Err(_) => {}
                 }
             }
-            may_refer = failed.insert(relay);
+            may_refer = failed.insert(forwarder);
         }
         Ok(())
     }
@@ -293,7 +295,7 @@ impl TransferState {
         let (start, length) =
             (assigned.part.start + assigned.length, assigned.left().min(bytes_max));
         let want = Want { items: vec![WantedRange { name, start, length }] };
-        let (Sender::Direct(peer) | Sender::Relayed { relay: peer, .. }) = sender;
+        let (Sender::Direct(peer) | Sender::Forwarded { forwarder: peer, .. }) = sender;
         let mut answer = self.client.ask(peer, want, request).await.map_err(StopReason::Failed)?;
         let mut next = answer.next().await;
         while let Some(part) = next.map_err(StopReason::Failed)? {
@@ -388,7 +390,7 @@ impl LargeFetch {
     async fn begin(&self, root: Option<outboard::Root>) -> Result<Arc<PartialFile>, FetchError> {
         let (store, name) = (self.store.clone(), self.name);
         let is_passed_on =
-            self.referrer.is_some() && name.digest().length <= limits::RELAY_OBJECT_BYTES;
+            self.referrer.is_some() && name.digest().length <= limits::FORWARDING_OBJECT_BYTES;
         let receive = move || {
             let incoming = store.receive(name.digest())?;
             let file = is_passed_on.then(|| incoming.open_unchecked()).transpose()?;
@@ -436,8 +438,8 @@ impl PartialFile {
         let Some(root) = root else { return Ok(PieceResult::False) };
         let peer = match sender {
             Sender::Direct(peer) => peer,
-            Sender::Relayed { origin, root: named, .. } if named == root => origin,
-            Sender::Relayed { .. } => return Ok(PieceResult::False),
+            Sender::Forwarded { origin, root: named, .. } if named == root => origin,
+            Sender::Forwarded { .. } => return Ok(PieceResult::False),
         };
         {
             let mut state = self.state.lock();

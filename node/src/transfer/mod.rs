@@ -15,7 +15,7 @@
 //!         each piece verified on arrival
 //! ```
 //!
-//! **Inputs** are [relayed](mesh_protocol::wire::relay): their origin sends each range once, and
+//! **Inputs** are [forwarded](mesh_protocol::wire::forwarding): their origin sends each range once, and
 //! refers other workers to its receiver, which passes the pieces on as they arrive.
 //!
 //! **Liars among the sources of a large object.** The proof of the first piece determines the root
@@ -32,15 +32,16 @@ mod caps;
 mod client;
 mod compression;
 mod fetch;
+mod forwarded;
+#[cfg(test)]
+mod forwarding_tests;
 mod grants;
 mod in_flight;
 mod installed;
 mod large;
 mod outboards;
 mod peer_futures;
-#[cfg(test)]
-mod relay_tests;
-mod relayed;
+mod released;
 mod serve;
 mod suspects;
 #[cfg(test)]
@@ -91,21 +92,21 @@ impl Sources {
 struct Route<'a> {
     sources: &'a Sources,
     /// True for inputs, which other members need too.
-    is_relayed: bool,
+    is_forwarded: bool,
 }
 
 impl<'a> Route<'a> {
     fn plain(sources: &'a Sources) -> Self {
-        Self { sources, is_relayed: false }
+        Self { sources, is_forwarded: false }
     }
 
-    fn relayed(sources: &'a Sources) -> Self {
-        Self { sources, is_relayed: true }
+    fn forwarded(sources: &'a Sources) -> Self {
+        Self { sources, is_forwarded: true }
     }
 
-    /// Returns the origin, if it may refer this node to relays.
+    /// Returns the origin, if it may refer this node to forwarders.
     fn referrer(self) -> Option<PeerId> {
-        self.sources.origin.filter(|_| self.is_relayed)
+        self.sources.origin.filter(|_| self.is_forwarded)
     }
 }
 
@@ -219,7 +220,7 @@ impl Transfers {
     }
 
     /// Like [`Transfers::serve`], for a stream of [`Service::Relay`].
-    pub fn serve_relayed(&self, peer: PeerId, stream: BoxStream) {
+    pub fn serve_forwarded(&self, peer: PeerId, stream: BoxStream) {
         self.0.server.accept(peer, Service::Relay, stream, None);
     }
 
@@ -233,7 +234,7 @@ impl Transfers {
     }
 
     /// Like [`Transfers::fetch`], for objects that other workers of the origin may need too.
-    pub(crate) async fn fetch_relayed(
+    pub(crate) async fn fetch_forwarded(
         &self,
         names: BTreeSet<ValueName>,
         sources: &Sources,
@@ -249,7 +250,7 @@ impl Transfers {
     ) -> Result<(), FetchError> {
         self.0.caps.count_inputs(&mut 0, &names)?;
         let names = self.0.copy_installed(names, places).await?;
-        self.0.fetch(names, Route::relayed(sources)).await
+        self.0.fetch(names, Route::forwarded(sources)).await
     }
 
     /// Fetches these trees into the store, with everything that they reach.
@@ -329,7 +330,7 @@ impl Transfers {
                 }
             };
             let end = tokio::select! {
-                end = state.fetch_trees(trees, places, Route::relayed(&sources)) => end,
+                end = state.fetch_trees(trees, places, Route::forwarded(&sources)) => end,
                 () = linger => return,
             };
             // The lease may have been cancelled.
@@ -339,7 +340,7 @@ impl Transfers {
     }
 
     /// Returns those of the objects that a lease should carry to a worker, which gets the others
-    /// from relays.
+    /// from forwarders.
     pub(crate) fn to_inline(&self, worker: PeerId, names: Vec<ValueName>) -> Vec<ValueName> {
         self.0.server.to_inline(worker, names)
     }

@@ -1,5 +1,5 @@
-//! Serves objects to other members: as their only source, as an origin that refers them to relays,
-//! or as a relay.
+//! Serves objects to other members: as their only source, as an origin that refers them to forwarders,
+//! or as a forwarder.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,9 +11,9 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::outboard::{self, Outboard};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::relay::{Delivery, Referrals};
+use mesh_protocol::sched::forwarding::{Delivery, Referrals};
 use mesh_protocol::time::Time;
-use mesh_protocol::wire::relay::{Ask, Notice, Referral, Role};
+use mesh_protocol::wire::forwarding::{Ask, Notice, Referral, Role};
 use mesh_protocol::wire::transfer::{Answer, Encoding, Want, WantedRange};
 use mesh_store::Store;
 use parking_lot::Mutex;
@@ -36,7 +36,7 @@ pub(super) struct Server {
     traffic: Arc<Ledger>,
     suspects: Arc<Suspects>,
     streams: ServedStreams,
-    relay_streams: ServedStreams,
+    forwarding_streams: ServedStreams,
     /// Dropping this stops the tasks that serve streams.
     alive: watch::Sender<()>,
 }
@@ -52,21 +52,21 @@ impl Server {
         let (referrals, start) = (Mutex::default(), Instant::now());
         let served =
             Arc::new(ServedStore { store, outboards, packer, in_flight, referrals, start });
-        let [streams, relay_streams] = [(); 2].map(|()| {
+        let [streams, forwarding_streams] = [(); 2].map(|()| {
             ServedStreams::new(limits::TRANSFER_SERVED_PER_PEER, limits::TRANSFER_SERVED)
         });
-        Self { served, traffic, suspects, streams, relay_streams, alive: watch::channel(()).0 }
+        Self { served, traffic, suspects, streams, forwarding_streams, alive: watch::channel(()).0 }
     }
 
     /// Returns those of the objects that a lease should carry to a worker, which gets the others
-    /// from relays.
+    /// from forwarders.
     pub(super) fn to_inline(&self, worker: PeerId, names: Vec<ValueName>) -> Vec<ValueName> {
         let ranges: Vec<_> = names.iter().copied().map(WantedRange::whole).collect();
         let referrals = self.served.route(worker, &ranges, &BTreeSet::new(), Delivery::Inlined);
         names.into_iter().zip(referrals).filter(|(_, it)| it.is_none()).map(|it| it.0).collect()
     }
 
-    /// Stops naming a member as a relay.
+    /// Stops naming a member as a forwarder.
     pub(super) fn forget(&self, peer: PeerId) {
         self.served.referrals.lock().forget(peer);
     }
@@ -83,7 +83,8 @@ impl Server {
         stream: BoxStream,
         grants: Option<Arc<Grants>>,
     ) {
-        let streams = if service == Service::Relay { &self.relay_streams } else { &self.streams };
+        let streams =
+            if service == Service::Relay { &self.forwarding_streams } else { &self.streams };
         let Some(slot) = streams.acquire(peer) else {
             return tracing::debug!(%peer, "refusing a transfer stream: the peer has too many");
         };
@@ -139,12 +140,12 @@ struct Serving {
 
 impl Serving {
     async fn serve(&mut self, service: Service) -> io::Result<()> {
-        let is_relayed = service == Service::Relay;
-        let bytes_max = if is_relayed { Ask::FORMAT } else { Want::FORMAT }.bytes_max;
+        let is_forwarded = service == Service::Relay;
+        let bytes_max = if is_forwarded { Ask::FORMAT } else { Want::FORMAT }.bytes_max;
         while let Some(bytes) =
             frame::read(&mut self.stream, bytes_max, limits::TRANSFER_IDLE).await?
         {
-            let cursor = match is_relayed {
+            let cursor = match is_forwarded {
                 true => self.cursor_of(Ask::decode(&bytes).map_err(io::Error::other)?),
                 false => RequestCursor::new(Want::decode(&bytes).map_err(io::Error::other)?),
             };
@@ -163,7 +164,7 @@ impl Serving {
             }
             Role::Relay { is_announced } => {
                 self.pace.expect(None);
-                let grace = limits::RELAY_ANNOUNCED.saturating_mul(is_announced.into());
+                let grace = limits::FORWARDING_ANNOUNCED.saturating_mul(is_announced.into());
                 cursor.expected_until = Some(Instant::now() + grace.into());
             }
         }
@@ -176,7 +177,7 @@ impl Serving {
         let volunteer = self.grants.clone().map(|grants| (self.peer, grants));
         let mut reader = Reader { served: Arc::clone(&self.served), cursor, volunteer };
         let mut reading = read_next(reader);
-        let mut notice_at = Instant::now() + limits::RELAY_NOTICE.into();
+        let mut notice_at = Instant::now() + limits::FORWARDING_NOTICE.into();
         loop {
             let pieces;
             (reader, pieces) = reading.await.map_err(io::Error::other)?;
@@ -189,7 +190,7 @@ impl Serving {
             {
                 let notice = Notice::Waiting.encode().map_err(io::Error::other)?;
                 frame::send(&mut self.stream, &notice, limits::TRANSFER_SILENCE).await?;
-                notice_at = Instant::now() + limits::RELAY_NOTICE.into();
+                notice_at = Instant::now() + limits::FORWARDING_NOTICE.into();
             }
             reading = read_next(reader);
             if !pieces.is_empty() {
@@ -283,9 +284,9 @@ struct RequestCursor {
     items: Vec<WantedRange>,
     item: usize,
     done: u64,
-    /// Relays of the items, if this node is their origin.
+    /// Forwarders of the items, if this node is their origin.
     referrals: Vec<Option<Referral>>,
-    /// Set if this node is a relay: the time until which it waits for objects that it is not fetching.
+    /// Set if this node is a forwarder: the time until which it waits for objects that it is not fetching.
     expected_until: Option<Instant>,
 }
 

@@ -59,7 +59,7 @@ impl TransferState {
             let round;
             (round, walk) = blocking(move || (walk.advance(&store, &installed), walk)).await?;
             let Round { directories, mut files, places } = round?;
-            if route.is_relayed {
+            if route.is_forwarded {
                 self.caps.count_inputs(&mut bytes, files.union(&directories))?;
                 files = self.copy_installed(files, places).await?;
             }

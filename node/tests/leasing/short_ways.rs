@@ -79,7 +79,7 @@ async fn headers_and_the_small_files_of_a_tree_go_up_once() {
     // The worker that got the bytes first may be gone, and a late one joins.
     workers.remove(0).kill(&net).await;
     workers.extend(start_workers(&net, 8..9).await);
-    tokio::time::sleep(mesh_protocol::limits::RELAY_SETTLED.into()).await;
+    tokio::time::sleep(mesh_protocol::limits::FORWARDING_SETTLED.into()).await;
     build(&requester, &requester.driver(0), compiles(1)).await;
     assert!(workers.iter().all(|worker| worker.engine.runs() > 0));
     assert!(sent_by(&requester) < bytes * 11 / 10, "{} of {bytes}", sent_by(&requester));

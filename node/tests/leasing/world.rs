@@ -318,7 +318,7 @@ impl Node {
                             tokio::time::sleep(Duration::from_secs(seconds)).await;
                         }
                         match service {
-                            Service::Relay => served.serve_relayed(peer, stream),
+                            Service::Relay => served.serve_forwarded(peer, stream),
                             _ => served.serve(peer, stream),
                         }
                     }

@@ -9,11 +9,14 @@ pub mod helper;
 mod listener;
 pub mod mounts;
 pub mod notify;
-pub mod output_relay;
+pub mod output_pump;
 pub mod packet;
 pub mod process;
+mod released;
 pub mod streams;
 pub mod walk;
 
 pub use listener::*;
 pub use process::Pid;
+#[doc(hidden)]
+pub use released::{output_relay, relayed_calls};

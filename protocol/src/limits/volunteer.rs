@@ -50,14 +50,14 @@ pub const BUILDS_NAMED: usize = 32;
 /// Maximum number of withdrawals that a node warns of.
 pub const WITHDRAWALS_KEPT: usize = 64;
 
-/// Time for which a node warns of withdrawn results, of differences and of verdicts.
+/// Time for which a node warns of withdrawn results, of differences and of convictions.
 pub const WITHDRAWAL_WARNING: Span = Span::from_s(7 * 24 * 60 * 60);
 
 /// Minimum number of digits of an id that names a member, because a revocation by mistake is permanent.
 pub const ID_DIGITS_MIN: usize = 8;
 
-/// Maximum number of verdicts that a node keeps. Each takes at most 600 bytes.
-pub const VERDICTS_KEPT: usize = 16_384;
+/// Maximum number of convictions that a node keeps. Each takes at most 600 bytes.
+pub const CONVICTIONS_KEPT: usize = 16_384;
 
 /// Maximum number of those that one member has signed.
-pub const VERDICTS_PER_JUDGE: usize = 1024;
+pub const CONVICTIONS_PER_JUDGE: usize = 1024;

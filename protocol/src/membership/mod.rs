@@ -18,6 +18,7 @@
 //! the statements to send. The driver writes [`State`] and [`Annex`] when [`Registry::take_changes`] reports a change.
 
 mod absent;
+mod convictions;
 mod exclusion;
 mod farewells;
 mod members;
@@ -30,7 +31,6 @@ mod stranded;
 #[cfg(test)]
 mod tests;
 mod tickets;
-mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,8 +47,8 @@ use crate::limits;
 use crate::peer::PeerId;
 use crate::time::Span;
 use crate::wire::admission::{
-    Certificate, Grant, MeshId, PeerRegistry, Roles, Secret, Signature, SignedGrant, Ticket,
-    TicketId, Verdict, Verifier, clean_name,
+    Certificate, Conviction, Grant, MeshId, PeerRegistry, Roles, Secret, Signature, SignedGrant,
+    Ticket, TicketId, Verifier, clean_name,
 };
 
 /// A secret key, and the means to check the signatures of others. The node and the simulator have their own.
@@ -100,8 +100,8 @@ pub struct Registry<K> {
     /// Members that have refused this node as revoked.
     refusers: BTreeSet<PeerId>,
     changes: Changes,
-    /// Verdicts, by volunteer. They are saved whenever the annex is.
-    verdicts: BTreeMap<PeerId, Verdict>,
+    /// Convictions, by volunteer. They are saved whenever the annex is.
+    convictions: BTreeMap<PeerId, Conviction>,
     /// Maximum life of an ephemeral node, which is never restarted.
     lifetime: Option<Span>,
     /// Ticket that this member is about to redeem, with the name that it requests.
@@ -153,7 +153,7 @@ impl<K: SigningKey> Registry<K> {
             changes: Changes::default(),
             lifetime: None,
             repair: None,
-            verdicts: BTreeMap::new(),
+            convictions: BTreeMap::new(),
             revocation_counts,
             has_consequences: true,
         };
@@ -309,7 +309,7 @@ impl<K: SigningKey> PeerRegistry for Registry<K> {
     fn excludes(&self, certificate: &Certificate) -> bool {
         let peers = [Some(certificate.peer()), certificate.signer(), self.sponsor(certificate)];
         peers.into_iter().flatten().any(|peer| self.is_revoked(peer))
-            || self.has_verdict(certificate)
+            || self.has_conviction(certificate)
     }
 
     fn awaits_renewal(&self, certificate: &Certificate) -> bool {

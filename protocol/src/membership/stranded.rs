@@ -52,6 +52,6 @@ impl<K: SigningKey> Registry<K> {
             && !is_origin(certificate)
             && !others.into_iter().flatten().any(|peer| self.is_revoked(peer))
             && !self.has_left(certificate)
-            && !self.has_verdict(certificate)
+            && !self.has_conviction(certificate)
     }
 }

@@ -297,7 +297,7 @@ proptest! {
 }
 
 #[test]
-fn a_verdict_of_a_trusted_member_excludes_only_a_volunteer() {
+fn a_conviction_of_a_trusted_member_excludes_only_a_volunteer() {
     let mut founder = founder();
     let roles =
         [(1, Roles::MEMBER), (2, Roles::WORKER), (3, Roles::VOLUNTEER), (4, Roles::VOLUNTEER)];
@@ -306,13 +306,13 @@ fn a_verdict_of_a_trusted_member_excludes_only_a_volunteer() {
     assert_ne!(own(&liar).member.grant.cohort(), own(&other).member.grant.cohort());
     assert!(!founder.record_refusal(liar.own), "the word of a volunteer counts");
     let mesh = founder.mesh();
-    let is_valid = |verdict: &Verdict| verdict.verify(mesh, day(900), &TestKey(0)).is_ok();
+    let is_valid = |conviction: &Conviction| conviction.verify(mesh, day(900), &TestKey(0)).is_ok();
     assert!(!is_valid(&liar.convict(other.own, day(1)).unwrap()));
     assert!(!is_valid(&worker.convict(other.own, day(1)).unwrap()));
     for peer in [worker.own, liar.own] {
-        let verdict = judge.convict(peer, day(1)).unwrap();
-        assert!(is_valid(&verdict) && founder.learn_verdict(&verdict));
-        assert!(!is_valid(&Verdict { peer: other.own, ..verdict }));
+        let conviction = judge.convict(peer, day(1)).unwrap();
+        assert!(is_valid(&conviction) && founder.learn_conviction(&conviction));
+        assert!(!is_valid(&Conviction { peer: other.own, ..conviction }));
     }
     founder.assert_invariants();
     let listed =
@@ -328,7 +328,7 @@ fn a_verdict_of_a_trusted_member_excludes_only_a_volunteer() {
 }
 
 #[test]
-fn a_public_ticket_outlasts_verdicts_and_revocations_and_its_issuer_learns_of_liars() {
+fn a_public_ticket_outlasts_convictions_and_revocations_and_its_issuer_learns_of_liars() {
     let (mut founder, secret) = (founder(), Secret([9; 32]));
     let terms = (Roles::VOLUNTEER, 5, Span::from_s(30 * DAY_S));
     founder.invite(secret, terms, Vec::new(), day(0)).unwrap();

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 use crate::random::Random;
-use crate::wire::admission::{Certificate, Farewell, Revocation, Signature, Verdict};
+use crate::wire::admission::{Certificate, Conviction, Farewell, Revocation, Signature};
 
 /// Short name of one state of an entry. It is cut from keys and signatures, which cost a member
 /// 2⁶⁴ attempts to choose, so that nobody can hide the entry of another behind its own.
@@ -34,9 +34,9 @@ impl Fingerprint {
         Self::mix(&revocation.peer.0, 0)
     }
 
-    /// Returns the fingerprint of a verdict. All verdicts against one volunteer have the same.
-    pub fn of_verdict(verdict: &Verdict) -> Self {
-        Self::mix(&verdict.peer.0, 1)
+    /// Returns the fingerprint of a conviction. All convictions of one volunteer have the same.
+    pub fn of_conviction(conviction: &Conviction) -> Self {
+        Self::mix(&conviction.peer.0, 1)
     }
 
     /// Returns the fingerprint of a farewell.

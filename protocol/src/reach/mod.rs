@@ -23,6 +23,8 @@ use std::collections::BTreeMap;
 use crate::limits;
 use crate::peer::PeerId;
 use crate::random::Random;
+#[doc(hidden)]
+pub use crate::released::reach::*;
 use crate::time::{Span, Time};
 
 /// First interval of the searches and inquiries. Rosters arrive within it.
@@ -41,7 +43,7 @@ pub enum Approach {
 
 /// Result of a check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Verdict {
+pub struct Finding {
     /// True if this node needs a relay for the member, or for others that the member reaches.
     pub needs_relay: bool,
     /// True if the member's owner lets it relay.
@@ -58,7 +60,7 @@ pub enum Input {
     /// The last direct connection to a member was closed, and with it a reservation.
     Disconnected(PeerId),
     /// The answer to [`Effect::Check`]; `None` if the member gave none.
-    Checked(PeerId, Option<Verdict>),
+    Checked(PeerId, Option<Finding>),
     /// A member beyond this node's subnets could not be dialled.
     Missed(PeerId),
     /// The answer to [`Effect::Inquire`] of a witness that is on two networks, such as IPv4 and IPv6.
@@ -130,7 +132,7 @@ struct Contact {
     approach: Approach,
     /// Time of the next check; `None` while one runs.
     check_at: Option<Time>,
-    verdict: Option<Verdict>,
+    finding: Option<Finding>,
     /// Member that this one reaches, and this node does not.
     bridges_to: Option<PeerId>,
     reservation: Reservation,
@@ -145,11 +147,11 @@ impl Contact {
     }
 
     fn shows_need(&self) -> bool {
-        self.is_bridge() || self.verdict.is_some_and(|it| it.needs_relay)
+        self.is_bridge() || self.finding.is_some_and(|it| it.needs_relay)
     }
 
     fn is_candidate(&self) -> bool {
-        self.is_bridge() || self.verdict.is_some_and(|it| it.needs_relay && it.relays)
+        self.is_bridge() || self.finding.is_some_and(|it| it.needs_relay && it.relays)
     }
 }
 
@@ -183,7 +185,7 @@ impl Reach {
 
     /// Returns true if a member has answered a check, or has dialled this node.
     pub fn is_known(&self) -> bool {
-        self.contacts.values().any(|it| it.verdict.is_some() || it.approach == Approach::Accepted)
+        self.contacts.values().any(|it| it.finding.is_some() || it.approach == Approach::Accepted)
     }
 
     /// Returns true while the node has no relay, and an answer that is under way may give it one.
@@ -215,7 +217,7 @@ impl Reach {
                     self.inquiry = Pace::starting(now, FIRST_PAUSE);
                 }
             }
-            Input::Checked(peer, verdict) => self.on_checked(now, peer, verdict),
+            Input::Checked(peer, finding) => self.on_checked(now, peer, finding),
             Input::Missed(missed) => self.inquire(now, missed, effects),
             Input::Bridges { witness, missed } => {
                 let missed = Some(missed).filter(|it| !self.contacts.contains_key(it));
@@ -277,7 +279,7 @@ impl Reach {
         let contact = self.contacts.entry(peer).or_insert(Contact {
             approach,
             check_at: Some(now),
-            verdict: None,
+            finding: None,
             bridges_to: None,
             reservation: Reservation::None,
             retry: Pace::starting(now, limits::BACKOFF_MIN),
@@ -288,13 +290,13 @@ impl Reach {
         }
     }
 
-    fn on_checked(&mut self, now: Time, peer: PeerId, verdict: Option<Verdict>) {
+    fn on_checked(&mut self, now: Time, peer: PeerId, finding: Option<Finding>) {
         let Some(contact) = self.contacts.get_mut(&peer) else { return };
         contact.check_at = Some(now + limits::REACH_RECHECK);
-        match verdict {
-            Some(_) => contact.verdict = verdict,
+        match finding {
+            Some(_) => contact.finding = finding,
             // Nothing else would find a relay soon if the only candidate was busy.
-            None if contact.verdict.is_none() => {
+            None if contact.finding.is_none() => {
                 contact.retry.advance(now);
                 contact.check_at = Some(contact.retry.next);
             }
@@ -312,12 +314,12 @@ impl Reach {
             return None;
         }
         let speaks = |it: &Contact| {
-            it.approach == Approach::Near && it.verdict.is_some_and(|it| !it.needs_relay)
+            it.approach == Approach::Near && it.finding.is_some_and(|it| !it.needs_relay)
         };
         let is_lan_known = self.contacts.values().any(speaks);
         let asked = self.contacts.iter().filter(|(_, it)| match it.approach {
             Approach::Accepted => false,
-            Approach::Near => !is_lan_known || it.verdict.is_some(),
+            Approach::Near => !is_lan_known || it.finding.is_some(),
             Approach::Far => true,
         });
         asked.filter_map(|(peer, it)| Some((it.check_at?, *peer))).min()
@@ -331,7 +333,7 @@ impl Reach {
         };
         best.retain(|(_, it)| is_usable(it) || it.reservation == Reservation::Held);
         best.sort_by_key(|(_, it)| {
-            let is_hidden = !it.is_bridge() && it.verdict.is_some_and(|it| it.is_hidden);
+            let is_hidden = !it.is_bridge() && it.finding.is_some_and(|it| it.is_hidden);
             (
                 !is_usable(it),
                 is_hidden,

@@ -2,8 +2,8 @@ use std::collections::BTreeSet;
 
 use super::*;
 
-const OUTSIDE: Verdict = Verdict { needs_relay: true, relays: true, is_hidden: false };
-const INSIDE: Verdict = Verdict { needs_relay: false, ..OUTSIDE };
+const OUTSIDE: Finding = Finding { needs_relay: true, relays: true, is_hidden: false };
+const INSIDE: Finding = Finding { needs_relay: false, ..OUTSIDE };
 
 fn peer(number: u64) -> PeerId {
     PeerId([number as u8; 32])
@@ -13,7 +13,7 @@ fn peer(number: u64) -> PeerId {
 #[derive(Clone, Copy)]
 struct Member {
     approach: Approach,
-    verdict: Option<Verdict>,
+    finding: Option<Finding>,
     has_room: bool,
 }
 
@@ -57,8 +57,8 @@ impl World {
         assert_eq!(self.held, self.reach.relays().collect());
     }
 
-    fn connect(&mut self, peer: PeerId, approach: Approach, verdict: Option<Verdict>) {
-        self.connected.insert(peer, Member { approach, verdict, has_room: true });
+    fn connect(&mut self, peer: PeerId, approach: Approach, finding: Option<Finding>) {
+        self.connected.insert(peer, Member { approach, finding, has_room: true });
         self.send(Input::Connected(peer, approach));
     }
 
@@ -72,7 +72,7 @@ impl World {
     fn answer_one(&mut self) {
         let drawn = self.random.below(self.pending.len() as u64) as usize;
         match self.pending.swap_remove(drawn) {
-            Effect::Check(peer) => self.send(Input::Checked(peer, self.connected[&peer].verdict)),
+            Effect::Check(peer) => self.send(Input::Checked(peer, self.connected[&peer].finding)),
             Effect::Reserve(peer) if self.connected[&peer].has_room => {
                 self.held.insert(peer);
                 self.send(Input::Reserved(peer));
@@ -106,8 +106,8 @@ impl World {
                 let approach = approach[self.random.below(3) as usize];
                 let [needs_relay, relays, is_hidden, answers] =
                     [600, 800, 200, 900].map(|chances| self.random.permille(chances));
-                let verdict = Verdict { needs_relay, relays, is_hidden };
-                self.connect(peer, approach, answers.then_some(verdict));
+                let finding = Finding { needs_relay, relays, is_hidden };
+                self.connect(peer, approach, answers.then_some(finding));
             }
             2 => self.disconnect(peer),
             3 if self.held.remove(&peer) => {
@@ -134,8 +134,8 @@ fn after_any_history_a_node_has_the_best_relays_that_accept_it() {
         (0..300).for_each(|_| world.disturb());
         world.pass(limits::REACH_RECHECK + limits::REACH_BACKOFF_MAX);
         let suitable = world.connected.iter().filter_map(|(peer, it)| {
-            let verdict = it.verdict.filter(|it| it.needs_relay && it.relays)?;
-            (it.approach == Approach::Far && it.has_room).then_some((*peer, verdict.is_hidden))
+            let finding = it.finding.filter(|it| it.needs_relay && it.relays)?;
+            (it.approach == Approach::Far && it.has_room).then_some((*peer, finding.is_hidden))
         });
         let suitable: BTreeMap<PeerId, bool> = suitable.collect();
         let mut best: Vec<bool> = suitable.values().copied().collect();
@@ -170,7 +170,7 @@ fn a_lan_behind_nat_reserves_outside_until_its_port_is_forwarded() {
     world.pass(Span::from_s(5));
     assert_eq!(world.held, [peer(2)].into());
     assert!(world.log.contains(&Effect::Search { is_far_only: false }), "for a second relay");
-    world.connected.entry(peer(2)).and_modify(|it| it.verdict = Some(INSIDE));
+    world.connected.entry(peer(2)).and_modify(|it| it.finding = Some(INSIDE));
     world.pass(limits::REACH_RECHECK);
     assert!(world.held.is_empty() && !world.reach.needs(peer(2)));
 }

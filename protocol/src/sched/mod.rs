@@ -24,6 +24,7 @@ pub mod custody;
 pub mod estimate;
 pub mod failover;
 pub mod force;
+pub mod forwarding;
 pub mod lease;
 pub mod level;
 pub mod member;
@@ -31,7 +32,9 @@ pub mod offer;
 pub mod offload;
 pub mod placement;
 pub mod policy_name;
-pub mod relay;
 pub mod reputation;
 pub mod sharing;
 pub mod speculation;
+
+#[doc(hidden)]
+pub use crate::released::sched::*;

@@ -13,7 +13,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::admission::{Certificate, MeshId, Signature, Verdict, Verifier};
+use super::admission::{Certificate, Conviction, MeshId, Signature, Verifier};
 use super::roster::{Profile, Roster, are_addresses};
 use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
@@ -114,8 +114,8 @@ pub enum RosterMessage {
     Release,
     /// The sender opens no more streams on the connection.
     Agreed,
-    /// Verdicts against volunteers.
-    Verdicts(Vec<Verdict>),
+    /// Convictions of volunteers. The variant has its released name.
+    Verdicts(Vec<Conviction>),
 }
 
 impl Message for RosterMessage {
@@ -130,9 +130,9 @@ impl Message for RosterMessage {
                 codec::require(cards.len() <= limits::ROSTER_ENTRIES, BROKEN)?;
                 cards.iter().try_for_each(Card::check)
             }
-            Self::Verdicts(verdicts) => {
-                codec::require(verdicts.len() <= limits::ROSTER_ENTRIES, BROKEN)?;
-                verdicts.iter().try_for_each(|it| it.judge.check())
+            Self::Verdicts(convictions) => {
+                codec::require(convictions.len() <= limits::ROSTER_ENTRIES, BROKEN)?;
+                convictions.iter().try_for_each(|it| it.judge.check())
             }
             Self::Buckets(sums) => codec::require(are_buckets(sums.len()), BROKEN),
             Self::Held(held) => codec::require(are_buckets(held.differs.len()), BROKEN),

@@ -16,11 +16,11 @@ use super::admission::{
 };
 use super::card::{Announcement, Card, CardFace, RosterMessage};
 use super::claim::{FromRequester, FromWorker};
+use super::forwarding::{self, Ask, Notice, Referral};
 use super::offer::Offer;
 use super::reach::{Introduction, ReachMessage, Sighting};
 use super::records::tests::{records, requests, responses};
 use super::records::{Record, RecordRequest, RecordResponse};
-use super::relay::{self, Ask, Notice, Referral};
 use super::roster::{Profile, Roster, RosterMember, RosterNote};
 use super::submission::{
     Destination, KeeperMessage, KeeperNote, Submission, SubmissionId, ThunkCounts,
@@ -228,10 +228,10 @@ fn answers() -> impl Strategy<Value = Answer> {
 
 fn asks() -> impl Strategy<Value = Ask> {
     let origin = any::<([u8; 32], Option<u64>)>().prop_map(|(peer, bytes_per_s)| {
-        relay::Role::Origin { avoid: [PeerId(peer)].into(), bytes_per_s }
+        forwarding::Role::Origin { avoid: [PeerId(peer)].into(), bytes_per_s }
     });
-    let relay = any::<bool>().prop_map(|is_announced| relay::Role::Relay { is_announced });
-    (wants(), prop_oneof![origin, relay]).prop_map(|(want, role)| Ask { want, role })
+    let forwarder = any::<bool>().prop_map(|is_announced| forwarding::Role::Relay { is_announced });
+    (wants(), prop_oneof![origin, forwarder]).prop_map(|(want, role)| Ask { want, role })
 }
 
 fn notices() -> impl Strategy<Value = Notice> {

@@ -8,15 +8,18 @@ pub mod activity;
 pub mod admission;
 pub mod card;
 pub mod claim;
+pub mod forwarding;
 pub mod offer;
 pub mod outboard;
 pub mod reach;
 pub mod records;
-pub mod relay;
 pub mod roster;
 pub mod submission;
 pub mod transfer;
 pub mod upkeep;
+
+#[doc(hidden)]
+pub use crate::released::wire::*;
 
 #[cfg(test)]
 mod fuzz_tests;

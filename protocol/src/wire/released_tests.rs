@@ -11,11 +11,11 @@ use super::activity::{Claim, Contribution, Report};
 use super::admission::*;
 use super::card::*;
 use super::claim::*;
+use super::forwarding::{self, Ask, Notice, Referral};
 use super::offer::*;
 use super::outboard;
 use super::reach::*;
 use super::records::*;
-use super::relay::{self, Ask, Notice, Referral};
 use super::roster::*;
 use super::submission::*;
 use super::transfer::*;
@@ -322,9 +322,13 @@ fn cards(samples: &mut Samples) {
     let print = Fingerprint::of_card(&card.certificate, &[[5; 32], [6; 32]]);
     samples
         .add("announcement", [Announcement { card: card.clone(), offer: Some(b"offer".to_vec()) }]);
-    let verdict =
-        Verdict { peer: peer(5), judge: certificate(Roles::MEMBER), at_s: 6, signature: SIGNATURE };
-    samples.bytes("signed.verdict", &verdict.signed_bytes().unwrap());
+    let conviction = Conviction {
+        peer: peer(5),
+        judge: certificate(Roles::MEMBER),
+        at_s: 6,
+        signature: SIGNATURE,
+    };
+    samples.bytes("signed.verdict", &conviction.signed_bytes().unwrap());
     let messages = [
         Entries(Roster { members: vec![], revocations: vec![], farewells: vec![], note: None }),
         Cards(vec![card]),
@@ -334,7 +338,7 @@ fn cards(samples: &mut Samples) {
         Held(self::Held { differs: vec![true, false], prints: [print].into() }),
         Release,
         Agreed,
-        Verdicts(vec![verdict]),
+        Verdicts(vec![conviction]),
     ];
     samples.add("roster-message", messages);
 }
@@ -365,10 +369,10 @@ fn reach(samples: &mut Samples) {
     samples.add("reach", messages);
 }
 
-fn relays(samples: &mut Samples) {
+fn forwarders(samples: &mut Samples) {
     let ask = |role| Ask { want: Want { items: vec![WantedRange::whole(value(1))] }, role };
-    let origin = relay::Role::Origin { avoid: [peer(2)].into(), bytes_per_s: Some(3) };
-    samples.add("ask", [origin, relay::Role::Relay { is_announced: true }].map(ask));
+    let origin = forwarding::Role::Origin { avoid: [peer(2)].into(), bytes_per_s: Some(3) };
+    samples.add("ask", [origin, forwarding::Role::Relay { is_announced: true }].map(ask));
     let referral = Referral { relay: peer(4), is_announced: true };
     let referred = Notice::Referred { item: 5, referral, root: Some([6; 32]) };
     samples.add("notice", [referred, Notice::Waiting]);
@@ -398,7 +402,7 @@ fn messages_have_the_bytes_of_the_release() {
     let mut samples = Samples::default();
     for add in [
         admission, rosters, leasing, transfer, records, jobs, objects, cards, upkeep, reach,
-        relays, activity,
+        forwarders, activity,
     ] {
         add(&mut samples);
     }

@@ -3,10 +3,10 @@
 //! As in real nodes, small objects travel inside leases and receipts. Others cost a round trip, and a
 //! host fetches [`limits::TRANSFER_STREAMS`] of them at once. An input comes from the worker that the
 //! terms of its lease name, or else from the requester, its *origin*. An input of several tasks
-//! travels in parts, and for each part the origin's [`Referrals`] may name a worker that relays it.
-//! The asker's [`Lines`] decide whether it accepts a relay.
+//! travels in parts, and for each part the origin's [`Referrals`] may name a worker that forwards it.
+//! The asker's [`Lines`] decide whether it accepts a forwarder.
 //!
-//! Not modelled: compression, parts from several sources at once, and time limits. A relay passes a
+//! Not modelled: compression, parts from several sources at once, and time limits. A forwarder passes a
 //! part on when it has all of it.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::claim::JobKey;
-use mesh_protocol::sched::relay::{Delivery, Lines, Referrals, RelayEnd};
-use mesh_protocol::wire::relay::Role;
+use mesh_protocol::sched::forwarding::{Delivery, ForwarderEnd, Lines, Referrals};
+use mesh_protocol::wire::forwarding::Role;
 use mesh_protocol::wire::transfer::WantedRange;
 
 use super::checks::PendingReceipt;
@@ -61,11 +61,11 @@ pub(super) struct Order {
 struct Download {
     order: Order,
     since: SimTime,
-    /// Number of parts, if relays may send them.
+    /// Number of parts, if forwarders may send them.
     parts: Option<u64>,
     received: u64,
     stage: Stage,
-    failed_relays: BTreeSet<PeerId>,
+    failed_forwarders: BTreeSet<PeerId>,
     /// Downloads that wait for the current part.
     followers: Vec<DownloadId>,
 }
@@ -74,7 +74,7 @@ struct Download {
 enum Stage {
     /// The host has no free stream.
     Queued,
-    /// The download has a stream, but no sender: a relay is still receiving the part.
+    /// The download has a stream, but no sender: a forwarder is still receiving the part.
     Waiting,
     /// The request is on its way to this host, or the host is down and the asker has not detected it.
     Asking(HostId, EventId),
@@ -155,12 +155,12 @@ impl MeshSim<'_> {
         if let Cargo::Input { object, .. } = order.cargo {
             self.downloads.at(to).arriving.insert(object, id);
             let (path, _) = self.topology.path(&self.hosts, order.origin, to);
-            let may_relay = !is_inline
+            let may_forward = !is_inline
                 && !self.is_volunteer(to)
                 && self.setup.graph.consumers(object).len() > 1
                 && self.topology.bottleneck(&path).is_finite();
-            parts =
-                may_relay.then(|| order.bytes.div_ceil(limits::TRANSFER_PART_BYTES).min(PARTS_MAX));
+            parts = may_forward
+                .then(|| order.bytes.div_ceil(limits::TRANSFER_PART_BYTES).min(PARTS_MAX));
         }
         let download = Download {
             order,
@@ -168,7 +168,7 @@ impl MeshSim<'_> {
             parts,
             received: 0,
             stage: Stage::Queued,
-            failed_relays: BTreeSet::new(),
+            failed_forwarders: BTreeSet::new(),
             followers: Vec::new(),
         };
         self.downloads.all.insert(id, download);
@@ -190,7 +190,7 @@ impl MeshSim<'_> {
         }
     }
 
-    /// Requests the current part from the best source, or waits for a relay that is receiving it.
+    /// Requests the current part from the best source, or waits for a forwarder that is receiving it.
     fn next_part(&mut self, id: DownloadId) {
         let Some(download) = self.downloads.all.get_mut(&id) else { return };
         download.stage = Stage::Waiting;
@@ -202,24 +202,28 @@ impl MeshSim<'_> {
         if let Some(holder) = holder.filter(|holder| self.can_send(*holder, object)) {
             return self.ask(id, holder);
         }
-        while let Some(relay) = self.referral(id, object) {
-            let theirs = self.downloads.arriving(relay, object).map(|(theirs, _)| theirs);
+        while let Some(forwarder) = self.referral(id, object) {
+            let theirs = self.downloads.arriving(forwarder, object).map(|(theirs, _)| theirs);
             if let Some(theirs) = theirs.and_then(|theirs| self.downloads.all.get_mut(&theirs)) {
                 if (0..theirs.received).any(|received| theirs.part(received) == part) {
-                    return self.ask(id, relay);
+                    return self.ask(id, forwarder);
                 }
-                // Nobody waits for a relay that waits itself, so no cycle can form.
+                // Nobody waits for a forwarder that waits itself, so no cycle can form.
                 let has_sender = matches!(theirs.stage, Stage::Asking(..) | Stage::Receiving(..));
                 if has_sender && theirs.part(theirs.received) == part {
                     return theirs.followers.push(id);
                 }
-            } else if self.can_send(relay, object) {
-                return self.ask(id, relay);
+            } else if self.can_send(forwarder, object) {
+                return self.ask(id, forwarder);
             }
-            self.avoid_relay(id, relay);
-            if self.members[relay.index()].is_none() {
+            self.avoid_forwarder(id, forwarder);
+            if self.members[forwarder.index()].is_none() {
                 let now = self.time();
-                self.downloads.at(to).lines.record_relay(now, peer(relay), RelayEnd::Unreachable);
+                self.downloads.at(to).lines.record_forwarder(
+                    now,
+                    peer(forwarder),
+                    ForwarderEnd::Unreachable,
+                );
             }
         }
         self.ask(id, origin);
@@ -229,13 +233,13 @@ impl MeshSim<'_> {
         self.members[host.index()].is_some() && self.has_object(host, object)
     }
 
-    fn avoid_relay(&mut self, id: DownloadId, relay: HostId) {
+    fn avoid_forwarder(&mut self, id: DownloadId, forwarder: HostId) {
         if let Some(download) = self.downloads.all.get_mut(&id) {
-            download.failed_relays.insert(peer(relay));
+            download.failed_forwarders.insert(peer(forwarder));
         }
     }
 
-    /// Returns the relay that the origin names for the current part.
+    /// Returns the forwarder that the origin names for the current part.
     fn referral(&mut self, id: DownloadId, object: ObjectId) -> Option<HostId> {
         let now = self.time();
         let download = self.downloads.all.get(&id).filter(|download| download.parts.is_some())?;
@@ -243,7 +247,7 @@ impl MeshSim<'_> {
         let (origin, to) = (*origin, *to);
         let lines = &self.downloads.endpoints.get(&to)?.lines;
         let Role::Origin { avoid, .. } =
-            lines.role_of(now, peer(origin), &download.failed_relays)?
+            lines.role_of(now, peer(origin), &download.failed_forwarders)?
         else {
             return None;
         };
@@ -374,7 +378,7 @@ impl MeshSim<'_> {
         {
             return self.deliver_cargo(id);
         }
-        self.avoid_relay(id, from);
+        self.avoid_forwarder(id, from);
         self.next_part(id);
         self.release_followers(id);
     }
@@ -382,9 +386,9 @@ impl MeshSim<'_> {
     /// Lets the downloads that wait for this one look for another source.
     fn release_followers(&mut self, id: DownloadId) {
         let Some(download) = self.downloads.all.get_mut(&id) else { return };
-        let relay = download.order.to;
+        let forwarder = download.order.to;
         for follower in std::mem::take(&mut download.followers) {
-            self.avoid_relay(follower, relay);
+            self.avoid_forwarder(follower, forwarder);
             self.next_part(follower);
         }
     }

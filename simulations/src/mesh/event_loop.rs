@@ -77,7 +77,7 @@ pub(super) enum MeshEvent {
     SenderLost(DownloadId),
     /// An execution of a trial has ended after this time.
     TrialRan(Box<Hearing>, SimDuration),
-    /// The verdict against a volunteer reaches all members.
+    /// The conviction of a volunteer reaches all members.
     Excluded(PeerId),
     /// The external policy of a requester asked for a message at this time.
     PolicyWake(HostId),

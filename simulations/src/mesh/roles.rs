@@ -1,7 +1,7 @@
 //! Membership: trusted members and volunteers, and members that leave or are excluded.
 //!
 //! The lease machine decides which results of volunteers get a replica or a trusted run. If these
-//! disagree, the requester holds a [`Trial`] on its own host, beside its other tasks. A verdict reaches
+//! disagree, the requester holds a [`Trial`] on its own host, beside its other tasks. A conviction reaches
 //! all users after the control latency, and ends the volunteer's membership. All liars return the same
 //! false result, so they collude.
 //!

@@ -67,13 +67,13 @@ pub(super) fn value_name(graph: &Graph, object: ObjectId) -> ValueName {
 }
 
 /// Returns the name of the empty output that shows whether a result is false.
-fn verdict_name(is_false: bool) -> ValueName {
+fn marker_name(is_false: bool) -> ValueName {
     ValueName(name(3, u32::from(is_false), 0))
 }
 
 /// Returns whether outputs differ from those that the program produces.
 pub(super) fn is_lie(outputs: &Outputs) -> bool {
-    outputs.values().any(|output| output.object() == verdict_name(true))
+    outputs.values().any(|output| output.object() == marker_name(true))
 }
 
 /// Returns a size in MiB, rounded up.
@@ -202,8 +202,8 @@ impl<'a> TaskTable<'a> {
 
     /// Returns the outputs that a receipt names: those of the program, or false ones.
     pub(super) fn outputs(&self, task: TaskId, is_false: bool) -> BTreeMap<Tag, OutputObject> {
-        let verdict = "out".parse().ok().map(|tag| (tag, verdict_name(is_false)));
-        let all = self.tagged_outputs(task).chain(verdict);
+        let marker = "out".parse().ok().map(|tag| (tag, marker_name(is_false)));
+        let all = self.tagged_outputs(task).chain(marker);
         all.map(|(tag, name)| (tag, OutputObject::File { name, executable: false })).collect()
     }
 

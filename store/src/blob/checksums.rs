@@ -113,16 +113,16 @@ mod tests {
                     checksums.has_content(&file, digest).unwrap()
                 }
             };
-            let verdicts = |checksums| [8, 7].map(|last| is_good(checksums, last));
+            let answers = |checksums| [8, 7].map(|last| is_good(checksums, last));
             let checksums = Checksums(Table::at(directory.path().join(place)));
-            assert_eq!(verdicts(&checksums), [false, true], "without a checksum");
+            assert_eq!(answers(&checksums), [false, true], "without a checksum");
             assert_eq!(checksums.get(digest), right);
-            assert_eq!(verdicts(&checksums), [false, true], "with the right one");
+            assert_eq!(answers(&checksums), [false, true], "with the right one");
             checksums.note(digest, b"wrong");
-            assert_eq!(verdicts(&checksums), [false, true], "with a wrong one");
+            assert_eq!(answers(&checksums), [false, true], "with a wrong one");
             assert_eq!(checksums.get(digest), right);
             let unusable = Checksums(Table::at(directory.path().to_owned()));
-            assert_eq!(verdicts(&unusable), [false, true], "without a table");
+            assert_eq!(answers(&unusable), [false, true], "without a table");
         }
     }
 }

@@ -125,8 +125,8 @@ fn credit_of(members: &TestMesh) -> serde_json::Value {
     serde_json::from_str::<serde_json::Value>(&stats).unwrap()["credit"].take()
 }
 
-fn verdicts(home: &MeshHome) -> usize {
-    Membership::open(home.home()).unwrap().unwrap().verdicts().count()
+fn convictions(home: &MeshHome) -> usize {
+    Membership::open(home.home()).unwrap().unwrap().convictions().count()
 }
 
 /// The liars return the same well-formed outputs, and have different tickets.
@@ -151,14 +151,14 @@ fn two_colluders_among_five_volunteers_change_nothing_and_are_excluded_everywher
     plain.snapshot.differences(&built.snapshot, &[]).assert_none("among colluders");
     let sent = receivers(&built.report().json);
     assert!(sent.len() == 5 && !sent.contains(&"n1"), "{sent:?}");
-    wait_until("both verdicts", || (0..2).all(|number| verdicts(members.home(number)) == 2));
+    wait_until("both convictions", || (0..2).all(|number| convictions(members.home(number)) == 2));
 
     let newcomer = MeshHome::new();
     NodeProcess::join(&newcomer, &[&tickets[0]]).wait_for_line("n0 connected");
 
     // The third member was off during the build.
     members.start(2);
-    wait_until("the verdicts to spread", || verdicts(members.home(2)) == 2);
+    wait_until("the convictions to spread", || convictions(members.home(2)) == 2);
     for number in 0..3 {
         members.take(number).interrupt();
         members.start(number);
@@ -380,7 +380,7 @@ fn a_program_that_is_not_deterministic_blames_nobody_and_stays_on_trusted_member
     members.start(0);
     members.admit_another();
     assert_eq!(receivers(&run(&members, "2")), ["n1"]);
-    assert_eq!(verdicts(members.home(0)), 0);
+    assert_eq!(convictions(members.home(0)), 0);
 }
 
 #[test]
@@ -454,7 +454,7 @@ fn a_program_that_describes_the_machine_convicts_nobody() {
     assert!(warnings.contains("small@") && warnings.contains("sh -c nproc"), "{warnings}");
     alike.home.ok(["resume"]);
     assert_eq!(run(4, "nproc"), format!("{} alike", all.count()));
-    assert_eq!(verdicts(members.home(0)), 0);
+    assert_eq!(convictions(members.home(0)), 0);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use mesh_protocol::codec::{self, Format, Message};
 use mesh_protocol::disclosure::Environment;
 use mesh_protocol::name::{Digest, Hasher};
 use mesh_watch::notify::metadata::{self, Original};
-use mesh_watch::notify::relay;
+use mesh_watch::notify::proxy;
 use mesh_watch::{
     Listener, MetadataChange, Notification, Pid, SpawnOptions, SystemCall, WatchedCalls,
 };
@@ -90,7 +90,7 @@ fn run() -> io::Result<ExitCode> {
     };
     let (environment, pipes) = read::<Requester>(REQUESTER)?.connect()?;
     rustix::process::umask(Mode::from_raw_mode(umask));
-    let relay = relay::take();
+    let proxy = proxy::take();
     let mut view = View::default();
     for directory in OBJECTS {
         view.complete(read(Path::new(directory).join(VIEW))?);
@@ -131,7 +131,7 @@ fn run() -> io::Result<ExitCode> {
         command.stdin(pipe_from(File::open(BLOCK)?)?);
     }
     let pauses = is_test.then(Pauses::watch).transpose()?;
-    let (status, channel) = match relay {
+    let (status, channel) = match proxy {
         None => {
             let (sender, channel) = mpsc::channel();
             let serve = move |listener: Listener| {
@@ -143,10 +143,10 @@ fn run() -> io::Result<ExitCode> {
             (child.wait()?, channel.try_recv().ok())
         }
         Some(socket) => {
-            let listener = Listener::of_relay(socket.try_clone()?)?;
+            let listener = Listener::of_proxy(socket.try_clone()?)?;
             std::thread::Builder::new().spawn(move || serve(listener))?;
             let status = mesh_watch::spawn_unwatched(&mut command, options)?.wait()?;
-            relay::finish(&socket)?;
+            proxy::finish(&socket)?;
             (status, None)
         }
     };
@@ -162,7 +162,7 @@ fn run() -> io::Result<ExitCode> {
     }
     let trace = match channel {
         Some(channel) => channel.finish(&traces),
-        // The engine closes a relay after the last process. A job in a container cannot list processes.
+        // The engine closes a proxy after the last process. A job in a container cannot list processes.
         None => traces.recv_timeout(mesh_watch::PATIENCE).ok(),
     };
     let mut trace = trace.ok_or_else(|| io::Error::other(LEFT_RUNNING))?;

@@ -15,7 +15,7 @@ use mesh_protocol::thunk::{Function, Input, Limits, Output, Platform, Thunk, Thu
 use mesh_protocol::tree::{Entries, Tree, TreeEntry};
 use mesh_sandbox::query;
 use mesh_store::Store;
-use mesh_watch::notify::relay;
+use mesh_watch::notify::proxy;
 use mesh_watch::process::ancestors::status_of;
 use parking_lot::Mutex;
 use rustix::process::{getegid, geteuid};
@@ -233,7 +233,7 @@ impl RemotePlanner {
                 executable: parse(&self.installation.call[0])?,
                 arguments: self.installation.call.iter().cloned().chain(words).collect(),
                 environment: BTreeMap::from([
-                    (relay::CALLS_VARIABLE.to_owned(), mesh_watch::relayed_calls()),
+                    (proxy::CALLS_VARIABLE.to_owned(), mesh_watch::proxied_calls()),
                     (query::PIPES_VARIABLE.to_owned(), String::new()),
                 ]),
                 working_directory: parse(&command.directory)?,

@@ -29,7 +29,7 @@ const BUILD_HINT: &str = "builds would not be cached; let `cc` in PATH be GCC or
     and mend the other checks that are broken";
 
 /// Details of a trial that has passed, or the reason for its failure.
-type Verdict = Result<String, String>;
+type Outcome = Result<String, String>;
 
 /// Runs all trials. A build is tried only with a compiler.
 pub(super) fn run(has_cc: bool) -> Vec<Check> {
@@ -46,9 +46,9 @@ pub(super) fn run(has_cc: bool) -> Vec<Check> {
     checks
 }
 
-fn check(name: &str, verdict: Verdict, hint: &'static str) -> Check {
+fn check(name: &str, outcome: Outcome, hint: &'static str) -> Check {
     let name = name.to_owned();
-    match verdict {
+    match outcome {
         Ok(detail) => Check { name, status: Status::Works, detail, hint: "" },
         Err(detail) => Check { name, status: Status::Broken, detail, hint },
     }
@@ -98,7 +98,7 @@ impl Place {
         self.directory.path().join(inside)
     }
 
-    fn thunk(&self) -> Verdict {
+    fn thunk(&self) -> Outcome {
         let limits = ["--memory", "256M", "--timeout", "300", "-i", "a.c"];
         let script = ["--", "/bin/sh", "-c", "read line < a.c; echo \"$line\""];
         let ran = self.mesh([&["run", "--local"], &limits[..], &script].concat())?;
@@ -108,7 +108,7 @@ impl Place {
         }
     }
 
-    fn command(&self) -> Verdict {
+    fn command(&self) -> Outcome {
         // Only a repeated result has the process id of the first run.
         let script = "read line < a.c; echo \"$line $$\"";
         let words = ["run", "--local", "--quiet=false", "--", "/bin/sh", "-c", script];
@@ -119,7 +119,7 @@ impl Place {
         }
     }
 
-    fn build(&self) -> Verdict {
+    fn build(&self) -> Outcome {
         let options = ["build", "--local", "--quiet=false", "--root", ".", "--report", "-"];
         let words = [&options[..], &["--", "cc", "-c", "a.c"]].concat();
         self.mesh(&words)?;

@@ -32,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use console::Console;
-use mesh_watch::output_relay;
+use mesh_watch::output_pump;
 use mesh_watch::streams::{Stream, is_same, metadata_of};
 use parking_lot::Mutex;
 pub(crate) use printed_lines::PrintedLines;
@@ -232,12 +232,12 @@ impl OutputCapture {
         }
     }
 
-    /// Prints all remaining output after the end of the build command. Starts a relay for programs
+    /// Prints all remaining output after the end of the build command. Starts a pump for programs
     /// that outlive the build.
     pub(crate) fn finish(&self) {
         self.catch_up();
         for source in std::mem::take(&mut self.shared.state.lock().sources) {
-            output_relay::start(&source, source.stream);
+            output_pump::start(&source, source.stream);
         }
     }
 

@@ -8,7 +8,7 @@ use mesh_protocol::name::ValueName;
 use mesh_protocol::path::AbsPath;
 use mesh_protocol::thunk::{InputMode, ThunkSpec};
 use mesh_protocol::tree::TreeEntry;
-use mesh_watch::notify::relay;
+use mesh_watch::notify::proxy;
 
 use super::resolve::{PathResolver, relative, value};
 use super::{
@@ -270,7 +270,7 @@ impl LayerPlanner<'_> {
         let mut mounted = BTreeSet::new();
         // The tools of builds only read their trees, and so does the recorder of a watched run.
         let spares_trees = spec.limits.only_outputs
-            || spec.function.environment.contains_key(relay::CALLS_VARIABLE);
+            || spec.function.environment.contains_key(proxy::CALLS_VARIABLE);
         for (at, name) in &trees {
             if at.is_root() && self.is_small_root(*name)? {
                 self.copied.insert(at.clone());

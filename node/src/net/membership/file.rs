@@ -1,4 +1,4 @@
-//! The files of a membership. Those with revocations, sponsors and verdicts end in the SHA-256 of what precedes it, because a
+//! The files of a membership. Those with revocations, sponsors and convictions end in the SHA-256 of what precedes it, because a
 //! damaged file could readmit a revoked member. All functions take the path of the main file.
 
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use mesh_protocol::limits;
 use mesh_protocol::membership::{Annex, State};
 use mesh_protocol::name::Digest;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::admission::Verdict;
+use mesh_protocol::wire::admission::Conviction;
 use mesh_store::files;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -30,8 +30,8 @@ const UNSEALED_FORMAT: Format = Format { magic: *b"\x89MBOOK\0\x02", ..FILE_FORM
 const ANNEX: &str = "annex";
 const ANNEX_FORMAT: Format = Format { magic: *b"\x89MANNEX\x01", ..FILE_FORMAT };
 
-const VERDICTS: &str = "verdicts";
-const VERDICTS_FORMAT: Format = Format { magic: *b"\x89MVERDS\x01", ..FILE_FORMAT };
+const CONVICTIONS: &str = "verdicts";
+const CONVICTIONS_FORMAT: Format = Format { magic: *b"\x89MVERDS\x01", ..FILE_FORMAT };
 const STANDING: &str = "standing";
 const STANDING_FORMAT: Format = Format { magic: *b"\x89MSTAND\x01", ..FILE_FORMAT };
 const REFUSERS: &str = "refusers";
@@ -75,16 +75,19 @@ pub(super) fn write_annex(path: &Path, annex: &Annex) -> Result<(), MembershipEr
     write(&path.with_file_name(ANNEX), seal(ANNEX_FORMAT, annex))
 }
 
-pub(super) fn read_verdicts(path: &Path) -> Result<Vec<Verdict>, MembershipError> {
-    let decode = |bytes: &[u8]| unseal(VERDICTS_FORMAT, bytes);
-    Ok(read(&path.with_file_name(VERDICTS), VERDICTS_FORMAT, decode)?.unwrap_or_default())
+pub(super) fn read_convictions(path: &Path) -> Result<Vec<Conviction>, MembershipError> {
+    let decode = |bytes: &[u8]| unseal(CONVICTIONS_FORMAT, bytes);
+    Ok(read(&path.with_file_name(CONVICTIONS), CONVICTIONS_FORMAT, decode)?.unwrap_or_default())
 }
 
-/// Writes the verdicts. Without any, there is no file.
-pub(super) fn write_verdicts(path: &Path, verdicts: &[&Verdict]) -> Result<(), MembershipError> {
-    match verdicts.is_empty() {
+/// Writes the convictions. Without any, there is no file.
+pub(super) fn write_convictions(
+    path: &Path,
+    convictions: &[&Conviction],
+) -> Result<(), MembershipError> {
+    match convictions.is_empty() {
         true => Ok(()),
-        false => write(&path.with_file_name(VERDICTS), seal(VERDICTS_FORMAT, &verdicts)),
+        false => write(&path.with_file_name(CONVICTIONS), seal(CONVICTIONS_FORMAT, &convictions)),
     }
 }
 
@@ -129,7 +132,7 @@ pub(super) fn write_refusers(
 
 /// Removes the files beside the main one.
 pub(super) fn remove_companions(path: &Path) -> Result<(), MembershipError> {
-    [ANNEX, REFUSERS, VERDICTS, STANDING]
+    [ANNEX, REFUSERS, CONVICTIONS, STANDING]
         .into_iter()
         .try_for_each(|name| remove(&path.with_file_name(name)))
 }

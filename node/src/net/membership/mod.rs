@@ -6,7 +6,7 @@
 //! MESH_HOME/identity/membership     certificate, members, revocations, farewells and tickets
 //! MESH_HOME/identity/annex          facts that release 0.1.0 does not know: sponsors, absent members
 //! MESH_HOME/identity/refusers       members that refuse this node as revoked, if there are any
-//! MESH_HOME/identity/verdicts       verdicts against volunteers, if there are any
+//! MESH_HOME/identity/verdicts       convictions of volunteers, if there are any
 //! MESH_HOME/identity/standing       results of the checks of workers, if there were any
 //! MESH_HOME/identity/membership.vN  copy of a membership of the earlier format N
 //! ```
@@ -98,7 +98,7 @@ impl Membership {
         }
         let (annex, refusers) = (file::read_annex(&path)?, file::read_refusers(&path)?);
         let registry = Registry::restore(node, mesh_key, state, annex, refusers);
-        Ok(Some(Self { registry: registry.with_verdicts(file::read_verdicts(&path)?), path }))
+        Ok(Some(Self { registry: registry.with_convictions(file::read_convictions(&path)?), path }))
     }
 
     /// Returns true if a home has the key of a mesh.
@@ -218,7 +218,7 @@ impl Membership {
     fn write(&self) -> Result<(), MembershipError> {
         if self.changes().annex {
             file::write_annex(&self.path, self.annex())?;
-            file::write_verdicts(&self.path, &Vec::from_iter(self.verdicts()))?;
+            file::write_convictions(&self.path, &Vec::from_iter(self.convictions()))?;
         }
         file::write_state(&self.path, self.state())
     }

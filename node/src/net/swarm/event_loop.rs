@@ -53,7 +53,7 @@ pub(super) enum Command {
     },
     Publish(Topic, Vec<u8>),
     Revoked(Box<Revocation>),
-    /// This node has signed a verdict.
+    /// This node has signed a conviction.
     Convicted,
     /// Announce that this node leaves, and return the number of members that received it.
     Part(Box<Farewell>, oneshot::Sender<usize>),
@@ -82,7 +82,7 @@ pub(super) struct Parts {
     pub(super) dismissed: watch::Sender<bool>,
     /// Problems of the membership, for people.
     pub(super) warnings: watch::Sender<Vec<String>>,
-    /// Changes with each verdict and revocation.
+    /// Changes with each conviction and revocation.
     pub(super) exclusions: watch::Sender<()>,
     pub(super) seed: u64,
     pub(super) mesh: MeshId,

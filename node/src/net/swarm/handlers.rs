@@ -31,7 +31,7 @@ impl SwarmLoop {
             Command::Publish(Topic::PublicOffers, offer) => self.offer_to_volunteers(offer),
             Command::Publish(topic, message) => self.publish(topic, message),
             Command::Revoked(revocation) => self.on_own_revocation(*revocation),
-            Command::Convicted => self.on_verdicts(),
+            Command::Convicted => self.on_convictions(),
             Command::Part(farewell, reply) => self.part(*farewell, reply),
             Command::Forgotten(peer) => self.remove_member(peer),
             Command::Dismiss(peer) => self.send_roster(

@@ -192,13 +192,14 @@ impl SwarmLoop {
     }
 
     fn on_roster_changes(&mut self, changes: RosterChanges) {
-        let RosterChanges { members, revocations, farewells, verdicts, note } = changes;
-        self.has_unsaved_news |= members.len() + revocations.len() + farewells.len() + verdicts > 0;
+        let RosterChanges { members, revocations, farewells, convictions, note } = changes;
+        self.has_unsaved_news |=
+            members.len() + revocations.len() + farewells.len() + convictions > 0;
         self.has_silent_news |= members.iter().any(|peer| !self.directory.has_card(*peer));
         note.into_iter().for_each(|(from, note)| self.on_note(from, note));
         self.announce_removals(revocations, farewells);
-        if verdicts > 0 {
-            self.on_verdicts();
+        if convictions > 0 {
+            self.on_convictions();
         }
         self.on_news_of(&members, self.now());
     }

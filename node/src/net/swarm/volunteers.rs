@@ -1,4 +1,4 @@
-//! Connections with volunteers: the streams that they may carry, the offers for them, and verdicts.
+//! Connections with volunteers: the streams that they may carry, the offers for them, and convictions.
 //!
 //! A volunteer takes no part in gossip, so each requester sends it offers and news of the roster directly.
 
@@ -21,7 +21,7 @@ impl SwarmHandle {
         Some(membership.member(peer)?.certificate.member.grant.clone())
     }
 
-    /// Signs a verdict against a volunteer, and announces it to the mesh.
+    /// Signs a conviction of a volunteer, and announces it to the mesh.
     pub(crate) async fn convict(&self, peer: PeerId) -> Result<(), MembershipError> {
         let now_s = now_s();
         self.membership.commit(move |membership| membership.convict(peer, now_s)).await?;
@@ -29,13 +29,13 @@ impl SwarmHandle {
         Ok(())
     }
 
-    /// Returns true if a verdict or a revocation excludes this volunteer.
+    /// Returns true if a conviction or a revocation excludes this volunteer.
     pub(crate) fn is_excluded(&self, volunteer: PeerId) -> bool {
         let membership = self.membership.lock();
         membership.is_convicted(volunteer) || membership.is_revoked(volunteer)
     }
 
-    /// Returns a channel that changes with each verdict and revocation.
+    /// Returns a channel that changes with each conviction and revocation.
     pub(crate) fn exclusions(&self) -> watch::Receiver<()> {
         self.exclusions.clone()
     }
@@ -105,8 +105,8 @@ impl SwarmLoop {
         }
     }
 
-    /// Disconnects the volunteers that new verdicts exclude, and lets the neighbours pull the verdicts.
-    pub(super) fn on_verdicts(&mut self) {
+    /// Disconnects the volunteers that new convictions exclude, and lets the neighbours pull the convictions.
+    pub(super) fn on_convictions(&mut self) {
         self.connected_without_roles().into_iter().for_each(|peer| self.remove_member(peer));
         self.parts.exclusions.send_replace(());
         self.has_silent_news = true;

@@ -27,8 +27,8 @@ pub(super) enum Sight {
     Recorder,
     /// The same in a sandbox, which allows no debugger.
     Sandbox,
-    /// The same behind the relay of the container engine, whose own calls leave gaps.
-    Relay,
+    /// The same behind the proxy of the container engine, whose own calls leave gaps.
+    Proxy,
 }
 
 /// The processes of a command, as far as signals are concerned.
@@ -117,7 +117,7 @@ impl Interruptions {
             return calls.into_iter().for_each(|call| shield_in_build(thread, call));
         }
         let expected = self.next_id.replace(id.wrapping_add(1));
-        if self.sight != Sight::Relay && expected.is_some_and(|expected| expected != id) {
+        if self.sight != Sight::Proxy && expected.is_some_and(|expected| expected != id) {
             self.note_gap(processes);
         }
         self.note_timers(now);
@@ -126,7 +126,7 @@ impl Interruptions {
             self.apply(thread, call, now, processes);
             self.shield_exposed(now, processes);
         }
-        self.is_doubted |= self.sight == Sight::Relay && self.was_exposed;
+        self.is_doubted |= self.sight == Sight::Proxy && self.was_exposed;
     }
 
     /// Notes a call that a signal has interrupted.

@@ -48,7 +48,7 @@ pub use system_calls::{Change, INPUT_AND_SAVED, Peer, SystemCall, read_arguments
 pub use terminal::TerminalRequest;
 
 pub use crate::notify::metadata::MetadataChange;
-use crate::notify::{self, Answer, Call, memory, metadata, relay, restart};
+use crate::notify::{self, Answer, Call, memory, metadata, proxy, restart};
 use crate::process::ancestors::program_of;
 use crate::process::remaining::Ticks;
 
@@ -106,8 +106,8 @@ impl Notification {
     }
 }
 
-/// Returns the value of [`relay::CALLS_VARIABLE`] for a recorder.
-pub fn relayed_calls() -> String {
+/// Returns the value of [`proxy::CALLS_VARIABLE`] for a recorder.
+pub fn proxied_calls() -> String {
     let calls = system_calls::watched_by(WatchedCalls::AllInSandbox);
     Vec::from_iter(calls.iter().map(|call| call.number.to_string())).join(",")
 }
@@ -123,8 +123,8 @@ pub struct Listener {
     fast_path: Mutex<FastPath>,
     /// The thread that got the last answer.
     last_caller: AtomicU32,
-    /// The watched calls, if the descriptor is a relay of the container engine.
-    relayed: Option<Vec<&'static system_calls::Watched>>,
+    /// The watched calls, if the descriptor is a proxy of the container engine.
+    proxied: Option<Vec<&'static system_calls::Watched>>,
 }
 
 impl Listener {
@@ -139,16 +139,16 @@ impl Listener {
         Ok(Self::of(Channel::new(descriptor, since)?, sight, None))
     }
 
-    /// Returns a listener for the calls of [`relayed_calls`].
-    pub fn of_relay(descriptor: OwnedFd) -> io::Result<Self> {
+    /// Returns a listener for the calls of [`proxied_calls`].
+    pub fn of_proxy(descriptor: OwnedFd) -> io::Result<Self> {
         let watched = system_calls::watched_by(WatchedCalls::AllInSandbox);
-        Ok(Self::of(Channel::new(descriptor, 0)?, Sight::Relay, Some(watched)))
+        Ok(Self::of(Channel::new(descriptor, 0)?, Sight::Proxy, Some(watched)))
     }
 
     fn of(
         channel: Channel,
         sight: Sight,
-        relayed: Option<Vec<&'static system_calls::Watched>>,
+        proxied: Option<Vec<&'static system_calls::Watched>>,
     ) -> Self {
         Self {
             channel: Arc::new(channel),
@@ -157,7 +157,7 @@ impl Listener {
             interruptions: Mutex::new(Interruptions::new(sight)),
             fast_path: Mutex::default(),
             last_caller: AtomicU32::new(0),
-            relayed,
+            proxied,
         }
     }
 
@@ -299,9 +299,9 @@ impl Listener {
     }
 
     fn receive(&self) -> io::Result<Option<Call>> {
-        let Some(watched) = &self.relayed else { return self.channel.receive() };
+        let Some(watched) = &self.proxied else { return self.channel.receive() };
         loop {
-            match relay::receive(&self.channel.descriptor)? {
+            match proxy::receive(&self.channel.descriptor)? {
                 Some(call) if !watched.iter().any(|it| it.matches(&call)) => {
                     self.answer(&call, Answer::Proceed)?;
                 }
@@ -313,8 +313,8 @@ impl Listener {
     fn answer(&self, call: &Call, answer: Answer) -> io::Result<()> {
         let has_called_last = self.last_caller.swap(call.pid, Ordering::Relaxed) == call.pid;
         let descriptor = &self.channel.descriptor;
-        match self.relayed {
-            Some(_) => relay::answer(descriptor, call.id, answer),
+        match self.proxied {
+            Some(_) => proxy::answer(descriptor, call.id, answer),
             None if notify::interrupts_received_calls() => {
                 if !notify::deliver(descriptor, call.id, answer)? {
                     self.interruptions.lock().note_gap(&Running);

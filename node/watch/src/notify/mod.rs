@@ -1,13 +1,13 @@
 //! Answers the system calls of other processes: seccomp_unotify(2).
 //!
 //! The container engine and the supervisor of builds both do so. The kernel allows one listener for each process, so
-//! that a job that watches its own children gets their calls through a [`relay`].
+//! that a job that watches its own children gets their calls through a [`proxy`].
 #![allow(unsafe_code)] // seccomp(2) with a listener and its ioctls: no maintained pure-Rust crate has them.
 
 pub mod memory;
 pub mod metadata;
 pub mod naming;
-pub mod relay;
+pub mod proxy;
 pub mod restart;
 
 use std::io;
@@ -16,6 +16,9 @@ use std::sync::LazyLock;
 
 use rustix::event::{PollFd, PollFlags, Timespec};
 use serde::{Deserialize, Serialize};
+
+#[doc(hidden)]
+pub use crate::released::relay;
 
 /// Instruction that loads a word of the `seccomp_data`.
 pub const LOAD: u32 = libc::BPF_LD | libc::BPF_W | libc::BPF_ABS;

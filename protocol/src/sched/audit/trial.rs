@@ -1,6 +1,6 @@
 //! Trials: decide whether a program gives the same result each time on this machine.
 //!
-//! A verdict is permanent, so a trial looks hard for another explanation: it runs the thunk many times, and once more
+//! A conviction is permanent, so a trial looks hard for another explanation: it runs the thunk many times, and once more
 //! after the clock has advanced. No build waits for it, because the run of a trusted member has replaced the result.
 
 use super::{Answer, AuditResult};

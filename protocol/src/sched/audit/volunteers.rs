@@ -545,7 +545,11 @@ mod tests {
                 assert_eq!(prove(&mut all, liar), limits::AUDITS_PROVEN << liar);
                 answer(&mut all, liar, work(u64::MAX, is_portable), 1, true);
             }
-            assert_eq!(all.is_proven(peer(100)), !is_portable, "only a verdict affects the proven");
+            assert_eq!(
+                all.is_proven(peer(100)),
+                !is_portable,
+                "only a conviction affects the proven"
+            );
         }
     }
 }

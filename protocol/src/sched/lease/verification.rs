@@ -42,7 +42,7 @@ pub enum Verification {
     Dispute(Box<Dispute>),
     /// Withdraw the unconfirmed results of this volunteer.
     Discredited(PeerId),
-    /// Sign a verdict against this volunteer.
+    /// Sign a conviction of this volunteer.
     Convicted(PeerId),
 }
 

@@ -20,23 +20,25 @@
 //! checked that Welcome.
 
 mod certificate;
+mod conviction;
 mod handshake;
 #[cfg(test)]
 mod tests;
 mod ticket;
-mod verdict;
 
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+#[doc(hidden)]
+pub use crate::released::admission::*;
 pub use certificate::{
     Certificate, Cohort, Farewell, Grant, MeshId, Revocation, Roles, Signature, SignedGrant,
     UnknownRole, Verifier, clean_name,
 };
+pub use conviction::Conviction;
 pub use handshake::{Admission, AdmissionContext, Credentials, Input, Output, PeerRegistry};
 pub(crate) use ticket::is_address;
 pub use ticket::{Secret, Ticket, TicketError, TicketId};
-pub use verdict::Verdict;
 
 use super::upkeep::RenewalRequest;
 use crate::codec::{self, CodecError, Format, Message};

@@ -140,8 +140,9 @@ impl SweepReport {
             self.name(best, scenario)
         );
         if let Some(next) = others.first() {
-            let (name, verdict) = (self.name(next, scenario), self.verdict(metric, best, next));
-            answer += &format!(" Next is {name} with {}{verdict}.", text(next));
+            let (name, significance) =
+                (self.name(next, scenario), self.significance(metric, best, next));
+            answer += &format!(" Next is {name} with {}{significance}.", text(next));
         }
         if let [_, .., worst] = others {
             answer +=
@@ -155,7 +156,7 @@ impl SweepReport {
     }
 
     /// Says if the seeds show a difference between two cells. Equal seeds are compared in pairs.
-    fn verdict(&self, metric: &Metric, best: &Cell, next: &Cell) -> &'static str {
+    fn significance(&self, metric: &Metric, best: &Cell, next: &Cell) -> &'static str {
         let pairs = self.values(next, metric.column).iter().zip(self.values(best, metric.column));
         let differences = Vec::from_iter(pairs.map(|(next, best)| next - best));
         let Interval { mean, half_width, .. } = mean_interval(&differences);

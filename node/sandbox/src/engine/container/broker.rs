@@ -13,7 +13,7 @@ use std::os::unix::ffi::OsStrExt;
 
 use mesh_watch::notify::metadata::{self, MetadataChange};
 use mesh_watch::notify::naming::NamedFile;
-use mesh_watch::notify::relay::{CALLS_VARIABLE, RelayMessage, SOCKET_VARIABLE};
+use mesh_watch::notify::proxy::{CALLS_VARIABLE, ProxyMessage, SOCKET_VARIABLE};
 use mesh_watch::notify::{self, Answer, Call, memory, restart};
 use rustix::fs::{Access, AtFlags, Mode, OFlags};
 use rustix::io::{Errno, FdFlags};
@@ -27,8 +27,8 @@ use crate::engine::launcher::namespaces::{HOST_NAME, JOB_ID};
 /// Numbers of system calls are below this one.
 const NUMBERS: i64 = 512;
 
-/// Maximum number of relayed calls without an answer: more than a job has threads.
-const RELAYED_MAX: usize = 1 << 16;
+/// Maximum number of proxied calls without an answer: more than a job has threads.
+const PROXIED_MAX: usize = 1 << 16;
 
 /// Requests of ioctl(2) about network interfaces, which work on any socket (netdevice(7), and those of wireless ones).
 const NETWORK_REQUESTS: RangeInclusive<u32> = 0x890b..=0x8bff;
@@ -53,8 +53,8 @@ impl From<Errno> for Refusal {
     }
 }
 
-/// The broker's end of a [`notify::relay`].
-pub(super) struct Relay {
+/// The broker's end of a [`notify::proxy`].
+pub(super) struct Proxy {
     calls: BTreeSet<i64>,
     socket: OwnedFd,
     /// The end that the program inherits.
@@ -63,8 +63,8 @@ pub(super) struct Relay {
     is_finished: bool,
 }
 
-impl Relay {
-    /// Creates a relay if the environment of the program asks for one, and adds its socket there.
+impl Proxy {
+    /// Creates a proxy if the environment of the program asks for one, and adds its socket there.
     pub(super) fn requested_by(environment: &mut Vec<String>) -> Result<Option<Self>, StepError> {
         let list =
             environment.iter().find_map(|it| it.strip_prefix(CALLS_VARIABLE)?.strip_prefix('='));
@@ -72,8 +72,8 @@ impl Relay {
         let calls = list.split(',').filter_map(|number| number.parse().ok());
         let calls = calls.filter(|number| (0..NUMBERS).contains(number)).collect();
         let (socket, far) = ipc::socket_pair().step("create a socket")?;
-        rustix::io::ioctl_fionbio(&socket, true).step("set up the relay")?;
-        rustix::io::fcntl_setfd(&far, FdFlags::empty()).step("set up the relay")?;
+        rustix::io::ioctl_fionbio(&socket, true).step("set up the proxy")?;
+        rustix::io::fcntl_setfd(&far, FdFlags::empty()).step("set up the proxy")?;
         environment.push(format!("{SOCKET_VARIABLE}={}", far.as_raw_fd()));
         Ok(Some(Self { calls, socket, _far: far, waiting: BTreeMap::new(), is_finished: false }))
     }
@@ -88,7 +88,7 @@ pub(crate) struct Broker {
     places: Places,
     unprotected: Unprotected,
     program: i32,
-    relay: Option<Relay>,
+    proxy: Option<Proxy>,
 }
 
 /// Each method that handles an event returns what the job does if it needs a sandbox for that.
@@ -98,58 +98,58 @@ impl Broker {
         places: Places,
         unprotected: Unprotected,
         program: i32,
-        relay: Option<Relay>,
+        proxy: Option<Proxy>,
     ) -> Self {
         notify::hand_over_processor(&listener);
-        Self { listener, places, unprotected, program, relay }
+        Self { listener, places, unprotected, program, proxy }
     }
 
-    /// Returns the descriptors that are readable for [`Self::on_call`] and [`Self::on_relayed`].
+    /// Returns the descriptors that are readable for [`Self::on_call`] and [`Self::on_proxied`].
     pub(crate) fn sources(&self) -> impl Iterator<Item = &OwnedFd> {
-        std::iter::once(&self.listener).chain(self.relay.as_ref().map(|relay| &relay.socket))
+        std::iter::once(&self.listener).chain(self.proxy.as_ref().map(|proxy| &proxy.socket))
     }
 
     pub(crate) fn on_call(&mut self) -> Result<(), String> {
         let Ok(Some(call)) = notify::receive(&self.listener) else { return Ok(()) };
-        // The program behind a relay has to know the handler too.
+        // The program behind a proxy has to know the handler too.
         restart::adjust(&call, || self.places.processes.program_of(call.pid));
-        let relay = self.relay.as_mut().filter(|relay| {
-            relay.calls.contains(&call.number)
+        let proxy = self.proxy.as_mut().filter(|proxy| {
+            proxy.calls.contains(&call.number)
                 && !self.places.processes.has_thread(self.program, call.pid)
         });
-        let Some(relay) = relay else { return self.perform(&call) };
-        relay.waiting.insert(call.id, call);
-        match ipc::send(&relay.socket, &call, &[]) {
-            Ok(()) if relay.waiting.len() < RELAYED_MAX => Ok(()),
+        let Some(proxy) = proxy else { return self.perform(&call) };
+        proxy.waiting.insert(call.id, call);
+        match ipc::send(&proxy.socket, &call, &[]) {
+            Ok(()) if proxy.waiting.len() < PROXIED_MAX => Ok(()),
             _ => Err("watches too many processes".to_owned()),
         }
     }
 
-    pub(crate) fn on_relayed(&mut self) -> Result<(), String> {
-        let Some(relay) = &mut self.relay else { return Ok(()) };
-        let broken = || "breaks the rules of its relay".to_owned();
-        let (message, mut files) = ipc::receive(&relay.socket).ok().flatten().ok_or_else(broken)?;
+    pub(crate) fn on_proxied(&mut self) -> Result<(), String> {
+        let Some(proxy) = &mut self.proxy else { return Ok(()) };
+        let broken = || "breaks the rules of its proxy".to_owned();
+        let (message, mut files) = ipc::receive(&proxy.socket).ok().flatten().ok_or_else(broken)?;
         let (id, answer) = match message {
-            RelayMessage::Proceed(id) => (id, Answer::Proceed),
-            RelayMessage::Value(id, value) => (id, Answer::Value(value)),
-            RelayMessage::File(id, close) => {
+            ProxyMessage::Proceed(id) => (id, Answer::Proceed),
+            ProxyMessage::Value(id, value) => (id, Answer::Value(value)),
+            ProxyMessage::File(id, close) => {
                 (id, Answer::File(files.pop().ok_or_else(broken)?, close))
             }
-            RelayMessage::Finish => {
-                relay.is_finished = true;
+            ProxyMessage::Finish => {
+                proxy.is_finished = true;
                 self.on_exit();
                 return Ok(());
             }
         };
-        match (relay.waiting.remove(&id).ok_or_else(broken)?, answer) {
+        match (proxy.waiting.remove(&id).ok_or_else(broken)?, answer) {
             (call, Answer::Proceed) => self.perform(&call),
             (call, answer) => self.send(&call, answer),
         }
     }
 
-    /// Closes a finished relay if only the program is left.
+    /// Closes a finished proxy if only the program is left.
     pub(crate) fn on_exit(&mut self) {
-        self.relay.take_if(|relay| relay.is_finished && self.places.processes.list().len() <= 1);
+        self.proxy.take_if(|proxy| proxy.is_finished && self.places.processes.list().len() <= 1);
     }
 
     /// Checks the inputs of a job that has ended.

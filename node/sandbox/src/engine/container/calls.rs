@@ -107,11 +107,11 @@ pub(super) fn kind_of(number: i64) -> Option<CallKind> {
     OLD_CALLS.iter().chain(CALLS).find(|(known, _)| *known == number).map(|(_, kind)| *kind)
 }
 
-/// Returns a filter that reports these calls and the `relayed` ones. Another filter kills other architectures.
-pub(super) fn filter(relayed: impl Iterator<Item = i64>) -> Vec<libc::sock_filter> {
+/// Returns a filter that reports these calls and the `proxied` ones. Another filter kills other architectures.
+pub(super) fn filter(proxied: impl Iterator<Item = i64>) -> Vec<libc::sock_filter> {
     let mut program = vec![statement(LOAD, NUMBER_AT)];
     program.extend(restart::filter());
-    for number in OLD_CALLS.iter().chain(CALLS).map(|(number, _)| *number).chain(relayed) {
+    for number in OLD_CALLS.iter().chain(CALLS).map(|(number, _)| *number).chain(proxied) {
         program.push(jump(JUMP_EQUAL, number as u32, 0, 1));
         program.push(statement(RETURN, libc::SECCOMP_RET_USER_NOTIF));
     }

@@ -112,13 +112,13 @@ impl ContainerLauncher {
         let Ok(Some(_)) = ipc::receive::<()>(&socket) else { return };
         let streams = [stdin, stdout, stderr];
         let start = || {
-            let relay = broker::Relay::requested_by(&mut spec.environment)?;
+            let proxy = broker::Proxy::requested_by(&mut spec.environment)?;
             let program = Program::new(&spec, &group)?;
             let (near, far) = ipc::socket_pair().step("create a socket")?;
             let events = process::child_events().step("create a signal descriptor")?;
             let pid = score.with_job_score(|| match process::clone(0, &self.single)? {
                 Cloned::Parent { pid, .. } => Ok::<_, Errno>(pid),
-                Cloned::Child => match self.confine(&spec, relay.as_ref(), &far) {
+                Cloned::Child => match self.confine(&spec, proxy.as_ref(), &far) {
                     Ok(()) => program.exec_or_exit(&self.filter, &streams),
                     Err(error) => {
                         report(&socket, error);
@@ -132,7 +132,7 @@ impl ContainerLauncher {
                 ipc::receive::<()>(&near).ok().flatten().and_then(|((), mut fds)| fds.pop());
             let listener = listener.ok_or(Errno::PIPE).step("receive the calls of the program")?;
             let processes = places.processes.clone();
-            let broker = Broker::new(listener, places, unprotected, pid, relay);
+            let broker = Broker::new(listener, places, unprotected, pid, proxy);
             Ok(Init::new(&group, events, pid, processes, Some(broker)))
         };
         match start() {
@@ -169,14 +169,14 @@ impl ContainerLauncher {
     fn confine(
         &self,
         spec: &SandboxSpec,
-        relay: Option<&broker::Relay>,
+        proxy: Option<&broker::Proxy>,
         init: &OwnedFd,
     ) -> Result<(), StepError> {
         confine::program(self.isolation)?;
         program::set_limit(Resource::Fsize, spec.files_bytes, spec.files_bytes)?;
         filter::install_for_launcher().map_err(|_| Errno::INVAL).step("filter system calls")?;
-        let relayed = relay.into_iter().flat_map(broker::Relay::calls);
-        let listener = notify::install(&calls::filter(relayed)).step("listen to system calls")?;
+        let proxied = proxy.into_iter().flat_map(broker::Proxy::calls);
+        let listener = notify::install(&calls::filter(proxied)).step("listen to system calls")?;
         ipc::send(init, &(), &[listener.as_fd()]).step("send the listener")
     }
 }

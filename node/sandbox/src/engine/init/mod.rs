@@ -261,9 +261,9 @@ impl<'a> Init<'a> {
             let is_readable = |at| {
                 polled.get(at).is_some_and(|it: &PollFd<'_>| it.revents().contains(PollFlags::IN))
             };
-            let [child, engine, call, relayed] = std::array::from_fn(is_readable);
+            let [child, engine, call, proxied] = std::array::from_fn(is_readable);
             let brokered = match &mut self.broker {
-                Some(broker) if relayed => broker.on_relayed(),
+                Some(broker) if proxied => broker.on_proxied(),
                 Some(broker) if call => broker.on_call(),
                 _ => Ok(()),
             };

@@ -4,7 +4,7 @@ use libp2p::Multiaddr;
 use libp2p::swarm::ConnectionId;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::reach::{Input, Verdict};
+use mesh_protocol::reach::{Finding, Input};
 use mesh_protocol::wire::reach::{ReachMessage, Sighting};
 use tokio::sync::oneshot;
 
@@ -30,13 +30,13 @@ impl SwarmLoop {
             // Behind NAT, a knock would only wait for its time limit.
             let needs_relay = (seen_at.is_some() && !has_named)
                 || !ask_to_knock(&mut stream, own, addresses).await?;
-            Some((Verdict { needs_relay, relays, is_hidden }, seen_at))
+            Some((Finding { needs_relay, relays, is_hidden }, seen_at))
         };
         let patience = self.reach.task_patience();
         self.reach.tasks.spawn(async move {
-            let (verdict, seen_at) =
+            let (finding, seen_at) =
                 tokio::time::timeout(patience, check).await.ok().flatten().unzip();
-            ReachEvent::Checked { peer, verdict, seen_at: seen_at.flatten() }
+            ReachEvent::Checked { peer, finding, seen_at: seen_at.flatten() }
         });
     }
 

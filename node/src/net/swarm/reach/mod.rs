@@ -16,7 +16,7 @@ use libp2p::{Multiaddr, relay};
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::random::Random;
-use mesh_protocol::reach::{Effect, Input, Reach, Verdict};
+use mesh_protocol::reach::{Effect, Finding, Input, Reach};
 use mesh_protocol::time::{Span, Time};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -89,7 +89,7 @@ pub(super) struct ReachState {
 
 /// Result of a task, or request of a connection.
 pub(super) enum ReachEvent {
-    Checked { peer: PeerId, verdict: Option<Verdict>, seen_at: Option<Multiaddr> },
+    Checked { peer: PeerId, finding: Option<Finding>, seen_at: Option<Multiaddr> },
     Input(Input),
     Inviter(InviterRequest),
     Done,
@@ -187,12 +187,12 @@ impl SwarmLoop {
 
     pub(super) fn on_reach(&mut self, event: ReachEvent) {
         match event {
-            ReachEvent::Checked { peer, verdict, seen_at } => {
+            ReachEvent::Checked { peer, finding, seen_at } => {
                 if seen_at.is_some() {
                     self.offer_for_punches(seen_at.as_ref());
                     self.reach.seen_at = seen_at;
                 }
-                self.handle_reach(Input::Checked(peer, verdict));
+                self.handle_reach(Input::Checked(peer, finding));
             }
             ReachEvent::Input(input) => self.handle_reach(input),
             ReachEvent::Inviter(InviterRequest { inviter, reply }) => {

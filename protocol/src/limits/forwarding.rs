@@ -1,47 +1,47 @@
-//! Limits of relayed transfers.
+//! Limits of forwarded transfers.
 
 use super::transfer::TRANSFER_WANT_BYTES;
 use crate::time::Span;
 
 /// Maximum size of an encoded request, in bytes: a want, and the members to avoid.
-pub const RELAY_ASK_BYTES: u64 = TRANSFER_WANT_BYTES + 64 + 32 * RELAYS_AVOIDED as u64;
+pub const FORWARDING_ASK_BYTES: u64 = TRANSFER_WANT_BYTES + 64 + 32 * FORWARDERS_AVOIDED as u64;
 
 /// Maximum number of members that a request avoids.
-pub const RELAYS_AVOIDED: usize = 32;
+pub const FORWARDERS_AVOIDED: usize = 32;
 
 /// Minimum total size of the referred ranges of one request. A referral costs a round trip, which
 /// fewer bytes do not repay.
-pub const RELAY_BYTES_MIN: u64 = 16 * 1024;
+pub const FORWARDING_BYTES_MIN: u64 = 16 * 1024;
 
 /// Maximum number of ranges whose receivers an origin remembers: about 8 MiB of memory.
-pub const RELAY_RANGES: usize = 32 * 1024;
+pub const FORWARDING_RANGES: usize = 32 * 1024;
 
 /// Maximum number of receivers that an origin remembers for one range.
-pub const RELAY_RECEIVERS: usize = 4;
+pub const FORWARDING_RECEIVERS: usize = 4;
 
 /// Time after which a member that was referred elsewhere probably has the range itself.
-pub const RELAY_SETTLED: Span = Span::from_s(30);
+pub const FORWARDING_SETTLED: Span = Span::from_s(30);
 
-/// Time for which a lease may be on its way, and for which a relay waits for its inlined objects.
-pub const RELAY_ANNOUNCED: Span = Span::from_s(5);
+/// Time for which a lease may be on its way, and for which a forwarder waits for its inlined objects.
+pub const FORWARDING_ANNOUNCED: Span = Span::from_s(5);
 
-/// Interval at which a waiting relay sends a notice, well below the time limit for silence.
-pub const RELAY_NOTICE: Span = Span::from_s(2);
+/// Interval at which a waiting forwarder sends a notice, well below the time limit for silence.
+pub const FORWARDING_NOTICE: Span = Span::from_s(2);
 
-/// Number of failed relays after which a fetch asks the origin for the bytes themselves.
-pub const RELAY_ATTEMPTS: u32 = 2;
+/// Number of failed forwarders after which a fetch asks the origin for the bytes themselves.
+pub const FORWARDING_ATTEMPTS: u32 = 2;
 
-/// Time for which a node avoids a relay that failed, and uses none after several were unreachable.
-pub const RELAY_PAUSE: Span = Span::from_s(5 * 60);
+/// Time for which a node avoids a forwarder that failed, and uses none after several were unreachable.
+pub const FORWARDING_PAUSE: Span = Span::from_s(5 * 60);
 
 /// Maximum size of an object whose pieces are passed on before it is complete. Their proofs take up
 /// to 7 MiB of memory.
-pub const RELAY_OBJECT_BYTES: u64 = 4 * 1024 * 1024 * 1024;
+pub const FORWARDING_OBJECT_BYTES: u64 = 4 * 1024 * 1024 * 1024;
 
 /// Round-trip time below which a member is in the same building.
 pub const NEAR_ROUND_TRIP: Span = Span::from_ms(10);
 
-/// Speed of one transfer from which relays save no time: half of a gigabit link.
+/// Speed of one transfer from which forwarders save no time: half of a gigabit link.
 pub const FAST_BYTES_PER_S: u64 = 60_000_000;
 
 /// Minimum size of a transfer whose duration shows the speed of a line.

@@ -4,7 +4,7 @@ use super::*;
 use crate::name::Digest;
 use crate::random::Random;
 use crate::time::Span;
-use crate::wire::relay::Role;
+use crate::wire::forwarding::Role;
 
 const NONE: BTreeSet<PeerId> = BTreeSet::new();
 
@@ -18,7 +18,12 @@ fn range(object: u64, length: u64) -> WantedRange {
     WantedRange::whole(ValueName(Digest { sha256, length }))
 }
 
-fn relay_for(referrals: &mut Referrals, now: Time, asker: u64, avoid: &[u64]) -> Option<PeerId> {
+fn forwarder_for(
+    referrals: &mut Referrals,
+    now: Time,
+    asker: u64,
+    avoid: &[u64],
+) -> Option<PeerId> {
     let avoid = avoid.iter().copied().map(peer).collect();
     let routes = referrals.route(now, peer(asker), &[range(0, 1 << 20)], &avoid, Delivery::Asked);
     routes[0].map(|referral| referral.relay)
@@ -26,7 +31,7 @@ fn relay_for(referrals: &mut Referrals, now: Time, asker: u64, avoid: &[u64]) ->
 
 /// Workers ask for the same objects in random batches and orders.
 #[test]
-fn each_range_is_sent_once_and_relays_wait_only_for_the_origin() {
+fn each_range_is_sent_once_and_forwarders_wait_only_for_the_origin() {
     for seed in 0..200 {
         let mut random = Random::new(seed);
         let (workers, objects) = (2 + random.below(30), 1 + random.below(40));
@@ -35,12 +40,12 @@ fn each_range_is_sent_once_and_relays_wait_only_for_the_origin() {
         let (mut referrals, mut now) = (Referrals::default(), Time::ZERO);
         let mut sent_to = BTreeMap::new();
         while !left.is_empty() {
-            now = now + random.span_below(limits::RELAY_SETTLED / (workers * objects));
+            now = now + random.span_below(limits::FORWARDING_SETTLED / (workers * objects));
             let at = random.below(left.len() as u64) as usize;
             let (worker, wanted) = &mut left[at];
             let batch: Vec<WantedRange> = (0..=random.below(wanted.len() as u64))
                 .map(|_| wanted.swap_remove(random.below(wanted.len() as u64) as usize))
-                .map(|object| range(object, limits::RELAY_BYTES_MIN))
+                .map(|object| range(object, limits::FORWARDING_BYTES_MIN))
                 .collect();
             let routes = referrals.route(now, peer(*worker), &batch, &NONE, Delivery::Asked);
             for (range, route) in batch.iter().zip(routes) {
@@ -56,33 +61,33 @@ fn each_range_is_sent_once_and_relays_wait_only_for_the_origin() {
 }
 
 #[test]
-fn the_first_to_report_a_failed_relay_replaces_it() {
+fn the_first_to_report_a_failed_forwarder_replaces_it() {
     let (mut referrals, now) = (Referrals::default(), Time::ZERO);
-    assert_eq!(relay_for(&mut referrals, now, 0, &[]), None);
+    assert_eq!(forwarder_for(&mut referrals, now, 0, &[]), None);
     for asker in 1..9 {
-        assert_eq!(relay_for(&mut referrals, now, asker, &[]), Some(peer(0)));
+        assert_eq!(forwarder_for(&mut referrals, now, asker, &[]), Some(peer(0)));
     }
-    assert_eq!(relay_for(&mut referrals, now, 8, &[0]), None);
+    assert_eq!(forwarder_for(&mut referrals, now, 8, &[0]), None);
     for asker in 1..8 {
-        assert_eq!(relay_for(&mut referrals, now, asker, &[0]), Some(peer(8)));
+        assert_eq!(forwarder_for(&mut referrals, now, asker, &[0]), Some(peer(8)));
     }
-    assert_eq!(relay_for(&mut referrals, now, 0, &[]), None, "others wait for it");
+    assert_eq!(forwarder_for(&mut referrals, now, 0, &[]), None, "others wait for it");
 }
 
 #[test]
 fn a_late_asker_is_referred_to_a_member_that_is_still_connected() {
     let mut referrals = Referrals::default();
-    relay_for(&mut referrals, Time::ZERO, 0, &[]);
-    relay_for(&mut referrals, Time::ZERO, 1, &[]);
+    forwarder_for(&mut referrals, Time::ZERO, 0, &[]);
+    forwarder_for(&mut referrals, Time::ZERO, 1, &[]);
     referrals.forget(peer(0));
-    let later = Time::ZERO + limits::RELAY_SETTLED;
-    assert_eq!(relay_for(&mut referrals, later, 2, &[]), Some(peer(1)));
+    let later = Time::ZERO + limits::FORWARDING_SETTLED;
+    assert_eq!(forwarder_for(&mut referrals, later, 2, &[]), Some(peer(1)));
 }
 
 #[test]
 fn few_bytes_are_sent_again_and_inlined_ones_are_announced() {
     let mut referrals = Referrals::default();
-    let ranges = [0, 1].map(|object| range(object, limits::RELAY_BYTES_MIN / 2));
+    let ranges = [0, 1].map(|object| range(object, limits::FORWARDING_BYTES_MIN / 2));
     let mut route = |now, asker, ranges: &[WantedRange]| {
         let routes = referrals.route(now, peer(asker), ranges, &NONE, Delivery::Inlined);
         routes[0].map(|referral| referral.is_announced)
@@ -91,15 +96,15 @@ fn few_bytes_are_sent_again_and_inlined_ones_are_announced() {
     assert_eq!(route(Time::ZERO, 0, &ranges), Some(false), "the next build does not carry them");
     assert_eq!(route(Time::ZERO, 1, &ranges[..1]), None);
     assert_eq!(route(Time::ZERO, 2, &ranges), Some(true));
-    assert_eq!(route(Time::ZERO + limits::RELAY_ANNOUNCED, 3, &ranges), Some(false));
+    assert_eq!(route(Time::ZERO + limits::FORWARDING_ANNOUNCED, 3, &ranges), Some(false));
 }
 
 #[test]
 fn the_number_of_remembered_ranges_is_bounded() {
     let mut referrals = Referrals::default();
-    let ranges: Vec<_> = (0..limits::RELAY_RANGES as u64 + 9).map(|it| range(it, 1)).collect();
+    let ranges: Vec<_> = (0..limits::FORWARDING_RANGES as u64 + 9).map(|it| range(it, 1)).collect();
     referrals.route(Time::ZERO, peer(0), &ranges, &NONE, Delivery::Asked);
-    assert_eq!(referrals.receivers.len(), limits::RELAY_RANGES);
+    assert_eq!(referrals.receivers.len(), limits::FORWARDING_RANGES);
 }
 
 #[test]
@@ -115,12 +120,12 @@ fn referrals_are_declined_on_a_fast_line_and_among_unreachable_members() {
 
     lines.record_answer(origin, 1_000_000, ms(1), ms(1000));
     assert_eq!(lines.patience(origin, 1_000_000), Span::from_s(16));
-    lines.record_relay(now, peer(1), RelayEnd::Unreachable);
-    lines.record_relay(now, peer(1), RelayEnd::Unreachable);
+    lines.record_forwarder(now, peer(1), ForwarderEnd::Unreachable);
+    lines.record_forwarder(now, peer(1), ForwarderEnd::Unreachable);
     let role = Role::Origin { avoid: [peer(1)].into(), bytes_per_s: Some(1_000_000) };
     assert_eq!(lines.role_of(now, origin, &NONE), Some(role));
     assert_eq!(lines.role_of(now, origin, &[peer(3), peer(4)].into()), None);
-    lines.record_relay(now, peer(2), RelayEnd::Unreachable);
+    lines.record_forwarder(now, peer(2), ForwarderEnd::Unreachable);
     assert_eq!(lines.role_of(now, origin, &NONE), None);
-    assert!(lines.role_of(now + limits::RELAY_PAUSE, origin, &NONE).is_some());
+    assert!(lines.role_of(now + limits::FORWARDING_PAUSE, origin, &NONE).is_some());
 }

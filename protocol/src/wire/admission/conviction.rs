@@ -1,4 +1,4 @@
-//! Verdicts: signed statements that a volunteer has returned a false result.
+//! Convictions: signed statements that a volunteer has returned a false result.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,30 +7,30 @@ use crate::codec::{self, CodecError, Format};
 use crate::limits;
 use crate::peer::PeerId;
 
-/// Format of the signed part of a verdict.
-const VERDICT_FORMAT: Format = Format { magic: *b"\x89MVERDI\x01", bytes_max: 256 };
+/// Format of the signed part of a conviction.
+const CONVICTION_FORMAT: Format = Format { magic: *b"\x89MVERDI\x01", bytes_max: 256 };
 
 /// A statement of a trusted member: "this volunteer has lied to me". It is permanent, and has no effect on a peer
 /// with another role.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Verdict {
+pub struct Conviction {
     /// The volunteer.
     pub peer: PeerId,
     /// Certificate of the member that signs.
     pub judge: Certificate,
-    /// Time of the verdict, in seconds since 1970.
+    /// Time of the conviction, in seconds since 1970.
     pub at_s: u64,
     /// Signature of the mesh, the volunteer and the time.
     pub signature: Signature,
 }
 
-impl Verdict {
+impl Conviction {
     /// Returns the bytes that the signature covers.
     pub fn signed_bytes(&self) -> Result<Vec<u8>, CodecError> {
-        codec::encode(VERDICT_FORMAT, &(self.judge.member.grant.mesh, self.peer, self.at_s))
+        codec::encode(CONVICTION_FORMAT, &(self.judge.member.grant.mesh, self.peer, self.at_s))
     }
 
-    /// Checks the verdict at this time. It stays valid after the certificate of its judge has expired.
+    /// Checks the conviction at this time. It stays valid after the certificate of its judge has expired.
     pub fn verify(&self, mesh: MeshId, now_s: u64, verifier: &dyn Verifier) -> Result<(), Refusal> {
         let judge = self.judge.peer();
         let at_s = self.at_s.min(now_s.saturating_add(limits::CLOCK_SKEW.s()));

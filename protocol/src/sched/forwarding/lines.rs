@@ -1,30 +1,30 @@
-//! An asker's measurements of its lines to other members, and its experience with relays.
+//! An asker's measurements of its lines to other members, and its experience with forwarders.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::limits;
 use crate::peer::PeerId;
 use crate::time::{Span, Time};
-use crate::wire::relay::Role;
+use crate::wire::forwarding::Role;
 
-/// Factor by which a relay may take longer than the origin would. The relay may still be receiving
+/// Factor by which a forwarder may take longer than the origin would. The forwarder may still be receiving
 /// the bytes, over a line that many workers share.
-const RELAY_SLACK: u64 = 16;
+const FORWARDING_SLACK: u64 = 16;
 
-/// Time for which an asker waits for a relay at least, if the origin is near.
+/// Time for which an asker waits for a forwarder at least, if the origin is near.
 const NEAR_PATIENCE: Span = Span::from_s(5);
 
 /// Assumed speed of a distant member until it is measured: a home line.
 const FAR_BYTES_PER_S: u64 = 2_000_000;
 
-/// End of a request to a relay.
+/// End of a request to a forwarder.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum RelayEnd {
-    /// The relay answered, perhaps that it lacks the bytes.
+pub enum ForwarderEnd {
+    /// The forwarder answered, perhaps that it lacks the bytes.
     Answered,
-    /// The relay took too long, or sent something else.
+    /// The forwarder took too long, or sent something else.
     Failed,
-    /// There is no connection to the relay.
+    /// There is no connection to the forwarder.
     Unreachable,
 }
 
@@ -34,7 +34,7 @@ struct Line {
     round_trip: Option<Span>,
     /// Speed of the last large answer.
     bytes_per_s: Option<u64>,
-    /// Time until which the member is not used as a relay.
+    /// Time until which the member is not used as a forwarder.
     avoided_until: Time,
     /// Time until which the member counts as a node of release 0.1.0.
     plain_until: Time,
@@ -50,7 +50,7 @@ impl Line {
 #[derive(Debug, Default)]
 pub struct Lines {
     lines: BTreeMap<PeerId, Line>,
-    /// Number of unreachable relays in a row, and the time of the last one.
+    /// Number of unreachable forwarders in a row, and the time of the last one.
     unreachable: (u32, Time),
 }
 
@@ -64,36 +64,39 @@ impl Lines {
         }
     }
 
-    /// Records that a member does not provide relayed transfers.
+    /// Records that a member does not provide forwarded transfers.
     pub fn record_refusal(&mut self, now: Time, peer: PeerId) {
-        self.line_mut(peer).plain_until = now + limits::RELAY_PAUSE;
+        self.line_mut(peer).plain_until = now + limits::FORWARDING_PAUSE;
     }
 
-    /// Records the end of a request to a relay.
-    pub fn record_relay(&mut self, now: Time, relay: PeerId, end: RelayEnd) {
+    /// Records the end of a request to a forwarder.
+    pub fn record_forwarder(&mut self, now: Time, forwarder: PeerId, end: ForwarderEnd) {
         match end {
-            RelayEnd::Answered => return self.unreachable.0 = 0,
-            RelayEnd::Failed => {}
-            // Several requests to one relay fail together.
-            RelayEnd::Unreachable if now < self.line(relay).avoided_until => {}
-            RelayEnd::Unreachable => self.unreachable = (self.unreachable.0.saturating_add(1), now),
+            ForwarderEnd::Answered => return self.unreachable.0 = 0,
+            ForwarderEnd::Failed => {}
+            // Several requests to one forwarder fail together.
+            ForwarderEnd::Unreachable if now < self.line(forwarder).avoided_until => {}
+            ForwarderEnd::Unreachable => {
+                self.unreachable = (self.unreachable.0.saturating_add(1), now)
+            }
         }
-        self.line_mut(relay).avoided_until = now + limits::RELAY_PAUSE;
+        self.line_mut(forwarder).avoided_until = now + limits::FORWARDING_PAUSE;
     }
 
-    /// Returns true if a member has lately refused a relayed transfer.
+    /// Returns true if a member has lately refused a forwarded transfer.
     pub fn is_plain(&self, now: Time, peer: PeerId) -> bool {
         now < self.line(peer).plain_until
     }
 
     /// Returns the role in which to ask an origin, or `None` for a plain transfer. `failed` has the
-    /// relays that have failed in this fetch.
+    /// forwarders that have failed in this fetch.
     pub fn role_of(&self, now: Time, origin: PeerId, failed: &BTreeSet<PeerId>) -> Option<Role> {
         let line = self.line(origin);
         let (unreachable, last) = self.unreachable;
-        let is_isolated = unreachable >= limits::RELAY_ATTEMPTS && now < last + limits::RELAY_PAUSE;
+        let is_isolated =
+            unreachable >= limits::FORWARDING_ATTEMPTS && now < last + limits::FORWARDING_PAUSE;
         let is_fast = line.bytes_per_s.is_some_and(|it| it >= limits::FAST_BYTES_PER_S);
-        let has_given_up = failed.len() >= limits::RELAY_ATTEMPTS as usize;
+        let has_given_up = failed.len() >= limits::FORWARDING_ATTEMPTS as usize;
         if is_isolated || is_fast || has_given_up || self.is_plain(now, origin) {
             return None;
         }
@@ -101,25 +104,25 @@ impl Lines {
         let avoid = failed.iter().chain(avoided.map(|(peer, _)| peer)).copied();
         let is_far = line.round_trip.is_some() && !line.is_near();
         Some(Role::Origin {
-            avoid: avoid.take(limits::RELAYS_AVOIDED).collect(),
+            avoid: avoid.take(limits::FORWARDERS_AVOIDED).collect(),
             bytes_per_s: line.bytes_per_s.or(is_far.then_some(FAR_BYTES_PER_S)),
         })
     }
 
     /// Returns true if the asker should fetch a piece from the origin before it accepts a referral:
-    /// a near origin may be faster than any relay.
+    /// a near origin may be faster than any forwarder.
     pub fn needs_sample(&self, origin: PeerId) -> bool {
         let line = self.line(origin);
         line.is_near() && line.bytes_per_s.is_none()
     }
 
-    /// Returns the time that a relay may take for `bytes` that the origin could send too.
+    /// Returns the time that a forwarder may take for `bytes` that the origin could send too.
     pub fn patience(&self, origin: PeerId, bytes: u64) -> Span {
         let line = self.line(origin);
         let least = if line.is_near() { NEAR_PATIENCE } else { limits::TRANSFER_BRIEF };
         let speed = line.bytes_per_s.unwrap_or(FAR_BYTES_PER_S).max(1);
         let direct = Span::from_us(bytes.saturating_mul(1_000_000) / speed);
-        direct.saturating_mul(RELAY_SLACK).clamp(least, limits::TRANSFER_ANSWER)
+        direct.saturating_mul(FORWARDING_SLACK).clamp(least, limits::TRANSFER_ANSWER)
     }
 
     fn line(&self, peer: PeerId) -> Line {

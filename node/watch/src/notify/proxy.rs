@@ -1,4 +1,4 @@
-//! The job's end of a relay, through which the container engine passes on the calls of the program's descendants.
+//! The job's end of a proxy, through which the container engine passes on the calls of the program's descendants.
 //!
 //! A thunk lists the calls in [`CALLS_VARIABLE`]. The engine then sets [`SOCKET_VARIABLE`]. In a sandbox it does not,
 //! and the program installs a listener of its own. The engine checks each call that the program lets proceed.
@@ -14,12 +14,12 @@ use crate::packet;
 /// Variable with the numbers of the calls, separated by commas.
 pub const CALLS_VARIABLE: &str = "MESH_RELAY_CALLS";
 
-/// Variable with the descriptor of the relay.
+/// Variable with the descriptor of the proxy.
 pub const SOCKET_VARIABLE: &str = "MESH_RELAY_SOCKET";
 
 /// Message from the program: an [`Answer`] with the id of its call, or [`finish`].
 #[derive(Debug, Serialize, Deserialize)]
-pub enum RelayMessage {
+pub enum ProxyMessage {
     /// The call continues.
     Proceed(u64),
     /// The call returns this value.
@@ -30,28 +30,28 @@ pub enum RelayMessage {
     Finish,
 }
 
-/// Returns the relay of this job, if it has one, to the first caller.
+/// Returns the proxy of this job, if it has one, to the first caller.
 pub fn take() -> Option<OwnedFd> {
     super::inherited(&std::env::var(SOCKET_VARIABLE).ok()?)
 }
 
 /// Waits for a call. Returns `None` after [`finish`], once the program has no descendants.
-pub fn receive(relay: &OwnedFd) -> io::Result<Option<Call>> {
-    Ok(packet::receive(relay)?.map(|(call, _)| call))
+pub fn receive(proxy: &OwnedFd) -> io::Result<Option<Call>> {
+    Ok(packet::receive(proxy)?.map(|(call, _)| call))
 }
 
 /// Answers a call.
-pub fn answer(relay: &OwnedFd, id: u64, answer: Answer) -> io::Result<()> {
+pub fn answer(proxy: &OwnedFd, id: u64, answer: Answer) -> io::Result<()> {
     Ok(match answer {
-        Answer::Proceed => packet::send(relay, &RelayMessage::Proceed(id), &[]),
-        Answer::Value(value) => packet::send(relay, &RelayMessage::Value(id, value), &[]),
+        Answer::Proceed => packet::send(proxy, &ProxyMessage::Proceed(id), &[]),
+        Answer::Value(value) => packet::send(proxy, &ProxyMessage::Value(id, value), &[]),
         Answer::File(file, close) => {
-            packet::send(relay, &RelayMessage::File(id, close), &[file.as_fd()])
+            packet::send(proxy, &ProxyMessage::File(id, close), &[file.as_fd()])
         }
     }?)
 }
 
 /// Announces that the program has reaped its children, and starts no more.
-pub fn finish(relay: &OwnedFd) -> io::Result<()> {
-    Ok(packet::send(relay, &RelayMessage::Finish, &[])?)
+pub fn finish(proxy: &OwnedFd) -> io::Result<()> {
+    Ok(packet::send(proxy, &ProxyMessage::Finish, &[])?)
 }

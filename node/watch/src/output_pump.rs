@@ -1,4 +1,4 @@
-//! The relay: a process that copies the output of programs that outlive their build.
+//! The pump: a process that copies the output of programs that outlive their build.
 
 use std::os::fd::AsFd;
 use std::process::{ExitCode, Stdio};
@@ -9,7 +9,7 @@ use crate::streams::Stream;
 /// Name of the process, in `argv[0]`.
 const NAME: &str = "mesh-relay";
 
-/// Starts a relay. If that fails, the programs find their output closed.
+/// Starts a pump. If that fails, the programs find their output closed.
 pub fn start(source: &impl AsFd, to: Stream) {
     let start = || {
         let input = source.as_fd().try_clone_to_owned()?;
@@ -29,7 +29,7 @@ pub fn start(source: &impl AsFd, to: Stream) {
     let _ = start();
 }
 
-/// Runs as the relay if this process was started as one.
+/// Runs as the pump if this process was started as one.
 pub fn run_if_asked() -> Option<ExitCode> {
     if std::env::args_os().next().is_none_or(|name| name != NAME) {
         return None;

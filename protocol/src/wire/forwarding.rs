@@ -1,12 +1,12 @@
-//! Relayed transfers: a member that has sent a range once refers later askers to the receiver.
+//! Forwarded transfers: a member that has sent a range once refers later askers to the receiver.
 //!
 //! Goals: an input that many workers need crosses the requester's line once; a receiver passes
 //! pieces on while the object still arrives; no member is blamed for bytes that it only passed on.
 //! Non-goal: replacing [transfers](super::transfer). Release 0.1.0 has only those, and an asker
-//! returns to them when relays fail.
+//! returns to them when forwarders fail.
 //!
 //! ```text
-//!  asker                      origin                      relay
+//!  asker                      origin                    forwarder
 //!    | Ask, as Origin  -->      |                           |
 //!    | <--  Piece, Missing      |   as in a transfer        |
 //!    | <--  Referred            |   in place of an item     |
@@ -14,6 +14,8 @@
 //!    | <------------------------------------  Waiting …     |   until the bytes have arrived there
 //!    | <------------------------------------  Piece, Missing|
 //! ```
+//!
+//! [`Role::Relay`] and [`Referral::relay`] have their released names. Both mean a forwarder.
 
 use std::collections::BTreeSet;
 
@@ -71,12 +73,13 @@ pub enum Notice {
         /// Root of the hash tree of a large object. Pieces with this root count as the origin's.
         root: Option<[u8; 32]>,
     },
-    /// The relay waits for the next bytes.
+    /// The forwarder waits for the next bytes.
     Waiting,
 }
 
 impl Message for Ask {
-    const FORMAT: Format = Format { magic: *b"\x89MRELAY\x01", bytes_max: limits::RELAY_ASK_BYTES };
+    const FORMAT: Format =
+        Format { magic: *b"\x89MRELAY\x01", bytes_max: limits::FORWARDING_ASK_BYTES };
 
     fn check(&self) -> Result<(), CodecError> {
         self.want.check()?;
@@ -84,7 +87,7 @@ impl Message for Ask {
             Role::Origin { avoid, .. } => avoid.len(),
             Role::Relay { .. } => 0,
         };
-        codec::require(avoided <= limits::RELAYS_AVOIDED, "the request avoids too many members")
+        codec::require(avoided <= limits::FORWARDERS_AVOIDED, "the request avoids too many members")
     }
 }
 

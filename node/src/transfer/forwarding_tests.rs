@@ -1,4 +1,4 @@
-//! Tests of relayed transfers of large objects, over a line whose bytes the test releases.
+//! Tests of forwarded transfers of large objects, over a line whose bytes the test releases.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinHandle;
@@ -19,7 +19,7 @@ struct Member {
 }
 
 impl Member {
-    /// Starts a member. Of its relayed answers to the member `slow`, the first pieces pass at once,
+    /// Starts a member. Of its forwarded answers to the member `slow`, the first pieces pass at once,
     /// and the others when `line` has a permit.
     async fn start(mesh: &MemoryMesh, number: u8, slow: u8, line: &Arc<Semaphore>) -> Self {
         let (peer, directory) = (PeerId([number; 32]), tempfile::tempdir().unwrap());
@@ -32,9 +32,9 @@ impl Member {
                 let NetworkEvent::Incoming { peer, service, stream } = event else { continue };
                 match service {
                     Service::Relay if peer.0[0] == slow => {
-                        served.serve_relayed(peer, throttled(stream, Arc::clone(&line)));
+                        served.serve_forwarded(peer, throttled(stream, Arc::clone(&line)));
                     }
-                    Service::Relay => served.serve_relayed(peer, stream),
+                    Service::Relay => served.serve_forwarded(peer, stream),
                     _ => served.serve(peer, stream),
                 }
             }
@@ -44,9 +44,9 @@ impl Member {
 
     fn fetch(&self, name: ValueName, origin: PeerId) -> JoinHandle<Result<(), FetchError>> {
         let transfers = self.transfers.clone();
-        tokio::spawn(
-            async move { transfers.fetch_relayed([name].into(), &Sources::only(origin)).await },
-        )
+        tokio::spawn(async move {
+            transfers.fetch_forwarded([name].into(), &Sources::only(origin)).await
+        })
     }
 
     async fn wait_for_bytes(&self, bytes: u64) {
@@ -114,7 +114,7 @@ async fn workers_get_pieces_from_one_that_is_still_receiving_them() {
 }
 
 #[tokio::test]
-async fn another_worker_replaces_a_relay_whose_fetch_ends() {
+async fn another_worker_replaces_a_forwarder_whose_fetch_ends() {
     let mesh = MemoryMesh::new();
     let (members, mut fetches, _line) = half_way(&mesh).await;
     fetches.remove(0).abort();

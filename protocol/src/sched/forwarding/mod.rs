@@ -1,8 +1,8 @@
-//! Decisions of [relayed transfers](crate::wire::relay): whom an origin refers an asker to
+//! Decisions of [forwarded transfers](crate::wire::forwarding): whom an origin refers an asker to
 //! ([`Referrals`]), and whether an asker accepts referrals, and for how long ([`Lines`]).
 //!
-//! Goals: an origin sends each range once, plus once for each relay that fails; no member waits for
-//! a member that waits for it; a slow or unreachable relay delays an asker once. Non-goal: knowing
+//! Goals: an origin sends each range once, plus once for each forwarder that fails; no member waits for
+//! a member that waits for it; a slow or unreachable forwarder delays an asker once. Non-goal: knowing
 //! what members have. A referral is a guess, and the asker returns if it is wrong.
 
 mod lines;
@@ -11,12 +11,12 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-pub use self::lines::{Lines, RelayEnd};
+pub use self::lines::{ForwarderEnd, Lines};
 use crate::limits;
 use crate::name::ValueName;
 use crate::peer::PeerId;
 use crate::time::Time;
-use crate::wire::relay::Referral;
+use crate::wire::forwarding::Referral;
 use crate::wire::transfer::WantedRange;
 
 /// An object, and the index of one of its parts.
@@ -42,8 +42,8 @@ struct Receiver {
 
 impl Receiver {
     /// Returns true if the member waits for nobody but the origin.
-    fn can_relay(&self, now: Time) -> bool {
-        self.delivery.is_some() || self.since + limits::RELAY_SETTLED <= now
+    fn can_forward(&self, now: Time) -> bool {
+        self.delivery.is_some() || self.since + limits::FORWARDING_SETTLED <= now
     }
 }
 
@@ -53,7 +53,7 @@ pub struct Referrals {
     receivers: BTreeMap<PartKey, Vec<Receiver>>,
     /// The keys of `receivers`, the oldest first.
     order: VecDeque<PartKey>,
-    /// Number of requests so far, which rotates the choice of a relay.
+    /// Number of requests so far, which rotates the choice of a forwarder.
     turn: usize,
 }
 
@@ -75,7 +75,7 @@ impl Referrals {
             .map(|range| self.choose(now, asker, key(range), avoid, delivery))
             .collect();
         let referred = ranges.iter().zip(&referrals).filter(|(_, referral)| referral.is_some());
-        if referred.map(|(range, _)| range.length).sum::<u64>() < limits::RELAY_BYTES_MIN {
+        if referred.map(|(range, _)| range.length).sum::<u64>() < limits::FORWARDING_BYTES_MIN {
             referrals.fill(None);
         }
         let is_new = |referral: &Option<Referral>| referral.is_none_or(|it| it.relay != asker);
@@ -84,7 +84,7 @@ impl Referrals {
             self.record(key(range), Receiver { peer: asker, since: now, delivery });
         }
         debug_assert_eq!(self.order.len(), self.receivers.len());
-        debug_assert!(self.order.len() <= limits::RELAY_RANGES);
+        debug_assert!(self.order.len() <= limits::FORWARDING_RANGES);
         referrals
     }
 
@@ -107,17 +107,17 @@ impl Referrals {
         }
         // Others may be waiting for this asker, so it must not wait for them.
         let is_awaited = |it: &Receiver| {
-            it.peer == asker && it.delivery.is_some() && now < it.since + limits::RELAY_SETTLED
+            it.peer == asker && it.delivery.is_some() && now < it.since + limits::FORWARDING_SETTLED
         };
         if receivers.iter().any(is_awaited) {
             return None;
         }
-        let relays = receivers
+        let forwarders = receivers
             .iter()
-            .filter(|it| it.peer != asker && it.can_relay(now) && !avoid.contains(&it.peer));
-        let chosen = relays.clone().nth(self.turn.checked_rem(relays.count())?)?;
+            .filter(|it| it.peer != asker && it.can_forward(now) && !avoid.contains(&it.peer));
+        let chosen = forwarders.clone().nth(self.turn.checked_rem(forwarders.count())?)?;
         let is_announced = chosen.delivery == Some(Delivery::Inlined)
-            && now < chosen.since + limits::RELAY_ANNOUNCED;
+            && now < chosen.since + limits::FORWARDING_ANNOUNCED;
         Some(Referral { relay: chosen.peer, is_announced })
     }
 
@@ -127,7 +127,7 @@ impl Referrals {
             Vec::with_capacity(1)
         });
         receivers.retain(|it| it.peer != receiver.peer);
-        if receivers.len() >= limits::RELAY_RECEIVERS {
+        if receivers.len() >= limits::FORWARDING_RECEIVERS {
             if receiver.delivery.is_none() {
                 return;
             }
@@ -135,7 +135,7 @@ impl Referrals {
             receivers.remove(referred.unwrap_or(0));
         }
         receivers.push(receiver);
-        if self.order.len() > limits::RELAY_RANGES
+        if self.order.len() > limits::FORWARDING_RANGES
             && let Some(oldest) = self.order.pop_front()
         {
             self.receivers.remove(&oldest);
