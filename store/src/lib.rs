@@ -31,6 +31,7 @@
 //! empty, and so the same object.
 
 mod blob;
+mod build_error;
 mod durability;
 mod fault;
 #[cfg(test)]
@@ -46,6 +47,7 @@ pub mod verify;
 
 pub use blob::stat_cache::NamedFile;
 pub use blob::{Incoming, ObjectReader, ReceiveResult};
+pub use build_error::{BuildError, ErrorKind};
 pub use durability::SYNC_NAME;
 pub use store::Store;
 pub use store::error::{StoreError, is_disk_full};

@@ -27,6 +27,7 @@ mod link;
 pub mod manual_links;
 mod model;
 mod overwrite;
+mod path_binding;
 mod plan;
 mod reason;
 mod scan;
@@ -35,13 +36,13 @@ mod toolchain;
 mod turns;
 mod view;
 
-pub use call::location::RUN_PATH;
 pub use command::{CommandError, CommandLine, ImageRoot, PlannedCommand, UndeclaredPath};
 pub use context::projects::{PROJECT_FILE, VERSION_CONTROL, other_project_at_or_below};
 use context::{Caches, Context, HeaderDiscovery};
 pub use diagnostics::{DiagnosticFormat, StaleObject, TerminalInfo};
 pub use model::width_argument;
 pub use overwrite::{OverwriteMode, has_default_acl};
+pub use path_binding::{CROSSES_ROOT, PathBinding, PathRemedy, RUN_PATH};
 pub use plan::{
     Call, FileSource, Files, PathDependence, Plan, PlannedOutput, PlannedThunk, ReadError, Settings,
 };
@@ -50,7 +51,6 @@ pub use reason::LocalReason;
 pub use tool::{Tool, first_by_name, is_executable, plain_path, tool_names_in, tools_in};
 pub use toolchain::closure::likely_libraries;
 pub use toolchain::elf::{libraries_of, loaded_length, loader_of, uses_origin};
-pub use view::CROSSES_ROOT;
 pub use view::identity::Inode;
 pub use view::store_files::{StoreFiles, regular_file};
 

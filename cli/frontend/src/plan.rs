@@ -13,6 +13,7 @@ use thiserror::Error;
 
 use crate::diagnostics::DiagnosticFormat;
 use crate::overwrite::OverwriteMode;
+use crate::path_binding::{PathBinding, PathRemedy, PathUse};
 use crate::reason::LocalReason;
 use crate::tool::plain_path;
 
@@ -126,6 +127,8 @@ pub struct PlannedThunk {
     pub description: String,
     /// Dependence of the result on the path of the project.
     pub path_dependence: PathDependence,
+    /// The reason whose text [`PathDependence::Yes`] has.
+    pub path_binding: Option<PathBinding>,
     /// Directories outside of the project that move with it.
     pub installations: Installations,
     /// Width of the caller's terminal, if rustc was asked to fit its messages into it, and the thunk is not. The caller
@@ -133,6 +136,14 @@ pub struct PlannedThunk {
     pub omitted_width: Option<u16>,
     /// True if the source is beside the root of the project, so that the step names its real path.
     pub has_source_beside_root: bool,
+}
+
+impl PlannedThunk {
+    /// Returns the change with which other copies of the project could use the result, if they cannot now.
+    pub fn path_remedy(&self) -> Option<PathRemedy> {
+        let of_source = self.has_source_beside_root.then_some(PathBinding::SourceBesideRoot);
+        self.path_binding.as_ref().or(of_source.as_ref())?.remedy()
+    }
 }
 
 /// Dependence of a result on the path of its project.
@@ -146,6 +157,16 @@ pub enum PathDependence {
     DebugInformation,
     /// The result depends on it, for this reason.
     Yes(String),
+}
+
+impl From<&PathUse> for PathDependence {
+    fn from(used: &PathUse) -> Self {
+        match used {
+            PathUse::No => Self::No,
+            PathUse::DebugInformation => Self::DebugInformation,
+            PathUse::Bound(binding) => Self::Yes(binding.to_string()),
+        }
+    }
 }
 
 /// One file that the tool would have written.

@@ -21,7 +21,7 @@ use super::observation::{Contents, Observation, Status};
 use super::overlap::{Attempt, Claims};
 use super::own::Own;
 use super::trace::Trace;
-use crate::error::{BuildError, ErrorKind};
+use crate::{BuildError, ErrorKind};
 
 /// Maximum number of files and directories that one result may have.
 const CHANGES_MAX: usize = 100_000;

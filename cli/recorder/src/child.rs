@@ -4,6 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};
 use std::sync::LazyLock;
 
+use mesh_protocol::time::Span;
 use mesh_watch::process::ancestors::status_of;
 use mesh_watch::process::witness::{SPREADS_WITHIN, Witness};
 use rustix::event::{PollFd, PollFlags, poll};
@@ -14,7 +15,8 @@ use rustix::process::{
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::task::JoinHandle;
 
-use crate::error::{BuildError, ErrorKind};
+use crate::cpu_time::wait_with_cpu_time;
+use crate::{BuildError, ErrorKind};
 
 /// Signals with which users, terminals and the system end programs. Those that were ignored when
 /// this process started stay ignored, as in any program that nohup(1) starts, or that runs in the
@@ -86,22 +88,28 @@ fn ignored_signals() -> u64 {
 /// A build command that was started.
 pub struct RunningCommand {
     pid: ProcessId,
-    end: JoinHandle<std::io::Result<ExitStatus>>,
+    end: JoinHandle<std::io::Result<(ExitStatus, Span)>>,
+    cpu_time: Span,
     status: Option<ExitStatus>,
 }
 
 impl RunningCommand {
     /// Starts to wait for the end of a child.
-    pub fn new(mut child: Child) -> Self {
+    pub fn new(child: Child) -> Self {
         let pid = ProcessId::from_child(&child);
         let wait = move || {
             // A wait would also return while another thread redirects the process, and stops it for that.
             if let Ok(process) = pidfd_open(pid, PidfdFlags::empty()) {
                 retry_on_intr(|| poll(&mut [PollFd::new(&process, PollFlags::IN)], None))?;
             }
-            child.wait()
+            wait_with_cpu_time(child)
         };
-        Self { pid, end: tokio::task::spawn_blocking(wait), status: None }
+        Self {
+            pid,
+            end: tokio::task::spawn_blocking(wait),
+            cpu_time: Span::default(),
+            status: None,
+        }
     }
 
     /// Returns the id of its process.
@@ -116,9 +124,15 @@ impl RunningCommand {
         }
         let status =
             (&mut self.end).await.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
-        let status = status.map_err(BuildError::io("waiting for the build command"))?;
+        let (status, cpu_time) = status.map_err(BuildError::io("waiting for the build command"))?;
         self.status = Some(status);
+        self.cpu_time = cpu_time;
         Ok(status)
+    }
+
+    /// Returns its CPU time with that of its children, once it has ended.
+    pub(crate) fn cpu_time(&self) -> Span {
+        self.cpu_time
     }
 
     /// Sends a signal to its process group, of which it is the leader. The group may outlive it, but its number

@@ -13,8 +13,8 @@ use mesh_watch::{PATIENCE, output_pump};
 use parking_lot::Mutex;
 
 use super::host::{Host, HostStream};
+use crate::BuildError;
 use crate::end::Kept;
-use crate::error::BuildError;
 use crate::recorder::print;
 
 /// Time without output after which that of a command counts as complete, although other programs may still write.

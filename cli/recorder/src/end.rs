@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
+use mesh_protocol::thunk::Usage;
 use mesh_store::Store;
 use rustix::process::Signal;
 use tempfile::SpooledTempFile;
@@ -33,6 +34,9 @@ pub struct RecordedEnd {
     pub queries: u32,
     /// Time for which it ran there, as that member reports it.
     pub remote_time: Duration,
+    /// Wall time and CPU time of its run, with its children, here or on another member. A repeated result has those of
+    /// the run that made it, or zero if they are unknown. Memory is not measured.
+    pub usage: Usage,
     /// Reason why the result will not be repeated.
     pub doubt: Option<String>,
     /// Sentence that says why no result of the team applied, or why this one is not shared.

@@ -10,8 +10,8 @@ use mesh_watch::streams::Stream;
 use mesh_watch::{Pid, SystemCall};
 use parking_lot::RwLockReadGuard;
 
+use crate::BuildError;
 use crate::descriptors::Input;
-use crate::error::BuildError;
 
 /// Keeps a build from being rolled back.
 pub type Permit<'a> = RwLockReadGuard<'a, bool>;

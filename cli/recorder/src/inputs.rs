@@ -17,7 +17,7 @@ use super::manifest::{Observations, put_observations, read_observations};
 use super::names::Narrowing;
 use super::observation::{Observation, digest_of, entries_of};
 use super::system::{PYTHON_CACHE, is_python_cache};
-use crate::error::BuildError;
+use crate::BuildError;
 
 /// Path at which a command looks when a new section begins. Nothing is there.
 pub const SECTION_MARK: &str = "/.mesh/section";

@@ -21,10 +21,10 @@ mod changes;
 pub mod child;
 mod command;
 mod copier;
+mod cpu_time;
 mod descriptors;
 mod elsewhere;
 mod end;
-mod error;
 pub mod generators;
 pub mod host;
 mod inputs;
@@ -47,6 +47,7 @@ mod system;
 pub mod team;
 mod timer;
 mod trace;
+mod usage;
 mod waiting;
 
 pub use block::InputBlock;
@@ -58,9 +59,9 @@ pub use elsewhere::{
     occurrence_of, run_if_asked, summarize,
 };
 pub use end::RecordedEnd;
-pub use error::{BuildError, ErrorKind};
 pub use inputs::{InputChecker, Inputs, SECTION_MARK, SectionInputs};
 pub use maker::{Maker, Source, Standing};
+pub use mesh_store::{BuildError, ErrorKind};
 pub use options::{ItemStreams, RecordOptions, Role};
 pub use project::root_of;
 pub use recorder::Recorder;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_protocol::codec::{self, Format};
 use mesh_protocol::name::Digest;
+use mesh_protocol::thunk::Usage;
 use mesh_store::{Store, files};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,8 @@ use super::changes::{Change, Changes};
 use super::elsewhere::{Footprint, Use};
 use super::observation::Observation;
 use super::system;
-use crate::error::{BuildError, ErrorKind};
+use crate::usage::{decode_usage, encode_usage};
+use crate::{BuildError, ErrorKind};
 
 /// Maximum size of a manifest.
 const MANIFEST_BYTES_MAX: u64 = 64 << 20;
@@ -63,6 +65,16 @@ impl Manifest {
         };
         let system = put_observations(store, &by_name(system))?;
         Ok(Self { system, seen: by_name(seen), changes, stdout, stderr, input_end, code })
+    }
+
+    pub(super) fn with_usage(mut self, usage: Usage) -> Self {
+        self.seen.insert(encode_usage(usage), Observation::Absent);
+        self
+    }
+
+    /// Returns the usage of the run that made it.
+    pub(super) fn usage(&self) -> Usage {
+        self.seen.keys().find_map(|path| decode_usage(path.as_encoded_bytes())).unwrap_or_default()
     }
 
     /// Returns the paths that the command used.

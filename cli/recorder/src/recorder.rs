@@ -10,6 +10,7 @@ use std::time::SystemTime;
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
+use mesh_protocol::thunk::Usage;
 use mesh_store::Store;
 use tempfile::SpooledTempFile;
 use tokio::sync::watch;
@@ -23,7 +24,7 @@ use crate::manifest::{Manifest, Manifests};
 use crate::recording::{self, Recording, RecordingPlan};
 use crate::team::{Exchange, SharedCommand, Team};
 use crate::trace::Trace;
-use crate::waiting::run_until;
+use crate::waiting::{Exit, run_until};
 use crate::{
     BuildError, Footprint, Inputs, RecordOptions, RecordedCommand, RecordedEnd, Role, Source,
     changes,
@@ -159,15 +160,16 @@ impl Recorder {
         let signals = Signals::listen()?;
         let (recording, child) = Recording::start(self, &command, plan, foreign)?;
         let stopped = self.is_stopped.subscribe();
-        let (status, was_signalled) =
+        let Exit { status, was_signalled, cpu_time } =
             run_until(child, signals, options.timeout, plan, stopped).await?;
+        let usage = Usage { wall_time: begin.elapsed().into(), cpu_time, ..Usage::default() };
         if was_signalled {
             doubt = Some("it received a signal");
         }
         let (trace, mut output) = recording.finish()?;
         let is_timed_out = was_signalled && options.timeout.is_some_and(|it| begin.elapsed() >= it);
         let is_disturbed = !was_signalled && trace.as_ref().is_ok_and(|it| it.is_disturbed);
-        let mut end = RecordedEnd { is_timed_out, is_disturbed, ..RecordedEnd::of(status) };
+        let mut end = RecordedEnd { is_timed_out, is_disturbed, usage, ..RecordedEnd::of(status) };
         let is_result = end.code == 0 || options.remembers_failure && end.code < NOT_ITS_OWN;
         match (trace, doubt) {
             _ if !is_result && !is_test => end.doubt = is_disturbed.then(|| INTERRUPTED.to_owned()),
@@ -255,7 +257,14 @@ impl Recorder {
         let output = self.print(&manifest, options.role != Role::Single)?;
         let footprint = options.has_footprint.then(|| manifest.footprint(&self.store));
         let code = manifest.code;
-        Ok(Some(RecordedEnd { code, is_reused: true, output, footprint, ..RecordedEnd::default() }))
+        Ok(Some(RecordedEnd {
+            code,
+            is_reused: true,
+            usage: manifest.usage(),
+            output,
+            footprint,
+            ..RecordedEnd::default()
+        }))
     }
 
     /// Stores the result of a command, or returns the reason why that is impossible. A result that depends on chance is
@@ -287,7 +296,8 @@ impl Recorder {
         let [Some(stdout), Some(stderr)] = streams else { return Ok(Err(TOO_LONG.to_owned())) };
         let streams = [stdout, stderr];
         let manifest =
-            Manifest::new(&self.store, trace.seen, changes, streams, (input_end, end.code))?;
+            Manifest::new(&self.store, trace.seen, changes, streams, (input_end, end.code))?
+                .with_usage(end.usage);
         end.doubt = trace.chance.finish();
         if end.doubt.is_none() {
             end.unshared = self.keep(lookup, &manifest)?;

@@ -22,9 +22,9 @@ use super::trace::Trace;
 use crate::block::pipe_from;
 use crate::descriptors::{Input, Sink};
 use crate::end::Kept;
-use crate::error::{BuildError, ErrorKind};
 use crate::recorder::{LEFT_RUNNING, TOO_LONG};
 use crate::team::{self, Ties};
+use crate::{BuildError, ErrorKind};
 use crate::{RecordedCommand, Recorder};
 
 /// Connections of a command to its surroundings.

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::process::{Child, ExitStatus};
 use std::time::Duration;
 
+use mesh_protocol::time::Span;
 use mesh_watch::process::processes::signal_descendants;
 use rustix::process::{Signal, getpgrp};
 use rustix::termios::tcgetpgrp;
@@ -17,6 +18,14 @@ use crate::recording::RecordingPlan;
 /// Time between the two signals that end a command.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// End of the first process of a command.
+pub(crate) struct Exit {
+    pub(crate) status: ExitStatus,
+    /// mesh has sent or forwarded a signal.
+    pub(crate) was_signalled: bool,
+    pub(crate) cpu_time: Span,
+}
+
 /// Waits for the end of a command, and forwards signals. Ends it when its time is up. Of a test that was
 /// signalled, no process remains.
 pub(crate) async fn run_until(
@@ -25,7 +34,7 @@ pub(crate) async fn run_until(
     timeout: Option<Duration>,
     RecordingPlan { is_detached: has_group, is_watched, is_test, .. }: RecordingPlan,
     mut stopped: watch::Receiver<bool>,
-) -> Result<(ExitStatus, bool), BuildError> {
+) -> Result<Exit, BuildError> {
     let mut was_signalled = false;
     let mut running = RunningCommand::new(child);
     let send = |running: &RunningCommand, signal: Signal| {
@@ -54,7 +63,7 @@ pub(crate) async fn run_until(
                 if is_test && was_signalled {
                     send(&running, Signal::KILL);
                 }
-                return Ok((status?, was_signalled));
+                return Ok(Exit { status: status?, was_signalled, cpu_time: running.cpu_time() });
             }
             signal = signals.next() => {
                 was_signalled = true;

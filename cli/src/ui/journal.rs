@@ -82,7 +82,7 @@ impl Totals {
         self.returned.iter().map(|(reason, count)| {
             let hint = match reason {
                 OnlyHere::Connected(_) => "; other members have no network (see --network)",
-                OnlyHere::NeedsOwnRun | OnlyHere::Other(_) => "",
+                _ => "",
             };
             escaped(&format!("{} had to run here: {reason}{hint}", counted(*count, "command")))
         })

@@ -1,6 +1,7 @@
 //! Response files: `@file` stands for the arguments in the file (GCC manual, "Overall Options").
 
 use crate::context::Context;
+use crate::path_binding::PathBinding;
 use crate::reason::{LocalReason, PlanResult};
 
 /// Maximum depth of response files that name others. Real ones are not nested deeper.
@@ -32,7 +33,7 @@ pub(crate) fn expand_inputs(
             let paths = expansion.words.iter().chain(&expansion.files[1..]);
             paths.for_each(|text| context.view.note_content_path(text));
             // The search for options that depend on the path of the project only knows the command line.
-            context.use_of_names.get_or_insert("a response file of the linker");
+            context.use_of_names.get_or_insert(PathBinding::LinkerResponseFile);
         }
         all.extend(expansion.words);
     }

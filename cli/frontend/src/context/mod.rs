@@ -25,7 +25,8 @@ use crate::disk_cache::DiskCache;
 use crate::lex::tokens::Symbols;
 use crate::link::crates::ContentCache;
 use crate::overwrite::{self, OutputKind, OverwriteMode};
-use crate::plan::{Call, FileSource, Files, PathDependence, PlannedOutput, PlannedThunk, Settings};
+use crate::path_binding::{PathBinding, PathUse};
+use crate::plan::{Call, FileSource, Files, PlannedOutput, PlannedThunk, Settings};
 use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
 use crate::scan::evaluation::dialect::Dialects;
 use crate::tool::is_program;
@@ -124,9 +125,9 @@ pub(crate) struct Context<'a> {
     /// True if the tool sorts its output by the rules of the locale.
     pub(crate) sorts: bool,
     /// Reason why the output depends on the paths by which the call names its files, although it may not contain them.
-    pub(crate) use_of_names: Option<&'static str>,
+    pub(crate) use_of_names: Option<PathBinding>,
     /// Dependence of the output on the path of the project.
-    path_dependence: PathDependence,
+    path_dependence: PathUse,
     /// True if a source is beside the root of the project.
     pub(crate) has_source_beside_root: bool,
     map_paths: bool,
@@ -185,7 +186,7 @@ impl<'a> Context<'a> {
             absolute_directories: Vec::new(),
             sorts: false,
             use_of_names: None,
-            path_dependence: PathDependence::No,
+            path_dependence: PathUse::No,
             has_source_beside_root: false,
             map_paths: settings.map_paths,
             rule: &settings.rule,
@@ -210,8 +211,8 @@ impl<'a> Context<'a> {
     }
 
     /// Records that the output depends on the path of the project, or may do so.
-    pub(crate) fn depend_on_path(&mut self, dependence: PathDependence) {
-        if !matches!(self.path_dependence, PathDependence::Yes(_)) {
+    pub(crate) fn depend_on_path(&mut self, dependence: PathUse) {
+        if !matches!(self.path_dependence, PathUse::Bound(_)) {
             self.path_dependence = dependence;
         }
     }
@@ -531,7 +532,8 @@ impl<'a> Context<'a> {
             has_manual_links: false,
             diagnostics: draft.diagnostics,
             description: draft.description,
-            path_dependence,
+            path_dependence: (&path_dependence).into(),
+            path_binding: path_dependence.binding(),
             installations,
             omitted_width: None,
             has_source_beside_root: self.has_source_beside_root,
@@ -544,19 +546,23 @@ impl<'a> Context<'a> {
         closure: &Closure,
         arguments: &[String],
         environment: &BTreeMap<String, String>,
-    ) -> PathDependence {
-        let yes = |reason: &str| PathDependence::Yes(reason.to_owned());
+    ) -> PathUse {
         let Some(relocation) = self.view.relocation() else {
-            return yes(self.view.obstacle().unwrap_or("unusual characters in the path"));
+            return PathUse::Bound(
+                self.view.obstacle().cloned().unwrap_or(PathBinding::UnusualRoot),
+            );
         };
         let root = relocation.root().as_str();
         if closure.contains_directory(root) || closure.contains(root) {
-            return yes("a tool in the project");
+            return PathUse::Bound(PathBinding::ToolInProject);
         }
         let names_root =
             arguments.iter().chain(environment.values()).any(|it| relocation.is_in(it));
-        match names_root.then(|| self.use_of_names.or_else(|| s_records(arguments))).flatten() {
-            Some(reason) => yes(reason),
+        match names_root
+            .then(|| self.use_of_names.clone().or_else(|| s_records(arguments)))
+            .flatten()
+        {
+            Some(reason) => PathUse::Bound(reason),
             None => self.path_dependence.clone(),
         }
     }
@@ -577,11 +583,11 @@ fn check_places(planned: &PlannedThunk) -> PlanResult<()> {
 
 /// Recognises the format of S-records, which objcopy, strip and linkers can write. They begin with the path of their file
 /// in hexadecimal, which no search of the output finds.
-fn s_records(arguments: &[String]) -> Option<&'static str> {
+fn s_records(arguments: &[String]) -> Option<PathBinding> {
     let mut parts = arguments.iter().flat_map(|word| word.split(['=', ',']));
     parts
         .any(|it| matches!(it.trim_start_matches("-O"), "srec" | "symbolsrec"))
-        .then_some("S-records")
+        .then_some(PathBinding::SRecords)
 }
 
 /// Appends the directories of libraries that the loader does not find by default to

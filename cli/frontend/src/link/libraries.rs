@@ -6,8 +6,8 @@ use std::path::Path;
 
 use super::ldargs::{Item, LinkLine};
 use super::{ldscript, thin_archive};
-use crate::call::location::RUN_PATH;
 use crate::context::Context;
+use crate::path_binding::PathBinding;
 use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 use crate::toolchain::closure::configured_directories;
@@ -200,7 +200,10 @@ impl<'c, 'a> Libraries<'c, 'a> {
         let directories = given.iter().chain(&needs.search).chain(defaults);
         let directories =
             Vec::from_iter(directories.map(|it| expand(it, &origin, needs.machine.1)));
-        needs.search.iter().for_each(|path| self.context.view.note_fixed_path(path, RUN_PATH));
+        needs
+            .search
+            .iter()
+            .for_each(|path| self.context.view.note_fixed_path(path, PathBinding::RunPath));
         for library in &needs.libraries {
             self.needed_library(library, &directories)?;
         }
@@ -244,7 +247,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
         }
         let bytes = self.context.view.read(&resolved.real)?;
         if ldscript::may_use_names(&bytes) {
-            self.context.use_of_names = Some("a linker script that may use paths");
+            self.context.use_of_names = Some(PathBinding::LinkerScript);
         }
         let Some(script) = ldscript::parse(&bytes) else { return Ok(()) };
         for path in script.directories.iter().chain(&script.includes).chain(&script.files) {

@@ -11,6 +11,7 @@ use crate::call::archiver::{Arguments, has_times, parse};
 use crate::context::Context;
 use crate::link::thin_archive;
 use crate::overwrite::OutputKind;
+use crate::path_binding::PathBinding;
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 
@@ -18,7 +19,7 @@ pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<P
     let arguments = parse(&take_plugin(&mut context, &words)?)?;
     check_deterministic(&context, arguments.deterministic, "[D]")?;
     if arguments.cuts_paths() {
-        context.use_of_names = Some("ar f");
+        context.use_of_names = Some(PathBinding::TruncatedNames);
     }
     if arguments.prints() {
         let (resolved, file) = context.input(&arguments.archive)?;

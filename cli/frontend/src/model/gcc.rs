@@ -35,7 +35,8 @@ use crate::context::{Context, Draft};
 use crate::diagnostics::DiagnosticFormat;
 use crate::link::intermediate_code;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::plan::{PathDependence, PlannedThunk};
+use crate::path_binding::{PathBinding, PathUse};
+use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::search::{self, SearchLanguage};
 use crate::toolchain::closure;
@@ -176,12 +177,12 @@ fn plan_with(
     }
     if kind == CompilerKind::Clang && call.precompiles {
         // It has the absolute paths of all headers.
-        context.depend_on_path(PathDependence::Yes("a precompiled header".to_owned()));
+        context.depend_on_path(PathUse::Bound(PathBinding::PrecompiledHeader));
     }
     if call.listing.is_some() {
         // It cuts long lines, and so may have parts of a path.
         context.view.pin_if(true);
-        context.use_of_names = Some("a listing of the assembler");
+        context.use_of_names = Some(PathBinding::AssemblerListing);
     }
     // A driver that only assembles or links would warn that the option is unused.
     let diagnoses = call.sources.iter().any(|source| source.language != Language::Assembler);

@@ -9,6 +9,7 @@ use crate::link::intermediate_code;
 use crate::link::ldargs::{self, LinkLine};
 use crate::link::libraries::{Libraries, LibrarySearch};
 use crate::overwrite::{OutputKind, OverwriteMode};
+use crate::path_binding::PathBinding;
 use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::toolchain::probe::ToolBinary;
@@ -39,7 +40,7 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
     context.view.inaccessible.take();
     let overwrite = overwrite_mode(&context.program);
     if overwrite == OverwriteMode::Replace && intermediate_code::is_in_view(&context)? {
-        context.use_of_names = Some("link-time optimisation");
+        context.use_of_names = Some(PathBinding::LinkTimeOptimisation);
         if !words.iter().any(|word| word.contains("jobs=")) {
             words.push(ALL_JOBS.trim_start_matches("-Wl,").to_owned());
         }
@@ -59,7 +60,7 @@ pub(super) fn collect(
     context.view.pin_if(line.run_path.iter().any(|path| installations.are_in(path)));
     if search.is_for_windows {
         // The address of a library is a hash of its path.
-        context.use_of_names = Some("a link for Windows");
+        context.use_of_names = Some(PathBinding::WindowsLink);
     }
     if let Some(script) = &search.script {
         let beside = std::fs::read_dir(script.with_file_name("")).into_iter().flatten().flatten();

@@ -7,7 +7,8 @@ use super::{check_probe, check_temporary, finish_utility};
 use crate::context::Context;
 use crate::lex::nasm::NasmDirectives;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::plan::{PathDependence, PlannedThunk};
+use crate::path_binding::{PathBinding, PathUse};
+use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult, check_process_file};
 use crate::tool::Tool;
 use crate::view::{DirId, ResolvedPath};
@@ -183,8 +184,8 @@ pub(super) fn plan(
     }
     if words.iter().any(|word| word.starts_with("-g")) {
         context.depend_on_path(match context.maps_paths() {
-            true => PathDependence::DebugInformation,
-            false => PathDependence::Yes("-g".to_owned()),
+            true => PathUse::DebugInformation,
+            false => PathUse::Bound(PathBinding::DebugInformation),
         });
     }
     let mut search = vec![context.cwd];
@@ -254,7 +255,7 @@ impl Scan<'_, '_> {
             return Err(LocalReason::Clock { macro_name: "the time", file: file.to_owned() }.into());
         }
         if found.names_file {
-            self.context.depend_on_path(PathDependence::Yes("__FILE__".to_owned()));
+            self.context.depend_on_path(PathUse::Bound(PathBinding::FileMacro));
         }
         Ok(())
     }

@@ -21,7 +21,8 @@ use crate::call::rustc::{Arguments, Product, library_name, parse};
 use crate::context::{Context, Draft};
 use crate::link::crates;
 use crate::overwrite::{OutputKind, OverwriteMode};
-use crate::plan::{PathDependence, PlannedThunk};
+use crate::path_binding::{PathBinding, PathUse};
+use crate::plan::PlannedThunk;
 use crate::reason::{LocalReason, PlanResult};
 use crate::toolchain::closure::{is_loadable, loader_directories};
 use crate::toolchain::sysroot;
@@ -283,7 +284,7 @@ fn path_dependence(
     if arguments.has_run_path && arguments.links() {
         // It may lead from the output to the toolchain.
         context.view.pin_if(true);
-        context.depend_on_path(PathDependence::Yes("-C rpath".to_owned()));
+        context.depend_on_path(PathUse::Bound(PathBinding::RustRunPath));
     }
     if context.maps_paths() {
         return;
@@ -296,12 +297,12 @@ fn path_dependence(
         Product::Metadata | Product::Archive => false,
     });
     let reason = match environment.iter().find(|(_, value)| relocation.is_in(value)) {
-        _ if is_in_project && arguments.has_debug => "-C debuginfo",
-        _ if is_in_project && !is_program => "the metadata of a crate",
-        Some((variable, _)) => variable,
+        _ if is_in_project && arguments.has_debug => PathBinding::RustDebugInformation,
+        _ if is_in_project && !is_program => PathBinding::CrateMetadata,
+        Some((variable, _)) => PathBinding::Variable(variable.clone()),
         None => return,
     };
-    context.depend_on_path(PathDependence::Yes(reason.to_owned()));
+    context.depend_on_path(PathUse::Bound(reason));
 }
 
 #[cfg(test)]

@@ -24,15 +24,13 @@ use mesh_protocol::relocation::{COMMON_ROOT, Installations, Relocation};
 use mesh_protocol::thunk::{PRELOAD_FILES, Source};
 use object::read::ReadCache;
 
+use crate::path_binding::PathBinding;
 use crate::plan::{FileSource, Files, ReadError};
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 use listing::{DirectoryCache, EntryKind, Listing};
 
 /// Maximum number of symbolic links that Linux follows in one path.
 const LINKS_MAX: usize = 40;
-
-/// Reason for a path-bound step that reaches a file through the name of the root, or through its parent.
-pub const CROSSES_ROOT: &str = "a link or `..` that crosses the root";
 
 /// Number of a real directory in one plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -113,7 +111,7 @@ struct ProjectRoot<'a> {
     relocation: &'a Relocation,
     id: DirId,
     /// The first kind of path that would lead elsewhere in the relocated project.
-    obstacle: OnceCell<&'static str>,
+    obstacle: OnceCell<PathBinding>,
 }
 
 impl<'a> View<'a> {
@@ -187,17 +185,17 @@ impl<'a> View<'a> {
     }
 
     /// Returns the kind of path that prevents the relocation of the project.
-    pub(crate) fn obstacle(&self) -> Option<&'static str> {
-        self.root.as_ref()?.obstacle.get().copied()
+    pub(crate) fn obstacle(&self) -> Option<&PathBinding> {
+        self.root.as_ref()?.obstacle.get()
     }
 
     /// Notes a path that is part of a file's content. Only paths in the call itself are relocated.
     pub(crate) fn note_content_path(&self, path: &str) {
-        self.note_fixed_path(path, "an absolute path in a file");
+        self.note_fixed_path(path, PathBinding::PathInFile);
     }
 
     /// Notes a path of this kind, which is not relocated.
-    pub(crate) fn note_fixed_path(&self, path: &str, kind: &'static str) {
+    pub(crate) fn note_fixed_path(&self, path: &str, kind: PathBinding) {
         if let Some(root) = &self.root
             && root.relocation.is_in(path)
         {
@@ -210,7 +208,7 @@ impl<'a> View<'a> {
     fn note_crossing(&self, id: DirId) {
         let Some(root) = &self.root else { return };
         if root.id == id || self.path_of(id).ends_with(root.relocation.root().as_str()) {
-            root.obstacle.get_or_init(|| CROSSES_ROOT);
+            root.obstacle.get_or_init(|| PathBinding::CrossesRoot);
         }
     }
 

@@ -14,6 +14,7 @@ use std::time::SystemTime;
 use mesh_protocol::codec::{self, Format, Message};
 use mesh_protocol::disclosure::Environment;
 use mesh_protocol::name::{Digest, Hasher};
+use mesh_protocol::thunk::Usage;
 use mesh_watch::notify::metadata::{self, Original};
 use mesh_watch::notify::proxy;
 use mesh_watch::{
@@ -33,10 +34,12 @@ use super::{
     BLOCK, NEEDS_OWN_RUN, OBJECTS, OWN, REPORT, REPORT_FORMAT, RESULT, Report, SETTINGS, Use, VIEW,
 };
 use crate::block::pipe_from;
+use crate::cpu_time::wait_with_cpu_time;
 use crate::inputs::Section;
 use crate::observation::{Contents, DIRECTORY, FILE, Observation, Status};
 use crate::recorder::LEFT_RUNNING;
 use crate::trace::Trace;
+use crate::usage::encode_usage;
 use crate::{changes, system};
 
 /// The command, and what it inherits on the requester's machine.
@@ -131,25 +134,27 @@ fn run() -> io::Result<ExitCode> {
         command.stdin(pipe_from(File::open(BLOCK)?)?);
     }
     let pauses = is_test.then(Pauses::watch).transpose()?;
-    let (status, channel) = match proxy {
+    let ((status, cpu_time), channel) = match proxy {
         None => {
             let (sender, channel) = mpsc::channel();
             let serve = move |listener: Listener| {
                 let _ = sender.send(listener.channel());
                 serve(listener);
             };
-            let mut child =
+            let child =
                 mesh_watch::spawn(&mut command, WatchedCalls::AllInSandbox, options, serve)?;
-            (child.wait()?, channel.try_recv().ok())
+            (wait_with_cpu_time(child)?, channel.try_recv().ok())
         }
         Some(socket) => {
             let listener = Listener::of_proxy(socket.try_clone()?)?;
             std::thread::Builder::new().spawn(move || serve(listener))?;
-            let status = mesh_watch::spawn_unwatched(&mut command, options)?.wait()?;
+            let end = wait_with_cpu_time(mesh_watch::spawn_unwatched(&mut command, options)?)?;
             proxy::finish(&socket)?;
-            (status, None)
+            (end, None)
         }
     };
+    let wall_time = started.elapsed().unwrap_or_default().into();
+    let usage = Usage { wall_time, cpu_time, ..Usage::default() };
     if rustix::io::ioctl_fionread(input)? == 0 {
         return Err(io::Error::other("it reads its standard input"));
     }
@@ -178,6 +183,9 @@ fn run() -> io::Result<ExitCode> {
             trace.doubt(NEEDS_OWN_RUN);
         }
         sections.push(Section { doubt, ..Section::default() });
+    }
+    if let Some(first) = sections.first_mut() {
+        first.paths.insert(encode_usage(usage));
     }
     let report =
         report(&mut trace, started).map(|it| Report { status: status.into_raw(), sections, ..it });

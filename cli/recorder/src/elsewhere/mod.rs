@@ -47,7 +47,7 @@ use std::time::{Duration, SystemTime};
 use mesh_protocol::codec::{self, Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, Tag, ThunkName, ValueName};
-use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
+use mesh_protocol::thunk::{OutputObject, Reduction, Thunk, Usage};
 use mesh_protocol::tree::TreeEntry;
 use mesh_sandbox::query::EnvironmentQuery;
 use mesh_store::Store;
@@ -70,8 +70,9 @@ use super::manifest::{Manifest, Observations};
 use super::observation::{Observation, Status};
 use super::paths::is_writable;
 use super::{RecordOptions, RecordedCommand, RecordedEnd, Recorder, system};
-use crate::error::BuildError;
+use crate::BuildError;
 use crate::recorder::TOO_LONG;
+use crate::usage::decode_usage;
 use mesh_watch::walk::steps;
 
 /// Directory of mesh in the sandbox.
@@ -372,12 +373,16 @@ impl Recorder {
         };
         let output = Some(self.output(streams)?);
         let remote_time = Duration::from_millis(report.time_ms.into());
+        let mut paths = report.sections.iter().take(1).flat_map(|first| &first.paths);
+        let usage = paths.find_map(|path| decode_usage(path.as_encoded_bytes()));
+        let usage = usage.unwrap_or(Usage { wall_time: remote_time.into(), ..Usage::default() });
         if command.is_test {
             let inputs = Inputs::of_sections(&self.store, &seen, report.sections)?;
             let end = RecordedEnd::of(ExitStatus::from_raw(report.status));
-            return Ok(Ok(RecordedEnd { output, inputs, remote_time, ..end }));
+            return Ok(Ok(RecordedEnd { output, inputs, remote_time, usage, ..end }));
         }
-        let manifest = Manifest::new(&self.store, seen, report.changes, streams, (None, 0))?;
+        let manifest =
+            Manifest::new(&self.store, seen, report.changes, streams, (None, 0))?.with_usage(usage);
         if let Err(error) = changes::repeat(&manifest.changes, &self.store, self.host.as_deref()) {
             // The command itself shows why.
             return Ok(Err(only_here(error)));
@@ -394,6 +399,7 @@ impl Recorder {
             doubt: section.and_then(|section| section.doubt),
             queries: command.queries,
             remote_time,
+            usage,
             output,
             footprint,
             ..RecordedEnd::default()

@@ -17,6 +17,14 @@ pub enum OnlyHere {
     NeedsOwnRun,
     /// It connected to another program; the text says how.
     Connected(String),
+    /// Several commands of one run change the same file.
+    SharedOutput,
+    /// The store has lost the result of the other member.
+    ResultLost,
+    /// A submitted job has the result of another command.
+    OtherCommand,
+    /// No member has returned a result; the text is the mesh's explanation.
+    NoResult(String),
     /// Anything else, which only people need to understand.
     Other(String),
 }
@@ -36,7 +44,10 @@ impl Display for OnlyHere {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::NeedsOwnRun => NEEDS_OWN_RUN,
-            Self::Connected(text) | Self::Other(text) => text,
+            Self::SharedOutput => "they change the same file",
+            Self::ResultLost => "its result disappeared from the store",
+            Self::OtherCommand => "the job has run another command",
+            Self::Connected(text) | Self::NoResult(text) | Self::Other(text) => text,
         })
     }
 }

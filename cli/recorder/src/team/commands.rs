@@ -157,6 +157,7 @@ impl SharedCommand<'_> {
         }
         let seen = manifest.observations(store).ok_or("its inputs were collected")?;
         let mut part = self.context().export(&seen, &changes)?;
+        part.set_usage(manifest.usage());
         let variables = self.command.environment.iter();
         let secrets = self
             .team

@@ -14,6 +14,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use mesh_protocol::name::Digest;
+use mesh_protocol::thunk::Usage;
 use mesh_store::files;
 use mesh_store::times::StatTime;
 use rustix::fs::Access;
@@ -30,6 +31,7 @@ use crate::manifest::Observations;
 use crate::names::Names;
 use crate::observation::{Contents, DIRECTORY, Look, Observation, digest_of, entries_of};
 use crate::system::{self, PYTHON_CACHE};
+use crate::usage::encode_usage;
 
 const LOADER_CACHE: &str = "/etc/ld.so.cache";
 
@@ -148,6 +150,10 @@ enum Form {
 }
 
 impl Part {
+    pub(super) fn set_usage(&mut self, usage: Usage) {
+        self.seen.insert(encode_usage(usage).into_encoded_bytes(), Seen::Same(Observation::Absent));
+    }
+
     /// Adds a tie for all tests.
     pub(super) fn tie(&mut self, tie: Tie, reason: String) {
         self.ties.entry((tie, String::new())).or_insert(reason);

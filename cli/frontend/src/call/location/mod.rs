@@ -6,6 +6,7 @@ use mesh_protocol::relocation::{Installations, Relocation};
 
 use super::options::{Invocation, Mode};
 use super::table::{self, Meaning};
+use crate::path_binding::PathBinding;
 use crate::view::is_below;
 use prefix_maps::{DEBUG_MAPS, MACRO_MAPS, is_mapped};
 
@@ -33,9 +34,6 @@ const DERIVING: &[&str] = &["-fsanitize", "-emit-llvm", "-fembed-bitcode", "-fps
 /// Linker options whose value is written into the output.
 const RECORDING_LINK: &[&str] = &["-soname", "-h", "-Map", "--Map"];
 
-/// Reason for a link that writes the path of the project as a run path, or reads a library with one.
-pub const RUN_PATH: &str = "a run path";
-
 /// Use of the source's name in a translation unit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct FileNameUses {
@@ -54,8 +52,8 @@ pub(crate) struct FileNameUses {
 pub(crate) enum Found {
     /// The output does not contain it.
     Nothing,
-    /// The output contains it because of this option.
-    Dependence(String),
+    /// The output contains it for this reason.
+    Dependence(PathBinding),
     /// The output may contain it, because the source uses `__FILE__`.
     FileName,
     /// The output is intermediate code that names its sources. These names reach a program only as
@@ -78,15 +76,15 @@ pub(crate) fn path_dependence(
     };
     let recording = words.iter().find(|word| is_recording(word)).cloned();
     let recording = match call {
-        _ if debugs(call, words) && !is_mapped(DEBUG_MAPS) => Some("-g".to_owned()),
+        _ if debugs(call, words) && !is_mapped(DEBUG_MAPS) => Some(PathBinding::DebugInformation),
         // Intermediate code is compressed, so that no search would find the path in it.
-        _ if call.link_time && !is_mapped_everywhere() => Some("-flto".to_owned()),
-        _ if call.coverage_notes => Some("--coverage".to_owned()),
+        _ if call.link_time && !is_mapped_everywhere() => Some(PathBinding::IntermediateCode),
+        _ if call.coverage_notes => Some(PathBinding::Coverage),
         _ if call.precompiles && words.iter().any(|it| relocation.is_in(it)) => {
-            Some("a precompiled header".to_owned())
+            Some(PathBinding::PrecompiledHeader)
         }
-        _ if has_run_path(call, relocation) => Some(RUN_PATH.to_owned()),
-        _ => recording.or_else(|| recorded_word(words, relocation)),
+        _ if has_run_path(call, relocation) => Some(PathBinding::RunPath),
+        _ => recording.or_else(|| recorded_word(words, relocation)).map(PathBinding::Argument),
     };
     if let Some(reason) = recording {
         return Found::Dependence(reason);
@@ -103,17 +101,17 @@ pub(crate) fn path_dependence(
         && !call.syntax_only
         && words.iter().any(|it| relocation.is_in(it));
     if writes_paths && !is_mapped(MACRO_MAPS) {
-        return Found::Dependence("-E".to_owned());
+        return Found::Dependence(PathBinding::Preprocessing);
     }
     let mut named = call.sources.iter().map(|source| &source.path).chain(&call.forced);
     let is_absolute = uses.has_absolute_headers || named.any(|path| relocation.is_in(path));
     let is_deriving = |word: &&String| DERIVING.iter().any(|name| word.starts_with(name));
     if is_absolute && let Some(option) = words.iter().find(is_deriving) {
-        return Found::Dependence(option.clone());
+        return Found::Dependence(PathBinding::Argument(option.clone()));
     }
     // Maps do not apply to the names of types.
     if is_absolute && uses.is_in_types {
-        return Found::Dependence("__PRETTY_FUNCTION__".to_owned());
+        return Found::Dependence(PathBinding::FunctionMacro);
     }
     if is_absolute && !is_mapped(MACRO_MAPS) {
         let asserts = uses.has_assert && !call.defines.iter().any(|it| it.starts_with("NDEBUG"));
@@ -245,7 +243,8 @@ mod tests {
         let none = FileNameUses::default();
         let named = FileNameUses { is_named: true, ..none };
         let asserts = FileNameUses { has_assert: true, ..none };
-        let yes = |option: &str| Found::Dependence(option.to_owned());
+        let yes = Found::Dependence;
+        let argument = |word: &str| yes(PathBinding::Argument(word.to_owned()));
         for (line, uses, wanted) in [
             ("-c a.c", named, Found::Nothing),
             (
@@ -257,36 +256,40 @@ mod tests {
             ("-c a.c", FileNameUses { has_absolute_headers: true, ..named }, Found::FileName),
             ("-c /home/p/a.c", asserts, Found::FileName),
             ("-DNDEBUG -c /home/p/a.c", asserts, Found::Nothing),
-            ("-M -MT /home/p/a.o a.c", none, yes("-E")),
+            ("-M -MT /home/p/a.o a.c", none, yes(PathBinding::Preprocessing)),
             ("-fmacro-prefix-map=/home/p=. -c /home/p/a.c", named, Found::Nothing),
-            ("-g -c a.c", none, yes("-g")),
+            ("-g -c a.c", none, yes(PathBinding::DebugInformation)),
             ("-g -g0 -c a.c", none, Found::Nothing),
             ("-g a.o -o a", none, Found::Nothing),
-            ("-Wa,--noexecstack,--gdwarf-5 -c a.c", none, yes("-g")),
+            ("-Wa,--noexecstack,--gdwarf-5 -c a.c", none, yes(PathBinding::DebugInformation)),
             ("-g -ffile-prefix-map=/home/p=. -c a.c", none, Found::Nothing),
-            ("-g -ffile-prefix-map=/home/p/src=. -c a.c", none, yes("-g")),
-            ("-flto -c a.c", none, yes("-flto")),
+            ("-g -ffile-prefix-map=/home/p/src=. -c a.c", none, yes(PathBinding::DebugInformation)),
+            ("-flto -c a.c", none, yes(PathBinding::IntermediateCode)),
             ("-flto -ffile-prefix-map=/home/p=. -c a.c", none, Found::IntermediateCode),
-            ("-flto -fdebug-prefix-map=/home/p=. -c a.c", none, yes("-flto")),
-            ("-flto -fsanitize=undefined -ffile-prefix-map=/home/p=. -c a.c", none, yes("-flto")),
+            ("-flto -fdebug-prefix-map=/home/p=. -c a.c", none, yes(PathBinding::IntermediateCode)),
+            (
+                "-flto -fsanitize=undefined -ffile-prefix-map=/home/p=. -c a.c",
+                none,
+                yes(PathBinding::IntermediateCode),
+            ),
             ("-fsanitize=address -c a.c", none, Found::Nothing),
-            ("-fsanitize=address -c /home/p/a.c", none, yes("-fsanitize=address")),
-            ("--coverage -c a.c", none, yes("--coverage")),
-            ("-fprofile-generate -c a.c", none, yes("-fprofile-generate")),
-            ("-DDATA=\"/home/p/data\" -c a.c", none, yes("-DDATA=\"/home/p/data\"")),
-            ("-D DATA=/home/p -c a.c", none, yes("-D")),
-            ("-E /home/p/a.c", none, yes("-E")),
+            ("-fsanitize=address -c /home/p/a.c", none, argument("-fsanitize=address")),
+            ("--coverage -c a.c", none, yes(PathBinding::Coverage)),
+            ("-fprofile-generate -c a.c", none, argument("-fprofile-generate")),
+            ("-DDATA=\"/home/p/data\" -c a.c", none, argument("-DDATA=\"/home/p/data\"")),
+            ("-D DATA=/home/p -c a.c", none, argument("-D")),
+            ("-E /home/p/a.c", none, yes(PathBinding::Preprocessing)),
             ("-E /home/p/a.c -o a.i", named, Found::Nothing),
             ("-fsyntax-only /home/p/a.c", none, Found::Nothing),
             (
                 "-c /home/p/a.c",
                 FileNameUses { is_in_types: true, ..none },
-                yes("__PRETTY_FUNCTION__"),
+                yes(PathBinding::FunctionMacro),
             ),
             ("/home/p/a.o -L/home/p/lib -lx -o /home/p/x", none, Found::Nothing),
-            ("a.o -Wl,-rpath,/home/p/lib -o x", none, yes(RUN_PATH)),
-            ("a.o -Wl,-rpath=/usr/lib:/home/p/lib -o x", none, yes(RUN_PATH)),
-            ("a.o -Wl,-rpath -Wl,/home/p/lib -o x", none, yes(RUN_PATH)),
+            ("a.o -Wl,-rpath,/home/p/lib -o x", none, yes(PathBinding::RunPath)),
+            ("a.o -Wl,-rpath=/usr/lib:/home/p/lib -o x", none, yes(PathBinding::RunPath)),
+            ("a.o -Wl,-rpath -Wl,/home/p/lib -o x", none, yes(PathBinding::RunPath)),
             ("a.o -Wl,-rpath,/usr/lib /home/p/b.o -o x", none, Found::Nothing),
             ("a.o -Wl,-T,/home/p/x.ld -o x", none, Found::Nothing),
         ] {

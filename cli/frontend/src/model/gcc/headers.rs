@@ -11,7 +11,7 @@ use crate::call::table::{self, Meaning};
 use crate::context::{Context, HeaderDiscovery};
 use crate::lex::{SourceSyntax, macros};
 use crate::model::option_test;
-use crate::plan::PathDependence;
+use crate::path_binding::{PathBinding, PathUse};
 use crate::reason::{LocalReason, PlanResult};
 use crate::scan::search::{self, Defaults, SearchLanguage};
 use crate::scan::{self, Precompiled, Query, SearchPath, Unit};
@@ -71,7 +71,7 @@ pub(super) fn add(
         };
         if let Some(header) = call.precompiled.as_ref().filter(|_| preprocessed) {
             context.input(header)?;
-            context.depend_on_path(PathDependence::Yes("a precompiled header".to_owned()));
+            context.depend_on_path(PathUse::Bound(PathBinding::PrecompiledHeader));
         }
         let is_file = ![option_test::NOTHING, STANDARD_INPUT].contains(&source.path.as_str());
         let mut unit = Unit::new(search, Vec::from_iter(is_file.then_some(&*source.path)), syntax);

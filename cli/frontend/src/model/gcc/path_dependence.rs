@@ -4,7 +4,7 @@ use super::CompilerKind;
 use crate::call::location::{self, FileNameUses, Found, prefix_maps};
 use crate::call::options::{Invocation, Mode};
 use crate::context::Context;
-use crate::plan::PathDependence;
+use crate::path_binding::{PathBinding, PathUse};
 use crate::scan::BuiltIns;
 
 /// `all_words` are the arguments of the thunk with those of configuration files. The context has all
@@ -14,7 +14,7 @@ pub(super) fn find(
     kind: CompilerKind,
     call: &Invocation,
     all_words: &[String],
-) -> Option<PathDependence> {
+) -> Option<PathUse> {
     let relocation = context.view.relocation()?;
     context.view.pin_if(location::uses_installation(call, all_words, context.view.installations()));
     let needs_plain_bytes = !context.maps_paths();
@@ -25,23 +25,23 @@ pub(super) fn find(
         if let Some(option) =
             compressing.or(prefix_maps::unstable_map(all_words, paths, relocation))
         {
-            return Some(PathDependence::Yes(option.clone()));
+            return Some(PathUse::Bound(PathBinding::Argument(option.clone())));
         }
         if location::may_offload(call, all_words) {
-            return Some(PathDependence::Yes("OpenMP or OpenACC with -frandom-seed".to_owned()));
+            return Some(PathUse::Bound(PathBinding::Offloading));
         }
     }
     let mut uses = context.file_name_uses;
     uses.is_in_types &= kind == CompilerKind::Clang && needs_plain_bytes;
     Some(match location::path_dependence(call, all_words, uses, relocation) {
         Found::Nothing => return None,
-        Found::Dependence(reason) => PathDependence::Yes(reason),
+        Found::Dependence(reason) => PathUse::Bound(reason),
         Found::IntermediateCode => match call.mode {
-            _ if needs_plain_bytes => PathDependence::Yes("-flto".to_owned()),
-            Mode::Object => PathDependence::DebugInformation,
-            _ => PathDependence::No,
+            _ if needs_plain_bytes => PathUse::Bound(PathBinding::IntermediateCode),
+            Mode::Object => PathUse::DebugInformation,
+            _ => PathUse::No,
         },
-        Found::FileName => PathDependence::Yes("__FILE__".to_owned()),
+        Found::FileName => PathUse::Bound(PathBinding::FileMacro),
     })
 }
 

@@ -9,6 +9,7 @@ use crate::call::options::{self, Invocation, Language, Mode, SYSROOT};
 use crate::call::table::{self, Meaning};
 use crate::context::Context;
 use crate::model::option_test::NOTHING;
+use crate::path_binding::PathBinding;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
 use crate::toolchain::probe::{self, ToolBinary};
 
@@ -39,7 +40,7 @@ pub(super) fn add(
     while !new_names.is_empty() {
         for name in std::mem::take(&mut new_names) {
             if !call.specs.contains(&name) {
-                context.view.note_fixed_path(&name, "specs that include an absolute path");
+                context.view.note_fixed_path(&name, PathBinding::SpecsInclude);
             }
             compiler.depend_on(specs_named(context, call, &searched.stdout, &name)?);
         }
@@ -191,7 +192,7 @@ pub(super) fn preprocessor_options(
     }
     // The text of specs is not relocated.
     for text in added.directories.iter().chain(&added.forced).chain(&added.defines) {
-        context.view.note_fixed_path(text, "specs with a path in the project");
+        context.view.note_fixed_path(text, PathBinding::SpecsPath);
     }
     Ok(added)
 }

@@ -1,11 +1,11 @@
-//! Errors of a build.
+//! Errors of builds, commands and tests: those of the store and of the system, each with its kind.
 
 use std::error::Error;
 use std::fmt::{self, Display};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use mesh_store::{StoreError, is_disk_full};
+use crate::{StoreError, is_disk_full};
 
 /// Kind of a failure. The command line has an exit code for each.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
