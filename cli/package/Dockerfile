@@ -1,5 +1,5 @@
 # The image of `mesh image build`, for builders that need a Dockerfile.
-# The context is a directory with the static program, which tests/package builds.
+# The context is a directory with the static program, which tests/packaging/package builds.
 FROM scratch
 COPY mesh /usr/bin/mesh
 WORKDIR /tmp

@@ -15,7 +15,7 @@ trap 'rm -rf "$out"' EXIT
 
 # real WORKERS SLOTS COUNT SECONDS: prints the measured seconds, and writes the recording and the CPU times to $out.
 real() {
-    "$here/../../tests/bench-mesh" --mesh "$mesh" --workers "$1" --slots "$2" --count "$3" --seconds "$4" \
+    "$here/../../tests/measure/bench-mesh" --mesh "$mesh" --workers "$1" --slots "$2" --count "$3" --seconds "$4" \
         --trace "$out" sleeps >"$out/said"
     # The second measurement, for which the workers already have the program.
     sed -n 's/^sleeps: .*: \([0-9.]*\) s;.*/\1/p' "$out/said" | tail -n 1

@@ -10,5 +10,5 @@ if [ $# -eq 0 ]; then
     cargo build --quiet --release --locked -p mesh-cli
     MESH=$(realpath "$target/release/mesh")
 fi
-tests/python
+tests/prepare/python
 MESH=$MESH exec "$target/python/bin/python" -B simulations/study/study.py

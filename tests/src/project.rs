@@ -55,7 +55,7 @@ impl Project {
         Self::of(Path::new(env!("CARGO_MANIFEST_DIR")).join("projects").join(name))
     }
 
-    /// Returns a Debian source package that `tests/sources` has fetched.
+    /// Returns a Debian source package that `tests/prepare/sources` has fetched.
     ///
     /// Skips the test and returns `None` if the package is missing.
     #[track_caller]
@@ -66,7 +66,7 @@ impl Project {
             return Some(Self::of(found));
         }
         let why = fs::read_to_string(sources.join(format!("{package}.missing")))
-            .unwrap_or_else(|_| "run tests/sources".to_owned());
+            .unwrap_or_else(|_| "run tests/prepare/sources".to_owned());
         skip::missing(format_args!("the source of {package} is missing: {}", why.trim()));
         None
     }

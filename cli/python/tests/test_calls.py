@@ -495,7 +495,7 @@ def test_lost_objects_are_stored_again():
 
 def test_joblib_and_dask():
     """Runs the code in the documentation."""
-    dask = pytest.importorskip("dask", reason="run tests/python to install it")
+    dask = pytest.importorskip("dask", reason="run tests/prepare/python to install it")
     text = (Path(__file__).parents[3] / "docs/reference/python.md").read_text()
     (code,) = [block for block in re.findall(r"```python\n(.*?)```", text, re.S) if "import joblib" in block]
     assert "    joblib.Parallel()" in code

@@ -52,7 +52,7 @@ def test_a_generator_outside_of_the_calls_gets_new_seeds():
 
 
 def test_numpy_trials_differ_unless_they_are_seeded():
-    numpy = pytest.importorskip("numpy", reason="run tests/python to install it")
+    numpy = pytest.importorskip("numpy", reason="run tests/prepare/python to install it")
     shared, rand = numpy.random.default_rng(), numpy.random.rand
 
     def trial(kind):

@@ -18,7 +18,7 @@ from mesh._program import program
 
 EXAMPLES = Path(__file__).parents[3] / "docs/examples"
 skvideo = importlib.util.find_spec("skvideo")
-imageio_ffmpeg = pytest.importorskip("imageio_ffmpeg", reason="run tests/python to install what the examples need")
+imageio_ffmpeg = pytest.importorskip("imageio_ffmpeg", reason="run tests/prepare/python to install what the examples need")
 
 
 @pytest.fixture(scope="module")

@@ -5,7 +5,7 @@ use std::fs;
 use mesh_tests::{NodeProcess, Project, binary, wait_until};
 
 use super::{Desk, free_port, is_root_with, json_of, run, script, wait_for_port};
-use crate::leasing;
+use crate::scheduling::leasing;
 
 #[test]
 fn a_burst_ends_at_its_budget_and_reports_workers_that_fail() {

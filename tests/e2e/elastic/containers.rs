@@ -6,7 +6,7 @@ use std::process::{Child, Command};
 use mesh_tests::{MeshHome, NodeProcess, Project, Random, wait_until};
 
 use super::{Desk, is_root_with, run, script};
-use crate::leasing;
+use crate::scheduling::leasing;
 
 /// Works without systemd and without the right to raise limits. The nodes of tests listen on loopback.
 const CONFIGURATION: &str = r#"

@@ -20,7 +20,7 @@ struct Function {
 fn emulator(name: &str) -> Option<PathBuf> {
     let path = target().join("emulators").join(name);
     if !path.exists() {
-        skip::missing(format_args!("{name} is not installed: run tests/emulators"));
+        skip::missing(format_args!("{name} is not installed: run tests/prepare/emulators"));
     }
     path.exists().then_some(path)
 }

@@ -18,7 +18,7 @@ use std::process::{Child, Command, Stdio};
 use mesh_tests::{Finished, MeshHome, NodeProcess, finished, skip};
 use serde_json::Value;
 
-use crate::leasing::Cluster;
+use crate::scheduling::leasing::Cluster;
 
 /// A requester without workers.
 struct Desk(Cluster);

@@ -62,7 +62,7 @@ impl Network {
         assert!(hosts <= HOSTS_MAX, "{hosts} hosts are more than {HOSTS_MAX}");
         for tool in ["ip", "tc", "nft", "nsenter"] {
             if Command::new(tool).arg("-V").output().is_err() {
-                skip::missing(format_args!("{tool} is not installed: run tests/setup"));
+                skip::missing(format_args!("{tool} is not installed: run tests/prepare/setup"));
                 return None;
             }
         }

@@ -1,0 +1,10 @@
+//! What mesh reports about its work: progress, closing lines, reports, traces, views, metrics and logs.
+
+mod explain;
+mod gain;
+mod logging;
+pub(crate) mod metrics;
+mod progress;
+mod trace;
+mod views;
+mod watched_commands;

@@ -1,0 +1,8 @@
+//! The command line: its settings, input and output, and what releases and the manual promise.
+
+mod config;
+mod examples;
+mod pipes;
+mod released;
+mod sim;
+mod user_input;

@@ -1,0 +1,12 @@
+//! `mesh run`: watched commands, and when their results are reused.
+
+mod everyday;
+mod invalidation;
+mod io_uring;
+mod leftovers;
+mod nondeterminism;
+mod on_demand;
+mod random_commands;
+mod sandboxed;
+mod transparency;
+mod variables;

@@ -1,0 +1,4 @@
+//! Hostile peers, and secrets that must stay on their machine.
+
+mod hostile;
+mod secrets;

@@ -1,0 +1,7 @@
+//! `mesh test`: suites of tests on the mesh.
+
+mod basics;
+mod inputs;
+mod real_suites;
+mod reports;
+mod runner_compatibility;

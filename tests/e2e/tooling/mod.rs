@@ -1,0 +1,7 @@
+//! The project's own tools: the harness, the benchmarks and the documents.
+
+mod bench;
+mod documents;
+mod harness;
+mod network;
+mod speedup;

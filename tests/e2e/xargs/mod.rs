@@ -1,0 +1,5 @@
+//! `mesh xargs`: one command for many items.
+
+mod basics;
+mod command_lines;
+mod gnu_compatibility;
