@@ -27,6 +27,7 @@ use mesh_protocol::thunk::{
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::claim::Capabilities;
+use mesh_sandbox::proc;
 use mesh_sandbox::{Engine, Exit, Outcome, RunFuture, SandboxJob};
 use mesh_store::{Store, StoreOptions};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -65,12 +66,9 @@ fn store(directory: &tempfile::TempDir) -> Store {
     Store::open(StoreOptions::new(directory.path())).unwrap()
 }
 
-/// Processor time of this process so far (proc(5): fields 14 and 15, in hundredths).
+/// Processor time of this process so far.
 fn cpu() -> Duration {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
-    let fields: Vec<&str> = stat.rsplit(") ").next().unwrap().split(' ').collect();
-    let ticks: u64 = fields[11..13].iter().map(|field| field.parse::<u64>().unwrap()).sum();
-    Duration::from_millis(10 * ticks)
+    proc::duration_of(proc::Stat::of("self").unwrap().cpu_ticks)
 }
 
 fn report(what: &str, start: Instant, before: Duration, bytes: usize) -> f64 {

@@ -18,6 +18,7 @@ use mesh_node::transfer::Transfers;
 use mesh_protocol::name::Digest;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
+use mesh_sandbox::proc;
 use mesh_store::{Store, StoreOptions};
 
 struct NodeKey(Key);
@@ -67,11 +68,7 @@ fn start(home: &Path, membership: Membership) -> (Records, Store, SwarmHandle) {
 
 /// User and system time of this process so far, in microseconds; the kernel counts in hundredths of a second.
 fn cpu_us() -> f64 {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
-    // Behind the name, which may hold anything, from field 3 on.
-    let fields = stat.rsplit_once(')').unwrap().1;
-    let ticks = fields.split_whitespace().skip(11).take(2);
-    ticks.map(|ticks| ticks.parse::<f64>().unwrap() * 10_000.0).sum()
+    proc::duration_of(proc::Stat::of("self").unwrap().cpu_ticks).as_secs_f64() * 1e6
 }
 
 #[tokio::main]

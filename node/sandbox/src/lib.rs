@@ -12,8 +12,8 @@ pub mod devices;
 pub mod engine;
 pub mod huge_pages;
 pub mod plan;
-pub mod proc_stat;
 pub mod query;
+mod released;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,6 +26,8 @@ pub use engine::{BestEngine, EngineChoice, SandboxEngine, SandboxOptions, run_la
 use mesh_protocol::name::{Tag, ThunkName, ValueName};
 use mesh_protocol::thunk::{Isolation, OutputObject, Thunk, Usage};
 use mesh_store::StoreError;
+pub use mesh_watch::proc;
+pub use released::proc_stat;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use tokio::sync::oneshot;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use mesh_protocol::sched::sharing::{Activity, MachineLoad};
 use mesh_protocol::time::Span;
-use mesh_sandbox::proc_stat::{CoreTicks, ProcessStat};
+use mesh_sandbox::proc::{self, CoreTicks, MemoryInfo, Stat};
 
 use super::desktop::Desktop;
 
@@ -41,7 +41,6 @@ struct Sample {
 pub struct Monitor {
     /// Samples of the last [`WINDOW`], and one before.
     samples: VecDeque<Sample>,
-    ticks_per_second: u64,
     terminals: Terminals,
     desktop: Desktop,
 }
@@ -51,7 +50,6 @@ impl Monitor {
     pub fn new() -> Self {
         Self {
             samples: VecDeque::new(),
-            ticks_per_second: rustix::param::clock_ticks_per_second().max(1),
             terminals: Terminals::read(Path::new("/dev")),
             desktop: Desktop::follow(),
         }
@@ -68,7 +66,7 @@ impl Monitor {
         let now = Sample {
             at: Instant::now(),
             all: Ticks(CoreTicks::read().iter().find(|it| it.core.is_none())?.user),
-            own: Ticks(ProcessStat::read("/proc/self/stat").map_or(0, |it| it.user_ticks)),
+            own: Ticks(Stat::of("self").map_or(0, |it| it.user_ticks)),
             stalled: stalled(&read("/proc/pressure/memory")).unwrap_or_default(),
         };
         while self.samples.get(1).is_some_and(|second| now.at - second.at >= WINDOW) {
@@ -78,14 +76,15 @@ impl Monitor {
         self.samples.push_back(now);
         let then = then?;
         let ticks = now.all.0.saturating_sub(then.all.0 + now.own.0.saturating_sub(then.own.0));
-        let spent = Span::from_s(ticks) / self.ticks_per_second;
+        let spent = Span::from(proc::duration_of(ticks));
         let passed = (now.at - then.at).into();
         let before = std::mem::replace(&mut self.terminals, Terminals::read(Path::new("/dev")));
         Some(MachineLoad {
             others_permille: u32::try_from(spent.permille_of(passed)).unwrap_or(u32::MAX),
             on_battery: is_on_battery(Path::new("/sys/class/power_supply")),
             lacks_memory: (now.stalled - then.stalled).permille_of(passed) >= STALLED_PERMILLE
-                || available(&read("/proc/meminfo")).is_some_and(|it| it < AVAILABLE_PERMILLE),
+                || MemoryInfo::read()
+                    .is_some_and(|it| it.available_permille() < AVAILABLE_PERMILLE),
             activity: (self.terminals.have_input_since(&before).then_some(Activity::Terminal))
                 .or(self.desktop.is_active().then_some(Activity::Desktop)),
         })
@@ -117,15 +116,6 @@ fn stalled(pressure: &str) -> Option<Span> {
     Some(Span::from_us(pressure.lines().next()?.rsplit_once("total=")?.1.parse().ok()?))
 }
 
-/// Returns the share of the memory that is available, in thousandths (proc_meminfo(5)).
-fn available(meminfo: &str) -> Option<u64> {
-    let kib = |name| {
-        let line = meminfo.lines().find_map(|line| line.strip_prefix(name))?;
-        line.split_ascii_whitespace().next()?.parse::<u64>().ok()
-    };
-    kib("MemAvailable:")?.saturating_mul(1000).checked_div(kib("MemTotal:")?)
-}
-
 impl Default for Monitor {
     fn default() -> Self {
         Self::new()
@@ -153,14 +143,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stalls_and_available_memory_are_read() {
+    fn stalls_are_read() {
         let pressure = "some avg10=0.00 avg60=0.00 total=1500\nfull avg10=0.00 total=9\n";
         assert_eq!(stalled(pressure), Some(Span::from_us(1500)));
-        assert_eq!(
-            available("MemTotal:  8000 kB\nMemFree: 1 kB\nMemAvailable: 320 kB\n"),
-            Some(40)
-        );
-        assert_eq!((stalled(""), available("")), (None, None));
+        assert_eq!(stalled(""), None);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! [`notify`] is the kernel's interface. On it, the [`Listener`] reports the meaning of each call to a build or a
 //! recorder; the broker of the container engine has a handler of its own, because it is a security boundary.
 //! [`process`] and [`streams`] describe the watched processes, and [`helper`] starts those that outlive them.
+//! [`proc`] parses the files of `/proc`.
 
 pub mod errno;
 pub mod helper;
@@ -11,12 +12,14 @@ pub mod mounts;
 pub mod notify;
 pub mod output_pump;
 pub mod packet;
+pub mod proc;
 pub mod process;
 mod released;
 pub mod streams;
 pub mod walk;
 
 pub use listener::*;
+pub use proc::idle_time;
 pub use process::Pid;
 #[doc(hidden)]
 pub use released::{output_relay, relayed_calls};

@@ -1,6 +1,7 @@
 //! The ancestors of a process that calls a tool.
 
 use crate::Pid;
+use crate::proc::{Stat, Status};
 
 /// Programs that run recipes, and assume that a new file is complete. Of the many files that they
 /// look at, they need only the modification times, which mesh reports for placeholders without waiting.
@@ -53,16 +54,12 @@ pub fn job_of(pid: Pid) -> Option<Pid> {
 
 /// Returns the parent of a process (proc(5), `stat`).
 pub fn parent_of(pid: Pid) -> Option<Pid> {
-    let status = super::read_proc(pid, "stat")?;
-    // The name is in parentheses and may contain any character.
-    let (_, rest) = status.rsplit_once(')')?;
-    rest.split_whitespace().nth(1)?.parse().ok()
+    Some(Stat::of(pid)?.parent)
 }
 
 /// Returns the process of a thread.
 pub fn process_of(thread: Pid) -> Pid {
-    let process = status_of(&thread.to_string(), "Tgid");
-    process.and_then(|process| process.parse().ok()).unwrap_or(thread)
+    Status::of(thread).and_then(|status| status.process()).unwrap_or(thread)
 }
 
 /// Returns a field from the status of a process or thread (proc_pid_status(5)).
@@ -73,11 +70,8 @@ pub fn status_of(pid: &str, field: &str) -> Option<String> {
 
 /// Returns several fields, with one read.
 pub fn statuses_of<const N: usize>(pid: &str, fields: [&str; N]) -> [Option<String>; N] {
-    let status = super::read_proc(pid, "status").unwrap_or_default();
-    fields.map(|field| {
-        let value = status.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(':'))?;
-        Some(value.trim().to_owned())
-    })
+    let status = Status::of(pid);
+    fields.map(|field| status.as_ref()?.field(field).map(str::to_owned))
 }
 
 /// Returns the name of the compiler cache or distributor that made this call, if one did.

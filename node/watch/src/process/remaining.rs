@@ -12,6 +12,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::processes::{all_processes, filters, is_child};
 use crate::Pid;
+use crate::proc::Stat;
 
 /// Time in the unit of proc_pid_stat(5), which is 10 ms on both architectures.
 pub type Ticks = u64;
@@ -58,14 +59,14 @@ impl Remaining {
         let mut ended_before = None;
         // A process may fork and end while the list is read. The next reading then has another result.
         for _ in 0..READINGS_MAX {
-            let all = all_processes().filter_map(|pid| Some((pid, Process::read(pid)?))).collect();
+            let all = all_processes().filter_map(|pid| Some((pid, Stat::of(pid)?))).collect();
             let Some(found) = orphans_in(&all, since) else { break };
-            let alive = || found.iter().filter(|pid| !all[pid].has_ended);
+            let alive = || found.iter().filter(|pid| !all[pid].has_ended());
             if let Some(witness) = alive().next() {
                 return Some(Self {
                     witness: Some(*witness),
-                    is_busy: alive().any(|pid| all[pid].is_busy),
-                    cpu_time: found.iter().map(|pid| all[pid].cpu_time).sum(),
+                    is_busy: alive().any(|pid| all[pid].is_busy()),
+                    cpu_time: found.iter().map(|pid| all[pid].cpu_ticks).sum(),
                 });
             }
             if ended_before.as_ref() == Some(&found) {
@@ -78,23 +79,23 @@ impl Remaining {
 
     /// Returns true if another search would find something too. Costs far less than one.
     pub(crate) fn persists(&self) -> bool {
-        self.witness.and_then(Process::read).is_some_and(|process| !process.has_ended)
+        self.witness.and_then(Stat::of).is_some_and(|process| !process.has_ended())
     }
 }
 
 /// Returns the orphans and their descendants, or `None` if `/proc` does not describe this process.
-fn orphans_in(all: &BTreeMap<Pid, Process>, since: Ticks) -> Option<BTreeSet<Pid>> {
+fn orphans_in(all: &BTreeMap<Pid, Stat>, since: Ticks) -> Option<BTreeSet<Pid>> {
     let this = std::process::id();
     (std::fs::read_link("/proc/self").ok()?.to_str()?.parse() == Ok(this)).then_some(())?;
     let line =
         |pid| std::iter::successors(Some(pid), |pid| Some(all.get(pid)?.parent)).take(all.len());
     let adopters = BTreeSet::from_iter(line(this).chain([1]));
     let (own_filters, commands) = (filters("self"), COMMANDS.lock().clone());
-    let young = || all.iter().filter(|(_, process)| process.start >= since);
+    let young = || all.iter().filter(|(_, process)| process.start_ticks >= since);
     let orphans = young().filter(|(pid, process)| {
         // The parent is missing if it has just ended, or if `/proc` hides other users.
         (adopters.contains(&process.parent) || !all.contains_key(&process.parent))
-            && commands.get(pid).is_none_or(|time| process.start > *time)
+            && commands.get(pid).is_none_or(|time| process.start_ticks > *time)
             && filters(&pid.to_string()) > own_filters
     });
     let orphans = BTreeSet::from_iter(orphans.map(|(pid, _)| *pid));
@@ -104,31 +105,4 @@ fn orphans_in(all: &BTreeMap<Pid, Process>, since: Ticks) -> Option<BTreeSet<Pid
             .filter(|pid| line(*pid).any(|it| orphans.contains(&it)))
             .collect(),
     )
-}
-
-/// Some fields of proc_pid_stat(5).
-struct Process {
-    parent: Pid,
-    start: Ticks,
-    cpu_time: Ticks,
-    is_busy: bool,
-    has_ended: bool,
-}
-
-impl Process {
-    fn read(pid: Pid) -> Option<Self> {
-        let text = super::read_proc(pid, "stat")?;
-        // The name is in parentheses and may contain any character. The third field follows it.
-        let fields = Vec::from_iter(text.rsplit_once(')')?.1.split_whitespace());
-        let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-        let state = *fields.first()?;
-        Some(Self {
-            parent: number(4)?.try_into().ok()?,
-            start: number(22)?,
-            cpu_time: (14..=17).filter_map(number).sum(),
-            is_busy: matches!(state, "R" | "D"),
-            // The state is that of the first thread, which may end before the others.
-            has_ended: matches!(state, "Z" | "X") && number(20)? <= 1,
-        })
-    }
 }

@@ -8,11 +8,11 @@ use rustix::time::{ClockId, clock_gettime};
 use super::ancestors::status_of;
 use super::remaining::Ticks;
 use crate::Pid;
+use crate::proc::{self, MemoryInfo, SignalSet, Stat, Status};
 
 /// Returns the largest resident memory that this process has had (proc_pid_status(5)).
 pub fn memory_peak_bytes() -> u64 {
-    let peak = status_of("self", "VmHWM");
-    peak.and_then(|peak| peak.strip_suffix(" kB")?.parse::<u64>().ok()).unwrap_or(0) * 1024
+    Status::of("self").and_then(|status| status.bytes("VmHWM")).unwrap_or(0)
 }
 
 /// Returns the CPU time of this process, without that of its children.
@@ -22,53 +22,39 @@ pub fn own_cpu_time() -> Duration {
 
 /// Returns the CPU time of a process and of its finished children (proc_pid_stat(5)); zero if it has ended.
 pub fn cpu_time_of(pid: Pid) -> Duration {
-    let status = super::read_proc(pid, "stat").unwrap_or_default();
-    let fields = status.rsplit(')').next().unwrap_or_default().split_whitespace();
-    let ticks: u64 = fields.skip(11).take(4).filter_map(|it| it.parse::<u64>().ok()).sum();
-    Duration::from_millis(ticks.saturating_mul(1000) / rustix::param::clock_ticks_per_second())
+    proc::duration_of(Stat::of(pid).map_or(0, |stat| stat.cpu_ticks))
 }
 
 /// Returns the time at which a process was created.
 pub fn start_of(pid: Pid) -> Option<Ticks> {
-    super::read_proc(pid, "stat")?.rsplit(')').next()?.split_whitespace().nth(19)?.parse().ok()
+    Some(Stat::of(pid)?.start_ticks)
 }
 
 /// Returns the number of the system call in which a process sleeps (proc_pid_syscall(5)): `None` if it runs, and -1 if
 /// that is unknown.
 pub fn system_call_of(pid: Pid) -> Option<i64> {
-    super::read_proc(pid, "syscall").map_or(Some(-1), |text| text.split(' ').next()?.parse().ok())
+    proc::read(pid, "syscall").map_or(Some(-1), |text| text.split(' ').next()?.parse().ok())
 }
 
 /// Returns true if a process ignores a signal.
 pub fn ignores(pid: Pid, signal: Signal) -> bool {
-    is_in_mask(pid, "SigIgn", signal)
+    Status::of(pid).is_some_and(|status| status.has_signal(SignalSet::Ignored, signal))
 }
 
 /// Returns true if a process that has received `SIGTSTP` may still run a handler before it stops.
 pub fn is_about_to_stop(pid: Pid) -> bool {
-    let runs =
-        || status_of(&pid.to_string(), "State").is_some_and(|it| it.starts_with(['R', 'S', 'D']));
-    // A handler removes itself before it sends the signal again.
-    let has = |mask| is_in_mask(pid, mask, Signal::TSTP);
-    (has("SigCgt") || !has("ShdPnd") && !has("SigIgn")) && runs()
-}
-
-fn is_in_mask(pid: Pid, mask: &str, signal: Signal) -> bool {
-    let mask = status_of(&pid.to_string(), mask).and_then(|it| u64::from_str_radix(&it, 16).ok());
-    mask.is_some_and(|mask| mask >> (signal.as_raw() - 1) & 1 == 1)
+    Status::of(pid).is_some_and(|status| status.is_about_to_stop())
 }
 
 /// Returns true if a process was started with this variable, or if that is unknown.
 pub fn has_variable(pid: Pid, name: &str) -> bool {
     let is_named = |entry: &str| entry.split('=').next() == Some(name);
-    super::read_proc(pid, "environ").is_none_or(|all| all.split('\0').any(is_named))
+    proc::read(pid, "environ").is_none_or(|all| all.split('\0').any(is_named))
 }
 
 /// Returns true if less than a tenth of this machine's memory is available (proc_meminfo(5)).
 pub fn is_memory_scarce() -> bool {
-    let text = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let field = |name| text.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok();
-    field("MemAvailable:").zip(field("MemTotal:")).is_some_and(|(free, all)| free < all / 10)
+    MemoryInfo::read().is_some_and(|memory| memory.available_permille() < 100)
 }
 
 /// Limits that stop a compiler: those of `ulimit -t`, `-f`, `-d` and `-v`.
@@ -90,7 +76,7 @@ impl ResourceLimits {
     }
 
     fn read(pid: &str) -> Option<Self> {
-        let text = super::read_proc(pid, "limits")?;
+        let text = proc::read(pid, "limits")?;
         let lines = text.lines().filter(|line| LIMITS.iter().any(|limit| line.starts_with(limit)));
         Some(Self(lines.collect()))
     }

@@ -17,6 +17,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use mesh_watch::process::ancestors::parent_of;
 use rustix::fs::Access;
 
 use super::Kind;
@@ -159,11 +160,7 @@ fn processes(group: &Path) -> Vec<u32> {
 
 /// Returns whether a process is `ancestor`, or one of its descendants.
 fn descends_from(pid: u32, ancestor: u32) -> bool {
-    let parent = |pid: &u32| {
-        let status = fs::read(format!("/proc/{pid}/status")).ok()?;
-        let status = String::from_utf8_lossy(&status);
-        status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok())
-    };
+    let parent = |pid: &u32| parent_of(*pid);
     std::iter::successors(Some(pid), parent).take(ANCESTORS_MAX).any(|pid| pid == ancestor)
 }
 

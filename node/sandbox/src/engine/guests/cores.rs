@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::proc_stat::CoreTicks;
+use crate::proc::CoreTicks;
 
 /// Share of a core from which the owner counts as using it, in thousandths.
 const OWNER_PERMILLE: u32 = 200;

@@ -13,7 +13,7 @@ use rustix::thread::{CpuSet, sched_getaffinity};
 
 use super::cores::Guest;
 use crate::engine::process::IDLE_NICENESS;
-use crate::proc_stat::ProcessStat;
+use crate::proc::Stat;
 
 /// Time between two changes of autogroups that the kernel requires of all ordinary users together.
 const AUTOGROUP_PAUSE: Duration = Duration::from_millis(100);
@@ -59,18 +59,16 @@ pub(super) fn find(inits: &[(u64, Arc<OwnedFd>)], launcher: u32) -> BTreeMap<u64
     }
     // A guest cannot leave its niceness, and asking for that costs far less than reading a file.
     let is_nice = |pid: &u32| getpriority_process(to_pid(*pid)) == Ok(IDLE_NICENESS);
-    let all: BTreeMap<u32, ProcessStat> = numbers("/proc")
-        .filter(is_nice)
-        .filter_map(|pid| Some((pid, ProcessStat::read(&format!("/proc/{pid}/stat"))?)))
-        .collect();
+    let all: BTreeMap<u32, Stat> =
+        numbers("/proc").filter(is_nice).filter_map(|pid| Some((pid, Stat::of(pid)?))).collect();
     for (pid, stat) in &all {
         let ancestors = std::iter::successors(Some(stat.parent), |it| Some(all.get(it)?.parent));
         let Some(job) = ancestors.take(all.len()).find_map(|it| jobs.get(&it)) else { continue };
         let guest = guests.entry(*job).or_default();
         guest.has_weight |= stat.session != launcher;
         guest.threads.extend(numbers(&format!("/proc/{pid}/task")).filter_map(|thread| {
-            let stat = ProcessStat::read(&format!("/proc/{pid}/task/{thread}/stat"));
-            let core = stat.filter(|it| it.is_runnable)?.core;
+            let stat = Stat::read(&format!("/proc/{pid}/task/{thread}/stat"));
+            let core = stat.filter(Stat::is_runnable)?.core;
             let allowed = sched_getaffinity(to_pid(thread)).ok()?;
             Some((core, (0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect()))
         }));

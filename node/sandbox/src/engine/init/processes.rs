@@ -4,9 +4,10 @@ use std::fs::File;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 
-use rustix::fs::{AtFlags, Dir, Mode, OFlags};
+use rustix::fs::{AtFlags, Dir};
 
 use crate::engine::ipc::{Step, StepError};
+use crate::proc::Status;
 
 /// `/proc`, which stays open when the root changes.
 #[derive(Clone)]
@@ -44,34 +45,16 @@ impl JobProcesses {
     }
 
     pub(crate) fn process_of(&self, thread: u32) -> Option<u64> {
-        self.sum_of(thread, &["Tgid"])
+        Status::below(self, thread)?.process().map(u64::from)
     }
 
     /// Returns the bytes that only these processes use: pages without a file behind them, and page tables, which also
     /// grow when a process only reads memory that it never wrote.
     pub(super) fn memory_bytes(&self) -> u64 {
-        let kib = self
-            .list()
-            .into_iter()
-            .filter_map(|pid| self.sum_of(pid, &["RssAnon", "VmSwap", "VmPTE"]));
-        kib.sum::<u64>() * 1024
-    }
-
-    /// Adds up fields of `/proc/PID/status`.
-    fn sum_of(&self, pid: u32, names: &[&str]) -> Option<u64> {
-        let file =
-            rustix::fs::openat(self, format!("{pid}/status"), OFlags::CLOEXEC, Mode::empty());
-        let mut status = Vec::new();
-        std::io::copy(&mut File::from(file.ok()?), &mut status).ok()?;
-        // The name of a process may be any bytes.
-        let status = String::from_utf8_lossy(&status);
-        let fields = status.lines().filter_map(|line| line.split_once(':'));
-        let named = fields.filter(|(name, _)| names.contains(name));
-        Some(
-            named
-                .filter_map(|(_, value)| value.split_whitespace().next()?.parse::<u64>().ok())
-                .sum(),
-        )
+        let statuses = self.list().into_iter().filter_map(|pid| Status::below(self, pid));
+        let sizes =
+            statuses.flat_map(|status| ["RssAnon", "VmSwap", "VmPTE"].map(|it| status.bytes(it)));
+        sizes.flatten().sum()
     }
 }
 

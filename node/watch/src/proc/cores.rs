@@ -1,6 +1,8 @@
-//! Parsers for the files named `stat` in `/proc`.
+//! The times of the cores: proc_stat(5).
 
-use std::fs;
+use std::time::Duration;
+
+use rustix::thread::{CpuSet, sched_getaffinity};
 
 /// Time of one core, or of all together, in clock ticks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -18,10 +20,11 @@ pub struct CoreTicks {
 impl CoreTicks {
     /// Reads the lines `cpu` and `cpuN` of proc_stat(5). Returns none if the file cannot be read.
     pub fn read() -> Vec<Self> {
-        Self::parse(&fs::read_to_string("/proc/stat").unwrap_or_default())
+        Self::parse(&super::read_path("/proc/stat").unwrap_or_default())
     }
 
-    pub(crate) fn parse(text: &str) -> Vec<Self> {
+    /// Parses the text of that file.
+    pub fn parse(text: &str) -> Vec<Self> {
         let parse_line = |line: &str| {
             let (number, fields) = line.strip_prefix("cpu")?.split_once(' ')?;
             let fields = fields.split_ascii_whitespace().take(8).map(|field| field.parse().ok());
@@ -36,39 +39,17 @@ impl CoreTicks {
     }
 }
 
-/// Fields of proc_pid_stat(5).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ProcessStat {
-    /// True if it runs, or waits for a core.
-    pub is_runnable: bool,
-    /// Id of its parent.
-    pub parent: u32,
-    /// Id of its session.
-    pub session: u32,
-    /// Its time in user mode, in clock ticks.
-    pub user_ticks: u64,
-    /// Core on which it ran last.
-    pub core: usize,
+/// Returns the time since the boot in which cores were idle or waited for I/O, summed over those on which this process
+/// may run. Returns `None` if the kernel lists none of them.
+pub fn idle_time() -> Option<Duration> {
+    let allowed = sched_getaffinity(Some(rustix::process::getpid())).ok()?;
+    idle_ticks(&CoreTicks::read(), &allowed).map(super::duration_of)
 }
 
-impl ProcessStat {
-    /// Reads the file of a process or a thread.
-    pub fn read(path: &str) -> Option<Self> {
-        Self::parse(&String::from_utf8_lossy(&fs::read(path).ok()?))
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        // The name, which is the second field, may contain anything.
-        let fields: Vec<&str> = text.rsplit_once(") ")?.1.split(' ').collect();
-        let field = |number: usize| fields.get(number - 3).copied();
-        Some(Self {
-            is_runnable: field(3)? == "R",
-            parent: field(4)?.parse().ok()?,
-            session: field(6)?.parse().ok()?,
-            user_ticks: field(14)?.parse().ok()?,
-            core: field(39)?.parse().ok()?,
-        })
-    }
+fn idle_ticks(lines: &[CoreTicks], allowed: &CpuSet) -> Option<u64> {
+    let is_allowed = |core| core < CpuSet::MAX_CPU && allowed.is_set(core);
+    let own = lines.iter().filter(|line| line.core.is_some_and(is_allowed));
+    own.map(|line| line.idle).reduce(u64::saturating_add)
 }
 
 #[cfg(test)]
@@ -86,10 +67,14 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_parentheses_does_not_shift_the_fields() {
-        let text = format!("7 (a) S 1 (b) R 5 7 6 {}42 {}3 0 5", "0 ".repeat(7), "0 ".repeat(24));
-        let stat =
-            ProcessStat { is_runnable: true, parent: 5, session: 6, user_ticks: 42, core: 3 };
-        assert_eq!(ProcessStat::parse(&text), Some(stat));
+    fn only_allowed_cores_add_to_the_idle_time() {
+        let text = "cpu  0 0 0 70 7\ncpu0 0 0 0 10 1\ncpu1 0 0 0 20 2\ncpu2 0 0 0 40 4\n";
+        let lines = CoreTicks::parse(text);
+        let mut allowed = CpuSet::new();
+        assert_eq!(idle_ticks(&lines, &allowed), None);
+        allowed.set(0);
+        allowed.set(2);
+        assert_eq!(idle_ticks(&lines, &allowed), Some(55));
+        assert!(idle_time().is_some());
     }
 }

@@ -1,0 +1,40 @@
+//! The kernel's figures about processes, cores and memory (proc(5)). Each value is the result of one read.
+//!
+//! The crate `procfs` parses every field of a file, and fails if one is unusual. Most callers here need one field
+//! while a watched process waits, and a guest may have any bytes in its name.
+
+mod cores;
+mod fields;
+mod stat;
+
+use std::fmt::Display;
+use std::fs::File;
+use std::io::Read as _;
+use std::time::Duration;
+
+pub use cores::{CoreTicks, idle_time};
+pub use fields::{MemoryInfo, SignalSet, Status};
+pub use stat::Stat;
+
+/// Returns the text of `/proc/PROCESS/FILE`; `None` if the process has ended.
+pub(crate) fn read(process: impl Display, file: &str) -> Option<String> {
+    read_path(&format!("/proc/{process}/{file}"))
+}
+
+fn read_path(path: &str) -> Option<String> {
+    text_of(File::open(path).ok()?)
+}
+
+fn text_of(mut file: File) -> Option<String> {
+    // These files report no size, so that an empty buffer would take eight reads to grow.
+    let mut bytes = Vec::with_capacity(4096);
+    file.read_to_end(&mut bytes).ok()?;
+    // The kernel cuts the name of a program after 15 bytes, also within a character.
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Converts clock ticks, the unit of all times in `/proc`.
+pub fn duration_of(ticks: u64) -> Duration {
+    let per_second = rustix::param::clock_ticks_per_second().max(1);
+    Duration::from_millis(ticks.saturating_mul(1000) / per_second)
+}
