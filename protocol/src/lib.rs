@@ -25,6 +25,7 @@ pub mod reach;
 pub mod records;
 mod released;
 pub mod sched;
+pub mod shared;
 pub mod time;
 pub mod typed;
 pub mod wire;

@@ -90,7 +90,10 @@ impl Board {
         machine.handle(self.now(), input, &mut effects);
         for effect in effects {
             let (Effect::Run(id) | Effect::Offer(id) | Effect::Withdraw(id) | Effect::Drop(id)) =
-                effect;
+                effect
+            else {
+                continue;
+            };
             let Some((places, withdrawal)) = turns.get(&id) else { continue };
             // A turn that is being dropped ends its command.
             match effect {
@@ -98,6 +101,7 @@ impl Board {
                 Effect::Offer(_) => drop(places.send(Place::Elsewhere)),
                 Effect::Withdraw(_) => withdrawal.notify_one(),
                 Effect::Drop(_) => drop(turns.remove(&id)),
+                Effect::Recall(..) | Effect::Fail(..) => {}
             }
         }
     }

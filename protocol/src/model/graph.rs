@@ -128,6 +128,8 @@ pub enum Resolution {
 pub struct Graph {
     nodes: Vec<GraphNode>,
     index: BTreeMap<ThunkName, GraphNodeId>,
+    /// Nodes of removed thunks, which are idle until others take their place.
+    free: Vec<GraphNodeId>,
 }
 
 impl Graph {
@@ -135,6 +137,10 @@ impl Graph {
     pub fn node(&mut self, name: ThunkName) -> GraphNodeId {
         let nodes = &mut self.nodes;
         *self.index.entry(name).or_insert_with(|| {
+            if let Some(id) = self.free.pop() {
+                nodes[id.index()].name = name;
+                return id;
+            }
             let id = GraphNodeId(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
             nodes.push(GraphNode {
                 name,
@@ -146,6 +152,13 @@ impl Graph {
             });
             id
         })
+    }
+
+    /// Removes a finished thunk to which no other one refers.
+    pub(crate) fn remove(&mut self, id: GraphNodeId) {
+        assert!(self.reset(id).is_empty(), "a finished thunk has no waiters");
+        self.index.remove(&self.nodes[id.index()].name);
+        self.free.push(id);
     }
 
     /// Returns the node with this name, if it exists.

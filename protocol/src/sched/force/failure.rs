@@ -8,11 +8,12 @@ use crate::graph::FailureCause;
 use crate::name::ThunkName;
 
 /// Failure of a run.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     /// Class of the failure, which decides whether another attempt can help.
     pub class: FailureClass,
     /// Description for people, in one line.
+    #[serde(with = "crate::shared")]
     pub reason: Arc<str>,
 }
 

@@ -84,6 +84,9 @@ pub enum Input {
     Cancel(Arc<str>),
     /// No machine has these outputs any more. Their thunks run again if they are still needed.
     Lost(BTreeSet<ValueName>),
+    /// No other thunk reads this one. It gets one attempt, its failure stops nothing, and the machine forgets it when
+    /// its demands are answered. To be sent before its content.
+    Standalone(ThunkName),
 }
 
 /// Effect for the driver to perform.
@@ -134,7 +137,7 @@ pub enum Effect {
 }
 
 /// Progress of a thunk.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum ThunkEvent {
     /// The thunk is needed, and counts from now on.
     Needed(ThunkName),
@@ -181,6 +184,9 @@ pub struct Force {
     pending_answers: u64,
     ended: VecDeque<Waiter>,
     stopped: Option<Arc<str>>,
+    standalone: BTreeSet<GraphNodeId>,
+    /// Standalone thunks that have ended during this input.
+    spent: Vec<GraphNodeId>,
 }
 
 impl Force {
@@ -202,6 +208,8 @@ impl Force {
             pending_answers: 0,
             ended: VecDeque::new(),
             stopped: None,
+            standalone: BTreeSet::new(),
+            spent: Vec::new(),
         }
     }
 
@@ -235,6 +243,7 @@ impl Force {
                 self.graph.reopen(id);
             }
             Input::Restored(name, outputs) => self.on_restored(name, outputs, effects),
+            Input::Standalone(name) => drop(self.standalone.insert(self.graph.node(name))),
             Input::Missing(name) => self.on_missing(name),
             Input::MemoAnswer(name, outputs) => self.on_memo_answer(name, outputs, effects),
             Input::ExternalResult(name, outputs) => self.on_external_result(name, outputs, effects),
@@ -247,6 +256,7 @@ impl Force {
             Input::Cancel(reason) => self.on_cancel(reason, effects),
         }
         self.notify_waiters(effects);
+        self.spent.drain(..).for_each(|id| self.graph.remove(id));
         self.start_ready(effects);
         self.break_stall(effects);
         self.check_invariants();
@@ -413,7 +423,8 @@ impl Force {
             FailureClass::DiskFull | FailureClass::NeedsSandbox => 1,
         };
         let tried = self.attempts.get(&id).copied().unwrap_or(0);
-        if tried < allowed && self.stopped.is_none() {
+        let is_standalone = self.standalone.contains(&id);
+        if tried < allowed && self.stopped.is_none() && !is_standalone {
             effects.push(Effect::Event(ThunkEvent::Retried(name, failure)));
             self.graph.get_mut(id).progress = Progress::Ready;
             self.ready.push_back(id);
@@ -427,7 +438,7 @@ impl Force {
         let reason = failure.reason.clone();
         effects.push(Effect::Event(ThunkEvent::Failed(name, failure)));
         self.fail(id, ThunkFailure { reason, because_of: None, cause });
-        if !self.policy.keep_going && self.stopped.is_none() {
+        if !self.policy.keep_going && self.stopped.is_none() && !is_standalone {
             self.stopped = Some("not tried, because another step failed".into());
         }
     }
@@ -563,6 +574,7 @@ impl Force {
 
     fn finish(&mut self, id: GraphNodeId, end: Result<Outputs, ThunkFailure>) {
         self.attempts.remove(&id);
+        self.spent.extend(self.standalone.take(&id));
         self.ended.extend(self.graph.finish(id, end));
     }
 

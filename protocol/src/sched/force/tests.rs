@@ -694,3 +694,19 @@ fn a_reopened_thunk_runs_again_only_if_the_memo_has_lost_it() {
         assert_eq!((world.force(name).unwrap(), world.executed.len()), (file("made"), runs));
     }
 }
+
+#[test]
+fn standalone_thunks_run_once_and_leave_nothing_in_the_graph() {
+    let run: Run = Box::new(|thunk| match &*thunk.spec().function.arguments[0] {
+        "3" => Err(Failure::of_machine("it broke")),
+        label => Ok(file(label)),
+    });
+    let mut world = World::new(1, ForcePolicy::default(), run);
+    for number in 0..100 {
+        let name = world.add(thunk(&number.to_string(), &[]));
+        world.pending.push(Input::Standalone(name));
+        world.run_all();
+        assert_eq!(world.force(name).ok(), (number != 3).then(|| file(&number.to_string())));
+    }
+    assert_eq!((world.executed.len(), world.force.graph().len()), (100, 1));
+}

@@ -1,7 +1,11 @@
-//! Decides whether a watched command runs here or on another member.
+//! Decides whether the work of a session, thunks and commands, runs in its process or is offered, and which cores of this
+//! machine the session lends to its node.
 //!
-//! A command runs here while a core is free. Otherwise it is offered, as a thunk, which [`lease`](super::lease) gives to
-//! a worker. It comes back if no worker takes it, or if its result would be another one here.
+//! [`lease`](super::lease) gives offered work of both kinds to workers and to the lent cores, and starts second copies.
+//! Work comes back if it fails there, or if no worker takes it ([`posted`]).
+//!
+//! A thunk is offered at once. Offering a command costs a thunk with all its files, so it runs here while a core is free.
+//! It also comes back if its result would be another one here:
 //!
 //! ```text
 //!   Submit ─▶ waiting ─Run─▶ here ─────────────────────────────▶ Ended
@@ -15,11 +19,17 @@
 //! Goals: all slots of the mesh are busy as soon as commands prove long enough for the way, and no command waits for a
 //! worker at the end while a core is free here.
 
+mod posted;
+
 use std::collections::{BTreeMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::WorkId as CommandId;
+use self::posted::{Kind, Posted};
+pub use self::posted::{OwnPart, Recall};
 use super::burst::Backlog;
+use super::force::FailureClass;
 use crate::time::{Span, Time};
 
 /// Time for which no command is offered after nobody has claimed one.
@@ -49,9 +59,9 @@ const FETCH_PATIENCE: Span = Span::from_s(30);
 /// Number of commands that may be refused besides one for each that was accepted.
 const REFUSALS_MAX: u64 = 4;
 
-/// Number of a command. The caller gives each one another.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct CommandId(pub u64);
+/// Number of a command, or of a run of a thunk. The caller gives each one another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct WorkId(pub u64);
 
 /// Part of the commands that other members may run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -75,7 +85,7 @@ pub struct OffloadPolicy {
     pub has_own_cores: bool,
 }
 
-/// Places at which a command may run.
+/// Places at which work may run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Need {
     /// Here or on another member.
@@ -84,6 +94,13 @@ pub enum Need {
     Here,
     /// Only on a worker, with this many cores; see [`Offloader::wide_room`].
     Wide(usize),
+    /// Only here, on the core of its caller. It says nothing about the other commands.
+    Apart,
+    /// Anywhere, as a thunk. Without a node, the caller submits no more than it has cores.
+    Thunk {
+        /// It needs devices, which this machine may not have.
+        has_devices: bool,
+    },
 }
 
 /// Slots of the workers.
@@ -116,20 +133,20 @@ pub enum Return {
 /// Input of an [`Offloader`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Input {
-    /// There is a new command.
-    Submit(CommandId, Need),
+    /// There is new work.
+    Submit(WorkId, Need),
     /// Workers have these slots.
     Slots(Slots),
-    /// A worker has received an offered command.
-    Sent(CommandId),
+    /// A worker has received offered work.
+    Sent(WorkId),
     /// A worker has started it.
-    Started(CommandId),
+    Started(WorkId),
     /// That worker has failed, and another one may start it.
-    Stopped(CommandId),
+    Stopped(WorkId),
     /// An offered command has come back.
-    Returned(CommandId, Return),
+    Returned(WorkId, Return),
     /// A command is over.
-    Ended(CommandId, Ending),
+    Ended(WorkId, Ending),
     /// No more commands may run elsewhere: there is no node, or two have written to the same file.
     KeepHere,
     /// Only time has passed.
@@ -138,19 +155,37 @@ pub enum Input {
     Last(bool),
     /// No more commands start.
     Halt,
+    /// Thunks may use this number of this machine's cores.
+    Cores(u32),
+    /// The node has the thunk of an offered command.
+    Posted(WorkId),
+    /// An attempt has ended, and its complete output is known.
+    Tried(WorkId),
+    /// The node has given up.
+    Failed(WorkId, FailureClass),
+    /// The inputs of a recalled thunk are on this machine.
+    Fetched(WorkId),
+    /// A thunk, or that of a command, has a result or was stopped.
+    Settled(WorkId),
+    /// There is no node, or no longer. The machine forgets all thunks.
+    Alone,
 }
 
 /// Request of an [`Offloader`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Effect {
-    /// Run the command here, and answer with [`Input::Ended`].
-    Run(CommandId),
-    /// Offer it, and answer with [`Input::Ended`] or [`Input::Returned`].
-    Offer(CommandId),
+    /// Run it in this process. Answer with [`Input::Ended`] for a command, and with [`Input::Settled`] for a thunk.
+    Run(WorkId),
+    /// Offer it. Answer in the same way, or with [`Input::Returned`] for a command and [`Input::Failed`] for a thunk.
+    Offer(WorkId),
     /// Take the offer back, unless a worker has started the command meanwhile.
-    Withdraw(CommandId),
+    Withdraw(WorkId),
     /// It will not run. The machine has forgotten it.
-    Drop(CommandId),
+    Drop(WorkId),
+    /// Take a thunk from the node, and answer with [`Input::Fetched`].
+    Recall(WorkId, Recall),
+    /// Take a thunk, or that of a command, from the node. Its run has failed.
+    Fail(WorkId, Recall),
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -175,15 +210,15 @@ impl Offered {
     }
 }
 
-/// The places of the commands that have not ended.
+/// The places of the work that has not ended. One per session.
 #[derive(Clone, Debug)]
 pub struct Offloader {
     policy: OffloadPolicy,
     now: Time,
-    waiting: VecDeque<(CommandId, Need)>,
+    waiting: VecDeque<(WorkId, Need)>,
     /// Commands that run here, with their starts.
-    here: BTreeMap<CommandId, Time>,
-    offered: BTreeMap<CommandId, Offered>,
+    here: BTreeMap<WorkId, Time>,
+    offered: BTreeMap<WorkId, Offered>,
     slots: Slots,
     /// Numbers of the commands that other members ran, and of those that had to run here after all.
     accepted: u64,
@@ -193,6 +228,8 @@ pub struct Offloader {
     paused_until: Option<Time>,
     is_last: bool,
     is_halted: bool,
+    posted: Posted,
+    is_alone: bool,
 }
 
 impl Offloader {
@@ -212,38 +249,111 @@ impl Offloader {
             paused_until: None,
             is_last: false,
             is_halted: false,
+            posted: Posted::default(),
+            is_alone: false,
         }
+    }
+
+    /// Gives this machine a part in the thunks.
+    pub fn with_thunks(self, part: OwnPart) -> Self {
+        Self { posted: Posted::new(part), ..self }
     }
 
     /// Applies an input.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) {
         self.now = self.now.max(now);
         match input {
-            Input::Submit(id, need) => self.waiting.push_back((id, need)),
+            Input::Submit(id, need) => self.on_submit(id, need, effects),
             Input::Slots(slots) => {
                 self.paused_until = self.paused_until.filter(|_| slots.total <= self.slots.total);
                 self.slots = slots;
             }
             Input::Sent(id) => {
+                self.posted.on_sent(self.now, id);
                 self.offered.entry(id).and_modify(|it| it.was_sent = true);
             }
             Input::Started(id) => {
+                self.posted.on_started(self.now, id);
                 self.offered.entry(id).and_modify(|it| {
                     *it =
                         Offered { idle_since: None, was_started: true, is_withdrawn: false, ..*it }
                 });
             }
             Input::Stopped(id) => {
+                self.posted.on_stopped(self.now, id);
                 self.offered.entry(id).and_modify(|it| it.idle_since = Some(self.now));
             }
             Input::Returned(id, way) => self.on_return(id, way, effects),
             Input::Ended(id, ending) => self.on_end(id, ending),
             Input::KeepHere => self.policy.reach = Reach::Here,
-            Input::Tick => {}
+            Input::Tick => self.posted.recall_overdue(self.now, effects),
             Input::Last(is_last) => self.is_last = is_last,
             Input::Halt => self.is_halted = true,
+            Input::Cores(cores) => self.posted.set_cores(cores),
+            Input::Posted(id) => self.on_posted(id, effects),
+            Input::Tried(id) => self.posted.on_tried(self.now, id),
+            Input::Failed(id, class) => self.posted.on_failed(id, class, effects),
+            Input::Fetched(id) => self.posted.on_fetched(id),
+            Input::Settled(id) => self.posted.on_settled(id),
+            Input::Alone => {
+                self.is_alone = true;
+                self.policy.reach = Reach::Here;
+                self.posted = Posted::default();
+            }
         }
+        self.posted.start_waiting(effects);
         self.start_waiting(effects);
+    }
+
+    fn on_submit(&mut self, id: WorkId, need: Need, effects: &mut Vec<Effect>) {
+        match need {
+            Need::Thunk { has_devices } if !self.is_alone => {
+                self.posted.post(self.now, id, Kind::Thunk { is_final: has_devices });
+                effects.push(Effect::Offer(id));
+            }
+            Need::Thunk { .. } | Need::Apart => effects.push(Effect::Run(id)),
+            Need::Anywhere | Need::Here | Need::Wide(_) => self.waiting.push_back((id, need)),
+        }
+    }
+
+    fn on_posted(&mut self, id: WorkId, effects: &mut Vec<Effect>) {
+        // It may have been withdrawn while its caller made the thunk.
+        if self.is_alone || self.offered.get(&id).is_none_or(|it| it.is_withdrawn) {
+            return effects.push(Effect::Withdraw(id));
+        }
+        self.posted.post(self.now, id, Kind::Command);
+    }
+
+    /// Returns the number of this machine's cores on which the node may run offered work. A series of commands lends
+    /// those that are idle at its end, for second copies.
+    pub fn lent_cores(&self) -> u32 {
+        let running = self.offered.values().filter(|it| it.is_running()).count();
+        let spare = if self.policy.has_own_cores { 0 } else { self.spare_cores().min(running) };
+        self.posted.lent_cores().saturating_add(u32::try_from(spare).unwrap_or(u32::MAX))
+    }
+
+    /// Returns true if the node may run thunks on this machine.
+    pub fn lends_to_thunks(&self) -> bool {
+        self.posted.lends_cores()
+    }
+
+    /// Returns the number of thunks that have come back, and run in this process.
+    pub fn recalled_running(&self) -> usize {
+        self.posted.running_here()
+    }
+
+    /// Returns the time at which an [`Input::Tick`] recalls work that no worker starts.
+    pub fn recall_deadline(&self) -> Option<Time> {
+        self.posted.deadline()
+    }
+
+    /// Returns the number of cores for which no further command will come.
+    fn spare_cores(&self) -> usize {
+        if !self.is_last || self.is_halted || self.policy.reach == Reach::All {
+            return 0;
+        }
+        let coming = self.offered.values().filter(|it| it.is_withdrawn).count();
+        self.policy.jobs.saturating_sub(self.here.len() + coming)
     }
 
     /// Returns the time at which an [`Input::Tick`] may make room.
@@ -310,7 +420,7 @@ impl Offloader {
     }
 
     /// Returns true if the return of an offered command needs no explanation: it was asked back, or its parts follow.
-    pub fn is_expected_back(&self, id: CommandId) -> bool {
+    pub fn is_expected_back(&self, id: WorkId) -> bool {
         self.is_halted || self.offered.get(&id).is_some_and(|it| it.is_withdrawn || it.cores > 1)
     }
 
@@ -325,7 +435,7 @@ impl Offloader {
         }
     }
 
-    fn on_end(&mut self, id: CommandId, ending: Ending) {
+    fn on_end(&mut self, id: WorkId, ending: Ending) {
         self.waiting.retain(|(waiting, _)| *waiting != id);
         let (was_here, offered) = (self.here.remove(&id).is_some(), self.offered.remove(&id));
         let Ending::Ran(time) = ending else { return };
@@ -335,7 +445,7 @@ impl Offloader {
         }
     }
 
-    fn on_return(&mut self, id: CommandId, way: Return, effects: &mut Vec<Effect>) {
+    fn on_return(&mut self, id: WorkId, way: Return, effects: &mut Vec<Effect>) {
         let Some(offered) = self.offered.remove(&id) else { return };
         if offered.cores > 1 {
             return effects.push(Effect::Drop(id));
@@ -350,7 +460,7 @@ impl Offloader {
         self.waiting.push_back((id, Need::Here));
     }
 
-    fn place(&mut self, id: CommandId, need: Need, effects: &mut Vec<Effect>) {
+    fn place(&mut self, id: WorkId, need: Need, effects: &mut Vec<Effect>) {
         let OffloadPolicy { jobs, has_own_cores, .. } = self.policy;
         let is_full = self.here.len() >= jobs;
         let may_leave = need == Need::Anywhere;
@@ -373,7 +483,7 @@ impl Offloader {
         }
     }
 
-    fn offer(&mut self, id: CommandId, cores: usize, effects: &mut Vec<Effect>) {
+    fn offer(&mut self, id: WorkId, cores: usize, effects: &mut Vec<Effect>) {
         let idle_since = Some(self.now);
         self.offered.insert(
             id,
@@ -391,11 +501,7 @@ impl Offloader {
                 effects.push(Effect::Withdraw(*id));
             }
         }
-        if !self.is_last || self.is_halted || self.policy.reach == Reach::All {
-            return;
-        }
-        let coming = self.offered.values().filter(|it| it.is_withdrawn).count();
-        let free = self.policy.jobs.saturating_sub(self.here.len() + coming);
+        let free = self.spare_cores();
         let idle =
             self.offered.iter_mut().rev().filter(|(_, it)| !it.is_running() && !it.is_withdrawn);
         for (id, offered) in idle.take(free) {

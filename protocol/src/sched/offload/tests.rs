@@ -1,6 +1,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use super::*;
+use crate::limits;
 use crate::random::Random;
 
 const REST: OffloadPolicy = OffloadPolicy { jobs: 2, reach: Reach::Rest, has_own_cores: false };
@@ -15,13 +16,13 @@ struct World {
     submitted: usize,
     /// Free slots of workers, and the commands that wait for one.
     free: usize,
-    queue: VecDeque<CommandId>,
+    queue: VecDeque<WorkId>,
     /// Ends to come, and whether each is on a worker.
-    ends: BTreeSet<(Time, CommandId, bool)>,
+    ends: BTreeSet<(Time, WorkId, bool)>,
     refused_permille: u64,
     offers: usize,
-    here: Vec<CommandId>,
-    done: Vec<CommandId>,
+    here: Vec<WorkId>,
+    done: Vec<WorkId>,
 }
 
 impl World {
@@ -63,7 +64,7 @@ impl World {
                         self.apply(Input::Returned(id, Return::NoResult));
                     }
                 }
-                Effect::Drop(id) => panic!("{id:?} was dropped without a halt"),
+                other => panic!("{other:?} without a halt or a failure"),
             }
         }
     }
@@ -73,7 +74,7 @@ impl World {
         while self.done.len() < self.times.len() {
             while self.submitted < self.times.len() && self.machine.has_room() {
                 self.submitted += 1;
-                self.apply(Input::Submit(CommandId(self.submitted as u64 - 1), Need::Anywhere));
+                self.apply(Input::Submit(WorkId(self.submitted as u64 - 1), Need::Anywhere));
             }
             self.apply(Input::Last(self.submitted == self.times.len()));
             while self.free > 0
@@ -179,7 +180,7 @@ fn every_command_ends_once_and_no_slot_idles() {
 #[test]
 fn unclaimed_commands_pause_offers_until_a_worker_joins() {
     let mut machine = Offloader::new(OffloadPolicy { jobs: 1, reach: Reach::All, ..REST });
-    let [a, b] = [0, 1].map(CommandId);
+    let [a, b] = [0, 1].map(WorkId);
     for id in [a, b] {
         assert_eq!(
             effects_of(&mut machine, 0, Input::Submit(id, Need::Anywhere)),
@@ -197,7 +198,7 @@ fn unclaimed_commands_pause_offers_until_a_worker_joins() {
 #[test]
 fn a_halt_drops_commands_that_wait_or_come_back() {
     let mut machine = Offloader::new(OffloadPolicy { jobs: 1, reach: Reach::All, ..REST });
-    let [a, b, c] = [0, 1, 2].map(CommandId);
+    let [a, b, c] = [0, 1, 2].map(WorkId);
     for (id, need) in [(a, Need::Here), (b, Need::Here), (c, Need::Anywhere)] {
         effects_of(&mut machine, 0, Input::Submit(id, need));
     }
@@ -214,7 +215,7 @@ fn calls_of_a_build_never_wait() {
     let mut machine = Offloader::new(OffloadPolicy { jobs: 1, has_own_cores: true, ..REST });
     effects_of(&mut machine, 0, workers(1));
     let mut submit =
-        |now, id| effects_of(&mut machine, now, Input::Submit(CommandId(id), Need::Anywhere));
+        |now, id| effects_of(&mut machine, now, Input::Submit(WorkId(id), Need::Anywhere));
     let places = [
         submit(0, 0),
         submit(1, 1),
@@ -232,13 +233,13 @@ fn only_the_first_offers_may_be_wide() {
     let mut machine = Offloader::new(OffloadPolicy { jobs: 1, ..REST });
     effects_of(&mut machine, 0, workers(8));
     assert_eq!(machine.wide_room(), None, "a core is free here");
-    effects_of(&mut machine, 0, Input::Submit(CommandId(0), Need::Anywhere));
+    effects_of(&mut machine, 0, Input::Submit(WorkId(0), Need::Anywhere));
     assert_eq!(machine.wide_room(), None, "the commands may be short");
     effects_of(&mut machine, 200, Input::Tick);
     assert_eq!(machine.wide_room(), Some(Slots { total: 8, fewest: 4 }));
     for (id, cores) in [(1, 4), (2, 4), (3, AHEAD_MIN)] {
         assert!(machine.has_room());
-        effects_of(&mut machine, 200, Input::Submit(CommandId(id), Need::Wide(cores)));
+        effects_of(&mut machine, 200, Input::Submit(WorkId(id), Need::Wide(cores)));
         assert_eq!(machine.wide_room(), None);
     }
     assert_eq!((machine.has_room(), machine.running()), (false, 9 + AHEAD_MIN));
@@ -247,7 +248,7 @@ fn only_the_first_offers_may_be_wide() {
 #[test]
 fn a_wide_command_without_a_worker_is_dropped_and_counts_against_nobody() {
     let mut machine = Offloader::new(OffloadPolicy { jobs: 1, reach: Reach::All, ..REST });
-    let [a, b] = [0, 1].map(CommandId);
+    let [a, b] = [0, 1].map(WorkId);
     effects_of(&mut machine, 0, workers(8));
     for id in [a, b] {
         effects_of(&mut machine, 0, Input::Submit(id, Need::Wide(4)));
@@ -262,4 +263,83 @@ fn a_wide_command_without_a_worker_is_dropped_and_counts_against_nobody() {
         assert_eq!(effects_of(&mut machine, 2001, Input::Returned(id, way)), [Effect::Drop(id)]);
     }
     assert_eq!((machine.running(), machine.width()), (0, 8));
+}
+
+const THUNK: Need = Need::Thunk { has_devices: false };
+
+#[test]
+fn a_core_that_is_idle_at_the_end_is_lent_for_a_second_copy() {
+    let mut machine = Offloader::new(OffloadPolicy { jobs: 1, ..REST });
+    let [here, there] = [0, 1].map(WorkId);
+    effects_of(&mut machine, 0, workers(1));
+    effects_of(&mut machine, 0, Input::Submit(here, Need::Anywhere));
+    let offer = Input::Submit(there, Need::Anywhere);
+    for input in [offer, Input::Posted(there), Input::Started(there), Input::Last(true)] {
+        effects_of(&mut machine, 200, input);
+        assert_eq!(machine.lent_cores(), 0, "{input:?}");
+    }
+    assert_eq!(effects_of(&mut machine, 300, Input::Ended(here, Ending::NotRun)), []);
+    assert_eq!(machine.lent_cores(), 1);
+    assert_eq!(effects_of(&mut machine, 400, Input::Stopped(there)), [Effect::Withdraw(there)]);
+    assert_eq!(machine.lent_cores(), 0);
+}
+
+#[test]
+fn thunks_and_commands_that_nobody_claims_come_back_at_the_same_time() {
+    let policy = OffloadPolicy { reach: Reach::All, ..REST };
+    let mut machine = Offloader::new(policy).with_thunks(OwnPart::Returns);
+    let [command, thunk] = [0, 1].map(WorkId);
+    effects_of(&mut machine, 0, Input::Submit(command, Need::Anywhere));
+    effects_of(&mut machine, 0, Input::Posted(command));
+    assert_eq!(effects_of(&mut machine, 0, Input::Submit(thunk, THUNK)), [Effect::Offer(thunk)]);
+    let due = limits::LOCAL_FALLBACK.ms();
+    assert_eq!(effects_of(&mut machine, due - 1, Input::Tick), []);
+    assert_eq!(
+        effects_of(&mut machine, due, Input::Tick),
+        [Effect::Fail(command, Recall::Unclaimed), Effect::Recall(thunk, Recall::Unclaimed)]
+    );
+    assert_eq!(effects_of(&mut machine, due, Input::Fetched(thunk)), [Effect::Run(thunk)]);
+}
+
+#[test]
+fn each_thunk_ends_once_whatever_workers_do() {
+    for seed in 0..300 {
+        let mut random = Random::new(seed);
+        let parts =
+            [OwnPart::Cores, OwnPart::Returns, OwnPart::UnisolatedReturns, OwnPart::Nothing];
+        let part = parts[seed as usize % parts.len()];
+        let mut machine = Offloader::new(REST).with_thunks(part);
+        let count = 1 + random.below(20);
+        let mut inputs = VecDeque::from([Input::Cores(2)]);
+        inputs.extend((0..count).map(|id| Input::Submit(WorkId(id), THUNK)));
+        for _ in 0..random.below(60) {
+            let id = WorkId(random.below(count));
+            let class = [FailureClass::Program, FailureClass::Machine][random.below(2) as usize];
+            let all =
+                [Input::Sent(id), Input::Started(id), Input::Tried(id), Input::Failed(id, class)];
+            inputs.push_back(all[random.below(4) as usize]);
+        }
+        inputs.extend((0..count).map(|id| Input::Stopped(WorkId(id))));
+        let mut ended = Vec::new();
+        let mut now = 0;
+        while !inputs.is_empty() || machine.recall_deadline().is_some() {
+            now += 1000;
+            for effect in effects_of(&mut machine, now, inputs.pop_front().unwrap_or(Input::Tick)) {
+                match effect {
+                    Effect::Recall(id, _) => inputs.push_back(Input::Fetched(id)),
+                    Effect::Run(id) => {
+                        assert_ne!(part, OwnPart::Nothing, "seed {seed}");
+                        inputs.push_back(Input::Settled(id));
+                        ended.push(id.0);
+                    }
+                    Effect::Fail(id, _) => ended.push(id.0),
+                    other => assert!(matches!(other, Effect::Offer(_)), "seed {seed}"),
+                }
+            }
+            assert!(machine.recalled_running() <= 2, "seed {seed}");
+        }
+        assert_eq!(machine.lent_cores(), if part == OwnPart::Cores { 2 } else { 0 });
+        ended.sort_unstable();
+        assert_eq!(ended, Vec::from_iter(0..count), "seed {seed}");
+    }
 }
