@@ -12,7 +12,7 @@ use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::audit::Audits;
 use mesh_protocol::sched::burst::Backlog;
-use mesh_protocol::sched::lease::Leases;
+use mesh_protocol::sched::lease::{Leases, SessionId};
 use mesh_protocol::sched::member::{self, CoreLimits, Effect, Member, Settings};
 use mesh_protocol::sched::{claim, lease};
 use mesh_protocol::time::{Span, Time};
@@ -286,6 +286,9 @@ impl LeasingLoop {
             LeasingRequest::Slots(slots) => {
                 if let Some((_, own)) = self.clients.get_mut(&client) {
                     *own = slots;
+                    // First, so that a wide thunk gets all the new cores.
+                    self.share_cores();
+                    self.lease(lease::Input::SessionSlots(SessionId(client.0), slots));
                 }
             }
             LeasingRequest::Prefer(peer) => {
@@ -302,6 +305,7 @@ impl LeasingLoop {
 
     fn on_leave(&mut self, client: ClientId) {
         self.clients.remove(&client);
+        self.lease(lease::Input::SessionSlots(SessionId(client.0), 0));
         self.backlogs.remove(&client);
         self.volunteers.leave(client);
         if self.preferred.remove(&client).is_some() {
@@ -350,12 +354,7 @@ impl LeasingLoop {
         while let Some(stream) = self.worker.overflowed.pop() {
             self.claim(claim::Input::Closed(stream));
         }
-        let core_limits =
-            CoreLimits { slots: self.slots, guest: self.shared_slots, own: self.own_slots() };
-        if std::mem::replace(&mut self.core_limits, core_limits) != core_limits {
-            self.handle_input(member::Input::Share(core_limits));
-            self.lease(lease::Input::CheckSlots(core_limits.slots));
-        }
+        self.share_cores();
         let mut effects = Vec::new();
         let wanted = self.member.process_pending(self.now(), &mut effects);
         self.carry_out(effects);
@@ -366,9 +365,14 @@ impl LeasingLoop {
         self.load.send_if_modified(|known| std::mem::replace(known, load) != load);
     }
 
-    /// Returns the number of cores that all builds of this machine may use.
-    fn own_slots(&self) -> u32 {
-        self.clients.values().fold(0, |sum, (_, own)| sum.saturating_add(*own))
+    /// Passes on the division of the cores, if it has changed.
+    fn share_cores(&mut self) {
+        let own = self.clients.values().map(|(_, own)| *own).fold(0, u32::saturating_add);
+        let core_limits = CoreLimits { slots: self.slots, guest: self.shared_slots, own };
+        if std::mem::replace(&mut self.core_limits, core_limits) != core_limits {
+            self.handle_input(member::Input::Share(core_limits));
+            self.lease(lease::Input::CheckSlots(core_limits.slots));
+        }
     }
 
     pub(super) fn lease(&mut self, input: lease::Input) {

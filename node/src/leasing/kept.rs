@@ -8,7 +8,7 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::relocation::is_converted;
 use mesh_protocol::sched::custody::OutputPolicy;
-use mesh_protocol::sched::lease::{Input, Leases, OutputCopy, Wish};
+use mesh_protocol::sched::lease::{Input, Leases, OutputCopy, SessionId, Wish};
 use mesh_protocol::thunk::{OutputObject, Reduction};
 use mesh_protocol::wire::claim::KeptOutputs;
 use mesh_store::Store;
@@ -111,6 +111,7 @@ impl LeasingLoop {
             let known_at = known_at.or_else(|| self.keeper_of(client, *name));
             let wish = Wish { outputs: self.output_policy(client), known_at };
             self.lease(Input::Wish(*run, wish));
+            self.lease(Input::Session(*run, SessionId(client.0)));
         }
         self.lease(ready);
     }

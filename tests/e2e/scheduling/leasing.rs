@@ -1,6 +1,7 @@
 //! Builds whose thunks run on other members: real nodes on loopback, each with its own home.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::process::{Child, Stdio};
 
 use mesh_tests::{Finished, MeshHome, NodeProcess, Project, Snapshot, With, binary, finished};
@@ -188,6 +189,27 @@ fn a_build_runs_locally_on_request_or_without_workers() {
     let (said, report) = end(&project, child);
     assert!(said.stderr.contains("no worker claimed it"), "{said:?}");
     assert!(number(&report, "executed") > 0 && elsewhere(&report) == (0, 0), "{report}");
+}
+
+#[test]
+fn a_build_without_slots_does_not_use_those_of_an_idle_build() {
+    let cluster = Cluster::new(1);
+    let other = Project::own("jobs");
+    other.reset();
+    let script = "echo 'int idle;' > idle.c && cc -c idle.c && echo ready && read line; true";
+    let mut command = other.command(binary());
+    command.env("MESH_HOME", cluster.home().home());
+    command.args(["build", "--eager", "--slots", "4", "--", "sh", "-c", script]);
+    let mut idle = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(idle.stdout.take().unwrap()).lines();
+    assert_eq!(lines.next().unwrap().unwrap(), "ready");
+
+    let project = Project::own("jobs");
+    let (_, report) = end(&project, start(&project, cluster.home(), &["--slots", "0"], "make -j4"));
+    assert!(idle.try_wait().unwrap().is_none(), "the idle build is still open");
+    assert!(idle.wait().unwrap().success());
+    let executed = number(&report, "executed");
+    assert!(executed > 0 && elsewhere(&report).0 == executed, "{report}");
 }
 
 #[test]

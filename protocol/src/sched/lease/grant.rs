@@ -65,7 +65,7 @@ impl Leases {
         if self.granted.is_empty() {
             self.overdue.clear();
             self.in_transfer = 0;
-        } else if self.ready_queues.is_empty() {
+        } else if self.has_spare_slots() {
             let is_eager = self.policy.speculation.is_eager(self.batch.thunks);
             let check = now + if is_eager { Span::ZERO } else { CHECK_INTERVAL };
             self.next_check = Some(self.next_check.map_or(check, |next| next.min(check)));
@@ -164,7 +164,7 @@ impl Leases {
         };
         task.class.fits(&claimant.capabilities)
             && self.admits(task, claimant)
-            && claimant.has_room(claimant.cores_of(task.class.cores), bound)
+            && self.has_room(task, claimant, bound)
             && self.has_devices(claimant, task.class)
             && !self.is_avoided(now, run, claimant_id)
             && !self.yields(run, claimant_id)
@@ -188,15 +188,24 @@ impl Leases {
             is_withheld
         };
         let suits = |class: ResourceClass, run: RunId| {
-            claimant.has_room(claimant.cores_of(class.cores), bound)
+            self.tasks.get(&run).is_some_and(|task| self.has_room(task, claimant, bound))
                 && self.has_devices(claimant, class)
                 && !self.is_avoided(now, run, claimant_id)
                 && self.tasks.get(&run).is_some_and(|task| self.admits(task, claimant))
                 && !is_withheld(run)
                 && !self.yields(run, claimant_id)
         };
-        let positions =
-            self.ready_queues.first_for(&claimant.capabilities, claimant.cohort.is_some(), suits);
+        let positions = match claimant_id {
+            ClaimantId::Own => {
+                let has_slot = |session| self.sessions.has_room(session, 1);
+                self.ready_queues.first_for_own(&claimant.capabilities, has_slot, suits)
+            }
+            ClaimantId::Stream(_) => self.ready_queues.first_for(
+                &claimant.capabilities,
+                claimant.cohort.is_some(),
+                suits,
+            ),
+        };
         let tasks = positions.iter().filter_map(|(_, _, run)| self.tasks.get(run));
         let candidates: Vec<Candidate> = tasks
             .map(|task| {
@@ -264,7 +273,11 @@ impl Leases {
         self.steady_until = Time::ZERO;
         self.next_lease += 1;
         self.counts.leased += 1;
-        let cores = claimant.cores_of(task.class.cores);
+        let mut cores = claimant.cores_of(task.class.cores);
+        if claimant_id == ClaimantId::Own {
+            cores = cores.min(self.sessions.slots(task.session)).max(1);
+            self.sessions.occupy(task.session, cores);
+        }
         claimant.leases.insert(lease);
         claimant.cores += cores;
         (claimant.last_sent, claimant.last_granted) = (now, now);
@@ -274,7 +287,7 @@ impl Leases {
             self.granted.entry(*other).and_modify(|other| other.had_copy = true);
         }
         task.leases.push(lease);
-        self.ready_queues.remove(task.class, task.queue_position);
+        self.ready_queues.remove(task.class, task.queue_position, task.session);
         let started = (claimant_id == ClaimantId::Own).then_some(now);
         let granted = ActiveLease {
             run,

@@ -20,10 +20,14 @@ impl Leases {
         let (mut stuck, mut late) = (self.stuck_leases(now), self.late_leases(now, &all));
         let mut copies = self.policy.speculation.copies_max(&all).saturating_sub(all.copies);
         let mut passed = BTreeSet::new();
-        while self.ready_queues.is_empty() && !(stuck.is_empty() && late.is_empty()) {
-            let Some(claimant_id) = self.next_claimant(now, FillTarget::Slots, &passed) else {
-                break;
+        while !(stuck.is_empty() && late.is_empty()) {
+            // The slots of workers belong to the ready thunks of any session.
+            let next = if self.ready_queues.is_empty() {
+                self.next_claimant(now, FillTarget::Slots, &passed)
+            } else {
+                passed.is_empty().then_some(ClaimantId::Own)
             };
+            let Some(claimant_id) = next else { break };
             passed.insert(claimant_id);
             while let Some(run) = self.pop_first_for(now, &mut stuck, claimant_id) {
                 self.relocate(now, run, claimant_id, effects);
@@ -76,7 +80,7 @@ impl Leases {
     /// Fills the idle slots of this machine with leases that wait for transfers.
     fn take_over_transfers(&mut self, now: Time, effects: &mut Vec<Effect>) {
         self.in_transfer = 0;
-        if self.own_slots() == 0 {
+        if self.claimants.get(&ClaimantId::Own).is_none_or(|own| own.window.slots == 0) {
             return;
         }
         let [mut fetching, mut returning] = self.leases_in_transfer(now);

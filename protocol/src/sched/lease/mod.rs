@@ -40,6 +40,7 @@ mod ready_queues;
 mod receive;
 mod revoke;
 mod run_statistics;
+mod sessions;
 mod simulated;
 mod stages;
 #[cfg(test)]
@@ -59,6 +60,8 @@ use self::places::Places;
 use self::preference::Preference;
 use self::ready_queues::{QueuePosition, ReadyQueues, SharedInputs};
 use self::run_statistics::ThunkBatch;
+pub use self::sessions::SessionId;
+use self::sessions::Sessions;
 pub use self::simulated::Room;
 pub use self::stages::{Stage, StepState, WaitReason};
 use self::transfer_time::InputPlaces;
@@ -161,6 +164,11 @@ pub enum Input {
     Excluded(PeerId),
     /// Like [`Input::OutputsFetched`], if an audit has run the thunk here, and that end takes the place of the worker's.
     Replaced(LeaseId, Result<Box<Reduction>, Failure>),
+    /// Session of the run of the next [`Input::Ready`].
+    Session(RunId, SessionId),
+    /// Sets the number of this machine's cores that the runs of a session may keep busy, within [`Input::OwnSlots`].
+    /// A session begins and ends with none.
+    SessionSlots(SessionId, u32),
 }
 
 /// Effect for the driver to perform.
@@ -288,6 +296,7 @@ struct Task {
     failures: u32,
     losses: u32,
     case: Case,
+    session: Option<SessionId>,
 }
 
 /// An active lease.
@@ -349,6 +358,8 @@ pub struct Leases {
     has_others: bool,
     simulation: Simulation,
     own: OwnSlots,
+    sessions: Sessions,
+    next_session: Option<(RunId, SessionId)>,
     preference: Preference,
     /// Time until which ready thunks wait for a preferred member.
     preference_deadline: Option<Time>,
@@ -400,6 +411,8 @@ impl Leases {
             has_others: false,
             simulation: Simulation::default(),
             own: OwnSlots::default(),
+            sessions: Sessions::default(),
+            next_session: None,
             preference: Preference::default(),
             preference_deadline: None,
             batch: ThunkBatch::default(),
@@ -505,6 +518,8 @@ impl Leases {
             Input::Levels(levels) => return self.on_levels(levels),
             Input::Stop(run) => self.on_stop(now, run, effects),
             Input::OwnSlots(slots) => self.own.limit = slots,
+            Input::Session(run, session) => return self.next_session = Some((run, session)),
+            Input::SessionSlots(session, slots) => self.sessions.set_slots(session, slots),
             Input::Claimed(cores) => self.own.claimed = cores,
             Input::Guest(run) => {
                 self.own.guests.insert(run);
@@ -592,8 +607,7 @@ impl Leases {
         self.assign(now, effects);
         if self.next_check.is_some_and(|check| check <= now) {
             self.next_check = (!self.granted.is_empty()).then_some(now + grant::CHECK_INTERVAL);
-            // While thunks are ready, idle slots cannot run anything else.
-            if self.ready_queues.is_empty() && self.steady_until <= now {
+            if self.has_spare_slots() && self.steady_until <= now {
                 self.fill_idle_slots(now, effects);
             }
         }
@@ -623,6 +637,7 @@ impl Leases {
         let case = Case::new(audience, &thunk, &self.volunteers);
         let task = Task {
             case,
+            session: self.next_session.take().filter(|(of, _)| *of == run).map(|(_, it)| it),
             trees: ready_queues::trees(&thunk).take(limits::OFFER_TREES).collect(),
             name,
             thunk,
@@ -652,8 +667,13 @@ impl Leases {
             let queue_position =
                 (self.policy.placement.key(level, order, task.input_bytes), order, run);
             if task.leases.is_empty() {
-                self.ready_queues.remove(task.class, task.queue_position);
-                self.ready_queues.insert(task.class, queue_position, task.case.is_public());
+                self.ready_queues.remove(task.class, task.queue_position, task.session);
+                self.ready_queues.insert(
+                    task.class,
+                    queue_position,
+                    task.session,
+                    task.case.is_public(),
+                );
             }
             (task.level, task.queue_position) = (level, queue_position);
         }
@@ -665,7 +685,7 @@ impl Leases {
         if let Some(task) = self.tasks.remove(&run) {
             self.close_case(run, &task.case, false);
             self.shared_inputs.remove_uses(&task.heavy);
-            self.ready_queues.remove(task.class, task.queue_position);
+            self.ready_queues.remove(task.class, task.queue_position, task.session);
             self.batch.empty = now;
         }
     }

@@ -122,7 +122,7 @@ impl Leases {
             OutputPolicy::Copy => {
                 let is_quick = claimant.line.cost(0, total_bytes(kept.keys())) <= limits::COPY_TIME;
                 self.places.copying_bytes() <= limits::COPY_BACKLOG_BYTES
-                    && (is_quick || self.own_slots() == 0)
+                    && (is_quick || self.own_slots(task) == 0)
             }
         };
         if is_accepted { kept } else { KeptOutputs::new() }

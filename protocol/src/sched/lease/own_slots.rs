@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{ClaimantId, Effect, Leases};
+use super::{Claimant, ClaimantId, Effect, Leases, Task};
 use crate::sched::force::RunId;
 use crate::time::Time;
 use crate::wire::claim::Window;
@@ -59,6 +59,30 @@ impl Leases {
         {
             own.window = window;
         }
+    }
+
+    /// Returns the slots of a claimant that a task may use, busy or not.
+    pub(super) fn slots_for(&self, task: &Task, claimant: &Claimant) -> u32 {
+        let session = task.session.filter(|_| claimant.peer.is_none());
+        claimant.window.slots.min(self.sessions.slots(session))
+    }
+
+    /// Returns the slots of this machine that a task may use, busy or not.
+    pub(super) fn own_slots(&self, task: &Task) -> u32 {
+        self.claimants.get(&ClaimantId::Own).map_or(0, |own| self.slots_for(task, own))
+    }
+
+    /// Returns true if a task fits below a claimant's `bound`, and on this machine into the slots of its session.
+    pub(super) fn has_room(&self, task: &Task, claimant: &Claimant, bound: u32) -> bool {
+        let session = task.session.filter(|_| claimant.peer.is_none());
+        let cores = claimant.cores_of(task.class.cores).min(self.sessions.slots(session));
+        claimant.has_room(cores, bound) && self.sessions.has_room(session, cores)
+    }
+
+    /// Returns true if there may be slots for which no thunk is ready: on any claimant, or those of one session.
+    pub(super) fn has_spare_slots(&self) -> bool {
+        self.ready_queues.is_empty()
+            || self.sessions.with_free_slots().any(|it| !self.ready_queues.has_thunks_of(it))
     }
 
     fn has_only_guests(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::SessionId;
 use crate::limits;
 use crate::name::ValueName;
 use crate::sched::force::RunId;
@@ -18,6 +19,8 @@ pub(super) struct ReadyQueues {
     queues: Queues,
     /// The part of `queues` that volunteers may lease. They neither search the rest nor learn its size.
     public: Queues,
+    /// The same thunks by session, so that those without a slot on this machine hide no others from it.
+    by_session: BTreeMap<Option<SessionId>, Queues>,
     len: usize,
 }
 
@@ -56,6 +59,10 @@ impl ReadyQueues {
         self.queues.get(&class).is_some_and(|queue| queue.contains(&position))
     }
 
+    pub(super) fn has_thunks_of(&self, session: SessionId) -> bool {
+        self.by_session.contains_key(&Some(session))
+    }
+
     pub(super) fn public_len(&self) -> usize {
         self.public.values().map(BTreeSet::len).sum()
     }
@@ -64,15 +71,28 @@ impl ReadyQueues {
         &mut self,
         class: ResourceClass,
         position: QueuePosition,
+        session: Option<SessionId>,
         is_public: bool,
     ) {
+        self.by_session.entry(session).or_default().entry(class).or_default().insert(position);
         if is_public {
             self.public.entry(class).or_default().insert(position);
         }
         self.len += usize::from(self.queues.entry(class).or_default().insert(position));
     }
 
-    pub(super) fn remove(&mut self, class: ResourceClass, position: QueuePosition) {
+    pub(super) fn remove(
+        &mut self,
+        class: ResourceClass,
+        position: QueuePosition,
+        session: Option<SessionId>,
+    ) {
+        if let Some(queues) = self.by_session.get_mut(&session)
+            && remove(queues, class, position)
+            && queues.is_empty()
+        {
+            self.by_session.remove(&session);
+        }
         self.len -= usize::from(remove(&mut self.queues, class, position));
         self.make_private(class, position);
     }
@@ -120,18 +140,37 @@ impl ReadyQueues {
         is_volunteer: bool,
         wanted: impl Fn(ResourceClass, RunId) -> bool,
     ) -> Vec<QueuePosition> {
-        let mut found: Vec<QueuePosition> = Vec::new();
-        for (class, queue) in if is_volunteer { &self.public } else { &self.queues } {
-            if class.fits(machine) {
-                let seen = queue.iter().take(SEARCHED_MAX);
-                let wanted = seen.filter(|(_, _, run)| wanted(*class, *run));
-                found.extend(wanted.take(limits::LEASE_CHOICE));
-            }
-        }
-        found.sort_unstable();
-        found.truncate(limits::LEASE_CHOICE);
-        found
+        search(if is_volunteer { &self.public } else { &self.queues }, machine, wanted)
     }
+
+    /// Like [`Self::first_for`], for this machine. Searches only the sessions that have a free slot.
+    pub(super) fn first_for_own(
+        &self,
+        machine: &Capabilities,
+        has_slot: impl Fn(Option<SessionId>) -> bool,
+        wanted: impl Fn(ResourceClass, RunId) -> bool,
+    ) -> Vec<QueuePosition> {
+        let open = self.by_session.iter().filter(|(session, _)| has_slot(**session));
+        search(open.flat_map(|(_, queues)| queues), machine, wanted)
+    }
+}
+
+fn search<'a>(
+    queues: impl IntoIterator<Item = (&'a ResourceClass, &'a BTreeSet<QueuePosition>)>,
+    machine: &Capabilities,
+    wanted: impl Fn(ResourceClass, RunId) -> bool,
+) -> Vec<QueuePosition> {
+    let mut found: Vec<QueuePosition> = Vec::new();
+    for (class, queue) in queues {
+        if class.fits(machine) {
+            let seen = queue.iter().take(SEARCHED_MAX);
+            let wanted = seen.filter(|(_, _, run)| wanted(*class, *run));
+            found.extend(wanted.take(limits::LEASE_CHOICE));
+        }
+    }
+    found.sort_unstable();
+    found.truncate(limits::LEASE_CHOICE);
+    found
 }
 
 /// Heavy inputs of unfinished thunks. Marks those that several thunks needed at the same time.

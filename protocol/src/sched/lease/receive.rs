@@ -346,7 +346,9 @@ impl Leases {
             task.class.isolation = Isolation::Sandbox;
             let task = &self.tasks[&granted.run];
             let could = |it: &Claimant| {
-                it.window.slots > 0 && task.class.fits(&it.capabilities) && self.admits(task, it)
+                self.slots_for(task, it) > 0
+                    && task.class.fits(&it.capabilities)
+                    && self.admits(task, it)
             };
             if !task.leases.is_empty() || self.claimants.values().any(could) {
                 return self.requeue(granted.run, peer, &failure.reason, effects);

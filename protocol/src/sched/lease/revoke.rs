@@ -29,6 +29,9 @@ impl Leases {
             let task = self.tasks.get(&granted.run);
             debug_assert!(task.is_some_and(|task| task.leases.contains(lease)));
         }
+        let own = self.granted.values().filter(|it| it.claimant == ClaimantId::Own);
+        let in_sessions = own.filter(|it| self.tasks[&it.run].session.is_some());
+        debug_assert_eq!(in_sessions.map(|it| it.cores).sum::<u32>(), self.sessions.busy());
         for claimant in self.claimants.values() {
             let granted = claimant.leases.iter().map(|lease| self.granted.get(lease));
             let cores = granted.map(|granted| granted.map_or(u32::MAX, |granted| granted.cores));
@@ -129,6 +132,9 @@ impl Leases {
         }
         if let Some(task) = self.tasks.get_mut(&granted.run) {
             task.leases.retain(|other| *other != lease);
+            if claimant_id == ClaimantId::Own {
+                self.sessions.release(task.session, granted.cores);
+            }
         }
         Some(granted)
     }

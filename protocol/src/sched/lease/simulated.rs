@@ -64,7 +64,7 @@ impl Leases {
         if !self.simulation.is_quiet || self.granted.is_empty() {
             return Some(check);
         }
-        self.ready_queues.is_empty().then(|| first_check(check, self.steady_until))
+        self.has_spare_slots().then(|| first_check(check, self.steady_until))
     }
 
     /// Moves the next check past those that a quiet machine has omitted before `until`.

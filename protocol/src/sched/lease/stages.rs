@@ -123,7 +123,7 @@ impl Leases {
     /// Returns the first condition of a lease that no claimant meets.
     fn wait_reason(&self, now: Time, run: RunId, task: &Task) -> WaitReason {
         let any = |is_so: &dyn Fn(&Claimant) -> bool| {
-            self.claimants.values().any(|it| it.window.slots > 0 && is_so(it))
+            self.claimants.values().any(|it| self.slots_for(task, it) > 0 && is_so(it))
         };
         let fits = |it: &Claimant| task.class.fits(&it.capabilities);
         let could_run = |it: &Claimant| self.could_run(now, task, it);

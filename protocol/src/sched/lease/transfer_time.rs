@@ -83,15 +83,12 @@ impl Leases {
         }
     }
 
-    pub(super) fn own_slots(&self) -> u32 {
-        self.claimants.get(&ClaimantId::Own).map_or(0, |own| own.window.slots)
-    }
-
     /// Returns the workers that have inputs of a task, the one with the most bytes first; none if
     /// the task is better off on a free slot of this machine.
     pub(super) fn holders_of_inputs(&self, now: Time, task: &Task) -> Vec<ClaimantId> {
         let is_own_free =
-            self.claimants.get(&ClaimantId::Own).is_some_and(Claimant::has_free_cores);
+            self.claimants.get(&ClaimantId::Own).is_some_and(Claimant::has_free_cores)
+                && self.sessions.has_room(task.session, 1);
         let remote_bytes = task.inputs.upload_bytes.saturating_add(self.returned_bytes(task));
         let is_better_here = task.inputs.absent_bytes
             <= remote_bytes.saturating_add(limits::LOCALITY_BYTES_MIN)
@@ -157,7 +154,7 @@ impl Leases {
     fn is_too_far(&self, now: Time, task: &Task, worker: &Claimant) -> bool {
         let Some(own) = self.claimants.get(&ClaimantId::Own) else { return false };
         if !worker.line.is_slow()
-            || own.window.slots == 0
+            || self.own_slots(task) == 0
             || task.inputs.absent_bytes > 0
             || self.preference.includes(worker.peer)
             || !task.class.fits(&own.capabilities)
@@ -165,7 +162,7 @@ impl Leases {
             return false;
         }
         let times = self.run_times.get(Kind::of(&task.thunk));
-        let rounds = (self.ready_queues.len() as u64).div_ceil(own.window.slots.into());
+        let rounds = (self.ready_queues.len() as u64).div_ceil(self.own_slots(task).into());
         let transfers = worker.line.cost(task.inputs.upload_bytes, self.returned_bytes(task));
         // The estimate is wrong if this machine is busy with something that takes much longer.
         let is_moving = now < own.last_granted.max(task.ready_at) + transfers;
@@ -189,7 +186,9 @@ impl Leases {
         for (lease, granted) in self.granted.iter().rev() {
             let Some(task) = self.tasks.get(&granted.run) else { continue };
             let peer = self.claimants.get(&granted.claimant).and_then(|it| it.peer);
-            let is_bound = task.inputs.absent_bytes > 0 || task.wish.known_at.is_some();
+            let is_bound = task.inputs.absent_bytes > 0
+                || task.wish.known_at.is_some()
+                || self.own_slots(task) == 0;
             if is_bound || task.leases.len() > 1 || self.preference.includes(peer) {
                 continue;
             }

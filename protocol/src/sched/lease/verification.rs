@@ -134,7 +134,7 @@ impl Leases {
 
     /// Returns true if a claimant would get a task when it has a free slot.
     pub(super) fn could_run(&self, now: Time, task: &Task, claimant: &Claimant) -> bool {
-        claimant.window.slots > 0
+        self.slots_for(task, claimant) > 0
             && task.class.fits(&claimant.capabilities)
             && !matches!(self.reputations.trust(now, claimant.peer), Trust::Nothing(_))
             // Otherwise two volunteers could each wait for the other's replica.
@@ -199,7 +199,12 @@ impl Leases {
     /// Queues a task, unless it has a lease.
     pub(super) fn enqueue(&mut self, run: RunId) {
         if let Some(task) = self.tasks.get(&run).filter(|task| task.leases.is_empty()) {
-            self.ready_queues.insert(task.class, task.queue_position, task.case.is_public());
+            self.ready_queues.insert(
+                task.class,
+                task.queue_position,
+                task.session,
+                task.case.is_public(),
+            );
         }
     }
 
@@ -306,7 +311,7 @@ impl Leases {
             if self.check_slots > 0 && task.class.fits(&own) {
                 self.grant(now, run, ClaimantId::Own, effects);
             } else if since + limits::LOCAL_FALLBACK <= now {
-                self.ready_queues.remove(task.class, task.queue_position);
+                self.ready_queues.remove(task.class, task.queue_position, task.session);
                 let failure =
                     Failure::of_machine("no trusted member can check the result of a volunteer");
                 self.finish(now, run, Err(failure), effects);

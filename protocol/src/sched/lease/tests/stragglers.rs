@@ -3,7 +3,7 @@
 use super::*;
 
 /// Returns a machine whose only worker has made enough objects to know that each takes a millisecond.
-fn after_compiles() -> Bench {
+pub(super) fn after_compiles() -> Bench {
     let mut bench = Bench::new();
     bench.open(1, 4, 0);
     for i in 0..limits::KIND_RUNS_MIN {
