@@ -10,6 +10,7 @@ import {
   showAll,
   showFigures,
   showPlaceholder,
+  showText,
   sum,
 } from "./page.js";
 import { lengthOf, TimelineView } from "./timeline.js";
@@ -17,14 +18,15 @@ import { lengthOf, TimelineView } from "./timeline.js";
 /** Maximum number of steps in a list. */
 const LISTED_MAX = 100;
 
+/** Number of steps after which a log has no more. */
+const STEPS_MAX = 100_000;
+
 /** The timeline of a running build is fetched again after this time, and some more for each step. */
 const REFRESH_MS = 15_000;
 const REFRESH_MS_PER_STEP = 2;
 
 /** @type {Build[]} */
 let builds = [];
-/** @type {string | undefined} Id of the build that the user has chosen instead of the newest one. */
-let chosen;
 /** @type {Timeline | undefined} */
 let timeline;
 let fetchedAt = 0;
@@ -43,8 +45,10 @@ const view = new TimelineView(/** @type {HTMLCanvasElement} */ (byId("timeline")
 );
 search.oninput = showLongest;
 
-/** @type {() => Build | undefined} */
-const current = () => builds.find((it) => it.id === chosen) ?? builds[0];
+addEventListener("hashchange", () => refreshBuilds().catch(console.warn));
+
+/** @type {() => Build | undefined} Returns the build that the address names, or else the newest one. */
+const current = () => builds.find((it) => !location.hash || location.hash === `#${it.id}`);
 
 /**
  * Fetches the list, and the current build if it has changed.
@@ -54,6 +58,9 @@ export async function refreshBuilds() {
   builds = await request("builds");
   await showCurrent();
 }
+
+/** @type {(it: Build | undefined) => string} Single calls may continue a build that has ended. */
+const version = (it) => `${it?.state} ${it?.end?.elapsed_ms}`;
 
 /** @returns {Promise<void>} */
 async function showCurrent() {
@@ -65,8 +72,9 @@ async function showCurrent() {
     buildRow,
     "None yet. Builds appear here when you run mesh make, mesh xargs or mesh test.",
   );
-  if (!build) byId("build").hidden = true;
-  const isKnown = build?.id === timeline?.build.id && build?.state === timeline?.build.state;
+  byId("build-missing").hidden = Boolean(build) || !location.hash;
+  if (!build) [byId("build").hidden, timeline] = [true, undefined];
+  const isKnown = build?.id === timeline?.build.id && version(build) === version(timeline?.build);
   const isDue = performance.now() - fetchedAt > REFRESH_MS + REFRESH_MS_PER_STEP * (timeline?.steps.length ?? 0);
   if (!build || (isKnown && !(build.state === "running" && isDue))) return;
   /** @type {Timeline} */
@@ -91,30 +99,38 @@ function buildRow({ id, command, directory, at_ms, state, end, isCurrent }) {
   );
   button.ariaPressed = String(isCurrent);
   button.onclick = () => {
-    chosen = id;
-    return showCurrent();
+    location.hash = id;
   };
   return element("li", "", button);
 }
 
+/** @type {(it: Totals | null) => string} */
+function saving(it) {
+  if (typeof it?.saved_ms !== "number") return "…";
+  return `${it.saved_is_lower_bound ? "≥ " : ""}${duration(it.saved_ms)}`;
+}
+
 /** @type {(it: Timeline) => void} */
 function showTimeline(it) {
-  const { build, steps, critical, machines } = it;
-  const { end } = build;
+  const { build, steps, critical } = it;
+  const { end, totals } = build;
   const time = (/** @type {Step[]} */ all) => sum(all, (step) => step[1] - step[0]) / 1000;
   const elapsed = end?.elapsed_ms ?? (steps.at(-1)?.[1] ?? 0) / 1000;
   byId("build").hidden = false;
   byId("build-steps").hidden = steps.length === 0;
   showFigures("build-totals", [
-    ["Steps run", count(end?.run ?? steps.length)],
-    ["On others", count(end?.elsewhere ?? steps.filter((step) => step[2] > 0).length)],
-    ["Reused", end ? count(end.reused) : "…"],
-    ["Local calls", end ? count(end.local) : "…"],
-    ["Machines", count(machines.filter((machine) => machine.rows > 0).length)],
-    ["Parallelism", (time(steps) / Math.max(elapsed, 1)).toFixed(1)],
+    ["Steps run", count(totals?.run ?? steps.length)],
+    ["On others", count(totals?.elsewhere ?? steps.filter((step) => step[2] > 0).length)],
+    ["Reused", totals ? count(totals.reused) : "…"],
+    ["Local calls", totals ? count(totals.local) : "…"],
+    ["Machines", count(new Set(steps.map((step) => step[2])).size)],
+    ["Parallelism", ((end?.work_ms || time(steps)) / Math.max(elapsed, 1)).toFixed(1)],
     ["Critical path", duration(time(critical.map((step) => steps[step])))],
+    ["Time saved", saving(end)],
   ]);
-  const cut = end && end.run > steps.length ? [`The timeline has the first ${count(steps.length, "step")}.`] : [];
+  const parts = Object.entries(end?.time_ms ?? {}).filter(([, ms]) => ms > 0);
+  showText("build-time", parts.map(([part, ms]) => `${part} ${duration(ms)}`).join(" + "));
+  const cut = steps.length >= STEPS_MAX ? [`The timeline has the first ${count(steps.length, "step")}.`] : [];
   showAll("notes", [...(end?.notes ?? []), ...cut], (note) => element("li", "", note));
   view.show(it);
   showSteps("critical", critical);

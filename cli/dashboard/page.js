@@ -116,6 +116,7 @@ export function count(number, noun) {
  */
 export function duration(ms) {
   if (ms === 0) return "0 s";
+  if (ms < 0) return `−${duration(-ms)}`;
   if (ms < 1000) return `${ms < 10 ? ms.toFixed(1) : Math.round(ms)} ms`;
   if (ms < 120_000) return `${(ms / 1000).toFixed(1)} s`;
   return ms < 7_200_000 ? `${(ms / 60_000).toFixed(1)} min` : `${(ms / 3_600_000).toFixed(1)} h`;

@@ -182,7 +182,7 @@ export class TimelineView {
    * @param {(colour: string) => void} use
    * @param {Timeline} timeline
    */
-  #drawSteps(context, use, { steps, critical }) {
+  #drawSteps(context, use, { steps, abandoned, critical }) {
     const { from, to, scale } = this.#range();
     const height = this.#rowHeight > 3 ? this.#rowHeight - 1 : this.#rowHeight;
     /** @type {(step: Step, least: number) => [number, number, number, number]} */
@@ -193,6 +193,7 @@ export class TimelineView {
     };
     /** @type {[colour: string, steps: Step[], least: number][]} Steps that matter stay visible among thousands. */
     const layers = [
+      ["faint", abandoned, 0.5],
       ["mark-0", steps, 0.5],
       ["critical", critical.map((it) => steps[it]), 3],
       ["failed", steps.filter((it) => it[5]), 3],

@@ -39,7 +39,20 @@ interface Build {
   directory: string;
   at_ms: number;
   state: "running" | "succeeded" | "failed" | "interrupted";
-  end: { elapsed_ms: number; run: number; elsewhere: number; reused: number; local: number; notes: string[] } | null;
+  end: (Totals & { notes: string[] }) | null;
+  totals: Totals | null;
+}
+
+interface Totals {
+  elapsed_ms: number;
+  run: number;
+  elsewhere: number;
+  reused: number;
+  local: number;
+  saved_ms: number | null;
+  saved_is_lower_bound: boolean;
+  work_ms: number;
+  time_ms: Record<string, number>;
 }
 
 /** A run. Times are in microseconds since the start of the build. */
@@ -49,5 +62,6 @@ interface Timeline {
   build: Build;
   machines: { name: string; rows: number }[];
   steps: Step[];
+  abandoned: Step[];
   critical: number[];
 }

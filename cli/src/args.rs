@@ -38,6 +38,7 @@ mod thunk;
 mod toolchain;
 mod values;
 mod withdraw;
+mod work;
 mod xargs;
 
 use std::path::{Path, PathBuf};
@@ -83,6 +84,7 @@ pub(crate) use thunk::{ThunkCommand, ThunkCreateArgs, ThunkGraphArgs, ThunkShowA
 pub(crate) use toolchain::{ToolchainCommand, ToolchainExportArgs, ToolchainImportArgs};
 pub(crate) use values::{PERCENT_MAX, SLOTS, is_stream, parse_size, parse_span};
 pub(crate) use withdraw::WithdrawArgs;
+pub(crate) use work::WorkArgs;
 pub(crate) use xargs::XargsArgs;
 
 /// Run builds and other commands on the idle machines of a team, and reuse stored results

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::config::home;
 use crate::error::CliError;
-use crate::ui::summary::{LocalCall, Summary, WatchedCall};
+use crate::record::summary::{LocalCall, Summary, WatchedCall};
 
 const DIRECTORY: &str = "history";
 

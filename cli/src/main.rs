@@ -6,9 +6,10 @@ mod config;
 mod error;
 mod exit;
 mod history;
-mod step_log;
+mod record;
 mod tool_call;
 mod ui;
+mod views;
 
 use std::ffi::OsString;
 use std::path::Path;

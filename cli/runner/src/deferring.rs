@@ -14,7 +14,6 @@ use mesh_recorder::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::event::Event;
 use crate::item::Items;
 use crate::runner::{Finished, Runner, Task};
 
@@ -54,11 +53,11 @@ pub enum Stage {
 impl<T: Send + 'static> Runner<T> {
     /// Runs the first command of a job here. Returns nothing if it is interrupted.
     pub async fn learn_from(&mut self, task: Task<T>) -> Result<Option<Finished<T>>, BuildError> {
-        if !self.dispatcher.has_node() {
+        if !self.session.offers_commands() {
             let text = "with --local, the setting `local` or -j 1, no other member runs commands";
             return Err(BuildError::new(ErrorKind::Usage, text));
         }
-        (self.dispatcher.observer)(Event::Learning);
+        self.session.reporter.learning();
         self.submit(task, Need::Here);
         let mut finished = None;
         while !self.is_idle() {
@@ -67,7 +66,7 @@ impl<T: Send + 'static> Runner<T> {
         if let Some(Ok(RecordedEnd { doubt: Some(doubt), footprint: None, .. })) =
             finished.as_ref().map(|it| &it.end)
         {
-            (self.dispatcher.observer)(Event::NotLearned(doubt));
+            self.session.reporter.not_learned(doubt);
         }
         Ok(finished.filter(|_| !self.is_halted()))
     }
@@ -79,20 +78,18 @@ impl<T: Send + 'static> Runner<T> {
             text: format!("cannot submit the other commands: {reason}"),
             hint,
         };
-        let dispatcher = &self.dispatcher;
-        let elsewhere =
-            dispatcher.elsewhere.as_ref().filter(|_| !dispatcher.experience.lock().is_empty());
+        let elsewhere = self.session.elsewhere.as_ref().filter(|it| it.has_learned());
         let elsewhere = elsewhere.ok_or_else(|| {
             let hint = "`mesh submit -i IN -o OUT -- CMD` runs any command";
             failed(&"the files of the first one are not known", Some(hint))
         })?;
         let prediction =
-            dispatcher.predict(&self.recorder, (&task.command, task.options), &task.items);
+            elsewhere.predict(&self.recorder, (&task.command, task.options), &task.items);
         let prediction =
             Prediction { is_final: true, ..prediction.map_err(|it| failed(&it, None))? };
         // Nobody can offer it again if it turns out to depend on chance.
         let options = RecordOptions { is_new: true, ..task.options };
-        let planned = elsewhere.planner.plan(task.command, &prediction, options);
+        let planned = elsewhere.plan(task.command, &prediction, options);
         let planned = planned.map_err(|reason| failed(&reason, None))?;
         let written = prediction.own.into_iter().filter(|(_, used)| *used >= Use::Written);
         let environment = planned.environment().to_vec();
@@ -113,17 +110,16 @@ impl<T: Send + 'static> Runner<T> {
         task: Task<T>,
         deferred: Deferred,
     ) -> Result<Result<Finished<T>, Task<T>>, BuildError> {
-        let (Some(elsewhere), Some(result)) = (&self.dispatcher.elsewhere, deferred.result) else {
+        let (Some(elsewhere), Some(result)) = (&self.session.elsewhere, deferred.result) else {
             return Ok(Err(task));
         };
         let own = deferred.written.into_iter().map(|path| (path.into(), Use::Written)).collect();
         let prediction = Prediction { own, ..Prediction::default() };
-        let adopted = match elsewhere.planner.plan(task.command.clone(), &prediction, task.options)
-        {
+        let adopted = match elsewhere.plan(task.command.clone(), &prediction, task.options) {
             Ok(planned)
                 if !deferred.thunk.is_some_and(|it| is_same_command(&it, &planned.thunk)) =>
             {
-                Err(OnlyHere::Other("the job has run another command".to_owned()))
+                Err(OnlyHere::OtherCommand)
             }
             Ok(planned) => self.recorder.adopt(&planned, &result, false)?,
             Err(reason) => Err(reason),
@@ -131,18 +127,17 @@ impl<T: Send + 'static> Runner<T> {
         let end = match adopted {
             Ok(end) => end,
             Err(reason) => {
-                (self.dispatcher.observer)(Event::Returned(&reason));
+                self.session.reporter.returned(None, &reason, false);
                 return Ok(Err(task));
             }
         };
-        let (command, options, time) = (&task.command, task.options, end.remote_time);
-        (self.dispatcher.observer)(Event::Ended {
-            command,
-            options,
-            end: &end,
-            member: Some(MEMBER),
+        let time = end.remote_time;
+        self.session.reporter.ended(
+            None,
+            (&task.command, task.options),
+            (&end, Some(MEMBER)),
             time,
-        });
+        );
         let (started, member) = (SystemTime::now(), Some(MEMBER.to_owned()));
         Ok(Ok(Finished { task, started, time, end: Ok(end), member }))
     }

@@ -1,27 +1,28 @@
-//! Runs a command on another member, as a thunk.
+//! Turns an offered command into a thunk, and adopts its result. Commands that have ended show which files the next ones
+//! will need.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
 
-use mesh_node::control::Answerer;
-use mesh_node::driver::{Progress, Watcher};
+use mesh_events::{Event, LeaseUpdate};
+use mesh_node::control::{Answerer, BuildSession};
+use mesh_node::driver::Board;
 use mesh_protocol::name::{OutputRef, ThunkName};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::sched::offload::{CommandId, Input, Return};
+use mesh_protocol::sched::burst::Backlog;
+use mesh_protocol::sched::offload::{Input, Return, WorkId};
 use mesh_recorder::{
-    BuildError, OnlyHere, Prediction, RecordOptions, RecordedCommand, RecordedEnd, Recorder,
-    RemoteCommand, RemotePlanner,
+    BuildError, Footprint, OnlyHere, Prediction, RecordOptions, RecordedCommand, RecordedEnd,
+    Recorder, RemoteCommand, RemotePlanner,
 };
 use mesh_store::Store;
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
-use crate::dispatcher::DispatchOptions;
-use crate::drivers::{Drivers, Opener};
-use crate::event::{Event, Observer};
-use crate::workers;
+use crate::experience::Experience;
+use crate::session::UPDATE_INTERVAL;
+use crate::{Items, Ran, Session, SessionOptions, workers};
 
 /// Number of digits of an id that stand for a member without a name.
 const ID_DIGITS: usize = 16;
@@ -29,186 +30,218 @@ const ID_DIGITS: usize = 16;
 /// The mesh, as far as it runs commands.
 pub(crate) struct Elsewhere {
     store: Store,
-    home: PathBuf,
-    pub(crate) drivers: Drivers,
-    pub(crate) planner: RemotePlanner,
-    observer: Observer,
+    options: SessionOptions,
+    /// Made for the first offer, because it stores this program.
+    planner: OnceLock<Result<RemotePlanner, OnlyHere>>,
+    experience: Mutex<Experience>,
     offers: Arc<Mutex<BTreeMap<ThunkName, Holders>>>,
     names: Mutex<BTreeMap<PeerId, String>>,
-    /// A command has depended on chance, so that the others get thunks of their own at once.
-    has_chance: AtomicBool,
+    /// A command was nondeterministic, so that the others get thunks of their own at once.
+    needs_own_runs: AtomicBool,
+    report_backlog: Box<dyn Fn(Backlog) + Send + Sync>,
+    updated: Mutex<Option<Instant>>,
 }
 
 /// The members that have to do with the thunk of an offered command.
+#[derive(Default)]
 struct Holders {
-    id: CommandId,
-    /// Those that have received it, and the one that started it last.
+    /// Those that have received it.
     leased: Vec<PeerId>,
-    started: Option<PeerId>,
+    maker: Maker,
+}
+
+/// Origin of the result of such a thunk.
+#[derive(Clone, Copy, Default)]
+enum Maker {
+    #[default]
+    Memo,
+    /// A copy on this machine.
+    Own,
+    Member(PeerId),
 }
 
 /// A command on its way to another member.
 pub(crate) struct Offer<'a> {
-    pub(crate) id: CommandId,
+    pub(crate) session: &'a Session,
+    pub(crate) id: WorkId,
     pub(crate) command: &'a RecordedCommand,
-    pub(crate) prediction: &'a Prediction,
-    /// Notified if this machine wants the command back.
-    pub(crate) withdrawal: &'a Notify,
+    pub(crate) items: &'a Items,
 }
 
-/// End of a command with the name of its member, or the reason why it comes back.
-pub(crate) type Outcome = Result<(RecordedEnd, String), (Return, OnlyHere)>;
+/// End of a command, or the reason why it comes back.
+type Outcome = Result<Ran, (Return, OnlyHere)>;
 
 impl Elsewhere {
-    /// Connects to the node of this machine, if it runs. `tell` receives the starts and ends on workers.
-    pub(crate) async fn open(
-        store: &Store,
-        options: &DispatchOptions,
-        tell: impl Fn(Input) + Clone + Send + Sync + 'static,
-    ) -> Option<Self> {
-        let DispatchOptions { home, directory, shared, rule, prefer, observer, .. } = options;
-        let offers = Arc::default();
-        let watched = Arc::clone(&offers);
-        let watcher = Box::new(move || watcher(Arc::clone(&watched), tell.clone()));
-        let opener = Opener {
+    pub(crate) fn new(store: &Store, node: &BuildSession, options: &SessionOptions) -> Self {
+        Self {
             store: store.clone(),
-            home: home.clone(),
-            prefer: *prefer,
-            audience: rule.audience.clone(),
-            watcher,
-        };
-        let drivers = Drivers::open(opener).await?;
-        let planner =
-            RemotePlanner::new(store.clone(), home, directory, shared, Arc::clone(rule)).ok()?;
-        Some(Self {
-            store: store.clone(),
-            home: home.clone(),
-            planner,
-            drivers,
-            observer: Arc::clone(observer),
-            offers,
+            options: options.clone(),
+            planner: OnceLock::new(),
+            experience: Mutex::new(Experience::new(options.directory.clone())),
+            offers: Arc::default(),
             names: Mutex::default(),
-            has_chance: AtomicBool::new(false),
-        })
+            needs_own_runs: AtomicBool::new(false),
+            report_backlog: Box::new(node.backlog_reporter()),
+            updated: Mutex::new(None),
+        }
     }
 
-    /// Ends all commands that other members run.
-    pub(crate) async fn stop(&self) {
-        self.drivers.cancel("it was interrupted").await;
+    /// Returns a receiver of the driver's events, which follows the thunks of commands.
+    pub(crate) fn follower(&self) -> impl Fn(&Event) + Send + Sync + use<> {
+        let offers = Arc::clone(&self.offers);
+        move |event| match *event {
+            Event::Sent(thunk, _, to) => {
+                _ = offers.lock().entry(thunk).and_modify(|it| it.leased.push(to))
+            }
+            Event::Lease(LeaseUpdate::Ran { thunk, at, .. }) => {
+                offers
+                    .lock()
+                    .entry(thunk)
+                    .and_modify(|it| it.maker = at.map_or(Maker::Own, Maker::Member));
+            }
+            _ => {}
+        }
     }
 
-    /// Runs a command on another member, and makes its changes here.
+    pub(crate) fn update(&self, board: &Board, left: impl FnOnce() -> usize) {
+        let mut updated = self.updated.lock();
+        if updated.is_some_and(|at| at.elapsed() < UPDATE_INTERVAL) {
+            return;
+        }
+        *updated = Some(Instant::now());
+        board.apply(Input::Slots(workers::width(&self.options.home)));
+        let left = left();
+        (self.report_backlog)(board.query(|machine| machine.backlog(left)));
+    }
+
+    /// Adds the files that the command for these items has used.
+    pub(crate) fn learn_from(&self, board: &Board, items: &Items, end: &RecordedEnd) {
+        let of_tests = end.inputs.iter().flatten().map(|it| it.footprint(&self.store));
+        for footprint in end.footprint.iter().cloned().chain(of_tests) {
+            self.learn(board, items, footprint);
+        }
+    }
+
+    /// Adds such files, or those that all commands may use if there are no items.
+    pub(crate) fn learn(&self, board: &Board, items: &Items, footprint: Footprint) {
+        let mut experience = self.experience.lock();
+        experience.learn(items, footprint);
+        if !experience.are_independent() {
+            board.apply(Input::KeepHere);
+        }
+    }
+
+    /// Returns true if the files of a command are known.
+    pub(crate) fn has_learned(&self) -> bool {
+        !self.experience.lock().is_empty()
+    }
+
+    /// Predicts the files of a command.
+    pub(crate) fn predict(
+        &self,
+        recorder: &Recorder,
+        (command, options): (&RecordedCommand, RecordOptions),
+        items: &Items,
+    ) -> Result<Prediction, OnlyHere> {
+        let last = recorder.last_footprint(command, options);
+        self.experience.lock().predict(items, last).ok_or(OnlyHere::SharedOutput)
+    }
+
+    /// Stores the thunk of a command.
+    pub(crate) fn plan(
+        &self,
+        command: RecordedCommand,
+        prediction: &Prediction,
+        options: RecordOptions,
+    ) -> Result<RemoteCommand, OnlyHere> {
+        let SessionOptions { home, directory, shared, rule, events, .. } = &self.options;
+        let _planning = events.planning();
+        let new =
+            || RemotePlanner::new(self.store.clone(), home, directory, shared, Arc::clone(rule));
+        self.planner
+            .get_or_init(new)
+            .as_ref()
+            .map_err(Clone::clone)?
+            .plan(command, prediction, options)
+    }
+
+    /// Runs a command as a thunk, and makes its changes here.
     pub(crate) async fn run(
         &self,
         recorder: &Recorder,
         offer: &Offer<'_>,
         mut options: RecordOptions,
     ) -> Result<Outcome, BuildError> {
-        options.is_new |= self.has_chance.load(Ordering::Relaxed);
+        let refused = |reason| Ok(Err((Return::Refused, reason)));
+        let prediction = match self.predict(recorder, (offer.command, options), offer.items) {
+            Ok(prediction) => prediction,
+            Err(reason) => return refused(reason),
+        };
+        options.is_new |= self.needs_own_runs.load(Ordering::Relaxed);
         loop {
-            let mut planned =
-                match self.planner.plan(offer.command.clone(), offer.prediction, options) {
-                    Ok(planned) => planned,
-                    Err(reason) => return Ok(Err((Return::Refused, reason))),
-                };
+            let mut planned = match self.plan(offer.command.clone(), &prediction, options) {
+                Ok(planned) => planned,
+                Err(reason) => return refused(reason),
+            };
             let is_known = self.store.find_reduction(planned.name)?.is_some();
-            let member = match self.force(offer, &mut planned).await {
-                Ok(member) => member,
+            let maker = match self.force(offer, &mut planned).await {
+                Ok(maker) => maker,
                 Err(reason) => return Ok(Err((Return::NoResult, reason))),
             };
-            let Some(result) =
-                self.store.find_reduction(planned.name)?.and_then(|it| planned.result(&it))
-            else {
-                let reason = OnlyHere::Other("its result disappeared from the store".to_owned());
-                return Ok(Err((Return::Refused, reason)));
+            let _planning = self.options.events.planning();
+            let reduction = self.store.find_reduction(planned.name)?;
+            let Some(result) = reduction.and_then(|it| planned.result(&it)) else {
+                return refused(OnlyHere::ResultLost);
             };
             let is_of_others = recorder.has_other_answers(&planned, &result);
             match recorder.adopt(&planned, &result, is_known || is_of_others)? {
-                Ok(end) => return Ok(Ok((end, self.name_of(member)))),
+                Ok(end) => return Ok(Ok((end, self.name_of(maker)))),
                 // The memo has the result for other files.
                 Err(_) if is_of_others && !options.is_new => options.is_new = true,
                 Err(OnlyHere::NeedsOwnRun) if !options.is_new => {
                     options.is_new = true;
-                    self.has_chance.store(true, Ordering::Relaxed);
+                    self.needs_own_runs.store(true, Ordering::Relaxed);
                 }
-                Err(reason) => return Ok(Err((Return::Refused, reason))),
+                Err(reason) => return refused(reason),
             }
         }
     }
 
-    /// Forces the thunk of a command, and answers its queries meanwhile. Returns the member that ran it, if one has.
+    /// Forces the thunk of a command, and answers its queries meanwhile.
     async fn force(
         &self,
         offer: &Offer<'_>,
         command: &mut RemoteCommand,
-    ) -> Result<Option<PeerId>, OnlyHere> {
+    ) -> Result<Maker, OnlyHere> {
         let name = command.name;
-        let answerer = Answerer::register(&self.home, name).await;
-        let answerer = answerer.map_err(|error| OnlyHere::Other(error.to_string()))?;
+        let answerer = Answerer::register(&self.options.home, name).await;
+        let answerer = answerer.map_err(|error| OnlyHere::NoResult(error.to_string()))?;
         let output = OutputRef { thunk: name, tag: command.tag.clone() };
-        self.offers
-            .lock()
-            .insert(name, Holders { id: offer.id, leased: Vec::new(), started: None });
-        let session = self.drivers.session_for(&command.thunk).await;
-        session.driver.add(name, Arc::clone(&command.thunk)).await;
-        let withdraw = async {
-            loop {
-                offer.withdrawal.notified().await;
-                session.driver.withdraw(name).await;
-            }
-        };
+        self.offers.lock().insert(name, Holders::default());
+        let offered = offer.session.driver().offer(offer.id, Arc::clone(&command.thunk), output);
         let answer = tokio::select! {
-            // A withdrawal has no effect before the demand.
             biased;
-            answer = session.driver.demand(output) => answer.map_err(|error| error.reason.to_string()),
+            answer = offered => answer.map_err(|error| error.reason.to_string()),
             Err(error) = answerer.serve(|query| command.answer(query)) => Err(error.to_string()),
-            never = withdraw => never,
         };
-        let holders = self.offers.lock().remove(&name);
-        for member in holders.iter().flat_map(|it| &it.leased) {
-            (self.observer)(Event::Sent(*member, command));
-        }
-        let reason = |text| command.refusal.clone().unwrap_or(OnlyHere::Other(text));
-        answer.map(|_| holders.and_then(|it| it.started)).map_err(reason)
+        let Holders { leased, maker } = self.offers.lock().remove(&name).unwrap_or_default();
+        leased.into_iter().for_each(|member| offer.session.reporter.sent(member, command));
+        answer
+            .map(|_| maker)
+            .map_err(|text| command.refusal.clone().unwrap_or(OnlyHere::NoResult(text)))
     }
 
-    fn name_of(&self, member: Option<PeerId>) -> String {
-        let Some(member) = member else { return "another member".to_owned() };
+    fn name_of(&self, maker: Maker) -> Option<String> {
+        let member = match maker {
+            Maker::Memo => return Some("another member".to_owned()),
+            Maker::Own => return None,
+            Maker::Member(member) => member,
+        };
         let mut names = self.names.lock();
         if !names.contains_key(&member) {
-            names.extend(workers::names(&self.home));
+            names.extend(workers::names(&self.options.home));
         }
-        names
-            .entry(member)
-            .or_insert_with(|| member.to_string().chars().take(ID_DIGITS).collect())
-            .clone()
+        let short = || member.to_string().chars().take(ID_DIGITS).collect();
+        Some(names.entry(member).or_insert_with(short).clone())
     }
-}
-
-fn watcher(
-    offers: Arc<Mutex<BTreeMap<ThunkName, Holders>>>,
-    tell: impl Fn(Input) + Send + 'static,
-) -> Watcher {
-    Box::new(move |progress| {
-        // A command whose result is on its way still counts as running: withdrawn, it would run again.
-        let (Progress::Started(name, ..)
-        | Progress::Sent(name, ..)
-        | Progress::Ended(name, Err(_))) = progress
-        else {
-            return;
-        };
-        let mut offers = offers.lock();
-        let Some(holders) = offers.get_mut(&name) else { return };
-        match progress {
-            Progress::Started(_, _, at) => {
-                holders.started = at;
-                tell(Input::Started(holders.id));
-            }
-            Progress::Sent(_, _, to) => {
-                holders.leased.push(to);
-                tell(Input::Sent(holders.id));
-            }
-            _ => tell(Input::Stopped(holders.id)),
-        }
-    })
 }

@@ -1,31 +1,35 @@
-//! Runs watched commands on the cores of this machine and on other members.
+//! Sessions: the one path by which thunks and watched commands run, on this machine and on other members.
 //!
 //! ```text
-//!   Runner::submit ─┐                  ┌─ here: the recorder ───────────────────────────┐
-//!                   ├─▶ Dispatcher ────┤                                                ├─▶ events
-//!   call of a build ┘   (offload)      └─ elsewhere: a thunk, for the driver of builds ─┘
+//!   build, force, run -i, Python ─ thunks ───┐                    ┌─ this process: engine or recorder ─┐
+//!                                            ├─▶ Session::submit ─┤                                    ├─▶ events
+//!   build, run, xargs, test ────── commands ─┘     (offload)      └─ the node: lent cores, workers ────┘
 //! ```
 //!
-//! [`mesh_protocol::sched::offload`] decides where a command runs. Progress, reports and statistics derive from the
-//! [`Event`]s.
+//! [`mesh_protocol::sched::offload`] decides where work goes. All views derive from the [events](mesh_events::Event).
 
+mod command;
 mod deferring;
-mod dispatcher;
-mod drivers;
 mod elsewhere;
-mod event;
 mod experience;
 mod item;
+mod released;
+mod reporter;
 mod runner;
+mod session;
 mod team;
 pub mod test;
+mod turn;
 pub mod workers;
 pub mod xargs;
 
+pub use command::{Attempts, Caller, Command, Inline};
 pub use deferring::{Deferred, Stage};
-pub use dispatcher::{DispatchOptions, Dispatcher, Place, Turn};
-pub use event::{Event, Observer};
 pub use item::{Items, Part};
+pub use mesh_node::driver::Place;
 pub use mesh_protocol::sched::offload::{Need, OffloadPolicy, Reach};
+pub use released::{DispatchOptions, Dispatcher, Event, Observer};
 pub use runner::{Finished, Runner, Task};
+pub use session::{Session, SessionOptions, ThunkOptions, Work};
 pub use team::recorder;
+pub use turn::{Ran, Turn};

@@ -1,6 +1,5 @@
 //! Runs a series of commands, several at a time.
 
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use mesh_protocol::sched::offload::{Input, Need, Offloader, Slots};
@@ -8,12 +7,11 @@ use mesh_recorder::{
     BuildError, ErrorKind, Footprint, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Role,
 };
 use mesh_store::Store;
-use tokio::runtime::Handle;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::task::{JoinError, JoinSet, spawn_blocking};
+use tokio::task::JoinSet;
 
-use crate::dispatcher::{DispatchOptions, Dispatcher, Place, Turn};
-use crate::item::Items;
+use crate::command::OwnThread;
+use crate::{Attempts, Command, Items, Ran, Session, SessionOptions};
 
 /// Exit status that a shell reports for signal 0.
 const SIGNALLED: u8 = 128;
@@ -44,14 +42,11 @@ pub struct Finished<T> {
     pub member: Option<String>,
 }
 
-/// A command that has ended, with its turn; nothing if it will not run.
-type Work<T> = Result<Option<(Finished<T>, Turn)>, JoinError>;
-
-/// The entrance for commands: [`submit`](Self::submit) them, and wait for the [`next`](Self::next) end.
+/// A series of commands in a [`Session`]: [`submit`](Self::submit) them, and wait for the [`next`](Self::next) end.
 pub struct Runner<T> {
     pub(crate) recorder: Recorder,
-    pub(crate) dispatcher: Arc<Dispatcher>,
-    works: JoinSet<Work<T>>,
+    pub(crate) session: Session,
+    works: JoinSet<(T, Result<Attempts, BuildError>)>,
     is_stopped: bool,
     interrupted: Signal,
     terminated: Signal,
@@ -61,14 +56,21 @@ pub struct Runner<T> {
 
 impl<T: Send + 'static> Runner<T> {
     /// Creates a runner. From now on, SIGINT and SIGTERM halt it instead of ending this process.
-    pub async fn open(store: &Store, options: DispatchOptions) -> Result<Self, BuildError> {
+    pub async fn open(
+        store: &Store,
+        options: impl Into<SessionOptions>,
+    ) -> Result<Self, BuildError> {
         // Each command has several threads, and each of these would keep free space in a heap of its own.
         #[cfg(target_env = "gnu")]
         tokio::spawn(mesh_node::heap::return_freed_memory());
         let listen = |kind| signal(kind).map_err(BuildError::io("listening to signals"));
+        let options = options.into();
+        let recorder = crate::recorder(store, &options.home, &options.rule);
+        let session = Session::open(store, options).await;
+        session.update(|| 0);
         Ok(Self {
-            recorder: crate::recorder(store, &options.home, &options.rule),
-            dispatcher: Dispatcher::open(store, options).await,
+            recorder,
+            session,
             works: JoinSet::new(),
             is_stopped: false,
             interrupted: listen(SignalKind::interrupt())?,
@@ -80,13 +82,21 @@ impl<T: Send + 'static> Runner<T> {
     /// Adds a command. It starts as soon as there is room. A wide one that comes back ends without output.
     pub fn submit(&mut self, mut task: Task<T>, need: Need) {
         assert_ne!(task.options.role, Role::Single, "the output of a task is returned");
-        task.options.has_footprint = self.dispatcher.has_node();
+        task.options.has_footprint = self.session.offers_commands();
         if let Need::Wide(cores) = need {
             task.options.cores = u16::try_from(cores).ok();
         }
-        let (turn, recorder) =
-            (self.dispatcher.enter(need, task.items.clone()), self.recorder.clone());
-        self.works.spawn(work(recorder, turn, task));
+        let Task { tag, command, options, items } = task;
+        let recorder = self.recorder.clone();
+        let done = self.session.submit(Command {
+            command,
+            options,
+            need,
+            items,
+            recorder,
+            caller: OwnThread,
+        });
+        self.works.spawn(async move { (tag, done.await) });
     }
 
     /// Waits until a command has ended, or until there may be room for another one. With `is_last`, no more commands
@@ -107,18 +117,17 @@ impl<T: Send + 'static> Runner<T> {
         is_last: bool,
         other: impl Future<Output = ()>,
     ) -> Result<Option<Finished<T>>, BuildError> {
-        self.dispatcher.tell(Input::Last(is_last));
+        self.session.board().apply(Input::Last(is_last));
         let signal = tokio::select! {
             biased;
             _ = self.interrupted.recv() => 2,
             _ = self.terminated.recv() => 15,
             Some(ended) = self.works.join_next() => {
-                let ended = ended.and_then(|work| work);
-                let ended = ended.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
-                return Ok(ended.map(|(finished, _turn)| finished));
+                let (tag, attempts) = ended.map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
+                return Ok(Finished::of(tag, attempts?));
             }
             () = other => return Ok(None),
-            () = self.dispatcher.changed() => return Ok(None),
+            () = self.session.changed() => return Ok(None),
         };
         // Processes on this machine get the signal from the recorder.
         self.signalled = Some(SIGNALLED + signal);
@@ -129,22 +138,22 @@ impl<T: Send + 'static> Runner<T> {
 
     /// Returns the number of commands that have started and not ended.
     pub fn running(&self) -> usize {
-        self.dispatcher.look(Offloader::running)
+        self.session.board().query(Offloader::running)
     }
 
     /// Returns the number of commands that can run at the same time, here and on all workers.
     pub fn width(&self) -> usize {
-        self.dispatcher.look(Offloader::width)
+        self.session.board().query(Offloader::width)
     }
 
     /// Returns true if another command can start somewhere.
     pub fn has_room(&self) -> bool {
-        self.dispatcher.look(Offloader::has_room)
+        self.session.board().query(Offloader::has_room)
     }
 
     /// Returns the slots that [wide](Need::Wide) commands may fill now.
     pub fn wide_room(&self) -> Option<Slots> {
-        self.dispatcher.look(Offloader::wide_room)
+        self.session.board().query(Offloader::wide_room)
     }
 
     /// Returns true if no command runs, and none will.
@@ -155,24 +164,24 @@ impl<T: Send + 'static> Runner<T> {
     /// Tells this machine's node that `left` more commands will start, so that a burst can find workers for them.
     /// Calls `left` only when a report is due.
     pub fn report_backlog(&self, left: impl FnOnce() -> usize) {
-        self.dispatcher.update(left);
+        self.session.update(left);
     }
 
     /// Adds files that all commands may use. Calls `footprint` only if there may be other members.
     pub fn expect(&self, footprint: impl FnOnce() -> Footprint) {
-        if self.dispatcher.has_node() {
-            self.dispatcher.learn(&Items::new(), footprint());
+        if let Some(elsewhere) = &self.session.elsewhere {
+            elsewhere.learn(self.session.board(), &Items::new(), footprint());
         }
     }
 
     /// Starts no more commands.
     pub fn halt(&mut self) {
-        self.dispatcher.tell(Input::Halt);
+        self.session.board().apply(Input::Halt);
     }
 
     /// Returns true if no more commands start.
     pub fn is_halted(&self) -> bool {
-        self.dispatcher.look(Offloader::is_halted)
+        self.session.board().query(Offloader::is_halted)
     }
 
     /// Returns true if the commands that run were asked to end.
@@ -189,61 +198,27 @@ impl<T: Send + 'static> Runner<T> {
     }
 
     async fn stop_others(&self) {
-        if let Some(elsewhere) = &self.dispatcher.elsewhere {
-            elsewhere.stop().await;
-        }
+        self.session.driver().cancel("it was interrupted").await;
     }
 }
 
 /// Ends the commands that an error leaves behind. The runtime would wait for them.
 impl<T> Drop for Runner<T> {
     fn drop(&mut self) {
-        self.dispatcher.tell(Input::Halt);
+        self.session.board().apply(Input::Halt);
         self.recorder.stop_all();
     }
 }
 
-/// Runs a command at each place that it gets, until it has ended. It has a thread only while it has a place.
-async fn work<T: Send + 'static>(recorder: Recorder, mut turn: Turn, mut task: Task<T>) -> Work<T> {
-    while let Some(place) = turn.place().await {
-        let (recorder, runtime, started) = (recorder.clone(), Handle::current(), SystemTime::now());
-        let attempt = move || {
-            let ran =
-                runtime.block_on(run_at(place, &recorder, &turn, &task.command, task.options));
-            let time = match &ran {
-                Ok(Some((end, member))) => {
-                    turn.end((&task.command, task.options), end, member.as_deref())
-                }
-                _ => Duration::ZERO,
-            };
-            (ran, time, turn, task)
-        };
-        let (ran, time);
-        (ran, time, turn, task) = spawn_blocking(attempt).await?;
-        let (end, member) = match ran {
-            Ok(Some((end, member))) => (Ok(end), member),
-            Ok(None) => continue,
+impl<T> Finished<T> {
+    /// Frees the place of a command. Of those that were dropped, only a wide one has an end.
+    fn of(tag: T, attempts: Attempts) -> Option<Self> {
+        let Attempts { command, options, end, started, time, mut turn, .. } = attempts;
+        let (end, member) = match end.or_else(|| options.cores.map(|_| Ok(Ran::default())))? {
+            Ok((end, member)) => (Ok(end), member),
             Err(error) => (Err(error), None),
         };
-        return Ok(Some((Finished { task, started, time, end, member }, turn)));
+        let task = Task { tag, command, options, items: std::mem::take(&mut turn.items) };
+        Some(Self { task, started, time, end, member })
     }
-    let (started, time, end) = (SystemTime::now(), Duration::ZERO, Ok(RecordedEnd::default()));
-    Ok(task.options.cores.map(|_| (Finished { task, started, time, end, member: None }, turn)))
-}
-
-/// Returns the end of a command, with the other member that ran it; nothing if it has come back.
-async fn run_at(
-    place: Place,
-    recorder: &Recorder,
-    turn: &Turn,
-    command: &RecordedCommand,
-    options: RecordOptions,
-) -> Result<Option<(RecordedEnd, Option<String>)>, BuildError> {
-    if place == Place::Here {
-        return Ok(Some((recorder.run(command.clone(), options).await?, None)));
-    }
-    if let Some(known) = recorder.repeat(command, options)? {
-        return Ok(Some((known, None)));
-    }
-    Ok(turn.offer(recorder, command, options).await?.map(|(end, member)| (end, Some(member))))
 }

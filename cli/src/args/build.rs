@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use mesh_protocol::disclosure::Names;
 
-use super::StartArgs;
-use super::values::slots;
+use super::{StartArgs, WorkArgs};
 
 #[derive(Args, Debug)]
 pub(crate) struct MakeArgs {
@@ -28,21 +27,11 @@ pub(crate) struct BuildArgs {
     /// Run only the steps that these files need; other outputs stay placeholders
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "eager")]
     pub(crate) targets_only: Vec<PathBuf>,
-    /// Write a report to this file, as JSON: the number of steps, and the calls that ran without mesh
-    #[arg(long, value_name = "FILE")]
-    pub(crate) report: Option<PathBuf>,
-    /// Record in this file what ran when and where, for Perfetto, chrome://tracing and `mesh sim replay`
-    #[arg(long, value_name = "FILE")]
-    pub(crate) trace: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) work: WorkArgs,
     /// After a failure, continue with the steps that do not depend on it (for make and ninja)
     #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) keep_going: Option<bool>,
-    /// Cores of this machine that run your thunks (default: all); with 0, thunks run only on other members
-    #[arg(long, value_name = "N", value_parser = slots())]
-    pub(crate) slots: Option<u32>,
-    /// Run thunks only on this machine, even if a node could send them to other members
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
-    pub(crate) local: Option<bool>,
     /// Let this variable go to other members, even if it looks like a secret
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     pub(crate) env: Vec<OsString>,

@@ -1,11 +1,9 @@
 //! Arguments of `mesh force`.
 
-use std::path::PathBuf;
-
 use clap::Args;
 
-use super::StartArgs;
-use super::values::{parse_size, slots};
+use super::values::parse_size;
+use super::{StartArgs, WorkArgs};
 
 #[derive(Args, Debug)]
 pub(crate) struct ForceArgs {
@@ -17,15 +15,8 @@ pub(crate) struct ForceArgs {
     /// output within its thunk; `mesh thunk show T…` lists the tags.
     #[arg(required = true, value_name = "NAME|FILE")]
     pub(crate) names: Vec<String>,
-    /// Cores of this machine that run your thunks (default: all); with 0, thunks run only on other members
-    #[arg(long, value_name = "N", value_parser = slots())]
-    pub(crate) slots: Option<u32>,
-    /// Run thunks only on this machine, even if a node could send them to other members
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
-    pub(crate) local: Option<bool>,
-    /// Record in this file what ran when and where, for Perfetto, chrome://tracing and `mesh sim replay`
-    #[arg(long, value_name = "FILE")]
-    pub(crate) trace: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) work: WorkArgs,
     /// Print one JSON object per argument instead of the name of the result (always the case with -)
     #[arg(long)]
     pub(crate) json: bool,

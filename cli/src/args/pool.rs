@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use super::{Jobs, VariableArgs};
+use super::{Jobs, VariableArgs, WorkArgs};
 
 #[derive(Args, Debug, Default)]
 pub(crate) struct PoolArgs {
@@ -19,24 +19,14 @@ pub(crate) struct PoolArgs {
         allow_negative_numbers = true
     )]
     pub(crate) jobs: Option<Jobs>,
-    /// Run everything on this machine, and send nothing to other members
-    #[arg(long, conflicts_with = "remote_only", value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
-    pub(crate) local: Option<bool>,
+    #[command(flatten)]
+    pub(crate) work: WorkArgs,
     /// The commands use the network: run them on this machine, and remember no result
     #[arg(long, conflicts_with = "remote_only")]
     pub(crate) network: bool,
-    /// Run nothing on this machine that another member can run
-    #[arg(long)]
-    pub(crate) remote_only: bool,
     /// Let other members read this file or directory, besides those of the project and the system
     #[arg(long, value_name = "PATH")]
     pub(crate) share: Vec<PathBuf>,
     #[command(flatten)]
     pub(crate) variables: VariableArgs,
-    /// Write to this file, as JSON, which files and variables each other member received
-    #[arg(long, value_name = "FILE")]
-    pub(crate) report: Option<PathBuf>,
-    /// Write to this file when and where each command ran, for Perfetto
-    #[arg(long, value_name = "FILE")]
-    pub(crate) trace: Option<PathBuf>,
 }

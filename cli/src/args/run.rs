@@ -7,8 +7,8 @@ use clap::Args;
 use mesh_protocol::thunk::Isolation;
 use mesh_protocol::time::Span;
 
-use super::StartArgs;
 use super::values::{parse_device, parse_seconds, parse_size};
+use super::{StartArgs, WorkArgs};
 
 /// Arguments that select a sandbox with the given inputs.
 const PLANNED: [&str; 9] =
@@ -66,9 +66,8 @@ pub(crate) struct RunArgs {
     /// The command uses the network: run it on this machine, and do not remember its result
     #[arg(long, conflicts_with = "remote_only", conflicts_with_all = PLANNED)]
     pub(crate) network: bool,
-    /// Let another member run the command. Without -i or -o, it asks this machine for the files that it needs
-    #[arg(long, conflicts_with = "local")]
-    pub(crate) remote_only: bool,
+    #[command(flatten)]
+    pub(crate) work: WorkArgs,
     /// Let that member read this file or directory, besides those of the project and the system
     #[arg(long, value_name = "PATH", requires = "remote_only", conflicts_with_all = PLANNED)]
     pub(crate) share: Vec<PathBuf>,
@@ -78,12 +77,6 @@ pub(crate) struct RunArgs {
     /// Run the command on this machine, even if its result is stored
     #[arg(long)]
     pub(crate) no_memo: bool,
-    /// Run the command on this machine, even if a node could send it to another member
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
-    pub(crate) local: Option<bool>,
-    /// Write to this file, as JSON, which files and variables another member received
-    #[arg(long, value_name = "FILE")]
-    pub(crate) report: Option<PathBuf>,
     /// Print one JSON object instead of the output of the command
     #[arg(long)]
     pub(crate) json: bool,

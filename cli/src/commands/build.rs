@@ -4,36 +4,27 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_node::control::PeerStatus;
 use mesh_node::driver::Offload;
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
-use mesh_protocol::peer::PeerId;
 use mesh_store::Store;
 use mesh_supervisor::{BuildEnd, BuildOptions, ExecutionMode, ExecutionResources, Offers};
 
-use super::{members, node_status, runtime, stats};
-use crate::args::{BuildArgs, InferArgs, MakeArgs, ServeCallsArgs, VariableArgs};
+use super::{members, runtime};
+use crate::args::{BuildArgs, InferArgs, MakeArgs, ServeCallsArgs, VariableArgs, WorkArgs};
 use crate::config::{self, BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
-use crate::step_log::StepLog;
-use crate::ui::idle::{self, Circumstances, IdleCause};
-use crate::ui::journal::Journal;
-use crate::ui::report::{Ahead, Peer, Report, check_destinations};
-use crate::ui::{BuildConsole, Summary, Verbosity};
+use crate::record::idle::{self, Circumstances, IdleCause};
+use crate::record::{Setting, Summary, Unit};
+use crate::ui::{BuildConsole, Verbosity};
+use crate::views::report::{Ahead, BuildFacts};
+use crate::views::{Account, Ending};
 use crate::{exit, history, tool_call};
-
-/// Files that a build writes about itself.
-#[derive(Clone, Copy, Default)]
-struct Records<'a> {
-    report: Option<&'a Path>,
-    trace: Option<&'a Path>,
-}
 
 pub(crate) fn make(args: &MakeArgs) -> Result<u8, CliError> {
     let command = std::iter::once("make".into()).chain(args.arguments.iter().cloned()).collect();
     let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
-    run(&options(command, &settings)?, Records::default(), verbosity(&settings))
+    run(&options(command, &settings)?, &WorkArgs::default(), Verbosity::of(settings.quiet.value))
 }
 
 pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
@@ -50,8 +41,7 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     let variables = VariableArgs { env: args.env.clone(), env_only: args.env_only };
     let rule = Arc::new(settings.send.watched_rule(&variables, settings.local.value)?);
     let options = BuildOptions { targets: targets.cloned(), mode, root, rule, ..default };
-    let records = Records { report: args.report.as_deref(), trace: args.trace.as_deref() };
-    run(&options, records, verbosity(&settings))
+    run(&options, &args.work, Verbosity::of(settings.quiet.value))
 }
 
 pub(crate) fn infer(args: &InferArgs) -> Result<u8, CliError> {
@@ -59,7 +49,7 @@ pub(crate) fn infer(args: &InferArgs) -> Result<u8, CliError> {
     let default = options(args.command.clone(), &settings)?;
     let (mode, root) = (ExecutionMode::OnUse, checked_root(args.root.clone().or(default.root))?);
     let options = BuildOptions { targets: Some(Vec::new()), mode, root, ..default };
-    run(&options, Records::default(), verbosity(&settings))
+    run(&options, &WorkArgs::default(), Verbosity::of(settings.quiet.value))
 }
 
 fn checked_root(root: Option<PathBuf>) -> Result<Option<PathBuf>, CliError> {
@@ -85,15 +75,12 @@ pub(crate) fn serve_calls(args: &ServeCallsArgs) -> Result<u8, CliError> {
         bind: false,
         root: Some(args.root.clone()),
         service: Some(service),
+        offers: None,
         // The environment of this process is only that of the first call.
         rule: Arc::new(Rule { inherited: None, ..(*default.rule).clone() }),
         ..default
     };
-    run(&options, Records::default(), Verbosity::Quiet)
-}
-
-fn verbosity(settings: &BuildSettings) -> Verbosity {
-    if settings.quiet.value { Verbosity::Quiet } else { Verbosity::Normal }
+    run(&options, &WorkArgs::default(), Verbosity::Quiet)
 }
 
 fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOptions, CliError> {
@@ -106,7 +93,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
     }
     Ok(BuildOptions {
         watched: settings.watch.value.clone(),
-        offers: None,
+        offers: Some(Offers::default()),
         rule: Arc::new(settings.send.rule(&VariableArgs::default())?),
         command,
         mode: if settings.eager.value { ExecutionMode::Eager } else { ExecutionMode::Lazy },
@@ -152,19 +139,14 @@ pub(crate) fn warning_without_workers() -> Option<String> {
     }
 }
 
-fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Result<u8, CliError> {
-    check_destinations([records.report, records.trace])?;
-    let tools = Journal::new(records.report.is_some());
-    let may_offer = options.resources.mesh && options.service.is_none();
-    let options =
-        &BuildOptions { offers: may_offer.then(|| Offers(tools.observer())), ..options.clone() };
-    let console = BuildConsole::new(verbosity);
-    if records.report.is_some() {
-        console.list_sent();
-    }
-    if records.trace.is_some() {
-        console.record(options.resources.slots);
-    }
+fn run(options: &BuildOptions, work: &WorkArgs, verbosity: Verbosity) -> Result<u8, CliError> {
+    let jobs =
+        mesh_supervisor::jobs_limit(&options.command, std::env::var_os("MAKEFLAGS").as_deref());
+    let account = Account::open(
+        work,
+        Setting { jobs, ..Setting::here(Unit::Thunks, options.resources.slots) },
+    )?;
+    let console = BuildConsole::new(verbosity, account.clone());
     if options.resources.mesh
         && options.resources.elsewhere == Offload::All
         && let Some(warning) = warning_without_workers()
@@ -183,26 +165,19 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
         // Without the names, ids appear.
         console.name_members(members::names().unwrap_or_default());
     }
-    let before = records.report.map(|_| peer_statuses(options));
     // Without a store, the build runs as if mesh were absent.
     let limits = mesh_supervisor::check_limits().map_err(CliError::from);
     let store = limits.and_then(|()| home::open_store());
-    // Single calls belong to no build.
-    let log = home::directory()
-        .ok()
-        .filter(|_| store.is_ok() && options.service.is_none())
-        .map(StepLog::new);
-    if let Some(log) = &log {
-        console.log_to(log);
-        tools.log_to(log);
+    if let (Ok(home), Ok(_)) = (home::directory(), &store) {
+        match options.root.as_ref().filter(|_| options.service.is_some()) {
+            Some(root) => account.list_calls_in(home, root),
+            None => account.list_in(home),
+        }
     }
     let ended = supervise(options, store.as_ref(), &console);
-    let summary = console.finish();
-    let trace = console.take_trace(store.as_ref().ok());
-    let mut sent = console.take_sent();
-    sent.merge(tools.take_sent());
+    console.finish();
     let root = ended.as_ref().ok().and_then(|it| it.root.clone()).unwrap_or_default();
-    let sent = store.as_ref().map(|store| sent.finish(store, &root)).unwrap_or_default();
+    let summary = account.close(store.as_ref().ok(), &root);
     // Threads of an interrupted build may still use the store.
     let is_interrupted = ended.as_ref().is_ok_and(|ended| ended.signal.is_some());
     let closed = match &store {
@@ -222,8 +197,8 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
         console.note(format_args!("error: {withdrawal}"));
         ended.code = ended.code.map(|code| if code == exit::SUCCESS { exit::DATA } else { code });
     }
-    let is_shown = verbosity == Verbosity::Normal || records.report.is_some();
-    let idle = is_shown.then(|| idle_cause(options, &summary, &ended)).flatten();
+    let is_shown = verbosity == Verbosity::Normal || work.report.is_some();
+    let idle = is_shown.then(|| idle_cause(options, jobs, &summary, &ended)).flatten();
     // Scripts read the closing line from the end of the output.
     if let Some(cause) = &idle {
         console.note(format_args!("hint: {cause}"));
@@ -238,31 +213,14 @@ fn run(options: &BuildOptions, records: Records<'_>, verbosity: Verbosity) -> Re
             "planned {thunks} for later; `mesh force FILE` runs those that a file needs"
         ));
     }
-    let mut notes = [summary.local_reasons(), tools.lines_of_build()].concat();
-    notes.iter().for_each(|note| console.note(note));
-    let mut causes = Vec::new();
-    if store.is_ok() {
-        // The build itself is complete.
-        let _ = stats::record(&summary, u64::from(options.service.is_none()));
-        let record = |root| history::record(root, std::mem::take(&mut ended.steps), &summary).ok();
-        causes = ended.root.as_deref().and_then(record).unwrap_or_default();
-    }
-    if let Some(log) = log {
-        notes.extend(idle.as_ref().map(IdleCause::to_string));
-        log.add_causes(&causes);
-        log.finish(ended.code, (summary.reused + summary.watched_reused, summary.local), &notes);
-    }
-    if let (Some(path), Some(before)) = (records.report, before) {
-        let peers = peers(&summary, &before, &peer_statuses(options));
-        let ahead =
-            Ahead { taken_back: ended.rolled_back, ended_because: ended.early_commit_reason };
-        Report::new(&summary, peers, ended.infer, ended.bytes, ahead)
-            .with_sent(sent)
-            .with_idle(idle.as_ref())
-            .write(path)?;
-    }
-    if let (Some(path), Some(trace)) = (records.trace, trace) {
-        trace.write(path)?;
+    summary.notes().iter().for_each(|note| console.note(note));
+    // The build itself is complete.
+    let causes = history::record(&root, ended.steps, &summary).unwrap_or_default();
+    let ahead = Ahead { taken_back: ended.rolled_back, ended_because: ended.early_commit_reason };
+    let build = Some(BuildFacts { infer: ended.infer, bytes: ended.bytes, ahead, idle });
+    // A service has published its calls when they ended.
+    if options.service.is_none() || summary.thunks + summary.local + summary.watched > 0 {
+        account.publish(&summary, Ending { code: ended.code, build, causes })?;
     }
     closed?;
     if let Some(signal) = ended.signal {
@@ -279,21 +237,25 @@ fn supervise(
     let runtime = runtime::start()?;
     let ended = match store {
         Ok(store) => {
-            let console: Arc<dyn mesh_supervisor::Console> = Arc::new(console.clone());
-            mesh_supervisor::run(options, &home::directory()?, store, &console, runtime)
+            let console: Arc<dyn mesh_supervisor::Presenter> = Arc::new(console.clone());
+            mesh_supervisor::supervise(options, &home::directory()?, store, &console, runtime)
         }
-        Err(error) => mesh_supervisor::run_plain(options, console, error, &runtime),
+        Err(error) => runtime.block_on(mesh_supervisor::plain(options, console, error)),
     };
     Ok(ended?)
 }
 
 /// Returns the reason why a successful build left slots of the mesh idle.
-fn idle_cause(options: &BuildOptions, summary: &Summary, ended: &BuildEnd) -> Option<IdleCause> {
+fn idle_cause(
+    options: &BuildOptions,
+    jobs: Option<u32>,
+    summary: &Summary,
+    ended: &BuildEnd,
+) -> Option<IdleCause> {
     let is_complete = ended.code == Some(exit::SUCCESS) && summary.unfinished == 0;
     if !options.resources.mesh || !is_complete || summary.elapsed < idle::ELAPSED_MIN.into() {
         return None;
     }
-    let makeflags = std::env::var_os("MAKEFLAGS");
     let facts = Circumstances {
         own_slots: if options.resources.elsewhere == Offload::Rest {
             options.resources.slots
@@ -302,36 +264,8 @@ fn idle_cause(options: &BuildOptions, summary: &Summary, ended: &BuildEnd) -> Op
         },
         other_slots: members::remote_slots(),
         has_engine: members::has_isolating_worker(),
-        jobs: mesh_supervisor::jobs_limit(&options.command, makeflags.as_deref()),
+        jobs,
         ended_because: ended.early_commit_reason.clone(),
     };
     idle::cause(summary, &facts)
-}
-
-/// Returns the node's figures for each peer, or none if no node answers.
-fn peer_statuses(options: &BuildOptions) -> Vec<PeerStatus> {
-    let status = if options.resources.mesh { node_status() } else { Ok(None) };
-    status.ok().flatten().map_or_else(Vec::new, |status| status.peers)
-}
-
-/// Returns the members that ran thunks of a build, with the bytes transferred meanwhile.
-fn peers(summary: &Summary, before: &[PeerStatus], after: &[PeerStatus]) -> Vec<Peer> {
-    let traffic = |status: &[PeerStatus], at: PeerId| {
-        let known = status.iter().find(|known| known.peer == Some(at));
-        known.map_or((0, 0), |known| (known.sent_bytes, known.received_bytes))
-    };
-    let shares = summary.shares.iter().map(|(at, share)| {
-        let known = after.iter().find(|known| at.is_some() && known.peer == *at);
-        let (then, now) =
-            at.map_or_else(Default::default, |at| (traffic(before, at), traffic(after, at)));
-        Peer {
-            peer: at.map(|at| at.to_string()),
-            name: known.and_then(|known| known.name.clone()),
-            executed: share.executed,
-            busy_ms: share.busy.ms(),
-            bytes_in: now.0.saturating_sub(then.0),
-            bytes_out: now.1.saturating_sub(then.1),
-        }
-    });
-    shares.collect()
 }

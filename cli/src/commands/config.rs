@@ -65,8 +65,8 @@ fn rows(config: Config, command: Option<Command>) -> Result<Vec<Row>, CliError> 
         Some(Command::Infer(args)) => build = (&args).into(),
         Some(Command::Force(args)) => build = (&args).into(),
         Some(Command::Run(args)) => build = (&args).into(),
-        Some(Command::Xargs(args)) => build = (&args.pool).into(),
-        Some(Command::Test(args)) => build = (&args.pool).into(),
+        Some(Command::Xargs(args)) => build = (&args.pool.work).into(),
+        Some(Command::Test(args)) => build = (&args.pool.work).into(),
         Some(Command::Gc(args)) => quota_bytes = args.quota,
         Some(Command::Init(args)) => join.name = args.name,
         Some(Command::Make(_)) | None => {}

@@ -22,7 +22,6 @@ pub(super) struct CreditReport {
     total: Account,
     /// Members with their names, the one with the most work first.
     members: Vec<(PeerId, Option<String>, Account)>,
-    cores: u32,
     now_s: u64,
 }
 
@@ -37,7 +36,7 @@ impl CreditReport {
         let mut members =
             Vec::from_iter(ledger.accounts().iter().map(|(peer, it)| (*peer, name(*peer), *it)));
         members.sort_by_key(|(.., it)| Reverse(it.given.core_time + it.used.core_time));
-        Self { total: ledger.total(), members, cores: mesh_node::node::cores(), now_s: now_s() }
+        Self { total: ledger.total(), members, now_s: now_s() }
     }
 
     /// Formats the credit as a table, unless there is none.
@@ -63,9 +62,6 @@ impl CreditReport {
                 .push(account(&format!("  {}", name.clone().unwrap_or_else(|| short(*peer))), *it));
         }
         lines.push(row("  recently, per day", [String::new(), gives, String::new(), uses]));
-        if used.thunks > 0 {
-            lines.push(format!("{:<20}{:>8}", "time saved", time(self.total.saved(self.cores))));
-        }
         lines
     }
 
@@ -80,7 +76,6 @@ impl CreditReport {
         json!({
             "given": tally(&self.total.given),
             "used": tally(&self.total.used),
-            "saved_ms": self.total.saved(self.cores).ms(),
             "members": Vec::from_iter(members),
         })
     }
@@ -120,13 +115,12 @@ mod tests {
         ledger.record_given(0, peer, Span::from_s(36_000));
         ledger.record_used(0, peer, Span::from_s(120));
         let members = vec![(peer, Some("desk".to_owned()), ledger.total())];
-        let report = CreditReport { total: ledger.total(), members, cores: 4, now_s: 0 };
+        let report = CreditReport { total: ledger.total(), members, now_s: 0 };
         let expected = [
             "credit                 given   core time      used   core time",
             "  all members              1      10.0 h         1     2.0 min",
             "  desk                     1      10.0 h         1     2.0 min",
             "  recently, per day             59.4 min                11.9 s",
-            "time saved            30.0 s",
         ];
         assert_eq!(report.lines(), expected);
     }

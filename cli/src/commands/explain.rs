@@ -19,7 +19,7 @@ use crate::args::ExplainArgs;
 use crate::config::{BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::history::{History, Origin};
-use crate::ui::summary::{LocalCall, WatchedCall, hint_for};
+use crate::record::summary::{LocalCall, WatchedCall};
 use crate::{exit, tool_call};
 
 /// Maximum number of differences that are shown to people.
@@ -81,7 +81,9 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
 
 fn print_path_dependence(reason: Option<&str>) -> Result<(), CliError> {
     let Some(reason) = reason else { return Ok(()) };
-    let hint = hint_for(reason).map(|hint| format!(" ({hint})")).unwrap_or_default();
+    let hint = mesh_frontend::PathRemedy::of_stored_reason(reason)
+        .map(|hint| format!(" ({hint})"))
+        .unwrap_or_default();
     print_line(format_args!(
         "Its result depends on the path of the project, because of {reason}{hint}."
     ))

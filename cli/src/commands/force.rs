@@ -5,32 +5,32 @@ mod names;
 
 use std::path::PathBuf;
 
-use mesh_node::driver::{Driver, Progress, RunFailures, Watcher};
+use mesh_events::Event;
+use mesh_node::driver::RunFailures;
 use mesh_protocol::disclosure::Audience;
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::ThunkName;
-use mesh_protocol::sched::force::{ForceError, ForcePolicy, ThunkEvent};
+use mesh_protocol::sched::force::{ForceError, ThunkEvent};
+use mesh_runner::Session;
 use mesh_sandbox::{Exit, Outcome};
 use mesh_store::Store;
-use mesh_supervisor::DriverOptions;
 pub(super) use names::{ForceTarget, fill_placeholder};
 use serde_json::{Map, Value, json};
 
 use super::reliance::Reliance;
 use super::run_result::RunResult;
-use super::{output_streams, runtime};
+use super::{output_streams, runtime, session};
 use crate::args::ForceArgs;
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
-use crate::step_log::StepLog;
-use crate::ui::{BuildConsole, Verbosity};
+use crate::ui::BuildConsole;
 
 /// State that both forms of the command share.
 #[derive(Clone)]
 struct ForceContext {
     store: Store,
-    driver: Driver,
+    session: Session,
     console: BuildConsole,
     failures: RunFailures,
     /// Maximum size of content in JSON results, in bytes.
@@ -45,13 +45,8 @@ struct ForceContext {
 
 pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, args.into());
-    let console =
-        BuildConsole::new(if settings.quiet.value { Verbosity::Quiet } else { Verbosity::Normal });
-    if args.trace.is_some() {
-        console.record(settings.resources().slots);
-    }
-    let log = StepLog::new(home::directory()?);
-    console.log_to(&log);
+    let console = session::console(&args.work, &settings)?;
+    console.account().list_in(home::directory()?);
     let runtime = runtime::start()?;
     let done = runtime.block_on(async {
         let context = start(store, &settings, &console, &args.names).await?;
@@ -63,14 +58,9 @@ pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
         };
         context.check_reliance().and(done)
     });
-    let summary = console.finish();
-    let trace = console.take_trace(Some(store));
+    console.finish();
     let code = done.as_ref().map_or_else(CliError::code, |()| exit::SUCCESS);
-    log.finish(Some(code), (summary.reused, 0), &[]);
-    console.note(summary);
-    if let (Some(path), Some(trace)) = (&args.trace, trace) {
-        trace.write(path)?;
-    }
+    console.note(console.account().finish(store, code)?);
     done
 }
 
@@ -80,31 +70,21 @@ async fn start(
     console: &BuildConsole,
     names: &[String],
 ) -> Result<ForceContext, CliError> {
-    let engine = super::engine::start(store, settings, console)?;
-    let (resources, home) = (settings.resources(), home::directory()?);
-    let policy = ForcePolicy { keep_going: settings.keep_going.value, ..ForcePolicy::default() };
+    let mut options = session::options(store, settings, console)?;
     let failures = RunFailures::default();
-    let watcher = watcher(store.clone(), console.clone(), failures.clone());
-    let mut audience = settings.send.audience();
+    options.events = options.events.and(watcher(store.clone(), console.clone(), failures.clone()));
+    let mut audience = options.audience.clone();
     // A placeholder outside the project belongs to one that may not have opted in.
     let mut files = names.iter().filter_map(|name| std::fs::canonicalize(name).ok());
     audience.has_volunteers &= files.all(|file| file.starts_with(&audience.project));
     let reliance = Reliance::begin(audience.clone());
-    let options = DriverOptions {
-        store,
-        engine,
-        home: &home,
-        console,
-        resources,
-        audience: audience.clone(),
-    };
-    let driver = options.driver(policy, resources.slots, watcher).await;
-    let (store, console) = (store.clone(), console.clone());
-    let (slots, node) = (settings.slots.value, resources.mesh.then_some(home));
+    options.audience = audience.clone();
+    let node = (!settings.local.value).then(|| options.home.clone());
+    let slots = settings.slots.value;
     Ok(ForceContext {
-        store,
-        driver,
-        console,
+        store: store.clone(),
+        session: Session::open(store, options).await,
+        console: console.clone(),
         failures,
         contents: None,
         slots,
@@ -114,28 +94,27 @@ async fn start(
     })
 }
 
-/// Returns a watcher that counts runs, records failed ones, and prints their standard error and the reasons.
-fn watcher(store: Store, console: BuildConsole, failures: RunFailures) -> Watcher {
-    Box::new(move |progress| {
-        console.on_progress(&progress);
-        failures.take(&progress);
-        match progress {
-            Progress::Event(ThunkEvent::Failed(name, failure)) => {
+/// Returns a watcher that records failed runs, and prints their standard error and the reasons.
+fn watcher(store: Store, console: BuildConsole, failures: RunFailures) -> impl Fn(&Event) {
+    move |event| {
+        failures.add(event);
+        match event {
+            Event::Graph(ThunkEvent::Failed(name, failure)) => {
                 let mut text = format!("mesh: {name:?} failed: {}\n", failure.reason);
-                if let Some(stdout) = failures.last_failure(name).map(|run| run.stdout)
+                if let Some(stdout) = failures.last_failure(*name).map(|run| run.stdout)
                     && stdout.digest().length > 0
                 {
                     text.push_str(&format!("hint: its standard output: mesh cat {stdout}\n"));
                 }
                 console.print(text.as_bytes());
             }
-            Progress::Ended(_, Ok(outcome)) => show(&store, &console, &outcome),
-            Progress::Ended(name, Err(reason)) => {
+            Event::Ended(_, Ok(outcome)) => show(&store, &console, outcome),
+            Event::Ended(name, Err(reason)) => {
                 console.print(format!("mesh: {name:?}: {reason}\n").as_bytes());
             }
             _ => {}
         }
-    })
+    }
 }
 
 /// Prints the standard error of a run.

@@ -5,15 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh_protocol::disclosure::{Environment, Rule};
-use mesh_runner::{DispatchOptions, OffloadPolicy, Reach};
+use mesh_runner::{OffloadPolicy, Reach, SessionOptions};
 
 use super::members;
 use crate::args::{Jobs, PoolArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
-use crate::ui::journal::Journal;
-use crate::ui::report::check_destinations;
-use crate::ui::stderr;
+use crate::record::{Setting, Unit};
+use crate::ui::{news_of, stderr};
+use crate::views::Account;
 
 /// Explanation for a user whose variables may be missing.
 pub(super) const FIXED_ENVIRONMENT: &str =
@@ -36,14 +36,15 @@ pub(super) fn prepare(rule: &Rule, environment: &mut Environment, words: &[OsStr
     }
 }
 
-/// Returns the options of a runner for commands in `directory`, and the journal that receives its events.
+/// Returns the options of a session for commands in `directory`, and the account that receives its events.
 pub(super) fn options(
     directory: &Path,
     args: &PoolArgs,
-) -> Result<(DispatchOptions, Journal), CliError> {
-    check_destinations([args.report.as_deref(), args.trace.as_deref()])?;
-    let settings = BuildSettings::of(&Config::of_project()?, args.into());
-    let (is_local, is_remote_only) = (settings.keeps_commands(args), settings.slots.value == 0);
+    unit: Unit,
+) -> Result<(SessionOptions, Account), CliError> {
+    let settings = BuildSettings::of(&Config::of_project()?, (&args.work).into());
+    let (is_local, is_remote_only) =
+        (settings.keeps_commands(&args.work), settings.slots.value == 0);
     if is_local && is_remote_only {
         stderr::write_line(
             "mesh: everything runs here, because of --local or the setting send.local",
@@ -56,6 +57,8 @@ pub(super) fn options(
         false => Reach::Rest,
     };
     let jobs = args.jobs.map_or(settings.resources().slots as usize, Jobs::here);
+    let jobs =
+        args.work.slots().filter(|slots| *slots > 0).map_or(jobs, |slots| jobs.min(slots as usize));
     let rule = match args.network {
         true => settings.send.rule(&args.variables)?,
         false => settings.send.watched_rule(&args.variables, is_local)?,
@@ -63,16 +66,20 @@ pub(super) fn options(
     if let Some(warning) = members::unknown_in(&rule.audience) {
         stderr::write_line(format_args!("mesh: {warning}"));
     }
-    let journal = Journal::new(args.report.is_some());
-    args.trace.iter().for_each(|path| journal.trace_to(path, jobs as u32));
-    let options = DispatchOptions {
-        home: home::directory()?,
+    let account =
+        Account::open(&args.work, Setting::here(unit, u32::try_from(jobs).unwrap_or(u32::MAX)))?;
+    let events = account.events().and(|event| note_all(news_of(event)));
+    let options = SessionOptions {
         directory: directory.to_owned(),
         policy: OffloadPolicy { jobs, reach, has_own_cores: false },
         shared: args.share.clone(),
-        rule: Arc::new(rule),
         prefer: if reach == Reach::Here { None } else { members::preferred_in(&settings)? },
-        observer: journal.observer(),
+        ..SessionOptions::new(home::directory()?, Arc::new(rule), events)
     };
-    Ok((options, journal))
+    Ok((options, account))
+}
+
+/// Prints lines of mesh itself.
+pub(super) fn note_all(lines: impl IntoIterator<Item = String>) {
+    lines.into_iter().for_each(|line| stderr::write_line(format_args!("mesh: {line}")));
 }

@@ -5,9 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesh_node::control::Subscription;
+use serde_json::Value;
 
 use super::no_node_error;
 use crate::error::CliError;
+use crate::views::statistics::Statistics;
 
 /// Interval between attempts to reach the node.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
@@ -15,6 +17,14 @@ const RETRY_EVERY: Duration = Duration::from_secs(1);
 /// Subscribes at the node of a home.
 pub(super) async fn subscribe(home: &Path) -> Result<Subscription, CliError> {
     Subscription::open(home).await?.ok_or_else(no_node_error)
+}
+
+/// Adds the time saved to a snapshot. Only the records of sessions show it, and the node has none.
+pub(super) fn with_saving(home: &Path, mut pool: Value) -> Value {
+    if let Some(keys) = pool.as_object_mut() {
+        keys.insert("saved_ms".to_owned(), Statistics::read(home).saved_ms.into());
+    }
+    pool
 }
 
 /// Passes on each snapshot as JSON, or the reason why there is none, until the future is dropped.

@@ -2,19 +2,20 @@
 
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use mesh_recorder::{ItemStreams, RecordOptions, RecordedCommand, RecordedEnd, Role};
-use mesh_runner::{Event, Need, Runner, Task};
+use mesh_recorder::{ItemStreams, RecordOptions, RecordedCommand, Role};
+use mesh_runner::{Command, Inline, Need, Ran, Runner, Session, SessionOptions, Task};
 use mesh_store::Store;
 
-use super::{counted, runtime};
+use super::{counted, pool, runtime};
 use crate::args::{PoolArgs, RunArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
-use crate::ui::journal::Journal;
+use crate::record::{Setting, Summary, Unit};
 use crate::ui::stderr;
+use crate::views::Account;
 
 pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, args.into());
@@ -25,7 +26,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         true => settings.send.rule(&args.variables())?,
         false => settings.send.watched_rule(&args.variables(), settings.local.value)?,
     });
-    super::pool::prepare(&rule, &mut command.environment, &command.words);
+    pool::prepare(&rule, &mut command.environment, &command.words);
     let options = RecordOptions {
         is_new: args.no_memo,
         has_network: args.network,
@@ -33,29 +34,29 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         timeout: args.declared.timeout.map(Duration::from),
         ..RecordOptions::default()
     };
-    let started = Instant::now();
     let has_no_slot = settings.slots.value == 0 && !settings.local.value && !args.network;
-    let (end, member) = if args.remote_only || has_no_slot {
-        let options = RecordOptions { role: Role::Item(ItemStreams::own()), ..options };
-        let task = Task { tag: (), command, options, items: Vec::new() };
-        runtime::start()?.block_on(run_elsewhere(store, task, args, settings.quiet.value))?
+    let mut task = Task { tag: (), command, options, items: Vec::new() };
+    let (account, ran) = if args.work.remote_only || has_no_slot {
+        task.options.role = Role::Item(ItemStreams::own());
+        let place = PoolArgs {
+            work: args.work.clone(),
+            share: args.share.clone(),
+            variables: args.variables(),
+            ..PoolArgs::default()
+        };
+        let (options, account) = pool::options(&task.command.directory, &place, Unit::Commands)?;
+        (account, runtime::start()?.block_on(run_elsewhere(store, options, task)))
     } else {
-        let (recorder, journal) =
-            (mesh_runner::recorder(store, &home::directory()?, &rule), Journal::new(false));
-        let end =
-            runtime::start_without_threads()?.block_on(recorder.run(command.clone(), options))?;
-        let time = started.elapsed();
-        journal.observer()(Event::Ended {
-            command: &command,
-            options,
-            end: &end,
-            member: None,
-            time,
-        });
-        journal.finish(store, args.report.as_deref())?;
-        (end, None)
+        let account = Account::open(&args.work, Setting::here(Unit::Commands, 1))?;
+        let options = SessionOptions::new(home::directory()?, rule, account.events());
+        (account, runtime::start_without_threads()?.block_on(run_here(store, options, task)))
     };
+    let summary = account.finish(store, ran.as_ref().map_or_else(CliError::code, |it| it.0.code));
+    let (end, member) = ran?;
+    let summary = summary?;
     if !settings.quiet.value {
+        // The reason why the next call runs it again names a signal.
+        pool::note_all(Summary { disturbed: 0, ..summary.clone() }.notes());
         let counts = match member {
             _ if end.is_reused => "0 run, 1 reused".to_owned(),
             Some(member) => format!(
@@ -64,7 +65,7 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
             ),
             None => "1 run, 0 reused".to_owned(),
         };
-        let seconds = started.elapsed().as_secs_f64();
+        let seconds = summary.elapsed.as_secs_f64();
         stderr::write_line(format_args!("mesh: 1 command, {counts}, {seconds:.1} s"));
         end.unshared.iter().for_each(|reason| stderr::write_line(format_args!("mesh: {reason}")));
         if let Some(doubt) = end.doubt {
@@ -78,33 +79,29 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     Ok(end.code)
 }
 
-/// Runs a command on another member if that is possible, and prints its output. Also returns the name of the member.
+/// Runs a command with the streams and the signals of this process.
+async fn run_here(store: &Store, places: SessionOptions, task: Task<()>) -> Result<Ran, CliError> {
+    let recorder = mesh_runner::recorder(store, &places.home, &places.rule);
+    let Task { command, options, items, .. } = task;
+    let work = Command { command, options, need: Need::Apart, items, recorder, caller: Inline };
+    let attempts = Session::open(store, places).await.submit(work).await?;
+    Ok(attempts.end.expect("a command on the core of its caller is never dropped")?)
+}
+
+/// Runs a command on another member if that is possible, and prints its output.
 async fn run_elsewhere(
     store: &Store,
+    options: SessionOptions,
     task: Task<()>,
-    args: &RunArgs,
-    is_quiet: bool,
-) -> Result<(RecordedEnd, Option<String>), CliError> {
-    let place = PoolArgs {
-        remote_only: args.remote_only,
-        share: args.share.clone(),
-        variables: args.variables(),
-        report: args.report.clone(),
-        ..PoolArgs::default()
-    };
-    let (options, journal) = super::pool::options(&task.command.directory, &place)?;
+) -> Result<Ran, CliError> {
     let mut pool = Runner::open(store, options).await?;
     pool.submit(task, Need::Anywhere);
     while !pool.is_idle() {
         let Some(finished) = pool.next(true).await? else { continue };
-        journal.finish(store, args.report.as_deref())?;
         let mut end = finished.end?;
         if let Some([stdout, stderr]) = &mut end.output {
             io::copy(stderr, &mut io::stderr()).map_err(CliError::io("standard error"))?;
             io::copy(stdout, &mut io::stdout()).map_err(CliError::io("standard output"))?;
-        }
-        if !is_quiet {
-            journal.explain_returns();
         }
         return Ok((end, finished.member));
     }

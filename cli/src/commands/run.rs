@@ -7,18 +7,18 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use mesh_events::Event;
 use mesh_frontend::{
     CommandError, CommandLine, FileSource, Files, Frontends, LocalReason, PlannedCommand,
     ReadError, Settings, StoreFiles, UndeclaredPath, regular_file,
 };
-use mesh_node::driver::{Progress, Watcher};
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{OutputRef, Tag, ThunkName, ValueName};
-use mesh_protocol::sched::force::ForcePolicy;
 use mesh_protocol::thunk::{OutputObject, Thunk, is_cut};
+use mesh_runner::Session;
 use mesh_sandbox::{Excess, Exit, Outcome};
 use mesh_store::Store;
-use mesh_supervisor::{DriverOptions, is_interposer, placeholder};
+use mesh_supervisor::{is_interposer, placeholder};
 use parking_lot::Mutex;
 use rustix::fs::FileType;
 use serde_json::{Map, Value, json};
@@ -26,12 +26,14 @@ use serde_json::{Map, Value, json};
 use super::output_streams::{self, OutputStreams};
 use super::output_writer::OutputWriter;
 use super::run_result::{RunResult, status};
-use super::{devices, image, print_bytes, print_line, recorded_run, run_guards, runtime, withheld};
+use super::{
+    devices, image, print_bytes, print_line, recorded_run, run_guards, runtime, session, withheld,
+};
 use crate::args::{RunArgs, SandboxArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
-use crate::ui::{BuildConsole, Verbosity, stderr};
+use crate::ui::{BuildConsole, stderr};
 
 /// Result of the command, from this run or from the memo.
 struct CommandResult {
@@ -56,8 +58,9 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
         });
     }
     let mut settings = BuildSettings::of(&Config::of_project()?, args.into());
-    let console =
-        BuildConsole::new(if settings.quiet.value { Verbosity::Quiet } else { Verbosity::Normal });
+    let console = session::console(&args.work, &settings)?;
+    let events = console.events();
+    let planning = events.planning();
     let planned = plan(&args.declared, &args.command, store)?;
     let thunk = put(store, &planned, |note| console.note(note))?;
     if !settings.local.value
@@ -66,18 +69,17 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
         console.note(format_args!("the command runs on this machine: {reason}"));
         settings.local.value = true;
     }
-    if args.report.is_some() {
-        console.list_sent();
-    }
-    console.planned(thunk, &planned.description);
+    drop(planning);
+    events.emit(&Event::Planned(thunk, planned.description.clone()));
     if args.no_memo {
         store.forget(thunk)?;
     }
     let runtime = runtime::start()?;
     let reliance = super::reliance::Reliance::begin(settings.send.audience());
     let result = runtime.block_on(execute(&settings, store, &console, thunk, &planned));
-    let summary = console.finish();
-    args.report.iter().try_for_each(|path| console.take_sent().write(store, path))?;
+    console.finish();
+    let code = result.as_ref().map_or_else(CliError::code, |it| status(it.run.exit));
+    let summary = console.account().finish(store, code)?;
     let result = result?;
     // A failure always comes from a trusted member. A withdrawn result is no longer in the memo.
     let is_unconfirmed = store.accepts_unconfirmed()
@@ -302,19 +304,20 @@ async fn execute(
     name: ThunkName,
     planned: &PlannedCommand,
 ) -> Result<CommandResult, CliError> {
-    let engine = super::engine::start(store, settings, console)?;
+    let mut options = session::options(store, settings, console)?;
     let outcome = Arc::new(Mutex::new(None));
-    let watcher = watcher(console.clone(), Arc::clone(&outcome));
-    let policy = ForcePolicy::default();
-    let (resources, home) = (settings.resources(), home::directory()?);
-    let audience = settings.send.audience();
-    let options = DriverOptions { store, engine, home: &home, console, resources, audience };
-    let driver = options.driver(policy, 1, watcher).await;
+    let last = Arc::clone(&outcome);
+    options.events = options.events.and(move |event| {
+        if let Event::Ended(_, Ok(finished)) = event {
+            *last.lock() = Some(finished.clone());
+        }
+    });
+    let session = Session::open(store, options).await;
     let Some(tag) = planned.thunk.spec().outputs.keys().next() else {
         return Err(CliError::new(exit::INTERNAL, "the thunk has no outputs"));
     };
     // Not an error yet: an optional output may be missing, and the outcome has the exit status.
-    let answer = driver.demand(OutputRef { thunk: name, tag: tag.clone() }).await;
+    let answer = session.submit(OutputRef { thunk: name, tag: tag.clone() }).await;
     let finished: Option<Outcome> = outcome.lock().take();
     if let Some(finished) = finished {
         let run = RunResult::from(&finished);
@@ -342,16 +345,6 @@ async fn execute(
             Err(CliError::new(exit::INTERNAL, "the result disappeared from the store at once"))
         }
     }
-}
-
-/// Returns a watcher that counts, and stores the outcome of the run.
-fn watcher(console: BuildConsole, outcome: Arc<Mutex<Option<Outcome>>>) -> Watcher {
-    Box::new(move |progress| {
-        console.on_progress(&progress);
-        if let Progress::Ended(_, Ok(finished)) = progress {
-            *outcome.lock() = Some(finished);
-        }
-    })
 }
 
 /// Prints the output of the command, and then a notice if some of it was cut off. Returns true if it is complete.

@@ -1,4 +1,4 @@
-//! `mesh xargs`: turns arguments into the options of [`Xargs`], and prints its events.
+//! `mesh xargs`: turns arguments into the options of [`Xargs`], and prints its results.
 
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use mesh_recorder::{RecordOptions, RecordedCommand};
 use mesh_runner::xargs::{
-    Blocks, Counts, Halt, JobLog, Joining, List, ListContent, Lists, Output, Skip, Source, Stream,
-    Xargs, XargsEvent, XargsOptions, XargsPolicy, left_alone,
+    Blocks, Halt, JobLog, Joining, List, ListContent, Lists, Output, Printer, Skip, Source, Stream,
+    Xargs, XargsOptions, XargsPolicy, left_alone,
 };
 use mesh_runner::{Reach, Runner, Stage};
 use mesh_store::Store;
@@ -20,7 +20,7 @@ use super::{counted, input, output_file, print_bytes, runtime};
 use crate::args::XargsArgs;
 use crate::error::CliError;
 use crate::exit;
-use crate::step_log::StepLog;
+use crate::record::summary::{Counts, Unit};
 use crate::ui::{JobLine, Verbosity, escaped, stderr};
 
 /// Maximum exit code that counts failures, as in GNU parallel.
@@ -48,14 +48,14 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     }
     let xargs = Xargs::new(options_of(args, is_resumed)?)?;
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
-    let (mut options, journal) = super::pool::options(&directory, &args.pool)?;
+    let (mut options, account) = super::pool::options(&directory, &args.pool, Unit::Commands)?;
     if args.dry_run {
         for words in xargs.commands(options.policy.jobs) {
             print_bytes(&[mesh_runner::xargs::line_of(&words?).as_bytes(), b"\n"].concat())?;
         }
         return Ok(exit::SUCCESS);
     }
-    journal.log_to(&StepLog::new(options.home.clone()));
+    account.list_in(options.home.clone());
     if xargs.has_slots() && options.policy.reach == Reach::Rest {
         // A slot stands for something of this machine, such as a port or a GPU.
         options.policy.reach = Reach::Here;
@@ -71,22 +71,21 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     let verbosity = if args.quiet && !args.bar { Verbosity::Quiet } else { Verbosity::Normal };
     let mut view =
         View { args, line: JobLine::new(verbosity), begin: Instant::now(), percent: None };
-    let ended =
-        runtime.block_on(xargs.run((&mut runner, stage), model, log, &mut |it| view.show(it)));
+    let ended = runtime.block_on(xargs.execute((&mut runner, stage), model, log, &mut view));
     view.line.close();
-    let counts = journal.finish(store, args.pool.report.as_deref()).and(ended)?;
-    if !args.quiet {
-        let seconds = view.begin.elapsed().as_secs_f64();
-        stderr::write_line(format_args!("mesh: {}, {seconds:.1} s", Totals(counts)));
-        journal.explain_returns();
+    let code = ended.map(|counts| {
+        runner.signalled.unwrap_or(match (args.halt, counts.first_failure) {
+            (Halt::Soon(1) | Halt::Now(1), Some(code)) => code,
+            _ => u8::try_from(counts.failed.min(FAILURES_MAX)).unwrap_or(u8::MAX),
+        })
+    });
+    let summary = account.finish(store, code.as_ref().map_or_else(CliError::code, |code| *code))?;
+    if !args.quiet && code.is_ok() {
+        let seconds = summary.elapsed.as_secs_f64();
+        stderr::write_line(format_args!("mesh: {}, {seconds:.1} s", Totals(summary.steps())));
+        super::pool::note_all(summary.notes());
     }
-    let code = match (args.halt, counts.first_failure) {
-        (Halt::Soon(1) | Halt::Now(1), Some(code)) => code,
-        _ => u8::try_from(counts.failed.min(FAILURES_MAX)).unwrap_or(u8::MAX),
-    };
-    let code = runner.signalled.unwrap_or(code);
-    journal.finish_log(code);
-    Ok(code)
+    code
 }
 
 /// Converts the arguments, and opens the files that they name. A job that `is_resumed` has its items already.
@@ -306,7 +305,7 @@ struct Totals(Counts);
 
 impl fmt::Display for Totals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { run, reused, failed, remote, .. } = self.0;
+        let Counts { run, reused, failed, elsewhere: remote } = self.0;
         write!(f, "{}, {run} run, {reused} reused", counted(run + reused, "command"))?;
         if remote > 0 {
             write!(f, ", {remote} by other members")?;
@@ -315,7 +314,7 @@ impl fmt::Display for Totals {
     }
 }
 
-/// Prints events.
+/// Prints results and progress.
 struct View<'a> {
     args: &'a XargsArgs,
     line: JobLine,
@@ -324,17 +323,27 @@ struct View<'a> {
     percent: Option<u64>,
 }
 
-impl View<'_> {
-    fn show(&mut self, event: XargsEvent) -> Result<(), CliError> {
-        match event {
-            XargsEvent::Output(output) => {
-                return self.line.hide_for(|| print(output, self.args.tag));
-            }
-            XargsEvent::Progress { counts, running, left } => self.draw(counts, running, left),
-        }
-        Ok(())
+impl Printer for View<'_> {
+    type Error = CliError;
+
+    fn print(&mut self, output: Output) -> Result<(), CliError> {
+        self.line.hide_for(|| print(output, self.args.tag))
     }
 
+    fn refresh(
+        &mut self,
+        ended: mesh_runner::xargs::Counts,
+        running: usize,
+        left: Option<u64>,
+    ) -> Result<(), CliError> {
+        // The record may be ahead of `left`.
+        let mesh_runner::xargs::Counts { run, reused, remote, failed, .. } = ended;
+        self.draw(Counts { run, elsewhere: remote, reused, failed }, running, left);
+        Ok(())
+    }
+}
+
+impl View<'_> {
     fn draw(&mut self, counts: Counts, running: usize, left: Option<u64>) {
         let state = format_args!("{}, {running} running", Totals(counts));
         let Some(left) = left else { return self.line.draw(state) };

@@ -19,7 +19,7 @@ use super::reach::ReachSettings;
 use super::send::SendSettings;
 use super::setting::{Origin, Row, Setting};
 use crate::args::{
-    BuildArgs, ENGINES, ForceArgs, IdleExit, InferArgs, JoinArgs, Metrics, PoolArgs, RunArgs,
+    BuildArgs, ENGINES, ForceArgs, IdleExit, InferArgs, JoinArgs, Metrics, RunArgs, WorkArgs,
 };
 use crate::error::CliError;
 use crate::ui::{logging, stderr};
@@ -239,8 +239,8 @@ pub(crate) struct BuildFlags {
 
 impl From<&BuildArgs> for BuildFlags {
     fn from(args: &BuildArgs) -> Self {
-        let BuildArgs { slots, local, keep_going, eager, no_bind, map_paths, quiet, .. } = *args;
-        Self { slots, local, keep_going, eager, no_bind, map_paths, quiet }
+        let BuildArgs { keep_going, eager, no_bind, map_paths, quiet, .. } = *args;
+        Self { keep_going, eager, no_bind, map_paths, quiet, ..Self::from(&args.work) }
     }
 }
 
@@ -252,25 +252,25 @@ impl From<&InferArgs> for BuildFlags {
 
 impl From<&ForceArgs> for BuildFlags {
     fn from(args: &ForceArgs) -> Self {
-        let ForceArgs { slots, local, keep_going, quiet, .. } = *args;
+        let ForceArgs { keep_going, quiet, .. } = *args;
         // Each line gets its own answer.
         let keep_going = keep_going.or((args.names == ["-"]).then_some(true));
-        Self { slots, local, keep_going, quiet, ..Self::default() }
+        Self { keep_going, quiet, ..Self::from(&args.work) }
     }
 }
 
 impl From<&RunArgs> for BuildFlags {
     fn from(args: &RunArgs) -> Self {
-        let RunArgs { local, quiet, no_memo, .. } = *args;
+        let RunArgs { quiet, no_memo, .. } = *args;
         // Other members would return the result that they remember.
-        let local = if no_memo { Some(true) } else { local };
-        Self { slots: args.remote_only.then_some(0), local, quiet, ..Self::default() }
+        let local = if no_memo { Some(true) } else { args.work.local };
+        Self { local, quiet, ..Self::from(&args.work) }
     }
 }
 
-impl From<&PoolArgs> for BuildFlags {
-    fn from(args: &PoolArgs) -> Self {
-        Self { slots: args.remote_only.then_some(0), local: args.local, ..Self::default() }
+impl From<&WorkArgs> for BuildFlags {
+    fn from(args: &WorkArgs) -> Self {
+        Self { slots: args.slots(), local: args.local, ..Self::default() }
     }
 }
 
@@ -330,7 +330,7 @@ impl BuildSettings {
     }
 
     /// Returns true if recorded commands stay on this machine. `--remote-only` overrides `build.local` for them.
-    pub(crate) fn keeps_commands(&self, args: &PoolArgs) -> bool {
+    pub(crate) fn keeps_commands(&self, args: &WorkArgs) -> bool {
         self.local.value && (self.send.local.value || !args.remote_only)
     }
 

@@ -66,6 +66,6 @@ fn describe_tool(thunk: &Thunk) -> Option<String> {
 }
 
 /// Shortens text and replaces control characters, so that it fits on a line and cannot control the terminal.
-pub(super) fn printable(text: &str) -> String {
+pub(crate) fn printable(text: &str) -> String {
     crate::commands::one_line(&String::from_iter(text.chars().take(DESCRIPTION_CHARS)))
 }

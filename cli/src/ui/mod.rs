@@ -1,30 +1,21 @@
 //! Progress output of builds, and of nodes ([`NodeConsole`]).
 //!
 //! [`BuildConsole`] owns standard error while a build runs. On a terminal, it keeps a live block of lines at
-//! the end; elsewhere it prints a line of progress every few seconds. `build_progress` counts events,
-//! `progress_text` formats the counts with pure functions, and `screen` writes to the terminal.
+//! the end; elsewhere it prints a line of progress every few seconds.
+//! `progress_text` formats the record of the session with pure functions, and `screen` writes to the terminal.
 
-mod build_progress;
 mod description;
-mod gain;
-pub(crate) mod idle;
 pub(crate) mod inert;
 mod job_line;
-pub(crate) mod journal;
-mod lease_times;
 pub(crate) mod logging;
 mod node_console;
 pub(crate) mod node_log;
+mod presenter;
 mod progress_text;
-pub(crate) mod report;
 mod screen;
-pub(crate) mod sent;
 mod served_work;
 pub(crate) mod stderr;
-pub(crate) mod summary;
-mod supervisor_console;
 mod ticker;
-pub(crate) mod trace;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -34,22 +25,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use build_progress::BuildProgress;
-pub(crate) use description::{command_line, describe};
+pub(crate) use description::{command_line, describe, printable};
 pub(crate) use job_line::JobLine;
-use mesh_node::driver::Progress;
-use mesh_protocol::name::ThunkName;
+use mesh_events::{Event, Events};
 use mesh_protocol::peer::PeerId;
-use mesh_store::Store;
 pub(crate) use node_console::NodeConsole;
 use parking_lot::Mutex;
 use screen::Screen;
-use sent::SentLedger;
-pub(crate) use summary::Summary;
 use ticker::Ticker;
-use trace::Trace;
 
-use crate::step_log::StepLog;
+use crate::views::Account;
+
+/// Interval between lines of progress where there is no live block.
+const LINE_EVERY: Duration = Duration::from_secs(5);
 
 /// Time without steps after which the block disappears, because the build runs a program of its own.
 const BLOCK_LINGERS: Duration = Duration::from_millis(300);
@@ -61,6 +49,12 @@ pub(crate) enum Verbosity {
     Quiet,
     /// Progress and notes too.
     Normal,
+}
+
+impl Verbosity {
+    pub(crate) fn of(is_quiet: bool) -> Self {
+        if is_quiet { Self::Quiet } else { Self::Normal }
+    }
 }
 
 /// The owner of standard error during a run; clones share it.
@@ -100,68 +94,55 @@ impl TerminalMode {
 /// for a terminal.
 struct ConsoleShared {
     mode: TerminalMode,
-    state: Mutex<BuildProgress>,
+    account: Account,
+    state: Mutex<ConsoleState>,
     screen: Mutex<Screen>,
     /// Number of programs that write to the terminal themselves; the block is hidden while there are any.
     sharers: AtomicUsize,
-    /// Time of the last event.
-    updated: Mutex<Instant>,
     ticker: Mutex<Option<Ticker>>,
-    /// Set if a report has to list what other members receive.
-    sent: Mutex<Option<SentLedger>>,
+}
+
+struct ConsoleState {
+    /// Time of the last event.
+    updated: Instant,
+    /// Time of the last line of progress; none after the end.
+    said: Option<Instant>,
+    /// Messages that have not been printed, and the number of reasons for retries that have.
+    news: Vec<String>,
+    retries: usize,
+    /// Names of other members.
+    members: BTreeMap<PeerId, String>,
 }
 
 impl BuildConsole {
-    pub(crate) fn new(verbosity: Verbosity) -> Self {
+    pub(crate) fn new(verbosity: Verbosity, account: Account) -> Self {
         let mode = TerminalMode::of_environment(verbosity);
         let live = mode.live && io::stderr().is_terminal();
         let mode = TerminalMode { live, stdout: io::stdout().is_terminal(), ..mode };
-        let console = Self::with(mode, Box::new(io::stderr()));
+        let console = Self::with(mode, account, Box::new(io::stderr()));
         if live {
             console.start_ticker();
         }
         console
     }
 
-    fn with(mode: TerminalMode, out: Box<dyn Write + Send>) -> Self {
+    fn with(mode: TerminalMode, account: Account, out: Box<dyn Write + Send>) -> Self {
+        let updated = account.read(|record| record.began);
+        let state = ConsoleState {
+            updated,
+            said: Some(updated),
+            news: Vec::new(),
+            retries: 0,
+            members: BTreeMap::new(),
+        };
         Self(Arc::new(ConsoleShared {
             mode,
-            state: Mutex::new(BuildProgress::new(Instant::now())),
+            account,
+            state: Mutex::new(state),
             screen: Mutex::new(Screen::new(out)),
             sharers: AtomicUsize::new(0),
-            updated: Mutex::new(Instant::now()),
             ticker: Mutex::new(None),
-            sent: Mutex::default(),
         }))
-    }
-
-    /// Starts recording a trace. `slots` is the number of cores of this machine.
-    pub(crate) fn record(&self, slots: u32) {
-        self.0.state.lock().record(slots);
-    }
-
-    /// Adds all runs to a log from now on.
-    pub(crate) fn log_to(&self, log: &StepLog) {
-        self.0.state.lock().log = Some(log.clone());
-    }
-
-    /// Returns the recorded trace, with the contents of the trees that the store has.
-    pub(crate) fn take_trace(&self, store: Option<&Store>) -> Option<Trace> {
-        let mut trace = self.0.state.lock().take_trace()?;
-        if let Some(store) = store {
-            trace.look_into_trees(store);
-        }
-        Some(trace)
-    }
-
-    /// Lists what other members receive from now on.
-    pub(crate) fn list_sent(&self) {
-        *self.0.sent.lock() = Some(SentLedger::default());
-    }
-
-    /// Returns that list.
-    pub(crate) fn take_sent(&self) -> SentLedger {
-        self.0.sent.lock().take().unwrap_or_default()
     }
 
     /// Returns whether there is a live block on the terminal.
@@ -169,34 +150,15 @@ impl BuildConsole {
         self.0.mode.live
     }
 
-    /// Counts a planned thunk. The description is for people, such as `cc src/a.c`.
-    pub(crate) fn planned(&self, thunk: ThunkName, description: &str) {
-        self.update(|state, _| state.planned(thunk, description));
+    /// Returns the account of the session.
+    pub(crate) fn account(&self) -> &Account {
+        &self.0.account
     }
 
-    /// Counts a thunk whose result was in the memo, without the driver.
-    pub(crate) fn reused(&self, thunk: ThunkName) {
-        self.update(|state, now| state.reused(now, thunk));
-    }
-
-    /// Counts a thunk whose result other copies of the project cannot use.
-    pub(crate) fn path_bound(&self, reason: &str) {
-        self.update(|state, _| state.path_bound(reason));
-    }
-
-    /// Counts a local call.
-    pub(crate) fn local_call(&self, argv: &[String], reason: &str) {
-        self.update(|state, now| state.local(now, argv, reason));
-    }
-
-    /// Counts an event of the driver. Never waits for the terminal, and does not print the output of
-    /// programs.
-    pub(crate) fn on_progress(&self, progress: &Progress) {
-        if let (Progress::Sent(_, thunk, member), Some(sent)) = (progress, &mut *self.0.sent.lock())
-        {
-            sent.add_thunk(*member, thunk);
-        }
-        self.update(|state, now| state.on_progress(now, progress));
+    /// Returns the receiver of the session's events. It never waits for a live block.
+    pub(crate) fn events(&self) -> Events {
+        let shared = Arc::clone(&self.0);
+        self.0.account.events().and(move |event| shared.on_event(Instant::now(), event))
     }
 
     /// Writes output of a program to standard error in a single call.
@@ -226,40 +188,16 @@ impl BuildConsole {
 
     /// Sets the names under which other members appear.
     pub(crate) fn name_members(&self, members: BTreeMap<PeerId, String>) {
-        self.0.state.lock().name_members(members);
+        self.0.state.lock().members = members;
     }
 
-    /// Returns the counts since the last call. Nothing may be running.
-    fn take_summary(&self) -> Summary {
-        self.0.state.lock().take_summary(Instant::now())
-    }
-
-    /// Removes the block and returns the summary of the build.
-    pub(crate) fn finish(&self) -> Summary {
+    /// Removes the block. No more progress appears.
+    pub(crate) fn finish(&self) {
         let ticker = self.0.ticker.lock().take();
         ticker.into_iter().for_each(Ticker::end);
         self.0.print_news();
         self.0.screen.lock().close();
-        self.0.state.lock().finish(Instant::now())
-    }
-
-    fn update(&self, what: impl FnOnce(&mut BuildProgress, Instant)) {
-        let now = Instant::now();
-        *self.0.updated.lock() = now;
-        let shown = self.0.mode.live && !self.0.is_shared();
-        let plain = !shown && self.0.mode.verbosity == Verbosity::Normal;
-        let due: Vec<String> = {
-            let mut state = self.0.state.lock();
-            state.advance(now);
-            what(&mut state, now);
-            if plain {
-                let news = state.take_news();
-                news.into_iter().chain(state.line_due(now)).collect()
-            } else {
-                Vec::new()
-            }
-        };
-        due.iter().for_each(|line| self.0.screen.lock().print_line(line));
+        self.0.state.lock().said = None;
     }
 
     fn start_ticker(&self) {
@@ -287,21 +225,58 @@ impl ConsoleShared {
         self.sharers.load(Ordering::SeqCst) > 0
     }
 
+    fn on_event(&self, now: Instant, event: &Event) {
+        // These change nothing that is shown.
+        if matches!(event, Event::PlanningBegan | Event::PlanningEnded | Event::LocalCallEnded(_)) {
+            return;
+        }
+        let is_plain =
+            (!self.mode.live || self.is_shared()) && self.mode.verbosity == Verbosity::Normal;
+        let mut state = self.state.lock();
+        state.updated = now;
+        state.news.extend(news_of(event));
+        let due = state.said.as_mut().filter(|said| is_plain && now - **said >= LINE_EVERY);
+        let is_due = due.map(|said| *said = now).is_some();
+        drop(state);
+        if is_plain {
+            self.print_news();
+        }
+        if is_due {
+            let line = self.account.read(progress_text::line);
+            self.screen.lock().print_line(&line);
+        }
+    }
+
     /// Prints the messages since the last drawing above the block.
     fn print_news(&self) {
-        let news = self.state.lock().take_news();
+        let news = self.account.read(|record| {
+            let mut state = self.state.lock();
+            let retries = &record.counts().retries;
+            let new = retries.iter().skip(std::mem::replace(&mut state.retries, retries.len()));
+            Vec::from_iter(
+                new.map(|it| format!("retrying a step: {}", it.reason)).chain(state.news.drain(..)),
+            )
+        });
         if self.mode.verbosity == Verbosity::Normal {
-            news.iter().for_each(|line| self.screen.lock().print_line(line));
+            news.iter().for_each(|line| {
+                self.screen.lock().print_line(&inert::inert(format_args!("mesh: {line}\n")))
+            });
         }
     }
 
     fn draw(&self, now: Instant, (columns, rows): (usize, usize)) {
         self.print_news();
-        let is_quiet = now.saturating_duration_since(*self.updated.lock()) > BLOCK_LINGERS;
-        let block = match &*self.state.lock() {
-            state if is_quiet && state.counts().thunks >= state.total() => String::new(),
-            state => fitting(&progress_text::render(state, now, columns, self.mode.colour), rows),
-        };
+        let block = self.account.read(|record| {
+            let state = self.state.lock();
+            let is_quiet = now.saturating_duration_since(state.updated) > BLOCK_LINGERS;
+            if is_quiet && record.counts().thunks >= record.total() {
+                return String::new();
+            }
+            fitting(
+                &progress_text::render(record, &state.members, now, columns, self.mode.colour),
+                rows,
+            )
+        });
         let mut screen = self.screen.lock();
         // Checked under the lock of the screen, because `hide_block` removes what was drawn before.
         if !self.is_shared() {
@@ -315,6 +290,19 @@ impl Drop for ConsoleShared {
     fn drop(&mut self) {
         self.screen.lock().close();
     }
+}
+
+/// Returns the message for an event that users see at once.
+pub(crate) fn news_of(event: &Event) -> Option<String> {
+    Some(match event {
+        Event::Alone => "this machine's node ended; continuing without the mesh".to_owned(),
+        Event::NodeUnusable(error) => format!("this machine's node cannot be used: {error}"),
+        Event::Learning => {
+            "running the first command here, to learn which files the others need".to_owned()
+        }
+        Event::NotLearned(reason) => format!("it can only run here: {}", escaped(reason)),
+        _ => return None,
+    })
 }
 
 /// Writes control characters as escapes, so that a text from a list cannot control the terminal.

@@ -1,10 +1,16 @@
 //! Text of the progress output, as pure functions of the state and the time.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
-use super::build_progress::{BuildProgress, RunningThunk};
+use mesh_protocol::peer::PeerId;
+
+use super::printable;
+use crate::commands::short;
+use crate::record::Record;
+use crate::record::runs::Run;
 
 /// Maximum number of running steps in the block.
 pub(super) const STEPS_SHOWN: usize = 8;
@@ -22,16 +28,24 @@ const PLAIN: &str = "\x1b[0m";
 ///   12.3s cc src/foo.c
 ///    0.5s lab: cc src/bar.c
 /// ```
-pub(super) fn render(state: &BuildProgress, now: Instant, width: usize, colour: bool) -> String {
+pub(super) fn render(
+    state: &Record,
+    names: &BTreeMap<PeerId, String>,
+    now: Instant,
+    width: usize,
+    colour: bool,
+) -> String {
     let mut block = String::new();
     if state.total() == 0 && state.counts().local == 0 {
         return block;
     }
     let style = if state.counts().failed > 0 { RED } else { BOLD };
     push_line(&mut block, &fraction(state), &status(state, now), width, colour.then_some(style));
-    for RunningThunk { since, description, place, .. } in state.running().iter().take(STEPS_SHOWN) {
-        let age = format!("{:>6.1}s", now.saturating_duration_since(*since).as_secs_f64());
-        let place = place.as_ref().map(|name| format!(" {name}:")).unwrap_or_default();
+    for Run { time, description, peer, .. } in state.runs.running().into_iter().take(STEPS_SHOWN) {
+        let age = format!("{:>6.1}s", now.saturating_duration_since(time.start).as_secs_f64());
+        let name =
+            peer.map(|peer| names.get(&peer).map_or_else(|| short(peer), |name| printable(name)));
+        let place = name.map(|name| format!(" {name}:")).unwrap_or_default();
         let room = width.saturating_sub(1 + columns(&age) + columns(&place) + 1);
         let rest = format!("{place} {}", with_file_name(description, room));
         push_line(&mut block, &age, &rest, width, colour.then_some(DIM));
@@ -40,10 +54,10 @@ pub(super) fn render(state: &BuildProgress, now: Instant, width: usize, colour: 
 }
 
 /// Formats progress as one line: `mesh: [120/352] 34 %, 2 running, 12 reused, 0 local`.
-pub(super) fn line(state: &BuildProgress) -> String {
+pub(super) fn line(state: &Record) -> String {
     let counts = state.counts();
     let mut line = format!("mesh: {} {} %, ", fraction(state), percent(state));
-    let _ = write!(line, "{} running, {} reused, ", state.running().len(), counts.reused);
+    let _ = write!(line, "{} running, {} reused, ", state.runs.stages().running, counts.reused);
     if counts.failed > 0 {
         let _ = write!(line, "{} failed, ", counts.failed);
     }
@@ -51,18 +65,18 @@ pub(super) fn line(state: &BuildProgress) -> String {
     line
 }
 
-fn fraction(state: &BuildProgress) -> String {
+fn fraction(state: &Record) -> String {
     format!("[{}/{}]", state.counts().thunks, state.total())
 }
 
-fn percent(state: &BuildProgress) -> u64 {
+fn percent(state: &Record) -> u64 {
     (state.counts().thunks * 100).checked_div(state.total()).unwrap_or(0)
 }
 
-fn status(state: &BuildProgress, now: Instant) -> String {
+fn status(state: &Record, now: Instant) -> String {
     let counts = state.counts();
     let mut text = format!(" {}%", percent(state));
-    if let Some(rate) = state.rate(now) {
+    if let Some(rate) = rate(state, now) {
         let rest = state.total().saturating_sub(counts.thunks);
         let seconds = (rest as f64 / rate).round() as u64;
         let _ = write!(text, "  {rate:.1}/s  ETA {}", clock(Duration::from_secs(seconds)));
@@ -73,6 +87,13 @@ fn status(state: &BuildProgress, now: Instant) -> String {
     }
     let _ = write!(text, "  {} local", counts.local);
     text
+}
+
+/// Returns the number of completed runs per second, or `None` before the first.
+fn rate(state: &Record, now: Instant) -> Option<f64> {
+    let seconds = now.saturating_duration_since(state.runs.first_start?).as_secs_f64();
+    let ended = state.counts().executed + state.counts().failed;
+    (ended > 0 && seconds > 0.0).then(|| ended as f64 / seconds)
 }
 
 /// Formats a time as `0:02:01`.

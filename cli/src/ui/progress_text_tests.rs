@@ -1,43 +1,42 @@
 //! Tests of the progress output, with virtual time.
 
-use std::sync::Arc;
-
-use mesh_node::driver::Progress;
+use mesh_events::Event;
 use mesh_protocol::name::ThunkName;
-use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::force::{Failure, FailureClass, ThunkEvent};
-use mesh_protocol::thunk::Thunk;
 
 use super::*;
+use crate::record::script::{BUILD, LAB, thunk};
+
+fn render(state: &Record, now: Instant, width: usize, colour: bool) -> String {
+    super::render(state, &[(LAB, "lab".to_owned())].into(), now, width, colour)
+}
 
 fn name(number: u32) -> ThunkName {
     ThunkName::of(&number.to_le_bytes())
 }
 
-fn started(number: u32) -> Progress {
-    let json = r#"{"function": {"executable": "/f", "arguments": ["f"]}, "outputs": {"o": "/o"}}"#;
-    let at = (number == 122).then_some(PeerId([7; 32]));
-    Progress::Started(name(number), Arc::new(Thunk::from_json(json).unwrap()), at)
+fn started(number: u32) -> Event {
+    let at = (number == 122).then_some(LAB);
+    Event::Started(name(number), thunk(), at)
 }
 
-fn event(event: ThunkEvent) -> Progress {
-    Progress::Event(event)
+fn event(event: ThunkEvent) -> Event {
+    Event::Graph(event)
 }
 
 /// Returns a build with 352 planned thunks, of which 12 were reused, 108 have run and 2 are running.
-fn half_done() -> (BuildProgress, Instant) {
+fn half_done() -> (Record, Instant) {
     let begin = Instant::now();
-    let mut state = BuildProgress::new(begin);
-    state.name_members([(PeerId([7; 32]), "lab".to_owned())].into());
-    (0..352).for_each(|number| state.planned(name(number), &format!("cc src/{number}.c")));
-    (0..12).for_each(|number| state.reused(Instant::now(), name(number)));
+    let mut state = Record::new(begin, BUILD);
+    (0..352).for_each(|number| state.plan(name(number), &format!("cc src/{number}.c")));
+    (0..12).for_each(|number| state.reuse(name(number)));
     (12..120).for_each(|number| {
-        state.on_progress(begin, &started(number));
-        state.on_progress(begin, &Progress::Ended(name(number), Err("not of interest".to_owned())));
-        state.on_progress(begin, &event(ThunkEvent::Executed(name(number))));
+        state.add(begin, &started(number));
+        state.add(begin, &Event::Ended(name(number), Err("not of interest".to_owned())));
+        state.add(begin, &event(ThunkEvent::Executed(name(number))));
     });
-    state.on_progress(begin + Duration::from_millis(44_540), &started(121));
-    state.on_progress(begin + Duration::from_millis(56_340), &started(122));
+    state.add(begin + Duration::from_millis(44_540), &started(121));
+    state.add(begin + Duration::from_millis(56_340), &started(122));
     (state, begin + Duration::from_millis(56_840))
 }
 
@@ -56,19 +55,19 @@ fn the_block_shows_counts_rate_and_running_steps() {
 #[test]
 fn the_block_is_empty_before_the_first_call() {
     let now = Instant::now();
-    let mut state = BuildProgress::new(now);
+    let mut state = Record::new(now, BUILD);
     assert_eq!(render(&state, now, 80, true), "");
-    state.planned(name(1), "cc a.c");
+    state.plan(name(1), "cc a.c");
     assert_eq!(render(&state, now, 80, false), "[0/1] 0%  0 reused  0 local\n");
 }
 
 #[test]
 fn the_block_shows_the_eight_oldest_steps() {
     let begin = Instant::now();
-    let mut state = BuildProgress::new(begin);
+    let mut state = Record::new(begin, BUILD);
     (0..20).for_each(|number| {
-        state.planned(name(number), &format!("step {number}"));
-        state.on_progress(begin + Duration::from_secs(number.into()), &started(number));
+        state.plan(name(number), &format!("step {number}"));
+        state.add(begin + Duration::from_secs(number.into()), &started(number));
     });
     let block = render(&state, begin + Duration::from_secs(100), 80, false);
     let lines: Vec<&str> = block.lines().collect();
@@ -79,9 +78,9 @@ fn the_block_shows_the_eight_oldest_steps() {
 #[test]
 fn lines_are_narrower_than_the_terminal() {
     let begin = Instant::now();
-    let mut state = BuildProgress::new(begin);
-    state.planned(name(1), &"wide 漢字é ".repeat(20));
-    state.on_progress(begin, &started(1));
+    let mut state = Record::new(begin, BUILD);
+    state.plan(name(1), &"wide 漢字é ".repeat(20));
+    state.add(begin, &started(1));
     for width in 0..200 {
         for line in render(&state, begin, width, false).lines() {
             assert!(columns(line) <= width.saturating_sub(1), "{width}: {line}");
@@ -94,9 +93,9 @@ fn lines_are_narrower_than_the_terminal() {
 #[test]
 fn a_long_path_loses_its_directories_first() {
     let begin = Instant::now();
-    let mut state = BuildProgress::new(begin);
-    state.planned(name(1), &format!("cc {}a.c", "deep/".repeat(20)));
-    state.on_progress(begin, &started(1));
+    let mut state = Record::new(begin, BUILD);
+    state.plan(name(1), &format!("cc {}a.c", "deep/".repeat(20)));
+    state.add(begin, &started(1));
     assert!(render(&state, begin, 80, false).ends_with("0.0s cc .../a.c\n"));
     assert!(render(&state, begin, 115, false).ends_with("/deep/a.c\n"));
 }
@@ -112,7 +111,7 @@ fn colour_adds_only_escape_sequences() {
         assert_eq!(coloured.matches('\x1b').count(), 2 * coloured.lines().count());
     }
     let failure = Failure { class: FailureClass::Program, reason: "it broke".into() };
-    state.on_progress(now, &event(ThunkEvent::Failed(name(121), failure)));
+    state.add(now, &event(ThunkEvent::Failed(name(121), failure)));
     let block = render(&state, now, 80, true);
     assert!(block.starts_with("\x1b[1;31m[121/352]\x1b[0m 34%"), "{block:?}");
     assert!(block.contains("  12 reused  1 failed  0 local\n"), "{block:?}");

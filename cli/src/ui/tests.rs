@@ -1,14 +1,26 @@
 //! Tests of the console, with a recorded stream instead of a terminal.
 
+use mesh_protocol::name::ThunkName;
+use mesh_protocol::sched::force::{Failure, ThunkEvent};
+
 use super::screen::tests::Writes;
 use super::*;
+use crate::args::WorkArgs;
+use crate::record::script::{BUILD, local_call};
 
 const PLAIN: TerminalMode =
     TerminalMode { verbosity: Verbosity::Normal, live: false, colour: false, stdout: false };
 
 fn console(mode: TerminalMode) -> (BuildConsole, Writes) {
     let writes = Writes::default();
-    (BuildConsole::with(mode, Box::new(writes.clone())), writes)
+    (
+        BuildConsole::with(
+            mode,
+            Account::open(&WorkArgs::default(), BUILD).unwrap(),
+            Box::new(writes.clone()),
+        ),
+        writes,
+    )
 }
 
 fn name(number: u32) -> ThunkName {
@@ -33,7 +45,7 @@ fn the_mode_follows_from_verbosity_no_color_and_term() {
 #[test]
 fn a_quiet_console_prints_only_the_output_of_programs() {
     let (console, writes) = console(TerminalMode { verbosity: Verbosity::Quiet, ..PLAIN });
-    console.planned(name(1), "cc a.c");
+    console.events().emit(&Event::Planned(name(1), "cc a.c".to_owned()));
     console.note("not to be seen");
     console.print(b"a.c:1: error\n");
     console.finish();
@@ -48,15 +60,19 @@ fn output_of_several_threads_does_not_mix() {
             let console = console.clone();
             scope.spawn(move || {
                 for number in 0..100 {
-                    console.planned(name(thread * 100 + number), "cc a.c");
-                    console.reused(name(thread * 100 + number));
+                    console
+                        .events()
+                        .emit(&Event::Planned(name(thread * 100 + number), "cc a.c".to_owned()));
+                    console
+                        .events()
+                        .emit(&Event::Graph(ThunkEvent::Reused(name(thread * 100 + number))));
                     console.print(format!("{thread} {number}\n").as_bytes());
                 }
             });
         }
     });
-    console.local_call(&["sed".to_owned()], "no model");
-    let summary = console.finish();
+    console.events().emit(&local_call("sed", "no model", None));
+    let summary = console.account().read(|it| it.counts().clone());
     assert_eq!((summary.thunks, summary.reused, summary.local), (400, 400, 1));
     assert_eq!(summary.calls.len(), 1);
     let lines = writes.take();
@@ -68,7 +84,7 @@ fn output_of_several_threads_does_not_mix() {
 fn the_block_follows_the_size_of_the_terminal() {
     let (console, writes) = console(TerminalMode { live: true, ..PLAIN });
     let now = Instant::now();
-    console.planned(name(1), "cc a.c");
+    console.events().emit(&Event::Planned(name(1), "cc a.c".to_owned()));
     console.0.draw(now, (80, 24));
     console.0.draw(now, (10, 24));
     console.0.draw(now, (80, 1));
@@ -81,7 +97,7 @@ fn the_block_follows_the_size_of_the_terminal() {
 fn the_block_is_hidden_while_another_program_writes_to_the_terminal() {
     let (console, writes) = console(TerminalMode { live: true, ..PLAIN });
     let draw = || console.0.draw(Instant::now(), (80, 24));
-    console.planned(name(1), "cc a.c");
+    console.events().emit(&Event::Planned(name(1), "cc a.c".to_owned()));
     draw();
     let block = "[0/1] 0%  0 reused  0 local\n";
     let (one, two) = (console.hide_block(), console.hide_block());
@@ -98,7 +114,7 @@ fn the_block_is_hidden_while_another_program_writes_to_the_terminal() {
 #[test]
 fn dropping_the_last_console_removes_the_block() {
     let (console, writes) = console(TerminalMode { live: true, ..PLAIN });
-    console.planned(name(1), "cc a.c");
+    console.events().emit(&Event::Planned(name(1), "cc a.c".to_owned()));
     console.0.draw(Instant::now(), (80, 24));
     writes.take();
     drop(console.clone());
@@ -114,4 +130,29 @@ fn the_drawing_thread_ends_with_the_console() {
     console.finish();
     assert!(console.0.ticker.lock().is_none());
     assert_eq!(Arc::weak_count(&console.0), 0, "the thread has dropped its reference");
+}
+
+#[test]
+fn a_line_of_progress_is_due_every_five_seconds_until_the_end() {
+    let (console, writes) = console(PLAIN);
+    let began = console.account().read(|it| it.began);
+    let is_due = |ms: &u64| {
+        console.0.on_event(began + Duration::from_millis(*ms), &Event::Ready(name(1)));
+        !writes.take().is_empty()
+    };
+    assert_eq!(Vec::from_iter((0..20_000).step_by(100).filter(is_due)), [5_000, 10_000, 15_000]);
+    console.finish();
+    assert!(!is_due(&60_000));
+}
+
+#[test]
+fn each_reason_for_a_retry_is_printed_once() {
+    let (console, writes) = console(PLAIN);
+    for number in 0..2 {
+        console.events().emit(&Event::Graph(ThunkEvent::Retried(
+            name(number),
+            Failure::of_machine("it broke"),
+        )));
+    }
+    assert_eq!(writes.take(), ["mesh: retrying a step: it broke\n"]);
 }

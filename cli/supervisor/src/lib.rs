@@ -19,6 +19,8 @@ mod pass;
 pub mod placeholder;
 mod prediction;
 mod project;
+mod released;
+mod resources;
 mod slots;
 mod step;
 mod supervisor;
@@ -33,14 +35,15 @@ pub use interpose::unmask::unmask_tools;
 pub use known_tools::KNOWN_TOOLS;
 pub use mesh_interposer::frame::SOCKET_VARIABLE;
 pub use mode::ExecutionMode;
-pub use output::console::Console;
+pub use output::presenter::Presenter;
 pub use pass::SANDBOX_FAILED;
 pub use prediction::{PredictedStep, Unmodelled, predict};
 pub use project::BESIDE_ROOT;
+pub use released::{Console, DriverOptions, run, run_plain};
+pub use resources::ExecutionResources;
 pub use slots::build_command::jobs_limit;
-pub use step::driver::{DriverOptions, ExecutionResources};
 pub use supervisor::{
-    BuildEnd, BuildOptions, CallService, FinishedStep, Offers, check_limits, run, run_plain,
+    BuildEnd, BuildOptions, CallService, FinishedStep, Offers, check_limits, plain, supervise,
 };
 
 /// Runs as a helper if this process was started as one: the cleanup process, the orphan handler, a

@@ -31,11 +31,11 @@ use tokio::task::JoinSet;
 use crate::interpose::tools::InterposedTools;
 use crate::mode::ExecutionMode;
 use crate::output::PrintedLines;
-use crate::output::console::Console;
+use crate::output::presenter::Presenter;
 use crate::pass::build_context::BuildContext;
 use crate::pass::question::Question;
 use crate::pass::stdin::Input;
-use crate::step::driver::ExecutionResources;
+use crate::resources::ExecutionResources;
 use crate::tree_lock::TreeLock;
 use crate::undo::journal::{self};
 use crate::undo::{self, Guard};
@@ -49,13 +49,19 @@ const INCOMPLETE: u8 = 1;
 /// Maximum number of passes that look for the reason why a target is missing. Calls with random arguments would need ever more.
 const EXPLAINING_PASSES_MAX: usize = 8;
 
-/// Receiver of the events of watched calls that other members may run.
+/// Permission for other members to run watched calls, with a receiver of their events in the form of release 0.2.0.
 #[derive(Clone)]
 pub struct Offers(pub mesh_runner::Observer);
 
 impl std::fmt::Debug for Offers {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Offers")
+    }
+}
+
+impl Default for Offers {
+    fn default() -> Self {
+        Self(Arc::new(|_| ()))
     }
 }
 
@@ -141,11 +147,11 @@ pub struct BuildEnd {
 }
 
 /// Runs a build to its end.
-pub fn run(
+pub fn supervise(
     options: &BuildOptions,
     home: &Path,
     store: &Store,
-    console: &Arc<dyn Console>,
+    console: &Arc<dyn Presenter>,
     runtime: Runtime,
 ) -> Result<BuildEnd, BuildError> {
     let builds = home.join("builds");
@@ -209,16 +215,6 @@ fn side_by_side<A: Send, B>(first: impl Fn() -> A + Sync, second: impl FnOnce() 
     })
 }
 
-/// Runs a build as if mesh were absent, and reports the reason.
-pub fn run_plain(
-    options: &BuildOptions,
-    console: &dyn Console,
-    reason: &dyn std::fmt::Display,
-    runtime: &Runtime,
-) -> Result<BuildEnd, BuildError> {
-    runtime.block_on(plain(options, console, reason))
-}
-
 /// Minimum limit of open files. A build needs them for placeholders, calls and processes.
 const OPEN_FILES_MIN: u64 = 256;
 
@@ -234,14 +230,22 @@ pub fn check_limits() -> Result<(), BuildError> {
     }
 }
 
-async fn plain(
+/// End of the note about a build without mesh.
+pub(crate) const PLAIN: &str = "building as if mesh were absent";
+
+/// Runs a build as if mesh were absent, and reports the reason.
+pub async fn plain(
     options: &BuildOptions,
-    console: &dyn Console,
+    console: &dyn Presenter,
     reason: &dyn std::fmt::Display,
 ) -> Result<BuildEnd, BuildError> {
-    console.note(&format_args!("{reason}; building as if mesh were absent"));
-    let mut command = plain_command(&options.command)?;
+    console.note(&format_args!("{reason}; {PLAIN}"));
     let _sharing = console.hide_block();
+    run_unsupervised(options).await
+}
+
+pub(crate) async fn run_unsupervised(options: &BuildOptions) -> Result<BuildEnd, BuildError> {
+    let mut command = plain_command(&options.command)?;
     let signals = Signals::listen()?;
     let child = command.spawn().map_err(not_started(&options.command))?;
     let status = run_to_end(child, signals).await?;
@@ -402,8 +406,10 @@ impl Build<'_> {
         guards: &mut Vec<Arc<Guard>>,
         signals: &mut Signals,
     ) -> Result<PassEnd, BuildError> {
+        let planning = self.context.events.planning();
         let mut run = self.prepare(mode, printed, guards).await?;
         let mut process = self.command(&run)?;
+        drop(planning);
         // Without substitutes for the streams, the build command writes to ours directly.
         let covers = run.pass.output.covers_all();
         let _sharing = (!covers).then(|| self.context.console.hide_block());

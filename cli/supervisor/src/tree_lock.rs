@@ -21,7 +21,7 @@ use mesh_watch::Pid;
 use mesh_watch::process::ancestors::{RUN_RECIPES, ancestors};
 use rustix::fs::Access;
 
-use crate::output::console::Console;
+use crate::output::presenter::Presenter;
 
 /// Number of process ids (`PID_MAX_LIMIT`).
 const PIDS: i64 = 1 << 22;
@@ -39,7 +39,7 @@ pub(crate) struct TreeLock(Vec<(File, i64)>);
 
 impl TreeLock {
     /// Waits until no other build runs in the tree of this command. Leaves out directories in which this user cannot build.
-    pub(crate) fn acquire(command: &[OsString], console: &dyn Console) -> Self {
+    pub(crate) fn acquire(command: &[OsString], console: &dyn Presenter) -> Self {
         let Ok(directory) = directory_of(command).canonicalize() else { return Self::default() };
         let above = directory.ancestors().skip(1).filter(|path| !is_common(path));
         let all = [(directory.as_path(), HERE)].into_iter().chain(above.map(|path| (path, BELOW)));

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use mesh_protocol::graph::{FailureCause, Outputs, Progress};
+use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::sched::custody::{OutputPolicy, Waiter};
 use mesh_protocol::sched::force::{DemandId, ForceError, Input, RunId};
@@ -11,6 +12,7 @@ use mesh_protocol::thunk::{OutputObject, Thunk};
 
 use super::{Answer, DriverLoop};
 use crate::in_place::in_place;
+use crate::leasing::client::LeasingRequest;
 use crate::leasing::values;
 
 impl DriverLoop {
@@ -30,6 +32,14 @@ impl DriverLoop {
             && let Progress::Done(outputs) = &graph.get(node).progress
         {
             names.extend(outputs.values().map(OutputObject::object));
+        }
+        // The graph has forgotten the thunk of a command.
+        self.commands.remove(&demand.output.thunk);
+        if demand.is_of_command
+            && self.outputs != OutputPolicy::Fetch
+            && let Ok(Some(known)) = in_place(|| self.store.find_recorded(demand.output.thunk))
+        {
+            names.extend(known.outputs.values().map(OutputObject::object));
         }
         demand.answer = Some(answer);
         self.wait(Waiter::Demand(id), names);
@@ -52,14 +62,18 @@ impl DriverLoop {
 
     fn wait(&mut self, waiter: Waiter, names: impl IntoIterator<Item = ValueName>) {
         match self.custody.wait(waiter, names) {
-            Some(new) => self.runner.bring(&new),
+            Some(new) => {
+                for some in new.chunks(limits::CUSTODY_NAMES) {
+                    self.executors.send(LeasingRequest::Bring(some.to_vec()));
+                }
+            }
             None => self.release(waiter),
         }
     }
 
     fn release(&mut self, waiter: Waiter) {
         match waiter {
-            Waiter::Run(run) => self.runner.release(run),
+            Waiter::Run(run) => self.executors.release(run),
             Waiter::Demand(id) => {
                 let Some(demand) = self.demands.remove(&id) else { return };
                 if let Some(answer) = demand.answer {
@@ -92,7 +106,7 @@ impl DriverLoop {
             "a worker with kept outputs is gone; making them again"
         );
         if self.custody.has_lost_often() {
-            self.runner.set_output_policy(OutputPolicy::Fetch);
+            self.executors.send(LeasingRequest::Outputs(OutputPolicy::Fetch));
         }
         // This stops the runs among the waiters.
         self.apply(Input::Lost(lost));
@@ -100,6 +114,11 @@ impl DriverLoop {
             if let Waiter::Demand(id) = waiter
                 && let Some(demand) = self.demands.get_mut(&id)
             {
+                if demand.is_of_command {
+                    // Its caller finds no result, and runs the command here.
+                    self.release(waiter);
+                    continue;
+                }
                 demand.answer = None;
                 let output = demand.output.clone();
                 self.apply(Input::Demand(id, output));

@@ -3,12 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use mesh_events::Event;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::{ForceError, ThunkEvent};
 use mesh_sandbox::Outcome;
 use parking_lot::Mutex;
-
-use super::Progress;
 
 /// The failed runs of one driver, by thunk; clones share them.
 #[derive(Clone, Default)]
@@ -23,12 +22,12 @@ struct FailureTables {
 
 impl RunFailures {
     /// Records an event of the driver.
-    pub fn take(&self, progress: &Progress) {
-        match progress {
-            Progress::Event(ThunkEvent::Substituted(thunk, by)) => {
+    pub fn add(&self, event: &Event) {
+        match event {
+            Event::Graph(ThunkEvent::Substituted(thunk, by)) => {
                 self.0.lock().stands_for.insert(*thunk, *by);
             }
-            Progress::Ended(name, Ok(outcome)) if !outcome.is_success() => {
+            Event::Ended(name, Ok(outcome)) if !outcome.is_success() => {
                 self.0.lock().failed.insert(*name, outcome.clone());
             }
             _ => {}

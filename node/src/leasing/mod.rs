@@ -2,7 +2,7 @@
 //!
 //! [`Leasing`] is the handle on one task that owns the node's lease, offer and claim machines
 //! ([`mesh_protocol::sched`]) and performs their effects. Builds send it their ready thunks
-//! ([`Driver::start_in_mesh`](crate::driver::Driver::start_in_mesh)), and the node its network
+//! ([`Driver`](crate::driver::Driver)), and the node its network
 //! events ([`Leasing::deliver`]).
 //!
 //! Goals: before a force machine receives outputs, they are in the store and verified against their

@@ -2,6 +2,7 @@
 
 use std::ops::ControlFlow;
 
+use mesh_events::Events;
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
@@ -21,7 +22,7 @@ use super::objects::{Effort, roots};
 use super::{
     JobHandle, SavedSubmission, SubmissionError, SubmissionInfo, Submissions, read_submission,
 };
-use crate::driver::{Driver, Watcher};
+use crate::driver::{Driver, DriverParts};
 use crate::in_place::in_place;
 use crate::net::membership::now_s;
 use crate::transfer::Sources;
@@ -212,7 +213,7 @@ impl<'a> JobLoop<'a> {
             }
             KeeperNote::Finished(thunk) if self.copies_from(peer) => {
                 let driver =
-                    self.driver.take().unwrap_or_else(|| self.start_driver(Box::new(drop)));
+                    self.driver.take().unwrap_or_else(|| self.start_driver(Events::new(|_| ())));
                 driver.ask_first(peer).await;
                 self.driver.insert(driver).prefetch(thunk).await;
             }
@@ -302,8 +303,8 @@ impl<'a> JobLoop<'a> {
         followers.retain(|peer| *peer != self.own);
         self.tally = Tally::default();
         let tally = self.tally.clone();
-        let driver = self.start_driver(Box::new(move |progress| {
-            let Some(thunk) = tally.record(progress) else { return };
+        let driver = self.start_driver(Events::new(move |event| {
+            let Some(thunk) = tally.record(event) else { return };
             for peer in &followers {
                 links.send(*peer, KeeperMessage(id, KeeperNote::Finished(thunk)));
             }
@@ -326,7 +327,7 @@ impl<'a> JobLoop<'a> {
         self.driver = Some(driver);
     }
 
-    fn start_driver(&self, watcher: Watcher) -> Driver {
+    fn start_driver(&self, events: Events) -> Driver {
         let parts = &self.submissions.parts;
         // Nobody is there to repair a failure, so the job gets as far as it can.
         let policy = ForcePolicy { keep_going: true, ..ForcePolicy::default() };
@@ -334,6 +335,8 @@ impl<'a> JobLoop<'a> {
             true => parts.leasing.clone(),
             false => parts.leasing.for_guest(self.saved.group.owner),
         };
-        Driver::start_in_mesh(parts.store.clone(), &leasing, policy, self.slots(), watcher)
+        Driver::open(
+            DriverParts::new(parts.store.clone(), events, policy, self.slots()).within(&leasing),
+        )
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use mesh_events::Event;
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
@@ -16,7 +17,7 @@ use tokio::task::JoinSet;
 
 use super::objects::{Effort, roots};
 use super::{SubmissionError, SubmissionFailure, SubmissionResult, read_submission};
-use crate::driver::{Driver, Progress, RunFailures};
+use crate::driver::{Driver, RunFailures};
 use crate::in_place::in_place;
 
 /// Record of a driver's progress; clones share it.
@@ -37,21 +38,21 @@ struct TallyState {
 
 impl Tally {
     /// Records an event. Returns the thunk that has a result now, if any.
-    pub(super) fn record(&self, progress: Progress) -> Option<ThunkName> {
-        self.failures.take(&progress);
+    pub(super) fn record(&self, event: &Event) -> Option<ThunkName> {
+        self.failures.add(event);
         let mut state = self.state.lock();
-        match progress {
-            Progress::Event(ThunkEvent::Needed(name)) => state.need(name),
-            Progress::Event(ThunkEvent::Substituted(name, by)) => {
+        match *event {
+            Event::Graph(ThunkEvent::Needed(name)) => state.need(name),
+            Event::Graph(ThunkEvent::Substituted(name, by)) => {
                 state.left.remove(&name);
                 state.need(by);
             }
-            Progress::Event(ThunkEvent::Reused(name) | ThunkEvent::Executed(name)) => {
+            Event::Graph(ThunkEvent::Reused(name) | ThunkEvent::Executed(name)) => {
                 state.left.remove(&name);
                 state.finished.insert(name);
                 return Some(name);
             }
-            Progress::Ended(_, Ok(run)) if run.exit == Exit::Code(0) && run.missing.is_empty() => {
+            Event::Ended(_, Ok(ref run)) if run.exit == Exit::Code(0) && run.missing.is_empty() => {
                 state.runs = state.runs.saturating_add(1);
                 state.cpu_time += run.usage.cpu_time;
             }

@@ -10,13 +10,14 @@
 //! ```
 
 mod blame;
-mod event;
+mod error;
 mod history;
 mod kind;
 mod lanes;
 mod options;
 mod piece;
 mod record;
+mod released;
 mod seats;
 mod shards;
 mod starting;
@@ -29,27 +30,30 @@ use std::io::{Read, Seek, Write};
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
+pub use mesh_events::{DueReason as Reason, TestResult};
+use mesh_events::{Event, Events};
 use mesh_recorder::{BuildError, ErrorKind, InputChecker, RecordedEnd};
 use mesh_store::Store;
 
 use self::blame::ShardEnd;
-pub use self::event::{Reason, TestError, TestEvent, TestResult};
+pub use self::error::TestError;
 pub use self::history::forget;
 pub use self::kind::{SKIPPED, Verdict};
 use self::kind::{SUCCESS, Suite, Test};
 pub use self::options::TestOptions;
 use self::piece::Piece;
 use self::record::{LastRun, Record};
+pub use self::released::{TestEvent, TestObserver, run};
 use self::seats::Seats;
 use self::shards::Shards;
 use self::starting::{Shard, Waiting, Way};
-use crate::{DispatchOptions, Finished, Need, Runner, Stage};
+use crate::{Finished, Need, Runner, SessionOptions, Stage};
 
 /// Maximum size of the output of one test that is kept. The middle of a longer one is left out.
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 
-/// Receives the events of a run. It may end the run, and then gets no more.
-pub type TestObserver<'a> = &'a mut dyn FnMut(TestEvent<'_>) -> ControlFlow<()>;
+/// Prints the events of tests, after the session's receiver has had them. It may end the run, and then gets no more.
+pub type TestPrinter<'a> = &'a mut dyn FnMut(Event) -> ControlFlow<()>;
 
 /// A suite while its tests run.
 struct SuiteRun {
@@ -87,25 +91,26 @@ struct Run<'a> {
     /// A random number.
     id: u64,
     began: Instant,
-    events: Events<'a>,
+    events: Emitter<'a>,
     code: u8,
 }
 
-struct Events<'a>(TestObserver<'a>);
+struct Emitter<'a>(Events, TestPrinter<'a>);
 
-impl Events<'_> {
-    fn emit(&mut self, event: TestEvent<'_>) -> Result<(), TestError> {
-        self.0(event).continue_value().ok_or(TestError::Abandoned)
+impl Emitter<'_> {
+    fn emit(&mut self, event: Event) -> Result<(), TestError> {
+        self.0.emit(&event);
+        self.1(event).continue_value().ok_or(TestError::Abandoned)
     }
 }
 
 /// Runs the tests in the directory of `places` whose verdicts are not known, and returns the exit status.
-pub async fn run(
+pub async fn execute(
     store: &Store,
     options: &TestOptions,
-    places: DispatchOptions,
+    places: SessionOptions,
     stage: &mut Stage,
-    observer: TestObserver<'_>,
+    printer: TestPrinter<'_>,
 ) -> Result<u8, TestError> {
     let suites = kind::suites(options, &places)?.into_iter().map(|mut suite| {
         places.rule.prepare(&mut suite.listing.environment);
@@ -123,6 +128,7 @@ pub async fn run(
     });
     let suites = suites.collect::<Result<_, BuildError>>()?;
     let jobs = places.policy.jobs;
+    let events = Emitter(places.events.clone(), printer);
     let pool = Runner::open(store, places).await?;
     let mut run = Run {
         options,
@@ -134,7 +140,7 @@ pub async fn run(
         waiting: VecDeque::new(),
         id: RandomState::new().hash_one(()),
         began: Instant::now(),
-        events: Events(observer),
+        events,
         code: SUCCESS,
     };
     let ended = run.all(stage).await;
@@ -154,16 +160,16 @@ impl Run<'_> {
             let names = self.suites.iter().zip(&selected);
             let mut names =
                 names.flat_map(|(run, all)| all.iter().map(|at| &run.record.tests[*at].name));
-            return names.try_for_each(|name| self.events.emit(TestEvent::Listed(name)));
+            return names.try_for_each(|name| self.events.emit(Event::TestListed(name.clone())));
         }
         let total = selected.iter().map(Vec::len).sum();
-        self.events.emit(TestEvent::Expected(total))?;
+        self.events.emit(Event::TestsExpected(total))?;
         let decides_itself = self
             .suites
             .iter()
             .any(|it| it.record.one_piece.is_some() && (it.is_unlisted || self.selects_all()));
         if total == 0 && self.options.shard.is_none() && !decides_itself {
-            self.events.emit(TestEvent::NoneSelected)?;
+            self.events.emit(Event::NoTestSelected)?;
             self.code = self.suites.first().map_or(SUCCESS, |it| it.suite.kind.empty_code());
         }
         let mut checker = InputChecker::new(self.store.clone());
@@ -197,7 +203,7 @@ impl Run<'_> {
             return Ok(());
         }
         self.run_shards(true).await?;
-        self.events.emit(TestEvent::Ended)
+        self.events.emit(Event::TestsEnded)
     }
 
     /// Lists the tests of the suites whose lists may have changed.
@@ -301,13 +307,13 @@ impl Run<'_> {
                     reasons
                         .entry(reason)
                         .or_default()
-                        .extend(unit.iter().map(|at| &*tests[*at].name));
+                        .extend(unit.iter().map(|at| tests[*at].name.clone()));
                 }
                 None => known.extend(unit),
             }
         }
-        for (reason, tests) in &reasons {
-            self.events.emit(TestEvent::Due { suite: &run.suite.name, reason, tests })?;
+        for (reason, tests) in reasons {
+            self.events.emit(Event::TestsDue { suite: run.suite.name.clone(), reason, tests })?;
         }
         // Other members need what these tests used last time.
         let earlier = due
@@ -338,7 +344,7 @@ impl Run<'_> {
             if self.pool.is_idle() {
                 return Ok(());
             }
-            self.events.emit(TestEvent::Running(self.pool.running()))?;
+            self.events.emit(Event::ShardsRunning(self.pool.running()))?;
             self.pool.report_backlog(|| {
                 self.suites.iter().map(|run| run.shards.estimated_count()).sum()
             });
@@ -448,7 +454,7 @@ impl Run<'_> {
         if verdict == Verdict::Failed {
             self.code = run.suite.kind.failure_code();
         }
-        self.events.emit(TestEvent::Concluded(TestResult {
+        self.events.emit(Event::TestConcluded(TestResult {
             suite: run.suite.name.clone(),
             name,
             verdict,

@@ -7,14 +7,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::Task;
+use mesh_events::Event;
 use mesh_recorder::{RecordedCommand, RecordedEnd};
 
 use super::blame::noted;
 use super::kind::{Case, SUCCESS, Test, Transcript, Verdict, for_people};
 use super::record::LastRun;
 use super::{
-    Attempts, Run, Shard, SuiteRun, TestError, TestEvent, TestOptions, TestResult, Way, output_of,
-    shortened,
+    Attempts, Run, Shard, SuiteRun, TestError, TestOptions, TestResult, Way, output_of, shortened,
 };
 
 /// Name of the test that stands for a failure outside of all tests, such as too little coverage.
@@ -100,16 +100,17 @@ impl Run<'_> {
         }
         let has_reports = run.record.one_piece.is_some();
         if has_reports {
-            let text = &run.suite.kind.summary(&output);
+            let text = run.suite.kind.summary(&output);
             let is_in_result = cases.last().is_some_and(|case| case.name == OUTSIDE);
-            self.events.emit(TestEvent::Summary { text, is_in_result })?;
+            self.events.emit(Event::SuiteSummary { text, is_in_result })?;
         }
         if has_failed {
             let own = code.filter(|code| has_reports && (1..TIMED_OUT).contains(code));
             self.code = own.unwrap_or(run.suite.kind.failure_code());
         }
         // The tests that have not begun count as cancelled.
-        self.events.emit(TestEvent::Expected(cases.len().saturating_sub(piece.positions.len())))?;
+        self.events
+            .emit(Event::TestsExpected(cases.len().saturating_sub(piece.positions.len())))?;
         let mean = time.div_f64(cases.len().max(1) as f64);
         let is_steady = piece.attempts.values().all(|it| it.failures == 0);
         let inputs = match end.inputs.into_iter().next() {
@@ -132,7 +133,7 @@ impl Run<'_> {
                 inputs: inputs.clone(),
             };
             run.record.add(name.clone(), last);
-            self.events.emit(TestEvent::Concluded(TestResult {
+            self.events.emit(Event::TestConcluded(TestResult {
                 suite: run.suite.name.clone(),
                 name,
                 verdict,
@@ -160,7 +161,11 @@ impl Run<'_> {
             return Ok(());
         }
         run.piece = Some(Piece::new(positions.to_vec(), is_complete));
-        self.events.emit(TestEvent::InOnePiece { suite: &run.suite.name, is_complete, reason })
+        self.events.emit(Event::SuiteInOnePiece {
+            suite: run.suite.name.clone(),
+            is_complete,
+            text: reason.to_owned(),
+        })
     }
 
     /// Returns true unless the options of mesh leave out tests.

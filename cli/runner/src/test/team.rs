@@ -1,12 +1,13 @@
 //! Verdicts that outlast a call: those in the memo, and those from and for other members of the project's team.
 
+use mesh_events::Event;
 use mesh_recorder::team::{OwnVerdict, Team};
 use mesh_recorder::{BuildError, InputChecker, RecordedCommand};
 use mesh_store::Store;
 
 use super::kind::{Test, Verdict};
 use super::record::{LastRun, OTHER_SURROUNDINGS, Record};
-use super::{Run, SuiteRun, TestEvent};
+use super::{Run, SuiteRun};
 
 /// Number of suites that wait for other members at the same time.
 const SUITES_AT_ONCE: usize = 16;
@@ -32,10 +33,10 @@ impl Run<'_> {
             run.record.close(self.store, key.as_ref().is_some_and(Result::is_ok))?;
             match key.filter(|_| !run.record.ran.is_empty()) {
                 Some(Ok(_)) => new.push(run.shared()),
-                Some(Err(reason)) => drop(
-                    self.events
-                        .emit(TestEvent::Unshared { suite: &run.suite.name, reason: &reason }),
-                ),
+                Some(Err(reason)) => drop(self.events.emit(Event::SuiteUnshared {
+                    suite: run.suite.name.clone(),
+                    text: reason.to_string(),
+                })),
                 None => {}
             }
         }

@@ -1,7 +1,7 @@
 //! Runs one command for many items, as GNU parallel and xargs do.
 //!
 //! ```text
-//!   lists ──▶ records ─┬─▶ batches ──▶ template ──▶ Runner ──▶ job log, results ──▶ waiting ──▶ events
+//!   lists ──▶ records ─┬─▶ batches ──▶ template ──▶ Runner ──▶ job log, results ──▶ waiting ──▶ printer
 //!   a stream ─▶ blocks ┘   (a thread reads ahead)                                  (in order)
 //! ```
 //!
@@ -12,6 +12,7 @@ mod braces;
 mod items;
 mod occurrences;
 mod records;
+mod released;
 mod run;
 mod shell;
 mod spool;
@@ -29,6 +30,7 @@ pub use self::blocks::Blocks;
 pub use self::items::{List, ListContent, Lists};
 use self::items::{Records, Size};
 pub use self::records::JobLog;
+pub use self::released::XargsEvent;
 pub use self::run::Started;
 use self::shell::Surroundings;
 pub use self::template::{Joining, left_alone, line_of};
@@ -120,19 +122,21 @@ pub struct Counts {
     pub first_failure: Option<u8>,
 }
 
-/// Something to show to the user.
-pub enum XargsEvent {
-    /// A command has ended.
-    Progress {
-        /// The totals so far.
+/// The side that shows the results of the commands.
+pub trait Printer {
+    /// Error that ends the series.
+    type Error: From<BuildError>;
+
+    /// Prints the result of the command whose turn it is.
+    fn print(&mut self, output: Output) -> Result<(), Self::Error>;
+
+    /// Updates the display after a command has ended. `left` have not ended, if that is known.
+    fn refresh(
+        &mut self,
         counts: Counts,
-        /// Number of commands that run.
         running: usize,
-        /// Number of commands that have not ended, if it is known.
         left: Option<u64>,
-    },
-    /// It is the turn of a command to be printed.
-    Output(Output),
+    ) -> Result<(), Self::Error>;
 }
 
 /// Result of one command.

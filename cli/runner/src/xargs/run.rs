@@ -6,6 +6,7 @@ use std::io::{self, Read, Seek};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::{Arc, OnceLock};
 
+use mesh_events::Event;
 use mesh_protocol::name::Digest;
 use mesh_protocol::sched::offload::Need;
 use mesh_recorder::{
@@ -20,7 +21,8 @@ use super::records::{JobLog, write_results};
 use super::spool::{self, Spool};
 use super::template::{Numbers, Template};
 use super::waiting::Waiting;
-use super::{Batch, Batches, Counts, Feed, Halt, Output, Xargs, XargsEvent, XargsPolicy, refused};
+use super::{Batch, Batches, Counts, Feed, Halt, Output, Printer, Xargs, XargsPolicy, refused};
+use crate::command::NOT_STARTED;
 use crate::deferring::{Deferred, Stage};
 use crate::item::Items;
 use crate::runner::{Finished, Runner, Task};
@@ -31,9 +33,6 @@ const AHEAD_BYTES: u32 = 3 << 20;
 /// Memory that a batch needs, and each of its items, besides their bytes.
 const BATCH_BYTES: usize = 256;
 const ITEM_BYTES: usize = 56;
-
-/// Exit status of a command that could not be started.
-const NOT_STARTED: u8 = 127;
 
 /// State of a command of [`Xargs`] that has started.
 pub struct Started {
@@ -68,13 +67,13 @@ impl Counts {
 }
 
 impl Xargs {
-    /// Runs the commands of a stage, and emits their events. They have the directory and the environment of `model`.
-    pub async fn run<E: From<BuildError>>(
+    /// Runs the commands of a stage. They have the directory and the environment of `model`.
+    pub async fn execute<E: From<BuildError>>(
         self,
         (runner, stage): (&mut Runner<Started>, &mut Stage),
         model: RecordedCommand,
         log: Option<JobLog>,
-        emit: &mut dyn FnMut(XargsEvent) -> Result<(), E>,
+        printer: &mut dyn Printer<Error = E>,
     ) -> Result<Counts, E> {
         let Self { template, feed, names, typed, policy } = self;
         let is_block = matches!(feed, Feed::Blocks(_));
@@ -97,7 +96,7 @@ impl Xargs {
         let counts_first = policy.counts_first && !is_block;
         let mut run = Run {
             runner,
-            emit,
+            printer,
             template,
             names,
             typed,
@@ -167,7 +166,7 @@ fn read_ahead(batches: Batches) -> Result<mpsc::UnboundedReceiver<Ahead>, BuildE
 
 struct Run<'a, E> {
     runner: &'a mut Runner<Started>,
-    emit: &'a mut dyn FnMut(XargsEvent) -> Result<(), E>,
+    printer: &'a mut dyn Printer<Error = E>,
     template: Template,
     names: Items,
     typed: HashSet<OsString>,
@@ -213,7 +212,7 @@ impl<E: From<BuildError>> Run<'_, E> {
             }
         }
         // After an interruption, some results are missing.
-        self.emit_waiting(true)?;
+        self.print_waiting(true)?;
         Ok(read?)
     }
 
@@ -290,6 +289,7 @@ impl<E: From<BuildError>> Run<'_, E> {
             && !self.runner.is_halted()
         {
             job.task.tag.attempt += 1;
+            self.runner.session.reporter.events.emit(&Event::CommandRetried(job.member));
             self.runner.submit(job.task, Need::Here);
             return Ok(());
         }
@@ -311,19 +311,19 @@ impl<E: From<BuildError>> Run<'_, E> {
         }
         let running = self.runner.running();
         let left = self.total.get().map(|total| total - self.started + running as u64);
-        (self.emit)(XargsEvent::Progress { counts: self.counts, running, left })?;
+        self.printer.refresh(self.counts, running, left)?;
         let (place, output) = (job.task.tag.place, output_of(job).map_err(spool::failed)?);
         let due = match place {
             Some(place) => self.waiting.add(place, output).map_err(spool::failed)?,
             None => Some(output),
         };
-        due.map_or(Ok(()), |output| (self.emit)(XargsEvent::Output(output)))?;
-        self.emit_waiting(false)
+        due.map_or(Ok(()), |output| self.printer.print(output))?;
+        self.print_waiting(false)
     }
 
-    fn emit_waiting(&mut self, skips_gaps: bool) -> Result<(), E> {
+    fn print_waiting(&mut self, skips_gaps: bool) -> Result<(), E> {
         while let Some(output) = self.waiting.pop(skips_gaps).map_err(spool::failed)? {
-            (self.emit)(XargsEvent::Output(output))?;
+            self.printer.print(output)?;
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use crate::commands::explain::differences;
 use crate::commands::resolve::thunk;
 use crate::config::home::open_store;
-use crate::step_log::{Redaction, Timeline};
+use crate::views::timeline::{Redaction, Timeline};
 
 /// Maximum number of steps that are compared with their predecessors. Each comparison reads all input trees.
 const COMPARED: usize = 100;
@@ -59,24 +59,25 @@ impl<'a> Explainer<'a> {
     }
 
     fn reasons(&self, number: usize) -> Vec<String> {
-        let reason = match (self.timeline.causes.get(&number), &self.timeline.steps[number].doubt) {
-            (_, Some(doubt)) => return vec![format!("it is never remembered: {doubt}")],
-            (None, None) => "no stored result had the same command and inputs",
-            (Some(cause), _) if cause.thunk == cause.previous => {
-                "the memo no longer had its result"
-            }
-            (Some(cause), _) => match self.compare(cause.previous, cause.thunk) {
-                Some(lines) if lines.is_empty() => "the memo no longer had its result",
-                Some(lines) => {
-                    return lines
-                        .iter()
-                        .take(REASONS_MAX)
-                        .map(|it| self.redaction.apply(it))
-                        .collect();
+        let reason =
+            match (self.timeline.causes.get(&number), &self.timeline.steps[number].uncacheable) {
+                (_, Some(reason)) => return vec![format!("it is never remembered: {reason}")],
+                (None, None) => "no stored result had the same command and inputs",
+                (Some(cause), _) if cause.thunk == cause.previous => {
+                    "the memo no longer had its result"
                 }
-                None => "it has changed, and the store no longer has the details",
-            },
-        };
+                (Some(cause), _) => match self.compare(cause.previous, cause.thunk) {
+                    Some(lines) if lines.is_empty() => "the memo no longer had its result",
+                    Some(lines) => {
+                        return lines
+                            .iter()
+                            .take(REASONS_MAX)
+                            .map(|it| self.redaction.apply(it))
+                            .collect();
+                    }
+                    None => "it has changed, and the store no longer has the details",
+                },
+            };
         vec![reason.to_owned()]
     }
 

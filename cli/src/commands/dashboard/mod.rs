@@ -18,19 +18,19 @@ use hyper::http::request::Parts;
 use hyper::{Response, StatusCode};
 use mesh_node::http::{self, Limits};
 use mesh_node::net::membership::Membership;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 use self::access::Token;
 use self::latest::Latest;
-use super::print_line;
 use super::runtime::{self, Termination};
+use super::{pool_feed, print_line};
 use crate::args::DashboardArgs;
 use crate::config::home;
 use crate::error::CliError;
 use crate::exit;
-use crate::step_log::{self, Timeline};
 use crate::ui::stderr;
+use crate::views::timeline::{self, Timeline};
 
 /// A browser opens several connections for each tab, and sends the cookies of all programs on this host.
 const LIMITS: Limits =
@@ -114,7 +114,12 @@ impl Dashboard {
         }
         if path == "pool" {
             let known = query.and_then(|it| it.strip_prefix("after=")?.parse().ok());
-            return Some(http::page(JSON, self.latest.other_than(known).await));
+            let mut answer: Value =
+                serde_json::from_str(&self.latest.other_than(known).await).ok()?;
+            if let Some(pool) = answer.get_mut("pool") {
+                *pool = pool_feed::with_saving(&self.home, pool.take());
+            }
+            return Some(http::page(JSON, answer.to_string()));
         }
         let (home, path) = (self.home.clone(), path.to_owned());
         let json = tokio::task::spawn_blocking(move || builds(&home, &path)).await.ok()??;
@@ -126,7 +131,7 @@ impl Dashboard {
 fn builds(home: &Path, path: &str) -> Option<String> {
     let timeline = |id| Timeline::read(home, id);
     Some(match Vec::from_iter(path.split('/'))[..] {
-        ["builds"] => json!(step_log::recent(home)).to_string(),
+        ["builds"] => json!(Vec::from_iter(timeline::recent(home))).to_string(),
         ["builds", id] => {
             let names = names(home);
             timeline(id)?.to_json(|member| match names.get(member) {

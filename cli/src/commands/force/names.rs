@@ -118,7 +118,7 @@ fn tags(name: ThunkName, thunk: &Thunk) -> String {
 }
 
 async fn reduce(context: &ForceContext, output: &OutputRef) -> Result<OutputObject, ForceFailure> {
-    let answer = context.driver.demand(output.clone()).await;
+    let answer = context.session.submit(output.clone()).await;
     answer.map_err(|error| context.failure(&error))
 }
 
@@ -146,14 +146,14 @@ pub(super) async fn run(
     let targets = words.iter().map(|text| ForceTarget::read(&context.store, text));
     let targets = targets.collect::<Result<Vec<_>, _>>()?;
     if targets.iter().any(|target| matches!(target, ForceTarget::Placeholder(..))) {
-        context.driver.set_output_policy(OutputPolicy::Keep).await;
+        context.session.driver().set_output_policy(OutputPolicy::Keep).await;
     }
     let placeholders = targets.iter().filter_map(|target| match target {
         ForceTarget::Placeholder(path, _) => path.canonicalize().ok(),
         _ => None,
     });
     for (thunk, relocation) in history::relocatable(&placeholders.collect::<Vec<_>>())? {
-        context.driver.relocate(thunk, relocation).await;
+        context.session.driver().relocate(thunk, relocation).await;
     }
     let mut demands = Vec::new();
     for target in targets {

@@ -6,8 +6,9 @@ mod report;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
+use mesh_events::Event;
 use mesh_runner::Stage;
-use mesh_runner::test::{self, TestError, TestEvent, TestOptions};
+use mesh_runner::test::{self, TestError, TestOptions};
 use mesh_store::Store;
 
 use self::report::Report;
@@ -15,8 +16,9 @@ use super::runtime;
 use crate::args::TestArgs;
 use crate::error::CliError;
 use crate::exit;
-use crate::step_log::StepLog;
+use crate::record::Unit;
 use crate::ui::stderr;
+use crate::views::Ending;
 
 /// Exit status of a program that SIGPIPE has ended.
 const BROKEN_PIPE: u8 = exit::SIGNALLED + 13;
@@ -41,28 +43,34 @@ fn run_suites(
     report: &mut Report<'_>,
 ) -> Result<u8, CliError> {
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
-    let (places, journal) = super::pool::options(&directory, &args.pool)?;
-    journal.log_to(&StepLog::new(places.home.clone()));
+    let (places, account) = super::pool::options(&directory, &args.pool, Unit::Tests)?;
+    account.list_in(places.home.clone());
     let (options, mut printed) = (options_of(args), Ok(()));
     let (is_fixed, mut have_passed) = (places.rule.team.is_some(), true);
     let ended =
-        runtime::start()?.block_on(test::run(store, &options, places, stage, &mut |event| {
-            if let TestEvent::Concluded(result) = &event {
-                journal.count_test(result.cached, result.worker.is_some());
+        runtime::start()?.block_on(test::execute(store, &options, places, stage, &mut |event| {
+            if let Event::TestConcluded(result) = &event {
                 have_passed &= result.verdict == test::Verdict::Passed;
             }
             printed = report.render(event);
             if printed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         }));
+    let summary = account.close(Some(store), &directory);
     if report.is_closed && !args.quiet {
-        journal.explain_returns();
+        report.print_end(&summary);
+        super::pool::note_all(summary.notes());
         // A test may have been skipped, or have failed, for lack of a variable.
         if is_fixed && !have_passed {
             stderr::write_line(format_args!("mesh: {}", super::pool::FIXED_ENVIRONMENT));
         }
     }
-    journal.finish_log(ended.as_ref().copied().unwrap_or(exit::FOUND_WRONG));
-    journal.finish(store, args.pool.report.as_deref())?;
+    account.publish(
+        &summary,
+        Ending {
+            code: Some(ended.as_ref().copied().unwrap_or(exit::FOUND_WRONG)),
+            ..Ending::default()
+        },
+    )?;
     match ended {
         Ok(code) => Ok(code),
         Err(TestError::Build(error)) => Err(error.into()),

@@ -3,15 +3,16 @@
 use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
-use std::time::Instant;
 
-use mesh_runner::test::{Reason, TestEvent, TestResult, Verdict};
+use mesh_events::Event;
+use mesh_runner::test::{Reason, TestResult, Verdict};
 
 use super::junit;
 use crate::args::TestArgs;
 use crate::commands::{counted, output_file, print_bytes, print_data, print_line};
 use crate::error::CliError;
 use crate::exit;
+use crate::record::Summary;
 use crate::ui::{JobLine, Verbosity, stderr};
 
 /// Number of tests that `--explain` names for each reason, unless it is `--verbose`.
@@ -49,7 +50,6 @@ impl fmt::Display for Headline<'_> {
 pub(super) struct Report<'a> {
     args: &'a TestArgs,
     line: JobLine,
-    begin: Instant,
     /// Number of the selected tests.
     total: usize,
     /// Output of a runner that explains the error which ends the run.
@@ -65,7 +65,6 @@ impl<'a> Report<'a> {
         let report = Self {
             args,
             line,
-            begin: Instant::now(),
             total: 0,
             details: String::new(),
             is_closed: false,
@@ -79,38 +78,35 @@ impl<'a> Report<'a> {
         Ok(report)
     }
 
-    pub(super) fn render(&mut self, event: TestEvent<'_>) -> Result<(), CliError> {
+    pub(super) fn render(&mut self, event: Event) -> Result<(), CliError> {
         let TestArgs { quiet, json, explain, .. } = *self.args;
         match event {
-            TestEvent::Listed(name) => print_data(name)?,
-            TestEvent::Expected(count) => self.total += count,
-            TestEvent::NoneSelected => stderr::write_line(
+            Event::TestListed(name) => print_data(name)?,
+            Event::TestsExpected(count) => self.total += count,
+            Event::NoTestSelected => stderr::write_line(
                 "mesh: no test was selected; `mesh test --list` shows their names",
             ),
-            TestEvent::Due { suite, reason, tests } if explain => {
-                self.explain(suite, reason, tests)
+            Event::TestsDue { suite, reason, tests } if explain => {
+                self.explain(&suite, &reason, &tests)
             }
-            TestEvent::Unshared { suite, reason } if !quiet => {
+            Event::SuiteUnshared { suite, text: reason } if !quiet => {
                 stderr::write_line(format_args!(
                     "mesh: the verdicts of {suite} are not shared: {reason}"
                 ));
             }
-            TestEvent::InOnePiece { suite, is_complete, reason } if !quiet => {
+            Event::SuiteInOnePiece { suite, is_complete, text: reason } if !quiet => {
                 let which = if is_complete { "all" } else { "the selected" };
                 stderr::write_line(format_args!(
                     "mesh: running {which} tests of {suite} here, in one piece: {reason}"
                 ));
             }
-            TestEvent::Summary { text, is_in_result } if !quiet && (json || !is_in_result) => {
+            Event::SuiteSummary { text, is_in_result } if !quiet && (json || !is_in_result) => {
                 self.line.hide_for(|| stderr::write(text));
             }
-            TestEvent::Due { .. }
-            | TestEvent::InOnePiece { .. }
-            | TestEvent::Summary { .. }
-            | TestEvent::Unshared { .. } => {}
-            TestEvent::Running(count) => self.draw(count),
-            TestEvent::Concluded(result) => self.add(result)?,
-            TestEvent::Ended => self.close(),
+            Event::ShardsRunning(count) => self.draw(count),
+            Event::TestConcluded(result) => self.add(result)?,
+            Event::TestsEnded => self.close(),
+            _ => {}
         }
         Ok(())
     }
@@ -121,7 +117,7 @@ impl<'a> Report<'a> {
         self.details = details;
     }
 
-    fn explain(&self, suite: &str, reason: &Reason, tests: &[&str]) {
+    fn explain(&self, suite: &str, reason: &Reason, tests: &[String]) {
         let count = counted(tests.len(), "test");
         stderr::write_line(format_args!("mesh: running {count} of {suite}: {reason}"));
         let shown = if self.args.verbose { tests.len() } else { tests.len().min(NAMES_SHOWN) };
@@ -155,32 +151,32 @@ impl<'a> Report<'a> {
         self.results.iter().filter(|result| is_counted(result)).count()
     }
 
-    /// Names the failures again, and prints the closing line.
     fn close(&mut self) {
         self.is_closed = true;
         self.line.close();
-        if !self.args.quiet {
-            for result in self.results.iter().filter(|result| is_notable(result)) {
-                stderr::write_line(format_args!("mesh: {}", Headline(result)));
-            }
-            let counts = [
-                (self.count(|it| it.verdict == Verdict::Passed), "passed", true),
-                (self.count(|it| it.verdict == Verdict::Failed), "failed", false),
-                (self.count(TestResult::is_flaky), "flaky", false),
-                (self.count(|it| it.verdict == Verdict::Skipped), "skipped", false),
-                (self.total - self.results.len(), "cancelled", false),
-                (self.count(|it| !it.cached), "run", true),
-                (self.count(|it| !it.cached && it.worker.is_some()), "by other members", false),
-                (self.count(|it| it.cached), "cached", true),
-            ];
-            let shown = counts.iter().filter(|(count, _, is_always)| *is_always || *count > 0);
-            let shown: Vec<String> =
-                shown.map(|(count, what, _)| format!("{count} {what}")).collect();
-            let (tests, seconds) =
-                (counted(self.total, "test"), self.begin.elapsed().as_secs_f64());
-            stderr::write_line(format_args!("mesh: {tests}, {}, {seconds:.1} s", shown.join(", ")));
-        }
         self.results.sort_by(|one, next| (&one.suite, &one.name).cmp(&(&next.suite, &next.name)));
+    }
+
+    /// Names the failures again, and prints the closing line.
+    pub(super) fn print_end(&self, summary: &Summary) {
+        let steps = summary.steps();
+        for result in self.results.iter().filter(|result| is_notable(result)) {
+            stderr::write_line(format_args!("mesh: {}", Headline(result)));
+        }
+        let counts = [
+            (self.count(|it| it.verdict == Verdict::Passed), "passed", true),
+            (steps.failed as usize, "failed", false),
+            (self.count(TestResult::is_flaky), "flaky", false),
+            (self.count(|it| it.verdict == Verdict::Skipped), "skipped", false),
+            (self.total - self.results.len(), "cancelled", false),
+            (steps.run as usize, "run", true),
+            (steps.elsewhere as usize, "by other members", false),
+            (steps.reused as usize, "cached", true),
+        ];
+        let shown = counts.iter().filter(|(count, _, is_always)| *is_always || *count > 0);
+        let shown: Vec<String> = shown.map(|(count, what, _)| format!("{count} {what}")).collect();
+        let (tests, seconds) = (counted(self.total, "test"), summary.elapsed.as_secs_f64());
+        stderr::write_line(format_args!("mesh: {tests}, {}, {seconds:.1} s", shown.join(", ")));
     }
 
     /// Writes the JUnit file for the end of the run. It has a failure or an error unless the run succeeds.

@@ -18,6 +18,13 @@ use super::{pool_feed, print_line, unexpected_reply};
 use crate::args::JsonArgs;
 use crate::config::home;
 use crate::error::CliError;
+use crate::views::timeline::{self, Build};
+
+/// Number of this machine's latest builds that are shown.
+const BUILDS_SHOWN: usize = 2;
+
+/// Interval at which their logs are read.
+const BUILDS_EVERY: Duration = Duration::from_secs(2);
 
 /// Maximum time that a single snapshot waits for the reports of members.
 const REPORTS_PATIENCE: Duration = Duration::from_secs(5);
@@ -40,11 +47,18 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
             return ended.map_err(CliError::io("the terminal"));
         }
         let pool = complete_snapshot(subscription).await?;
-        match args.json {
-            true => print_line(serde_json::json!(pool)),
-            false => print_line(view::plain(&pool)),
+        let builds = latest_builds(&home);
+        if !args.json {
+            return print_line(view::plain(&pool, &builds));
         }
+        let mut json = pool_feed::with_saving(&home, serde_json::json!(pool));
+        json["builds"] = serde_json::json!(builds);
+        print_line(json)
     })
+}
+
+fn latest_builds(home: &Path) -> Vec<Build> {
+    timeline::recent(home).take(BUILDS_SHOWN).collect()
 }
 
 /// Returns the first snapshot with the reports of all members, or the last one before they are late.
@@ -75,6 +89,7 @@ async fn show(
     }));
     let (mut events, mut view) = (terminal_events()?, View::default());
     loop {
+        view.show_builds(&latest_builds(home));
         let state = latest.borrow_and_update();
         terminal.draw(|frame| view.draw(&state, frame.area(), frame.buffer_mut()))?;
         drop(state);
@@ -82,6 +97,7 @@ async fn show(
             never = &mut feed => match never {},
             () = termination.requested() => return Ok(()),
             _ = latest.changed() => continue,
+            () = tokio::time::sleep(BUILDS_EVERY) => continue,
             event = events.recv() => match event {
                 Some(Event::Key(key)) => key,
                 Some(_) => continue,

@@ -19,6 +19,8 @@ use ratatui::text::{Line, Span};
 use ratatui::widgets::{Paragraph, Row, Table, Widget};
 
 use crate::commands::{counted, one_line, size};
+use crate::record::saving::saving_text;
+use crate::views::timeline::{Build, Totals};
 
 /// Colours of requesters. Their letters tell them apart without colours, and beyond these.
 const COLOURS: [Color; 6] =
@@ -42,9 +44,15 @@ pub(super) struct View {
     first: usize,
     /// Number of members on the last screen.
     shown: usize,
+    /// A line for each of the latest builds.
+    builds: Vec<String>,
 }
 
 impl View {
+    pub(super) fn show_builds(&mut self, builds: &[Build]) {
+        self.builds = builds.iter().map(build_line).collect();
+    }
+
     pub(super) fn scroll(&mut self, lines: isize) {
         self.first = self.first.saturating_add_signed(lines);
     }
@@ -89,18 +97,35 @@ impl View {
         let [head, table, list] = Layout::vertical(heights).areas(area);
         Paragraph::new(vec![totals(pool), requesters(pool)]).render(head, buffer);
         draw_members(&members, self.first..self.first + self.shown, table, buffer);
+        let builds = Vec::from_iter(self.builds.iter().map(|it| Line::from(it.as_str())));
         let heading = if steps.is_empty() { "No steps of this machine, or on it" } else { "STEPS" };
-        Paragraph::new([vec![heading.bold().into()], steps].concat()).render(list, buffer);
+        Paragraph::new([vec![heading.bold().into()], steps, builds].concat()).render(list, buffer);
     }
 }
 
 /// Returns a snapshot as plain text, with all members and steps.
-pub(super) fn plain(pool: &Pool) -> String {
-    let lines = pool.members.len() + pool.steps.len() + pool.warnings.len() + FIXED_LINES;
+pub(super) fn plain(pool: &Pool, builds: &[Build]) -> String {
+    let lines =
+        pool.members.len() + pool.steps.len() + pool.warnings.len() + builds.len() + FIXED_LINES;
     let area = Rect::new(0, 0, PLAIN_COLUMNS, u16::try_from(lines).unwrap_or(u16::MAX));
     let mut buffer = Buffer::empty(area);
-    View::default().draw_pool(pool, area, &mut buffer);
+    let mut view = View::default();
+    view.show_builds(builds);
+    view.draw_pool(pool, area, &mut buffer);
     text_of(&buffer)
+}
+
+/// Formats a build: `succeeded: 40 run, 32 on others, 7 reused, saved 12s: mesh make`.
+fn build_line(Build { state, start, totals, .. }: &Build) -> String {
+    let Totals { run, elsewhere, reused, saved_ms, saved_is_lower_bound, .. } =
+        totals.unwrap_or_default();
+    let bound = if saved_is_lower_bound { " or more" } else { "" };
+    let saved =
+        saved_ms.map(|it| format!(", saved {}{bound}", saving_text(it))).unwrap_or_default();
+    format!(
+        "{state}: {run} run, {elsewhere} on others, {reused} reused{saved}: {}",
+        one_line(&start.command)
+    )
 }
 
 fn text_of(buffer: &Buffer) -> String {
@@ -299,7 +324,7 @@ old        away
 STEPS
 A    4s waits, all slots that fit are busy: cc c.c, and others
 A   12s lab: cc a.c";
-        assert_eq!(plain(&pool(0)), expected);
+        assert_eq!(plain(&pool(0), &[]), expected);
     }
 
     #[test]

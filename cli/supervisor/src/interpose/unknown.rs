@@ -32,15 +32,22 @@ pub(crate) struct UnknownCompilers {
 }
 
 impl UnknownCompilers {
-    /// Returns the arguments of a compiler and the reason for the report, if this system call reveals a new call of one.
-    pub(crate) fn notice(&mut self, pid: Pid, call: &SystemCall) -> Option<(Vec<String>, String)> {
+    /// Returns a compiler, its arguments and the reason for the report, if this system call reveals a new call of one.
+    pub(crate) fn notice(
+        &mut self,
+        pid: Pid,
+        call: &SystemCall,
+    ) -> Option<(Pid, Vec<String>, LocalReason)> {
         let SystemCall::Open { path, flags } = call else { return None };
         (flags & libc::O_CREAT as u64 != 0).then_some(())?;
         path.to_str().filter(|path| OBJECTS.iter().any(|end| path.ends_with(end)))?;
         let (compiler, words) = compiler_of(process_of(pid))?;
         let name = words.first()?.rsplit('/').next()?.to_owned();
-        (self.last.replace(compiler) != Some(compiler))
-            .then(|| (words, LocalReason::UnknownCompiler(name).to_string()))
+        (self.last.replace(compiler) != Some(compiler)).then_some((
+            compiler,
+            words,
+            LocalReason::UnknownCompiler(name),
+        ))
     }
 }
 

@@ -15,7 +15,7 @@
 //! one, which remains the controlling terminal and standard input. Interactive programs get the real one for their
 //! output too ([`OutputCapture::yield_terminal`]).
 
-pub(crate) mod console;
+pub(crate) mod presenter;
 mod printed_lines;
 mod source;
 pub(crate) mod terminal;
@@ -31,10 +31,10 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use console::Console;
 use mesh_watch::output_pump;
 use mesh_watch::streams::{Stream, is_same, metadata_of};
 use parking_lot::Mutex;
+use presenter::Presenter;
 pub(crate) use printed_lines::PrintedLines;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use source::Source;
@@ -87,7 +87,7 @@ struct CaptureShared {
 }
 
 struct Out {
-    console: Arc<dyn Console>,
+    console: Arc<dyn Presenter>,
 }
 
 impl std::fmt::Debug for Out {
@@ -117,7 +117,7 @@ enum Item {
 impl OutputCapture {
     /// Creates the substitutes. `printed` has the output of earlier passes of the build.
     pub(crate) fn open(
-        console: &Arc<dyn Console>,
+        console: &Arc<dyn Presenter>,
         cover: Cover,
         printed: PrintedLines,
     ) -> io::Result<Self> {

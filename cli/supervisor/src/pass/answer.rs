@@ -1,9 +1,11 @@
 //! Answers one call of a tool. The diagram in [`crate::pass`] shows the possible ways.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
+use mesh_events::{Event, LocalCause};
 use mesh_frontend::manual_links::{self, Links};
 use mesh_frontend::{
     Call, Files, Frontends, Inode, LocalReason, OverwriteMode, Plan, PlannedOutput, PlannedThunk,
@@ -15,6 +17,7 @@ use mesh_node::driver::find_result;
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
+use mesh_protocol::sched::force::ThunkEvent;
 use mesh_protocol::thunk::{Reduction, is_cut};
 use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::{ObjectReader, Store};
@@ -23,6 +26,7 @@ use mesh_watch::process::ancestors::launcher_above;
 use mesh_watch::process::programs::changes_user;
 use mesh_watch::process::state::{ResourceLimits, has_ended};
 
+use super::local_calls::cause_of;
 use super::saving::this_thread;
 use super::transaction::Transaction;
 use super::{ExecutionMode, Pass, Reduced, file_of, stdin};
@@ -95,7 +99,8 @@ impl Pass {
         if let Some(file) = file {
             let leads_there = |found: &PathBuf| found.canonicalize().is_ok_and(|it| it == file);
             if !found.as_ref().is_some_and(leads_there) {
-                self.context.console.local_call(&arguments, "its name leads to another file");
+                let reason = "its name leads to another file";
+                self.context.local_calls.report(Some(pid), &arguments, LocalCause::Caller, reason);
                 return CallReply::Local(file);
             }
         }
@@ -108,7 +113,7 @@ impl Pass {
         let call =
             Call { program, arguments, working_directory: directory, environment, input: None };
         if let Some(reason) = self.needs_real_tool(&call, umask, pid) {
-            return self.local(&call, &reason);
+            return self.local(&call, pid, LocalCause::Caller, reason);
         }
         let origin = CallerInfo { streams: CallerStreams::of(&streams, &self.output), umask, pid };
         if let Some(reason) = self.context.failure_reason(&key) {
@@ -132,7 +137,7 @@ impl Pass {
         {
             return match self.watch(&call, &origin, streams, reason) {
                 Ok(done) => CallReply::Done(done),
-                Err(reason) => self.local(&call, &reason),
+                Err(text) => self.local(&call, pid, cause_of(reason, LocalCause::Caller), text),
             };
         }
         self.answer_planned(&call, key, planned, origin)
@@ -147,8 +152,8 @@ impl Pass {
     }
 
     /// Counts a local call, and lets the real tool take over.
-    fn local(&self, call: &Call, reason: &str) -> CallReply {
-        self.context.console.local_call(&call.arguments, reason);
+    fn local(&self, call: &Call, pid: Pid, cause: LocalCause, reason: impl Display) -> CallReply {
+        self.context.local_calls.report(Some(pid), &call.arguments, cause, reason);
         CallReply::Local(text(&call.program))
     }
 
@@ -163,7 +168,12 @@ impl Pass {
         match planned {
             Ok(planned) => self.step(call, Asked { key, planned, origin }),
             Err(Refusal::Local(reason)) => {
-                self.context.console.local_call(&call.arguments, &reason.to_string());
+                let reply = self.local(
+                    call,
+                    origin.pid,
+                    cause_of(&reason, LocalCause::Unmodelled),
+                    &reason,
+                );
                 let error = match reason {
                     LocalReason::Failed(problem) => Some((ErrorKind::Io, problem)),
                     LocalReason::DiskFull(problem) => Some((ErrorKind::Full, problem)),
@@ -172,7 +182,7 @@ impl Pass {
                 if let Some((kind, problem)) = error {
                     self.context.report_error(&BuildError::new(kind, problem));
                 }
-                CallReply::Local(text(&call.program))
+                reply
             }
             Err(Refusal::Doomed) => DOOMED,
         }
@@ -227,7 +237,12 @@ impl Pass {
         reason: String,
     ) -> CallReply {
         self.replay_failure(call, origin).unwrap_or_else(|| {
-            self.context.console.failed_call(&call.arguments, &reason);
+            self.context.local_calls.report(
+                Some(origin.pid),
+                &call.arguments,
+                LocalCause::SandboxFailed,
+                &reason,
+            );
             CallReply::Report { program: text(&call.program), reason }
         })
     }
@@ -241,6 +256,7 @@ impl Pass {
     ) -> Result<PlannedThunk, Refusal> {
         for _ in 0..PLANS_MAX {
             let (plan, took) = self.on_own_core(|| {
+                let _planning = self.context.events.planning();
                 let started = Instant::now();
                 (way(&self.context.frontends, call, &self.files), started.elapsed())
             });
@@ -297,6 +313,7 @@ impl Pass {
     }
 
     fn step(self: &Arc<Self>, call: &Call, asked: Asked) -> CallReply {
+        let pid = asked.origin.pid;
         match self.try_step(call, asked) {
             Ok(reply) => reply,
             // The pass has ended while the call was planned.
@@ -304,12 +321,12 @@ impl Pass {
             Err(error) => {
                 // The store or the disk has failed. The real tool may still work, and reports the
                 // error if not.
-                self.context.console.local_call(&call.arguments, &error.to_string());
+                let reply = self.local(call, pid, LocalCause::Error, &error);
                 // Output that cannot be repeated faithfully is no problem that a user could solve.
                 if error.kind() != ErrorKind::Data {
                     self.context.report_error(&error);
                 }
-                CallReply::Local(text(&call.program))
+                reply
             }
         }
     }
@@ -318,9 +335,11 @@ impl Pass {
         let Asked { key, planned, origin } = asked;
         let CallerInfo { streams, umask, pid } = &origin;
         let (umask, pid) = (*umask, *pid);
+        let events = &self.context.events;
+        let planning = events.planning();
         let (name, bytes) =
             planned.thunk.encode().map_err(|error| BuildError::new(ErrorKind::Internal, error))?;
-        self.context.console.planned(name, &planned.description);
+        events.emit(&Event::Planned(name, planned.description.clone()));
         let rules = origin.output_rules(call, &planned);
         self.context.revoke_earlier_result(name)?;
         let relocation = self.context.relocation_of(&planned);
@@ -334,7 +353,9 @@ impl Pass {
             }
             match self.result(&planned.outputs, &reduction, umask, rules) {
                 Ok(result) => {
-                    self.context.console.reused(name);
+                    let executor = reduction.executor.clone();
+                    events.emit(&Event::Found { thunk: name, usage: reduction.usage, executor });
+                    events.emit(&Event::Graph(ThunkEvent::Reused(name)));
                     self.context
                         .record_step(FinishedStep { reused: true, ..finished(&planned, name) });
                     return self.write_outputs(result, pid);
@@ -350,7 +371,9 @@ impl Pass {
         let path_bound = self.context.path_dependence(&planned);
         let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
         if let Some(reason) = &path_bound {
-            self.context.console.path_bound(reason);
+            let remedy = planned.path_remedy().filter(|_| self.context.relocation.is_some());
+            let advice = remedy.map(|it| it.to_string());
+            events.emit(&Event::PathBound { reason: reason.clone(), advice });
         }
         self.context.record_step(FinishedStep {
             path_bound,
@@ -361,12 +384,12 @@ impl Pass {
         let thunk = Arc::new(thunk);
         self.runtime.block_on(async {
             if self.context.is_service {
-                self.driver.reopen(name).await;
+                self.session.driver().reopen(name).await;
             }
             if let Some(relocation) = relocation {
-                self.driver.relocate(name, relocation).await;
+                self.session.driver().relocate(name, relocation).await;
             }
-            self.driver.add(name, Arc::clone(&thunk)).await;
+            self.session.driver().add(name, Arc::clone(&thunk)).await;
         });
         let destination = match self.mode {
             ExecutionMode::OnUse => Destination::OWN,
@@ -377,6 +400,7 @@ impl Pass {
         step.printer = thunk.primary_output().map(|tag| step.output(tag));
         let step = Arc::new(step);
         self.state.lock().names.insert(name);
+        drop(planning);
         if self.may_be_early(&step, &origin) {
             if let Some(reduced) = self.reduce_cautiously(&step, pid) {
                 return self.answer_reduced(call, &step, &origin, reduced);

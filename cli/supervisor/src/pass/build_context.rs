@@ -2,27 +2,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use mesh_events::{Event, Events};
 use mesh_frontend::{Frontends, Inode, PlannedThunk, Settings};
 use mesh_node::driver::Offload;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
+use mesh_protocol::sched::force::ForcePolicy;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
 use mesh_recorder::{BuildError, ErrorKind};
-use mesh_runner::{DispatchOptions, Dispatcher, OffloadPolicy, Reach};
+use mesh_runner::{OffloadPolicy, Reach, Session, SessionOptions};
 use mesh_sandbox::BestEngine;
 use mesh_store::Store;
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 
+use super::local_calls::LocalCalls;
 use super::workers::Workers;
 use crate::interpose::tools::InterposedTools;
-use crate::output::console::Console;
-use crate::pass::failures::FoundErrors;
+use crate::output::presenter::Presenter;
+use crate::pass::failures::{FailedRuns, FoundErrors};
 use crate::project;
 use crate::slots::pace::Pace;
 use crate::step::CallKey;
@@ -42,13 +44,15 @@ pub(crate) struct BuildContext {
     pub(super) watched: Vec<String>,
     /// Rule for what leaves this machine.
     pub(crate) rule: Arc<mesh_protocol::disclosure::Rule>,
-    /// Set if other members may run the calls of those tools. The first call opens the dispatcher.
-    dispatch: Option<(DispatchOptions, OnceLock<Arc<Dispatcher>>)>,
+    /// Options of the session of each pass.
+    session: SessionOptions,
+    pub(crate) events: Events,
+    pub(super) local_calls: LocalCalls,
     /// Root directory of the project.
     pub(crate) root: PathBuf,
     /// Relocation of the project, so that its path does not matter.
     pub(crate) relocation: Option<Arc<Relocation>>,
-    pub(crate) console: Arc<dyn Console>,
+    pub(crate) console: Arc<dyn Presenter>,
     pub(crate) tools: InterposedTools,
     /// Open files that the build inherits beside its standard streams, by their descriptors.
     pub(crate) inherited: BTreeMap<u32, Inode>,
@@ -78,7 +82,7 @@ impl BuildContext {
     pub(crate) fn new(
         store: Store,
         engine: Arc<BestEngine>,
-        console: Arc<dyn Console>,
+        console: Arc<dyn Presenter>,
         home: &Path,
         options: &BuildOptions,
         tools: InterposedTools,
@@ -95,18 +99,24 @@ impl BuildContext {
             home: Some(home.to_owned()),
             rule: Arc::clone(&options.rule),
         };
-        let reach =
-            if options.resources.elsewhere == Offload::All { Reach::All } else { Reach::Rest };
-        let dispatch = options.offers.clone().map(|Offers(observer)| DispatchOptions {
-            home: home.to_owned(),
-            directory: start,
+        let reach = match options.resources.elsewhere {
+            _ if options.offers.is_none() || !options.resources.mesh => Reach::Here,
+            Offload::All => Reach::All,
+            Offload::Rest | Offload::Only => Reach::Rest,
+        };
+        // The pass decides whether to continue, because the caller of an eager call handles its failure.
+        let policy = ForcePolicy { keep_going: true, ..ForcePolicy::default() };
+        let events = console.events();
+        let session = SessionOptions {
+            audience: options.rule.audience.of_build(&root),
+            prefer: options.resources.prefer,
+            thunks: Some(options.resources.for_thunks(Arc::clone(&engine), policy, 0)),
             // A single call is done sooner here.
             policy: OffloadPolicy { jobs: 1, reach, has_own_cores: true },
-            shared: Vec::new(),
-            rule: Arc::clone(&options.rule),
-            prefer: options.resources.prefer,
-            observer,
-        });
+            directory: start,
+            observer: options.offers.clone().map(|Offers(observer)| observer),
+            ..SessionOptions::new(home.to_owned(), Arc::clone(&options.rule), events.clone())
+        };
         Ok(Self {
             recorder: mesh_runner::recorder(&store, home, &options.rule),
             store,
@@ -116,7 +126,9 @@ impl BuildContext {
             home: home.to_owned(),
             watched: options.watched.clone(),
             rule: Arc::clone(&options.rule),
-            dispatch: dispatch.map(|options| (options, OnceLock::new())),
+            session,
+            local_calls: LocalCalls::new(events.clone()),
+            events,
             root,
             relocation,
             console,
@@ -136,11 +148,22 @@ impl BuildContext {
         })
     }
 
-    /// Returns the dispatcher for the calls of named tools, if other members may run them. May block.
-    pub(super) fn dispatcher(&self, runtime: &Handle) -> Option<&Arc<Dispatcher>> {
-        let (options, opened) = self.dispatch.as_ref()?;
-        let open = || runtime.block_on(Dispatcher::open(&self.store, options.clone()));
-        Some(opened.get_or_init(open))
+    /// Opens the session of a pass. Also returns the thunks that will have failed in it.
+    pub(crate) async fn open_session(self: &Arc<Self>) -> (Session, FailedRuns) {
+        let failed = FailedRuns::default();
+        let runs = failed.clone();
+        let context = Arc::clone(self);
+        let events = self.events.clone().and(move |event| {
+            if let Event::Graph(event) = event {
+                runs.take(event);
+            }
+            context.failures.take(event);
+            context.workers.take(event);
+        });
+        (
+            Session::open(&self.store, SessionOptions { events, ..self.session.clone() }).await,
+            failed,
+        )
     }
 
     /// Returns the relocation for a call whose result may be independent of the project's path.

@@ -68,7 +68,7 @@ impl Pass {
         if self.mode != ExecutionMode::OnUse || !is_rule(&output.tag) || step.outputs.len() < 2 {
             return false;
         }
-        let Ok(object) = self.driver.demand(output.clone()).await else { return false };
+        let Ok(object) = self.session.submit(output.clone()).await else { return false };
         let (pass, step, tag) = (Arc::clone(self), Arc::clone(step), output.tag.clone());
         let fill = move || step.fill_with(&tag, |inode| pass.fill_early(inode, &object));
         matches!(tokio::task::spawn_blocking(fill).await, Ok(Some(())))

@@ -90,7 +90,7 @@ impl Pass {
         });
         if let Err(CannotUndo(reason)) = saved {
             transaction.undo.settle(this_thread());
-            transaction.stop(&reason);
+            transaction.stop(reason.into());
             transaction.finished(number);
             return Ok(false);
         }

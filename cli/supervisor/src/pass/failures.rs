@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesh_node::driver::Progress;
+use mesh_events::Event;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::sched::force::ThunkEvent;
 use mesh_sandbox::{Exit, Outcome};
@@ -51,8 +51,8 @@ impl FailedRuns {
 pub(crate) struct FoundErrors(Mutex<BTreeMap<ThunkName, Outcome>>);
 
 impl FoundErrors {
-    pub(super) fn take(&self, progress: &Progress) {
-        if let Progress::Ended(name, Ok(outcome)) = progress
+    pub(super) fn take(&self, event: &Event) {
+        if let Event::Ended(name, Ok(outcome)) = event
             && outcome.exit == Exit::Code(FOUND_ERRORS.into())
         {
             self.0.lock().insert(*name, outcome.clone());

@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use mesh_events::Event;
 use mesh_frontend::manual_links::{self, ALWAYS};
 use mesh_frontend::width_argument;
 use mesh_protocol::limits;
@@ -76,11 +77,11 @@ impl Pass {
             let tag = thunk.primary_output().or_else(|| thunk.spec().outputs.keys().next())?;
             let output = OutputRef { thunk: name, tag: tag.clone() };
             store.put_bytes(&bytes).ok()?;
-            self.context.console.planned(name, description);
+            self.context.events.emit(&Event::Planned(name, description.to_owned()));
             self.runtime.block_on(async {
-                self.driver.add(name, Arc::new(thunk)).await;
+                self.session.driver().add(name, Arc::new(thunk)).await;
                 // The memo tells whether it has succeeded. It may have no output.
-                let _ = self.driver.demand(output).await;
+                let _ = self.session.submit(output).await;
             });
         }
         let messages = store.find_reduction(name).ok()??.stderr;

@@ -21,6 +21,7 @@ pub(crate) mod dependencies;
 mod early;
 mod failures;
 mod links;
+mod local_calls;
 mod privileged;
 mod proof;
 pub(crate) mod question;
@@ -45,13 +46,13 @@ use std::time::Duration;
 use build_context::BuildContext;
 use failures::FailedRuns;
 use mesh_frontend::{Inode, PlannedOutput};
-use mesh_node::driver::{Driver, Progress};
 use mesh_protocol::graph::FailureCause;
 use mesh_protocol::name::{Digest, OutputRef, ThunkName};
-use mesh_protocol::sched::force::{ForceError, ForcePolicy};
+use mesh_protocol::sched::force::ForceError;
 use mesh_protocol::thunk::OutputObject;
 use mesh_recorder::host::Permit;
 use mesh_recorder::{BuildError, ErrorKind};
+use mesh_runner::Session;
 use mesh_store::Store;
 use mesh_watch::process::ancestors::ancestors;
 use mesh_watch::process::exits::Exits;
@@ -63,7 +64,7 @@ use question::Question;
 use recipes::Recipes;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
-use transaction::{COMMAND_ENDED, Pause, Phase, Transaction};
+use transaction::{Closing, Pause, Phase, Transaction};
 use waiters::Waiters;
 
 use crate::mode::ExecutionMode;
@@ -71,7 +72,6 @@ use crate::output::OutputCapture;
 use crate::placeholder::files::BuildFiles;
 use crate::placeholder::{Fill, Placeholders};
 use crate::slots::slot_manager::SlotManager;
-use crate::step::driver::{DriverOptions, ExecutionResources};
 use crate::step::{Step, StepEnd};
 use crate::undo::journal::Journal;
 use crate::undo::{Guard, UndoLog};
@@ -107,7 +107,7 @@ pub(super) struct Parts {
 
 /// The parts that run thunks and share the slots. They last until a rollback.
 pub(super) struct Scheduling {
-    driver: Driver,
+    session: Session,
     failed: FailedRuns,
     slot_manager: SlotManager,
     exits: Arc<Exits>,
@@ -115,13 +115,13 @@ pub(super) struct Scheduling {
 
 impl Scheduling {
     pub(super) fn new(
-        (driver, failed): (Driver, FailedRuns),
+        (session, failed): (Session, FailedRuns),
         slot_manager: SlotManager,
     ) -> Result<Self, BuildError> {
         let ended = slot_manager.clone();
         let exits = Exits::start(move |pid| ended.process_ended_blocking(pid));
         let exits = Arc::new(exits.map_err(BuildError::io("watching processes"))?);
-        Ok(Self { driver, failed, slot_manager, exits })
+        Ok(Self { session, failed, slot_manager, exits })
     }
 }
 
@@ -131,7 +131,7 @@ pub(crate) struct Pass {
     pub(crate) files: BuildFiles,
     pub(crate) slot_manager: SlotManager,
     pub(crate) exits: Arc<Exits>,
-    pub(super) driver: Driver,
+    pub(super) session: Session,
     pub(super) mode: ExecutionMode,
     /// `None` if no call may be answered early.
     pub(super) transaction: Option<Transaction>,
@@ -182,36 +182,9 @@ pub(super) struct PassState {
 }
 
 impl Pass {
-    /// Starts the driver of a pass. To be called on the runtime.
-    pub(crate) async fn driver(
-        context: &Arc<BuildContext>,
-        home: &Path,
-        resources: ExecutionResources,
-    ) -> (Driver, FailedRuns) {
-        let failed = FailedRuns::default();
-        let (runs, console) = (failed.clone(), context.console.clone());
-        let shared = Arc::clone(context);
-        let watcher = Box::new(move |progress| {
-            if let Progress::Event(event) = &progress {
-                runs.take(event);
-            }
-            shared.failures.take(&progress);
-            shared.workers.on_progress(&progress);
-            console.on_progress(&progress);
-        });
-        // The pass decides whether to continue, because the caller of an eager call handles its
-        // failure.
-        let policy = ForcePolicy { keep_going: true, ..ForcePolicy::default() };
-        let (engine, console) = (Arc::clone(&context.engine), &*context.console);
-        let audience = context.rule.audience.of_build(&context.root);
-        let options =
-            DriverOptions { store: &context.store, engine, home, console, resources, audience };
-        (options.driver(policy, 0, watcher).await, failed)
-    }
-
     /// Creates a pass without steps.
     pub(super) fn new(parts: Parts) -> Arc<Self> {
-        let Scheduling { driver, failed, slot_manager, exits } = parts.scheduling;
+        let Scheduling { session, failed, slot_manager, exits } = parts.scheduling;
         let placeholders =
             Placeholders::new(Some(Arc::clone(&parts.journal))).reporting_to(parts.undo.clone());
         let state = PassState { occurrences: parts.earlier_calls.clone(), ..PassState::default() };
@@ -220,7 +193,7 @@ impl Pass {
             context: parts.context,
             slot_manager,
             exits,
-            driver,
+            session,
             mode: parts.mode,
             transaction: parts.undo.map(Transaction::new),
             journal: parts.journal,
@@ -254,7 +227,7 @@ impl Pass {
             context: Arc::clone(&self.context),
             journal: Arc::clone(&self.journal),
             scheduling: Scheduling {
-                driver: self.driver.clone(),
+                session: self.session.clone(),
                 failed: self.failed.clone(),
                 slot_manager: self.slot_manager.clone(),
                 exits: Arc::clone(&self.exits),
@@ -303,7 +276,7 @@ impl Pass {
         inode: Inode,
         output: OutputRef,
     ) -> StepEnd {
-        let filled = match self.driver.demand(output.clone()).await {
+        let filled = match self.session.submit(output.clone()).await {
             Ok(object) => self
                 .files
                 .placeholders
@@ -411,7 +384,7 @@ impl Pass {
         let (required, optional): (Vec<_>, Vec<_>) =
             step.outputs.iter().partition(|output| output.required);
         for output in required.into_iter().chain(optional) {
-            match self.driver.demand(step.output(&output.tag)).await {
+            match self.session.submit(step.output(&output.tag)).await {
                 Ok(object) => reduced.push((output.clone(), object)),
                 // The thunk ran, and did not produce this optional output.
                 Err(_) if !output.required && !reduced.is_empty() => {}
@@ -424,7 +397,7 @@ impl Pass {
     /// Runs a step that leaves no file, whose only output never exists.
     async fn reduce_printer(&self, step: &Step) -> Result<(), ForceError> {
         let Some(output) = &step.printer else { return Ok(()) };
-        match self.driver.demand(output.clone()).await {
+        match self.session.submit(output.clone()).await {
             Ok(_) => Ok(()),
             Err(error) => match self.context.store.find_reduction(step.name) {
                 Ok(Some(_)) => Ok(()),
@@ -538,17 +511,17 @@ impl Pass {
     /// Stops answering calls early.
     pub(super) fn stop_early_answers(&self, reason: &str) {
         if let Some(transaction) = &self.transaction {
-            transaction.stop(reason);
+            transaction.stop(reason.into());
         }
     }
 
     /// Stops answering calls early, and waits until nothing is pending. If steps run only on use,
     /// there is nothing to wait for.
-    pub(super) async fn quiesce(&self, reason: &str) {
+    pub(super) async fn quiesce(&self, reason: impl Into<Closing>) {
         if let Some(transaction) =
             self.transaction.as_ref().filter(|_| self.mode == ExecutionMode::Lazy)
         {
-            transaction.quiesce(reason).await;
+            transaction.quiesce(reason.into()).await;
         }
     }
 
@@ -627,7 +600,7 @@ impl Pass {
             }
             return Ok(());
         }
-        self.quiesce(COMMAND_ENDED).await;
+        self.quiesce(Closing::CommandEnded).await;
         Ok(())
     }
 
@@ -662,7 +635,7 @@ impl Pass {
 
     /// Cancels all runs.
     pub(crate) async fn cancel(&self, reason: &str) {
-        self.driver.cancel(reason).await;
+        self.session.driver().cancel(reason).await;
     }
 }
 

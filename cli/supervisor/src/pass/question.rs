@@ -10,7 +10,7 @@ use mesh_watch::process::ancestors::name_of;
 use tokio::sync::oneshot;
 
 use super::Pass;
-use super::transaction::COMMAND_ENDED;
+use super::transaction::Closing;
 
 /// The next action of a `make`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -69,7 +69,7 @@ impl Pass {
         if intention == Intention::End {
             self.slot_manager.begin_wait(pid).await;
             tokio::select! {
-                () = self.quiesce(COMMAND_ENDED) => {}
+                () = self.quiesce(Closing::CommandEnded) => {}
                 () = self.wait_failed() => {}
             }
             self.slot_manager.end_wait(pid).await;

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use mesh_events::LocalCause;
 use mesh_frontend::Inode;
 use mesh_interposer::frame::SOCKET_QUESTION;
 use mesh_interposer::question::CONTINUE;
@@ -89,8 +90,15 @@ impl SyscallHandler {
         {
             return self.on_question(intention, notification);
         }
-        if let Some((words, reason)) = self.unknown_compilers.notice(pid, &notification.call) {
-            self.shared.pass.context.console.local_call(&words, &reason);
+        if let Some((compiler, words, reason)) =
+            self.unknown_compilers.notice(pid, &notification.call)
+        {
+            self.shared.pass.context.local_calls.report(
+                Some(compiler),
+                &words,
+                LocalCause::UnknownCompiler,
+                reason,
+            );
         }
         let mut requirements = match &notification.call {
             SystemCall::Execute { path, arguments } if asks(path, SOCKET_QUESTION) => {
@@ -306,7 +314,7 @@ impl HandlerContext {
         let words = read_arguments(call.pid, arguments);
         let words = Vec::from_iter(words.iter().map(|word| word.display().to_string()));
         let reason = format!("mesh cannot intercept its start ({})", error.kind());
-        self.pass.context.console.local_call(&words, &reason);
+        self.pass.context.local_calls.report(Some(call.pid), &words, LocalCause::Error, reason);
         false
     }
 

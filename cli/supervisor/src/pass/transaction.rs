@@ -29,8 +29,20 @@ use crate::step::Step;
 use crate::undo::journal::{OpenRecipes, StepNumber};
 use crate::undo::{CannotUndo, UndoLog};
 
-/// Reason why no further call is answered early, once the build command has ended.
-pub(crate) const COMMAND_ENDED: &str = "the build command has ended";
+/// Reason why no further call is answered early.
+#[derive(Clone, Debug)]
+pub(crate) enum Closing {
+    /// The build command has nothing more to do.
+    CommandEnded,
+    /// It does this, which cannot be undone.
+    Irreversible(String),
+}
+
+impl<T: AsRef<str>> From<T> for Closing {
+    fn from(action: T) -> Self {
+        Self::Irreversible(action.as_ref().to_owned())
+    }
+}
 
 /// The transaction of one pass.
 #[derive(Debug)]
@@ -45,8 +57,7 @@ pub(crate) struct Transaction {
 #[derive(Debug, Default)]
 struct TransactionState {
     pending: BTreeMap<StepNumber, Arc<Step>>,
-    /// Reason why no further call is answered early.
-    closed: Option<String>,
+    closed: Option<Closing>,
     /// Number of reasons why calls wait for now.
     pauses: usize,
     failed: bool,
@@ -133,9 +144,9 @@ impl Transaction {
     }
 
     /// Stops answering calls early.
-    pub(crate) fn stop(&self, reason: &str) {
+    pub(crate) fn stop(&self, reason: Closing) {
         let mut state = self.state.lock();
-        state.closed.get_or_insert_with(|| reason.to_owned());
+        state.closed.get_or_insert(reason);
         self.end_if_done(&mut state);
     }
 
@@ -155,7 +166,7 @@ impl Transaction {
 
     /// Stops answering calls early, and waits until nothing is pending. After a failure it waits
     /// forever, because the process that needs this will be killed.
-    pub(crate) async fn quiesce(&self, reason: &str) {
+    pub(crate) async fn quiesce(&self, reason: Closing) {
         self.stop(reason);
         self.reached(Phase::Committed).await;
     }
@@ -208,7 +219,10 @@ impl Transaction {
     /// Returns the reason why the build stopped answering calls early, if it did so before its
     /// command ended.
     pub(crate) fn stop_reason(&self) -> Option<String> {
-        self.state.lock().closed.clone().filter(|reason| reason != COMMAND_ENDED)
+        match self.state.lock().closed.clone()? {
+            Closing::CommandEnded => None,
+            Closing::Irreversible(action) => Some(action),
+        }
     }
 
     /// Calls `change` to save an old state. Returns the reason if that is not possible.

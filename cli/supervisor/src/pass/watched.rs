@@ -1,4 +1,4 @@
-//! Calls of tools that no model covers, which the [`Recorder`] runs.
+//! Calls of tools that no model covers, which the [recorder](mesh_recorder::Recorder) runs.
 //!
 //! Such a tool is a child of this process, because the system calls of a process can have only one listener. The pass
 //! sees each of them first, and each change of a repeated result, so that the tool is part of the transaction and the
@@ -13,14 +13,14 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh_events::{Event, LocalCause};
 use mesh_frontend::{Call, LocalReason};
 use mesh_interposer::frame::SOCKET_VARIABLE;
 use mesh_recorder::host::{Host, HostedCall, Permit};
 use mesh_recorder::{
-    BuildError, ErrorKind, RecordOptions, RecordedCommand, RecordedEnd, Recorder, Role, Use,
-    descriptors_of,
+    BuildError, ErrorKind, RecordOptions, RecordedCommand, RecordedEnd, Role, Use, descriptors_of,
 };
-use mesh_runner::{Dispatcher, Items, Need, Place};
+use mesh_runner::{Attempts, Caller, Command, Items, Need, Place, Ran};
 use mesh_watch::process::ancestors::{is_timed, status_of};
 use mesh_watch::process::state::has_ended;
 use mesh_watch::streams::{Stream, metadata_of};
@@ -28,6 +28,7 @@ use mesh_watch::{Pid, SystemCall};
 use tokio::task::JoinSet;
 
 use super::answer::CallerInfo;
+use super::local_calls::cause_of;
 use super::real_tool::path_without;
 use super::{ExecutionMode, Pass};
 use crate::interpose::binding::REAL_VARIABLE;
@@ -85,6 +86,55 @@ impl Host for WatchedCall {
     }
 }
 
+/// The process that waits for a watched call.
+struct WaitingCaller<'a> {
+    pass: &'a Pass,
+    pid: Pid,
+}
+
+impl Caller for WaitingCaller<'_> {
+    async fn attempt(&self, place: Place, mut attempts: Attempts) -> Result<Attempts, BuildError> {
+        let end = match place {
+            Place::Here => Some(self.record(&attempts).await.map(|end| (end, None))),
+            Place::Elsewhere => self.offer(&attempts).await.transpose(),
+        };
+        end.into_iter().for_each(|end| attempts.conclude(end));
+        Ok(attempts)
+    }
+}
+
+impl WaitingCaller<'_> {
+    /// Runs the tool in the slot of its caller, and ends it if the caller is killed.
+    async fn record(&self, attempts: &Attempts) -> Result<RecordedEnd, BuildError> {
+        let Attempts { recorder, command, options, .. } = attempts;
+        let _ = self.pass.slot_manager.request_start(self.pid).await.await;
+        let mut run =
+            pin!(recorder.run(command.clone(), RecordOptions { is_new: true, ..*options }));
+        let end = match while_alive(self.pid, &mut run).await {
+            Some(end) => end,
+            None => {
+                recorder.stop_all();
+                run.await.and(Err(is_over()))
+            }
+        };
+        self.pass.slot_manager.process_ended(self.pid).await;
+        end
+    }
+
+    /// Offers the call. Thunks may use the slot of its caller meanwhile.
+    async fn offer(&self, attempts: &Attempts) -> Result<Option<Ran>, BuildError> {
+        let offer = async {
+            self.pass.quiesce("a watched tool on another member").await;
+            // The build works without the mesh.
+            attempts.offer().await.map_err(|error| attempts.take_back(&error)).ok()?
+        };
+        self.pass.slot_manager.begin_wait(self.pid).await;
+        let ran = while_alive(self.pid, offer).await;
+        self.pass.slot_manager.end_wait(self.pid).await;
+        ran.ok_or_else(is_over)
+    }
+}
+
 fn is_over() -> BuildError {
     BuildError::new(ErrorKind::Internal, "the caller of the tool has ended")
 }
@@ -135,11 +185,20 @@ impl Pass {
         let command = self.command_of(call);
         let _runtime = self.runtime.enter();
         // A placeholder differs from the file that an earlier run has read, so no result holds while an input is one.
-        let end = recorder.repeat(&command, options).transpose().unwrap_or_else(|| {
-            match self.is_named(call).then(|| self.context.dispatcher(&self.runtime)).flatten() {
-                Some(dispatcher) => self.dispatch(dispatcher, &recorder, &command, options, caller),
-                None => self.runtime.block_on(self.record(&recorder, &command, options, caller)),
+        let planning = self.context.events.planning();
+        let known = recorder.repeat(&command, options).transpose();
+        drop(planning);
+        let end = known.unwrap_or_else(|| {
+            let mut need = Need::Apart;
+            if self.is_named(call) {
+                self.session.update(|| 0);
+                need = Need::Anywhere;
             }
+            let caller = WaitingCaller { pass: self, pid: caller };
+            let work =
+                Command { items: items_of(&command), command, options, need, recorder, caller };
+            let attempts = self.runtime.block_on(self.session.submit(work))?;
+            Ok(attempts.end.ok_or_else(is_over)??.0)
         });
         // The tool may have run, so it must not run again.
         Ok(end.and_then(|end| self.done(call, reason, end)).unwrap_or_else(|error| Done {
@@ -181,63 +240,6 @@ impl Pass {
         }
     }
 
-    /// Runs the tool here or on another member.
-    fn dispatch(
-        &self,
-        dispatcher: &Arc<Dispatcher>,
-        recorder: &Recorder,
-        command: &RecordedCommand,
-        options: RecordOptions,
-        caller: Pid,
-    ) -> Result<RecordedEnd, BuildError> {
-        dispatcher.update(|| 0);
-        let mut turn = dispatcher.enter(Need::Anywhere, items_of(command));
-        let (end, member) = loop {
-            if self.runtime.block_on(turn.place()) != Some(Place::Elsewhere) {
-                break (
-                    self.runtime.block_on(self.record(recorder, command, options, caller))?,
-                    None,
-                );
-            }
-            let offer = async {
-                self.quiesce("a watched tool on another member").await;
-                turn.offer(recorder, command, options).await
-            };
-            match self.waiting(caller, while_alive(caller, offer)).ok_or_else(is_over)? {
-                Ok(Some((end, member))) => break (end, Some(member)),
-                Ok(None) => {}
-                // The build works without the mesh.
-                Err(_) => {
-                    return self.runtime.block_on(self.record(recorder, command, options, caller));
-                }
-            }
-        };
-        turn.end((command, options), &end, member.as_deref());
-        Ok(end)
-    }
-
-    /// Runs the tool in the slot of its caller, and ends it if the caller is killed.
-    async fn record(
-        &self,
-        recorder: &Recorder,
-        command: &RecordedCommand,
-        options: RecordOptions,
-        caller: Pid,
-    ) -> Result<RecordedEnd, BuildError> {
-        let _ = self.slot_manager.request_start(caller).await.await;
-        let mut run =
-            pin!(recorder.run(command.clone(), RecordOptions { is_new: true, ..options }));
-        let end = match while_alive(caller, &mut run).await {
-            Some(end) => end,
-            None => {
-                recorder.stop_all();
-                run.await.and(Err(is_over()))
-            }
-        };
-        self.slot_manager.process_ended(caller).await;
-        end
-    }
-
     /// Counts a call, and returns its answer.
     fn done(
         &self,
@@ -246,14 +248,23 @@ impl Pass {
         end: RecordedEnd,
     ) -> Result<Done, BuildError> {
         match &end.doubt {
-            Some(doubt) => self.context.console.local_call(&call.arguments, doubt),
+            Some(doubt) => self.context.local_calls.report(
+                None,
+                &call.arguments,
+                cause_of(reason, LocalCause::Uncacheable),
+                doubt,
+            ),
             None => {
                 let used = end.footprint.into_iter().flatten();
                 let written = used.filter(|(_, used)| matches!(used, Use::Written | Use::Changed));
                 // Temporary files are gone.
                 let outputs = written.map(|(path, _)| path).filter(|path| path.is_file()).collect();
-                let (console, reason) = (&self.context.console, reason.to_string());
-                console.watched_call(&call.arguments, &reason, end.is_reused, outputs);
+                self.context.events.emit(&Event::WatchedCall {
+                    argv: call.arguments.clone(),
+                    text: reason.to_string(),
+                    reused: end.is_reused.then_some(end.usage),
+                    outputs,
+                });
             }
         }
         let mut done = Done { stdout: Vec::new(), stderr: Vec::new(), status: end.code };

@@ -5,8 +5,9 @@
 
 use std::time::{Duration, Instant};
 
+use mesh_events::Event;
 use mesh_frontend::{LocalReason, PlannedThunk};
-use mesh_node::driver::{Progress, find_result};
+use mesh_node::driver::find_result;
 use parking_lot::Mutex;
 
 use super::answer::Refusal;
@@ -21,32 +22,32 @@ const BACKOFF: Duration = Duration::from_secs(60);
 /// Tracks whether other members take the thunks of this build.
 pub(crate) struct Workers {
     are_connected: fn() -> bool,
-    /// Last verdict, and the time until which it holds.
-    verdict: Mutex<Option<(bool, Instant)>>,
+    /// Last answer, and the time until which it holds.
+    answer: Mutex<Option<(bool, Instant)>>,
 }
 
 impl Workers {
     pub(super) fn new(are_connected: fn() -> bool) -> Self {
-        Self { are_connected, verdict: Mutex::default() }
+        Self { are_connected, answer: Mutex::default() }
     }
 
     /// Records an event of the driver.
-    pub(super) fn on_progress(&self, progress: &Progress) {
-        if matches!(progress, Progress::FellBack(..) | Progress::Alone) {
-            *self.verdict.lock() = Some((false, Instant::now() + BACKOFF));
+    pub(super) fn take(&self, event: &Event) {
+        if matches!(event, Event::FellBack { .. } | Event::Alone) {
+            *self.answer.lock() = Some((false, Instant::now() + BACKOFF));
         }
     }
 
     fn are_available(&self) -> bool {
-        let holding = || self.verdict.lock().filter(|(_, until)| Instant::now() < *until);
-        if let Some((verdict, _)) = holding() {
-            return verdict;
+        let holding = || self.answer.lock().filter(|(_, until)| Instant::now() < *until);
+        if let Some((answer, _)) = holding() {
+            return answer;
         }
         // Without the lock, for which the loop of the driver must not wait.
         let asked = ((self.are_connected)(), Instant::now() + CHECK_INTERVAL);
-        let verdict = holding().unwrap_or(asked);
-        *self.verdict.lock() = Some(verdict);
-        verdict.0
+        let answer = holding().unwrap_or(asked);
+        *self.answer.lock() = Some(answer);
+        answer.0
     }
 }
 
@@ -54,7 +55,7 @@ impl Pass {
     /// Refuses a thunk that no machine would run, unless its result is known.
     pub(super) fn require_executor(&self, planned: PlannedThunk) -> Result<PlannedThunk, Refusal> {
         let has_executor = self.context.engine.working().is_some()
-            || self.driver.has_leasing() && self.context.workers.are_available();
+            || self.session.driver().has_leasing() && self.context.workers.are_available();
         match has_executor || self.has_result(&planned) {
             true => Ok(planned),
             false => Err(Refusal::Local(LocalReason::NoIsolation)),

@@ -1,6 +1,5 @@
 //! One planned step of a build: a call of a tool that became a thunk.
 
-pub(crate) mod driver;
 pub(crate) mod streams;
 
 use std::sync::OnceLock;

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::mode::ExecutionMode;
 use crate::output::PrintedLines;
-use crate::output::console::Console;
+use crate::output::presenter::Presenter;
 use crate::pass::Pass;
 use crate::pass::call_server::CallServer;
 use crate::pass::question::Question;
@@ -133,6 +133,6 @@ impl PassRun {
 }
 
 /// Reports the files that were not restored.
-pub(super) fn complain(console: &dyn Console, conflicts: Vec<Conflict>) {
+pub(super) fn complain(console: &dyn Presenter, conflicts: Vec<Conflict>) {
     conflicts.iter().for_each(|conflict| console.warn(conflict));
 }

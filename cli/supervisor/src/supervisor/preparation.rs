@@ -128,7 +128,7 @@ impl Build<'_> {
         Arc::new(UndoLog::new(Arc::clone(journal), excluded.into()))
     }
 
-    /// Starts a driver, and a jobserver at `pipe`. Also returns the build command, and its end of that pipe.
+    /// Opens a session, and a jobserver at `pipe`. Also returns the build command, and its end of that pipe.
     pub(super) async fn schedule(
         &self,
         mode: ExecutionMode,
@@ -137,10 +137,10 @@ impl Build<'_> {
         let slots = self.options.resources.slots;
         let jobserver = Jobserver::create(pipe, slots).map_err(BuildError::io(pipe))?;
         let shared = jobserver.shared().try_clone().map_err(BuildError::io(pipe))?;
-        let driver = Pass::driver(&self.context, self.home, self.options.resources).await;
-        driver.0.set_output_policy(mode.output_policy()).await;
-        let (command, slot_manager) = self.share_slots(&driver.0, jobserver);
-        Ok((command, shared, Scheduling::new(driver, slot_manager)?))
+        let (session, failed) = self.context.open_session().await;
+        session.driver().set_output_policy(mode.output_policy()).await;
+        let (command, slot_manager) = self.share_slots(session.driver(), jobserver);
+        Ok((command, shared, Scheduling::new((session, failed), slot_manager)?))
     }
 
     /// Gives the build command the jobs that the mesh can use, and starts the task that shares the slots.

@@ -13,6 +13,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+pub use mesh_events::Verdict;
 use mesh_protocol::disclosure::Environment;
 use mesh_recorder::{BuildError, ErrorKind, RecordedCommand};
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,7 @@ use serde::{Deserialize, Serialize};
 pub use self::lines::SKIPPED;
 use super::seats::Seat;
 use super::{TestError, TestOptions};
-use crate::DispatchOptions;
+use crate::SessionOptions;
 
 /// Exit status of a run without a failure.
 pub(super) const SUCCESS: u8 = 0;
@@ -57,18 +58,6 @@ impl Test {
 
 fn is_whole(tests: &[&Test]) -> bool {
     tests == [&Test::whole()]
-}
-
-/// End of a test.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Verdict {
-    /// It has passed.
-    Passed,
-    /// It did not apply, or has failed as expected.
-    Skipped,
-    /// It has failed.
-    Failed,
 }
 
 /// A test that has begun, according to the output of its runner.
@@ -237,7 +226,7 @@ const KINDS: [(&str, Named); 5] = [
 /// Returns the suites that the command line names. Cargo builds those of a package.
 pub(super) fn suites(
     options: &TestOptions,
-    places: &DispatchOptions,
+    places: &SessionOptions,
 ) -> Result<Vec<Suite>, TestError> {
     let directory = &places.directory;
     let named = KINDS.iter().find(|(name, _)| options.paths.first().is_some_and(|it| it == *name));

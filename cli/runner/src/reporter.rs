@@ -1,0 +1,88 @@
+//! Turns what happens to commands into events.
+
+use std::ffi::OsStr;
+use std::time::Duration;
+
+use mesh_events::{CommandEnd, Event, Events, ReturnCause};
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::sched::offload::WorkId;
+use mesh_recorder::{OnlyHere, RecordOptions, RecordedCommand, RecordedEnd, RemoteCommand};
+
+use crate::{SessionOptions, released};
+
+#[derive(Clone)]
+pub(crate) struct Reporter {
+    pub(crate) events: Events,
+    observer: Option<released::Observer>,
+}
+
+impl Reporter {
+    pub(crate) fn new(options: &SessionOptions) -> Self {
+        Self { events: options.events.clone(), observer: options.observer.clone() }
+    }
+
+    pub(crate) fn sent(&self, member: PeerId, command: &RemoteCommand) {
+        self.observe(released::Event::Sent(member, command));
+        if self.events.lists_files {
+            let variables = texts(command.variables());
+            self.events.emit(&Event::CommandSent {
+                member,
+                variables,
+                files: texts(command.files()),
+            });
+        }
+    }
+
+    /// Reports a command that has come back. One of a submitted job has no number.
+    pub(crate) fn returned(&self, id: Option<WorkId>, reason: &OnlyHere, is_expected: bool) {
+        let cause = match reason {
+            _ if is_expected => ReturnCause::Withdrawn,
+            OnlyHere::Connected(_) => ReturnCause::Network,
+            OnlyHere::NoResult(_) => ReturnCause::NoResult,
+            _ => ReturnCause::Refused,
+        };
+        if !is_expected {
+            self.observe(released::Event::Returned(reason));
+        }
+        self.events.emit(&Event::CommandReturned { id, cause, text: reason.to_string() });
+    }
+
+    pub(crate) fn ended(
+        &self,
+        id: Option<WorkId>,
+        (command, options): (&RecordedCommand, RecordOptions),
+        (end, member): (&RecordedEnd, Option<&str>),
+        time: Duration,
+    ) {
+        self.observe(released::Event::Ended { command, options, end, member, time });
+        self.events.emit(&Event::CommandEnded(CommandEnd {
+            id,
+            argv: texts(&command.words),
+            code: end.code,
+            is_reused: end.is_reused,
+            is_disturbed: end.is_disturbed,
+            member: member.map(str::to_owned),
+            time: time.into(),
+            usage: end.usage,
+            uncacheable: end.doubt.clone(),
+        }));
+    }
+
+    pub(crate) fn learning(&self) {
+        self.observe(released::Event::Learning);
+        self.events.emit(&Event::Learning);
+    }
+
+    pub(crate) fn not_learned(&self, reason: &str) {
+        self.observe(released::Event::NotLearned(reason));
+        self.events.emit(&Event::NotLearned(reason.to_owned()));
+    }
+
+    fn observe(&self, event: released::Event<'_>) {
+        self.observer.iter().for_each(|observer| observer(event));
+    }
+}
+
+fn texts(all: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Vec<String> {
+    all.into_iter().map(|it| it.as_ref().to_string_lossy().into_owned()).collect()
+}

@@ -1,0 +1,199 @@
+//! The views of a session's [`Record`]: its report, its trace, its timeline for `mesh top` and the dashboard, and its part
+//! of the statistics. [`crate::ui`] has those on the terminal.
+
+mod lease_times;
+pub(crate) mod report;
+mod sent;
+pub(crate) mod statistics;
+pub(crate) mod timeline;
+mod trace;
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use mesh_events::{Event, Events};
+use mesh_protocol::name::ThunkName;
+use mesh_store::Store;
+use parking_lot::Mutex;
+
+use self::report::{BuildFacts, Report, Traffic, check_destinations};
+use self::sent::{Sent, SentLedger};
+use self::timeline::{TimelineWriter, Totals};
+use self::trace::Trace;
+use crate::args::WorkArgs;
+use crate::error::CliError;
+use crate::record::{Entry, Record, Setting, Summary, Unit};
+
+/// Minimum interval between two readings of the idle time, which the kernel counts in steps of 10 ms.
+const IDLE_READ_EVERY: Duration = Duration::from_millis(20);
+
+/// Time without single calls after which the next one begins another build.
+const BUILDS_APART: Duration = Duration::from_secs(10);
+
+/// The record of a session, with the views that follow it. Clones share them.
+#[derive(Clone)]
+pub(crate) struct Account(Arc<Mutex<Books>>);
+
+struct Books {
+    record: Record,
+    idle_read: Option<Instant>,
+    /// Time at which the record was closed. Only single calls arrive later, and begin another one.
+    closed: Option<Instant>,
+    has_single_calls: bool,
+    timeline: Option<TimelineWriter>,
+    trace: Option<(PathBuf, Trace)>,
+    report: Option<(PathBuf, Traffic)>,
+    ledger: SentLedger,
+    sent: Vec<Sent>,
+}
+
+/// End of a session, as far as its events do not show it.
+#[derive(Default)]
+pub(crate) struct Ending {
+    /// Exit status; `None` after a signal.
+    pub(crate) code: Option<u8>,
+    pub(crate) build: Option<BuildFacts>,
+    /// Thunks that ran, each with the one that had made its file.
+    pub(crate) causes: Vec<(ThunkName, ThunkName)>,
+}
+
+impl Setting {
+    /// Returns the setting of a session with this many slots on this machine.
+    pub(crate) fn here(unit: Unit, slots: u32) -> Self {
+        Self { unit, cores: mesh_node::node::cores(), slots, jobs: None }
+    }
+}
+
+impl Account {
+    /// Begins a record. Fails if the report or the trace could not be written.
+    pub(crate) fn open(args: &WorkArgs, setting: Setting) -> Result<Self, CliError> {
+        check_destinations([args.report.as_deref(), args.trace.as_deref()])?;
+        let now = Instant::now();
+        Ok(Self(Arc::new(Mutex::new(Books {
+            record: Record::new(now, setting),
+            idle_read: None,
+            closed: None,
+            has_single_calls: false,
+            timeline: None,
+            trace: args.trace.clone().map(|path| (path, Trace::new(now, setting.slots))),
+            report: args.report.clone().map(|path| {
+                (path, if args.local == Some(true) { Traffic::default() } else { Traffic::now() })
+            }),
+            ledger: SentLedger::default(),
+            sent: Vec::new(),
+        }))))
+    }
+
+    /// Lists the session among the recent builds of a home.
+    pub(crate) fn list_in(&self, home: PathBuf) {
+        let mut books = self.0.lock();
+        books.timeline = Some(TimelineWriter::of_this_command(home, books.record.began));
+    }
+
+    /// Lists each series of single calls in a project there.
+    pub(crate) fn list_calls_in(&self, home: PathBuf, root: &Path) {
+        let mut books = self.0.lock();
+        books.timeline = Some(TimelineWriter::new(home, "single calls", root, books.record.began));
+        books.has_single_calls = true;
+    }
+
+    /// Returns the receiver of the session's events.
+    pub(crate) fn events(&self) -> Events {
+        let books = Arc::clone(&self.0);
+        let mut events = Events::new(move |event| books.lock().add(event));
+        events.lists_files = self.0.lock().report.is_some();
+        events
+    }
+
+    /// Reads the record so far.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Record) -> T) -> T {
+        read(&self.0.lock().record)
+    }
+
+    /// Ends the record, and completes the lists of files from the store. `root` is that of the project.
+    pub(crate) fn close(&self, store: Option<&Store>, root: &Path) -> Summary {
+        let books = &mut *self.0.lock();
+        if books.closed.is_some() {
+            return Summary::default();
+        }
+        let now = *books.closed.insert(Instant::now());
+        if let Some(store) = store {
+            books.trace.iter_mut().for_each(|(_, trace)| trace.look_into_trees(store));
+            books.sent = std::mem::take(&mut books.ledger).finish(store, root);
+        }
+        statistics::with_speeds(|speeds| books.record.close(now, speeds))
+    }
+
+    /// Writes all views of a record that has ended.
+    pub(crate) fn publish(&self, summary: &Summary, ending: Ending) -> Result<(), CliError> {
+        let books = &mut *self.0.lock();
+        // The work itself is complete.
+        let _ = statistics::add(summary, ending.build.is_some() && !books.has_single_calls);
+        let build = ending.build.unwrap_or_default();
+        let totals = Totals::of(summary);
+        if let Some(timeline) = &mut books.timeline {
+            let mut notes = summary.notes();
+            notes.extend(build.idle.as_ref().map(ToString::to_string));
+            timeline.add_causes(&ending.causes);
+            timeline.finish(ending.code, totals, &notes);
+        }
+        if let Some((path, traffic)) = &books.report {
+            let id = books.timeline.as_ref().and_then(TimelineWriter::id);
+            let sent = std::mem::take(&mut books.sent);
+            Report::new(summary, id, traffic.peers(summary), sent, build).write(path)?;
+        }
+        books.trace.as_ref().map_or(Ok(()), |(path, trace)| trace.write(path, totals))
+    }
+
+    /// Closes and publishes the record of a session that is no build.
+    pub(crate) fn finish(&self, store: &Store, code: u8) -> Result<Summary, CliError> {
+        let summary = self.close(Some(store), Path::new(""));
+        self.publish(&summary, Ending { code: Some(code), ..Ending::default() }).map(|()| summary)
+    }
+}
+
+impl Books {
+    fn add(&mut self, event: &Event) {
+        let now = Instant::now();
+        if let Some(closed) = self.closed {
+            if !self.has_single_calls || matches!(event, Event::LocalCallEnded(_)) {
+                return;
+            }
+            self.reopen(closed, now);
+        }
+        let is_edge = matches!(
+            event,
+            Event::Started(..)
+                | Event::Ended(..)
+                | Event::CommandStarted(_)
+                | Event::CommandEnded(_)
+        );
+        if is_edge && self.idle_read.is_none_or(|at| now - at >= IDLE_READ_EVERY) {
+            self.idle_read = Some(now);
+            self.record.runs.idle = mesh_watch::idle_time().unwrap_or_default().into();
+        }
+        if self.report.is_some() && !self.record.runs.is_of_command(event) {
+            self.ledger.add(event);
+        }
+        for entry in self.record.add(now, event) {
+            self.trace.iter_mut().for_each(|(_, trace)| trace.add(now, &entry));
+            if let (Entry::Run(run), Some(timeline)) = (&entry, &mut self.timeline) {
+                timeline.add(run);
+            }
+        }
+        if let Some(timeline) = self.timeline.as_mut().filter(|_| is_edge) {
+            timeline.show_progress(now, || Totals::of(self.record.counts()));
+        }
+    }
+
+    fn reopen(&mut self, closed: Instant, now: Instant) {
+        let is_new_build = now - closed >= BUILDS_APART;
+        if is_new_build {
+            self.timeline = self.timeline.take().map(|it| it.next(now));
+        }
+        self.record = Record::new(if is_new_build { now } else { closed }, self.record.setting);
+        self.closed = None;
+        self.idle_read = None;
+    }
+}

@@ -1,0 +1,374 @@
+//! `--trace FILE`: times and places of all runs, for chrome://tracing, Perfetto and the simulator.
+//!
+//! The format is the JSON object variant of Chrome's Trace Event Format; `docs/reference/trace.md` has the schema.
+//! Dependencies follow from the names: a thunk that reads an object depends on the one that wrote it. The
+//! contents of trees are added at the end of the build, so that a reader can compute the size of each thunk's
+//! inputs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::thunk::{InputMode, OutputObject, Source, Thunk};
+use mesh_protocol::tree::{Tree, TreeEntry};
+use mesh_store::Store;
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use super::lease_times::{self, Clocks, Lease, LeaseTimings};
+use super::report;
+use super::timeline::Totals;
+use crate::error::CliError;
+use crate::record::Entry;
+use crate::record::runs::{Run, RunEnd, Subject};
+
+/// Version of the schema.
+const SCHEMA: &str = "mesh-trace/1";
+
+/// Process number of this machine. Those of other machines follow.
+const HERE: usize = 1;
+
+/// Maximum number of objects before the contents of further trees, which are most of a file, are omitted.
+const OBJECTS_MAX: usize = 200_000;
+
+/// Maximum length of the name of a command. Its arguments have all words.
+const NAME_CHARS: usize = 80;
+
+/// Recording of one build, or of one series of watched commands.
+#[derive(Debug)]
+pub(crate) struct Trace {
+    began: Instant,
+    slots: u32,
+    /// Ids of the other machines, in the order of their first runs, and the names that are known.
+    members: Vec<String>,
+    names: BTreeMap<String, String>,
+    ended: Vec<CompletedRun>,
+    objects: Objects,
+    /// Numbers of the objects read or written by runs that are trees.
+    trees: BTreeSet<usize>,
+    /// Numbers of the objects directly in each tree.
+    contents: BTreeMap<usize, Vec<usize>>,
+    events: Vec<TraceEvent>,
+}
+
+/// A completed run. Times are in microseconds since the start of the build.
+#[derive(Debug)]
+struct CompletedRun {
+    cat: &'static str,
+    /// Set if its waits and its lease are drawn.
+    thunk: Option<ThunkName>,
+    description: Arc<str>,
+    pid: usize,
+    ready: u64,
+    /// Start, as known without the lease.
+    begin: u64,
+    end: u64,
+    lease: Option<Lease>,
+    args: Value,
+}
+
+impl CompletedRun {
+    fn draw_stages(&self, begin: u64, times: Option<LeaseTimings>, events: &mut Vec<Value>) {
+        let Some(thunk) = self.thunk.map(|name| (name, &*self.description)) else { return };
+        let granted = times.as_ref().map_or(begin, |times| times.granted);
+        span(HERE, ("queue", "waits"), thunk, (self.ready.min(granted), granted), events);
+        let Some(LeaseTimings { granted, arrived, fetched, started, ended, settled }) = times
+        else {
+            return;
+        };
+        for (name, from, to) in [
+            ("lease", granted, settled),
+            ("fetch", arrived, fetched),
+            ("wait", fetched, started),
+            ("return", ended, settled),
+        ] {
+            span(self.pid, ("lease", name), thunk, (from, to), events);
+        }
+    }
+}
+
+/// Table that numbers names, because names would be most of the file otherwise.
+#[derive(Debug, Default)]
+struct Objects {
+    numbers: BTreeMap<ValueName, usize>,
+    names: Vec<ValueName>,
+}
+
+impl Objects {
+    fn number(&mut self, name: ValueName) -> usize {
+        *self.numbers.entry(name).or_insert_with(|| {
+            self.names.push(name);
+            self.names.len() - 1
+        })
+    }
+}
+
+/// An event of the format. Times are in microseconds since the start of the build.
+#[derive(Debug, Serialize)]
+struct TraceEvent {
+    #[serde(with = "mesh_protocol::shared")]
+    name: Arc<str>,
+    cat: &'static str,
+    ph: &'static str,
+    ts: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dur: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id2: Option<LocalId>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    s: Option<&'static str>,
+    pid: usize,
+    tid: usize,
+    args: Value,
+}
+
+/// Id that connects events of one machine: the first 17 characters of a thunk's name. With a plain `id`,
+/// viewers draw the events outside of all machines.
+#[derive(Debug, Serialize)]
+struct LocalId {
+    local: String,
+}
+
+impl TraceEvent {
+    fn new(pid: usize, cat: &'static str, name: Arc<str>, ph: &'static str, ts: u64) -> Self {
+        Self { name, cat, ph, ts, dur: None, id2: None, s: None, pid, tid: 0, args: json!({}) }
+    }
+}
+
+impl Trace {
+    pub(crate) fn new(began: Instant, slots: u32) -> Self {
+        Self {
+            began,
+            slots,
+            ended: Vec::new(),
+            objects: Objects::default(),
+            trees: BTreeSet::new(),
+            contents: BTreeMap::new(),
+            events: Vec::new(),
+            members: Vec::new(),
+            names: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, now: Instant, entry: &Entry) {
+        match entry {
+            Entry::Run(run) => self.add_run(run),
+            Entry::ReusedThunk(name) => {
+                self.instant(now, ("reused", "memo"), json!({ "thunk": name }))
+            }
+            Entry::ReusedCommand(argv) => {
+                self.instant(now, ("reused", "memo"), json!({ "argv": argv }))
+            }
+            Entry::Local(argv, reason) => {
+                self.instant(now, ("local", "local"), json!({ "argv": argv, "reason": reason }))
+            }
+        }
+    }
+
+    fn add_run(&mut self, run: &Run) {
+        let mut description = Arc::clone(&run.description);
+        let (cat, thunk, mut args) = match (&run.subject, &run.end) {
+            (Subject::Command(end), _) => {
+                description = String::from_iter(end.argv.join(" ").chars().take(NAME_CHARS)).into();
+                ("command", None, json!({ "argv": end.argv, "status": end.code }))
+            }
+            (Subject::Thunk { name, .. }, RunEnd::Abandoned) => {
+                ("abandoned", None, json!({ "thunk": name }))
+            }
+            (Subject::Thunk { name, thunk, .. }, end) => {
+                ("run", Some(*name), self.arguments(*name, thunk, end))
+            }
+        };
+        if let Some(peer) = run.peer {
+            args["peer"] = json!(peer.to_string());
+            self.names.extend(run.member_name().map(|name| (peer.to_string(), name.to_owned())));
+        }
+        let pid =
+            run.member().map_or(HERE, |member| HERE + 1 + position(&mut self.members, member));
+        let [ready, begin, end] =
+            [run.ready, run.time.start, run.time.end].map(|at| self.micros(at));
+        let lease = run.lease.map(|(reported, times)| Lease::new(self.micros(reported), times));
+        self.ended.push(CompletedRun {
+            cat,
+            thunk,
+            description,
+            pid,
+            ready,
+            begin,
+            end,
+            lease,
+            args,
+        });
+    }
+
+    /// Describes the run of a thunk, and numbers its objects.
+    fn arguments(&mut self, name: ThunkName, thunk: &Thunk, end: &RunEnd) -> Value {
+        let inputs =
+            Vec::from_iter(thunk.values().into_iter().map(|name| self.objects.number(name)));
+        for input in thunk.spec().inputs.values() {
+            if let (InputMode::Tree, Source::Value(name)) = (input.mode, &input.source) {
+                self.trees.insert(self.objects.number(*name));
+            }
+        }
+        let cores = thunk.spec().limits.cpus;
+        let mut args =
+            json!({ "thunk": name, "cores": cores, "inputs": inputs, "succeeded": false });
+        match end {
+            RunEnd::Finished { usage, has_succeeded, outputs } => {
+                args["outputs"] = outputs.iter().map(|output| self.output_number(output)).collect();
+                args["succeeded"] = json!(has_succeeded);
+                args["run_us"] = json!(usage.wall_time.us());
+                args["cpu_us"] = json!(usage.cpu_time.us());
+                args["memory_bytes"] = json!(usage.memory_peak_bytes);
+            }
+            RunEnd::Lost(reason) => args["reason"] = json!(reason),
+            RunEnd::Abandoned => {}
+        }
+        args
+    }
+
+    /// Returns the number of an output.
+    fn output_number(&mut self, output: &OutputObject) -> usize {
+        let number = self.objects.number(output.object());
+        if matches!(output, OutputObject::Tree(_)) {
+            self.trees.insert(number);
+        }
+        number
+    }
+
+    /// Records an event without duration, by its name and category.
+    fn instant(&mut self, now: Instant, (name, cat): (&str, &'static str), args: Value) {
+        let event = TraceEvent::new(HERE, cat, name.into(), "i", self.micros(now));
+        self.events.push(TraceEvent { s: Some("p"), args, ..event });
+    }
+
+    fn micros(&self, at: Instant) -> u64 {
+        let since = at.saturating_duration_since(self.began);
+        u64::try_from(since.as_micros()).unwrap_or(u64::MAX)
+    }
+
+    /// Records the contents of the trees that the store has.
+    pub(crate) fn look_into_trees(&mut self, store: &Store) {
+        self.note_contents(|name| store.read_tree(name).ok());
+    }
+
+    fn note_contents(&mut self, read: impl Fn(ValueName) -> Option<Tree>) {
+        let mut open: Vec<usize> = self.trees.iter().copied().collect();
+        while let Some(number) = open.pop() {
+            if self.contents.contains_key(&number) || self.objects.names.len() > OBJECTS_MAX {
+                continue;
+            }
+            let Some(tree) = read(self.objects.names[number]) else { continue };
+            let mut held = BTreeSet::new();
+            for (_, entry) in tree.entries() {
+                match entry {
+                    TreeEntry::File { name, .. } => drop(held.insert(self.objects.number(*name))),
+                    TreeEntry::Directory(name) => {
+                        let inner = self.objects.number(*name);
+                        held.insert(inner);
+                        open.push(inner);
+                    }
+                    TreeEntry::Symlink(_) => {}
+                }
+            }
+            self.contents.insert(number, held.into_iter().collect());
+        }
+    }
+
+    /// Returns the trace as JSON.
+    fn to_json(&self) -> Value {
+        let node = lease_times::node(self.ended.iter().filter_map(|run| run.lease.as_ref()));
+        let mut events = Vec::new();
+        let names = self.members.iter().map(|id| self.names.get(id).unwrap_or(id).clone());
+        for (at, name) in std::iter::once("this machine".to_owned()).chain(names).enumerate() {
+            self.draw(HERE + at, name, node, &mut events);
+        }
+        events.extend(self.events.iter().map(|event| json!(event)));
+        json!({
+            "displayTimeUnit": "ms",
+            "otherData": {
+                "schema": SCHEMA,
+                "slots": self.slots,
+                "objects": self.objects.names,
+                "trees": self.contents,
+            },
+            "traceEvents": events,
+        })
+    }
+
+    /// Adds the events of one machine: its runs, and the names of its rows.
+    fn draw(&self, pid: usize, name: String, node: i128, events: &mut Vec<Value>) {
+        let ended = || self.ended.iter().filter(|run| run.pid == pid);
+        let clocks = Clocks::new(node, ended().filter_map(|run| run.lease.as_ref()));
+        let mut runs: Vec<_> = ended()
+            .map(|run| {
+                let times = run.lease.as_ref().map(|lease| lease.times(clocks));
+                let span = times.as_ref().map(|times| (times.started, times.ended));
+                (span.unwrap_or((run.begin, run.end)), times, run)
+            })
+            .collect();
+        runs.sort_by_key(|(span, ..)| *span);
+        let mut rows = Vec::new();
+        for ((begin, end), times, run) in runs {
+            run.draw_stages(begin, times, events);
+            let event = TraceEvent::new(pid, run.cat, Arc::clone(&run.description), "X", begin);
+            let (dur, tid) = (Some(end.saturating_sub(begin)), row(&mut rows, begin, end));
+            events.push(json!(TraceEvent { dur, tid, args: run.args.clone(), ..event }));
+        }
+        let label = |what: &str, row: usize, name: String| json!({ "name": what, "ph": "M", "pid": pid, "tid": row, "args": { "name": name } });
+        events.push(label("process_name", 0, name));
+        events.extend((1..=rows.len()).map(|row| label("thread_name", row, format!("row {row}"))));
+    }
+
+    /// Writes the trace to a file; `-` is standard output.
+    pub(crate) fn write(&self, path: &Path, totals: Totals) -> Result<(), CliError> {
+        let mut json = self.to_json();
+        json["otherData"]["totals"] = json!(totals);
+        report::write_json(path, &json)
+    }
+}
+
+/// Returns the position of a machine in a list, to which it is added if it is new.
+pub(crate) fn position<T: PartialEq>(all: &mut Vec<T>, machine: T) -> usize {
+    all.iter().position(|known| *known == machine).unwrap_or_else(|| {
+        all.push(machine);
+        all.len() - 1
+    })
+}
+
+/// Returns the number, from 1, of the first row that is free at `begin`. `rows` has the time until which each
+/// is used.
+pub(crate) fn row(rows: &mut Vec<u64>, begin: u64, end: u64) -> usize {
+    let row = rows.iter().position(|until| *until <= begin).unwrap_or_else(|| {
+        rows.push(end);
+        rows.len() - 1
+    });
+    rows[row] = end;
+    row + 1
+}
+
+/// Adds a span that may overlap others of its kind. All of a kind have the same name, because viewers would
+/// give each name a row.
+fn span(
+    pid: usize,
+    (cat, name): (&'static str, &str),
+    (thunk, what): (ThunkName, &str),
+    (from, to): (u64, u64),
+    events: &mut Vec<Value>,
+) {
+    for (ph, ts) in [("b", from), ("e", to)] {
+        let id2 = Some(LocalId { local: thunk.to_string()[..17].to_owned() });
+        let args = if ph == "b" { json!({ "what": what }) } else { json!({}) };
+        events.push(json!(TraceEvent {
+            id2,
+            args,
+            ..TraceEvent::new(pid, cat, name.into(), ph, ts)
+        }));
+    }
+}
+
+#[cfg(test)]
+#[path = "trace_tests.rs"]
+mod tests;

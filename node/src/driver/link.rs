@@ -1,0 +1,57 @@
+//! A driver's connection to the leasing task of its node.
+
+use std::collections::VecDeque;
+
+use super::Load;
+use crate::leasing::client::{Client, LeasingEvent, LeasingRequest};
+
+pub(super) struct NodeLink {
+    client: Client,
+    /// Messages for the leasing task, until its channel has space. The task may be waiting for this driver, so the
+    /// driver must not wait for the task.
+    outbox: VecDeque<LeasingRequest>,
+    /// Number of cores that the node was last given.
+    lent: Option<u32>,
+}
+
+/// News of the node.
+pub(super) enum FromNode {
+    Message(LeasingEvent),
+    Load(Load),
+    Ended,
+}
+
+impl NodeLink {
+    pub(super) fn new(client: Client) -> Self {
+        Self { client, outbox: VecDeque::new(), lent: None }
+    }
+
+    pub(super) fn send(&mut self, request: LeasingRequest) {
+        if self.client.can_keep || !matches!(request, LeasingRequest::Outputs(_)) {
+            self.outbox.push_back(request);
+        }
+    }
+
+    pub(super) fn lend(&mut self, cores: u32) {
+        if self.lent.replace(cores) != Some(cores) {
+            self.send(LeasingRequest::Slots(cores));
+        }
+    }
+
+    /// Sends messages until the node has news. Cancel-safe.
+    pub(super) async fn next(&mut self) -> FromNode {
+        let Client { events, requests, load, .. } = &mut self.client;
+        loop {
+            tokio::select! {
+                event = events.recv() => return event.map_or(FromNode::Ended, FromNode::Message),
+                Ok(()) = load.changed() => return FromNode::Load(*load.borrow_and_update()),
+                permit = requests.reserve(), if !self.outbox.is_empty() => {
+                    match permit.zip(self.outbox.pop_front()) {
+                        Some((permit, message)) => permit.send(message),
+                        None => return FromNode::Ended,
+                    }
+                }
+            }
+        }
+    }
+}
