@@ -3,8 +3,9 @@
 //! [`notify`] is the kernel's interface. On it, the [`Listener`] reports the meaning of each call to a build or a
 //! recorder; the broker of the container engine has a handler of its own, because it is a security boundary.
 //! [`process`] and [`streams`] describe the watched processes, and [`helper`] starts those that outlive them.
-//! [`proc`] parses the files of `/proc`.
+//! [`calls`] describes each system call, and [`proc`] parses the files of `/proc`.
 
+pub mod calls;
 pub mod errno;
 pub mod helper;
 mod listener;

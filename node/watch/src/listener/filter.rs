@@ -16,8 +16,9 @@ use rustix::process::{
     Resource, Rlimit, Signal, getrlimit, set_parent_process_death_signal, setrlimit,
 };
 
-use super::system_calls::{EMPTY_PATH, Unless, Watched, uses_of_descriptors, watched_by};
+use super::system_calls::{EMPTY_PATH, watched_by};
 use super::{Listener, WatchedCalls};
+use crate::calls::{Unless, Watched, uses_of_descriptors};
 use crate::mounts::Mounts;
 use crate::notify::{
     self, JUMP_EQUAL, LOAD, NUMBER_AT, RETURN, argument_at, jump, memory, restart, statement,

@@ -47,6 +47,7 @@ use signals::SignalCall;
 pub use system_calls::{Change, INPUT_AND_SAVED, Peer, SystemCall, read_arguments};
 pub use terminal::TerminalRequest;
 
+use crate::calls::Watched;
 pub use crate::notify::metadata::MetadataChange;
 use crate::notify::{self, Answer, Call, memory, metadata, proxy, restart};
 use crate::process::ancestors::program_of;
@@ -124,7 +125,7 @@ pub struct Listener {
     /// The thread that got the last answer.
     last_caller: AtomicU32,
     /// The watched calls, if the descriptor is a proxy of the container engine.
-    proxied: Option<Vec<&'static system_calls::Watched>>,
+    proxied: Option<Vec<&'static Watched>>,
 }
 
 impl Listener {
@@ -145,11 +146,7 @@ impl Listener {
         Ok(Self::of(Channel::new(descriptor, 0)?, Sight::Proxy, Some(watched)))
     }
 
-    fn of(
-        channel: Channel,
-        sight: Sight,
-        proxied: Option<Vec<&'static system_calls::Watched>>,
-    ) -> Self {
+    fn of(channel: Channel, sight: Sight, proxied: Option<Vec<&'static Watched>>) -> Self {
         Self {
             channel: Arc::new(channel),
             has_roots: AtomicBool::new(false),
@@ -302,7 +299,9 @@ impl Listener {
         let Some(watched) = &self.proxied else { return self.channel.receive() };
         loop {
             match proxy::receive(&self.channel.descriptor)? {
-                Some(call) if !watched.iter().any(|it| it.matches(&call)) => {
+                Some(call)
+                    if !watched.iter().any(|it| it.matches(call.number, &call.arguments)) =>
+                {
                     self.answer(&call, Answer::Proceed)?;
                 }
                 call => return Ok(call),

@@ -1,4 +1,4 @@
-//! The watched system calls, and their meaning.
+//! Decodes the system calls that [`crate::calls`] describes.
 
 use std::ffi::OsString;
 use std::net::IpAddr;
@@ -8,9 +8,10 @@ use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
-use super::terminal::{self, TerminalRequest};
+use super::terminal::TerminalRequest;
 use super::{WatchedCalls, io_uring};
-use crate::notify::naming::{NamedFile, SYS_FCHMODAT2, SYS_REMOVEXATTRAT, SYS_SETXATTRAT};
+use crate::calls::{self, CallKind, Flags, Group, Watched};
+use crate::notify::naming::NamedFile;
 use crate::notify::{Call, memory};
 use rustix::fs::AtFlags;
 
@@ -107,107 +108,6 @@ impl Peer {
     }
 }
 
-/// Condition on an argument under which a watched call is not reported.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Unless {
-    /// Always reported.
-    Never,
-    /// The first argument is a descriptor, and this one has `AT_EMPTY_PATH`. A recorder gets these calls too.
-    IsOfDescriptor(usize),
-    /// The same, or the call has the mark of the `stat` preload.
-    IsOfDescriptorOrMarked(usize),
-    /// The argument is this number.
-    Is(usize, u32),
-    /// The argument is a null pointer.
-    IsNull(usize),
-    /// The argument is none of these numbers.
-    IsNoneOf(usize, &'static [u32]),
-}
-
-/// A watched system call. [`Call::file`] knows the arguments that name its files.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Watched {
-    pub(super) number: i64,
-    pub(super) unless: Unless,
-    kind: CallKind,
-}
-
-#[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "older calls are missing"))]
-enum CallKind {
-    Open(Flags),
-    /// Executes a program whose words are in this argument.
-    Execute(usize),
-    Stat,
-    Identify,
-    Locate,
-    Random,
-    /// Sets a handler or a timer, which only the listener has to know.
-    Signal,
-    List(usize),
-    Make,
-    /// Creates a symbolic link, whose text is the first argument.
-    MakeLink,
-    /// Removes a file, or a directory if the flags in this argument say so.
-    Remove(Option<usize>),
-    RemoveDirectory,
-    Move,
-    /// The same with flags in this argument.
-    MoveWithFlags(usize),
-    Link,
-    Truncate,
-    Attributes,
-    Owner,
-    Lock,
-    Bind,
-    Connect,
-    /// Affects the process whose id is in this argument.
-    Affect(usize),
-    Use,
-    Terminal,
-    Root,
-    /// Creates an io_uring, or submits requests to one.
-    Ring,
-    Final(&'static str),
-}
-
-#[derive(Clone, Copy, Debug)]
-#[cfg_attr(not(target_arch = "x86_64"), allow(dead_code, reason = "older calls are missing"))]
-enum Flags {
-    /// In this argument.
-    Argument(usize),
-    /// In the first word of a `struct open_how` at this argument.
-    Structure(usize),
-    /// Those of creat(2).
-    Create,
-}
-
-const fn watched(number: i64, kind: CallKind) -> Watched {
-    Watched { number, unless: Unless::Never, kind }
-}
-
-const fn unless(number: i64, unless: Unless, kind: CallKind) -> Watched {
-    Watched { number, unless, kind }
-}
-
-/// Calls that open a file.
-const OPENS: &[Watched] = &[
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_open, CallKind::Open(Flags::Argument(1))),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_creat, CallKind::Open(Flags::Create)),
-    watched(libc::SYS_openat, CallKind::Open(Flags::Argument(2))),
-    watched(libc::SYS_openat2, CallKind::Open(Flags::Structure(2))),
-];
-
-const EXECUTIONS: &[Watched] = &[
-    watched(libc::SYS_execve, CallKind::Execute(1)),
-    watched(libc::SYS_execveat, CallKind::Execute(2)),
-    watched(libc::SYS_chroot, CallKind::Root),
-    watched(libc::SYS_pivot_root, CallKind::Root),
-    watched(libc::SYS_setns, CallKind::Root),
-];
-
 /// Position of the rules for the look-up in a `struct open_how`.
 const RESOLVE_AT: u64 = 16;
 
@@ -215,236 +115,27 @@ const RESOLVE_AT: u64 = 16;
 /// unless the path is empty.
 pub(super) const EMPTY_PATH: u32 = libc::AT_EMPTY_PATH as u32;
 
-const CHANGES: &[Watched] = &[
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_stat, CallKind::Stat),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_lstat, CallKind::Stat),
-    unless(libc::SYS_newfstatat, Unless::IsOfDescriptorOrMarked(3), CallKind::Stat),
-    unless(libc::SYS_statx, Unless::IsOfDescriptor(2), CallKind::Stat),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_rename, CallKind::Move),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_link, CallKind::Link),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_unlink, CallKind::Remove(None)),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_mkdir, CallKind::Make),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_rmdir, CallKind::RemoveDirectory),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_symlink, CallKind::MakeLink),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_mknod, CallKind::Make),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_chmod, CallKind::Attributes),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_chown, CallKind::Owner),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_lchown, CallKind::Owner),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_utime, CallKind::Attributes),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_utimes, CallKind::Attributes),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_futimesat, CallKind::Attributes),
-    watched(libc::SYS_renameat, CallKind::Move),
-    watched(libc::SYS_renameat2, CallKind::MoveWithFlags(4)),
-    watched(libc::SYS_linkat, CallKind::Link),
-    watched(libc::SYS_unlinkat, CallKind::Remove(Some(2))),
-    watched(libc::SYS_mkdirat, CallKind::Make),
-    watched(libc::SYS_symlinkat, CallKind::MakeLink),
-    watched(libc::SYS_mknodat, CallKind::Make),
-    watched(libc::SYS_truncate, CallKind::Truncate),
-    watched(libc::SYS_fchmod, CallKind::Attributes),
-    watched(libc::SYS_fchmodat, CallKind::Attributes),
-    watched(SYS_FCHMODAT2, CallKind::Attributes),
-    watched(libc::SYS_utimensat, CallKind::Attributes),
-    watched(libc::SYS_fchown, CallKind::Owner),
-    watched(libc::SYS_fchownat, CallKind::Owner),
-    watched(libc::SYS_setxattr, CallKind::Owner),
-    watched(libc::SYS_lsetxattr, CallKind::Owner),
-    watched(libc::SYS_fsetxattr, CallKind::Owner),
-    watched(libc::SYS_removexattr, CallKind::Owner),
-    watched(libc::SYS_lremovexattr, CallKind::Owner),
-    watched(libc::SYS_fremovexattr, CallKind::Owner),
-    watched(SYS_SETXATTRAT, CallKind::Owner),
-    watched(SYS_REMOVEXATTRAT, CallKind::Owner),
-    watched(libc::SYS_bind, CallKind::Bind),
-    watched(libc::SYS_connect, CallKind::Connect),
-    unless(libc::SYS_socket, Unless::Is(0, libc::AF_UNIX as u32), CallKind::Final(NETWORK)),
-    unless(libc::SYS_sendto, Unless::IsNull(4), CallKind::Final(NETWORK)),
-    unless(libc::SYS_kill, Unless::Is(1, 0), CallKind::Affect(0)),
-    watched(libc::SYS_tkill, CallKind::Affect(0)),
-    watched(libc::SYS_tgkill, CallKind::Affect(1)),
-    watched(libc::SYS_rt_sigqueueinfo, CallKind::Affect(0)),
-    watched(libc::SYS_rt_tgsigqueueinfo, CallKind::Affect(1)),
-    watched(libc::SYS_pidfd_send_signal, CallKind::Final("a signal to a process")),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_alarm, CallKind::Signal),
-    watched(libc::SYS_setitimer, CallKind::Signal),
-    watched(libc::SYS_timer_create, CallKind::Signal),
-    watched(libc::SYS_timer_settime, CallKind::Signal),
-    // Only calls about other processes matter; 0 is the caller.
-    unless(libc::SYS_setpriority, Unless::Is(1, 0), CallKind::Affect(1)),
-    unless(libc::SYS_ioprio_set, Unless::Is(1, 0), CallKind::Affect(1)),
-    unless(libc::SYS_prlimit64, Unless::Is(0, 0), CallKind::Affect(0)),
-    unless(libc::SYS_sched_setaffinity, Unless::Is(0, 0), CallKind::Affect(0)),
-    unless(libc::SYS_sched_setscheduler, Unless::Is(0, 0), CallKind::Affect(0)),
-    unless(libc::SYS_sched_setparam, Unless::Is(0, 0), CallKind::Affect(0)),
-    unless(libc::SYS_sched_setattr, Unless::Is(0, 0), CallKind::Affect(0)),
-    unless(libc::SYS_ptrace, Unless::IsNoneOf(0, TRACE_OTHERS), CallKind::Affect(1)),
-    watched(libc::SYS_process_vm_writev, CallKind::Affect(0)),
-    unless(libc::SYS_ioctl, Unless::IsNoneOf(1, SET_FLAGS), CallKind::Owner),
-    watched(libc::SYS_mount, CallKind::Final(MOUNTS)),
-    watched(libc::SYS_umount2, CallKind::Final(MOUNTS)),
-    watched(libc::SYS_move_mount, CallKind::Final(MOUNTS)),
-    watched(libc::SYS_fsconfig, CallKind::Final(MOUNTS)),
-    watched(libc::SYS_mount_setattr, CallKind::Final(MOUNTS)),
-    watched(libc::SYS_io_uring_setup, CallKind::Ring),
-    unless(libc::SYS_io_uring_enter, Unless::Is(1, 0), CallKind::Ring),
-    watched(libc::SYS_open_by_handle_at, CallKind::Final("an open by handle")),
-    watched(libc::SYS_msgget, CallKind::Final(IPC)),
-    watched(libc::SYS_semget, CallKind::Final(IPC)),
-    watched(libc::SYS_shmget, CallKind::Final(IPC)),
-    watched(libc::SYS_mq_open, CallKind::Final(IPC)),
-    watched(libc::SYS_mq_unlink, CallKind::Final(IPC)),
-    watched(libc::SYS_add_key, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_keyctl, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_bpf, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_sethostname, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_setdomainname, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_settimeofday, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_clock_settime, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_init_module, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_finit_module, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_delete_module, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_swapon, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_swapoff, CallKind::Final(SYSTEM)),
-    watched(libc::SYS_reboot, CallKind::Final(SYSTEM)),
-];
-
-/// Calls that tell a recorder what a command depends on, besides those in the other lists.
-const READS: &[Watched] = &[
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_access, CallKind::Stat),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_readlink, CallKind::Stat),
-    #[cfg(target_arch = "x86_64")]
-    watched(libc::SYS_getdents, CallKind::List(0)),
-    watched(libc::SYS_faccessat, CallKind::Stat),
-    watched(libc::SYS_faccessat2, CallKind::Stat),
-    watched(libc::SYS_readlinkat, CallKind::Stat),
-    watched(libc::SYS_getdents64, CallKind::List(0)),
-    watched(libc::SYS_chdir, CallKind::Stat),
-    watched(libc::SYS_getrandom, CallKind::Random),
-    unless(libc::SYS_rt_sigaction, Unless::IsNull(1), CallKind::Signal),
-];
-
-/// Calls that have another answer in a sandbox, besides those in the other lists.
-const ANSWERS: &[Watched] = &[watched(libc::SYS_fstat, CallKind::Stat)];
-
-/// Calls that have another answer for another member.
-const IDENTITY: &[Watched] = &[
-    watched(libc::SYS_getcwd, CallKind::Locate),
-    watched(libc::SYS_getuid, CallKind::Identify),
-    watched(libc::SYS_geteuid, CallKind::Identify),
-    watched(libc::SYS_getgid, CallKind::Identify),
-    watched(libc::SYS_getegid, CallKind::Identify),
-    watched(libc::SYS_setuid, CallKind::Identify),
-    watched(libc::SYS_setgid, CallKind::Identify),
-    watched(libc::SYS_setreuid, CallKind::Identify),
-    watched(libc::SYS_setregid, CallKind::Identify),
-    watched(libc::SYS_setresuid, CallKind::Identify),
-    watched(libc::SYS_setresgid, CallKind::Identify),
-];
-
-/// Calls whose effect depends on other programs.
-const LOCKS: &[Watched] = &[
-    watched(libc::SYS_flock, CallKind::Lock),
-    unless(libc::SYS_fcntl, Unless::IsNoneOf(1, SET_LOCK), CallKind::Lock),
-    // Also without a signal: the call tells whether the process runs.
-    watched(libc::SYS_kill, CallKind::Affect(0)),
-];
-
-/// `F_SETLK`, `F_SETLKW`, and the same for open file descriptions (fcntl(2)).
-const SET_LOCK: &[u32] = &[6, 7, 37, 38];
-
 /// Standard input, and the descriptors in which shells save it during a redirection. They are watched along with those
 /// of the caller, so that a copy to one of them is no use yet.
 pub const INPUT_AND_SAVED: [u32; 4] = [0, 10, 11, 12];
 
-/// Reads of input that cannot be read again.
-const INPUT: &[Watched] = &[unless(libc::SYS_read, Unless::IsNoneOf(0, &[0]), CallKind::Use)];
-
-/// Calls that a substitute for the terminal cannot answer.
-const TERMINAL: &[Watched] =
-    &[unless(libc::SYS_ioctl, Unless::IsNoneOf(1, terminal::REQUESTS), CallKind::Terminal)];
-
-/// `PTRACE_ATTACH` and `PTRACE_SEIZE`.
-const TRACE_OTHERS: &[u32] = &[16, 0x4206];
-
-/// `FS_IOC_SETFLAGS` and `FS_IOC_FSSETXATTR`, which chattr(1) uses.
-const SET_FLAGS: &[u32] = &[0x4008_6602, 0x401C_5820];
-
-const NETWORK: &str = "a connection to the network";
-const MOUNTS: &str = "a mount";
-const IPC: &str = "a call for System V or POSIX message queues, semaphores or shared memory";
-const SYSTEM: &str = "a change of the system's settings";
-
-/// Returns calls that use an open file, each with the position of the descriptor.
-pub(super) fn uses_of_descriptors() -> impl Iterator<Item = (i64, usize)> {
-    let first = [
-        libc::SYS_read,
-        libc::SYS_readv,
-        libc::SYS_pread64,
-        libc::SYS_preadv,
-        libc::SYS_preadv2,
-        libc::SYS_tee,
-        libc::SYS_recvfrom,
-        libc::SYS_recvmsg,
-        libc::SYS_write,
-        libc::SYS_writev,
-        libc::SYS_pwrite64,
-        libc::SYS_pwritev,
-        libc::SYS_sendto,
-        libc::SYS_sendmsg,
-        libc::SYS_ftruncate,
-        libc::SYS_fcntl,
-        libc::SYS_dup,
-        libc::SYS_dup3,
-        #[cfg(target_arch = "x86_64")]
-        libc::SYS_dup2,
-        libc::SYS_sendfile,
-        libc::SYS_splice,
-        libc::SYS_copy_file_range,
-    ];
-    let others = [
-        (libc::SYS_sendfile, 1),
-        (libc::SYS_splice, 2),
-        (libc::SYS_copy_file_range, 2),
-        (libc::SYS_mmap, 4),
-    ];
-    first.into_iter().map(|call| (call, 0)).chain(others)
-}
-
 /// Returns the calls that a filter reports.
 pub(super) fn watched_by(watch: WatchedCalls) -> Vec<&'static Watched> {
-    let is_all = watch.is_of_recorder();
-    // A socket alone has no effect, and other calls are in a list of their own.
-    let is_left_out =
-        |call: &Watched| is_all && [libc::SYS_socket, libc::SYS_kill].contains(&call.number);
-    let sets: &[&[Watched]] = match watch {
-        WatchedCalls::ChangesAndInput => &[OPENS, EXECUTIONS, CHANGES, INPUT],
-        WatchedCalls::Changes => &[OPENS, EXECUTIONS, CHANGES],
-        WatchedCalls::All => &[OPENS, EXECUTIONS, CHANGES, READS],
-        WatchedCalls::AllWithIdentity => &[OPENS, EXECUTIONS, CHANGES, READS, IDENTITY],
-        WatchedCalls::AllInSandbox => &[OPENS, EXECUTIONS, CHANGES, READS, IDENTITY, ANSWERS],
-        WatchedCalls::Opens => &[OPENS, EXECUTIONS],
-        WatchedCalls::Executions => &[EXECUTIONS],
+    use Group::{
+        Answers, Changes, Contacts, Executions, Identity, Input, Locks, Opens, Reads, Terminals,
     };
-    let all = sets.iter().copied().flatten().filter(|call| !is_left_out(call));
-    all.chain(if is_all { LOCKS } else { TERMINAL }).collect()
+    let groups: &[Group] = match watch {
+        WatchedCalls::ChangesAndInput => &[Opens, Executions, Changes, Contacts, Input, Terminals],
+        WatchedCalls::Changes => &[Opens, Executions, Changes, Contacts, Terminals],
+        WatchedCalls::All => &[Opens, Executions, Changes, Reads, Locks],
+        WatchedCalls::AllWithIdentity => &[Opens, Executions, Changes, Reads, Identity, Locks],
+        WatchedCalls::AllInSandbox => {
+            &[Opens, Executions, Changes, Reads, Identity, Answers, Locks]
+        }
+        WatchedCalls::Opens => &[Opens, Executions, Terminals],
+        WatchedCalls::Executions => &[Executions, Terminals],
+    };
+    groups.iter().copied().flat_map(calls::watched_in).collect()
 }
 
 /// Returns true for a call of another architecture, whose numbers have another meaning.
@@ -453,27 +144,7 @@ pub(super) fn is_foreign(raw: &Call) -> bool {
 }
 
 fn watched_call(raw: &Call) -> Option<&'static Watched> {
-    let all = [OPENS, EXECUTIONS, CHANGES, READS, IDENTITY, ANSWERS, LOCKS, INPUT, TERMINAL];
-    all.into_iter().flatten().find(|call| call.matches(raw))
-}
-
-impl Watched {
-    /// Returns true if a filter may report a call because of this entry.
-    pub(super) fn matches(&self, call: &Call) -> bool {
-        let low = |at: usize| call.arguments[at] as u32;
-        let is_exempt = || match self.unless {
-            Unless::Never | Unless::IsOfDescriptor(_) | Unless::IsOfDescriptorOrMarked(_) => false,
-            Unless::Is(at, number) => low(at) == number,
-            Unless::IsNull(at) => call.arguments[at] == 0,
-            Unless::IsNoneOf(at, numbers) => !numbers.contains(&low(at)),
-        };
-        self.number == call.number && !is_exempt()
-    }
-
-    /// Returns true if the call reads the metadata of a file.
-    pub(super) fn is_stat(&self) -> bool {
-        matches!(self.kind, CallKind::Stat) && self.number != libc::SYS_fstat
-    }
+    calls::describe(raw.number)?.rules().find(|rule| rule.matches(raw.number, &raw.arguments))
 }
 
 /// Returns true if the call reads the size and times of a file.
@@ -608,7 +279,7 @@ pub(super) fn decode(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> 
     Some(SystemCall::Change(change))
 }
 
-/// Decodes one of [`uses_of_descriptors`].
+/// Decodes one of [`calls::uses_of_descriptors`].
 fn decode_use(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> {
     let [_, second, third, ..] = raw.arguments.map(|it| it as u32);
     let is_harmless = match raw.number {
@@ -622,8 +293,8 @@ fn decode_use(raw: &Call, caller: &CallingProcess) -> Option<SystemCall> {
         libc::SYS_mmap => raw.arguments[3] & libc::MAP_ANONYMOUS as u64 != 0,
         _ => false,
     };
-    let used = uses_of_descriptors().filter(|(number, _)| *number == raw.number);
-    let files = used.map(|(_, at)| caller.descriptor(raw.arguments[at] as RawFd).into());
+    let used = calls::describe(raw.number).into_iter().flat_map(|call| call.descriptors());
+    let files = used.map(|at| caller.descriptor(raw.arguments[at] as RawFd).into());
     (!is_harmless).then(|| SystemCall::Use(files.collect()))
 }
 

@@ -2,19 +2,6 @@
 
 use crate::notify::{Call, memory};
 
-/// The watched requests.
-pub(super) const REQUESTS: &[u32] = &[
-    libc::TCSETS as u32,
-    libc::TCSETSW as u32,
-    libc::TCSETSF as u32,
-    libc::TCSETS2 as u32,
-    libc::TCSETSW2 as u32,
-    libc::TCSETSF2 as u32,
-    GET_SIZE,
-    GET_GROUP,
-    SET_GROUP,
-];
-
 const GET_SIZE: u32 = libc::TIOCGWINSZ as u32;
 const GET_GROUP: u32 = libc::TIOCGPGRP as u32;
 const SET_GROUP: u32 = libc::TIOCSPGRP as u32;
@@ -33,7 +20,7 @@ pub enum TerminalRequest {
 }
 
 impl TerminalRequest {
-    /// Decodes a call with one of [`REQUESTS`].
+    /// Decodes a call with one of the requests that a filter reports.
     pub(super) fn of(call: &Call) -> Option<Self> {
         let [_, request, address, ..] = call.arguments;
         let modes = |at| memory::read(call.pid, address.wrapping_add(at)).map(u32::from_ne_bytes);

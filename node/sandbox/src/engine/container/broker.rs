@@ -11,6 +11,7 @@ use std::ops::RangeInclusive;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 
+use mesh_watch::calls::{BrokerCall, FileCall};
 use mesh_watch::notify::metadata::{self, MetadataChange};
 use mesh_watch::notify::naming::NamedFile;
 use mesh_watch::notify::proxy::{CALLS_VARIABLE, ProxyMessage, SOCKET_VARIABLE};
@@ -18,7 +19,7 @@ use mesh_watch::notify::{self, Answer, Call, memory, restart};
 use rustix::fs::{Access, AtFlags, Mode, OFlags};
 use rustix::io::{Errno, FdFlags};
 
-use super::calls::{self, CallKind, FileCall};
+use super::calls;
 use super::places::{Place, Places};
 use super::root::Unprotected;
 use crate::engine::ipc::{self, Step, StepError};
@@ -178,29 +179,29 @@ impl Broker {
         let needs_sandbox = |what: &str| Err(Refusal::NeedsSandbox(what.to_owned()));
         let [first, second, ..] = call.arguments;
         match calls::kind_of(call.number) {
-            Some(CallKind::File(what)) => self.answer_for_file(call, what),
-            Some(CallKind::Identity) => {
+            Some(BrokerCall::File(what)) => self.answer_for_file(call, what),
+            Some(BrokerCall::Identity) => {
                 Ok(Answer::Value(call.identity((JOB_ID, JOB_ID)).ok_or(Errno::INVAL)?))
             }
-            Some(CallKind::HostName) => self.write(call, first, &machine_names(), 0),
-            Some(CallKind::Socket) if first as i32 != libc::AF_UNIX => {
+            Some(BrokerCall::HostName) => self.write(call, first, &machine_names(), 0),
+            Some(BrokerCall::Socket) if first as i32 != libc::AF_UNIX => {
                 needs_sandbox("opens a network socket")
             }
-            Some(CallKind::Control) if NETWORK_REQUESTS.contains(&(second as u32)) => {
+            Some(BrokerCall::Control) if NETWORK_REQUESTS.contains(&(second as u32)) => {
                 needs_sandbox("looks at network interfaces")
             }
-            Some(CallKind::Bind) => {
+            Some(BrokerCall::Bind) => {
                 match memory::read(call.pid, second.wrapping_add(SOCKET_NAME_AT)) {
                     Some([0]) => needs_sandbox("binds an abstract socket"),
                     Some(_) => Ok(Answer::Proceed),
                     None => self.check_memory(call).and(Err(Errno::FAULT.into())),
                 }
             }
-            Some(CallKind::Seccomp) if second & libc::SECCOMP_FILTER_FLAG_NEW_LISTENER != 0 => {
+            Some(BrokerCall::Seccomp) if second & libc::SECCOMP_FILTER_FLAG_NEW_LISTENER != 0 => {
                 needs_sandbox("watches system calls")
             }
-            Some(CallKind::Ipc) => needs_sandbox("uses System V IPC or message queues"),
-            Some(CallKind::Socket | CallKind::Control | CallKind::Seccomp) | None => {
+            Some(BrokerCall::Ipc) => needs_sandbox("uses System V IPC or message queues"),
+            Some(BrokerCall::Socket | BrokerCall::Control | BrokerCall::Seccomp) | None => {
                 Ok(Answer::Proceed)
             }
         }
