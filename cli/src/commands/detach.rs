@@ -15,7 +15,7 @@ use mesh_store::files;
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::node_log::NodeLog;
-use crate::ui::stderr;
+use crate::ui::{stderr, timestamp};
 
 /// Line by which the new process reports that it has joined.
 const READY: &str = "ready";
@@ -64,8 +64,12 @@ pub(crate) fn start(
     let status = child.wait().map_err(CliError::io(&own))?;
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::INTERNAL);
     let messages = read_from(&log, before).unwrap_or_default();
-    let last = messages.lines().rfind(|line| line.starts_with("mesh: "));
-    let hint = messages.lines().next_back().and_then(|line| line.strip_prefix("hint: "));
+    let last = messages.lines().map(timestamp::strip).rfind(|line| line.starts_with("mesh: "));
+    let hint = messages
+        .lines()
+        .map(timestamp::strip)
+        .next_back()
+        .and_then(|line| line.strip_prefix("hint: "));
     if code == exit::FULL {
         // The log is on the same disk, so that the reason may be missing.
         let disk_full = format!("no space left on the disk of {}", home.display());

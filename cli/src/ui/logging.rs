@@ -14,6 +14,7 @@ use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
+use super::timestamp;
 use crate::config::Setting;
 use crate::error::CliError;
 use crate::exit;
@@ -76,7 +77,9 @@ pub(crate) fn start(filter: &Targets, write: impl Fn(&str) + Send + 'static) -> 
             let Some(line) = line else { break };
             match missed.swap(0, Ordering::Relaxed) {
                 0 => {}
-                count => write(&format!("mesh: log lines dropped here: {count}\n")),
+                count => {
+                    write(&timestamp::add(&format!("mesh: log lines dropped here: {count}\n")))
+                }
             }
             write(&line);
         }

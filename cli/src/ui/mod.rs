@@ -16,6 +16,7 @@ mod screen;
 mod served_work;
 pub(crate) mod stderr;
 mod ticker;
+pub(crate) mod timestamp;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

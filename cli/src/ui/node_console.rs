@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use super::screen::Screen;
 use super::served_work::{ServedWork, render};
 use super::ticker::Ticker;
-use super::{TerminalMode, Verbosity, fitting, size};
+use super::{TerminalMode, Verbosity, fitting, node_log, size};
 
 /// The owner of standard error while a node runs; clones share it.
 #[derive(Clone)]
@@ -68,7 +68,7 @@ impl NodeConsole {
 
     /// Writes a line. Ignores errors, so that the node continues without a reader.
     pub(crate) fn print_line(&self, line: &str) {
-        let line = format!("{line}\n");
+        let line = node_log::for_stderr(format!("{line}\n"));
         match self.0.live {
             true => self.0.work.lock().queue_line(line),
             false => self.0.screen.lock().print_line(&line),

@@ -6,11 +6,22 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use mesh_store::files;
 
+use super::timestamp;
+
 /// Maximum size of a file. Two of them contain some days of everything that a busy node logs.
 const BYTES_MAX: u64 = 8 * 1024 * 1024;
+
+/// True once standard error of this process is known to be the log.
+static IS_STDERR: AtomicBool = AtomicBool::new(false);
+
+/// Returns lines for standard error, with timestamps if that is the log.
+pub(super) fn for_stderr(lines: String) -> String {
+    if IS_STDERR.load(Ordering::Relaxed) { timestamp::add(&lines) } else { lines }
+}
 
 /// Log of a home's node.
 pub(crate) struct NodeLog {
@@ -37,6 +48,7 @@ impl NodeLog {
     /// Opens the log in a process whose standard error is redirected to it. Rotation redirects standard error
     /// to the new file too, because panics and the system write there.
     pub(crate) fn of_stderr(home: &Path) -> io::Result<Self> {
+        IS_STDERR.store(true, Ordering::Relaxed);
         Self::open_bounded(home, BYTES_MAX, true)
     }
 

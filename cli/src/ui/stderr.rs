@@ -11,7 +11,7 @@ use crate::error::CliError;
 
 /// Writes one line in a single call, so that lines of other processes do not mix with it.
 pub(crate) fn write_line(line: impl Display) {
-    write(inert(line) + "\n");
+    write(super::node_log::for_stderr(inert(line) + "\n"));
 }
 
 /// Writes text without a line break.

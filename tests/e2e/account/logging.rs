@@ -63,6 +63,36 @@ fn a_detached_node_logs_to_a_file_and_refuses_a_wrong_filter() {
     assert!(!log.contains("libp2p"), "{log}");
 }
 
+/// Returns what follows the timestamp at the start of a text.
+fn after_timestamp(text: &str) -> &str {
+    let (time, rest) = text.split_once(' ').unwrap();
+    assert_eq!(time.replace(char::is_numeric, "0"), "0000-00-00T00:00:00.000000Z", "{text}");
+    rest
+}
+
+#[test]
+fn each_line_of_the_log_file_has_one_timestamp_and_the_terminal_gets_none() {
+    let mesh = MeshHome::new();
+    mesh.ok(["init"]);
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = format!("/ip4/127.0.0.1/tcp/{}", taken.local_addr().unwrap().port());
+    let failed = mesh.run(["join", "--detach", "--no-mdns", "--listen", &address]);
+    let error = failed.stderr.lines().rfind(|line| line.starts_with("mesh: ")).unwrap();
+    assert!(failed.code != Some(0) && error.contains(&address), "{failed:?}");
+
+    let mut command = mesh.command(JOIN);
+    let started =
+        finished(command.arg("--detach").env("MESH_LOG", "mesh_node=info").output().unwrap());
+    mesh.ok(["stop"]);
+    assert!(started.stderr.lines().all(|line| line.starts_with("mesh: ")), "{started:?}");
+
+    let log = fs::read_to_string(mesh.home().join("node.log")).unwrap();
+    let lines = Vec::from_iter(log.lines().map(after_timestamp));
+    for start in [error, "mesh: listening on ", " INFO mesh_node::"] {
+        assert!(lines.iter().any(|line| line.starts_with(start)), "{start}: {log}");
+    }
+}
+
 #[test]
 fn a_detached_node_rotates_its_long_log_and_a_second_one_leaves_it() {
     const LONG: usize = 8 << 20;
@@ -91,6 +121,9 @@ fn a_detached_node_rotates_its_long_log_and_a_second_one_leaves_it() {
     wait_until("the new log to begin", || fs::metadata(&log).is_ok_and(|it| it.len() > 0));
     mesh.ok(["stop"]);
     let rest = read("node.log");
-    assert!(rest.starts_with("mesh: accepts thunks from others again\n"), "{rest}");
+    assert!(
+        after_timestamp(&rest).starts_with("mesh: accepts thunks from others again\n"),
+        "{rest}"
+    );
     assert!(rest.ends_with("mesh: stopping\n"), "{rest}");
 }
