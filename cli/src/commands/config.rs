@@ -8,8 +8,7 @@ use serde_json::{Map, Value, json};
 use super::print_line;
 use crate::args::{Args, Command, ConfigCheckArgs, JoinArgs};
 use crate::config::{
-    BuildFlags, BuildSettings, Config, JoinSettings, Origin, Row, home, log_filter, name, quota,
-    warn_of_tiny_sizes,
+    BuildFlags, BuildSettings, Config, JoinSettings, Origin, Row, home, store, warn_of_tiny_sizes,
 };
 use crate::error::CliError;
 use crate::exit;
@@ -81,13 +80,9 @@ fn rows(config: Config, command: Option<Command>) -> Result<Vec<Row>, CliError> 
         }
     }
     let config = &config.with_choices(&join)?;
-    let log = log_filter(config);
-    logging::parse(&log)?;
-    let mut rows = vec![
-        name(config, join.name.as_ref()).row("name", |name| json!(name)),
-        log.row("log", |log| json!(log)),
-    ];
-    rows.extend(JoinSettings::of(config, &join).rows());
+    let settings = JoinSettings::of(config, &join);
+    logging::parse(&settings.machine.log)?;
+    let mut rows = [settings.machine.rows(), settings.rows()].concat();
     // Like the default number of slots, the default engine depends on the machine. `--ephemeral` stands for "auto".
     let is_default = |row: &&mut Row| row.key == "engine" && row.origin == Origin::Default;
     if let Some(row) = rows.iter_mut().find(is_default).filter(|_| !join.ephemeral)
@@ -96,9 +91,8 @@ fn rows(config: Config, command: Option<Command>) -> Result<Vec<Row>, CliError> 
         row.value = json!(isolation);
     }
     let build = BuildSettings::of(config, build);
-    rows.extend(build.rows().into_iter().chain(build.send.rows()));
-    rows.push(quota(config, quota_bytes).row("store.quota", |bytes| json!(bytes)));
-    Ok(rows)
+    let store = store(config, quota_bytes);
+    Ok([rows, build.rows(), build.send.rows(), build.send.project.rows(), store.rows()].concat())
 }
 
 fn settings(rows: &[Row]) -> Value {

@@ -9,8 +9,9 @@ use crate::error::CliError;
 
 pub(crate) fn run(args: &GcArgs) -> Result<(), CliError> {
     let quota = if args.clear { Some(0) } else { args.quota };
-    let quota = config::quota(&Config::of_home()?, quota);
-    config::warn_of_tiny_sizes([&quota.row("store.quota", |bytes| (*bytes).into())]);
+    let settings = config::store(&Config::of_home()?, quota);
+    config::warn_of_tiny_sizes(&settings.rows());
+    let quota = settings.quota_bytes;
     let quota_bytes = quota.value;
     // Not closed by `Store::close`, which would collect garbage down to the home's own quota.
     let store = home::open_store()?;

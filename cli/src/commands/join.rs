@@ -46,8 +46,8 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let settings = JoinSettings::of(&config, args);
     let filter = logging::parse(&config::log_filter(&config))?;
     if !args.detached {
-        let quota = config::quota(&config, None).row("store.quota", |bytes| (*bytes).into());
-        config::warn_of_tiny_sizes(settings.rows().iter().chain([&quota]));
+        let store = config::store(&config, None).rows();
+        config::warn_of_tiny_sizes(settings.rows().iter().chain(&store));
     }
     if let Some(ticket) = ticket.as_ref().filter(|_| !args.ephemeral && !args.detached)
         && redeem_in_running_node(ticket, args.name.clone())?
@@ -62,7 +62,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let temporary = temporary.map_err(CliError::io(std::env::temp_dir()))?;
     let home = temporary.as_ref().map_or_else(home::directory, |it| Ok(it.path().to_owned()))?;
     let name = config::name(&config, args.name.as_ref()).value;
-    let quota_bytes = config::quota(&config, None).value;
+    let quota_bytes = config::store(&config, None).quota_bytes.value;
     let runtime = runtime::start()?;
     let lifetime = args.ephemeral.then(|| args.max_lifetime.unwrap_or(limits::EPHEMERAL_LIFE));
     let prepare = |home: &Path| {

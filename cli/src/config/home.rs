@@ -77,7 +77,7 @@ pub(crate) fn with_store<T>(
 
 /// Opens the user's store and prints its notice, if there is one. The caller has to close the store.
 pub(crate) fn open_store() -> Result<Store, CliError> {
-    let quota_bytes = config::quota(&Config::of_home()?, None).value;
+    let quota_bytes = config::store(&Config::of_home()?, None).quota_bytes.value;
     let home = directory()?;
     // Private, because it also contains files beside the store.
     files::create_private_directory(&home).map_err(CliError::io(&home))?;

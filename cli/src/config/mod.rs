@@ -6,30 +6,34 @@
 //!   flags ────────────────────────────────────────┘    each with its origin
 //! ```
 //!
+//! [`table`] has one entry for each setting. Its reader, its row in `mesh config check` and that in the reference follow.
+//!
 //! Non-goals: settings that belong to one call (a ticket, a target), and secrets.
 
 mod effective;
 mod file;
+mod form;
 pub(crate) mod home;
-mod owner;
-mod reach;
+#[cfg(test)]
+mod page;
+mod project;
+mod remembered;
+mod section;
 mod send;
 mod setting;
 mod syntax;
-mod team;
-mod workers;
+mod table;
+mod variables;
 
 use std::sync::LazyLock;
 
 use mesh_protocol::disclosure::Audience;
 
-pub(crate) use effective::{
-    BuildFlags, BuildSettings, CALL_VARIABLES, JoinSettings, is_remote_only, log_filter,
-    must_rerun, name, quota, warn_of_tiny_sizes,
-};
-pub(crate) use file::{Config, ENGINE_VARIABLE};
-pub(crate) use send::SendSettings;
+pub(crate) use effective::{BuildFlags, log_filter, name, store, warn_of_tiny_sizes};
+pub(crate) use file::Config;
 pub(crate) use setting::{Origin, Row, Setting};
+pub(crate) use table::{BuildSettings, JoinSettings, SendSettings};
+pub(crate) use variables::{CALL_VARIABLES, ENGINE_VARIABLE, is_remote_only, must_rerun};
 
 /// Returns the choice of workers by the project around the working directory. Commands that depend on it report an
 /// invalid file themselves.

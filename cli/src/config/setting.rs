@@ -40,7 +40,7 @@ impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::File(line) => write!(f, "line {line}"),
-            Self::Project(line) => write!(f, "line {line} of {}", super::send::PROJECT_FILE),
+            Self::Project(line) => write!(f, "line {line} of {}", mesh_frontend::PROJECT_FILE),
             Self::Environment(variable) => f.write_str(variable),
             Self::Default | Self::Remembered | Self::Flag => f.write_str(self.word()),
         }
@@ -54,27 +54,53 @@ pub(crate) struct Setting<T> {
     pub(crate) origin: Origin,
 }
 
-impl<T> Setting<T> {
-    /// Returns the value of the flag, else that of the file, else the default.
-    pub(super) fn pick(
-        flag: Option<T>,
-        file: &Option<Setting<T>>,
-        default: impl FnOnce() -> T,
-    ) -> Self
-    where
-        T: Clone,
-    {
-        match (flag, file) {
-            (Some(value), _) => Self { value, origin: Origin::Flag },
-            (None, Some(file)) => file.clone(),
-            (None, None) => Self { value: default(), origin: Origin::Default },
-        }
+/// Value of an optional key.
+pub(super) type Key<T> = Option<Setting<T>>;
+
+impl<T: Clone> Setting<T> {
+    /// Returns the value of a flag or variable, else that of the file, else the default.
+    pub(super) fn pick(given: Key<T>, file: &Key<T>, default: impl FnOnce() -> T) -> Self {
+        given
+            .or_else(|| file.clone())
+            .unwrap_or_else(|| Self { value: default(), origin: Origin::Default })
     }
 
-    /// Returns the setting as it could be written in the file.
-    pub(crate) fn row(&self, key: &'static str, write: impl FnOnce(&T) -> Value) -> Row {
-        Row { key, value: write(&self.value), origin: self.origin }
+    /// Returns the value unless it comes from the default.
+    pub(super) fn chosen(&self) -> Option<T> {
+        (self.origin != Origin::Default).then(|| self.value.clone())
     }
+
+    /// Marks a value of a file as one of the project's file.
+    pub(super) fn of_project(mut self) -> Self {
+        if let Origin::File(line) = self.origin {
+            self.origin = Origin::Project(line);
+        }
+        self
+    }
+}
+
+/// Returns the value of a flag, if it is given.
+pub(super) fn flag<T>(value: Option<T>) -> Key<T> {
+    value.map(|value| Setting { value, origin: Origin::Flag })
+}
+
+/// The same for a flag that begins with `--no-`.
+pub(super) fn negated_flag(is_off: Option<bool>) -> Key<bool> {
+    flag(is_off.map(|is_off| !is_off))
+}
+
+/// The same for a flag that can be repeated.
+pub(super) fn list_flag(values: &[String]) -> Key<Vec<String>> {
+    flag((!values.is_empty()).then(|| values.to_vec()))
+}
+
+/// Whether a flag of `mesh join` also holds for later starts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Remembered {
+    Never,
+    /// Only on a machine that its owner lends.
+    IfLent,
+    Always,
 }
 
 /// A setting for display.
@@ -84,4 +110,6 @@ pub(crate) struct Row {
     /// A string, a number, a boolean or an array of strings, which are the same in JSON and TOML.
     pub(crate) value: Value,
     pub(crate) origin: Origin,
+    pub(super) is_size: bool,
+    pub(super) remembered: Remembered,
 }

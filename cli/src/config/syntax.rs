@@ -22,23 +22,6 @@ use crate::exit;
 /// Maximum size of a file of settings.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Value of an optional key.
-pub(super) type Key<T> = Option<Setting<T>>;
-
-/// Defines functions for `#[serde(deserialize_with)]`, each from a function that checks a [`Value`].
-macro_rules! readers {
-    ($($visibility:vis $name:ident: $type:ty = $check:expr;)*) => {$(
-        $visibility fn $name<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Key<$type>, D::Error> {
-            $crate::config::syntax::key(from, $check)
-        }
-    )*};
-}
-pub(super) use readers;
-
-readers! {
-    pub(super) flag: bool = |it| it.as_bool().ok_or_else(|| wrong(kind(it), "true or false"));
-}
-
 /// Reads a file. Rejects pipes and other special files.
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, CliError> {
     let file = files::open_followed(path, std::fs::OpenOptions::new().read(true))
@@ -109,7 +92,7 @@ fn reworded(message: &str) -> String {
 }
 
 /// Reads a table. A derived reader alone would also accept an array of its values.
-pub(super) fn section<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(super) fn table<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     from: D,
 ) -> Result<T, D::Error> {
     struct Table<T>(PhantomData<T>);
@@ -131,10 +114,15 @@ pub(super) fn section<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 pub(super) fn key<'de, D: Deserializer<'de>, T>(
     from: D,
     check: impl FnOnce(&Value) -> Result<T, String>,
-) -> Result<Key<T>, D::Error> {
+) -> Result<Setting<T>, D::Error> {
     let written = Spanned::<Value>::deserialize(from)?;
     let value = check(written.get_ref()).map_err(D::Error::custom)?;
-    Ok(Some(Setting { value, origin: Origin::File(written.span().start) }))
+    Ok(Setting { value, origin: Origin::File(written.span().start) })
+}
+
+/// Checks a boolean.
+pub(super) fn switch(value: &Value) -> Result<bool, String> {
+    value.as_bool().ok_or_else(|| wrong(kind(value), "true or false"))
 }
 
 /// Checks a whole number.
