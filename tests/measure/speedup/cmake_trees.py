@@ -10,7 +10,7 @@ import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
-from lab import Lab
+from harness.lab import Lab
 from trees import TARGET
 
 # Packages with their titles.

@@ -10,8 +10,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from emulation import finished_compiles
-from lab import LabError, stop
+from harness.emulation import finished_compiles
+from harness.lab import LabError, stop
 from shapes import Shape, Size
 from tools import Tool
 

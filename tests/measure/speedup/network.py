@@ -7,7 +7,7 @@ import math
 from dataclasses import dataclass
 from pathlib import Path
 
-from lab import Lab
+from harness.lab import Lab
 
 # Slots of the requester, whatever the cores of this machine.
 OWN_SLOTS = 2

@@ -9,9 +9,9 @@ import shutil
 import sys
 from pathlib import Path
 
-import emulation
 from cmake_trees import Compile, configure, read_times
-from lab import Lab, LabError
+from harness import emulation
+from harness.lab import Lab, LabError
 from measure import Build, run_build
 from network import LINES, Network
 from shapes import put

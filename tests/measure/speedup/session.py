@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
-from lab import Lab, LabError
+from harness.lab import Lab, LabError
 from measure import measure
 from network import LINES, Network
 from plan import PEERS, PROJECTS, WAVES, Series

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from emulation import c_source, request
+from harness.emulation import c_source, request
 
 DIRECTORIES = 8
 

@@ -6,7 +6,8 @@ import abc
 import shutil
 from pathlib import Path
 
-from emulation import c_source
+from harness.emulation import c_source
+from harness.nodes import Member, Nodes
 from network import SUBNET, Host, Network
 from shapes import put
 
@@ -59,30 +60,21 @@ class Mesh(Tool):
     def __init__(self, network: Network, program: Path, is_cold: bool) -> None:
         super().__init__(network)
         self.program = program
-        self.variables = self.home(network.requester)
         put(self.directory / "requester/config.toml", "[build]", f"slots = {network.requester.slots}")
-        self.lab.run([program, "init", "--name", "requester"], self.variables)
-        self.daemon = self.join(network.requester, network.requester.enter)
-        self.lab.wait_for("mesh-requester", "listening on")
-        ticket = self.lab.run([program, "invite", "--uses", str(len(network.workers))], self.variables)
         put(self.directory / "empty")
         compiler = self.lab.run(["gcc", "-print-prog-name=cc1"])
-        for host in network.workers:
-            enter = self.hiding(host, compiler, self.directory / "empty") if is_cold else host.enter
-            self.join(host, enter, "--name", host.name, ticket)
 
-    def home(self, host: Host) -> dict[str, str]:
-        """Returns the variable that selects the node of a host."""
-        return {"MESH_HOME": str(self.directory / host.name)}
+        def member(host: Host, lacks_compiler: bool = False) -> Member:
+            enter = self.hiding(host, compiler, self.directory / "empty") if lacks_compiler else host.enter
+            return Member(host.name, host.slots, enter, f"/ip4/{host.address}/tcp/6374")
 
-    def join(self, host: Host, enter: list[str], *more: str) -> int:
-        """Starts a node, and returns its process id."""
-        options = ["--no-mdns", "--listen", f"/ip4/{host.address}/tcp/6374", "--slots", str(host.slots)]
-        return self.lab.serve(f"mesh-{host.name}", [*enter, self.program, "join", *options, *more], self.home(host))
+        workers = [member(host, is_cold) for host in network.workers]
+        self.nodes = Nodes(self.lab, program, self.directory, member(network.requester), workers)
+        self.variables = self.nodes.variables
+        self.daemon = self.nodes.requester_pid
 
     def wait_until_ready(self) -> None:
-        for host in self.network.workers:
-            self.lab.wait_for("mesh-requester", f"{host.name} connected")
+        self.nodes.wait_until_connected()
 
     def send_compiler(self) -> None:
         self.compile([f"unit{number}" for number in range(self.network.slots)], "gcc -c $<")

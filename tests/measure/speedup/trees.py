@@ -8,7 +8,7 @@ import os
 import shutil
 from pathlib import Path
 
-from emulation import c_source
+from harness.emulation import c_source
 from shapes import Shape, Size
 
 ROOT = Path(__file__).resolve().parents[3]

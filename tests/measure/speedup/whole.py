@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from cmake_trees import Compile, configure, write_times
-from lab import Lab, LabError
+from harness.lab import Lab, LabError
 from measure import cpu_of_command_s, cpu_of_tree_s
 from network import LINES, OWN_SLOTS, Network
 from tools import Mesh

@@ -7,7 +7,7 @@ import secrets
 import shutil
 from pathlib import Path
 
-from lab import Lab
+from harness.lab import Lab
 
 # Size of an object file: about the median of FFmpeg without debug information.
 OBJECT_BYTES = 32 * 1024
@@ -39,15 +39,18 @@ def finished_compiles(tree: Path) -> list[float]:
     return list(times.values())
 
 
-def install(lab: Lab) -> None:
-    """Replaces the assembler in the lab's mount namespace, and gives Cargo another rustc."""
+def install(lab: Lab, *definitions: str) -> Path:
+    """Replaces the assembler in the lab's mount namespace, and gives Cargo another rustc.
+
+    `definitions` are options for the compile of emulator.c. Returns the mount point.
+    """
     assembler = Path(shutil.which("as") or "as").resolve()
     sysroot = lab.directory / "emulator"
     (sysroot / "bin").mkdir(parents=True)
 
     def build(name: str, real: Path, *options: str) -> Path:
         source, program = Path(__file__).with_name("emulator.c"), sysroot / "bin" / name
-        lab.run(["gcc", "-O2", "-s", f'-DREAL="{real}"', *options, source, "-o", program])
+        lab.run(["gcc", "-O2", "-s", f'-DREAL="{real}"', *definitions, *options, source, "-o", program])
         return program
 
     if shutil.which("rustc"):
@@ -58,3 +61,4 @@ def install(lab: Lab) -> None:
         lab.environment["RUSTC"] = str(build("rustc", real, "-DAS_RUSTC", f'-DSYSROOT="{sysroot}"'))
     emulated = build("as", Path(shutil.copy(assembler, sysroot / "real-as")))
     lab.run(["mount", "--bind", emulated, assembler])
+    return assembler

@@ -1,14 +1,15 @@
-"""The directory and the processes of one run. It lives in namespaces of its own, which have no route out."""
+"""The directory and the processes of one run. `start_inside` gives it namespaces without a route out."""
 
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Union
 
@@ -87,17 +88,28 @@ class Lab:
                 raise LabError(f"waited for {event} without success; ended: {ended}")
             time.sleep(0.05)
 
-    def stop_daemons(self) -> None:
+    def stop_daemons(self, grace_s: float = 0) -> None:
         """Ends all daemons, the newest first."""
         while self.daemons:
-            stop(self.daemons.pop())
+            stop(self.daemons.pop(), grace_s)
+
+
+@contextlib.contextmanager
+def temporary_lab() -> Iterator[Lab]:
+    """Provides a lab whose daemons and files are gone after the block."""
+    with tempfile.TemporaryDirectory(prefix="mesh-lab.") as directory:
+        lab = Lab(Path(directory))
+        try:
+            yield lab
+        finally:
+            lab.stop_daemons(grace_s=2)
 
 
 def start_inside(more: list[str]) -> int:
     """Runs this program again in new namespaces, with further arguments and `--inside`. Returns its status."""
     # The process namespace ends all processes that remain.
     unshare = "unshare --net --mount --pid --fork --kill-child --mount-proc".split()
-    with tempfile.TemporaryDirectory(prefix="speedup.") as directory:
+    with tempfile.TemporaryDirectory(prefix="mesh-lab.") as directory:
         # The daemons of distcc and icecream change to other users.
         os.chmod(directory, 0o755)
         return subprocess.run([*unshare, sys.executable, "-B", *sys.argv, *more, "--inside", directory]).returncode

@@ -1,10 +1,12 @@
 // Stands in for the assembler, or with -DAS_RUSTC for rustc: waits instead of computing, then writes an output.
 //
 // An input asks for this with the text "emulated-compile MILLISECONDS BYTES TOKEN;". The output repeats that text, and
-// has BYTES of filling. Calls without such an input go to the program REAL.
+// has BYTES of filling. Calls without such an input go to the program REAL. On the core SLOW_CORE, if that is defined,
+// it waits SLOWDOWN times as long.
 #define _GNU_SOURCE
 #include <elf.h>
 #include <err.h>
+#include <sched.h>
 #include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -34,6 +36,9 @@ static char *emulate(FILE *input, size_t *length) {
     state = (state + (unsigned char)content[at]) * 6364136223846793005ULL + 1;
     if (at >= REQUEST_BYTES_MAX) content[at] = state >> 61;
   }
+#ifdef SLOW_CORE
+  if (sched_getcpu() == SLOW_CORE) milliseconds *= SLOWDOWN;
+#endif
   struct timespec left = {milliseconds / 1000, milliseconds % 1000 * 1000000};
   while (nanosleep(&left, &left) != 0) continue;
   return content;
