@@ -1,4 +1,4 @@
-// The answers of `mesh dashboard`. docs/watch.md describes the pool.
+// The answers of `mesh dashboard`. docs/reference/watch.md describes the pool.
 
 interface Pool {
   complete: boolean;
