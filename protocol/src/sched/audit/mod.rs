@@ -48,6 +48,48 @@ pub enum AuditResult {
     Varies,
 }
 
+/// Consequences of an audit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Judgement {
+    /// True if the result was false, so that its worker must get no more work.
+    pub is_liar: bool,
+    /// True if the [records](Audits::records) may have changed in a way that matters after a restart.
+    pub must_save: bool,
+}
+
+impl Judgement {
+    /// Returns the answer for the lease machine: whether the audited receipt counts.
+    pub fn receipt(self) -> Result<(), String> {
+        if self.is_liar {
+            Err("running the thunk here gave other outputs".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The one or two runs on this machine that audit the outputs of a thunk.
+#[derive(Debug)]
+pub struct AuditRuns {
+    reported: Outputs,
+    first: Option<Option<Outputs>>,
+}
+
+impl AuditRuns {
+    /// Begins the audit of the outputs that a peer has reported.
+    pub fn new(reported: Outputs) -> Self {
+        Self { reported, first: None }
+    }
+
+    /// Records the outputs of a run; `None` is one that failed. Returns `None` if another run is needed.
+    pub fn record(&mut self, outputs: Option<Outputs>) -> Option<AuditResult> {
+        match &self.first {
+            Some(first) => compare(&self.reported, first.as_ref(), Some(outputs.as_ref())),
+            None => compare(&self.reported, self.first.insert(outputs).as_ref(), None),
+        }
+    }
+}
+
 /// Audit record of one peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 enum Standing {
@@ -105,6 +147,25 @@ impl Audits {
                 }
                 _ => true,
             }
+    }
+
+    /// Returns true if a receipt must be audited. The lease machine verifies those of volunteers itself.
+    pub fn selects(&mut self, peer: PeerId, is_volunteer: bool) -> bool {
+        !is_volunteer && self.wants(peer)
+    }
+
+    /// Records the finding of an audit of this peer, and returns its consequences.
+    pub fn judge(&mut self, peer: PeerId, finding: Finding) -> Judgement {
+        let was_proven =
+            matches!(self.peers.get(&peer), Some(Standing::Agreed(limits::AUDITS_PROVEN..)));
+        match finding {
+            Finding::Audited(result) => self.record(peer, result),
+            Finding::Doubt | Finding::Open => self.doubt(peer),
+        }
+        Judgement {
+            is_liar: finding == Finding::Audited(AuditResult::FalseResult),
+            must_save: !was_proven || finding != Finding::Audited(AuditResult::Agrees),
+        }
     }
 
     /// Records the result of an audit of this peer.
@@ -182,6 +243,21 @@ mod tests {
         assert_eq!(compare(&a, None, Some(None)), Some(AuditResult::FalseResult));
         assert_eq!(compare(&a, Some(&b), Some(Some(&c))), Some(AuditResult::Varies));
         assert_eq!(compare(&a, None, Some(Some(&c))), Some(AuditResult::Varies));
+    }
+
+    #[test]
+    fn only_two_equal_runs_that_differ_from_a_receipt_reject_it() {
+        for (second, is_liar) in [(b"a", false), (b"b", true), (b"c", false)] {
+            let mut audits = Audits::new(1000, 1);
+            assert!(audits.selects(PEER, false) && !audits.selects(PEER, true));
+            let mut runs = AuditRuns::new(outputs(b"a"));
+            assert_eq!(runs.record(Some(outputs(b"b"))), None);
+            let result = runs.record(Some(outputs(second))).unwrap();
+            let judgement = audits.judge(PEER, Finding::Audited(result));
+            assert_eq!(judgement, Judgement { is_liar, must_save: true });
+            assert_eq!(judgement.receipt().is_err(), is_liar);
+            assert_eq!(audits.liars() == [PEER], is_liar);
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::claimant::{Claimant, ClaimantId};
+use super::line::Line;
 use crate::peer::{PeerId, StreamId};
 use crate::time::Time;
 
@@ -21,6 +22,8 @@ pub(super) struct Claimants {
     /// Time of the next check of each claimant. It is never after the claimant's deadline, because
     /// deadlines only move forward.
     due: BTreeSet<(Time, ClaimantId)>,
+    /// Connected members that are reached through a relay.
+    relayed: BTreeSet<PeerId>,
     /// True if claimants have no deadlines but those of [`Claimants::expire_at`].
     pub(super) is_quiet: bool,
 }
@@ -36,6 +39,7 @@ impl Claimants {
             with_free,
             changed,
             due: BTreeSet::new(),
+            relayed: BTreeSet::new(),
             is_quiet: false,
         }
     }
@@ -68,11 +72,34 @@ impl Claimants {
         Some(claimant)
     }
 
+    /// Returns the line to a member, if that is a claimant.
+    pub(super) fn line_mut(&mut self, peer: PeerId) -> Option<&mut Line> {
+        let id = self.of_peer(peer)?;
+        self.get_mut(&id).map(|claimant| &mut claimant.line)
+    }
+
+    /// Sets whether the connection to a member passes through a relay, for this claim and later ones.
+    pub(super) fn set_relayed(&mut self, peer: PeerId, is_relayed: bool) {
+        if is_relayed {
+            self.relayed.insert(peer);
+        } else {
+            self.forget_route(peer);
+        }
+        if let Some(line) = self.line_mut(peer) {
+            line.is_relayed = is_relayed;
+        }
+    }
+
+    pub(super) fn forget_route(&mut self, peer: PeerId) {
+        self.relayed.remove(&peer);
+    }
+
     /// Adds a claimant. No other one may have the same peer.
-    pub(super) fn insert(&mut self, stream: StreamId, claimant: Claimant) {
+    pub(super) fn insert(&mut self, stream: StreamId, mut claimant: Claimant) {
         let id = ClaimantId::Stream(stream);
         if let Some(peer) = claimant.peer {
             self.by_peer.insert(peer, id);
+            claimant.line.is_relayed = self.relayed.contains(&peer);
         }
         if let Some(deadline) = claimant.deadline().filter(|_| !self.is_quiet) {
             self.due.insert((deadline, id));

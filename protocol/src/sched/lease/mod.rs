@@ -26,9 +26,22 @@
 //!
 //! A claimant: `Opened` -> leases within its window -> `Closed`, silent for
 //! [`limits::CLAIM_TIMEOUT`], replaced by a newer stream of its peer, or breaking the protocol.
+//!
+//! [`Leases`] applies the messages of the protocol. Its parts have the state:
+//!
+//! | part | job |
+//! |---|---|
+//! | `LeaseTable` | keeps runs, queues, claimants and leases consistent; its `OwnSlots` divide this machine |
+//! | `Verifier` | decides who may get a run, and which results of volunteers count |
+//! | `OutputCustody` | decides which outputs stay on workers, and tracks them |
+//! | `TrackRecord` | remembers reputations, run times and failures |
+//! | `Schedule` | combines these four into the conditions of a lease |
+//! | `Granter` | fills free slots with queued thunks |
+//! | `IdleSlots` | fills the remaining slots with moves and second copies |
 
 mod claimant;
 mod claimants;
+mod failures;
 mod grant;
 mod idle_slots;
 mod line;
@@ -36,37 +49,35 @@ mod outputs;
 mod own_slots;
 mod places;
 mod preference;
+mod queries;
 mod ready_queues;
 mod receive;
-mod revoke;
-mod run_statistics;
-mod sessions;
+mod results;
+mod schedule;
 mod simulated;
 mod stages;
+mod stragglers;
+mod table;
+mod task;
 #[cfg(test)]
 mod tests;
+mod track_record;
 mod transfer_time;
 mod verification;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use self::claimant::Claimant;
 pub use self::claimant::ClaimantId;
-use self::claimants::Claimants;
+use self::grant::Granter;
+use self::idle_slots::IdleSlots;
 pub use self::outputs::OutputCopy;
-use self::own_slots::OwnSlots;
-use self::places::Places;
-use self::preference::Preference;
-use self::ready_queues::{QueuePosition, ReadyQueues, SharedInputs};
-use self::run_statistics::ThunkBatch;
-pub use self::sessions::SessionId;
-use self::sessions::Sessions;
+pub use self::own_slots::SessionId;
+use self::schedule::Schedule;
 pub use self::simulated::Room;
 pub use self::stages::{Stage, StepState, WaitReason};
-use self::transfer_time::InputPlaces;
-pub use self::transfer_time::Wish;
-use self::verification::Case;
+use self::task::Task;
+pub use self::task::Wish;
 pub use self::verification::{Dispute, Verification};
 use crate::disclosure::Audience;
 use crate::graph::Outputs;
@@ -74,21 +85,16 @@ use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
 use crate::sched::audit::{AuditResult, Volunteers, Work};
-use crate::sched::estimate::{Kind, RunTimeTable};
-use crate::sched::force::{Failure, FailureClass, RunId};
+use crate::sched::force::{Failure, RunId};
 use crate::sched::level::Level;
-use crate::sched::member::Simulation;
 use crate::sched::placement::{CriticalPath, Placement};
-use crate::sched::reputation::{Reputations, Trust};
 use crate::sched::speculation::{Speculation, Stragglers};
-use crate::thunk::{Isolation, OutputObject, Reduction, Thunk};
+use crate::thunk::{Isolation, Reduction, Thunk};
 use crate::time::{Span, Time};
-use crate::wire::admission::{Cohort, Grant};
+use crate::wire::admission::Grant;
 use crate::wire::claim::{
-    Capabilities, FromRequester, FromWorker, KeptOutputs, LeaseFailure, LeaseId, Open, Receipt,
-    SignedReduction, Timeline, Window,
+    Capabilities, FromRequester, FromWorker, KeptOutputs, LeaseId, Open, SignedReduction, Timeline,
 };
-use crate::wire::offer::ResourceClass;
 
 /// Input of the state machine.
 #[derive(Debug)]
@@ -134,9 +140,9 @@ pub enum Input {
     /// A peer returned false results. It gets no more work.
     FalseResult(PeerId),
     /// Leases a queued run to a claimant that has [room](Leases::rooms), if the driver
-    /// [places all runs](Simulation::is_directed). `None` is this machine.
+    /// [places all runs](super::member::Simulation::is_directed). `None` is this machine.
     Place(RunId, Option<PeerId>),
-    /// The worker of a [quiet](Simulation::is_quiet) stream is gone, and will have been silent for too long at this time.
+    /// The worker of a [quiet](super::member::Simulation::is_quiet) stream is gone, and will have been silent for too long at this time.
     Silent(StreamId, Time),
     /// Wishes for the run of the next [`Input::Ready`].
     Wish(RunId, Wish),
@@ -278,50 +284,6 @@ pub struct LeaseCounters {
     pub wasted: Span,
 }
 
-/// A thunk that the force machine wants to run.
-struct Task {
-    name: ThunkName,
-    thunk: Arc<Thunk>,
-    level: Level,
-    queue_position: QueuePosition,
-    class: ResourceClass,
-    heavy: Vec<ValueName>,
-    /// Trees for offers, which are made after each event. A link may have thousands of other inputs.
-    trees: Vec<ValueName>,
-    input_bytes: u64,
-    inputs: InputPlaces,
-    wish: Wish,
-    ready_at: Time,
-    leases: Vec<LeaseId>,
-    failures: u32,
-    losses: u32,
-    case: Case,
-    session: Option<SessionId>,
-}
-
-/// An active lease.
-struct ActiveLease {
-    run: RunId,
-    /// Kind of its thunk.
-    kind: Kind,
-    /// True if the thunk has had another lease at the same time.
-    had_copy: bool,
-    claimant: ClaimantId,
-    cores: u32,
-    /// Ticket of the claimant, if it is a volunteer.
-    cohort: Option<Cohort>,
-    at: Time,
-    started: Option<Time>,
-    /// Last time that the worker listed the lease.
-    listed: Time,
-    /// Worker and reduction, while the result is pending.
-    pending: Option<(PeerId, SignedReduction)>,
-    /// Time at which the receipt would have arrived without a round trip and without outputs.
-    ended: Option<Time>,
-    /// Outputs that the worker keeps.
-    kept: KeptOutputs,
-}
-
 /// The policies of a requester.
 pub struct LeasePolicy {
     /// Decides which thunk a claimant gets.
@@ -345,51 +307,32 @@ impl Default for LeasePolicy {
 
 /// State machine for leases. One per requester.
 pub struct Leases {
-    policy: LeasePolicy,
-    tasks: BTreeMap<RunId, Task>,
-    shared_inputs: SharedInputs,
-    ready_queues: ReadyQueues,
-    granted: BTreeMap<LeaseId, ActiveLease>,
-    claimants: Claimants,
-    reputations: Reputations,
-    run_times: RunTimeTable,
-    /// Peers where a thunk failed. It runs elsewhere, if possible.
-    avoid: BTreeMap<ThunkName, BTreeSet<Option<PeerId>>>,
+    schedule: Schedule,
+    granter: Granter,
+    idle: IdleSlots,
+    /// See [`LeasePolicy::isolation`].
+    isolation: Isolation,
     has_others: bool,
-    simulation: Simulation,
-    own: OwnSlots,
-    sessions: Sessions,
-    next_session: Option<(RunId, SessionId)>,
-    preference: Preference,
-    /// Time until which ready thunks wait for a preferred member.
-    preference_deadline: Option<Time>,
-    batch: ThunkBatch,
-    next_lease: u64,
-    next_order: u64,
-    /// Late leases by class for which no claimant had a slot at the last check.
-    overdue: BTreeMap<ResourceClass, u32>,
-    /// Number of leases that waited for transfers at the last check, and had no slot of this machine.
-    in_transfer: u32,
-    /// Time of the next check for uses of idle slots.
-    next_check: Option<Time>,
-    /// Time when the next claimant may be probed after its backoff, or its queue opens, if there is a thunk for it.
-    next_grant: Option<Time>,
-    /// Time until which a check for uses of idle slots would find nothing new.
-    steady_until: Time,
-    places: Places,
-    /// Connected members that accept terms.
-    keepers: Arc<BTreeSet<PeerId>>,
-    /// Connected members that are reached through a relay.
-    relayed: BTreeSet<PeerId>,
-    /// Moving averages of the size of outputs.
-    output_bytes: BTreeMap<Kind, u64>,
-    next_wish: Option<(RunId, Wish)>,
-    next_audience: Option<(RunId, Arc<Audience>)>,
-    volunteers: Volunteers,
-    /// Runs that a volunteer has left to others, with the time of that.
-    doubted: BTreeMap<RunId, Time>,
-    check_slots: u32,
-    counts: LeaseCounters,
+    next: NextRun,
+}
+
+/// Inputs that describe the run of the next [`Input::Ready`].
+#[derive(Default)]
+struct NextRun {
+    run: Option<RunId>,
+    wish: Wish,
+    audience: Option<Arc<Audience>>,
+    session: Option<SessionId>,
+}
+
+impl NextRun {
+    /// Returns the description of a run, and drops that of any other.
+    fn of(&mut self, run: RunId) -> &mut Self {
+        if self.run != Some(run) {
+            *self = Self { run: Some(run), ..Self::default() };
+        }
+        self
+    }
 }
 
 impl Leases {
@@ -397,200 +340,120 @@ impl Leases {
     pub fn new(policy: LeasePolicy, own: Capabilities) -> Self {
         // An owner who has chosen `bare` accepts it for own thunks. The engine refuses those that demand more.
         let own = Capabilities { isolation: own.isolation.max(Isolation::Container), ..own };
-        let own = Claimant::new(Time::ZERO, None, own, Window::default());
         Self {
-            policy,
-            tasks: BTreeMap::new(),
-            shared_inputs: SharedInputs::default(),
-            ready_queues: ReadyQueues::default(),
-            granted: BTreeMap::new(),
-            claimants: Claimants::new(own),
-            reputations: Reputations::default(),
-            run_times: RunTimeTable::default(),
-            avoid: BTreeMap::new(),
+            schedule: Schedule::new(own),
+            granter: Granter::new(policy.placement),
+            idle: IdleSlots::new(policy.speculation),
+            isolation: policy.isolation,
             has_others: false,
-            simulation: Simulation::default(),
-            own: OwnSlots::default(),
-            sessions: Sessions::default(),
-            next_session: None,
-            preference: Preference::default(),
-            preference_deadline: None,
-            batch: ThunkBatch::default(),
-            next_lease: 0,
-            next_order: 0,
-            overdue: BTreeMap::new(),
-            in_transfer: 0,
-            next_check: None,
-            next_grant: None,
-            steady_until: Time::ZERO,
-            places: Places::default(),
-            keepers: Arc::default(),
-            relayed: BTreeSet::new(),
-            output_bytes: BTreeMap::new(),
-            next_wish: None,
-            next_audience: None,
-            volunteers: Volunteers::default(),
-            doubted: BTreeMap::new(),
-            check_slots: 0,
-            counts: LeaseCounters::default(),
+            next: NextRun::default(),
         }
-    }
-
-    /// Returns the content of an offer: numbers of thunks by class that nobody has leased, or that
-    /// are late; and the trees of the next ones.
-    pub fn unleased_thunks(&self) -> (BTreeMap<ResourceClass, u32>, BTreeSet<ValueName>) {
-        let mut counts = self.ready_queues.counts();
-        if counts.is_empty() {
-            counts.clone_from(&self.overdue);
-        }
-        let heads = self.ready_queues.heads().filter_map(|run| self.tasks.get(&run));
-        let trees = heads.flat_map(|task| task.trees.iter().copied());
-        (counts, trees.take(limits::OFFER_TREES).collect())
-    }
-
-    /// Returns the number of leases that further slots of this machine would take over.
-    pub(crate) fn in_transfer(&self) -> u32 {
-        self.in_transfer
-    }
-
-    /// Returns the thunk of a lease that a worker has.
-    pub fn leased_thunk(&self, stream: StreamId, lease: LeaseId) -> Option<ThunkName> {
-        let granted = self.granted.get(&lease)?;
-        let is_theirs = granted.claimant == ClaimantId::Stream(stream) && granted.pending.is_none();
-        is_theirs.then(|| self.tasks.get(&granted.run).map(|task| task.name))?
-    }
-
-    /// Returns the trusted claimants that have a value, as far as known: sources for a lease.
-    pub fn peers_with_value(&self, name: &ValueName) -> impl Iterator<Item = PeerId> {
-        let with_value = self.claimants.values().filter(|claimant| claimant.holds.contains(name));
-        with_value.filter(|claimant| claimant.cohort.is_none()).filter_map(|claimant| claimant.peer)
-    }
-
-    /// Returns the number of this machine's cores that its own leases keep busy.
-    pub fn own_cores(&self) -> u32 {
-        self.claimants.get(&ClaimantId::Own).map_or(0, |own| own.cores)
-    }
-
-    /// Returns the numbers of active leases and of unfinished thunks.
-    pub fn load(&self) -> (usize, usize) {
-        (self.granted.len(), self.tasks.len())
-    }
-
-    /// Returns each connected worker, with its number of leases, their cores, and the slots in its
-    /// window.
-    pub fn claimants(&self) -> impl Iterator<Item = (PeerId, usize, u32, u32)> {
-        self.claimants.values().filter_map(|claimant| {
-            let Claimant { peer, leases, cores, window, .. } = claimant;
-            peer.map(|peer| (peer, leases.len(), *cores, window.slots))
-        })
-    }
-
-    /// Returns the counters.
-    pub fn counts(&self) -> LeaseCounters {
-        self.counts
-    }
-
-    /// Returns the reputation of all peers.
-    pub fn scores(&self) -> &Reputations {
-        &self.reputations
     }
 
     /// Applies one input and appends its effects.
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Vec<Effect>) {
-        self.skip_checks(now + Span::from_us(1));
+        let Schedule { table, verifier, custody, preference, .. } = &mut self.schedule;
+        self.idle.skip_checks(table, now + Span::from_us(1));
         if !matches!(input, Input::Received(_, FromWorker::Heartbeat(_)) | Input::Silent(..)) {
-            self.steady_until = Time::ZERO;
+            self.idle.invalidate();
         }
         match input {
-            Input::Wish(run, wish) => return self.next_wish = Some((run, wish)),
+            // These free no slots.
+            Input::Wish(run, wish) => return self.next.of(run).wish = wish,
+            Input::Audience(run, audience) => return self.next.of(run).audience = Some(audience),
+            Input::Session(run, session) => return self.next.of(run).session = Some(session),
+            Input::Guest(run) => return table.own_mut().add_guest(run),
+            Input::Levels(levels) => return self.granter.reorder(table, levels),
+            Input::Silent(stream, at) => return table.claimants_mut().expire_at(stream, at),
+            Input::Received(stream, message @ FromWorker::Started(_)) => {
+                self.on_received(now, stream, message, effects);
+                self.schedule.check_invariants();
+                return self.schedule.table.claimants_mut().update_deadlines();
+            }
+
             Input::Ready { run, name, thunk, level } => {
-                self.count_thunk(now);
-                self.on_ready(now, run, name, thunk, level);
-                self.grant_near_inputs(now, run, effects);
+                self.on_ready(now, Task::new(now, run, name, thunk, level), effects)
             }
-            Input::Place(run, peer) => self.on_place(now, run, peer, effects),
-            Input::Silent(stream, at) => return self.claimants.expire_at(stream, at),
-            Input::Bring(names) => self.copy(now, names, None, effects),
-            Input::Copied(copy, missing) => self.on_copied(now, copy, &missing, effects),
-            Input::Left(peer) => self.on_left(peer, effects),
-            Input::Relayed(peer, is_relayed) => self.on_relayed(peer, is_relayed),
-            // Another order frees no slots.
-            Input::Levels(levels) => return self.on_levels(levels),
-            Input::Stop(run) => self.on_stop(now, run, effects),
-            Input::OwnSlots(slots) => self.own.limit = slots,
-            Input::Session(run, session) => return self.next_session = Some((run, session)),
-            Input::SessionSlots(session, slots) => self.sessions.set_slots(session, slots),
-            Input::Claimed(cores) => self.own.claimed = cores,
-            Input::Guest(run) => {
-                self.own.guests.insert(run);
-                return;
-            }
-            Input::EvictGuests => self.evict_guests(now, effects),
-            Input::Others(others) => self.has_others = others,
-            Input::Prefer(peers) => self.preference.set(peers),
+            Input::Place(run, peer) => self.schedule.place(now, run, peer, effects),
+            Input::Stop(run) => self.schedule.stop(now, run, effects),
+            Input::Prefer(peers) => preference.set(peers),
+
+            Input::OwnSlots(slots) => table.own_mut().set_limit(slots),
+            Input::SessionSlots(session, slots) => table.own_mut().set_slots(session, slots),
+            Input::Claimed(cores) => table.own_mut().set_claimed(cores),
+            Input::CheckSlots(slots) => self.granter.set_check_slots(slots),
+            Input::EvictGuests => table.evict_guests(now, effects),
             Input::OwnEnded(lease, end) => self.on_own_ended(now, lease, end, effects),
+            Input::OwnReduced(lease, reduction) => {
+                let granted = table.lease(lease).filter(|it| it.claimant == ClaimantId::Own);
+                if let Some(task) = granted.and_then(|granted| table.task(granted.run)) {
+                    verifier.compare(task, &reduction, effects);
+                }
+                self.on_own_ended(now, lease, Ok(Arc::new(reduction.outputs)), effects);
+            }
+
+            Input::Others(others) => self.has_others = others,
+            Input::Relayed(peer, is_relayed) => table.claimants_mut().set_relayed(peer, is_relayed),
             Input::Opened(stream, peer, open) => {
                 self.on_opened(now, stream, (peer, None), open, effects)
             }
             Input::OpenedBy(stream, grant, open) => {
-                self.on_opened(now, stream, (grant.peer, Some(*grant)), open, effects);
+                self.on_opened(now, stream, (grant.peer, Some(*grant)), open, effects)
             }
-            Input::Audience(run, audience) => return self.next_audience = Some((run, audience)),
-            Input::OwnReduced(lease, reduction) => {
-                if let Some(granted) =
-                    self.granted.get(&lease).filter(|it| it.claimant == ClaimantId::Own)
-                {
-                    self.compare_ballots(granted.run, &reduction, effects);
-                }
-                self.on_own_ended(now, lease, Ok(Arc::new(reduction.outputs)), effects);
+            Input::Received(stream, message) => self.on_received(now, stream, message, effects),
+            Input::Closed(stream) => {
+                self.drop_claimant(now, ClaimantId::Stream(stream), "its stream broke", effects)
             }
-            Input::Volunteers(volunteers) => self.volunteers = *volunteers,
-            Input::CheckSlots(slots) => self.check_slots = slots,
-            Input::Decided(peer, work, result) => {
-                self.on_decided(now, (peer, work), result, effects)
-            }
-            Input::Excluded(peer) => {
-                self.volunteers.exclude(peer);
-                self.on_false_result(now, peer, effects);
-            }
-            Input::Received(stream, message) => {
-                // This most frequent message frees no slots.
-                let is_start = matches!(message, FromWorker::Started(_));
-                self.on_received(now, stream, message, effects);
-                if is_start {
-                    self.check_invariants();
-                    return self.claimants.update_deadlines();
-                }
-            }
+
             Input::OutputsFetched(lease, fetched) => {
                 self.on_outputs_fetched(now, lease, fetched, effects)
             }
+            Input::Bring(names) => custody.copy(now, names, None, effects),
+            Input::Copied(copy, missing) => {
+                let bytes = custody.on_copied(&copy, &missing, effects);
+                let line = copy.holders.first().and_then(|it| table.claimants_mut().line_mut(*it));
+                if let Some(line) = line {
+                    line.record_download(bytes, now - copy.since);
+                }
+            }
+            Input::Left(peer) => {
+                table.claimants_mut().forget_route(peer);
+                custody.on_left(peer, effects);
+            }
+
             Input::Replaced(lease, end) => self.on_replaced(now, lease, end, effects),
             Input::FalseResult(peer) => self.on_false_result(now, peer, effects),
-            Input::Closed(stream) => {
-                self.drop_claimant(now, ClaimantId::Stream(stream), "its stream broke", effects);
+            Input::Volunteers(volunteers) => verifier.set_volunteers(*volunteers),
+            Input::Decided(peer, work, result) => {
+                let varying = verifier.decide(now, (peer, work), result, effects);
+                varying.into_iter().for_each(|run| table.make_private(run));
+            }
+            Input::Excluded(peer) => {
+                verifier.exclude(peer);
+                self.on_false_result(now, peer, effects);
             }
         }
         self.assign(now, effects);
-        self.check_invariants();
+        self.schedule.check_invariants();
     }
 
     /// Returns the time when [`Leases::handle_timeout`] must be called.
     pub fn next_deadline(&self) -> Option<Time> {
-        let claimants = self.claimants.next_deadline().into_iter();
-        let waits = self.next_grant.into_iter().chain(self.preference_deadline);
-        claimants.chain(waits).chain(self.check_deadline()).min()
+        let table = &self.schedule.table;
+        let claimants = table.claimants().next_deadline().into_iter();
+        claimants.chain(self.granter.next_deadline()).chain(self.idle.next_deadline(table)).min()
     }
 
     /// Performs all actions that are due.
     pub fn handle_timeout(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        self.skip_checks(now);
-        let due = self.claimants.due(now);
+        self.idle.skip_checks(&self.schedule.table, now);
+        let due = self.schedule.table.claimants().due(now);
         let is_silent = |claimant_id: &ClaimantId| {
-            let claimant = self.claimants.get(claimant_id);
+            let claimant = self.schedule.table.claimant(*claimant_id);
             // A quiet machine has no other deadlines of claimants.
             claimant.is_some_and(|it| {
-                self.simulation.is_quiet || it.last_received + limits::CLAIM_TIMEOUT <= now
+                self.schedule.table.claimants().is_quiet
+                    || it.last_received + limits::CLAIM_TIMEOUT <= now
             })
         };
         let (silent, quiet): (Vec<ClaimantId>, Vec<ClaimantId>) =
@@ -599,123 +462,29 @@ impl Leases {
             self.evict(now, claimant_id, "it stopped responding", effects);
         }
         for claimant_id in quiet {
-            let last_sent = self.claimants.get(&claimant_id).map(|claimant| claimant.last_sent);
+            let last_sent =
+                self.schedule.table.claimant(claimant_id).map(|claimant| claimant.last_sent);
             if last_sent.is_some_and(|last_sent| last_sent + limits::HEARTBEAT <= now) {
-                self.send(now, claimant_id, FromRequester::Alive, effects);
+                self.schedule.table.send(now, claimant_id, FromRequester::Alive, effects);
             }
         }
         self.assign(now, effects);
-        if self.next_check.is_some_and(|check| check <= now) {
-            self.next_check = (!self.granted.is_empty()).then_some(now + grant::CHECK_INTERVAL);
-            if self.has_spare_slots() && self.steady_until <= now {
-                self.fill_idle_slots(now, effects);
-            }
-        }
-        self.check_invariants();
+        self.idle.handle_timeout(&mut self.schedule, now, effects);
+        self.schedule.check_invariants();
     }
 
-    fn on_ready(
-        &mut self,
-        now: Time,
-        run: RunId,
-        name: ThunkName,
-        thunk: Arc<Thunk>,
-        level: Level,
-    ) {
-        let order = self.next_order;
-        self.next_order += 1;
-        let mut class = ResourceClass::of(&thunk.spec().limits);
-        class.isolation = class.isolation.max(self.policy.isolation);
-        let input_bytes = ready_queues::input_bytes(&thunk);
-        let queue_position = (self.policy.placement.key(level, order, input_bytes), order, run);
-        let heavy = ready_queues::heavy_inputs(&thunk);
-        self.shared_inputs.add_uses(&heavy);
-        let (leases, failures, losses) = (Vec::new(), 0, 0);
-        let inputs = self.input_places(&thunk);
-        let wish = self.next_wish.take().filter(|(of, _)| *of == run).map(|(_, wish)| wish);
-        let audience = self.next_audience.take().filter(|(of, _)| *of == run).map(|(_, it)| it);
-        let case = Case::new(audience, &thunk, &self.volunteers);
-        let task = Task {
-            case,
-            session: self.next_session.take().filter(|(of, _)| *of == run).map(|(_, it)| it),
-            trees: ready_queues::trees(&thunk).take(limits::OFFER_TREES).collect(),
-            name,
-            thunk,
-            level,
-            queue_position,
-            class,
-            heavy,
-            input_bytes,
-            inputs,
-            wish: wish.unwrap_or_default(),
-            ready_at: now,
-            leases,
-            failures,
-            losses,
-        };
-        self.tasks.insert(run, task);
-        self.enqueue(run);
+    fn assign(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        self.granter.assign(&mut self.schedule, now, effects);
+        self.idle.plan_check(&self.schedule.table, now);
     }
 
-    fn on_levels(&mut self, levels: Vec<(RunId, Level)>) {
-        if !self.policy.placement.follows_levels() {
-            return;
-        }
-        for (run, level) in levels {
-            let Some(task) = self.tasks.get_mut(&run) else { continue };
-            let (_, order, _) = task.queue_position;
-            let queue_position =
-                (self.policy.placement.key(level, order, task.input_bytes), order, run);
-            if task.leases.is_empty() {
-                self.ready_queues.remove(task.class, task.queue_position, task.session);
-                self.ready_queues.insert(
-                    task.class,
-                    queue_position,
-                    task.session,
-                    task.case.is_public(),
-                );
-            }
-            (task.level, task.queue_position) = (level, queue_position);
-        }
-    }
-
-    fn on_stop(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) {
-        self.cancel_copies(now, run, effects);
-        self.own.guests.remove(&run);
-        if let Some(task) = self.tasks.remove(&run) {
-            self.close_case(run, &task.case, false);
-            self.shared_inputs.remove_uses(&task.heavy);
-            self.ready_queues.remove(task.class, task.queue_position, task.session);
-            self.batch.empty = now;
-        }
-    }
-
-    fn on_own_ended(
-        &mut self,
-        now: Time,
-        lease: LeaseId,
-        end: Result<Outputs, Failure>,
-        effects: &mut Vec<Effect>,
-    ) {
-        let Some(granted) = self.remove_lease(ClaimantId::Own, lease) else {
-            return self.count_unexpected_receipt(lease, effects);
-        };
-        let Some(task) = self.tasks.get(&granted.run) else { return };
-        match end {
-            Ok(outputs) => {
-                let kind = granted.kind;
-                self.run_times.record(kind, now - granted.at);
-                let usual = self.run_times.get(kind);
-                self.reputations.record_success(now, None, now - granted.at, usual.mean);
-                self.blame(now, task.name, None);
-                self.record_own_outputs(now, kind, outputs.values());
-                self.count_overtaken(now, &granted);
-                self.finish(now, granted.run, Ok(outputs), effects);
-            }
-            Err(Failure { class, reason }) => {
-                let reason = reason.to_string();
-                self.on_failed(now, None, granted, LeaseFailure { class, reason }, effects);
-            }
-        }
+    fn on_ready(&mut self, now: Time, mut task: Task, effects: &mut Vec<Effect>) {
+        let run = task.run;
+        let NextRun { wish, audience, session, .. } = std::mem::take(self.next.of(run));
+        task.class.isolation = task.class.isolation.max(self.isolation);
+        let queue_position = self.granter.next_position(&task);
+        self.idle.count_thunk(&self.schedule.table, now);
+        self.schedule.add(Task { wish, session, queue_position, ..task }, audience);
+        self.granter.grant_near_inputs(&mut self.schedule, now, run, effects);
     }
 }

@@ -10,17 +10,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::places::{Place, Presence};
-use super::{ActiveLease, Claimant, ClaimantId, Effect, Leases, Task};
+use super::Effect;
+use super::claimant::Claimant;
+use super::places::{Place, Places, Presence};
+use super::ready_queues::SharedInputs;
+use super::task::Task;
 use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::PeerId;
 use crate::sched::custody::OutputPolicy;
 use crate::sched::estimate::Kind;
-use crate::sched::force::RunId;
-use crate::thunk::{OutputObject, Reduction};
-use crate::time::{Span, Time};
-use crate::wire::claim::{KeptOutputs, LeaseId, Terms};
+use crate::thunk::{InputMode, OutputObject, Reduction, Source, Thunk};
+use crate::time::Time;
+use crate::wire::claim::{KeptOutputs, LeaseId, SignedReduction, Terms};
 
 /// Outputs to fetch from workers.
 #[derive(Clone, Debug, PartialEq)]
@@ -35,14 +37,30 @@ pub struct OutputCopy {
     pub since: Time,
 }
 
-impl Leases {
-    /// Returns the outputs of a pending lease that need not be fetched before its run ends.
-    pub fn kept_outputs(&self, lease: LeaseId) -> Option<&KeptOutputs> {
-        self.granted.get(&lease).map(|granted| &granted.kept)
-    }
+/// The files that a thunk reads, by their places when it became ready.
+#[derive(Debug, Default)]
+pub(super) struct InputPlaces {
+    /// Outputs of other thunks that workers have.
+    pub(super) products: Vec<ValueName>,
+    /// Size of the products that this machine lacks.
+    pub(super) absent_bytes: u64,
+    /// Size of the large files and own outputs that only this thunk needs, and no worker has.
+    pub(super) upload_bytes: u64,
+}
 
+/// Tracks which machines have the outputs of recent runs, and decides which outputs stay on workers.
+#[derive(Default)]
+pub(super) struct OutputCustody {
+    places: Places,
+    /// Connected members that accept terms.
+    keepers: Arc<BTreeSet<PeerId>>,
+    /// Moving averages of the size of outputs.
+    output_bytes: BTreeMap<Kind, u64>,
+}
+
+impl OutputCustody {
     /// Returns those of these values that only workers have, by their holders.
-    pub fn absent_among(
+    pub(super) fn absent_among(
         &self,
         names: impl IntoIterator<Item = ValueName>,
     ) -> BTreeMap<Vec<PeerId>, BTreeSet<ValueName>> {
@@ -56,20 +74,79 @@ impl Leases {
     }
 
     /// Returns the connected members that keep outputs when they are asked to.
-    pub fn keepers(&self) -> Arc<BTreeSet<PeerId>> {
+    pub(super) fn keepers(&self) -> Arc<BTreeSet<PeerId>> {
         Arc::clone(&self.keepers)
     }
 
-    fn is_keeper(&self, peer: PeerId) -> bool {
-        self.keepers.contains(&peer)
+    /// Returns true if a thunk reads an output that a run has just made, so that no other member is
+    /// likely to know its result.
+    pub(super) fn reads_new_output(&self, now: Time, thunk: &Thunk) -> bool {
+        let mut made = files(thunk).filter_map(|name| self.places.get(&name)?.made);
+        made.any(|made| now < made + limits::OUTPUT_NEW)
+    }
+
+    pub(super) fn add_keeper(&mut self, peer: PeerId) {
+        if !self.keepers.contains(&peer) {
+            Arc::make_mut(&mut self.keepers).insert(peer);
+        }
+    }
+
+    /// Returns the peer of a claimant that keeps outputs.
+    fn keeper(&self, claimant: &Claimant) -> Option<PeerId> {
+        claimant.peer.filter(|peer| claimant.cohort.is_none() && self.keepers.contains(peer))
+    }
+
+    pub(super) fn input_places(&self, thunk: &Thunk, shared: &SharedInputs) -> InputPlaces {
+        let mut inputs = InputPlaces::default();
+        for name in files(thunk) {
+            let bytes = name.digest().length;
+            let is_large = || bytes >= limits::LOCALITY_BYTES_MIN && !shared.is_shared(&name);
+            match self.places.get(&name) {
+                Some(place) if !place.holders.is_empty() && bytes > 0 => {
+                    inputs.products.push(name);
+                    let absent = if place.presence == Presence::Here { 0 } else { bytes };
+                    inputs.absent_bytes = inputs.absent_bytes.saturating_add(absent);
+                }
+                None if !is_large() => {}
+                _ => inputs.upload_bytes = inputs.upload_bytes.saturating_add(bytes),
+            }
+        }
+        inputs
+    }
+
+    /// Returns the size of a task's inputs that each worker has.
+    pub(super) fn held_bytes(&self, task: &Task) -> BTreeMap<PeerId, u64> {
+        let mut held: BTreeMap<PeerId, u64> = BTreeMap::new();
+        for name in &task.inputs.products {
+            for holder in self.places.get(name).into_iter().flat_map(|place| &place.holders) {
+                let bytes = held.entry(*holder).or_default();
+                *bytes = bytes.saturating_add(name.digest().length);
+            }
+        }
+        held
+    }
+
+    /// Returns true if a worker has failed with a task, perhaps because it cannot reach the holders
+    /// of its inputs, and this machine is still fetching those.
+    pub(super) fn awaits_copies(&self, task: &Task) -> bool {
+        let is_copying = |name| self.places.presence(name) == Presence::Copying;
+        task.failures > 0 && task.inputs.products.iter().any(is_copying)
+    }
+
+    /// Returns the expected size of the outputs that this machine would fetch from a worker. Archives
+    /// and links are about as large as their inputs.
+    pub(super) fn returned_bytes(&self, task: &Task) -> u64 {
+        if task.wish.outputs == OutputPolicy::Keep {
+            return 0;
+        }
+        let known = self.output_bytes.get(&Kind::of(&task.thunk)).copied();
+        known.unwrap_or_else(|| total_bytes(&task.inputs.products))
     }
 
     /// Returns the terms for a lease of a task, unless they are those of a plain lease.
     pub(super) fn terms(&self, lease: LeaseId, task: &Task, claimant: &Claimant) -> Option<Terms> {
-        let (peer, line) = (
-            claimant.peer.filter(|peer| claimant.cohort.is_none() && self.is_keeper(*peer))?,
-            claimant.line,
-        );
+        let peer = self.keeper(claimant)?;
+        let line = claimant.line;
         let keep_above = match task.wish.outputs {
             OutputPolicy::Keep => Some(0),
             OutputPolicy::Copy if line.is_slow() => Some(limits::KEPT_BYTES_MIN),
@@ -89,81 +166,61 @@ impl Leases {
         (keep_above.is_some() || !places.is_empty()).then_some(Terms { lease, keep_above, places })
     }
 
-    pub(super) fn on_kept(&mut self, claimant_id: ClaimantId, lease: LeaseId, kept: KeptOutputs) {
-        let is_open = |it: &&mut ActiveLease| it.claimant == claimant_id && it.pending.is_none();
-        if let Some(granted) = self.granted.get_mut(&lease).filter(is_open)
-            && self
-                .tasks
-                .get(&granted.run)
-                .is_some_and(|it| kept.len() <= it.thunk.spec().outputs.len())
-        {
-            granted.kept = kept;
-        }
-    }
-
     /// Returns those of the kept outputs of a receipt for which its run does not wait.
-    pub(super) fn accept_kept(&self, granted: &ActiveLease, reduction: &Reduction) -> KeptOutputs {
-        let task = self.tasks.get(&granted.run);
-        let (Some(task), Some(claimant)) = (task, self.claimants.get(&granted.claimant)) else {
-            return KeptOutputs::new();
-        };
+    pub(super) fn accept_kept(
+        &self,
+        task: &Task,
+        claimant: &Claimant,
+        (reduction, kept): (&Reduction, &KeptOutputs),
+        can_run_here: bool,
+    ) -> KeptOutputs {
         let files = reduction.outputs.values().filter_map(|output| match output {
-            OutputObject::File { name, .. } => Some((*name, *granted.kept.get(name)?)),
+            OutputObject::File { name, .. } => Some((*name, *kept.get(name)?)),
             OutputObject::Tree(_) | OutputObject::Thunk(_) => None,
         });
         let is_printed = |name: &ValueName| [reduction.stdout, reduction.stderr].contains(name);
         let kept: KeptOutputs = files.filter(|(name, _)| !is_printed(name)).collect();
         let is_accepted = match task.wish.outputs {
-            _ if granted.cohort.is_some() => false,
-            _ if !claimant.peer.is_some_and(|peer| self.is_keeper(peer)) => false,
+            _ if self.keeper(claimant).is_none() => false,
             OutputPolicy::Fetch => false,
             OutputPolicy::Keep => true,
             // A run that has ended occupies no window, and this machine cannot overtake it.
             OutputPolicy::Copy => {
                 let is_quick = claimant.line.cost(0, total_bytes(kept.keys())) <= limits::COPY_TIME;
                 self.places.copying_bytes() <= limits::COPY_BACKLOG_BYTES
-                    && (is_quick || self.own_slots(task) == 0)
+                    && (is_quick || !can_run_here)
             }
         };
         if is_accepted { kept } else { KeptOutputs::new() }
     }
 
-    /// Records the places of a worker's outputs, and the speed of its line.
+    /// Records the places of a worker's outputs, and returns the size of those that were fetched. A volunteer is no
+    /// `holder`, because other workers never fetch from one.
     pub(super) fn record_outputs(
         &mut self,
         now: Time,
-        (peer, granted): (PeerId, &ActiveLease),
-        (reduction, is_remembered): (&Reduction, bool),
+        task: &Task,
+        holder: Option<PeerId>,
+        (signed, kept): (&SignedReduction, &KeptOutputs),
         effects: &mut Vec<Effect>,
-    ) {
-        let Some(task) = self.tasks.get(&granted.run) else { return };
-        let (kind, policy) = (granted.kind, task.wish.outputs);
-        // Other workers never fetch from a volunteer.
-        let holder = granted.cohort.is_none().then_some(peer);
+    ) -> u64 {
         if let Some(peer) = holder {
             task.inputs.products.iter().for_each(|name| self.places.add_reader(name, peer));
         }
-        let files = file_names(reduction.outputs.values());
+        let files = file_names(signed.reduction.outputs.values());
         for name in &files {
-            let is_kept = granted.kept.contains_key(name);
-            let presence = if is_kept { Presence::Absent } else { Presence::Here };
-            let made = (!is_remembered).then_some(now);
+            let presence = if kept.contains_key(name) { Presence::Absent } else { Presence::Here };
+            let made = (!signed.remembered).then_some(now);
             self.places.insert(*name, Place { holders: Vec::from_iter(holder), presence, made });
         }
-        self.record_output_bytes(kind, total_bytes(&files));
-        if let (Some(claimant), Some(ended)) =
-            (self.claimants.get_mut(&granted.claimant), granted.ended)
-        {
-            let fetched = files.iter().filter(|name| !granted.kept.contains_key(name));
-            claimant.line.record_download(total_bytes(fetched), now - ended);
+        self.record_output_bytes(Kind::of(&task.thunk), total_bytes(&files));
+        if !kept.is_empty() {
+            effects.push(Effect::Kept(task.name, kept.clone()));
         }
-        if granted.kept.is_empty() {
-            return;
+        if task.wish.outputs == OutputPolicy::Copy {
+            self.copy(now, kept.keys().copied(), Some(task.name), effects);
         }
-        effects.push(Effect::Kept(reduction.thunk, granted.kept.clone()));
-        if policy == OutputPolicy::Copy {
-            self.copy(now, granted.kept.keys().copied(), Some(reduction.thunk), effects);
-        }
+        total_bytes(files.iter().filter(|name| !kept.contains_key(name)))
     }
 
     /// Records the outputs of a run on this machine.
@@ -213,8 +270,13 @@ impl Leases {
     }
 
     /// Fetches the absent inputs of a task. Returns false if there are none.
-    pub(super) fn copy_inputs(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) -> bool {
-        let products = self.tasks.get(&run).into_iter().flat_map(|task| &task.inputs.products);
+    pub(super) fn copy_inputs(
+        &mut self,
+        now: Time,
+        task: &Task,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let products = task.inputs.products.iter();
         let absent: Vec<ValueName> =
             products.copied().filter(|name| self.places.presence(name) != Presence::Here).collect();
         let has_absent = !absent.is_empty();
@@ -222,22 +284,18 @@ impl Leases {
         has_absent
     }
 
+    /// Ends a copy, and returns the size of the outputs that have arrived.
     pub(super) fn on_copied(
         &mut self,
-        now: Time,
-        copy: OutputCopy,
+        copy: &OutputCopy,
         missing: &BTreeSet<ValueName>,
         effects: &mut Vec<Effect>,
-    ) {
+    ) -> u64 {
         let (lost, arrived): (Vec<_>, Vec<_>) =
-            copy.names.into_iter().partition(|name| missing.contains(name));
+            copy.names.iter().copied().partition(|name| missing.contains(name));
         arrived.iter().for_each(|name| self.places.set_presence(*name, Presence::Here));
         lost.iter().for_each(|name| self.places.lose(*name));
-        let holder = copy.holders.first().and_then(|peer| self.claimants.of_peer(*peer));
-        if let Some(claimant) = holder.and_then(|id| self.claimants.get_mut(&id)) {
-            let took: Span = now - copy.since;
-            claimant.line.record_download(total_bytes(&arrived), took);
-        }
+        let bytes = total_bytes(&arrived);
         if !arrived.is_empty() {
             effects.push(Effect::Arrived(arrived));
         }
@@ -246,16 +304,33 @@ impl Leases {
             Arc::make_mut(&mut self.keepers).retain(|peer| !copy.holders.contains(peer));
             effects.push(Effect::Lost(lost));
         }
+        bytes
     }
 
+    /// Forgets a member that has disconnected, and reports the outputs that only it had.
     pub(super) fn on_left(&mut self, peer: PeerId, effects: &mut Vec<Effect>) {
         Arc::make_mut(&mut self.keepers).remove(&peer);
-        self.relayed.remove(&peer);
         let lost = self.places.remove_holder(peer);
         if !lost.is_empty() {
             effects.push(Effect::Lost(lost));
         }
     }
+
+    /// Checks the places, unless there are more than `checked_max`.
+    pub(super) fn check_invariants(&self, checked_max: usize) {
+        if self.places.len() <= checked_max {
+            self.places.check_invariants();
+        }
+    }
+}
+
+fn files(thunk: &Thunk) -> impl Iterator<Item = ValueName> {
+    let spec = thunk.spec();
+    let files = spec.inputs.values().filter(|input| input.mode != InputMode::Tree);
+    files.map(|input| &input.source).chain(&spec.stdin).filter_map(|source| match source {
+        Source::Value(name) => Some(*name),
+        Source::Output(_) => None,
+    })
 }
 
 fn file_names<'a>(outputs: impl Iterator<Item = &'a OutputObject>) -> Vec<ValueName> {

@@ -1,91 +1,124 @@
-//! Division of this machine's slots between its owner's thunks, and those of jobs that it leads for other members.
+//! Division of this machine's slots between sessions, and between its owner and guests.
 //!
-//! While the owner has a thunk, no thunk of such a guest starts here, and those that run do not count against the
-//! owner's slots. They continue, so that no work is lost.
+//! Several sessions share one lease machine, and none may use the slots of another. A run without a session is limited
+//! only by the slots of the machine.
+//!
+//! A guest is a job that this node leads for another member. While the owner has a thunk, no thunk of a guest starts
+//! here, and those that run do not count against the owner's slots. They continue, so that no work is lost.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Claimant, ClaimantId, Effect, Leases, Task};
 use crate::sched::force::RunId;
-use crate::time::Time;
-use crate::wire::claim::Window;
+
+/// Identifies a group of runs that has its own slots on this machine, such as a build.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct SessionId(pub u64);
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+struct Share {
+    slots: u32,
+    /// Cores of the session's leases on this machine. They continue when the slots are reduced.
+    busy: u32,
+}
 
 /// Limits of the thunks that run on this machine.
 #[derive(Default)]
 pub(super) struct OwnSlots {
     /// Number of cores that the owner's thunks may keep busy.
-    pub(super) limit: u32,
+    limit: u32,
     /// Number of cores that thunks claimed from other members keep busy.
-    pub(super) claimed: u32,
+    claimed: u32,
     /// Unfinished runs of guests.
-    pub(super) guests: BTreeSet<RunId>,
+    guests: BTreeSet<RunId>,
+    /// The sessions that have slots or keep cores busy.
+    sessions: BTreeMap<SessionId, Share>,
 }
 
-impl Leases {
-    /// Returns the number of this machine's cores that thunks of guests' jobs keep busy.
-    pub fn guest_cores(&self) -> u32 {
-        let own = self.claimants.get(&ClaimantId::Own).filter(|_| !self.own.guests.is_empty());
-        let leases = own.into_iter().flat_map(|own| &own.leases);
-        let granted = leases.filter_map(|lease| self.granted.get(lease));
-        granted.filter(|it| self.own.guests.contains(&it.run)).map(|it| it.cores).sum()
+impl OwnSlots {
+    pub(super) fn set_limit(&mut self, cores: u32) {
+        self.limit = cores;
     }
 
-    /// Stops the thunks of guests' jobs on this machine. That counts as no failure.
-    pub(super) fn evict_guests(&mut self, now: Time, effects: &mut Vec<Effect>) {
-        let own = self.claimants.get(&ClaimantId::Own).into_iter().flat_map(|own| &own.leases);
-        let runs = own.filter_map(|lease| Some((*lease, self.granted.get(lease)?.run)));
-        let guests: Vec<_> = runs.filter(|(_, run)| self.own.guests.contains(run)).collect();
-        for (lease, run) in guests {
-            self.revoke(now, lease, effects);
-            self.requeue(run, None, "the owner needs the machine", effects);
+    pub(super) fn set_claimed(&mut self, cores: u32) {
+        self.claimed = cores;
+    }
+
+    pub(super) fn add_guest(&mut self, run: RunId) {
+        self.guests.insert(run);
+    }
+
+    pub(super) fn remove_guest(&mut self, run: RunId) {
+        self.guests.remove(&run);
+    }
+
+    pub(super) fn guests(&self) -> &BTreeSet<RunId> {
+        &self.guests
+    }
+
+    /// Returns true if one of this number of unfinished runs must not start here, because the owner needs the machine.
+    pub(super) fn yields(&self, run: RunId, unfinished: usize) -> bool {
+        self.guests.contains(&run) && !self.has_only_guests(unfinished)
+    }
+
+    /// Returns the number of cores that may be busy now, including those that guests keep busy.
+    pub(super) fn total(&self, unfinished: usize, guest_cores: u32) -> u32 {
+        if self.has_only_guests(unfinished) {
+            self.limit.saturating_sub(self.claimed)
+        } else {
+            self.limit.saturating_add(guest_cores)
         }
     }
 
-    /// Returns true if a run must not start on this claimant, because the owner needs the machine.
-    pub(super) fn yields(&self, run: RunId, claimant_id: ClaimantId) -> bool {
-        claimant_id == ClaimantId::Own && self.own.guests.contains(&run) && !self.has_only_guests()
+    fn has_only_guests(&self, unfinished: usize) -> bool {
+        !self.guests.is_empty() && self.guests.len() >= unfinished
     }
 
-    /// Sets the window of this machine to the cores that may be busy now.
-    pub(super) fn update_own_window(&mut self) {
-        let slots = match self.has_only_guests() {
-            true => self.own.limit.saturating_sub(self.own.claimed),
-            false => self.own.limit.saturating_add(self.guest_cores()),
-        };
-        let window = Window { slots, prefetch: 0 };
-        // A claimant that is borrowed for a change is looked at again.
-        if self.claimants.get(&ClaimantId::Own).is_some_and(|own| own.window != window)
-            && let Some(own) = self.claimants.get_mut(&ClaimantId::Own)
-        {
-            own.window = window;
+    pub(super) fn set_slots(&mut self, session: SessionId, slots: u32) {
+        self.change(Some(session), |share| share.slots = slots);
+    }
+
+    pub(super) fn slots(&self, session: Option<SessionId>) -> u32 {
+        self.share(session).slots
+    }
+
+    /// Returns true if a thunk of a session may start. One that wants more cores than there are slots runs alone.
+    pub(super) fn has_room(&self, session: Option<SessionId>, cores: u32) -> bool {
+        let Share { slots, busy } = self.share(session);
+        slots > 0 && busy.saturating_add(cores.min(slots)) <= slots
+    }
+
+    pub(super) fn with_free_slots(&self) -> impl Iterator<Item = SessionId> {
+        self.sessions
+            .iter()
+            .filter(|(_, share)| share.busy < share.slots)
+            .map(|(session, _)| *session)
+    }
+
+    /// Returns the number of cores that all sessions keep busy.
+    pub(super) fn busy(&self) -> u32 {
+        self.sessions.values().map(|share| share.busy).sum()
+    }
+
+    pub(super) fn occupy(&mut self, session: Option<SessionId>, cores: u32) {
+        self.change(session, |share| share.busy += cores);
+    }
+
+    pub(super) fn release(&mut self, session: Option<SessionId>, cores: u32) {
+        self.change(session, |share| share.busy -= cores);
+    }
+
+    fn share(&self, session: Option<SessionId>) -> Share {
+        let unlimited = Share { slots: u32::MAX, busy: 0 };
+        session
+            .map_or(unlimited, |session| self.sessions.get(&session).copied().unwrap_or_default())
+    }
+
+    fn change(&mut self, session: Option<SessionId>, change: impl FnOnce(&mut Share)) {
+        let Some(session) = session else { return };
+        let share = self.sessions.entry(session).or_default();
+        change(share);
+        if *share == Share::default() {
+            self.sessions.remove(&session);
         }
-    }
-
-    /// Returns the slots of a claimant that a task may use, busy or not.
-    pub(super) fn slots_for(&self, task: &Task, claimant: &Claimant) -> u32 {
-        let session = task.session.filter(|_| claimant.peer.is_none());
-        claimant.window.slots.min(self.sessions.slots(session))
-    }
-
-    /// Returns the slots of this machine that a task may use, busy or not.
-    pub(super) fn own_slots(&self, task: &Task) -> u32 {
-        self.claimants.get(&ClaimantId::Own).map_or(0, |own| self.slots_for(task, own))
-    }
-
-    /// Returns true if a task fits below a claimant's `bound`, and on this machine into the slots of its session.
-    pub(super) fn has_room(&self, task: &Task, claimant: &Claimant, bound: u32) -> bool {
-        let session = task.session.filter(|_| claimant.peer.is_none());
-        let cores = claimant.cores_of(task.class.cores).min(self.sessions.slots(session));
-        claimant.has_room(cores, bound) && self.sessions.has_room(session, cores)
-    }
-
-    /// Returns true if there may be slots for which no thunk is ready: on any claimant, or those of one session.
-    pub(super) fn has_spare_slots(&self) -> bool {
-        self.ready_queues.is_empty()
-            || self.sessions.with_free_slots().any(|it| !self.ready_queues.has_thunks_of(it))
-    }
-
-    fn has_only_guests(&self) -> bool {
-        !self.own.guests.is_empty() && self.own.guests.len() >= self.tasks.len()
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::SessionId;
+use super::own_slots::SessionId;
 use crate::limits;
 use crate::name::ValueName;
 use crate::sched::force::RunId;
@@ -138,7 +138,7 @@ impl ReadyQueues {
         &self,
         machine: &Capabilities,
         is_volunteer: bool,
-        wanted: impl Fn(ResourceClass, RunId) -> bool,
+        wanted: impl Fn(RunId) -> bool,
     ) -> Vec<QueuePosition> {
         search(if is_volunteer { &self.public } else { &self.queues }, machine, wanted)
     }
@@ -148,7 +148,7 @@ impl ReadyQueues {
         &self,
         machine: &Capabilities,
         has_slot: impl Fn(Option<SessionId>) -> bool,
-        wanted: impl Fn(ResourceClass, RunId) -> bool,
+        wanted: impl Fn(RunId) -> bool,
     ) -> Vec<QueuePosition> {
         let open = self.by_session.iter().filter(|(session, _)| has_slot(**session));
         search(open.flat_map(|(_, queues)| queues), machine, wanted)
@@ -158,13 +158,13 @@ impl ReadyQueues {
 fn search<'a>(
     queues: impl IntoIterator<Item = (&'a ResourceClass, &'a BTreeSet<QueuePosition>)>,
     machine: &Capabilities,
-    wanted: impl Fn(ResourceClass, RunId) -> bool,
+    wanted: impl Fn(RunId) -> bool,
 ) -> Vec<QueuePosition> {
     let mut found: Vec<QueuePosition> = Vec::new();
     for (class, queue) in queues {
         if class.fits(machine) {
             let seen = queue.iter().take(SEARCHED_MAX);
-            let wanted = seen.filter(|(_, _, run)| wanted(*class, *run));
+            let wanted = seen.filter(|(_, _, run)| wanted(*run));
             found.extend(wanted.take(limits::LEASE_CHOICE));
         }
     }

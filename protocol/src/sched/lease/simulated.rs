@@ -1,7 +1,8 @@
 //! Options for simulators. Real nodes use none of them.
 
-use super::grant::{CHECK_INTERVAL, FillTarget};
-use super::{ClaimantId, Effect, Leases};
+use super::claimant::ClaimantId;
+use super::schedule::{FillTarget, Schedule};
+use super::{Effect, Leases};
 use crate::limits;
 use crate::peer::PeerId;
 use crate::sched::force::RunId;
@@ -23,60 +24,43 @@ pub struct Room {
 
 impl Leases {
     pub(crate) fn simulate(&mut self, simulation: Simulation) {
-        self.simulation = simulation;
-        self.claimants.is_quiet = simulation.is_quiet;
+        self.granter.set_directed(simulation.is_directed);
+        self.idle.set_quiet(simulation.is_quiet);
+        self.schedule.table.claimants_mut().is_quiet = simulation.is_quiet;
     }
 
     /// Returns true if a run waits for a lease.
     pub fn is_queued(&self, run: RunId) -> bool {
-        self.tasks.get(&run).is_some_and(|task| task.leases.is_empty())
+        self.schedule.table.task(run).is_some_and(|task| task.leases.is_empty())
     }
 
     /// Returns the claimants that accept another lease. The list is complete while a run is queued.
     pub fn rooms(&self, now: Time) -> impl Iterator<Item = Room> {
-        self.claimants.with_free_cores().filter_map(move |(id, claimant)| {
-            let free = |target| self.free_cores(now, *id, target).map_or(0, |(room, _)| room);
+        self.schedule.table.claimants().with_free_cores().filter_map(move |(id, claimant)| {
+            let free =
+                |target| self.schedule.free_cores(now, *id, target).map_or(0, |(room, _)| room);
             let most = limits::CLAIM_LEASES.saturating_sub(claimant.leases.len()) as u32;
             let [slots, all] = [FillTarget::Slots, FillTarget::Queues].map(|it| free(it).min(most));
             let queued = claimant.cores.saturating_sub(claimant.window.slots);
             (all > 0).then_some(Room { peer: claimant.peer, slots, queue: all - slots, queued })
         })
     }
+}
 
-    pub(super) fn on_place(
+impl Schedule {
+    /// Leases a queued run to the claimant that the driver has chosen, if that has room.
+    pub(super) fn place(
         &mut self,
         now: Time,
         run: RunId,
         peer: Option<PeerId>,
         effects: &mut Vec<Effect>,
     ) {
-        let id = peer.map_or(Some(ClaimantId::Own), |peer| self.claimants.of_peer(peer));
+        let id = peer.map_or(Some(ClaimantId::Own), |peer| self.table.claimants().of_peer(peer));
         let id = id.filter(|id| self.free_cores(now, *id, FillTarget::Queues).is_some());
-        if let Some(id) = id.filter(|_| self.is_queued(run)) {
+        let is_queued = self.table.task(run).is_some_and(|task| task.leases.is_empty());
+        if let Some(id) = id.filter(|_| is_queued) {
             self.grant(now, run, id, effects);
         }
     }
-
-    /// Returns the time of the next check for uses of idle slots. A quiet machine omits the checks
-    /// that would find nothing.
-    pub(super) fn check_deadline(&self) -> Option<Time> {
-        let check = self.next_check?;
-        if !self.simulation.is_quiet || self.granted.is_empty() {
-            return Some(check);
-        }
-        self.has_spare_slots().then(|| first_check(check, self.steady_until))
-    }
-
-    /// Moves the next check past those that a quiet machine has omitted before `until`.
-    pub(super) fn skip_checks(&mut self, until: Time) {
-        if let Some(check) = self.next_check.filter(|_| self.simulation.is_quiet) {
-            let next = first_check(check, until);
-            self.next_check = Some(self.check_deadline().map_or(next, |due| due.min(next)));
-        }
-    }
-}
-
-/// Returns the first of the periodic checks from `check` on that is not before `from`.
-fn first_check(check: Time, from: Time) -> Time {
-    check + CHECK_INTERVAL.saturating_mul((from - check).us().div_ceil(CHECK_INTERVAL.us()))
 }

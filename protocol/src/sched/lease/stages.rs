@@ -3,7 +3,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::{ActiveLease, Claimant, Leases, Task};
+use super::Leases;
+use super::claimant::Claimant;
+use super::schedule::Schedule;
+use super::task::{ActiveLease, Task};
 use crate::name::ThunkName;
 use crate::peer::PeerId;
 use crate::sched::force::RunId;
@@ -79,13 +82,16 @@ impl fmt::Display for WaitReason {
 impl Leases {
     /// Returns the oldest leases and the first thunks in the queue, at most `max` of each.
     pub fn steps(&self, now: Time, max: usize) -> Vec<StepState> {
-        let leased = self.granted.values().take(max).map(|it| (it.run, Some(it)));
-        let queued = self.ready_queues.first(max).map(|run| (run, None));
+        let leased = self.schedule.table.leases().values().take(max).map(|it| (it.run, Some(it)));
+        let queued = self.schedule.table.queues().first(max).map(|run| (run, None));
         let state = |(run, lease): (RunId, Option<&ActiveLease>)| {
-            let task = self.tasks.get(&run)?;
+            let task = self.schedule.table.task(run)?;
             let (stage, since) = match lease {
-                Some(lease) => self.stage_of(lease),
-                None => (Stage::Waits(self.wait_reason(now, run, task)), task.ready_at),
+                Some(lease) => self.schedule.stage_of(lease),
+                None if self.granter.awaits_preferred() => {
+                    (Stage::Waits(WaitReason::Preferred), task.ready_at)
+                }
+                None => (Stage::Waits(self.schedule.wait_reason(now, task)), task.ready_at),
             };
             Some(StepState {
                 name: task.name,
@@ -99,20 +105,25 @@ impl Leases {
 
     /// Returns the number of ready thunks without a lease.
     pub fn queued(&self) -> usize {
-        self.ready_queues.len()
+        self.schedule.table.queues().len()
     }
 
     /// Returns the time from the moment when a thunk was ready until this lease, unless it is a second copy.
     pub fn queue_time(&self, lease: LeaseId) -> Option<Span> {
-        let granted = self.granted.get(&lease)?;
-        let task =
-            self.tasks.get(&granted.run).filter(|task| task.leases.first() == Some(&lease))?;
+        let granted = self.schedule.table.lease(lease)?;
+        let task = self
+            .schedule
+            .table
+            .task(granted.run)
+            .filter(|task| task.leases.first() == Some(&lease))?;
         Some(granted.at - task.ready_at)
     }
+}
 
+impl Schedule {
     /// Returns the stage of a lease, and the time at which that began.
     fn stage_of(&self, lease: &ActiveLease) -> (Stage, Time) {
-        let at = self.claimants.get(&lease.claimant).and_then(|claimant| claimant.peer);
+        let at = self.table.claimant(lease.claimant).and_then(|claimant| claimant.peer);
         match (&lease.pending, lease.started) {
             (Some((peer, _)), _) => (Stage::Returns(Some(*peer)), lease.ended.unwrap_or(lease.at)),
             (None, Some(started)) => (Stage::Runs(at), started),
@@ -121,24 +132,30 @@ impl Leases {
     }
 
     /// Returns the first condition of a lease that no claimant meets.
-    fn wait_reason(&self, now: Time, run: RunId, task: &Task) -> WaitReason {
+    fn wait_reason(&self, now: Time, task: &Task) -> WaitReason {
         let any = |is_so: &dyn Fn(&Claimant) -> bool| {
-            self.claimants.values().any(|it| self.slots_for(task, it) > 0 && is_so(it))
+            self.table
+                .claimants()
+                .values()
+                .any(|it| self.table.slots_for(task, it) > 0 && is_so(it))
         };
         let fits = |it: &Claimant| task.class.fits(&it.capabilities);
         let could_run = |it: &Claimant| self.could_run(now, task, it);
         let is_free = |it: &Claimant| it.cores < it.window.slots && could_run(it);
         match () {
-            () if self.preference_deadline.is_some() => WaitReason::Preferred,
-            () if task.case.is_kept_from_volunteers() && !any(&|it| it.cohort.is_none()) => {
+            () if self.verifier.is_kept_from_volunteers(task.run)
+                && !any(&|it| it.cohort.is_none()) =>
+            {
                 WaitReason::NoTrustedSlots
             }
             () if !any(&|_| true) => WaitReason::NoSlots,
             () if !any(&fits) => WaitReason::Unfit,
-            () if !any(&|it| fits(it) && self.admits(task, it)) => WaitReason::Excluded,
+            () if !any(&|it| fits(it) && self.verifier.admits(task.run, it)) => {
+                WaitReason::Excluded
+            }
             () if !any(&could_run) => WaitReason::Backoff,
             () if any(&|it| is_free(it) && self.is_withheld(now, task, it)) => WaitReason::Inputs,
-            () if self.doubted.contains_key(&run) => WaitReason::SecondRun,
+            () if self.verifier.is_doubted(task.run) => WaitReason::SecondRun,
             () => WaitReason::Busy,
         }
     }

@@ -1,22 +1,26 @@
 //! Tests of the lease machine, one situation at a time. `tests/cluster` tests all machines
 //! together.
 
+mod custody;
 mod sessions;
 mod stages;
 mod stragglers;
 mod transfers;
+mod verifier;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use super::*;
 use crate::name::Tag;
 use crate::path::AbsPath;
+use crate::sched::force::FailureClass;
 use crate::sched::placement::{Fifo, PlacementName};
 use crate::sched::speculation::SpeculationName;
 use crate::thunk::{
-    Function, Input as ThunkInput, Limits, Output, Platform, Reduction, ThunkSpec, Usage,
+    Function, Input as ThunkInput, Limits, Output, OutputObject, Platform, Reduction, ThunkSpec,
+    Usage,
 };
-use crate::wire::claim::Timeline;
+use crate::wire::claim::{LeaseFailure, Receipt, Timeline, Window};
 
 const MACHINE: Capabilities = Capabilities::new(Platform::X86_64Linux, 4, 1024);
 
@@ -45,6 +49,15 @@ fn thunk(label: &str, tree: &str) -> Thunk {
         limits: Limits::for_platform(Platform::X86_64Linux),
     })
     .unwrap()
+}
+
+fn task(run: u64, thunk: Thunk) -> Task {
+    let (name, _) = thunk.encode().unwrap();
+    Task::new(Time::ZERO, RunId(run), name, Arc::new(thunk), Level::default())
+}
+
+fn worker(number: u64) -> claimant::Claimant {
+    claimant::Claimant::new(Time::ZERO, Some(peer(number)), MACHINE, Window::default())
 }
 
 fn peer(number: u64) -> PeerId {
@@ -150,7 +163,13 @@ impl Bench {
     }
 
     fn pending(&self) -> usize {
-        self.leases.granted.values().filter(|granted| granted.pending.is_some()).count()
+        self.leases
+            .schedule
+            .table
+            .leases()
+            .values()
+            .filter(|granted| granted.pending.is_some())
+            .count()
     }
 
     /// Advances time and performs everything when it is due.
@@ -435,7 +454,13 @@ fn a_worker_that_hands_back_in_a_loop_starves_nobody() {
 /// Reports for each of these workers that it is alive and runs its leases, although it does not.
 fn feign(bench: &mut Bench, workers: std::ops::RangeInclusive<u64>) {
     for number in workers {
-        let held = bench.leases.granted.iter().filter(|(_, held)| held.claimant == stream(number));
+        let held = bench
+            .leases
+            .schedule
+            .table
+            .leases()
+            .iter()
+            .filter(|(_, held)| held.claimant == stream(number));
         let held: BTreeSet<LeaseId> = held.map(|(lease, _)| *lease).collect();
         for lease in &held {
             bench.receive(number, FromWorker::Started(*lease));
@@ -453,7 +478,9 @@ fn workers_that_never_answer_hold_no_thunk_forever() {
     }
     let honest = loop {
         feign(&mut bench, 1..=3);
-        if bench.leases.counts().leased == 3 && bench.leases.claimants.of_peer(peer(9)).is_none() {
+        if bench.leases.counts().leased == 3
+            && bench.leases.schedule.table.claimants().of_peer(peer(9)).is_none()
+        {
             bench.open(9, 1, 0);
         }
         bench.receive(9, FromWorker::Heartbeat(BTreeSet::new()));
@@ -621,7 +648,7 @@ fn a_receipt_for_another_thunk_is_refused_and_reported() {
     without_outputs.reduction.outputs.clear();
     for wrong in [reduced(ThunkName::of(b"another")), without_outputs] {
         bench.effects.clear();
-        let lease = bench.leases.granted.keys().next().copied().unwrap_or(lease);
+        let lease = bench.leases.schedule.table.leases().keys().next().copied().unwrap_or(lease);
         bench.receipt(1, lease, Ok(wrong));
         let misbehaved =
             |e: &Effect| matches!(e, Effect::Event(LeaseEvent::Misbehaved(p, _)) if *p == peer(1));
@@ -714,7 +741,10 @@ fn a_lease_costs_the_same_for_any_number_of_ready_thunks() {
     }
     assert_eq!(order.len(), 5_000);
     assert_eq!(order[4_999], thunk("4999", "tree").encode().unwrap().0);
-    assert!(bench.leases.granted.is_empty() && bench.leases.tasks.is_empty());
+    assert!(
+        bench.leases.schedule.table.leases().is_empty()
+            && bench.leases.schedule.table.tasks().is_empty()
+    );
 }
 
 #[test]

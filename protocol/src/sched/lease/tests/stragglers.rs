@@ -70,7 +70,7 @@ fn late_copies_runs_of_slow_machines_early_and_one_at_a_time() {
         // The second machine was measured to take two and a half times as long as others.
         bench.send(Input::Closed(StreamId(1))).open(2, 2, 0);
         for _ in 0..50 {
-            bench.leases.reputations.record_success(
+            bench.leases.schedule.record.reputations_mut().record_success(
                 bench.now,
                 Some(peer(2)),
                 Span::from_s(10),
@@ -137,7 +137,7 @@ fn a_late_lease_is_offered_if_no_slot_is_free_for_a_copy() {
     bench.granted_leases();
     for _ in 0..20 {
         bench.pass(limits::HEARTBEAT);
-        let held = bench.leases.granted.keys().copied().collect();
+        let held = bench.leases.schedule.table.leases().keys().copied().collect();
         bench.receive(1, FromWorker::Heartbeat(held));
     }
     assert_eq!(bench.leases.unleased_thunks().0.values().sum::<u32>(), 1);

@@ -1,0 +1,275 @@
+//! The facts that a lease depends on, and the conditions under which a claimant may get a thunk.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::Effect;
+use super::claimant::{Claimant, ClaimantId};
+use super::outputs::OutputCustody;
+use super::preference::Preference;
+use super::table::LeaseTable;
+use super::task::{ActiveLease, Task};
+use super::track_record::TrackRecord;
+use super::verification::Verifier;
+use crate::disclosure::Audience;
+use crate::graph::Outputs;
+use crate::limits;
+use crate::sched::force::{Failure, FailureClass, RunId};
+use crate::sched::reputation::Trust;
+use crate::time::Time;
+use crate::wire::claim::{Capabilities, FromRequester};
+
+/// Thunks fill all slots first, and then the workers' queues.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum FillTarget {
+    Slots,
+    Queues,
+}
+
+/// Preferred, own and directly connected claimants first, then the share of free slots, the speed and the id.
+type ClaimantRank = ((bool, bool, bool), u64, u64, ClaimantId);
+
+/// The parts that every choice of a lease consults. Changes that concern several of them are made here.
+pub(super) struct Schedule {
+    pub(super) table: LeaseTable,
+    pub(super) verifier: Verifier,
+    pub(super) custody: OutputCustody,
+    pub(super) record: TrackRecord,
+    pub(super) preference: Preference,
+}
+
+impl Schedule {
+    pub(super) fn new(own: Capabilities) -> Self {
+        Self {
+            table: LeaseTable::new(own),
+            verifier: Verifier::default(),
+            custody: OutputCustody::default(),
+            record: TrackRecord::default(),
+            preference: Preference::default(),
+        }
+    }
+
+    /// Queues a task that has become ready.
+    pub(super) fn add(&mut self, mut task: Task, audience: Option<Arc<Audience>>) {
+        if let Some(audience) = audience {
+            self.verifier.open(task.run, &task.thunk, audience);
+        }
+        task.is_public = self.verifier.is_public(task.run);
+        self.table.add(task, |thunk, shared| self.custody.input_places(thunk, shared));
+    }
+
+    /// Grants a lease. A worker receives its terms first, and this machine fetches the inputs that it lacks.
+    pub(super) fn grant(
+        &mut self,
+        now: Time,
+        run: RunId,
+        to: ClaimantId,
+        effects: &mut Vec<Effect>,
+    ) {
+        let Some((task, claimant)) = self.table.task(run).zip(self.table.claimant(to)) else {
+            return;
+        };
+        debug_assert!(self.verifier.admits(run, claimant));
+        if to == ClaimantId::Own {
+            self.custody.copy_inputs(now, task, effects);
+        } else if let Some(terms) = self.custody.terms(self.table.next_lease(), task, claimant) {
+            self.table.send(now, to, FromRequester::Terms(terms), effects);
+        }
+        self.table.grant(now, run, to, effects);
+    }
+
+    /// Finishes a run and cancels its other copies.
+    pub(super) fn finish(
+        &mut self,
+        now: Time,
+        run: RunId,
+        end: Result<Outputs, Failure>,
+        effects: &mut Vec<Effect>,
+    ) {
+        if self.table.remove(now, run, effects) {
+            self.verifier
+                .close(run, end.as_ref().is_err_and(|it| it.class == FailureClass::Program));
+            effects.push(Effect::Ended(run, end));
+        }
+    }
+
+    /// Removes a run that is no longer wanted.
+    pub(super) fn stop(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) {
+        self.table.remove(now, run, effects);
+        self.verifier.close(run, false);
+    }
+
+    /// Queues a run that the verifier doubts. Its copies on volunteers began too early to be independent.
+    pub(super) fn repeat(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) {
+        let Some(task) = self.table.task(run) else { return };
+        for lease in task.leases.clone() {
+            if self.table.lease(lease).is_some_and(|it| it.cohort.is_some()) {
+                self.table.revoke(now, lease, effects);
+            }
+        }
+        if !self.verifier.is_public(run) {
+            self.table.make_private(run);
+        }
+        self.table.enqueue(run);
+    }
+
+    /// Counts a finished run against the peers that were late with it.
+    pub(super) fn count_overtaken(&mut self, now: Time, granted: &ActiveLease) {
+        let Some(task) = self.table.task(granted.run) else { return };
+        let others = task.leases.iter().filter_map(|lease| self.table.lease(*lease));
+        let late = others.filter(|other| other.at + limits::LATE_RUN_TIME_MIN <= granted.at);
+        let peers = late.filter_map(|other| self.table.claimant(other.claimant)?.peer);
+        for peer in peers.collect::<Vec<_>>() {
+            self.record.reputations_mut().record_overtaken(now, Some(peer));
+        }
+    }
+
+    /// Returns the claimant to serve next: a preferred member, then this machine, then one with a
+    /// direct connection, then the one with the largest share of free slots, then the fastest.
+    pub(super) fn next_claimant(
+        &self,
+        now: Time,
+        target: FillTarget,
+        passed: &BTreeSet<ClaimantId>,
+    ) -> Option<ClaimantId> {
+        // Otherwise every event would search the queues once for each new volunteer, in vain.
+        let needs_proven = self.has_only_replicas();
+        let rooms =
+            self.table.claimants().with_free_cores().filter_map(|(claimant_id, claimant)| {
+                let volunteer = claimant.cohort.and(claimant.peer).filter(|_| needs_proven);
+                if passed.contains(claimant_id)
+                    || volunteer.is_some_and(|it| !self.verifier.volunteers().is_proven(it))
+                {
+                    return None;
+                }
+                let (room, bound) = self.free_cores_of(now, claimant, target)?;
+                let speed = self.record.speed_permille(claimant.peer);
+                let is_first = (
+                    self.preference.includes(claimant.peer),
+                    *claimant_id == ClaimantId::Own,
+                    !claimant.line.is_relayed,
+                );
+                Some((is_first, u64::from(room) * 1000 / u64::from(bound), speed, *claimant_id))
+            });
+        let first = |a: &ClaimantRank, b: &ClaimantRank| {
+            (a.0, a.1, a.2).cmp(&(b.0, b.1, b.2)).then(b.3.cmp(&a.3))
+        };
+        rooms.max_by(first).map(|(_, _, _, claimant_id)| claimant_id)
+    }
+
+    /// Returns the free cores of a claimant for that target, and the total; `None` if it gets
+    /// nothing.
+    pub(super) fn free_cores(
+        &self,
+        now: Time,
+        claimant_id: ClaimantId,
+        target: FillTarget,
+    ) -> Option<(u32, u32)> {
+        self.free_cores_of(now, self.table.claimant(claimant_id)?, target)
+    }
+
+    fn free_cores_of(
+        &self,
+        now: Time,
+        claimant: &Claimant,
+        target: FillTarget,
+    ) -> Option<(u32, u32)> {
+        let window = match target {
+            FillTarget::Queues if claimant.queue_opens <= now => claimant.window.cores(),
+            FillTarget::Queues | FillTarget::Slots => claimant.window.slots,
+        };
+        if window <= claimant.cores {
+            return None;
+        }
+        let trust = self.record.reputations().trust(now, claimant.peer);
+        let bound = match trust {
+            Trust::Full => window,
+            Trust::Probe => window.min(u32::from(claimant.leases.is_empty())),
+            Trust::Nothing(_) => 0,
+        };
+        let volunteer = claimant.cohort.and(claimant.peer);
+        let bound =
+            volunteer.map_or(bound, |peer| bound.min(self.verifier.volunteers().allowance(peer)));
+        let room = bound.saturating_sub(claimant.cores);
+        (room > 0).then_some((room, bound))
+    }
+
+    /// Returns the next time at which a claimant accepts more: after its backoff, or in its queue.
+    pub(super) fn next_room(&self, now: Time) -> Option<Time> {
+        let with_free = || self.table.claimants().with_free_cores().map(|(_, claimant)| claimant);
+        let queues = with_free().map(|claimant| claimant.queue_opens).filter(|at| *at > now);
+        let idle = with_free().filter(|claimant| claimant.window.slots > claimant.cores);
+        let pardons =
+            idle.filter_map(|claimant| match self.record.reputations().trust(now, claimant.peer) {
+                Trust::Nothing(until) => Some(until),
+                Trust::Full | Trust::Probe => None,
+            });
+        pardons.chain(queues).min()
+    }
+
+    /// Returns true if thunks are ready, and all that volunteers could get have a result that waits for a second run.
+    fn has_only_replicas(&self) -> bool {
+        let is_replica = |run| self.verifier.has_ballots(run);
+        !self.table.queues().is_empty()
+            && self.table.queues().searched_for_volunteers().all(is_replica)
+    }
+
+    /// Returns true if a claimant would get a task when it has a free slot.
+    pub(super) fn could_run(&self, now: Time, task: &Task, claimant: &Claimant) -> bool {
+        self.table.slots_for(task, claimant) > 0
+            && task.class.fits(&claimant.capabilities)
+            && !matches!(self.record.reputations().trust(now, claimant.peer), Trust::Nothing(_))
+            // Otherwise two volunteers could each wait for the other's replica.
+            && !claimant.cohort.and(claimant.peer).is_some_and(|it| self.verifier.volunteers().is_ahead(it))
+            && self.verifier.admits(task.run, claimant)
+    }
+
+    /// Returns true if a claimant has a free slot for a run, and may get it.
+    pub(super) fn can_start(&self, now: Time, run: RunId, claimant_id: ClaimantId) -> bool {
+        let Some(task) = self.table.task(run) else { return false };
+        let Some(claimant) = self.table.claimant(claimant_id) else { return false };
+        let Some((_, bound)) = self.free_cores_of(now, claimant, FillTarget::Slots) else {
+            return false;
+        };
+        task.class.fits(&claimant.capabilities)
+            && self.suits(now, task, claimant, bound)
+            && !self.yields(run, claimant_id)
+            && !self.is_withheld(now, task, claimant)
+    }
+
+    /// Returns true if a claimant may get a task, and has the devices and the cores below `bound` for it.
+    pub(super) fn suits(&self, now: Time, task: &Task, claimant: &Claimant, bound: u32) -> bool {
+        self.table.has_room(task, claimant, bound)
+            && self.table.has_devices(claimant, task.class)
+            && !self.is_avoided(now, task, claimant)
+            && self.verifier.admits(task.run, claimant)
+    }
+
+    /// Returns true if a run must not start on this claimant, because the owner needs the machine.
+    pub(super) fn yields(&self, run: RunId, claimant_id: ClaimantId) -> bool {
+        claimant_id == ClaimantId::Own && self.table.own().yields(run, self.table.tasks().len())
+    }
+
+    /// Returns true if the thunk failed on that claimant, and another one could run it.
+    fn is_avoided(&self, now: Time, task: &Task, claimant: &Claimant) -> bool {
+        let has_failed = |it: &Claimant| self.record.has_failed(task.name, it.peer);
+        let is_better = |it| !has_failed(it) && self.could_run(now, task, it);
+        has_failed(claimant) && self.table.claimants().values().any(is_better)
+    }
+
+    /// Checks the invariants after each event, in builds with assertions and for few tasks, because
+    /// each check visits all of them.
+    pub(super) fn check_invariants(&self) {
+        const CHECKED_MAX: usize = 64;
+        if !cfg!(debug_assertions) {
+            return;
+        }
+        let tasks = self.table.tasks();
+        if tasks.len() <= CHECKED_MAX {
+            self.table.check_invariants();
+            self.verifier.check_invariants(|run| tasks.contains_key(run));
+            debug_assert!(tasks.values().all(|it| it.is_public == self.verifier.is_public(it.run)));
+        }
+        self.custody.check_invariants(CHECKED_MAX);
+    }
+}

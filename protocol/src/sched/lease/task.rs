@@ -1,0 +1,124 @@
+//! A run that the force machine wants, and its leases.
+
+use std::sync::Arc;
+
+use super::claimant::ClaimantId;
+use super::outputs::InputPlaces;
+use super::own_slots::SessionId;
+use super::ready_queues;
+use super::ready_queues::QueuePosition;
+use crate::limits;
+use crate::name::{ThunkName, ValueName};
+use crate::peer::PeerId;
+use crate::sched::custody::OutputPolicy;
+use crate::sched::estimate::Kind;
+use crate::sched::force::RunId;
+use crate::sched::level::Level;
+use crate::thunk::{OutputObject, Thunk};
+use crate::time::Time;
+use crate::wire::admission::Cohort;
+use crate::wire::claim::{KeptOutputs, LeaseId, SignedReduction};
+use crate::wire::offer::ResourceClass;
+
+/// Wishes of a build for one run.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Wish {
+    /// Way in which the outputs reach this machine.
+    pub outputs: OutputPolicy,
+    /// Worker that has the result from an earlier run. The thunk waits for it briefly.
+    pub known_at: Option<PeerId>,
+}
+
+/// A thunk that the force machine wants to run.
+pub(super) struct Task {
+    pub(super) run: RunId,
+    pub(super) name: ThunkName,
+    pub(super) thunk: Arc<Thunk>,
+    pub(super) level: Level,
+    pub(super) queue_position: QueuePosition,
+    pub(super) class: ResourceClass,
+    pub(super) heavy: Vec<ValueName>,
+    /// Trees for offers, which are made after each event. A link may have thousands of other inputs.
+    pub(super) trees: Vec<ValueName>,
+    pub(super) input_bytes: u64,
+    pub(super) inputs: InputPlaces,
+    pub(super) wish: Wish,
+    pub(super) ready_at: Time,
+    pub(super) leases: Vec<LeaseId>,
+    pub(super) failures: u32,
+    pub(super) losses: u32,
+    /// True while volunteers may get it.
+    pub(super) is_public: bool,
+    pub(super) session: Option<SessionId>,
+}
+
+/// An active lease.
+pub(super) struct ActiveLease {
+    pub(super) run: RunId,
+    /// Kind of its thunk.
+    pub(super) kind: Kind,
+    /// True if the thunk has had another lease at the same time.
+    pub(super) had_copy: bool,
+    pub(super) claimant: ClaimantId,
+    pub(super) cores: u32,
+    /// Ticket of the claimant, if it is a volunteer.
+    pub(super) cohort: Option<Cohort>,
+    pub(super) at: Time,
+    pub(super) started: Option<Time>,
+    /// Last time that the worker listed the lease.
+    pub(super) listed: Time,
+    /// Worker and reduction, while the result is pending.
+    pub(super) pending: Option<(PeerId, SignedReduction)>,
+    /// Time at which the receipt would have arrived without a round trip and without outputs.
+    pub(super) ended: Option<Time>,
+    /// Outputs that the worker keeps.
+    pub(super) kept: KeptOutputs,
+}
+
+impl Task {
+    /// Returns a task without wishes, session, or position in a queue.
+    pub(super) fn new(
+        now: Time,
+        run: RunId,
+        name: ThunkName,
+        thunk: Arc<Thunk>,
+        level: Level,
+    ) -> Self {
+        Self {
+            run,
+            name,
+            level,
+            queue_position: (0, 0, run),
+            class: ResourceClass::of(&thunk.spec().limits),
+            heavy: ready_queues::heavy_inputs(&thunk),
+            trees: ready_queues::trees(&thunk).take(limits::OFFER_TREES).collect(),
+            input_bytes: ready_queues::input_bytes(&thunk),
+            inputs: InputPlaces::default(),
+            wish: Wish::default(),
+            ready_at: now,
+            leases: Vec::new(),
+            failures: 0,
+            losses: 0,
+            is_public: false,
+            session: None,
+            thunk,
+        }
+    }
+
+    /// Returns true if the receipt is for this thunk, with all required outputs and no undeclared ones.
+    pub(super) fn is_answered_by(&self, signed: &SignedReduction) -> bool {
+        let (declared, reduction) = (&self.thunk.spec().outputs, &signed.reduction);
+        let left = reduction.outputs.iter().all(|(tag, object)| {
+            let dynamic = declared.get(tag).map(|output| output.dynamic);
+            let has_objects =
+                tag.owner().and_then(|owner| declared.get(&owner)).is_some_and(|it| it.dynamic);
+            has_objects
+                || dynamic
+                    .is_some_and(|dynamic| dynamic || !matches!(object, OutputObject::Thunk(_)))
+        });
+        let required = declared.iter().filter(|(_, output)| output.required);
+        reduction.thunk == self.name
+            && left
+            && required.into_iter().all(|(tag, _)| reduction.outputs.contains_key(tag))
+    }
+}

@@ -1,0 +1,97 @@
+//! Tests of the custody of outputs alone, without leases.
+
+use super::verifier::volunteer;
+use super::*;
+use crate::random::Random;
+use crate::sched::custody::OutputPolicy;
+use crate::sched::lease::outputs::OutputCustody;
+
+/// Returns a task, and a result whose worker keeps the only output.
+fn kept_result(name: ValueName, outputs: OutputPolicy) -> (Task, SignedReduction, KeptOutputs) {
+    let task = Task { wish: Wish { outputs, known_at: None }, ..task(0, thunk("a", "tree")) };
+    let mut signed = reduced(task.name);
+    signed.reduction.outputs.insert(out(), OutputObject::File { name, executable: false });
+    (task, signed, KeptOutputs::from([(name, false)]))
+}
+
+#[test]
+fn only_a_trusted_keeper_keeps_outputs_and_only_on_request() {
+    let mut custody = OutputCustody::default();
+    custody.add_keeper(peer(1));
+    for (claimant, policy, keeps) in [
+        (worker(1), OutputPolicy::Keep, true),
+        (worker(1), OutputPolicy::Fetch, false),
+        (worker(2), OutputPolicy::Keep, false),
+        (volunteer(1), OutputPolicy::Keep, false),
+    ] {
+        let (task, signed, kept) = kept_result(ValueName::of(b"object"), policy);
+        assert_eq!(custody.terms(LeaseId(0), &task, &claimant).is_some(), keeps);
+        let accepted = custody.accept_kept(&task, &claimant, (&signed.reduction, &kept), true);
+        assert_eq!(accepted.len(), usize::from(keeps));
+    }
+}
+
+#[test]
+fn a_worker_that_loses_an_output_keeps_no_more() {
+    let mut custody = OutputCustody::default();
+    let mut effects = Vec::new();
+    let name = ValueName::of(b"object");
+    let (task, signed, kept) = kept_result(name, OutputPolicy::Copy);
+    custody.add_keeper(peer(1));
+    custody.record_outputs(Time::ZERO, &task, Some(peer(1)), (&signed, &kept), &mut effects);
+    let Some(Effect::Copy(copy)) = effects.pop() else { panic!("no copy") };
+    assert_eq!(custody.on_copied(&copy, &[name].into(), &mut effects), 0);
+    assert_eq!(effects, [Effect::Kept(task.name, kept), Effect::Lost(vec![name])]);
+    assert!(custody.keepers().is_empty());
+}
+
+#[test]
+fn each_kept_output_arrives_or_is_lost_exactly_once() {
+    for seed in 0..20 {
+        let mut random = Random::new(seed);
+        let mut custody = OutputCustody::default();
+        let mut absent = BTreeSet::new();
+        let mut copies = Vec::new();
+        for step in 0..300_u32 {
+            let mut effects = Vec::new();
+            let holder = peer(random.below(3));
+            // The last steps only end copies and disconnect workers.
+            match random.below(if step < 150 { 5 } else { 2 }) {
+                0 => custody.on_left(holder, &mut effects),
+                1 => {
+                    if let Some(copy) = copies.pop() {
+                        let missing =
+                            absent.iter().copied().filter(|_| random.permille(200)).collect();
+                        custody.on_copied(&copy, &missing, &mut effects);
+                    }
+                }
+                2 => custody.copy(Time::ZERO, absent.iter().copied().take(3), None, &mut effects),
+                _ => {
+                    let name = ValueName::of(&step.to_le_bytes());
+                    let (task, signed, kept) = kept_result(name, OutputPolicy::Keep);
+                    custody.record_outputs(
+                        Time::ZERO,
+                        &task,
+                        Some(holder),
+                        (&signed, &kept),
+                        &mut effects,
+                    );
+                }
+            }
+            for effect in effects {
+                match effect {
+                    Effect::Kept(_, kept) => absent.extend(kept.into_keys()),
+                    Effect::Copy(copy) => copies.push(copy),
+                    Effect::Arrived(names) | Effect::Lost(names) => {
+                        assert!(names.iter().all(|name| absent.remove(name)), "seed {seed}")
+                    }
+                    other => panic!("{other:?}"),
+                }
+            }
+            let known = custody.absent_among(absent.iter().copied());
+            assert_eq!(BTreeSet::from_iter(known.into_values().flatten()), absent, "seed {seed}");
+            custody.check_invariants(usize::MAX);
+        }
+        assert!(absent.is_empty(), "seed {seed}");
+    }
+}
