@@ -7,7 +7,7 @@ use mesh_protocol::graph::Outputs;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::audit::{
-    Answer, AuditResult, Finding, Summary, Trial, TrialStep, compare,
+    Answer, AuditResult, AuditRuns, Finding, Summary, Trial, TrialStep,
 };
 use mesh_protocol::sched::force::{Failure, FailureClass};
 use mesh_protocol::sched::lease::Dispute;
@@ -61,13 +61,12 @@ impl Audit {
     }
 
     async fn compare(&self) -> Option<AuditResult> {
-        let reported = Arc::new(self.reported.outputs.clone());
-        let first = self.outputs().await?;
-        if let Some(result) = compare(&reported, first.as_ref(), None) {
-            return Some(result);
+        let mut runs = AuditRuns::new(Arc::new(self.reported.outputs.clone()));
+        loop {
+            if let Some(result) = runs.record(self.outputs().await?) {
+                return Some(result);
+            }
         }
-        let second = self.outputs().await?;
-        compare(&reported, first.as_ref(), Some(second.as_ref()))
     }
 
     async fn repeat_command(&self) -> Option<(Finding, Result<Box<Reduction>, Failure>)> {

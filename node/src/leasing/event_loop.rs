@@ -7,29 +7,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::codec::Message;
-use mesh_protocol::limits;
-use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::audit::Audits;
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::lease::{Leases, SessionId};
 use mesh_protocol::sched::member::{self, CoreLimits, Effect, Member, Settings};
+use mesh_protocol::sched::sharing::Treatment;
 use mesh_protocol::sched::{claim, lease};
-use mesh_protocol::time::{Span, Time};
+use mesh_protocol::time::Time;
 use mesh_protocol::wire::claim::FromRequester;
-use mesh_protocol::wire::offer::Offer;
-use tokio::sync::{Semaphore, mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::client::{ClientId, LeasingEvent, LeasingRequest};
 use super::executor::{Reruns, ThunkExecutor};
 use super::lookups::ResultLookups;
+use super::oversight::{Overseer, Oversight, VolunteerEvent};
 use super::queries::Queries;
 use super::requester::Requester;
 use super::streams::ClaimStreams;
-use super::tasks::Tasks;
-use super::volunteers::VolunteerState;
-use super::worker::{TaskResult, Worker};
+use super::tasks::{TaskResult, Tasks};
+use super::worker::Worker;
 use super::{LeasingMessage, LeasingParts, LeasingStatus};
 use crate::deadline::sleep_until;
 use crate::driver::Load;
@@ -43,11 +41,7 @@ pub(super) struct LeasingLoop {
     pub(super) streams: ClaimStreams,
     pub(super) watcher: Box<dyn FnMut(lease::LeaseEvent) + Send>,
     pub(super) member: Member,
-    /// Selects results for audits, and remembers peers that returned false ones.
-    pub(super) audits: Audits,
-    pub(super) audit_permits: Arc<Semaphore>,
-    pub(super) liars: Vec<PeerId>,
-    pub(super) volunteers: VolunteerState,
+    pub(super) overseer: Overseer,
     pub(super) requester: Requester,
     pub(super) worker: Worker,
     pub(super) tasks: Tasks,
@@ -68,9 +62,7 @@ pub(super) struct LeasingLoop {
     /// Work that drivers have not turned into thunks yet.
     backlogs: BTreeMap<ClientId, Backlog>,
     load: watch::Sender<Load>,
-    offers_pending: usize,
     pub(super) lookups: ResultLookups,
-    drains: Vec<oneshot::Sender<()>>,
 }
 
 impl LeasingLoop {
@@ -87,37 +79,43 @@ impl LeasingLoop {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
         let first_offer = u64::try_from(since.as_micros()).unwrap_or(0);
         let settings = Settings::of(parts.capabilities, parts.seed);
+        let executor = ThunkExecutor {
+            store,
+            engine,
+            transfers,
+            records,
+            signer,
+            own,
+            reruns: Reruns::default(),
+            queries,
+            requester: Some(own),
+            is_guest: false,
+        };
+        let credit = Credit::default();
         Self {
             start: Instant::now(),
             streams: ClaimStreams {
-                store: store.clone(),
+                store: executor.store.clone(),
                 network,
                 verifier,
-                transfers: transfers.clone(),
+                transfers: executor.transfers.clone(),
                 inbox,
             },
-            executor: ThunkExecutor {
-                store,
-                engine,
-                transfers,
-                records,
-                signer,
-                own,
-                reruns: Reruns::default(),
-                queries,
-                requester: Some(own),
-                is_guest: false,
-            },
+
             watcher: parts.watcher,
             member: Member::new(&settings, parts.policy, first_offer),
-            audits: Audits::new(parts.check_permille, parts.seed),
-            audit_permits: Arc::new(Semaphore::new(parts.slots.max(1) as usize)),
-            liars: Vec::new(),
-            volunteers: VolunteerState::new(first_offer),
-            requester: Requester::default(),
-            worker: Worker::default(),
+            overseer: Overseer::new(
+                executor.clone(),
+                credit.clone(),
+                Audits::new(parts.check_permille, parts.seed),
+                parts.slots,
+                first_offer,
+            ),
+            requester: Requester::new(executor.clone()),
+            worker: Worker::new(executor.clone(), credit.clone()),
             tasks: Tasks::default(),
-            credit: Credit::default(),
+            executor,
+            credit,
             durations: Durations::default(),
             has_guests: Arc::default(),
             slots: parts.slots,
@@ -128,9 +126,7 @@ impl LeasingLoop {
             preferred: BTreeMap::new(),
             backlogs: BTreeMap::new(),
             load,
-            offers_pending: 0,
             lookups: ResultLookups::default(),
-            drains: Vec::new(),
         }
     }
 
@@ -157,7 +153,7 @@ impl LeasingLoop {
 
     fn next_deadline(&self) -> Option<Instant> {
         let next =
-            self.member.next_deadline().into_iter().chain(self.volunteers.next_deadline()).min()?;
+            self.member.next_deadline().into_iter().chain(self.overseer.next_deadline()).min()?;
         Some(self.start + (next - Time::ZERO).into())
     }
 
@@ -171,19 +167,28 @@ impl LeasingLoop {
         match message {
             LeasingMessage::Network(event) => self.on_network(event),
             LeasingMessage::Claim(grant, stream) => {
-                self.on_incoming(grant.peer, Some(grant), stream)
+                self.requester.workers.accept(&self.streams, grant.peer, Some(grant), stream)
             }
-            LeasingMessage::Volunteers(event) => self.on_volunteer_event(event),
-            LeasingMessage::Opened(stream, peer, open) => self.on_opened(stream, peer, open),
+            LeasingMessage::Volunteers(event) => self.on_volunteers(event),
+            LeasingMessage::Opened(stream, peer, open) => {
+                let input = self.requester.workers.on_opened(stream, peer, open);
+                self.lease(input);
+            }
             LeasingMessage::FromWorker(stream, message) => self.on_worker(stream, message),
-            LeasingMessage::ServedClosed(stream) => self.on_served_closed(stream),
+            LeasingMessage::ServedClosed(stream) => {
+                self.requester.workers.close(stream);
+                self.lease(lease::Input::Closed(stream));
+            }
             LeasingMessage::FromRequester(stream, message) => {
                 if let FromRequester::Terms(terms) = message {
                     return self.worker.set_terms(stream, terms);
                 }
                 self.claim(claim::Input::Received(stream, message));
             }
-            LeasingMessage::ClaimClosed(stream) => self.on_claim_closed(stream),
+            LeasingMessage::ClaimClosed(stream) => {
+                self.worker.close(stream);
+                self.claim(claim::Input::Closed(stream));
+            }
             LeasingMessage::Join(client, guest, sender) => {
                 guest.into_iter().for_each(|owner| self.requester.runs.add_guest(client, owner));
                 self.clients.insert(client, (sender, 0));
@@ -193,10 +198,13 @@ impl LeasingLoop {
             LeasingMessage::SharedSlots(slots) => self.shared_slots = slots,
             LeasingMessage::Guests(treatment) => self.treat_guests(treatment),
             LeasingMessage::Weights(weights) => self.claim(claim::Input::Weights(weights)),
-            LeasingMessage::Drain(grace, drained) => self.on_drain(grace, drained),
-            LeasingMessage::Watch(watcher) => self.worker.watchers.push(watcher),
+            LeasingMessage::Drain(grace, drained) => {
+                self.claim(claim::Input::Drain(grace));
+                self.worker.await_drain(drained);
+            }
+            LeasingMessage::Watch(watcher) => self.worker.watch(watcher),
             LeasingMessage::Trusted(sender) => {
-                let _ = sender.send(self.audits.is_on().then(|| self.audits.proven()));
+                let _ = sender.send(self.overseer.proven());
             }
             LeasingMessage::Steps(sender) => drop(sender.send(self.steps())),
             LeasingMessage::Status(sender) => {
@@ -206,13 +214,67 @@ impl LeasingLoop {
         }
     }
 
+    fn on_task_result(&mut self, result: TaskResult) {
+        match result {
+            TaskResult::OfferChecked(peer, offer, held) => {
+                for input in self.worker.on_offer_checked(peer, offer, held) {
+                    self.claim(input);
+                }
+            }
+            TaskResult::Fetched(job, fetched) => {
+                for input in self.worker.on_fetched(job, fetched) {
+                    self.claim(input);
+                }
+            }
+            TaskResult::Ran(job, end) => {
+                if let Some(input) = self.worker.on_ran(job, *end, &mut self.durations) {
+                    self.claim(input);
+                }
+            }
+            TaskResult::Own(lease, name, end) => self.on_own_ended(lease, name, *end),
+            TaskResult::Volunteers(event) => self.on_volunteers(event),
+            TaskResult::Waited(client, name) => self.on_waited(client, name),
+            TaskResult::Copied(copy, missing) => self.lease(lease::Input::Copied(copy, missing)),
+            TaskResult::Recorded(all) => {
+                self.requester.writer.on_recorded(all, &mut self.requester.runs, &mut self.tasks)
+            }
+            TaskResult::LookedUp(client, name, known) => self.on_looked_up(client, name, known),
+            TaskResult::OutputsFetched(lease, result) => self.on_outputs_fetched(lease, result),
+        }
+    }
+
+    /// Applies the owner's policy to the thunks of others, and to those of the jobs that this node leads for them.
+    fn treat_guests(&mut self, treatment: Treatment) {
+        let is_frozen = treatment != Treatment::Run;
+        self.executor.engine.freeze_guests(is_frozen);
+        // A node that is ending does not wait for frozen thunks.
+        if treatment == Treatment::Evict || is_frozen && self.worker.is_draining() {
+            self.claim(claim::Input::Evict);
+            self.lease(lease::Input::EvictGuests);
+        }
+    }
+
+    /// Continues with the saved standing of the workers.
+    pub(super) fn oversee(&mut self, oversight: Oversight, check_permille: u32, seed: u64) {
+        let volunteers = self.overseer.restore(oversight, check_permille, seed, &mut self.tasks);
+        self.lease(lease::Input::Volunteers(Box::new(volunteers)));
+        self.on_volunteers(VolunteerEvent::Exclusions);
+    }
+
+    fn on_volunteers(&mut self, event: VolunteerEvent) {
+        let Some(leases) = self.member.leases() else { return };
+        for input in self.overseer.on_event(event, leases.volunteers()) {
+            self.lease(input);
+        }
+    }
+
     fn on_network(&mut self, event: NetworkEvent) {
         match event {
             NetworkEvent::Incoming { peer, service: Service::Claim, stream } => {
-                self.on_incoming(peer, None, stream);
+                self.requester.workers.accept(&self.streams, peer, None, stream);
             }
             NetworkEvent::Gossip { from, topic: Topic::Offers, message } => {
-                self.on_gossip(from, &message);
+                self.worker.on_gossip(from, &message, &mut self.tasks);
             }
             NetworkEvent::Connected(peer) => {
                 self.members.insert(peer);
@@ -224,7 +286,7 @@ impl LeasingLoop {
                 self.members.remove(&peer);
                 self.executor.transfers.forget(peer);
                 self.lease(lease::Input::Left(peer));
-                self.requester.worker_cores.remove(&peer);
+                self.requester.workers.forget(peer);
                 self.lease(lease::Input::Others(self.has_others()));
                 self.update_preferred();
             }
@@ -233,35 +295,6 @@ impl LeasingLoop {
             }
             NetworkEvent::Incoming { .. } | NetworkEvent::Gossip { .. } => {}
         }
-    }
-
-    /// Checks in another task which of the offered trees this machine has.
-    fn on_gossip(&mut self, from: PeerId, message: &[u8]) {
-        let offer = match Offer::decode(message) {
-            Ok(offer) => offer,
-            Err(error) => return tracing::debug!(peer = %from, %error, "an offer is malformed"),
-        };
-        if from == self.executor.own || self.offers_pending >= limits::OFFERS_PENDING {
-            return;
-        }
-        self.offers_pending += 1;
-        let store = self.executor.store.clone();
-        let unchecked = TaskResult::OfferChecked(from, offer.clone(), BTreeSet::new());
-        self.tasks.spawn_blocking(unchecked, move || {
-            let held: BTreeSet<ValueName> =
-                offer.trees.iter().copied().filter(|tree| store.contains_tree(*tree)).collect();
-            TaskResult::OfferChecked(from, offer, held)
-        });
-    }
-
-    pub(super) fn on_offer_checked(
-        &mut self,
-        peer: PeerId,
-        offer: Offer,
-        held: BTreeSet<ValueName>,
-    ) {
-        self.offers_pending -= 1;
-        self.on_offer(peer, offer, held);
     }
 
     fn on_client(&mut self, client: ClientId, message: LeasingRequest) {
@@ -307,7 +340,7 @@ impl LeasingLoop {
         self.clients.remove(&client);
         self.lease(lease::Input::SessionSlots(SessionId(client.0), 0));
         self.backlogs.remove(&client);
-        self.volunteers.leave(client);
+        self.overseer.leave(client);
         if self.preferred.remove(&client).is_some() {
             self.update_preferred();
         }
@@ -324,34 +357,15 @@ impl LeasingLoop {
         self.lease(lease::Input::Prefer(connected));
     }
 
-    fn on_drain(&mut self, grace: Span, drained: oneshot::Sender<()>) {
-        self.drains.push(drained);
-        self.claim(claim::Input::Drain(grace));
-        if self.worker.is_drained {
-            self.on_drained();
-        }
-    }
-
-    pub(super) fn is_draining(&self) -> bool {
-        !self.drains.is_empty()
-    }
-
-    pub(super) fn on_drained(&mut self) {
-        self.worker.is_drained = true;
-        for drained in self.drains.drain(..) {
-            let _ = drained.send(());
-        }
-    }
-
     /// Completes the processing of an event.
     fn finish_event(&mut self) {
-        for liar in std::mem::take(&mut self.liars) {
+        for liar in self.overseer.take_liars() {
             self.lease(lease::Input::FalseResult(liar));
         }
-        while let Some(stream) = self.requester.overflowed.pop() {
+        while let Some(stream) = self.requester.workers.pop_overflowed() {
             self.lease(lease::Input::Closed(stream));
         }
-        while let Some(stream) = self.worker.overflowed.pop() {
+        while let Some(stream) = self.worker.pop_overflowed() {
             self.claim(claim::Input::Closed(stream));
         }
         self.share_cores();
@@ -360,7 +374,14 @@ impl LeasingLoop {
         self.carry_out(effects);
         let has_guests = self.member.claims().load().1 > 0 || self.requester.runs.has_guests();
         self.has_guests.store(has_guests, Ordering::Relaxed);
-        self.tend_volunteers();
+        if let Some(leases) = self.member.leases() {
+            self.overseer.publish_offer(self.now(), leases, &self.streams);
+            // Withdrawn results may be on their way into the memo.
+            if !self.requester.writer.is_busy() {
+                self.overseer.sweep(&mut self.tasks);
+            }
+            self.overseer.save(leases.volunteers(), &mut self.tasks);
+        }
         let load = Load { running: self.requester.own_running(), wanted };
         self.load.send_if_modified(|known| std::mem::replace(known, load) != load);
     }
@@ -398,7 +419,9 @@ impl LeasingLoop {
         for effect in effects {
             match effect {
                 Effect::Lease(effect) => self.lease_effect(effect),
-                Effect::Claim(effect) => self.claim_effect(effect),
+                Effect::Claim(effect) => {
+                    self.worker.perform(effect, &self.streams, &mut self.tasks)
+                }
                 Effect::Publish(offer) => match offer.encode() {
                     Ok(message) => self.streams.network.publish(Topic::Offers, message),
                     Err(error) => tracing::warn!(%error, "cannot encode an offer"),
@@ -444,8 +467,8 @@ impl LeasingLoop {
             builds: self.clients.len(),
             serving: claims.serving().collect(),
             workers: leases.into_iter().flat_map(Leases::claimants).collect(),
-            worker_cores: self.requester.worker_cores.clone(),
-            ended: self.worker.counts,
+            worker_cores: self.requester.workers.cores().clone(),
+            ended: self.worker.counts(),
             scores: leases
                 .into_iter()
                 .flat_map(|leases| leases.scores().iter())

@@ -17,7 +17,7 @@ use super::client::ClientId;
 use super::event_loop::LeasingLoop;
 use super::executor::ThunkExecutor;
 use super::sign;
-use super::worker::TaskResult;
+use super::tasks::TaskResult;
 use crate::driver::contains_common_root;
 use crate::in_place::in_place;
 use crate::transfer::Sources;
@@ -84,8 +84,8 @@ impl LeasingLoop {
     /// Returns the policy for a driver's outputs. Audits and volunteers need the inputs of their thunks here.
     pub(super) fn output_policy(&self, client: ClientId) -> OutputPolicy {
         let wanted = self.requester.runs.output_policy(client);
-        let has_volunteers = self.volunteers.audience(client).is_some_and(|it| it.has_volunteers);
-        wanted.filter(|_| !self.audits.is_on() && !has_volunteers).unwrap_or_default()
+        let has_volunteers = self.overseer.audience(client).is_some_and(|it| it.has_volunteers);
+        wanted.filter(|_| !self.overseer.is_auditing() && !has_volunteers).unwrap_or_default()
     }
 
     /// Returns the connected worker that has kept the outputs of a thunk for an earlier build, if
@@ -101,7 +101,7 @@ impl LeasingLoop {
     /// Passes a ready thunk to the lease machine.
     pub(super) fn lease_ready(&mut self, client: ClientId, ready: Input, known_at: Option<PeerId>) {
         if let Input::Ready { run, name, thunk, .. } = &ready {
-            if let Some(mut audience) = self.volunteers.audience(client).cloned() {
+            if let Some(mut audience) = self.overseer.audience(client).cloned() {
                 if audience.has_volunteers && mesh_sandbox::query::has_queries(thunk) {
                     // Such a job reads files of this machine on demand, and no second run would have its outputs.
                     Arc::make_mut(&mut audience).has_volunteers = false;

@@ -22,7 +22,7 @@ use mesh_protocol::time::Time;
 use super::client::{ClientId, LeasingEvent};
 use super::event_loop::LeasingLoop;
 use super::sign;
-use super::worker::TaskResult;
+use super::tasks::TaskResult;
 
 /// Number of thunks in a row that may wait in vain in any build.
 const MISSES_MAX: u32 = 8;
@@ -192,13 +192,13 @@ impl LeasingLoop {
         while let Some((client, name)) = self.lookups.next() {
             let records = records.clone();
             // If results are audited, only those of proven peers are accepted without a run.
-            let from = self.audits.is_on().then(|| self.audits.proven());
+            let from = self.overseer.proven();
             let (keepers, now) = (self.keepers_for(client), self.now());
             self.lookups.held.entry((client, name)).and_modify(|it| it.since = Some(now));
             let held = self.lookups.held.get(&(client, name));
             let first = held.and_then(|lookup| lookup.first);
             let is_found = held.map(|lookup| Arc::clone(&lookup.is_found)).unwrap_or_default();
-            let admits = self.volunteers.admission(client);
+            let admits = self.overseer.admission(client);
             self.tasks.spawn(TaskResult::LookedUp(client, name, Found::Nothing), async move {
                 let Some((reduction, publisher)) =
                     records.find_reduction(name, first, from.as_ref()).await

@@ -3,68 +3,39 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use mesh_protocol::graph::Outputs;
 use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::audit::{AuditResult, Finding};
 use mesh_protocol::sched::credit;
-use mesh_protocol::sched::force::{Failure, RunId};
+use mesh_protocol::sched::force::Failure;
 use mesh_protocol::sched::lease::{Effect, Input, LeaseEvent, PendingResult};
 use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::time::{Span, Time};
-use mesh_protocol::wire::admission::Grant;
-use mesh_protocol::wire::claim::{FromWorker, LeaseId, Open, SignedReduction, Timeline};
+use mesh_protocol::wire::claim::{FromWorker, LeaseId, SignedReduction, Timeline};
 use tokio::task::AbortHandle;
 
-use super::checks::{Audit, AuditOutcome, ReceiptResult};
-use super::client::{ClientId, LeaseTimes, LeaseUpdate, LeasingEvent};
+use super::checks::{AuditOutcome, ReceiptResult};
+use super::client::{LeaseTimes, LeaseUpdate, LeasingEvent};
 use super::compose::{self, LeaseDraft};
 use super::event_loop::LeasingLoop;
-use super::executor::{self, LocalResult};
-use super::runs::{self, Remembered, Runs};
+use super::executor::{self, LocalResult, ThunkExecutor};
+use super::memo_writer::MemoWriter;
+use super::runs::{self, Runs};
+use super::served::ServedStreams;
 use super::sign;
-use super::streams::{Outgoing, ToWorker};
-use super::worker::TaskResult;
-use crate::net::BoxStream;
+use super::streams::Outgoing;
+use super::tasks::TaskResult;
 use crate::net::membership::now_s;
 
-/// Maximum number of claim streams of one peer: the current one, its replacement, and some that are
-/// closing.
-const STREAMS_PER_PEER: usize = 4;
-
 /// State that the lease machine's effects act on.
-#[derive(Default)]
 pub(super) struct Requester {
     pub(super) runs: Runs,
-    workers: BTreeMap<StreamId, (PeerId, ToWorker)>,
-    /// Names and roles of the workers whose streams have not had their first message.
-    grants: BTreeMap<StreamId, Box<Grant>>,
-    /// Number of cores that each connected member has reported in a claim, and of the slots that it has given.
-    pub(super) worker_cores: BTreeMap<PeerId, (u32, u32)>,
-    next_stream: u64,
+    pub(super) workers: ServedStreams,
+    pub(super) writer: MemoWriter,
     /// Times of the receipts whose outputs are being fetched.
     receipt_times: BTreeMap<LeaseId, ReceiptTimes>,
     own: BTreeMap<LeaseId, AbortHandle>,
-    /// Streams whose queue was full.
-    pub(super) overflowed: Vec<StreamId>,
-    /// Thunks whose reductions are being recorded, which takes as long as another process locks the
-    /// log. Their runs end afterwards.
-    recording: BTreeMap<ThunkName, Recording>,
-    /// Reductions to record next. Only one task records at a time: several would wait for each
-    /// other, and occupy threads that other tasks need.
-    unrecorded: Vec<Reduction>,
-    pub(super) is_recording: bool,
-}
-
-#[derive(Default)]
-struct Recording {
-    /// Number of pending writes.
-    writes: u32,
-    runs: Vec<(RunId, Outputs)>,
-    remembered: Option<Remembered>,
-    /// Drivers that know which outputs of the next reduction its worker keeps.
-    kept_for: Option<BTreeSet<ClientId>>,
 }
 
 #[derive(Clone, Copy)]
@@ -78,62 +49,29 @@ struct ReceiptTimes {
 }
 
 impl Requester {
+    pub(super) fn new(executor: ThunkExecutor) -> Self {
+        Self {
+            runs: Runs::default(),
+            workers: ServedStreams::default(),
+            writer: MemoWriter::new(executor),
+            receipt_times: BTreeMap::new(),
+            own: BTreeMap::new(),
+        }
+    }
+
     /// Returns the number of own thunks that run on this machine.
     pub(super) fn own_running(&self) -> u32 {
         u32::try_from(self.own.len()).unwrap_or(u32::MAX)
     }
-
-    fn queue(&mut self, stream: StreamId, outgoing: Outgoing) {
-        let Some((peer, queue)) = self.workers.get(&stream) else { return };
-        if queue.try_send(outgoing).is_err() {
-            tracing::debug!(%peer, "closing a claim stream: the worker does not read its messages");
-            self.workers.remove(&stream);
-            self.overflowed.push(stream);
-        }
-    }
 }
 
 impl LeasingLoop {
-    pub(super) fn on_incoming(
-        &mut self,
-        peer: PeerId,
-        grant: Option<Box<Grant>>,
-        stream: BoxStream,
-    ) {
-        let workers = &mut self.requester.workers;
-        let of_peer = workers.values().filter(|(other, _)| *other == peer).count();
-        if of_peer >= STREAMS_PER_PEER || workers.len() >= limits::CLAIMANTS + STREAMS_PER_PEER {
-            return tracing::debug!(%peer, "refusing a claim stream: there are too many");
-        }
-        let id = StreamId(self.requester.next_stream);
-        self.requester.next_stream += 1;
-        let is_volunteer = grant.as_ref().is_some_and(|it| it.cohort().is_some());
-        let readable = is_volunteer.then(|| self.executor.transfers.readable_by(peer));
-        let queue = self.streams.serve(id, (peer, readable), stream);
-        self.requester.workers.insert(id, (peer, queue));
-        self.requester.grants.extend(grant.map(|grant| (id, grant)));
-    }
-
-    pub(super) fn on_opened(&mut self, stream: StreamId, peer: PeerId, open: Open) {
-        self.requester.worker_cores.insert(peer, (open.capabilities.cores, open.window.slots));
-        match self.requester.grants.remove(&stream) {
-            Some(grant) => self.lease(Input::OpenedBy(stream, grant, open)),
-            None => self.lease(Input::Opened(stream, peer, open)),
-        }
-    }
-
-    pub(super) fn on_served_closed(&mut self, stream: StreamId) {
-        self.requester.workers.remove(&stream);
-        self.requester.grants.remove(&stream);
-        self.lease(Input::Closed(stream));
-    }
-
     pub(super) fn on_worker(&mut self, stream: StreamId, message: FromWorker) {
         if let FromWorker::Started(lease) = message
             && let Some(name) =
                 self.member.leases().and_then(|leases| leases.leased_thunk(stream, lease))
         {
-            let at = self.requester.workers.get(&stream).map(|(peer, _)| *peer);
+            let at = self.requester.workers.peer(stream);
             self.requester.runs.record_start(name, at);
         }
         self.lease(Input::Received(stream, message));
@@ -142,20 +80,12 @@ impl LeasingLoop {
     /// Fetches the outputs of a receipt, and audits some of them. Afterwards, the force machine may
     /// receive them.
     fn fetch_outputs(&mut self, pending: PendingResult) {
+        let audit = self.overseer.audit(&pending, self.is_of_volunteer(pending.lease));
         let PendingResult { lease, peer, thunk, reduction, granted, timeline } = pending;
         let (received, cores) = (self.now(), thunk.spec().limits.cpus);
         let earned = credit::earned(reduction.usage.cpu_time, received - granted, cores);
         let times = ReceiptTimes { granted, received, timeline, earned };
         self.requester.receipt_times.insert(lease, times);
-        let audit = (!self.is_of_volunteer(lease) && self.audits.wants(peer)).then(|| Audit {
-            peer,
-            name: reduction.thunk,
-            thunk,
-            reported: reduction.clone(),
-            summarize: self.volunteers.summarizer(),
-            executor: self.executor.clone(),
-            permits: Arc::clone(&self.audit_permits),
-        });
         let kept = self.member.leases().and_then(|leases| leases.kept_outputs(lease)).cloned();
         let fetch = self.executor.clone().fetch_outputs(peer, reduction, kept.unwrap_or_default());
         let broken = TaskResult::OutputsFetched(lease, Err(executor::BROKEN.to_owned()));
@@ -185,25 +115,10 @@ impl LeasingLoop {
 
     /// Judges the worker of a lease, and returns the input that settles the lease.
     fn on_audited(&mut self, lease: LeaseId, audit: AuditOutcome) -> Input {
+        let judgement = self.overseer.judge(&audit);
         let AuditOutcome { peer, name, finding, replacement } = audit;
         let agrees = finding == Finding::Audited(AuditResult::Agrees);
-        // Further successes of a proven member change nothing that matters after a restart.
-        self.volunteers.has_unsaved |= !agrees || !self.audits.proven().contains(&peer);
         self.requester.runs.send_update(name, &LeaseUpdate::Checked(name));
-        match finding {
-            Finding::Audited(result) => self.audits.record(peer, result),
-            Finding::Doubt | Finding::Open => {
-                tracing::warn!(%peer, %name, "a command had another result here; checking all results of its member again");
-                self.audits.doubt(peer);
-            }
-        }
-        let is_false = finding == Finding::Audited(AuditResult::FalseResult);
-        if is_false {
-            self.executor.transfers.lied(peer, format!("running {name} here gave other outputs"));
-            self.liars.push(peer);
-        } else if finding == Finding::Audited(AuditResult::Varies) {
-            tracing::info!(%name, "cannot audit a result: it varies between runs");
-        }
         match replacement {
             Some(end) => {
                 if let Some(times) = self.requester.receipt_times.get(&lease).filter(|_| agrees) {
@@ -211,11 +126,7 @@ impl LeasingLoop {
                 }
                 Input::Replaced(lease, end)
             }
-            None if is_false => Input::OutputsFetched(
-                lease,
-                Err("running the thunk here gave other outputs".to_owned()),
-            ),
-            None => Input::OutputsFetched(lease, Ok(())),
+            None => Input::OutputsFetched(lease, judgement.receipt()),
         }
     }
 
@@ -249,9 +160,9 @@ impl LeasingLoop {
                 self.grant(stream, lease, name, thunk);
             }
             Effect::Send(stream, message) => {
-                self.requester.queue(stream, Outgoing::Message(message));
+                self.requester.workers.queue(stream, Outgoing::Message(message));
             }
-            Effect::Close(stream) => drop(self.requester.workers.remove(&stream)),
+            Effect::Close(stream) => self.requester.workers.close(stream),
             Effect::FetchOutputs(pending) => self.fetch_outputs(*pending),
             Effect::Run { lease, name, thunk, .. } => self.run_own(lease, name, thunk),
             Effect::StopOwn(lease) => {
@@ -260,13 +171,17 @@ impl LeasingLoop {
                 }
             }
             Effect::Record(lease, signed) => self.record(lease, &signed),
-            Effect::Ended(run, end) => self.end_run(run, end),
+            Effect::Ended(run, end) => {
+                self.requester.writer.end_run(run, end, &mut self.requester.runs)
+            }
             Effect::Event(event) => self.on_event(event),
             Effect::Kept(thunk, kept) => {
                 let clients = self.requester.runs.record_kept(thunk, &kept);
-                self.requester.recording.entry(thunk).or_default().kept_for = Some(clients);
+                self.requester.writer.set_kept_for(thunk, clients);
             }
-            Effect::Verify(effect) => self.on_verification(effect),
+            Effect::Verify(effect) => {
+                self.overseer.perform(self.now(), effect, &mut self.requester.runs, &mut self.tasks)
+            }
             Effect::Copy(copy) => self.copy_outputs(copy),
             Effect::Arrived(names) => self.requester.runs.broadcast(&names, LeasingEvent::Arrived),
             Effect::Lost(names) => self.requester.runs.broadcast(&names, LeasingEvent::Lost),
@@ -274,7 +189,7 @@ impl LeasingLoop {
     }
 
     fn grant(&mut self, stream: StreamId, lease: LeaseId, name: ThunkName, thunk: Arc<Thunk>) {
-        let Some(&(worker, _)) = self.requester.workers.get(&stream) else { return };
+        let Some(worker) = self.requester.workers.peer(stream) else { return };
         // A volunteer gets everything from this node, which alone knows what it may read.
         let sources = if self.is_of_volunteer(lease) {
             Vec::new()
@@ -285,7 +200,7 @@ impl LeasingLoop {
             self.executor.queries.admit(name, worker, |other| self.requester.runs.is_wanted(other));
         }
         let draft = LeaseDraft { lease, name, thunk, sources };
-        self.requester.queue(stream, Outgoing::Lease(draft));
+        self.requester.workers.queue(stream, Outgoing::Lease(draft));
         self.requester.runs.send_update(name, &LeaseUpdate::Leased(name));
         self.requester.runs.send_update(name, &LeaseUpdate::LeasedTo(name, worker));
     }
@@ -351,13 +266,9 @@ impl LeasingLoop {
         let at = sign::peer_of(volunteer.unwrap_or(&reduction.executor));
         // An audit may have replaced the worker's result.
         let at = at.filter(|peer| *peer != self.executor.own);
-        let recording = self.requester.recording.entry(reduction.thunk).or_default();
-        recording.writes += 1;
-        let kept_for = recording.kept_for.take();
         // All builds that want the thunk receive a remembered result, also those that have not opted in.
         if signed.remembered && volunteer.is_none() {
-            let outputs = Arc::new(reduction.outputs.clone());
-            recording.remembered = Some(Remembered { outputs, by: at, kept_for });
+            self.requester.writer.set_remembered(reduction, at);
         } else {
             let times = self.requester.receipt_times.get(&lease).copied();
             if let Some((worker, times)) = at.zip(times) {
@@ -370,57 +281,7 @@ impl LeasingLoop {
             runs.send_update(reduction.thunk, &ran(reduction, at, trip));
             runs.record_attempt(reduction.thunk, &Ok(runs::outcome(reduction)));
         }
-        self.requester.unrecorded.push(reduction.clone());
-        self.record_next();
-    }
-
-    fn record_next(&mut self) {
-        if self.requester.is_recording || self.requester.unrecorded.is_empty() {
-            return;
-        }
-        self.requester.is_recording = true;
-        let reductions = std::mem::take(&mut self.requester.unrecorded);
-        let executor = self.executor.clone();
-        let broken = |reduction: &Reduction| (reduction.thunk, Err(executor::broken()));
-        let broken = TaskResult::Recorded(reductions.iter().map(broken).collect());
-        self.tasks
-            .spawn_blocking(broken, move || TaskResult::Recorded(executor.record_all(&reductions)));
-    }
-
-    pub(super) fn on_recorded(&mut self, all: Vec<(ThunkName, Result<(), Failure>)>) {
-        self.requester.is_recording = false;
-        self.record_next();
-        all.into_iter().for_each(|(thunk, recorded)| self.on_recorded_one(thunk, recorded));
-    }
-
-    /// Ends the runs of a thunk after its reduction was recorded: the force machine receives only
-    /// outputs that are in the store, or that it knows to be kept.
-    fn on_recorded_one(&mut self, thunk: ThunkName, recorded: Result<(), Failure>) {
-        let Some(recording) = self.requester.recording.get_mut(&thunk) else { return };
-        recording.writes -= 1;
-        // Another write may succeed, and one is enough.
-        if recorded.is_err() && recording.writes > 0 {
-            return;
-        }
-        if let (Some(remembered), Ok(())) = (recording.remembered.take(), &recorded) {
-            self.requester.runs.record_reuse(thunk, &remembered);
-        }
-        let runs = std::mem::take(&mut recording.runs);
-        if recording.writes == 0 {
-            self.requester.recording.remove(&thunk);
-        }
-        for (run, outputs) in runs {
-            self.requester.runs.ended(run, recorded.clone().map(|()| outputs));
-        }
-    }
-
-    fn end_run(&mut self, run: RunId, end: Result<Outputs, Failure>) {
-        let name = self.requester.runs.name(run);
-        let recording = name.and_then(|name| self.requester.recording.get_mut(&name));
-        match (recording, end) {
-            (Some(recording), Ok(outputs)) => recording.runs.push((run, outputs)),
-            (_, end) => self.requester.runs.ended(run, end),
-        }
+        self.requester.writer.record(reduction.clone(), &mut self.tasks);
     }
 
     fn on_event(&mut self, event: LeaseEvent) {

@@ -4,16 +4,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use mesh_protocol::codec::Message as _;
 use mesh_protocol::limits;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::claim::{Effect, Input, JobKey};
 use mesh_protocol::sched::credit;
 use mesh_protocol::sched::force::Failure;
-use mesh_protocol::sched::lease::{self, OutputCopy};
-use mesh_protocol::sched::sharing::Treatment;
 use mesh_protocol::thunk::Thunk;
-use mesh_protocol::wire::claim::{FromWorker, Lease, LeaseId, SignedReduction, Terms};
+use mesh_protocol::wire::claim::{FromWorker, Lease, SignedReduction, Terms};
 use mesh_protocol::wire::offer::Offer;
 use mesh_sandbox::StartGate;
 use tokio::sync::mpsc::error::TrySendError;
@@ -21,18 +20,20 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use super::checks::ReceiptResult;
-use super::client::ClientId;
-use super::event_loop::LeasingLoop;
-use super::executor::{self, JobResult, LocalResult};
-use super::lookups::Found;
-use super::streams::ToRequester;
+use super::executor::{self, JobResult, ThunkExecutor};
+use super::streams::{ClaimStreams, ToRequester};
+use super::tasks::{TaskResult, Tasks};
 use super::{JobCounts, JobEvent, compose};
+use crate::metrics::Durations;
 use crate::net::membership::now_s;
+use crate::owner::credit::Credit;
 
-/// State that the claim machine's effects act on.
-#[derive(Default)]
+/// Performs the effects of the claim machine, and turns their results into its inputs.
 pub(super) struct Worker {
+    executor: ThunkExecutor,
+    credit: Credit,
+    /// Number of offers whose trees are being looked up.
+    offers_pending: usize,
     requesters: BTreeMap<StreamId, (PeerId, ToRequester)>,
     jobs: BTreeMap<JobKey, AbortHandle>,
     /// Unfinished leases, whose inputs must stay in the store.
@@ -44,15 +45,14 @@ pub(super) struct Worker {
     holds: BTreeSet<ValueName>,
     hold_order: VecDeque<ValueName>,
     /// Streams whose queue was full.
-    pub(super) overflowed: Vec<StreamId>,
-    pub(super) is_drained: bool,
-    /// True if the owner has frozen the thunks of others.
-    is_frozen: bool,
+    overflowed: Vec<StreamId>,
+    is_drained: bool,
+    drains: Vec<oneshot::Sender<()>>,
     /// Running thunks, for watchers and for the credit.
     running: BTreeMap<JobKey, RunningJob>,
-    pub(super) watchers: Vec<mpsc::Sender<JobEvent>>,
+    watchers: Vec<mpsc::Sender<JobEvent>>,
     /// Number of thunks that ended, by result.
-    pub(super) counts: JobCounts,
+    counts: JobCounts,
 }
 
 /// A thunk of another member that runs here.
@@ -69,26 +69,41 @@ struct HeldLease {
     keep_above: Option<u64>,
 }
 
-/// Result of a task.
-pub(super) enum TaskResult {
-    /// The trees of an offer that this machine has.
-    OfferChecked(PeerId, Offer, BTreeSet<ValueName>),
-    Fetched(JobKey, Result<Arc<Thunk>, Failure>),
-    Ran(JobKey, Box<JobResult>),
-    Own(LeaseId, ThunkName, Box<LocalResult>),
-    OutputsFetched(LeaseId, ReceiptResult),
-    /// Results of recording the reductions of workers.
-    Recorded(Vec<(ThunkName, Result<(), Failure>)>),
-    /// The result of a thunk of a build, if another member knows it.
-    LookedUp(ClientId, ThunkName, Found),
-    /// The outputs of a copy that did not arrive.
-    Copied(OutputCopy, BTreeSet<ValueName>),
-    /// A thunk has waited long enough for its look-up.
-    Waited(ClientId, ThunkName),
-    Volunteers(super::VolunteerEvent),
-}
-
 impl Worker {
+    pub(super) fn new(executor: ThunkExecutor, credit: Credit) -> Self {
+        Self {
+            executor,
+            credit,
+            offers_pending: 0,
+            requesters: BTreeMap::new(),
+            jobs: BTreeMap::new(),
+            held: BTreeMap::new(),
+            terms: BTreeMap::new(),
+            start_signals: BTreeMap::new(),
+            holds: BTreeSet::new(),
+            hold_order: VecDeque::new(),
+            overflowed: Vec::new(),
+            is_drained: false,
+            drains: Vec::new(),
+            running: BTreeMap::new(),
+            watchers: Vec::new(),
+            counts: JobCounts::default(),
+        }
+    }
+
+    pub(super) fn counts(&self) -> JobCounts {
+        self.counts
+    }
+
+    pub(super) fn watch(&mut self, watcher: mpsc::Sender<JobEvent>) {
+        self.watchers.push(watcher);
+    }
+
+    /// Returns a stream that was closed because its queue was full.
+    pub(super) fn pop_overflowed(&mut self) -> Option<StreamId> {
+        self.overflowed.pop()
+    }
+
     /// Returns the age of the oldest lease.
     pub(super) fn oldest_job(&self) -> Option<Duration> {
         self.held.values().map(|held| held.since.elapsed()).max()
@@ -145,8 +160,8 @@ impl Worker {
         }
     }
 
-    /// Remembers trees that this machine has. Returns false if all were known.
-    fn hold(&mut self, trees: BTreeSet<ValueName>) -> bool {
+    /// Remembers trees that this machine has. Returns an input if one of them is new.
+    fn hold(&mut self, trees: BTreeSet<ValueName>) -> Option<Input> {
         let before = self.hold_order.len();
         for tree in trees {
             if self.holds.insert(tree) {
@@ -159,167 +174,184 @@ impl Worker {
                 self.holds.remove(&oldest);
             }
         }
-        is_new
+        is_new.then(|| Input::Holds(self.holds.clone()))
     }
-}
 
-impl LeasingLoop {
-    pub(super) fn on_task_result(&mut self, result: TaskResult) {
-        match result {
-            TaskResult::OfferChecked(peer, offer, held) => self.on_offer_checked(peer, offer, held),
-            TaskResult::Fetched(job, fetched) => self.on_fetched(job, fetched),
+    /// Checks in another task which of the offered trees this machine has.
+    pub(super) fn on_gossip(&mut self, from: PeerId, message: &[u8], tasks: &mut Tasks) {
+        let offer = match Offer::decode(message) {
+            Ok(offer) => offer,
+            Err(error) => return tracing::debug!(peer = %from, %error, "an offer is malformed"),
+        };
+        if from == self.executor.own || self.offers_pending >= limits::OFFERS_PENDING {
+            return;
+        }
+        self.offers_pending += 1;
+        let store = self.executor.store.clone();
+        let unchecked = TaskResult::OfferChecked(from, offer.clone(), BTreeSet::new());
+        tasks.spawn_blocking(unchecked, move || {
+            let held: BTreeSet<ValueName> =
+                offer.trees.iter().copied().filter(|tree| store.contains_tree(*tree)).collect();
+            TaskResult::OfferChecked(from, offer, held)
+        });
+    }
+
+    pub(super) fn on_offer_checked(
+        &mut self,
+        peer: PeerId,
+        offer: Offer,
+        held: BTreeSet<ValueName>,
+    ) -> Vec<Input> {
+        self.offers_pending -= 1;
+        self.hold(held).into_iter().chain([Input::Offer(peer, offer)]).collect()
+    }
+
+    pub(super) fn on_fetched(
+        &mut self,
+        job: JobKey,
+        fetched: Result<Arc<Thunk>, Failure>,
+    ) -> Vec<Input> {
+        self.jobs.remove(&job);
+        if fetched.is_err() {
+            self.held.remove(&job);
+        }
+        let holds = fetched.as_ref().ok().and_then(|thunk| self.hold(compose::values(thunk).1));
+        holds.into_iter().chain([Input::Fetched(job, fetched)]).collect()
+    }
+
+    pub(super) fn on_ran(
+        &mut self,
+        job: JobKey,
+        result: JobResult,
+        durations: &mut Durations,
+    ) -> Option<Input> {
+        if self.start_signals.contains_key(&job) {
             // The preparation failed before the job could start: `Effect::Run` starts it again.
-            TaskResult::Ran(job, _) if self.worker.start_signals.contains_key(&job) => {}
-            TaskResult::Ran(job, end) => {
-                self.worker.jobs.remove(&job);
-                self.worker.held.remove(&job);
-                let JobResult { end, objects, kept } = *end;
-                if !kept.is_empty() {
-                    self.send_message(job.stream, FromWorker::Kept(job.lease, kept));
-                }
-                let failure = end.as_ref().err().map(|failure| Arc::clone(&failure.reason));
-                end.iter().for_each(|signed| self.record_given(job, signed));
-                self.worker.record_end(job, failure);
-                self.claim(Input::Ended(job, end, objects));
-            }
-            TaskResult::Own(lease, name, end) => self.on_own_ended(lease, name, *end),
-            TaskResult::Volunteers(event) => self.on_volunteer_event(event),
-            TaskResult::Waited(client, name) => self.on_waited(client, name),
-            TaskResult::Copied(copy, missing) => self.lease(lease::Input::Copied(copy, missing)),
-            TaskResult::Recorded(all) => self.on_recorded(all),
-            TaskResult::LookedUp(client, name, known) => self.on_looked_up(client, name, known),
-            TaskResult::OutputsFetched(lease, result) => self.on_outputs_fetched(lease, result),
+            return None;
+        }
+        self.jobs.remove(&job);
+        self.held.remove(&job);
+        let JobResult { end, objects, kept } = result;
+        if !kept.is_empty() {
+            self.send_message(job.stream, FromWorker::Kept(job.lease, kept));
+        }
+        let failure = end.as_ref().err().map(|failure| Arc::clone(&failure.reason));
+        end.iter().for_each(|signed| self.record_given(job, signed, durations));
+        self.record_end(job, failure);
+        Some(Input::Ended(job, end, objects))
+    }
+
+    pub(super) fn close(&mut self, stream: StreamId) {
+        self.requesters.remove(&stream);
+        self.held.retain(|job, _| job.stream != stream);
+    }
+
+    /// Answers when the claim machine has drained.
+    pub(super) fn await_drain(&mut self, drained: oneshot::Sender<()>) {
+        self.drains.push(drained);
+        if self.is_drained {
+            self.on_drained();
+        }
+    }
+
+    pub(super) fn is_draining(&self) -> bool {
+        !self.drains.is_empty()
+    }
+
+    fn on_drained(&mut self) {
+        self.is_drained = true;
+        for drained in self.drains.drain(..) {
+            let _ = drained.send(());
         }
     }
 
     /// Counts a receipt towards the credit, unless its result is from an earlier run.
-    fn record_given(&mut self, job: JobKey, signed: &SignedReduction) {
+    fn record_given(&self, job: JobKey, signed: &SignedReduction, durations: &mut Durations) {
         if let Some(RunningJob { peer, thunk, .. }) =
-            self.worker.running.get(&job).filter(|_| !signed.remembered)
+            self.running.get(&job).filter(|_| !signed.remembered)
         {
             let usage = signed.reduction.usage;
             let earned = credit::earned(usage.cpu_time, usage.wall_time, thunk.spec().limits.cpus);
-            self.durations.served_runs.record(usage.wall_time);
+            durations.served_runs.record(usage.wall_time);
             self.credit.change(|ledger| ledger.record_given(now_s(), *peer, earned));
         }
     }
 
-    /// Applies the owner's policy to the thunks of others, and to those of the jobs that this node leads for them.
-    pub(super) fn treat_guests(&mut self, treatment: Treatment) {
-        self.worker.is_frozen = treatment != Treatment::Run;
-        self.executor.engine.freeze_guests(self.worker.is_frozen);
-        // A node that is ending does not wait for frozen thunks.
-        if treatment == Treatment::Evict || self.worker.is_frozen && self.is_draining() {
-            self.claim(Input::Evict);
-            self.lease(lease::Input::EvictGuests);
-        }
-    }
-
-    pub(super) fn on_offer(&mut self, peer: PeerId, offer: Offer, held: BTreeSet<ValueName>) {
-        self.hold(held);
-        self.claim(Input::Offer(peer, offer));
-    }
-
-    pub(super) fn on_claim_closed(&mut self, stream: StreamId) {
-        self.worker.requesters.remove(&stream);
-        self.worker.held.retain(|job, _| job.stream != stream);
-        self.claim(Input::Closed(stream));
-    }
-
-    fn on_fetched(&mut self, job: JobKey, fetched: Result<Arc<Thunk>, Failure>) {
-        self.worker.jobs.remove(&job);
-        match &fetched {
-            Ok(thunk) => self.hold(compose::values(thunk).1),
-            Err(_) => drop(self.worker.held.remove(&job)),
-        }
-        self.claim(Input::Fetched(job, fetched));
-    }
-
-    fn hold(&mut self, trees: BTreeSet<ValueName>) {
-        if self.worker.hold(trees) {
-            self.claim(Input::Holds(self.worker.holds.clone()));
-        }
-    }
-
-    pub(super) fn claim_effect(&mut self, effect: Effect) {
+    pub(super) fn perform(&mut self, effect: Effect, streams: &ClaimStreams, tasks: &mut Tasks) {
         match effect {
             Effect::Open(stream, peer, open) => {
-                let queue = self.streams.claim(stream, peer, open);
-                self.worker.requesters.insert(stream, (peer, queue));
+                let queue = streams.claim(stream, peer, open);
+                self.requesters.insert(stream, (peer, queue));
             }
             Effect::Send(stream, message) => self.send_message(stream, message),
-            Effect::Close(stream) => {
-                self.worker.requesters.remove(&stream);
-                self.worker.held.retain(|job, _| job.stream != stream);
-            }
-            Effect::Fetch(job, lease) => self.fetch(job, lease),
+            Effect::Close(stream) => self.close(stream),
+            Effect::Fetch(job, lease) => self.fetch(job, lease, tasks),
             Effect::Prepare(job, name, thunk) => {
                 let (signal, gate) = StartGate::new();
-                self.worker.start_signals.insert(job, signal);
-                self.run(job, name, thunk, Some(gate));
+                self.start_signals.insert(job, signal);
+                self.run(job, name, thunk, Some(gate), tasks);
             }
             Effect::Run { job, name, thunk, .. } => {
-                self.worker.record_start(job, name, &thunk);
-                let signal = self.worker.start_signals.remove(&job);
+                self.record_start(job, name, &thunk);
+                let signal = self.start_signals.remove(&job);
                 // Starts a job that was not prepared, or whose preparation failed.
                 if signal.is_none_or(|signal| signal.send(()).is_err()) {
-                    self.run(job, name, thunk, None);
+                    self.run(job, name, thunk, None, tasks);
                 }
             }
             Effect::Stop(job) => {
-                self.worker.start_signals.remove(&job);
-                self.worker.held.remove(&job);
-                if let Some(task) = self.worker.jobs.remove(&job) {
+                self.start_signals.remove(&job);
+                self.held.remove(&job);
+                if let Some(task) = self.jobs.remove(&job) {
                     task.abort();
                 }
-                self.worker.record_withdrawal(job);
+                self.record_withdrawal(job);
             }
             Effect::Drained => self.on_drained(),
         }
     }
 
-    fn fetch(&mut self, job: JobKey, lease: Lease) {
-        let Some((requester, _)) = self.worker.requesters.get(&job.stream) else { return };
+    fn fetch(&mut self, job: JobKey, lease: Lease, tasks: &mut Tasks) {
+        let Some((requester, _)) = self.requesters.get(&job.stream) else { return };
         tracing::debug!(peer = %requester, thunk = %lease.thunk, "a lease arrived");
         self.credit.change(credit::Ledger::record_lease);
-        let terms = self.worker.terms.remove(&job.stream).filter(|it| it.lease == job.lease);
+        let terms = self.terms.remove(&job.stream).filter(|it| it.lease == job.lease);
         let (keep_above, places) = terms.map(|it| (it.keep_above, it.places)).unwrap_or_default();
-        self.worker.held.insert(job, HeldLease { since: Instant::now(), keep_above });
+        self.held.insert(job, HeldLease { since: Instant::now(), keep_above });
         let fetch = self.executor.clone().fetch(*requester, lease, places);
         let broken = TaskResult::Fetched(job, Err(executor::broken()));
-        self.spawn(job, broken, async move { TaskResult::Fetched(job, fetch.await) });
+        let task = tasks.spawn(broken, async move { TaskResult::Fetched(job, fetch.await) });
+        self.jobs.insert(job, task);
     }
 
-    fn run(&mut self, job: JobKey, name: ThunkName, thunk: Arc<Thunk>, gate: Option<StartGate>) {
-        let mut executor = self.executor.clone();
-        executor.is_guest = true;
-        executor.requester = self.worker.requesters.get(&job.stream).map(|(peer, _)| *peer);
-        let broken = TaskResult::Ran(job, Box::new(JobResult::failed(executor::broken())));
-        let keep_above = self.worker.held.get(&job).and_then(|held| held.keep_above);
-        self.spawn(job, broken, async move {
-            TaskResult::Ran(job, Box::new(executor.run(name, thunk, gate, keep_above).await))
-        });
-    }
-
-    fn spawn(
+    fn run(
         &mut self,
         job: JobKey,
-        if_it_panics: TaskResult,
-        work: impl Future<Output = TaskResult> + Send + 'static,
+        name: ThunkName,
+        thunk: Arc<Thunk>,
+        gate: Option<StartGate>,
+        tasks: &mut Tasks,
     ) {
-        let task = self.tasks.spawn(if_it_panics, work);
-        self.worker.jobs.insert(job, task);
+        let mut executor = self.executor.clone();
+        executor.is_guest = true;
+        executor.requester = self.requesters.get(&job.stream).map(|(peer, _)| *peer);
+        let broken = TaskResult::Ran(job, Box::new(JobResult::failed(executor::broken())));
+        let keep_above = self.held.get(&job).and_then(|held| held.keep_above);
+        let task = tasks.spawn(broken, async move {
+            TaskResult::Ran(job, Box::new(executor.run(name, thunk, gate, keep_above).await))
+        });
+        self.jobs.insert(job, task);
     }
 
     fn send_message(&mut self, stream: StreamId, message: FromWorker) {
-        let Some((peer, queue)) = self.worker.requesters.get(&stream) else { return };
+        let Some((peer, queue)) = self.requesters.get(&stream) else { return };
         if let FromWorker::HandBack(leases) = &message {
             tracing::info!(%peer, leases = leases.len(), "handing back leases");
         }
         if queue.try_send(message).is_err() {
             tracing::debug!(%peer, "closing a claim stream: the requester does not read its messages");
-            self.worker.requesters.remove(&stream);
-            self.worker.overflowed.push(stream);
+            self.requesters.remove(&stream);
+            self.overflowed.push(stream);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The requester's dealings with volunteers: offers, trials, convictions and withdrawals; and the file with the standing
-//! of all workers.
+//! Oversight of workers: audits of trusted members; offers, trials, convictions and withdrawals for volunteers; and the
+//! file with the standing of all of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,22 +10,25 @@ use mesh_protocol::disclosure::Audience;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::audit::{
-    AuditRecords, AuditResult, Audits, Standings, Summary, Volunteers,
+    AuditRecords, AuditResult, Audits, Finding, Judgement, Standings, Summary, Volunteers,
 };
-use mesh_protocol::sched::lease::{Dispute, Input, Leases, Verification};
+use mesh_protocol::sched::lease::{Dispute, Input, Leases, PendingResult, Verification};
 use mesh_protocol::sched::offer::{self, Offerer};
 use mesh_protocol::time::Time;
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
-use super::checks::{Summarizer, hold_trial};
+use super::checks::{Audit, AuditOutcome, Summarizer, hold_trial};
 use super::client::{ClientId, LeaseUpdate};
-use super::event_loop::LeasingLoop;
+use super::executor::ThunkExecutor;
+use super::runs::Runs;
+use super::streams::ClaimStreams;
+use super::tasks::{TaskResult, Tasks};
 use super::withdrawals::{BuildStart, Ledger, Notices};
-use super::worker::TaskResult;
 use crate::net::Topic;
 use crate::net::membership::{StandingFile, now_s};
 use crate::net::swarm::SwarmHandle;
+use crate::owner::credit::Credit;
 
 /// Maximum length of a command in a warning, in characters.
 const COMMAND_CHARS: usize = 80;
@@ -62,14 +65,22 @@ pub(crate) enum VolunteerEvent {
     Done,
 }
 
-/// State of the dealings with volunteers.
-pub(super) struct VolunteerState {
+/// Performs the audits and trials that the state machines ask for, and saves their results.
+pub(super) struct Overseer {
+    executor: ThunkExecutor,
+    credit: Credit,
+    /// Selects results for audits, and remembers peers that returned false ones.
+    audits: Audits,
+    /// Limits the runs of audits and trials to the slots of this machine.
+    permits: Arc<Semaphore>,
+    /// Liars that the lease machine does not know yet.
+    liars: Vec<PeerId>,
     oversight: Option<Oversight>,
     audiences: BTreeMap<ClientId, (Arc<Audience>, BuildStart)>,
     offerer: Offerer,
     ledger: Ledger,
     /// True if the audits or the ledger differ from the file.
-    pub(super) has_unsaved: bool,
+    has_unsaved: bool,
     /// Version of the standings in the file.
     saved_version: u64,
     is_saving: bool,
@@ -77,9 +88,20 @@ pub(super) struct VolunteerState {
     is_sweeping: bool,
 }
 
-impl VolunteerState {
-    pub(super) fn new(first_offer: u64) -> Self {
+impl Overseer {
+    pub(super) fn new(
+        executor: ThunkExecutor,
+        credit: Credit,
+        audits: Audits,
+        slots: u32,
+        first_offer: u64,
+    ) -> Self {
         Self {
+            executor,
+            credit,
+            audits,
+            permits: Arc::new(Semaphore::new(slots.max(1) as usize)),
+            liars: Vec::new(),
             oversight: None,
             audiences: BTreeMap::new(),
             offerer: Offerer::new(first_offer),
@@ -108,11 +130,6 @@ impl VolunteerState {
                 name.is_some_and(|name| lists.admits(peer, &name, false))
             })
         }
-    }
-
-    /// Returns the reader of watched commands. Without one, an audit replaces their results, and judges nobody.
-    pub(super) fn summarizer(&self) -> Summarizer {
-        self.oversight.as_ref().and_then(|it| it.summarize).unwrap_or(|_, _, _| Summary::Chance)
     }
 
     /// Forgets a driver. It may have derived more from withdrawn results since the last sweep.
@@ -152,11 +169,66 @@ impl VolunteerState {
             (self.has_unsaved, self.is_sweep_due) = (true, true);
         }
     }
-}
 
-impl LeasingLoop {
-    /// Continues with the saved standing of the workers.
-    pub(super) fn oversee(&mut self, oversight: Oversight, check_permille: u32, seed: u64) {
+    pub(super) fn is_auditing(&self) -> bool {
+        self.audits.is_on()
+    }
+
+    /// Returns the peers whose results count without a run here; `None` if nothing is audited.
+    pub(super) fn proven(&self) -> Option<BTreeSet<PeerId>> {
+        self.audits.is_on().then(|| self.audits.proven())
+    }
+
+    pub(super) fn take_liars(&mut self) -> Vec<PeerId> {
+        std::mem::take(&mut self.liars)
+    }
+
+    /// Returns the audit of a result, if it needs one.
+    pub(super) fn audit(&mut self, result: &PendingResult, is_volunteer: bool) -> Option<Audit> {
+        let summarize = self.oversight.as_ref().and_then(|it| it.summarize);
+        self.audits.selects(result.peer, is_volunteer).then(|| Audit {
+            peer: result.peer,
+            name: result.reduction.thunk,
+            thunk: Arc::clone(&result.thunk),
+            reported: result.reduction.clone(),
+            // Without a reader of watched commands, an audit replaces their results, and judges nobody.
+            summarize: summarize.unwrap_or(|_, _, _| Summary::Chance),
+            executor: self.executor.clone(),
+            permits: Arc::clone(&self.permits),
+        })
+    }
+
+    /// Records the finding of an audit.
+    pub(super) fn judge(
+        &mut self,
+        &AuditOutcome { peer, name, finding, .. }: &AuditOutcome,
+    ) -> Judgement {
+        let judgement = self.audits.judge(peer, finding);
+        self.has_unsaved |= judgement.must_save;
+        if judgement.is_liar {
+            self.executor.transfers.lied(peer, format!("running {name} here gave other outputs"));
+            self.liars.push(peer);
+        }
+        match finding {
+            Finding::Audited(AuditResult::Varies) => {
+                tracing::info!(%name, "cannot audit a result: it varies between runs")
+            }
+            Finding::Audited(_) => {}
+            Finding::Doubt | Finding::Open => {
+                tracing::warn!(%peer, %name, "a command had another result here; checking all results of its member again");
+            }
+        }
+        judgement
+    }
+
+    /// Continues with the saved standing of the workers, and returns that of the volunteers.
+    pub(super) fn restore(
+        &mut self,
+        oversight: Oversight,
+        check_permille: u32,
+        seed: u64,
+        tasks: &mut Tasks,
+    ) -> Volunteers {
         let saved = oversight.file.read().map(Option::unwrap_or_default).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the standing of the workers; all of them are new");
             let mut saved = Saved::default();
@@ -165,70 +237,74 @@ impl LeasingLoop {
         });
         self.audits = Audits::new(check_permille, seed).with_records(saved.audits);
         self.liars = self.audits.liars();
-        let state = &mut self.volunteers;
-        (state.is_sweep_due, state.has_unsaved) =
+
+        (self.is_sweep_due, self.has_unsaved) =
             (saved.ledger.is_memo_stale, saved.ledger.is_memo_stale);
-        (state.ledger, state.oversight) = (saved.ledger, Some(oversight));
+        (self.ledger, self.oversight) = (saved.ledger, Some(oversight));
         let volunteers = Volunteers::new(saved.standings, check_permille, seed);
-        volunteers.liars().for_each(|peer| self.convict(peer));
-        self.lease(Input::Volunteers(Box::new(volunteers)));
-        self.on_exclusions();
+        volunteers.liars().for_each(|peer| self.convict(peer, tasks));
+        volunteers
     }
 
-    pub(super) fn on_volunteer_event(&mut self, event: VolunteerEvent) {
-        let state = &mut self.volunteers;
+    /// Applies an event, and returns the inputs for the lease machine.
+    pub(super) fn on_event(
+        &mut self,
+        event: VolunteerEvent,
+        volunteers: &Volunteers,
+    ) -> Vec<Input> {
         match event {
             VolunteerEvent::Audience(client, audience) => {
                 let start = BuildStart { at_s: now_s(), project: audience.project.clone() };
-                state.audiences.insert(client, (Arc::new(audience), start));
+                self.audiences.insert(client, (Arc::new(audience), start));
             }
-            VolunteerEvent::Exclusions => self.on_exclusions(),
+            VolunteerEvent::Exclusions => return self.on_exclusions(volunteers),
             // The caller may have stopped waiting.
-            VolunteerEvent::Notices(reply) => drop(reply.send(state.ledger.notices(now_s()))),
+            VolunteerEvent::Notices(reply) => drop(reply.send(self.ledger.notices(now_s()))),
             VolunteerEvent::Decided(dispute, result) => {
                 let peer = dispute.ballot.peer;
                 tracing::info!(%peer, ?result, "the trial of a volunteer has ended");
                 if result == Some(AuditResult::FalseResult) && !dispute.work.is_portable() {
-                    state.warn_of(&dispute);
+                    self.warn_of(&dispute);
                 }
-                self.lease(Input::Decided(peer, dispute.work, result));
+                return vec![Input::Decided(peer, dispute.work, result)];
             }
             VolunteerEvent::Swept { has_succeeded, is_final } => {
-                state.is_sweeping = false;
-                if has_succeeded && !state.is_sweep_due {
-                    state.ledger.record_removal(SystemTime::now());
-                    state.ledger.is_memo_stale &= !is_final;
-                    state.has_unsaved = true;
+                self.is_sweeping = false;
+                if has_succeeded && !self.is_sweep_due {
+                    self.ledger.record_removal(SystemTime::now());
+                    self.ledger.is_memo_stale &= !is_final;
+                    self.has_unsaved = true;
                 }
             }
-            VolunteerEvent::Saved => state.is_saving = false,
+            VolunteerEvent::Saved => self.is_saving = false,
             VolunteerEvent::Done => {}
         }
+        Vec::new()
     }
 
-    fn on_exclusions(&mut self) {
-        let Some(Oversight { swarm, .. }) = &self.volunteers.oversight else { return };
-        let known = self.member.leases().into_iter().flat_map(|leases| leases.volunteers().known());
-        let known = known.chain(self.volunteers.ledger.volunteers());
+    fn on_exclusions(&mut self, volunteers: &Volunteers) -> Vec<Input> {
+        let Some(Oversight { swarm, .. }) = &self.oversight else { return Vec::new() };
+        let known = volunteers.known().chain(self.ledger.volunteers());
         let excluded: BTreeSet<PeerId> = known.filter(|peer| swarm.is_excluded(*peer)).collect();
-        for peer in excluded {
-            self.lease(Input::Excluded(peer));
-            self.volunteers.withdraw(peer);
-        }
+        excluded.iter().for_each(|peer| self.withdraw(*peer));
+        excluded.into_iter().map(Input::Excluded).collect()
     }
 
-    pub(super) fn on_verification(&mut self, effect: Verification) {
+    pub(super) fn perform(
+        &mut self,
+        now: Time,
+        effect: Verification,
+        runs: &mut Runs,
+        tasks: &mut Tasks,
+    ) {
         match effect {
-            Verification::Doubted(name) => {
-                self.requester.runs.send_update(name, &LeaseUpdate::Checked(name))
-            }
+            Verification::Doubted(name) => runs.send_update(name, &LeaseUpdate::Checked(name)),
             Verification::Confirmed(peer, earned) => {
                 self.credit.change(|ledger| ledger.record_used(now_s(), peer, earned));
             }
             Verification::Unconfirmed(run, authors) => {
-                let VolunteerState { oversight, audiences, ledger, has_unsaved, .. } =
-                    &mut self.volunteers;
-                let client = self.requester.runs.client_of(run);
+                let Self { oversight, audiences, ledger, has_unsaved, .. } = self;
+                let client = runs.client_of(run);
                 let Some((_, build)) = client.and_then(|client| audiences.get(&client)) else {
                     return;
                 };
@@ -238,28 +314,30 @@ impl LeasingLoop {
                         ledger.record(peer, || name().unwrap_or_else(|| peer.to_string()), build);
                 }
             }
-            Verification::Dispute(dispute) => self.dispute(*dispute),
-            Verification::Discredited(peer) => self.volunteers.withdraw(peer),
-            Verification::Convicted(peer) => self.convict(peer),
+            Verification::Dispute(dispute) => self.dispute(now, *dispute, tasks),
+            Verification::Discredited(peer) => self.withdraw(peer),
+            Verification::Convicted(peer) => self.convict(peer, tasks),
         }
     }
 
-    fn dispute(&mut self, dispute: Dispute) {
-        let (age, dispute) = (self.now() - dispute.ballot.leased, Arc::new(dispute));
-        let (executor, permits) = (self.executor.clone(), Arc::clone(&self.audit_permits));
+    fn dispute(&self, now: Time, dispute: Dispute, tasks: &mut Tasks) {
+        let age = now - dispute.ballot.leased;
+        let dispute = Arc::new(dispute);
+        let executor = self.executor.clone();
+        let permits = Arc::clone(&self.permits);
         let decided =
             |dispute, result| TaskResult::Volunteers(VolunteerEvent::Decided(dispute, result));
-        self.tasks.spawn(decided(Arc::clone(&dispute), None), async move {
+        tasks.spawn(decided(Arc::clone(&dispute), None), async move {
             let result = hold_trial(executor, permits, &dispute, age).await;
             decided(dispute, result)
         });
     }
 
-    fn convict(&mut self, peer: PeerId) {
-        let Some(swarm) = self.volunteers.oversight.as_ref().map(|it| it.swarm.clone()) else {
+    fn convict(&self, peer: PeerId, tasks: &mut Tasks) {
+        let Some(swarm) = self.oversight.as_ref().map(|it| it.swarm.clone()) else {
             return;
         };
-        self.tasks.spawn(TaskResult::Volunteers(VolunteerEvent::Done), async move {
+        tasks.spawn(TaskResult::Volunteers(VolunteerEvent::Done), async move {
             let name = swarm.name_of(peer).unwrap_or_default();
             match swarm.convict(peer).await {
                 Ok(()) => tracing::warn!(%peer, name, "excluded a volunteer for a false result"),
@@ -270,39 +348,32 @@ impl LeasingLoop {
         });
     }
 
-    /// Publishes the offer for volunteers, and starts the work on the disk that is due.
-    pub(super) fn tend_volunteers(&mut self) {
-        let ready = self.member.leases().map(Leases::public_thunks).unwrap_or_default();
-        let (now, mut offers) = (self.now(), Vec::new());
-        self.volunteers.offerer.handle(
-            now,
-            offer::Input::UnleasedThunks(ready, BTreeSet::new()),
-            &mut offers,
-        );
+    /// Publishes the offer for volunteers, if it has changed or is due.
+    pub(super) fn publish_offer(&mut self, now: Time, leases: &Leases, streams: &ClaimStreams) {
+        let ready = leases.public_thunks();
+        let mut offers = Vec::new();
+        self.offerer.handle(now, offer::Input::UnleasedThunks(ready, BTreeSet::new()), &mut offers);
         for offer::Effect::Publish(offer) in offers {
             match offer.encode() {
-                Ok(message) => self.streams.network.publish(Topic::PublicOffers, message),
+                Ok(message) => streams.network.publish(Topic::PublicOffers, message),
                 Err(error) => tracing::warn!(%error, "cannot encode an offer"),
             }
         }
-        self.sweep();
-        self.save_standing();
     }
 
-    /// Removes withdrawn results from the memo, after those that are on their way there.
-    fn sweep(&mut self) {
-        let state = &mut self.volunteers;
-        if !state.is_sweep_due || state.is_sweeping || self.requester.is_recording {
+    /// Removes withdrawn results from the memo, if that is due.
+    pub(super) fn sweep(&mut self, tasks: &mut Tasks) {
+        if !self.is_sweep_due || self.is_sweeping {
             return;
         }
-        (state.is_sweep_due, state.is_sweeping) = (false, true);
+        (self.is_sweep_due, self.is_sweeping) = (false, true);
         let valid: BTreeSet<String> =
-            state.ledger.volunteers().map(|peer| peer.to_string()).collect();
-        let (store, is_final) = (self.executor.store.clone(), state.audiences.is_empty());
+            self.ledger.volunteers().map(|peer| peer.to_string()).collect();
+        let (store, is_final) = (self.executor.store.clone(), self.audiences.is_empty());
         let swept = move |has_succeeded| {
             TaskResult::Volunteers(VolunteerEvent::Swept { has_succeeded, is_final })
         };
-        self.tasks.spawn_blocking(swept(false), move || {
+        tasks.spawn_blocking(swept(false), move || {
             let withdrawn = store.withdraw_unconfirmed(|volunteer| valid.contains(volunteer));
             let withdrawn =
                 withdrawn.inspect_err(|error| tracing::error!(%error, "cannot withdraw results"));
@@ -310,19 +381,17 @@ impl LeasingLoop {
         });
     }
 
-    fn save_standing(&mut self) {
-        let state = &mut self.volunteers;
-        let Some((oversight, leases)) = state.oversight.as_ref().zip(self.member.leases()) else {
-            return;
-        };
-        let (standings, version) = leases.volunteers().standings();
-        if state.is_saving || !state.has_unsaved && version == state.saved_version {
+    /// Writes the file, if its content has changed.
+    pub(super) fn save(&mut self, volunteers: &Volunteers, tasks: &mut Tasks) {
+        let Some(oversight) = &self.oversight else { return };
+        let (standings, version) = volunteers.standings();
+        if self.is_saving || !self.has_unsaved && version == self.saved_version {
             return;
         }
-        (state.is_saving, state.has_unsaved, state.saved_version) = (true, false, version);
-        let (file, ledger) = (oversight.file.clone(), state.ledger.clone());
+        (self.is_saving, self.has_unsaved, self.saved_version) = (true, false, version);
+        let (file, ledger) = (oversight.file.clone(), self.ledger.clone());
         let saved = Saved { audits: self.audits.records(), standings: standings.clone(), ledger };
-        self.tasks.spawn_blocking(TaskResult::Volunteers(VolunteerEvent::Saved), move || {
+        tasks.spawn_blocking(TaskResult::Volunteers(VolunteerEvent::Saved), move || {
             if let Err(error) = file.write(&saved) {
                 tracing::error!(%error, "cannot save the standing of the workers");
             }
