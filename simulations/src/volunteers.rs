@@ -10,9 +10,9 @@ use mesh_protocol::disclosure::Audience;
 use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::random::Random;
-use mesh_protocol::sched::audit::{AuditResult, Standings, Volunteers};
+use mesh_protocol::sched::audit::{Answer, AuditResult, Standings, Trial, TrialStep, Volunteers};
 use mesh_protocol::sched::force::{FailureClass, RunId};
-use mesh_protocol::sched::lease::{Effect, Input, LeasePolicy, Leases, Verification};
+use mesh_protocol::sched::lease::{Dispute, Effect, Input, LeasePolicy, Leases, Verification};
 use mesh_protocol::sched::level::Level;
 use mesh_protocol::thunk::{
     Function, Limits, Output, OutputObject, Platform, Reduction, Thunk, ThunkSpec, Usage,
@@ -74,6 +74,13 @@ struct Task {
     varies: bool,
     /// True if a liar has falsified it.
     has_lie: bool,
+}
+
+impl Task {
+    /// Returns the output of an honest run.
+    fn output(&self, random: &mut Random) -> ValueName {
+        ValueName::of(&if self.varies { random.bits() } else { self.run.0 }.to_le_bytes())
+    }
 }
 
 struct Simulation {
@@ -229,8 +236,7 @@ impl Simulation {
         let Some(task) = self.tasks.get_mut(&name) else {
             unreachable!("no thunk has two runs at once")
         };
-        let mut output =
-            ValueName::of(&if task.varies { self.random.bits() } else { task.run.0 }.to_le_bytes());
+        let mut output = task.output(&mut self.random);
         let Some(number) = volunteer else {
             return self.send(Input::OwnReduced(lease, Box::new(reduction(name, output))));
         };
@@ -298,17 +304,28 @@ impl Simulation {
         }
     }
 
+    /// Holds a trial within one round. Rounds have no wall clock, so that no hour ends between a lease and its trial.
+    fn hold_trial(&self, dispute: &Dispute) -> Option<AuditResult> {
+        let task = &self.tasks[&dispute.name];
+        let mut noise = Random::new(task.run.0);
+        let mut clock = Span::ZERO;
+        let mut trial = Trial::new(dispute.expected, clock, clock);
+        loop {
+            let answer = Answer::of(&reduction(dispute.name, task.output(&mut noise)));
+            match trial.record(Some(answer), clock) {
+                TrialStep::Run(pause) => clock += pause,
+                TrialStep::End(result) => return result,
+            }
+        }
+    }
+
     fn verify(&mut self, effect: Verification) {
         match effect {
             Verification::Doubted(_) | Verification::Confirmed(..) => {}
             Verification::Unconfirmed(run, authors) => drop(self.authors.insert(run, authors)),
             Verification::Dispute(dispute) => {
-                let result = if self.tasks[&dispute.name].varies {
-                    AuditResult::Varies
-                } else {
-                    AuditResult::FalseResult
-                };
-                self.later.push(Input::Decided(dispute.ballot.peer, dispute.work, Some(result)));
+                let result = self.hold_trial(&dispute);
+                self.later.push(Input::Decided(dispute.ballot.peer, dispute.work, result));
             }
             Verification::Discredited(liar) => {
                 assert!(liar.0[0] < self.pool.liars, "an honest volunteer is blamed");

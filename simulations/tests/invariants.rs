@@ -83,6 +83,29 @@ fn every_policy_completes_under_churn_with_consistent_records() {
     assert!(lost > 0, "no output was ever lost: the test is too gentle");
 }
 
+/// Several series share each user's host, and the users work for each other.
+#[test]
+fn commands_complete_under_churn_and_never_share_a_core() {
+    for claims in ["policy.claims=pull", "policy.claims=central"] {
+        let arrivals = "workload.arrivals={ count = 4, users = 2, every = 2 }";
+        let scenario = scenario(
+            ROUGH,
+            &["fidelity=protocol", "run_as=commands", "horizon=1 h", arrivals, claims],
+        );
+        for seed in 0..3 {
+            let outcome = scenario.run(seed).unwrap();
+            assert!(outcome.summary.aborted > 0, "seed {seed}: the test is too gentle");
+            for task in &outcome.tasks {
+                assert!([task.ready, task.started, task.finished, task.received].is_sorted());
+                let neighbours = outcome.tasks.iter().filter(|it| it.host == task.host);
+                let running =
+                    neighbours.filter(|it| (it.started..it.finished).contains(&task.started));
+                assert!(running.count() <= 2, "seed {seed}: three tasks on two cores");
+            }
+        }
+    }
+}
+
 /// Simulates graphs of every shape on hosts that go down every few seconds. All tasks complete, and
 /// a second simulation gives the same result.
 #[test]

@@ -8,7 +8,7 @@ use super::warnings::{ignored_by_edges, unused_settings};
 use crate::config::{ConfigError, Document, Section, Unit};
 use crate::kernel::{SimDuration, SimTime};
 use crate::limits::AHEAD_MAX;
-use crate::mesh::{self, ClaimProtocol, Options, ProtocolPolicies};
+use crate::mesh::{self, ClaimProtocol, Options, ProtocolPolicies, TaskKind};
 use crate::network::Model;
 use crate::oracle;
 use crate::platform::{HostGroup, Platform};
@@ -38,6 +38,7 @@ pub struct Scenario {
     pub inputs: Vec<InputFile>,
     /// Policies of the mesh engine; `None` selects the oracle engine.
     pub(super) protocol: Option<(ProtocolPolicies, Options)>,
+    task_kind: TaskKind,
     estimates: Estimates,
     pub(super) network: Model,
     pub(super) data: DataModel,
@@ -99,6 +100,7 @@ impl Scenario {
             title: root.need("title", title, "one line of text")?.to_owned(),
             about: root.text("about")?.unwrap_or_default().trim().to_owned(),
             seeds: root.integer("seeds", 1..=100_000)?.unwrap_or(10) as u32,
+            task_kind: read_task_kind(&root, is_protocol, &policy)?,
             policy,
             protocol,
             estimates,
@@ -152,7 +154,9 @@ impl Scenario {
         let graph = self.workload.build(seed)?;
         let setup = self.setup(&graph, seed);
         let mut outcome = match &self.protocol {
-            Some((policies, options)) => mesh::simulate(setup, *policies, options)?,
+            Some((policies, options)) => {
+                mesh::simulate_as(setup, *policies, options, self.task_kind)?
+            }
             None => oracle::simulate(setup, self.policy.make().as_mut())?,
         };
         outcome
@@ -261,6 +265,21 @@ fn read_policy(
         estimates,
         ahead,
     ))
+}
+
+/// Reads whether the tasks are thunks or commands.
+fn read_task_kind(
+    root: &Section<'_>,
+    is_protocol: bool,
+    policy: &PolicyChoice,
+) -> Result<TaskKind, ConfigError> {
+    let kinds = [("thunks", TaskKind::Thunks), ("commands", TaskKind::Commands)];
+    let kind = root.choice("run_as", &kinds)?.unwrap_or_default();
+    if kind == TaskKind::Commands && !(is_protocol && policy.placement().is_some()) {
+        let problem = "commands need fidelity = \"protocol\" and a policy of real nodes";
+        return Err(root.wrong("run_as", problem, "thunks"));
+    }
+    Ok(kind)
 }
 
 /// Reads the claim protocol.

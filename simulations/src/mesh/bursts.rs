@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use mesh_protocol::sched::burst::{Burst, BurstPolicy, Effect, Input, POLL_INTERVAL, WorkerId};
+use mesh_protocol::sched::burst::{
+    Backlog, Burst, BurstPolicy, Effect, Input, POLL_INTERVAL, WorkerId,
+};
 use mesh_protocol::sched::claim;
 use mesh_protocol::time::Span;
 
@@ -54,11 +56,14 @@ impl SimBurst {
 impl MeshSim<'_> {
     /// Does what `mesh burst` does at each poll, and what its workers do by themselves.
     pub(super) fn poll_burst(&mut self) {
-        let (now, time) = (self.queue.now(), self.time());
+        let (now, time) = (self.world.queue.now(), self.world.time());
         let Some(mut burst) = self.burst.take() else { return };
         let mut inputs = self.start_and_end_hosts(&mut burst);
-        if let Some(leases) =
-            self.homes.first().and_then(|home| self.members[home.index()].as_ref()?.leases())
+        if let Some(leases) = self
+            .world
+            .homes
+            .first()
+            .and_then(|home| self.world.members[home.index()].as_ref()?.leases())
         {
             let mut backlog = leases.backlog(time);
             for (peer, held, _, slots) in leases.claimants() {
@@ -72,7 +77,8 @@ impl MeshSim<'_> {
                     inputs.push(Input::Working(worker.id));
                 }
             }
-            inputs.push(Input::Backlog(backlog));
+            let commands = self.sessions.backlogs(self.world.homes[0]);
+            inputs.push(Input::Backlog(commands.fold(backlog, Backlog::and)));
         }
         let mut effects = Vec::new();
         inputs.into_iter().for_each(|input| burst.machine.handle(time, input, &mut effects));
@@ -80,7 +86,8 @@ impl MeshSim<'_> {
             match effect {
                 Effect::Start(workers) => {
                     for (id, host) in workers.zip(std::iter::from_fn(|| burst.free.pop())) {
-                        let mut random = RandomStream::new(self.setup.seed, Purpose::ColdStart, id);
+                        let mut random =
+                            RandomStream::new(self.world.setup.seed, Purpose::ColdStart, id);
                         let up_at = now
                             + SimDuration::from_seconds(
                                 burst.limits.cold_start.sample(&mut random),
@@ -96,15 +103,15 @@ impl MeshSim<'_> {
                 }
             }
         }
-        self.totals.burst_core_s = SimDuration::from(burst.machine.core_time()).seconds();
+        self.world.totals.burst_core_s = SimDuration::from(burst.machine.core_time()).seconds();
         if burst.machine.end().is_none() {
-            self.queue.schedule(now + POLL_INTERVAL.into(), MeshEvent::BurstPoll);
+            self.world.queue.schedule(now + POLL_INTERVAL.into(), MeshEvent::BurstPoll);
         }
         self.burst = Some(burst);
     }
 
     fn start_and_end_hosts(&mut self, burst: &mut SimBurst) -> Vec<Input> {
-        let (now, OnDemand { idle, lifetime, .. }) = (self.queue.now(), burst.limits);
+        let (now, OnDemand { idle, lifetime, .. }) = (self.world.queue.now(), burst.limits);
         let is_over = |it: &SimWorker| {
             it.is_stopped || now >= it.last_work + idle || now >= it.up_at + lifetime
         };
@@ -115,13 +122,13 @@ impl MeshSim<'_> {
                 member.on_timer(now, actions);
             });
             self.on_host_down(host);
-            self.stores[host.index()] =
-                Store::new(self.hosts.group(self.setup.platform, host).store);
+            self.world.stores[host.index()] =
+                Store::new(self.world.hosts.group(self.world.setup.platform, host).store);
             burst.free.push(host);
             ended.push(Input::Ended(worker.id));
         }
         for (host, worker) in &burst.workers {
-            if worker.up_at <= now && self.members[host.index()].is_none() {
+            if worker.up_at <= now && self.world.members[host.index()].is_none() {
                 self.start_host(*host);
             }
         }

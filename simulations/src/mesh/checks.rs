@@ -1,5 +1,5 @@
 //! Checks: a requester executes the results of others again before it accepts them. As in real
-//! nodes, [`Audits`] selects the results and [`compare`] judges them.
+//! nodes, [`Audits`] selects and judges the results, and [`AuditRuns`] compares them.
 //!
 //! A requester's host executes as many checks at once as it has cores. Checks and other tasks on
 //! the host do not delay each other, and checks need no memory. If a check disagrees with the
@@ -9,12 +9,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use mesh_protocol::graph::Outputs;
-use mesh_protocol::sched::audit::{AuditResult, Audits, compare};
+use mesh_protocol::sched::audit::{AuditRuns, Audits, Finding, Judgement};
 use mesh_protocol::sched::lease;
 use mesh_protocol::wire::claim::LeaseId;
 
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::peer;
+use super::world::MeshWorld;
 use crate::kernel::{Purpose, RandomStream, SimDuration, SimTime};
 use crate::platform::HostId;
 use crate::workload::TaskId;
@@ -38,9 +39,15 @@ pub(super) struct PendingReceipt {
 /// Receipt that is being checked.
 pub(super) struct Check {
     receipt: PendingReceipt,
-    /// Outputs of the first execution, during the second.
-    first: Option<Outputs>,
+    runs: AuditRuns,
     took: SimDuration,
+}
+
+impl Check {
+    fn start(mut self: Box<Self>, world: &mut MeshWorld<'_>) {
+        self.took = world.draw_duration(self.receipt.task, self.receipt.home);
+        world.queue.schedule(world.queue.now() + self.took, MeshEvent::CheckDone(self));
+    }
 }
 
 /// Checks of one requester.
@@ -64,88 +71,85 @@ impl Checks {
     }
 
     /// Returns whether to check the next result of a worker.
-    pub(super) fn needs_check(&mut self, home: HostId, cores: u32, worker: HostId) -> bool {
+    pub(super) fn needs_check(
+        &mut self,
+        world: &MeshWorld<'_>,
+        home: HostId,
+        worker: HostId,
+    ) -> bool {
         let (share, seed) = (self.share_permille, self.seed);
         let checker = self.checkers.entry(home).or_insert_with(|| {
             let seed = RandomStream::new(seed, Purpose::Audit, u64::from(home.0)).next_u64();
             let audits = Audits::new(share, seed);
             RequesterChecks {
                 audits,
-                cores_free: cores,
+                cores_free: world.cores(home),
                 waiting: VecDeque::new(),
                 found: BTreeSet::new(),
             }
         });
-        checker.audits.wants(peer(worker))
+        checker.audits.selects(peer(worker), world.is_volunteer(worker))
     }
-}
 
-impl MeshSim<'_> {
     /// Checks a receipt whose outputs have arrived, as soon as a core is free.
-    pub(super) fn check(&mut self, receipt: PendingReceipt) {
+    pub(super) fn check(&mut self, world: &mut MeshWorld<'_>, receipt: PendingReceipt) {
         let home = receipt.home;
-        let check = Box::new(Check { receipt, first: None, took: SimDuration::ZERO });
-        let Some(checker) = self.checks.checkers.get_mut(&home) else { return };
+        let check = Box::new(Check {
+            runs: AuditRuns::new(Arc::clone(&receipt.outputs)),
+            receipt,
+            took: SimDuration::ZERO,
+        });
+        let Some(checker) = self.checkers.get_mut(&home) else { return };
         if checker.cores_free == 0 {
             return checker.waiting.push_back(check);
         }
         checker.cores_free -= 1;
-        self.start_check(check);
+        check.start(world);
     }
 
-    fn start_check(&mut self, mut check: Box<Check>) {
-        check.took = self.draw_duration(check.receipt.task, check.receipt.home);
-        self.queue.schedule(self.queue.now() + check.took, MeshEvent::CheckDone(check));
-    }
-
-    /// Evaluates an execution of a check. The requester's own host always produces the true
-    /// outputs.
-    pub(super) fn on_check_done(&mut self, mut check: Box<Check>) {
-        self.count_check_time(check.took);
-        let (reported, here) =
-            (&check.receipt.outputs, Arc::new(self.tasks.outputs(check.receipt.task, false)));
-        let result = match &check.first {
-            None => compare(reported, Some(&here), None),
-            Some(first) => compare(reported, Some(first), Some(Some(&here))),
+    /// Records an execution of a check. Returns the receipt and its judgement, unless another execution follows.
+    fn on_executed(
+        &mut self,
+        world: &mut MeshWorld<'_>,
+        mut check: Box<Check>,
+        outputs: Outputs,
+    ) -> Option<(PendingReceipt, Judgement)> {
+        world.count_check_time(check.took);
+        let Some(result) = check.runs.record(Some(outputs)) else {
+            check.start(world);
+            return None;
         };
-        let Some(result) = result else {
-            check.first = Some(here);
-            return self.start_check(check);
-        };
-        self.totals.checks += 1;
-        let Check { receipt, .. } = *check;
-        let PendingReceipt { home, worker: (worker, _), .. } = receipt;
-        let Some(checker) = self.checks.checkers.get_mut(&home) else { return };
-        checker.audits.record(peer(worker), result);
+        world.totals.checks += 1;
+        let (worker, _) = check.receipt.worker;
+        let checker = self.checkers.get_mut(&check.receipt.home)?;
+        let judgement = checker.audits.judge(peer(worker), Finding::Audited(result));
         match checker.waiting.pop_front() {
-            Some(next) => self.start_check(next),
+            Some(next) => next.start(world),
             None => checker.cores_free += 1,
         }
-        if result != AuditResult::FalseResult {
-            return self.evaluate_receipt(receipt, Ok(()));
+        world.totals.lies_found += u64::from(judgement.is_liar);
+        if judgement.is_liar && checker.found.insert(worker) {
+            world.totals.liars_found += 1;
+            world.totals.liars_found_at += world.queue.now().seconds();
         }
-        self.record_liar(home, worker);
-        self.evaluate_receipt(
-            receipt,
-            Err("its outputs differ from those of an execution on this host".to_owned()),
-        );
-        let input = lease::Input::FalseResult(peer(worker));
-        self.drive(home, |member, now, actions| member.lease(now, input, actions));
+        Some((check.receipt, judgement))
     }
+}
 
-    pub(super) fn count_check_time(&mut self, took: SimDuration) {
-        self.totals.busy_core_s += took.seconds();
-        self.totals.checked_core_s += took.seconds();
-    }
-
-    fn record_liar(&mut self, home: HostId, worker: HostId) {
-        let now = self.queue.now();
-        self.totals.lies_found += 1;
-        self.liars.block(now, home, worker);
-        let found = self.checks.checkers.get_mut(&home).map(|checker| &mut checker.found);
-        if found.is_some_and(|found| found.insert(worker)) {
-            self.totals.liars_found += 1;
-            self.totals.liars_found_at += now.seconds();
+impl MeshSim<'_> {
+    /// Evaluates an execution of a check. The requester's own host always produces the true outputs.
+    pub(super) fn on_check_done(&mut self, check: Box<Check>) {
+        let outputs = Arc::new(self.tasks.outputs(check.receipt.task, false));
+        let Some((receipt, judgement)) = self.checks.on_executed(&mut self.world, check, outputs)
+        else {
+            return;
+        };
+        let PendingReceipt { home, worker: (worker, _), .. } = receipt;
+        self.evaluate_receipt(receipt, judgement.receipt());
+        if judgement.is_liar {
+            self.liars.block(self.world.queue.now(), home, worker);
+            let input = lease::Input::FalseResult(peer(worker));
+            self.drive(home, |member, now, actions| member.lease(now, input, actions));
         }
     }
 }

@@ -10,7 +10,7 @@ use mesh_protocol::wire::claim::FromRequester;
 
 use super::event_loop::{MeshEvent, MeshSim};
 use super::streams::Message;
-use crate::kernel::{EventId, Processors, SimDuration};
+use crate::kernel::{EventId, EventQueue, Processors, SimDuration};
 use crate::platform::{CpuCosts, HostId, Platform, SharedMachine};
 
 /// CPUs of the shared machines.
@@ -58,21 +58,85 @@ impl SharedCpus {
         };
         Self { shared: platform.machines.iter().map(shared).collect(), threads: BTreeMap::new() }
     }
+
+    /// Delays an event by its CPU time.
+    pub(super) fn use_cpu(
+        &mut self,
+        queue: &mut EventQueue<MeshEvent>,
+        user: CpuUser,
+        cost: SimDuration,
+        event: MeshEvent,
+    ) {
+        let CpuUser { host, machine, thread } = user;
+        let Some(thread) = thread else {
+            return self.start(queue, machine, cost, CpuWork::Alone(event));
+        };
+        let waiting = self.threads.entry((host, thread)).or_default();
+        waiting.push_back((cost, event));
+        if waiting.len() == 1 {
+            self.start(queue, machine, cost, CpuWork::First(host, thread));
+        }
+    }
+
+    fn start(
+        &mut self,
+        queue: &mut EventQueue<MeshEvent>,
+        machine: usize,
+        cost: SimDuration,
+        work: CpuWork,
+    ) {
+        let now = queue.now();
+        self.shared[machine].processors.add(now, cost, work);
+        self.schedule_next_end(queue, machine);
+    }
+
+    fn schedule_next_end(&mut self, queue: &mut EventQueue<MeshEvent>, machine: usize) {
+        let shared = &mut self.shared[machine];
+        if let Some(timer) = shared.timer.take() {
+            queue.cancel(timer);
+        }
+        let next = shared.processors.next_end();
+        shared.timer = next.map(|at| queue.schedule(at, MeshEvent::CpuTimeElapsed(machine)));
+    }
+
+    /// Ends the first work item of a machine, and returns its event.
+    pub(super) fn complete(
+        &mut self,
+        queue: &mut EventQueue<MeshEvent>,
+        machine: usize,
+    ) -> Option<MeshEvent> {
+        let now = queue.now();
+        let shared = &mut self.shared[machine];
+        shared.timer = None;
+        let event = match shared.processors.complete(now)? {
+            CpuWork::Alone(event) => Some(event),
+            CpuWork::First(host, thread) => {
+                let waiting = self.threads.entry((host, thread)).or_default();
+                let done = waiting.pop_front();
+                if let Some((cost, _)) = waiting.front() {
+                    shared.processors.add(now, *cost, CpuWork::First(host, thread));
+                }
+                done.map(|(_, event)| event)
+            }
+        };
+        self.schedule_next_end(queue, machine);
+        event
+    }
 }
 
 impl MeshSim<'_> {
     /// Returns the user and the CPU time of an event, or `None` if its host shares no machine.
     pub(super) fn cost(&self, event: &MeshEvent) -> Option<(CpuUser, SimDuration)> {
-        if self.setup.platform.machines.is_empty() {
+        if self.world.setup.platform.machines.is_empty() {
             return None;
         }
         let half = |cost: SimDuration| SimDuration::from_ns(cost.ns() / 2);
         let by = |host, thread, cost: &dyn Fn(CpuCosts) -> SimDuration| {
-            let machine = self.hosts.group(self.setup.platform, host).machine?;
-            let costs = self.setup.platform.machines[machine].costs;
+            let machine = self.world.hosts.group(self.world.setup.platform, host).machine?;
+            let costs = self.world.setup.platform.machines[machine].costs;
             Some((CpuUser { host, machine, thread }, cost(costs)))
         };
-        let home = |task| self.setup.home(self.setup.graph.task(task).job);
+        let home = |task| self.world.setup.home(self.world.setup.graph.task(task).job);
         match event {
             MeshEvent::OfferReceived(host, ..) => {
                 by(*host, Some(Thread::Node), &|costs| costs.message)
@@ -100,61 +164,11 @@ impl MeshSim<'_> {
             }
             MeshEvent::SandboxStarted(host, ..) => by(*host, None, &|costs| half(costs.sandbox)),
             MeshEvent::Executed(host, _, run) => {
-                let member = self.members[host.index()].as_ref();
+                let member = self.world.members[host.index()].as_ref();
                 let running = member.and_then(|member| member.running.get(run))?;
                 if running.is_lie { None } else { by(*host, None, &|costs| half(costs.sandbox)) }
             }
             _ => None,
-        }
-    }
-
-    /// Applies an event after its CPU time.
-    pub(super) fn use_cpu(&mut self, user: CpuUser, cost: SimDuration, event: MeshEvent) {
-        let CpuUser { host, machine, thread } = user;
-        let Some(thread) = thread else {
-            return self.start(machine, cost, CpuWork::Alone(event));
-        };
-        let waiting = self.machines.threads.entry((host, thread)).or_default();
-        waiting.push_back((cost, event));
-        if waiting.len() == 1 {
-            self.start(machine, cost, CpuWork::First(host, thread));
-        }
-    }
-
-    fn start(&mut self, machine: usize, cost: SimDuration, work: CpuWork) {
-        let now = self.queue.now();
-        self.machines.shared[machine].processors.add(now, cost, work);
-        self.schedule_next_end(machine);
-    }
-
-    fn schedule_next_end(&mut self, machine: usize) {
-        let shared = &mut self.machines.shared[machine];
-        if let Some(timer) = shared.timer.take() {
-            self.queue.cancel(timer);
-        }
-        let next = shared.processors.next_end();
-        shared.timer = next.map(|at| self.queue.schedule(at, MeshEvent::CpuTimeElapsed(machine)));
-    }
-
-    pub(super) fn on_cpu_time_elapsed(&mut self, machine: usize) {
-        let now = self.queue.now();
-        let shared = &mut self.machines.shared[machine];
-        shared.timer = None;
-        let event = match shared.processors.complete(now) {
-            None => return,
-            Some(CpuWork::Alone(event)) => Some(event),
-            Some(CpuWork::First(host, thread)) => {
-                let waiting = self.machines.threads.entry((host, thread)).or_default();
-                let done = waiting.pop_front();
-                if let Some((cost, _)) = waiting.front() {
-                    shared.processors.add(now, *cost, CpuWork::First(host, thread));
-                }
-                done.map(|(_, event)| event)
-            }
-        };
-        self.schedule_next_end(machine);
-        if let Some(event) = event {
-            self.apply(event);
         }
     }
 }

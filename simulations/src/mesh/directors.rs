@@ -11,6 +11,7 @@ use mesh_protocol::time::Span;
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::{SimMember, host_of, peer};
 use super::node_limits::leasable_memory;
+use super::world::MeshWorld;
 use crate::kernel::{EventId, SimTime};
 use crate::limits::PROGRAMS_MAX;
 use crate::platform::HostId;
@@ -121,31 +122,35 @@ impl Directors {
             director.wake = None;
         }
     }
-}
 
-impl MeshSim<'_> {
-    /// Asks the programs of the requesters for which something has changed in this instant.
-    pub(super) fn direct(&mut self) -> Result<(), RunError> {
-        for home in std::mem::take(&mut self.directors.touched) {
-            let Some(director) = self.directors.all.get(&home).filter(|it| !it.open.is_empty())
-            else {
-                continue;
-            };
-            let rooms = self.rooms(home);
-            if !rooms.is_empty() && director.seen.as_ref() != Some(&rooms) {
-                self.ask_director(home, &rooms)?;
-            }
-            let rooms = self.rooms(home);
-            if let Some(director) = self.directors.all.get_mut(&home) {
-                director.seen = Some(rooms);
-            }
-            if self.is_stuck() {
-                return Err(RunError::Stuck { policy: POLICY, left: self.tasks.tasks_left });
-            }
+    /// Reports a task as ready if it waits for a lease.
+    pub(super) fn offer(&mut self, world: &MeshWorld<'_>, home: HostId, task: TaskId) {
+        let leases = world.members[home.index()].as_deref().and_then(SimMember::leases);
+        if self.all.contains_key(&home)
+            && leases.is_some_and(|it| it.is_queued(RunId(task.0.into())))
+        {
+            self.report_ready(world.queue.now(), home, task);
         }
-        Ok(())
     }
 
+    /// Returns true if no task runs, and nothing can happen that the programs might wait for.
+    fn is_stuck(&self, world: &MeshWorld<'_>) -> bool {
+        let Setup { platform, graph, .. } = world.setup;
+        let is_idle = |(home, director): (&HostId, &Director)| {
+            let leases = world.members[home.index()].as_deref().and_then(SimMember::leases);
+            director.wake.is_none() && leases.is_none_or(|leases| leases.load().0 == 0)
+        };
+        world.queue.now() > self.progress + STUCK_AFTER.into()
+            && graph.jobs().last().is_none_or(|job| job.arrival < world.queue.now())
+            && self.all.iter().all(is_idle)
+            && platform
+                .groups
+                .iter()
+                .all(|it| it.churn.is_none() && it.owner.is_none() && it.burst.is_none())
+    }
+}
+
+impl MeshWorld<'_> {
     /// Returns the claimants of a requester that accept a lease, within the scenario's `ahead`.
     fn rooms(&self, home: HostId) -> Vec<Room> {
         let leases = self.members[home.index()].as_deref().and_then(SimMember::leases);
@@ -156,25 +161,49 @@ impl MeshSim<'_> {
         });
         rooms.filter(|room| room.slots + room.queue > 0).collect()
     }
+}
+
+impl MeshSim<'_> {
+    /// Asks the programs of the requesters for which something has changed in this instant.
+    pub(super) fn direct(&mut self) -> Result<(), RunError> {
+        for home in std::mem::take(&mut self.directors.touched) {
+            let Some(director) = self.directors.all.get(&home).filter(|it| !it.open.is_empty())
+            else {
+                continue;
+            };
+            let rooms = self.world.rooms(home);
+            if !rooms.is_empty() && director.seen.as_ref() != Some(&rooms) {
+                self.ask_director(home, &rooms)?;
+            }
+            let rooms = self.world.rooms(home);
+            if let Some(director) = self.directors.all.get_mut(&home) {
+                director.seen = Some(rooms);
+            }
+            if self.directors.is_stuck(&self.world) {
+                return Err(RunError::Stuck { policy: POLICY, left: self.tasks.tasks_left });
+            }
+        }
+        Ok(())
+    }
 
     fn ask_director(&mut self, home: HostId, rooms: &[Room]) -> Result<(), RunError> {
-        let (setup, at) = (self.setup, self.queue.now());
+        let (setup, at) = (self.world.setup, self.world.queue.now());
         let free = rooms.iter().map(|room| {
             let host = room.peer.map_or(home, host_of);
-            let memory = leasable_memory(self.hosts.group(setup.platform, host));
+            let memory = leasable_memory(self.world.hosts.group(setup.platform, host));
             FreeHost { host: host.0, idle: room.slots, room: room.slots + room.queue, memory }
         });
         let mut free = Vec::from_iter(free);
-        free.sort_by_key(|it| (Reverse(it.idle > 0), self.hosts.rank(HostId(it.host))));
+        free.sort_by_key(|it| (Reverse(it.idle > 0), self.world.hosts.rank(HostId(it.host))));
         let mut left =
             BTreeMap::from_iter(free.iter().map(|it| (HostId(it.host), (it.room, it.memory))));
         let Some(director) = self.directors.all.get_mut(&home) else { return Ok(()) };
-        let answer = director.session.ask((&setup, &self.hosts), at, free);
+        let answer = director.session.ask((&setup, &self.world.hosts), at, free);
         let (placements, wake) =
             answer.map_err(|reason| RunError::Policy { policy: POLICY, at, reason })?;
-        let wake = wake.map(|at| self.queue.schedule(at, MeshEvent::PolicyWake(home)));
+        let wake = wake.map(|at| self.world.queue.schedule(at, MeshEvent::PolicyWake(home)));
         if let Some(earlier) = std::mem::replace(&mut director.wake, wake) {
-            self.queue.cancel(earlier);
+            self.world.queue.cancel(earlier);
         }
         for Assignment { task, host } in placements {
             let (task, host) = (TaskId(task), HostId(host));
@@ -198,34 +227,8 @@ impl MeshSim<'_> {
             let input =
                 lease::Input::Place(RunId(task.0.into()), (host != home).then(|| peer(host)));
             self.drive(home, |member, now, actions| member.lease(now, input, actions));
-            self.offer_to_director(home, task);
+            self.directors.offer(&self.world, home, task);
         }
         Ok(())
-    }
-
-    /// Reports a task as ready if it waits for a lease.
-    pub(super) fn offer_to_director(&mut self, home: HostId, task: TaskId) {
-        let leases = self.members[home.index()].as_deref().and_then(SimMember::leases);
-        if self.directors.all.contains_key(&home)
-            && leases.is_some_and(|it| it.is_queued(RunId(task.0.into())))
-        {
-            self.directors.report_ready(self.queue.now(), home, task);
-        }
-    }
-
-    /// Returns true if no task runs, and nothing can happen that the programs might wait for.
-    fn is_stuck(&self) -> bool {
-        let Setup { platform, graph, .. } = self.setup;
-        let is_idle = |(home, director): (&HostId, &Director)| {
-            let leases = self.members[home.index()].as_deref().and_then(SimMember::leases);
-            director.wake.is_none() && leases.is_none_or(|leases| leases.load().0 == 0)
-        };
-        self.queue.now() > self.directors.progress + STUCK_AFTER.into()
-            && graph.jobs().last().is_none_or(|job| job.arrival < self.queue.now())
-            && self.directors.all.iter().all(is_idle)
-            && platform
-                .groups
-                .iter()
-                .all(|it| it.churn.is_none() && it.owner.is_none() && it.burst.is_none())
     }
 }

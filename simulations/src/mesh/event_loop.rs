@@ -1,18 +1,16 @@
 //! Event loop of the mesh engine.
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use mesh_protocol::limits;
-use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::{PeerId, StreamId};
-use mesh_protocol::sched::force::RunId;
+use mesh_protocol::sched::force::{FailureClass, RunId};
 use mesh_protocol::sched::member::Simulation;
-use mesh_protocol::sched::{claim, lease, member};
+use mesh_protocol::sched::{claim, lease, member, offload};
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::{Span, Time};
-use mesh_protocol::wire::claim::{FromRequester, Lease, keeper_mark};
+use mesh_protocol::wire::claim::{FromRequester, Lease};
 use mesh_protocol::wire::offer::{Offer, ResourceClass};
 
 use super::bursts::SimBurst;
@@ -21,22 +19,19 @@ use super::cpu::SharedCpus;
 use super::directors::Directors;
 use super::downloads::{DownloadId, Downloads};
 use super::liars::LiarTracker;
-use super::links::Links;
 use super::member::{Action, Execution, Fetched, SimMember, host_of};
 use super::node_limits::{self, Limit};
 use super::offers::Offers;
 use super::roles::{Hearing, Membership};
-use super::store::Store;
+use super::sessions::{Sessions, Step, TaskKind};
 use super::streams::{ClaimStream, Message, StreamEnd};
 use super::tasks::{self, TaskTable};
+use super::world::MeshWorld;
 use super::{ClaimProtocol, Options, ProtocolPolicies};
-use crate::kernel::{EventQueue, SimDuration, SimTime};
-use crate::network::Topology;
-use crate::platform::{Availability, HostId, Hosts};
+use crate::kernel::{SimDuration, SimTime};
+use crate::platform::HostId;
 use crate::simulation::memory::{EVENT_BYTES, Gauge};
-use crate::simulation::{
-    FinalState, History, Outcome, Remainder, RunError, Setup, TaskRecord, Totals,
-};
+use crate::simulation::{FinalState, Outcome, Remainder, RunError, Setup, TaskRecord};
 use crate::workload::{JobId, TaskId};
 
 pub(super) enum MeshEvent {
@@ -81,46 +76,26 @@ pub(super) enum MeshEvent {
     Excluded(PeerId),
     /// The external policy of a requester asked for a message at this time.
     PolicyWake(HostId),
+    /// The session of a job has a deadline, or the slots of the workers have changed.
+    SessionTimer(JobId),
 }
 
 pub(super) struct MeshSim<'a> {
-    pub(super) setup: Setup<'a>,
+    pub(super) world: MeshWorld<'a>,
+    pub(super) sessions: Sessions,
     pub(super) policies: ProtocolPolicies,
-    pub(super) hosts: Hosts,
-    pub(super) topology: Topology,
-    pub(super) queue: EventQueue<MeshEvent>,
-    pub(super) members: Vec<Option<Box<SimMember>>>,
-    /// Number of restarts of each host. Events for an earlier incarnation are ignored.
-    pub(super) incarnations: Vec<u32>,
-    /// Time at which others detect the last outage of each host.
-    pub(super) detected_at: Vec<SimTime>,
-    pub(super) is_home: Vec<bool>,
-    /// Hosts of users, in the order of their numbers.
-    pub(super) homes: Vec<HostId>,
     pub(super) machines: SharedCpus,
     pub(super) simulation: Simulation,
     pub(super) membership: Membership,
-    pub(super) stores: Vec<Store>,
-    pub(super) links: Links,
     pub(super) downloads: Downloads,
-    /// Name with which workers show that they fetch inputs from each other.
-    pub(super) keeper_mark: ValueName,
     pub(super) directors: Directors,
-    /// Limits of real nodes that the simulation has reached.
-    pub(super) limits: BTreeSet<Limit>,
     memory: Gauge,
     pub(super) streams: Vec<ClaimStream>,
     pub(super) free_streams: Vec<u32>,
-    pub(super) availability: Availability<'a>,
     pub(super) owner_active: Vec<bool>,
     pub(super) tasks: TaskTable<'a>,
     pub(super) thunks: Vec<Option<Arc<Thunk>>>,
-    pub(super) records: Vec<TaskRecord>,
-    /// Number of executions started for each task; a second copy counts as another one.
-    pub(super) executions: Vec<u32>,
     job_done_at: Vec<SimTime>,
-    pub(super) totals: Totals,
-    pub(super) history: History,
     pub(super) offers: Offers,
     /// Whether the placement policy uses updated levels.
     follows_levels: bool,
@@ -140,26 +115,15 @@ impl<'a> MeshSim<'a> {
         setup: Setup<'a>,
         policies: ProtocolPolicies,
         options: &Options,
+        kind: TaskKind,
     ) -> Result<Self, RunError> {
         node_limits::check_tasks(&setup)?;
-        let hosts = Hosts::new(setup.platform, setup.seed);
-        let tasks = setup.graph.tasks().len();
-        let mut is_home = vec![false; hosts.len()];
-        for job in (0..setup.graph.jobs().len() as u32).map(JobId) {
-            is_home[setup.home(job).index()] = true;
-        }
-        let liars = LiarTracker::new(&setup, &hosts, &is_home);
-        let all = || (0..is_home.len() as u32).map(HostId);
-        let homes = Vec::from_iter(all().filter(|host| is_home[host.index()]));
-        let quota = |host: HostId| {
-            hosts.group(setup.platform, host).store.filter(|_| !is_home[host.index()])
-        };
-        let stores = all().map(|host| Store::new(quota(host))).collect();
+        let world = MeshWorld::new(setup);
+        let hosts = (0..world.hosts.len() as u32).map(HostId);
         // Heartbeats use the CPU of a shared machine, and a very long latency makes them late.
         let is_quiet = !options.sends_heartbeats
             && setup.platform.machines.is_empty()
             && Span::from(setup.platform.control_latency) <= limits::HEARTBEAT;
-        let topology = Topology::new(setup.platform, &hosts);
         let mut sim = Self {
             simulation: Simulation {
                 is_quiet,
@@ -168,75 +132,58 @@ impl<'a> MeshSim<'a> {
                 is_directed: options.external.is_some(),
             },
             membership: Membership::new(&setup, options.confirms_all),
-            stores,
-            links: Links::new(&topology),
-            downloads: Downloads::default(),
-            keeper_mark: keeper_mark(),
-            directors: Directors::new(&setup, &homes, options.external.as_ref())?,
-            limits: BTreeSet::new(),
+            sessions: Sessions::new(kind, hosts.len()),
+            downloads: Downloads::new(&world.topology),
+            directors: Directors::new(&setup, &world.homes, options.external.as_ref())?,
             memory: Gauge::default(),
-            topology,
-            queue: EventQueue::default(),
-            members: (0..hosts.len()).map(|_| None).collect(),
-            incarnations: vec![0; hosts.len()],
-            detected_at: vec![SimTime::ZERO; hosts.len()],
-            is_home,
-            homes,
             machines: SharedCpus::new(setup.platform),
             streams: Vec::new(),
             free_streams: Vec::new(),
-            availability: Availability::default(),
             owner_active: vec![false; hosts.len()],
             tasks: TaskTable::new(setup),
-            thunks: vec![None; tasks],
-            records: vec![TaskRecord::default(); tasks],
-            executions: vec![0; tasks],
+            thunks: vec![None; setup.graph.tasks().len()],
             job_done_at: vec![SimTime::ZERO; setup.graph.jobs().len()],
-            totals: Totals::default(),
-            history: History::default(),
-            offers: Offers::default(),
+            offers: Offers::new(hosts.clone().map(|host| world.is_volunteer(host))),
             follows_levels: policies.names.make(0).placement.follows_levels(),
-            liars,
+            liars: LiarTracker::new(&setup, &world.hosts, &world.is_home),
             checks: Checks::new(policies.check_permille, setup.seed),
             burst: SimBurst::of(setup.platform),
             error: None,
-            hosts,
-            setup,
+            world,
             policies,
         };
-        sim.offers =
-            Offers::new((0..sim.hosts.len() as u32).map(|host| sim.is_volunteer(HostId(host))));
-        sim.check_static_limits();
-        for host in (0..sim.hosts.len() as u32).map(HostId) {
-            if sim.hosts.group(setup.platform, host).burst.is_none() {
+        sim.world.check_static_limits();
+        for host in hosts {
+            if sim.world.hosts.group(setup.platform, host).burst.is_none() {
                 sim.start_host(host);
             }
         }
         sim.poll_burst();
-        sim.start_outages();
+        sim.world.start_outages();
         if let Some(first) = setup.graph.jobs().first() {
-            sim.queue.schedule(first.arrival, MeshEvent::JobArrived(JobId(0)));
+            sim.world.queue.schedule(first.arrival, MeshEvent::JobArrived(JobId(0)));
         }
         Ok(sim)
     }
 
     pub(super) fn run(mut self) -> Result<Outcome, RunError> {
         while self.tasks.jobs_left > 0 {
-            let Some((now, event)) = self.queue.pop() else {
+            let Some((now, event)) = self.world.queue.pop() else {
                 return Err(RunError::Stuck { policy: "protocol", left: self.tasks.tasks_left });
             };
-            if now > self.setup.horizon {
+            if now > self.world.setup.horizon {
                 let left = self.remainder();
                 return Ok(self.into_outcome(Some(left)));
             }
             self.memory.grow(EVENT_BYTES)?;
             self.apply_after_cpu_time(event);
+            self.follow_sessions();
             if let Some(error) = self.error.take() {
                 return Err(error);
             }
-            if self.queue.next_time() != Some(now) {
+            if self.world.queue.next_time() != Some(now) {
                 self.direct()?;
-                self.links.update(&mut self.queue);
+                self.downloads.update_rates(&mut self.world.queue);
             }
         }
         Ok(self.into_outcome(None))
@@ -244,50 +191,51 @@ impl<'a> MeshSim<'a> {
 
     /// Returns the state at the horizon, and counts the core time of the executions in progress.
     fn remainder(&mut self) -> Remainder {
-        let tasks =
-            (0..self.records.len() as u32).map(TaskId).filter(|task| !self.tasks.is_done(*task));
+        let tasks = (0..self.world.records.len() as u32)
+            .map(TaskId)
+            .filter(|task| !self.tasks.is_done(*task));
         let mut left = Remainder {
             tasks: tasks.collect(),
             transfers: self.downloads.len(),
             ..Remainder::default()
         };
-        for (host, member) in (0..).map(HostId).zip(&self.members) {
+        for (host, member) in (0..).map(HostId).zip(&self.world.members) {
             let Some(member) = member else { continue };
             left.available.extend((!self.owner_active[host.index()]).then_some(host));
             left.running += member.running.len();
             for running in member.running.values() {
-                self.totals.busy_core_s += (self.setup.horizon - running.since).seconds();
+                self.world.totals.busy_core_s +=
+                    (self.world.setup.horizon - running.since).seconds();
             }
         }
         left
     }
 
     fn into_outcome(mut self, left: Option<Remainder>) -> Outcome {
-        let end = Time::ZERO + (self.queue.now().min(self.setup.horizon) - SimTime::ZERO).into();
+        let end = Time::ZERO
+            + (self.world.queue.now().min(self.world.setup.horizon) - SimTime::ZERO).into();
         for beats in self.streams.iter_mut().filter_map(|stream| stream.heartbeats.as_mut()) {
-            self.totals.messages +=
+            self.world.totals.messages +=
                 beats.close(end, StreamEnd::Worker) + beats.close(end, StreamEnd::Requester);
         }
         let state = FinalState {
-            setup: &self.setup,
-            hosts: &self.hosts,
+            setup: &self.world.setup,
+            hosts: &self.world.hosts,
             job_done_at: &self.job_done_at,
             job_left: &self.tasks.job_left,
-            totals: self.totals,
-            events: self.queue.fired(),
+            totals: self.world.totals,
+            events: self.world.queue.fired(),
         };
-        let warnings = self.limits.iter().map(|limit| limit.warning()).collect();
-        Outcome { warnings, ..state.outcome(self.records, self.history, left) }
-    }
-
-    pub(super) fn time(&self) -> Time {
-        Time::ZERO + (self.queue.now() - SimTime::ZERO).into()
+        let warnings = self.world.limits.iter().map(|limit| limit.warning()).collect();
+        Outcome { warnings, ..state.outcome(self.world.records, self.world.history, left) }
     }
 
     /// Applies an event, after its CPU time if its host shares a machine.
     pub(super) fn apply_after_cpu_time(&mut self, event: MeshEvent) {
         match self.cost(&event) {
-            Some((machine, cost)) => self.use_cpu(machine, cost, event),
+            Some((machine, cost)) => {
+                self.machines.use_cpu(&mut self.world.queue, machine, cost, event)
+            }
             None => self.apply(event),
         }
     }
@@ -296,8 +244,8 @@ impl<'a> MeshSim<'a> {
         match event {
             MeshEvent::JobArrived(job) => self.on_arrival(job),
             MeshEvent::Timer(host, incarnation) => {
-                if self.incarnations[host.index()] == incarnation {
-                    self.member(host).and_then(|member| member.timer.take());
+                if self.world.incarnations[host.index()] == incarnation {
+                    self.world.member(host).and_then(|member| member.timer.take());
                     self.drive(host, SimMember::on_timer);
                 }
             }
@@ -307,37 +255,42 @@ impl<'a> MeshSim<'a> {
             }
             MeshEvent::MessageReceived(index, end) => self.on_message(index, end),
             MeshEvent::InputsFetched(host, incarnation, job, fetched) => {
-                if self.incarnations[host.index()] == incarnation {
+                if self.world.incarnations[host.index()] == incarnation {
                     let input = claim::Input::Fetched(job, fetched);
                     self.drive(host, |member, now, actions| member.claim(now, input, actions));
                 }
             }
             MeshEvent::SandboxStarted(host, incarnation, run, took) => {
-                if self.incarnations[host.index()] == incarnation {
-                    self.schedule_end(host, run, took);
+                if self.world.incarnations[host.index()] == incarnation {
+                    self.world.schedule_end(host, run, took);
                 }
             }
             MeshEvent::SendMessage(index, to, message) => self.on_send(index, to, *message),
             MeshEvent::TaskSubmitted(task) => self.submit(task),
             MeshEvent::ResultReceived(home, task) => self.on_result(home, task),
-            MeshEvent::CpuTimeElapsed(machine) => self.on_cpu_time_elapsed(machine),
+            MeshEvent::CpuTimeElapsed(machine) => {
+                if let Some(event) = self.machines.complete(&mut self.world.queue, machine) {
+                    self.apply(event);
+                }
+            }
             MeshEvent::Executed(host, incarnation, run) => {
-                if self.incarnations[host.index()] == incarnation {
+                if self.world.incarnations[host.index()] == incarnation {
                     self.on_executed(host, run);
                 }
             }
             MeshEvent::OutputsFetched(incarnation, receipt) => {
-                if self.incarnations[receipt.home.index()] == incarnation {
+                if self.world.incarnations[receipt.home.index()] == incarnation {
                     self.on_outputs_fetched(receipt);
                 }
             }
+            MeshEvent::SessionTimer(job) => self.sessions.on_timer(&mut self.world, job),
             MeshEvent::BurstPoll => self.poll_burst(),
             MeshEvent::CheckDone(check) => self.on_check_done(check),
             MeshEvent::HostDown(host) => self.on_host_down(host),
             MeshEvent::OwnerActive(host, owner_active) => self.on_owner_active(host, owner_active),
             MeshEvent::HostUp(host) => {
                 self.start_host(host);
-                self.schedule_outage(host);
+                self.world.schedule_outage(host);
             }
             MeshEvent::OutageDetected(host) => self.on_outage_detected(host),
             MeshEvent::WorkerSilent(home, stream, at) => {
@@ -345,15 +298,21 @@ impl<'a> MeshSim<'a> {
                     member.lease(now, lease::Input::Silent(stream, at), actions)
                 });
             }
-            MeshEvent::PartRequested(download) => self.on_part_requested(download),
-            MeshEvent::PartReceived(download) => self.on_part_received(download),
-            MeshEvent::SenderLost(download) => self.on_sender_lost(download),
+            MeshEvent::PartRequested(download) => {
+                self.downloads.on_part_requested(&self.world, download)
+            }
+            MeshEvent::PartReceived(download) => {
+                self.downloads.on_part_received(&mut self.world, download)
+            }
+            MeshEvent::SenderLost(download) => {
+                self.downloads.on_sender_lost(&mut self.world, download)
+            }
             MeshEvent::TrialRan(hearing, took) => {
-                self.count_check_time(took);
+                self.world.count_check_time(took);
                 self.on_trial_ran(hearing);
             }
             MeshEvent::Excluded(liar) => self.on_excluded(liar),
-            MeshEvent::PolicyWake(home) => self.directors.wake(self.queue.now(), home),
+            MeshEvent::PolicyWake(home) => self.directors.wake(self.world.queue.now(), home),
         }
     }
 
@@ -364,30 +323,8 @@ impl<'a> MeshSim<'a> {
         host: HostId,
         act: impl FnOnce(&mut SimMember, Time, &mut Vec<Action>),
     ) {
-        let actions = self.handle(host, act);
+        let actions = self.world.handle(host, act);
         self.perform_all(host, actions);
-    }
-
-    /// Passes an input to a member and returns the actions that it requests.
-    pub(super) fn handle(
-        &mut self,
-        host: HostId,
-        act: impl FnOnce(&mut SimMember, Time, &mut Vec<Action>),
-    ) -> Vec<Action> {
-        let now = self.time();
-        let mut actions = Vec::new();
-        if let Some(member) = &mut self.members[host.index()] {
-            // A deadline precedes the inputs of its instant, whenever its timer was scheduled.
-            let instant = self.queue.now();
-            let is_first = std::mem::replace(&mut member.driven_at, instant) < instant;
-            if is_first && member.timer.is_some_and(|(at, _)| at <= instant) {
-                member.on_timer(now, &mut actions);
-                member.process_pending(now, &mut actions);
-            }
-            act(member, now, &mut actions);
-            member.process_pending(now, &mut actions);
-        }
-        actions
     }
 
     pub(super) fn perform_all(&mut self, host: HostId, actions: Vec<Action>) {
@@ -395,17 +332,19 @@ impl<'a> MeshSim<'a> {
             self.perform(host, action);
         }
         self.directors.touch(host);
-        let Some(member) = &mut self.members[host.index()] else { return };
+        let Some(member) = &mut self.world.members[host.index()] else { return };
         let Some(deadline) = member.next_deadline() else { return };
-        let at = sim_time(deadline).max(self.queue.now());
+        let at = sim_time(deadline).max(self.world.queue.now());
         if member.timer.is_some_and(|(timer, _)| timer <= at) {
             return;
         }
         if let Some((_, event)) = member.timer.take() {
-            self.queue.cancel(event);
+            self.world.queue.cancel(event);
         }
-        let event =
-            self.queue.schedule(at, MeshEvent::Timer(host, self.incarnations[host.index()]));
+        let event = self
+            .world
+            .queue
+            .schedule(at, MeshEvent::Timer(host, self.world.incarnations[host.index()]));
         member.timer = Some((at, event));
     }
 
@@ -415,28 +354,31 @@ impl<'a> MeshSim<'a> {
             Action::Open(stream, to, open) => self.open(host, stream, host_of(to), open),
             Action::SendToRequester(stream, message) => {
                 let index =
-                    self.member(host).and_then(|member| member.claimed.get(&stream).copied());
+                    self.world.member(host).and_then(|member| member.claimed.get(&stream).copied());
                 self.send(index, StreamEnd::Requester, Message::FromWorker(message));
             }
             Action::SendToWorker(stream, message) => {
-                let is_full =
-                    self.member(host).is_some_and(|member| member.served.len() > limits::CLAIMANTS);
+                let is_full = self
+                    .world
+                    .member(host)
+                    .is_some_and(|member| member.served.len() > limits::CLAIMANTS);
                 if is_full && matches!(message, FromRequester::Refuse(_)) {
-                    self.limits.insert(Limit::Claimants);
+                    self.world.limits.insert(Limit::Claimants);
                 }
                 let index =
-                    self.member(host).and_then(|member| member.served.get(&stream).copied());
+                    self.world.member(host).and_then(|member| member.served.get(&stream).copied());
                 self.send(index, StreamEnd::Worker, Message::FromRequester(message));
             }
             Action::SendLease(stream, lease, name) => {
-                let record = &mut self.records[tasks::task_of(name).index()];
-                record.placed = self.queue.now();
+                let record = &mut self.world.records[tasks::task_of(name).index()];
+                record.placed = self.world.queue.now();
                 record.attempts += 1;
+                self.sessions.report(&mut self.world, tasks::task_of(name), offload::Input::Sent);
                 let (sources, objects) = (Vec::new(), Vec::new());
                 let lease =
                     Lease { lease, thunk: name, bytes: None, sources, objects, rerun: false };
                 let index =
-                    self.member(host).and_then(|member| member.served.get(&stream).copied());
+                    self.world.member(host).and_then(|member| member.served.get(&stream).copied());
                 self.send(
                     index,
                     StreamEnd::Worker,
@@ -444,33 +386,38 @@ impl<'a> MeshSim<'a> {
                 );
             }
             Action::CloseClaim(stream) => {
-                let index = self.member(host).and_then(|member| member.claimed.remove(&stream));
+                let index =
+                    self.world.member(host).and_then(|member| member.claimed.remove(&stream));
                 self.close(index, StreamEnd::Worker);
             }
             Action::CloseServed(stream) => {
-                let index = self.member(host).and_then(|member| member.served.remove(&stream));
+                let index =
+                    self.world.member(host).and_then(|member| member.served.remove(&stream));
                 self.close(index, StreamEnd::Requester);
             }
             Action::FetchInputs(job, lease) => self.fetch(host, job, &lease),
             Action::FetchOutputs(result) => self.fetch_outputs(host, *result),
             Action::Execute(run, name) => self.execute(host, run, tasks::task_of(name)),
             Action::Stop(run) => self.stop(host, run),
-            Action::TaskEnded(run, succeeded) => self.on_ended(host, TaskId(run as u32), succeeded),
-            Action::Wasted(ran) => self.totals.wasted_core_s += ran.us() as f64 / 1e6,
-            Action::Requeued(name) => self.offer_to_director(host, tasks::task_of(name)),
+            Action::TaskEnded(run, end) => self.on_ended(host, TaskId(run as u32), end),
+            Action::Wasted(ran) => self.world.totals.wasted_core_s += ran.us() as f64 / 1e6,
+            Action::Started(name) => {
+                self.sessions.report(&mut self.world, tasks::task_of(name), offload::Input::Started)
+            }
+            Action::Requeued(name) => {
+                let task = tasks::task_of(name);
+                self.sessions.report(&mut self.world, task, offload::Input::Stopped);
+                self.directors.offer(&self.world, host, task);
+            }
             Action::Verify(verification) => self.on_verification(host, verification),
-            Action::Speculated => self.totals.speculated += 1,
+            Action::Speculated => self.world.totals.speculated += 1,
         }
-    }
-
-    pub(super) fn member(&mut self, host: HostId) -> Option<&mut SimMember> {
-        self.members[host.index()].as_deref_mut()
     }
 
     fn on_arrival(&mut self, job: JobId) {
         let next = JobId(job.0 + 1);
-        if let Some(following) = self.setup.graph.jobs().get(next.index()) {
-            self.queue.schedule(following.arrival, MeshEvent::JobArrived(next));
+        if let Some(following) = self.world.setup.graph.jobs().get(next.index()) {
+            self.world.queue.schedule(following.arrival, MeshEvent::JobArrived(next));
         }
         let ready = self.tasks.reveal_job(job);
         self.submit_all(ready);
@@ -479,12 +426,12 @@ impl<'a> MeshSim<'a> {
     /// Submits tasks that have become ready.
     fn submit_all(&mut self, ready: Vec<TaskId>) {
         for task in self.tasks.revealed.drain(..) {
-            self.directors.report_known(&self.setup, task);
+            self.directors.report_known(&self.world.setup, task);
         }
         for task in ready {
-            self.records[task.index()].ready = self.queue.now();
+            self.world.records[task.index()].ready = self.world.queue.now();
             let thunk = self.tasks.thunk(task).map_err(|reason| RunError::Thunk { task, reason });
-            let bytes = 8_000 + 400 * self.setup.graph.inputs(task).len() as u64;
+            let bytes = 8_000 + 400 * self.world.setup.graph.inputs(task).len() as u64;
             match self.memory.grow(bytes).and(thunk) {
                 Ok(thunk) => self.thunks[task.index()] = Some(thunk),
                 Err(error) => return self.error = Some(error),
@@ -494,7 +441,34 @@ impl<'a> MeshSim<'a> {
     }
 
     fn submit(&mut self, task: TaskId) {
-        let home = self.setup.home(self.setup.graph.task(task).job);
+        self.sessions.submit(&mut self.world, task);
+        // The steps of commands wait for the end of the event: a withdrawal must not overtake the lease that it revokes.
+        if self.sessions.kind() == TaskKind::Thunks {
+            self.follow_sessions();
+        }
+    }
+
+    /// Performs the steps that sessions have requested.
+    pub(super) fn follow_sessions(&mut self) {
+        while let Some((job, step)) = self.sessions.next_step() {
+            let home = self.world.setup.home(job);
+            match step {
+                Step::Offer(task, session) => self.offer(home, task, session),
+                Step::Run(task) => {
+                    self.drive(home, |member, now, actions| member.add_command(now, task, actions))
+                }
+                Step::Withdraw(task) => self.drive(home, |member, now, actions| {
+                    member.lease(now, lease::Input::Stop(RunId(task.0.into())), actions)
+                }),
+                Step::Lend(session, cores) => self.drive(home, |member, now, actions| {
+                    member.lease(now, lease::Input::SessionSlots(session, cores), actions)
+                }),
+            }
+        }
+    }
+
+    /// Passes a task to the lease machine.
+    fn offer(&mut self, home: HostId, task: TaskId, session: Option<lease::SessionId>) {
         let Some(thunk) = self.thunks[task.index()].clone() else { return };
         let (run, name) = (RunId(u64::from(task.0)), tasks::thunk_name(task));
         let class = ResourceClass::of(&thunk.spec().limits);
@@ -503,48 +477,67 @@ impl<'a> MeshSim<'a> {
             let expect = member::Input::Expect(Some(class));
             self.drive(home, |member, now, actions| member.handle(now, expect, actions));
         }
+        // Volunteers get no commands.
         let audience =
-            self.membership.audience.clone().map(|audience| lease::Input::Audience(run, audience));
+            self.membership.audience.clone().filter(|_| self.sessions.kind() == TaskKind::Thunks);
+        let audience = audience.map(|audience| lease::Input::Audience(run, audience));
+        let session = session.map(|session| lease::Input::Session(run, session));
         self.drive(home, |member, now, actions| {
             member.handle(now, member::Input::Expect(None), actions);
-            audience.into_iter().chain([input]).for_each(|input| member.lease(now, input, actions));
+            audience
+                .into_iter()
+                .chain(session)
+                .chain([input])
+                .for_each(|input| member.lease(now, input, actions));
         });
-        self.offer_to_director(home, task);
+        self.directors.offer(&self.world, home, task);
     }
 
-    fn on_ended(&mut self, home: HostId, task: TaskId, succeeded: bool) {
-        if self.tasks.is_done(task) {
+    fn on_ended(&mut self, home: HostId, task: TaskId, end: Result<(), FailureClass>) {
+        if !self.sessions.is_at_node(&self.world, task) {
             return;
         }
-        if !succeeded {
-            // The force state machine would retry as well: executions fail here only through
-            // outages and liars.
-            self.totals.repeated += 1;
-            return self.submit(task);
+        if let Err(class) = end {
+            self.world.totals.repeated += 1;
+            self.sessions.report(&mut self.world, task, |id| offload::Input::Failed(id, class));
+            if self.sessions.kind() == TaskKind::Thunks {
+                // The force state machine would retry as well: executions fail here only through
+                // outages and liars.
+                self.submit(task);
+            }
+            return;
         }
+        self.sessions.end(&mut self.world, task);
         self.apply_after_cpu_time(MeshEvent::ResultReceived(home, task));
     }
 
     fn on_result(&mut self, home: HostId, task: TaskId) {
-        self.records[task.index()].received = self.queue.now();
-        self.totals.false_results += u64::from(self.liars.complete(self.setup.graph, task));
+        self.world.records[task.index()].received = self.world.queue.now();
+        self.world.totals.false_results +=
+            u64::from(self.liars.complete(self.world.setup.graph, task));
         if self.follows_levels {
             self.update_estimates(home, task);
         }
         self.thunks[task.index()] = None;
-        self.store_outputs(home, task);
-        self.directors.report_done(self.queue.now(), home, task, self.records[task.index()].host);
+        self.world.store_outputs(home, task);
+        self.directors.report_done(
+            self.world.queue.now(),
+            home,
+            task,
+            self.world.records[task.index()].host,
+        );
         let (ready, is_last) = self.tasks.complete(task);
         if is_last {
-            let job = self.setup.graph.task(task).job;
-            self.job_done_at[job.index()] = self.queue.now();
+            let job = self.world.setup.graph.task(task).job;
+            self.job_done_at[job.index()] = self.world.queue.now();
+            self.sessions.close(job);
         }
         self.submit_all(ready);
     }
 
     /// Records the duration of an accepted execution.
     fn update_estimates(&mut self, home: HostId, task: TaskId) {
-        let TaskRecord { started, finished, .. } = self.records[task.index()];
+        let TaskRecord { started, finished, .. } = self.world.records[task.index()];
         let levels = self.tasks.record_duration(task, (finished - started).into());
         self.drive(home, |member, now, actions| {
             member.lease(now, lease::Input::Levels(levels), actions);

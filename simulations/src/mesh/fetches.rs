@@ -15,8 +15,9 @@ use super::event_loop::{MeshEvent, MeshSim, sim_time};
 use super::member::{Fetched, host_of};
 use super::node_limits::Limit;
 use super::tasks;
+use super::world::MeshWorld;
 use crate::kernel::SimTime;
-use crate::platform::{CacheState, HostId};
+use crate::platform::HostId;
 use crate::workload::{ObjectId, ObjectOrigin, TaskId};
 
 /// Lease that waits for inputs.
@@ -27,47 +28,19 @@ pub(super) struct Fetch {
     since: SimTime,
 }
 
-impl MeshSim<'_> {
-    /// Fetches the inputs of a lease. An input that is on its way already is not fetched again.
-    pub(super) fn fetch(&mut self, host: HostId, job: JobKey, lease: &Lease) {
-        let (graph, task) = (self.setup.graph, tasks::task_of(lease.thunk));
-        let origin = self.setup.home(graph.task(task).job);
-        let stream = self.member(host).and_then(|member| member.claimed.get(&job.stream).copied());
-        let terms = stream
-            .and_then(|at| self.streams[at as usize].terms.take_if(|it| it.lease == job.lease));
-        let places = terms.into_iter().flat_map(|terms| terms.places);
-        let places = places
-            .flat_map(|(peer, names)| names.into_iter().map(move |name| (name, host_of(peer))));
-        let holders = BTreeMap::from_iter(places);
-        self.stores[host.index()].pin(graph.inputs(task));
-        let (mut missing, mut inlined) = (0, (0, 0));
-        for &object in graph.inputs(task) {
-            if self.has_object(host, object) {
-                continue;
-            }
-            missing += 1;
-            if let Some((_, waiters)) = self.downloads.arriving(host, object) {
-                waiters.push(job);
-                continue;
-            }
-            let (bytes, holder) = (
-                graph.object(object).bytes,
-                holders.get(&tasks::value_name(graph, object)).copied(),
-            );
-            let is_inline = holder.is_none()
-                && bytes <= limits::LEASE_INLINE_BYTES
-                && inlined.0 < limits::CLAIM_INLINE_OBJECTS
-                && inlined.1 + bytes <= limits::CLAIM_INLINE_BYTES as u64;
-            if is_inline {
-                inlined = (inlined.0 + 1, inlined.1 + bytes);
-            }
-            let cargo = Cargo::Input { object, task, holder, waiters: vec![job] };
-            self.download(Order { origin, to: host, bytes, is_inline, cargo });
+impl MeshWorld<'_> {
+    pub(super) fn check_fetch_time(&mut self, since: SimTime) {
+        if self.queue.now() - since > limits::FETCH_TIMEOUT.into() {
+            self.limits.insert(Limit::FetchTime);
         }
-        let thunk = self.thunks[task.index()]
-            .clone()
-            .ok_or_else(|| Failure::of_machine("the task is already done"));
-        self.continue_fetch(host, job, Fetch { task, thunk, missing, since: self.queue.now() });
+    }
+
+    /// Schedules the evaluation of a receipt whose outputs have arrived, or never will.
+    pub(super) fn schedule_receipt(&mut self, at: SimTime, receipt: PendingReceipt) {
+        self.queue.schedule(
+            at,
+            MeshEvent::OutputsFetched(self.incarnations[receipt.home.index()], receipt),
+        );
     }
 
     /// Stores an input, and continues the leases that waited for it.
@@ -98,55 +71,87 @@ impl MeshSim<'_> {
             MeshEvent::InputsFetched(host, self.incarnations[host.index()], job, fetch.thunk),
         );
     }
+}
 
-    pub(super) fn check_fetch_time(&mut self, since: SimTime) {
-        if self.queue.now() - since > limits::FETCH_TIMEOUT.into() {
-            self.limits.insert(Limit::FetchTime);
+impl MeshSim<'_> {
+    /// Fetches the inputs of a lease. An input that is on its way already is not fetched again.
+    pub(super) fn fetch(&mut self, host: HostId, job: JobKey, lease: &Lease) {
+        let (graph, task) = (self.world.setup.graph, tasks::task_of(lease.thunk));
+        let origin = self.world.setup.home(graph.task(task).job);
+        let stream =
+            self.world.member(host).and_then(|member| member.claimed.get(&job.stream).copied());
+        let terms = stream
+            .and_then(|at| self.streams[at as usize].terms.take_if(|it| it.lease == job.lease));
+        let places = terms.into_iter().flat_map(|terms| terms.places);
+        let places = places
+            .flat_map(|(peer, names)| names.into_iter().map(move |name| (name, host_of(peer))));
+        let holders = BTreeMap::from_iter(places);
+        self.world.stores[host.index()].pin(graph.inputs(task));
+        let (mut missing, mut inlined) = (0, (0, 0));
+        for &object in graph.inputs(task) {
+            if self.world.has_object(host, object) {
+                continue;
+            }
+            missing += 1;
+            if let Some((_, waiters)) = self.downloads.arriving(host, object) {
+                waiters.push(job);
+                continue;
+            }
+            let (bytes, holder) = (
+                graph.object(object).bytes,
+                holders.get(&tasks::value_name(graph, object)).copied(),
+            );
+            let is_inline = holder.is_none()
+                && bytes <= limits::LEASE_INLINE_BYTES
+                && inlined.0 < limits::CLAIM_INLINE_OBJECTS
+                && inlined.1 + bytes <= limits::CLAIM_INLINE_BYTES as u64;
+            if is_inline {
+                inlined = (inlined.0 + 1, inlined.1 + bytes);
+            }
+            let cargo = Cargo::Input { object, task, holder, waiters: vec![job] };
+            self.downloads
+                .start(&mut self.world, Order { origin, to: host, bytes, is_inline, cargo });
         }
+        let thunk = self.thunks[task.index()]
+            .clone()
+            .ok_or_else(|| Failure::of_machine("the task is already done"));
+        self.world.continue_fetch(
+            host,
+            job,
+            Fetch { task, thunk, missing, since: self.world.queue.now() },
+        );
     }
 
     /// Cancels a fetch, and the downloads that no other lease needs. Those of toolchains continue, as
     /// in real nodes, because the next lease needs them too.
     pub(super) fn cancel_fetch(&mut self, host: HostId, job: JobKey) {
-        let Some(fetch) = self.member(host).and_then(|member| member.fetches.remove(&job)) else {
+        let Some(fetch) = self.world.member(host).and_then(|member| member.fetches.remove(&job))
+        else {
             return;
         };
-        let graph = self.setup.graph;
-        self.stores[host.index()].unpin(graph, graph.inputs(fetch.task));
+        let graph = self.world.setup.graph;
+        self.world.stores[host.index()].unpin(graph, graph.inputs(fetch.task));
         for &object in graph.inputs(fetch.task) {
             let Some((id, waiters)) = self.downloads.arriving(host, object) else { continue };
             waiters.retain(|waiter| *waiter != job);
             if waiters.is_empty() && graph.object(object).origin != ObjectOrigin::Common {
-                self.remove_download(id);
+                self.downloads.remove(&mut self.world, id);
             }
         }
     }
 
-    pub(super) fn has_object(&self, host: HostId, object: ObjectId) -> bool {
-        let what = self.setup.graph.object(object);
-        let cache = self.hosts.group(self.setup.platform, host).cache;
-        let is_cached = match what.origin {
-            ObjectOrigin::Source(job) => self.setup.home(job) == host || cache == CacheState::Warm,
-            ObjectOrigin::Common => self.is_home[host.index()] || cache != CacheState::Cold,
-            ObjectOrigin::Product(_) => false,
-        };
-        what.bytes == 0 || is_cached || self.stores[host.index()].contains(object)
-    }
-
     /// Fetches the outputs that a receipt names from the worker that sent it.
     pub(super) fn fetch_outputs(&mut self, home: HostId, result: PendingResult) {
-        let (worker, now) = (host_of(result.peer), self.queue.now());
+        let (worker, now) = (host_of(result.peer), self.world.queue.now());
         let task = tasks::task_of(result.reduction.thunk);
-        let outputs = self.setup.graph.outputs(task);
+        let outputs = self.world.setup.graph.outputs(task);
         let bytes = outputs
-            .map(|object| self.setup.graph.object(object).bytes)
+            .map(|object| self.world.setup.graph.object(object).bytes)
             .fold(0, u64::saturating_add);
-        let cores = self.hosts.group(self.setup.platform, home).cores;
-        // The lease machine verifies the results of volunteers itself.
-        let is_checked = !self.is_volunteer(worker) && self.checks.needs_check(home, cores, worker);
+        let is_checked = self.checks.needs_check(&self.world, home, worker);
         // Outputs cannot come from a worker that went down after it sent the receipt.
-        let is_gone = bytes > 0 && self.members[worker.index()].is_none();
-        let incarnation = self.incarnations[worker.index()] - u32::from(is_gone);
+        let is_gone = bytes > 0 && self.world.members[worker.index()].is_none();
+        let incarnation = self.world.incarnations[worker.index()] - u32::from(is_gone);
         let PendingResult { lease, reduction, granted, .. } = result;
         let outputs = Arc::new(reduction.outputs);
         let receipt = PendingReceipt {
@@ -160,23 +165,18 @@ impl MeshSim<'_> {
             since: now,
         };
         if bytes == 0 || self.liars.is_blocked(now, home, worker) {
-            return self.schedule_receipt(now, receipt);
+            return self.world.schedule_receipt(now, receipt);
         }
         let is_inline = bytes <= limits::CLAIM_INLINE_BYTES as u64;
-        self.download(Order {
-            origin: worker,
-            to: home,
-            bytes,
-            is_inline,
-            cargo: Cargo::Outputs(Box::new(receipt)),
-        });
-    }
-
-    /// Schedules the evaluation of a receipt whose outputs have arrived, or never will.
-    pub(super) fn schedule_receipt(&mut self, at: SimTime, receipt: PendingReceipt) {
-        self.queue.schedule(
-            at,
-            MeshEvent::OutputsFetched(self.incarnations[receipt.home.index()], receipt),
+        self.downloads.start(
+            &mut self.world,
+            Order {
+                origin: worker,
+                to: home,
+                bytes,
+                is_inline,
+                cargo: Cargo::Outputs(Box::new(receipt)),
+            },
         );
     }
 }

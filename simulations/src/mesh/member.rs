@@ -1,12 +1,12 @@
 //! Member of the simulated mesh: the state machines of one host, and the actions that they request.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::claim::{self, JobKey};
-use mesh_protocol::sched::force::Failure;
+use mesh_protocol::sched::force::{Failure, FailureClass};
 use mesh_protocol::sched::lease::{self, PendingResult, Verification};
 use mesh_protocol::sched::member::{self, CoreLimits, Member, Settings, Simulation};
 use mesh_protocol::sched::offer::{self, Offerer};
@@ -17,8 +17,10 @@ use mesh_protocol::wire::offer::Offer;
 
 use super::ProtocolPolicies;
 use super::fetches::Fetch;
+use super::tasks;
 use crate::kernel::{EventId, Purpose, RandomStream, SimTime};
 use crate::platform::HostId;
+use crate::workload::TaskId;
 
 /// Action that a member requests from the simulation.
 #[derive(Debug)]
@@ -35,8 +37,10 @@ pub(super) enum Action {
     FetchOutputs(Box<PendingResult>),
     Execute(Execution, ThunkName),
     Stop(Execution),
-    /// A run of the requester has ended; the flag says whether it succeeded.
-    TaskEnded(u64, bool),
+    /// A worker has reported the start of a lease.
+    Started(ThunkName),
+    /// A run of the requester has ended.
+    TaskEnded(u64, Result<(), FailureClass>),
     Wasted(Span),
     Speculated,
     Requeued(ThunkName),
@@ -48,6 +52,15 @@ pub(super) enum Action {
 pub(super) enum Execution {
     Own(LeaseId),
     Leased(JobKey),
+    /// A command that its session runs without the node.
+    Command(TaskId),
+}
+
+impl Execution {
+    /// Returns true if the host is that of the task's user.
+    pub(super) fn is_local(self) -> bool {
+        !matches!(self, Self::Leased(_))
+    }
 }
 
 /// Task that a host executes.
@@ -63,6 +76,10 @@ pub(super) struct RunningTask {
 /// Member of the mesh.
 pub(super) struct SimMember {
     slots: u32,
+    is_owner_active: bool,
+    /// Commands of the host's users that wait for a core, because tasks never share one.
+    commands_waiting: VecDeque<TaskId>,
+    commands_running: u32,
     machine: Member,
     /// Publishes the offers for volunteers, if this member is a requester in a mesh that has any.
     public_offerer: Option<Box<Offerer>>,
@@ -110,6 +127,9 @@ impl SimMember {
         };
         Self {
             slots,
+            is_owner_active: false,
+            commands_waiting: VecDeque::new(),
+            commands_running: 0,
             machine: machine.simulated(simulation),
             public_offerer: (is_home && has_volunteers)
                 .then(|| Box::new(Offerer::new(now.us()).with_delays(delays))),
@@ -130,8 +150,27 @@ impl SimMember {
         owner_active: bool,
         actions: &mut Vec<Action>,
     ) {
-        let guest = if owner_active { 0 } else { self.slots };
-        let core_limits = CoreLimits { guest, ..CoreLimits::of(self.slots) };
+        self.is_owner_active = owner_active;
+        self.share_cores(now, actions);
+    }
+
+    /// Executes a command on the next free core.
+    pub(super) fn add_command(&mut self, now: Time, task: TaskId, actions: &mut Vec<Action>) {
+        self.commands_waiting.push_back(task);
+        self.share_cores(now, actions);
+    }
+
+    pub(super) fn end_command(&mut self, now: Time, actions: &mut Vec<Action>) {
+        self.commands_running -= 1;
+        self.share_cores(now, actions);
+    }
+
+    /// Gives the node the cores that no command wants.
+    fn share_cores(&mut self, now: Time, actions: &mut Vec<Action>) {
+        let commands = self.commands_running + self.commands_waiting.len() as u32;
+        let slots = self.slots.saturating_sub(commands);
+        let guest = if self.is_owner_active { 0 } else { slots };
+        let core_limits = CoreLimits { guest, ..CoreLimits::of(slots) };
         self.handle(now, member::Input::Share(core_limits), actions);
     }
 
@@ -165,6 +204,10 @@ impl SimMember {
     }
 
     pub(super) fn lease(&mut self, now: Time, input: lease::Input, actions: &mut Vec<Action>) {
+        if let lease::Input::Received(stream, FromWorker::Started(lease)) = input {
+            let name = self.leases().and_then(|leases| leases.leased_thunk(stream, lease));
+            actions.extend(name.map(Action::Started));
+        }
         self.handle(now, member::Input::Lease(input), actions);
     }
 
@@ -182,6 +225,15 @@ impl SimMember {
         let mut effects = Vec::new();
         self.machine.process_pending(now, &mut effects);
         collect_actions(effects, actions);
+        while let Some(&task) = self.commands_waiting.front() {
+            let (own, others) = self.machine.busy();
+            if own + others + self.commands_running >= self.slots {
+                break;
+            }
+            self.commands_waiting.pop_front();
+            self.commands_running += 1;
+            actions.push(Action::Execute(Execution::Command(task), tasks::thunk_name(task)));
+        }
         if let Some(leases) = self.leases().filter(|_| self.public_offerer.is_some()) {
             // This input also publishes an offer that is due.
             let input = offer::Input::UnleasedThunks(leases.public_thunks(), BTreeSet::new());
@@ -206,7 +258,9 @@ fn action_of_lease(effect: lease::Effect) -> Option<Action> {
         lease::Effect::FetchOutputs(result) => Action::FetchOutputs(result),
         lease::Effect::Run { lease, name, .. } => Action::Execute(Execution::Own(lease), name),
         lease::Effect::StopOwn(lease) => Action::Stop(Execution::Own(lease)),
-        lease::Effect::Ended(run, end) => Action::TaskEnded(run.0, end.is_ok()),
+        lease::Effect::Ended(run, end) => {
+            Action::TaskEnded(run.0, end.map(drop).map_err(|it| it.class))
+        }
         lease::Effect::Event(lease::LeaseEvent::Wasted(_, ran)) => Action::Wasted(ran),
         lease::Effect::Event(lease::LeaseEvent::Speculated(..)) => Action::Speculated,
         lease::Effect::Event(lease::LeaseEvent::Requeued(name, ..)) => Action::Requeued(name),

@@ -7,6 +7,9 @@
 //! (`store`), waits for a core and executes the task. A receipt counts once its outputs have reached
 //! the requester.
 //!
+//! Each job has the placement machine of a session, which runs a task on the user's host or passes it to
+//! the requester (`sessions`).
+//!
 //! Hosts may return false results. Requesters detect them as real nodes do (`liars`, `checks`), and
 //! replicate the results of volunteers (`roles`). An external program may place the tasks
 //! (`directors`). Heartbeats and repeated offers cost no events (`heartbeats`, `offers`).
@@ -38,13 +41,16 @@ mod node_limits;
 mod offers;
 mod outages;
 mod roles;
+mod sessions;
 mod store;
 mod streams;
 mod tasks;
+mod world;
 
 use mesh_protocol::sched::policy_name::PolicyNames;
 
 pub use self::offers::{ClaimProtocol, GOSSIP_DEGREE};
+pub(crate) use self::sessions::TaskKind;
 
 use crate::policy::external::Invocation;
 use crate::simulation::{Outcome, RunError, Setup};
@@ -84,6 +90,16 @@ pub fn simulate(
     policies: ProtocolPolicies,
     options: &Options,
 ) -> Result<Outcome, RunError> {
+    simulate_as(setup, policies, options, TaskKind::Thunks)
+}
+
+/// Like [`simulate`], for tasks of either kind.
+pub(crate) fn simulate_as(
+    setup: Setup<'_>,
+    policies: ProtocolPolicies,
+    options: &Options,
+    kind: TaskKind,
+) -> Result<Outcome, RunError> {
     let _memory = setup.reserve([200, 60, 1_500, 0])?;
-    event_loop::MeshSim::new(setup, policies, options)?.run()
+    event_loop::MeshSim::new(setup, policies, options, kind)?.run()
 }

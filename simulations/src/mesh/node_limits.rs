@@ -2,8 +2,8 @@
 
 use mesh_protocol::limits;
 
-use super::event_loop::MeshSim;
 use super::tasks::{self, MIB};
+use super::world::MeshWorld;
 use crate::platform::{HostGroup, HostId};
 use crate::simulation::{RunError, Setup};
 use crate::workload::TaskId;
@@ -74,7 +74,7 @@ pub(super) fn check_tasks(setup: &Setup<'_>) -> Result<(), RunError> {
     Err(RunError::Unplaceable { task, reason })
 }
 
-impl MeshSim<'_> {
+impl MeshWorld<'_> {
     /// Records the limits that the scenario reaches whatever happens in it.
     pub(super) fn check_static_limits(&mut self) {
         let Setup { platform, graph, .. } = self.setup;
@@ -88,7 +88,10 @@ impl MeshSim<'_> {
                 Limit::MemoryClasses,
                 groups().any(|group| fitting(leasable_memory(group)) < fitting(group.memory)),
             ),
-            (Limit::BurstUsers, self.burst.is_some() && self.homes.len() > 1),
+            (
+                Limit::BurstUsers,
+                groups().any(|group| group.burst.is_some()) && self.homes.len() > 1,
+            ),
         ];
         self.limits.extend(
             found.into_iter().filter_map(|(limit, is_reached)| is_reached.then_some(limit)),

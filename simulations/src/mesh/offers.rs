@@ -41,6 +41,7 @@ use mesh_protocol::wire::offer::{Offer, ResourceClass};
 
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::peer;
+use super::world::MeshWorld;
 use crate::kernel::{Purpose, RandomStream, SimDuration};
 use crate::platform::HostId;
 
@@ -130,6 +131,15 @@ impl Offers {
     }
 }
 
+impl MeshWorld<'_> {
+    fn deliver_offer(&mut self, to: HostId, from: HostId, offer: &Rc<Offer>, delay: SimDuration) {
+        if self.members[to.index()].is_some() {
+            let at = self.queue.now() + delay;
+            self.queue.schedule(at, MeshEvent::OfferReceived(to, peer(from), Rc::clone(offer)));
+        }
+    }
+}
+
 impl MeshSim<'_> {
     /// Sends an offer to the hosts that the protocol selects: volunteers if it is public.
     pub(super) fn publish(&mut self, from: HostId, offer: Offer, is_public: bool) {
@@ -138,7 +148,7 @@ impl MeshSim<'_> {
         let sender = hosts.binary_search(&from).unwrap_or(usize::MAX);
         let others = hosts.len() - usize::from(sender != usize::MAX);
         let host_at = |at: usize| hosts[at + usize::from(at >= sender)];
-        let mut rng = RandomStream::new(self.setup.seed, Purpose::Gossip, self.offers.count);
+        let mut rng = RandomStream::new(self.world.setup.seed, Purpose::Gossip, self.offers.count);
         self.offers.count += 1;
         let started = self
             .offers
@@ -158,7 +168,7 @@ impl MeshSim<'_> {
             (_, None) => (0..others).collect(),
         };
         let (offer, latency, all) =
-            (Rc::new(offer), self.setup.platform.control_latency, others as u64);
+            (Rc::new(offer), self.world.setup.platform.control_latency, others as u64);
         let (messages, sent) = match self.policies.claims {
             ClaimProtocol::Pull => {
                 let hops_max =
@@ -168,7 +178,12 @@ impl MeshSim<'_> {
                     // Most hosts are leaves of the tree along which a message spreads.
                     let hops = (hops_max * rng.unit_positive().sqrt()).ceil().max(1.0);
                     let delay = latency.seconds() * hops * (1.0 + rng.unit() / 2.0);
-                    self.deliver(host_at(at), from, &offer, SimDuration::from_seconds(delay));
+                    self.world.deliver_offer(
+                        host_at(at),
+                        from,
+                        &offer,
+                        SimDuration::from_seconds(delay),
+                    );
                 }
                 (all * GOSSIP_DEGREE / 2, all.min(GOSSIP_DEGREE))
             }
@@ -181,20 +196,13 @@ impl MeshSim<'_> {
                     if claims == ClaimProtocol::Broadcast { all } else { positions.len() as u64 };
                 positions
                     .into_iter()
-                    .for_each(|at| self.deliver(host_at(at), from, &offer, latency));
+                    .for_each(|at| self.world.deliver_offer(host_at(at), from, &offer, latency));
                 (sent, sent)
             }
         };
-        self.totals.messages += messages;
-        self.totals.offer_messages += messages;
-        self.totals.offers_sent += sent;
-    }
-
-    fn deliver(&mut self, to: HostId, from: HostId, offer: &Rc<Offer>, delay: SimDuration) {
-        if self.members[to.index()].is_some() {
-            let at = self.queue.now() + delay;
-            self.queue.schedule(at, MeshEvent::OfferReceived(to, peer(from), Rc::clone(offer)));
-        }
+        self.world.totals.messages += messages;
+        self.world.totals.offer_messages += messages;
+        self.world.totals.offers_sent += sent;
     }
 
     /// Delivers an offer to all hosts at once. All of them decide before any decision takes effect,
@@ -208,7 +216,7 @@ impl MeshSim<'_> {
         let mut decided = Vec::new();
         for to in others {
             let input = claim::Input::Offer(peer(from), offer.clone());
-            let actions = self.handle(to, |member, now, actions| {
+            let actions = self.world.handle(to, |member, now, actions| {
                 member.claim(now, input, actions);
                 // Claims are due immediately.
                 member.on_timer(now, actions);

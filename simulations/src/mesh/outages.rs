@@ -7,53 +7,12 @@ use super::event_loop::{MeshEvent, MeshSim, sim_time};
 use super::member::SimMember;
 use super::streams::StreamEnd;
 use super::tasks::{MIB, PLATFORM};
+use super::world::MeshWorld;
 use crate::kernel::{Purpose, RandomStream};
 use crate::platform::{Availability, HostId, OutageKind};
 use crate::simulation::Setup;
 
-impl MeshSim<'_> {
-    /// Starts a host with new state machines. Objects on its disk remain.
-    pub(super) fn start_host(&mut self, host: HostId) {
-        if self.membership.is_excluded(host) {
-            return;
-        }
-        let group = self.hosts.group(self.setup.platform, host);
-        let me = Capabilities {
-            speed_permille: (self.hosts.speed(host) * 1000.0) as u32,
-            ..Capabilities::new(PLATFORM, group.cores, group.memory / MIB)
-        };
-        let policies = (self.policies, self.is_home[host.index()]);
-        let seed =
-            RandomStream::new(self.setup.seed, Purpose::Policy, u64::from(host.0)).next_u64();
-        let has_volunteers = self.membership.audience.is_some();
-        let member = SimMember::new(
-            self.time(),
-            me,
-            policies,
-            (seed, group.cores),
-            (self.simulation, has_volunteers),
-        );
-        let (owner_active, inputs) =
-            (self.owner_active[host.index()], self.verification_inputs(host));
-        self.members[host.index()] = Some(Box::new(member));
-        self.drive(host, |member, now, actions| {
-            member.set_owner_active(now, owner_active, actions);
-            member.lease(now, lease::Input::Others(true), actions);
-            inputs.into_iter().for_each(|input| member.lease(now, input, actions));
-        });
-        if self.queue.fired() > 0 {
-            // Requesters repeat their offers for a new member.
-            let is_volunteer = self.is_volunteer(host);
-            self.offers.note_start(host, is_volunteer);
-            for at in 0..self.homes.len() {
-                self.drive(self.homes[at], |member, now, actions| match is_volunteer {
-                    true => member.offer_to_volunteers(now, offer::Input::Joined, actions),
-                    false => member.handle(now, member::Input::Joined, actions),
-                });
-            }
-        }
-    }
-
+impl MeshWorld<'_> {
     pub(super) fn start_outages(&mut self) {
         let Setup { platform, seed, .. } = self.setup;
         self.availability = Availability::new(platform, &self.hosts, seed, &self.is_home);
@@ -70,41 +29,89 @@ impl MeshSim<'_> {
         self.history.add_outage(outage);
     }
 
-    pub(super) fn on_owner_active(&mut self, host: HostId, owner_active: bool) {
-        self.owner_active[host.index()] = owner_active;
-        self.drive(host, |member, now, actions| {
-            member.set_owner_active(now, owner_active, actions)
-        });
-        if !owner_active {
-            self.schedule_owner(host);
-        }
-    }
-
     pub(super) fn schedule_outage(&mut self, host: HostId) {
         let events = [MeshEvent::HostDown(host), MeshEvent::HostUp(host)];
         let outage =
             self.availability.schedule(OutageKind::HostDown, host, &mut self.queue, events);
         self.history.add_outage(outage);
     }
+}
+
+impl MeshSim<'_> {
+    /// Starts a host with new state machines. Objects on its disk remain.
+    pub(super) fn start_host(&mut self, host: HostId) {
+        if self.membership.is_excluded(host) {
+            return;
+        }
+        let group = self.world.hosts.group(self.world.setup.platform, host);
+        let me = Capabilities {
+            speed_permille: (self.world.hosts.speed(host) * 1000.0) as u32,
+            ..Capabilities::new(PLATFORM, group.cores, group.memory / MIB)
+        };
+        let policies = (self.policies, self.world.is_home[host.index()]);
+        let seed =
+            RandomStream::new(self.world.setup.seed, Purpose::Policy, u64::from(host.0)).next_u64();
+        let has_volunteers = self.membership.audience.is_some();
+        let member = SimMember::new(
+            self.world.time(),
+            me,
+            policies,
+            (seed, group.cores),
+            (self.simulation, has_volunteers),
+        );
+        let (owner_active, inputs) = (
+            self.owner_active[host.index()],
+            self.membership.verification_inputs(&self.world, host, self.policies.check_permille),
+        );
+        self.world.members[host.index()] = Some(Box::new(member));
+        self.sessions.update_slots(&mut self.world, host, owner_active);
+        self.drive(host, |member, now, actions| {
+            member.set_owner_active(now, owner_active, actions);
+            member.lease(now, lease::Input::Others(true), actions);
+            inputs.into_iter().for_each(|input| member.lease(now, input, actions));
+        });
+        if self.world.queue.fired() > 0 {
+            // Requesters repeat their offers for a new member.
+            let is_volunteer = self.world.is_volunteer(host);
+            self.offers.note_start(host, is_volunteer);
+            for at in 0..self.world.homes.len() {
+                self.drive(self.world.homes[at], |member, now, actions| match is_volunteer {
+                    true => member.offer_to_volunteers(now, offer::Input::Joined, actions),
+                    false => member.handle(now, member::Input::Joined, actions),
+                });
+            }
+        }
+    }
+
+    pub(super) fn on_owner_active(&mut self, host: HostId, owner_active: bool) {
+        self.owner_active[host.index()] = owner_active;
+        self.sessions.update_slots(&mut self.world, host, owner_active);
+        self.drive(host, |member, now, actions| {
+            member.set_owner_active(now, owner_active, actions)
+        });
+        if !owner_active {
+            self.world.schedule_owner(host);
+        }
+    }
 
     /// Takes a host down without notice, like a power failure. Its streams break when others detect
     /// the outage.
     pub(super) fn on_host_down(&mut self, host: HostId) {
-        let Some(member) = self.members[host.index()].take() else { return };
-        self.totals.departures += 1;
-        self.incarnations[host.index()] += 1;
+        let Some(member) = self.world.members[host.index()].take() else { return };
+        self.world.totals.departures += 1;
+        self.world.incarnations[host.index()] += 1;
         for running in member.running.values() {
             if let Some(event) = running.event {
-                self.queue.cancel(event);
+                self.world.queue.cancel(event);
             }
-            let ran = (self.queue.now() - running.since).seconds();
-            self.totals.busy_core_s += ran;
-            self.totals.wasted_core_s += ran;
-            self.totals.aborted += 1;
+            let ran = (self.world.queue.now() - running.since).seconds();
+            self.world.totals.busy_core_s += ran;
+            self.world.totals.wasted_core_s += ran;
+            self.world.totals.aborted += 1;
         }
-        let (now, platform) = (self.time(), self.setup.platform);
-        let detected_at = self.queue.now() + platform.detection_delay;
-        self.detected_at[host.index()] = detected_at;
+        let (now, platform) = (self.world.time(), self.world.setup.platform);
+        let detected_at = self.world.queue.now() + platform.detection_delay;
+        self.world.detected_at[host.index()] = detected_at;
         for index in member.claimed.into_values() {
             let stream = &mut self.streams[index as usize];
             let (home, _, served) = stream.at(StreamEnd::Requester);
@@ -112,16 +119,17 @@ impl MeshSim<'_> {
                 stream.heartbeats.map(|beats| beats.timeout(now, platform.control_latency.into()));
             stream.break_off();
             self.count_heartbeats(index, StreamEnd::Worker);
-            self.queue
+            self.world
+                .queue
                 .schedule(detected_at, MeshEvent::MessageReceived(index, StreamEnd::Requester));
             if let Some(at) = timeout.filter(|at| sim_time(*at) <= detected_at) {
                 // By then the requester has the claim, which may still be on its way.
                 let event = MeshEvent::WorkerSilent(home, served, at);
-                self.queue.schedule(self.queue.now() + platform.control_latency, event);
+                self.world.queue.schedule(self.world.queue.now() + platform.control_latency, event);
             }
         }
-        self.stores[host.index()].unpin_all();
-        self.interrupt_downloads(host);
-        self.queue.schedule(detected_at, MeshEvent::OutageDetected(host));
+        self.world.stores[host.index()].unpin_all();
+        self.downloads.interrupt(&mut self.world, host);
+        self.world.queue.schedule(detected_at, MeshEvent::OutageDetected(host));
     }
 }

@@ -11,16 +11,18 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use mesh_protocol::disclosure::Audience;
+use mesh_protocol::name::ValueName;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::audit::{Standings, Trial, TrialStep, Volunteers};
 use mesh_protocol::sched::lease::{self, Dispute, Verification};
 use mesh_protocol::time::{Span, Time};
-use mesh_protocol::wire::admission::{Cohort, Grant, MeshId, Roles, TicketId};
-use mesh_protocol::wire::claim::Open;
+use mesh_protocol::wire::admission::{Cohort, Grant, MeshId, Roles};
+use mesh_protocol::wire::claim::{Open, keeper_mark};
 
 use super::event_loop::{MeshEvent, MeshSim};
 use super::member::{host_of, peer};
 use super::tasks;
+use super::world::MeshWorld;
 use crate::kernel::{Purpose, RandomStream};
 use crate::platform::HostId;
 use crate::simulation::Setup;
@@ -33,6 +35,8 @@ pub(super) struct Membership {
     excluded: BTreeSet<HostId>,
     /// True if tasks read the bytes that others make, so that requesters track who has them.
     has_products: bool,
+    /// Name with which workers show that they fetch inputs from each other.
+    keeper_mark: ValueName,
 }
 
 /// Trial of a volunteer.
@@ -40,6 +44,16 @@ pub(super) struct Hearing {
     home: HostId,
     dispute: Box<Dispute>,
     trial: Trial,
+}
+
+impl Hearing {
+    /// Schedules the next execution.
+    fn run(self: Box<Self>, world: &mut MeshWorld<'_>, pause: Span) {
+        let took = world.draw_duration(tasks::task_of(self.dispute.name), self.home);
+        world
+            .queue
+            .schedule(world.queue.now() + pause.into() + took, MeshEvent::TrialRan(self, took));
+    }
 }
 
 impl Membership {
@@ -62,50 +76,40 @@ impl Membership {
             audience: has_volunteers.then(|| Arc::new(audience)),
             excluded: BTreeSet::new(),
             has_products,
+            keeper_mark: keeper_mark(),
         }
     }
 
     pub(super) fn is_excluded(&self, host: HostId) -> bool {
         self.excluded.contains(&host)
     }
-}
-
-impl MeshSim<'_> {
-    /// Returns the ticket with which a volunteer has joined. The hosts of a group use its tickets in turn.
-    fn ticket(&self, host: HostId) -> Option<TicketId> {
-        let tickets = self
-            .hosts
-            .group(self.setup.platform, host)
-            .tickets
-            .filter(|_| !self.is_home[host.index()])?;
-        let number = (self.hosts.group_index(host) as u128) << 32 | u128::from(host.0 % tickets);
-        Some(TicketId(number.to_le_bytes()))
-    }
-
-    pub(super) fn is_volunteer(&self, host: HostId) -> bool {
-        self.ticket(host).is_some()
-    }
 
     /// Returns the inputs that prepare a requester for volunteers.
-    pub(super) fn verification_inputs(&self, host: HostId) -> Vec<lease::Input> {
-        if self.membership.audience.is_none() || !self.is_home[host.index()] {
+    pub(super) fn verification_inputs(
+        &self,
+        world: &MeshWorld<'_>,
+        host: HostId,
+        check_permille: u32,
+    ) -> Vec<lease::Input> {
+        if self.audience.is_none() || !world.is_home[host.index()] {
             return Vec::new();
         }
-        let seed = RandomStream::of_pair(self.setup.seed, Purpose::Audit, 1, host.0).next_u64();
-        let volunteers = Volunteers::new(Standings::default(), self.policies.check_permille, seed);
-        let cores = self.hosts.group(self.setup.platform, host).cores;
+        let seed = RandomStream::of_pair(world.setup.seed, Purpose::Audit, 1, host.0).next_u64();
+        let volunteers = Volunteers::new(Standings::default(), check_permille, seed);
+        let cores = world.hosts.group(world.setup.platform, host).cores;
         vec![lease::Input::Volunteers(Box::new(volunteers)), lease::Input::CheckSlots(cores)]
     }
 
     /// Returns the input that reports a claim, with the role of its worker.
     pub(super) fn claim_input(
         &self,
+        world: &MeshWorld<'_>,
         stream: StreamId,
         worker: HostId,
         mut open: Open,
     ) -> lease::Input {
         open.holds.insert(self.keeper_mark);
-        let Some(ticket) = self.ticket(worker) else {
+        let Some(ticket) = world.ticket(worker) else {
             return lease::Input::Opened(stream, peer(worker), open);
         };
         let grant = Grant {
@@ -118,36 +122,32 @@ impl MeshSim<'_> {
         };
         lease::Input::OpenedBy(stream, Box::new(grant), open)
     }
+}
 
+impl MeshSim<'_> {
     pub(super) fn on_verification(&mut self, home: HostId, verification: Verification) {
         match verification {
-            Verification::Doubted(_) => self.totals.replicated += 1,
+            Verification::Doubted(_) => self.world.totals.replicated += 1,
             Verification::Dispute(dispute) => {
-                self.totals.lies_found += 1;
+                self.world.totals.lies_found += 1;
                 let trial = Trial::new(
                     dispute.expected,
                     dispute.ballot.leased - Time::ZERO,
-                    self.time() - Time::ZERO,
+                    self.world.time() - Time::ZERO,
                 );
-                self.run_trial(Box::new(Hearing { home, dispute, trial }), Span::ZERO);
+                Box::new(Hearing { home, dispute, trial }).run(&mut self.world, Span::ZERO);
             }
             Verification::Convicted(liar) => {
-                let at = self.queue.now() + self.setup.platform.control_latency;
-                self.queue.schedule(at, MeshEvent::Excluded(liar));
+                let at = self.world.queue.now() + self.world.setup.platform.control_latency;
+                self.world.queue.schedule(at, MeshEvent::Excluded(liar));
             }
             _ => {}
         }
     }
 
-    fn run_trial(&mut self, hearing: Box<Hearing>, pause: Span) {
-        let took = self.draw_duration(tasks::task_of(hearing.dispute.name), hearing.home);
-        self.queue
-            .schedule(self.queue.now() + pause.into() + took, MeshEvent::TrialRan(hearing, took));
-    }
-
     pub(super) fn on_trial_ran(&mut self, mut hearing: Box<Hearing>) {
-        match hearing.trial.record(Some(hearing.dispute.expected), self.time() - Time::ZERO) {
-            TrialStep::Run(pause) => self.run_trial(hearing, pause),
+        match hearing.trial.record(Some(hearing.dispute.expected), self.world.time() - Time::ZERO) {
+            TrialStep::Run(pause) => hearing.run(&mut self.world, pause),
             TrialStep::End(result) => {
                 let input = lease::Input::Decided(
                     hearing.dispute.ballot.peer,
@@ -163,9 +163,9 @@ impl MeshSim<'_> {
         if !self.membership.excluded.insert(host_of(liar)) {
             return;
         }
-        self.totals.liars_found += 1;
-        self.totals.liars_found_at += self.queue.now().seconds();
-        for home in self.homes.clone() {
+        self.world.totals.liars_found += 1;
+        self.world.totals.liars_found_at += self.world.queue.now().seconds();
+        for home in self.world.homes.clone() {
             self.drive(home, |member, now, actions| {
                 member.lease(now, lease::Input::Excluded(liar), actions)
             });
@@ -176,10 +176,11 @@ impl MeshSim<'_> {
     /// Notifies the requesters of an outage. They forget the objects of a host that is still down.
     pub(super) fn on_outage_detected(&mut self, host: HostId) {
         self.directors.report_outage(host);
-        if self.members[host.index()].is_some() {
+        self.sessions.update_slots(&mut self.world, host, self.owner_active[host.index()]);
+        if self.world.members[host.index()].is_some() {
             return;
         }
-        for home in self.homes.clone() {
+        for home in self.world.homes.clone() {
             self.downloads.forget(home, host);
             if self.membership.has_products {
                 self.drive(home, |member, now, actions| {

@@ -66,7 +66,7 @@ impl StreamEnd {
 
 impl MeshSim<'_> {
     pub(super) fn open(&mut self, worker: HostId, stream: StreamId, requester: HostId, open: Open) {
-        let Some(member) = self.member(requester) else {
+        let Some(member) = self.world.member(requester) else {
             return self.drive(worker, |member, now, actions| {
                 member.claim(now, claim::Input::Closed(stream), actions);
             });
@@ -74,10 +74,10 @@ impl MeshSim<'_> {
         let served = StreamId(member.next_served);
         member.next_served += 1;
         let mut heartbeats = Heartbeats::default();
-        heartbeats.open(self.time(), StreamEnd::Worker);
+        heartbeats.open(self.world.time(), StreamEnd::Worker);
         let index = ClaimStream {
-            worker: (worker, self.incarnations[worker.index()], stream),
-            requester: (requester, self.incarnations[requester.index()], served),
+            worker: (worker, self.world.incarnations[worker.index()], stream),
+            requester: (requester, self.world.incarnations[requester.index()], served),
             open: [true; 2],
             queue: Default::default(),
             terms: None,
@@ -93,14 +93,14 @@ impl MeshSim<'_> {
                 (self.streams.len() - 1) as u32
             }
         };
-        if let Some(member) = self.member(worker) {
+        if let Some(member) = self.world.member(worker) {
             member.claimed.insert(stream, number);
         }
-        if let Some(member) = self.member(requester) {
+        if let Some(member) = self.world.member(requester) {
             member.served.insert(served, number);
         }
         if self.policies.claims == ClaimProtocol::Central {
-            self.totals.messages += 1;
+            self.world.totals.messages += 1;
             return self.receive(requester, served, StreamEnd::Requester, Message::Opened(open));
         }
         self.send(Some(number), StreamEnd::Requester, Message::Opened(open));
@@ -108,9 +108,9 @@ impl MeshSim<'_> {
 
     pub(super) fn send(&mut self, index: Option<u32>, to: StreamEnd, message: Message) {
         let Some(index) = index else { return };
-        let now = self.time();
+        let now = self.world.time();
         let heartbeats = self.streams[index as usize].heartbeats.as_mut();
-        self.totals.messages += 1 + heartbeats.map_or(0, |beats| beats.send(now, to.other()));
+        self.world.totals.messages += 1 + heartbeats.map_or(0, |beats| beats.send(now, to.other()));
         self.apply_after_cpu_time(MeshEvent::SendMessage(index, to, Box::new(message)));
     }
 
@@ -118,12 +118,12 @@ impl MeshSim<'_> {
     pub(super) fn on_send(&mut self, index: u32, to: StreamEnd, message: Message) {
         let state = &mut self.streams[index as usize];
         let (host, incarnation, _) = state.at(to.other());
-        if self.incarnations[host.index()] != incarnation {
+        if self.world.incarnations[host.index()] != incarnation {
             return;
         }
         state.queue[to as usize].push_back(message);
-        let at = self.queue.now() + self.setup.platform.control_latency;
-        self.queue.schedule(at, MeshEvent::MessageReceived(index, to));
+        let at = self.world.queue.now() + self.world.setup.platform.control_latency;
+        self.world.queue.schedule(at, MeshEvent::MessageReceived(index, to));
     }
 
     /// Closes an end. The other end receives this after all earlier messages.
@@ -136,16 +136,17 @@ impl MeshSim<'_> {
 
     /// Counts the heartbeats of an end that is closed now.
     pub(super) fn count_heartbeats(&mut self, index: u32, end: StreamEnd) {
-        let now = self.time();
+        let now = self.world.time();
         let heartbeats = self.streams[index as usize].heartbeats.as_mut();
-        self.totals.messages += heartbeats.map_or(0, |beats| beats.close(now, end));
+        self.world.totals.messages += heartbeats.map_or(0, |beats| beats.close(now, end));
     }
 
     pub(super) fn on_message(&mut self, index: u32, end: StreamEnd) {
         let state = &mut self.streams[index as usize];
         let Some(message) = state.queue[end as usize].pop_front() else { return };
         let (host, incarnation, stream) = state.at(end);
-        let is_there = state.open[end as usize] && self.incarnations[host.index()] == incarnation;
+        let is_there =
+            state.open[end as usize] && self.world.incarnations[host.index()] == incarnation;
         let is_last = matches!(message, Message::Closed);
         if is_there {
             if let Message::FromRequester(FromRequester::Terms(terms)) = &message {
@@ -167,13 +168,13 @@ impl MeshSim<'_> {
         match message {
             Message::Opened(open) => {
                 let worker =
-                    self.member(host).and_then(|member| member.served.get(&stream).copied());
+                    self.world.member(host).and_then(|member| member.served.get(&stream).copied());
                 let Some(index) = worker else { return };
-                let now = self.time();
+                let now = self.world.time();
                 let state = &mut self.streams[index as usize];
                 state.heartbeats.iter_mut().for_each(|beats| beats.open(now, StreamEnd::Requester));
                 let worker = state.worker.0;
-                let input = self.claim_input(stream, worker, open);
+                let input = self.membership.claim_input(&self.world, stream, worker, open);
                 self.drive(host, |member, now, actions| member.lease(now, input, actions));
             }
             Message::FromWorker(message) => {

@@ -290,7 +290,7 @@ impl OracleSim<'_> {
         let job = self.setup.graph.task(task).job;
         let home = self.home(job);
         let is_result = self.setup.graph.consumers(object).is_empty();
-        let under_way = self.is_result_incoming(home, object);
+        let under_way = self.transfers.is_result_incoming(&self.replicas, home, object);
         if self.setup.data == DataModel::Objects
             && is_result
             && !under_way

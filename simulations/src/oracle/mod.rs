@@ -18,13 +18,14 @@
 //! the cost of decisions, gossip and claims (policies know everything at once, so the results are
 //! an upper bound for protocols that must ask), speculation, and checks of results.
 
+mod fetches;
 mod lease;
 mod outages;
 mod rank_set;
 mod replicas;
 mod slab;
 mod state;
-mod transfer;
+mod transfers;
 mod view;
 
 pub use view::View;
@@ -59,7 +60,7 @@ pub fn simulate(setup: Setup<'_>, policy: &mut dyn Policy) -> Result<Outcome, Ru
         gauge.grow(EVENT_BYTES)?;
         sim.apply(event);
         if sim.queue.next_time() != Some(now) {
-            sim.update_rates();
+            sim.transfers.update_rates(&mut sim.queue);
             place_all(&mut sim, policy)?;
         }
     }
@@ -134,7 +135,7 @@ impl OracleSim<'_> {
         }
         for (host, state) in (0..).map(HostId).zip(&self.host_states) {
             left.available.extend((state.up && !state.owner_active).then_some(host));
-            left.transfers += state.incoming.len();
+            left.transfers += self.transfers.incoming(host).len();
             let leases = state.leases.iter().filter_map(|key| self.leases.get(*key));
             for lease in leases.filter(|lease| lease.stage == Stage::Running && lease.host == host)
             {
@@ -162,7 +163,9 @@ impl OracleSim<'_> {
         match event {
             OracleEvent::JobArrived(job) => self.on_arrival(job),
             OracleEvent::LeaseReceived(lease) => self.on_lease_received(lease),
-            OracleEvent::TransferStarted(transfer) => self.on_transfer_started(transfer),
+            OracleEvent::TransferStarted(transfer) => {
+                self.transfers.start_flow(self.queue.now(), transfer, &self.topology, &self.hosts)
+            }
             OracleEvent::TransferDone(transfer) => self.on_transfer_done(transfer),
             OracleEvent::Executed(lease) => self.on_executed(lease),
             OracleEvent::ReceiptReceived(lease) => self.on_receipt(lease),

@@ -55,12 +55,12 @@ impl OracleSim<'_> {
         for key in self.host_states[host.index()].leases.clone() {
             self.abort(key, host);
         }
-        for key in self.host_states[host.index()].incoming.clone() {
-            self.stop_transfer(key);
-            self.remove_transfer(key);
+        for key in self.transfers.incoming(host).to_vec() {
+            self.transfers.stop(&mut self.queue, key);
+            self.transfers.remove(&mut self.replicas, key);
         }
-        for key in self.host_states[host.index()].outgoing.clone() {
-            self.stop_transfer(key);
+        for key in self.transfers.outgoing(host).to_vec() {
+            self.transfers.stop(&mut self.queue, key);
             self.host_states[host.index()].stalled.push(key);
         }
         let noticed = self.queue.now() + self.setup.platform.detection_delay;
@@ -115,7 +115,7 @@ impl OracleSim<'_> {
         for key in std::mem::take(&mut self.host_states[host.index()].stalled) {
             // The key may belong to a new transfer by now. That one is either not stalled, or
             // stalled for the same reason.
-            if self.is_stalled(key) {
+            if self.transfers.is_stalled(key) {
                 self.on_transfer_retry(key);
             }
         }
@@ -170,12 +170,11 @@ impl OracleSim<'_> {
     /// Cancels the transfer of a lost result to its user.
     fn cancel_result(&mut self, maker: TaskId, object: ObjectId) {
         let home = self.home(self.setup.graph.task(maker).job);
-        if self.is_result_incoming(home, object)
+        if self.transfers.is_result_incoming(&self.replicas, home, object)
             && let Some(Replica::Incoming(key)) = self.replicas.get(home, object)
         {
-            self.stop_transfer(key);
-            if let Some(mut transfer) = self.remove_transfer(key) {
-                transfer.is_result = false;
+            self.transfers.stop(&mut self.queue, key);
+            if self.transfers.remove(&mut self.replicas, key).is_some() {
                 self.finish_job_part(maker);
             }
         }
@@ -194,7 +193,7 @@ impl OracleSim<'_> {
                 && !self.has_object(host, input)
                 && self.choose_source(input, host).is_none()
         }));
-        self.remove_waiter(key, host);
+        self.transfers.remove_waiter(&mut self.queue, &mut self.replicas, key, host);
         if let Some(task) = self.revoke(key) {
             self.tasks[task.index()].phase = Phase::Waiting;
             self.totals.aborted += 1;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 use super::slab::Key;
-use super::transfer::Transfer;
+use super::transfers::Transfer;
 use crate::platform::HostId;
 use crate::workload::ObjectId;
 

@@ -6,7 +6,7 @@ use super::lease::Lease;
 use super::rank_set::RankSet;
 use super::replicas::Replicas;
 use super::slab::{Key, Slab};
-use super::transfer::{Network, Transfer};
+use super::transfers::{Transfer, Transfers};
 use crate::kernel::{EventId, EventQueue, SimDuration, SimTime};
 use crate::network::Topology;
 use crate::platform::{Availability, CacheState, HostId, Hosts};
@@ -84,8 +84,6 @@ pub(super) struct HostState {
     /// Leases that have all inputs and wait for a core.
     pub(super) queue: VecDeque<Key<Lease>>,
     pub(super) leases: Vec<Key<Lease>>,
-    pub(super) incoming: Vec<Key<Transfer>>,
-    pub(super) outgoing: Vec<Key<Transfer>>,
     /// Tasks that the host was executing when it went down.
     pub(super) orphans: Vec<TaskId>,
     /// Transfers that the host was sending when it went down.
@@ -146,8 +144,7 @@ pub(super) struct OracleSim<'a> {
     /// Host that made each object, for [`DataModel::Edges`].
     pub(super) made_at: Vec<HostId>,
     pub(super) leases: Slab<Lease>,
-    pub(super) transfers: Slab<Transfer>,
-    pub(super) network: Network,
+    pub(super) transfers: Transfers,
     /// Number of tasks of each job that are not done, plus results that have not reached the user.
     pub(super) job_left: Vec<u32>,
     pub(super) job_done_at: Vec<SimTime>,
@@ -169,7 +166,6 @@ impl<'a> OracleSim<'a> {
         let hosts = Hosts::new(platform, setup.seed);
         setup.check_memory()?;
         let topology = Topology::new(platform, &hosts);
-        let network = Network::new(setup.network, &topology);
         let exists = graph.objects().iter();
         let exists = exists.map(|o| !matches!(o.origin, ObjectOrigin::Product(_))).collect();
         let edges = if setup.data == DataModel::Edges { graph.objects().len() } else { 0 };
@@ -187,8 +183,7 @@ impl<'a> OracleSim<'a> {
             exists,
             made_at: vec![HostId(0); edges],
             leases: Slab::default(),
-            transfers: Slab::default(),
-            network,
+            transfers: Transfers::new(&setup, &topology, hosts.len()),
             job_left: graph.jobs().iter().map(|job| job.tasks.len() as u32).collect(),
             job_done_at: vec![SimTime::ZERO; graph.jobs().len()],
             jobs_left: graph.jobs().iter().filter(|job| !job.tasks.is_empty()).count() as u64,

@@ -1,0 +1,163 @@
+//! The simulated world: hosts, their members and stores, virtual time, and the measurements.
+
+use std::collections::BTreeSet;
+
+use mesh_protocol::time::Time;
+use mesh_protocol::wire::admission::TicketId;
+
+use super::event_loop::MeshEvent;
+use super::member::{Action, SimMember};
+use super::node_limits::Limit;
+use super::store::Store;
+use crate::kernel::{EventQueue, SimDuration, SimTime};
+use crate::network::Topology;
+use crate::platform::{Availability, CacheState, HostId, Hosts};
+use crate::simulation::{History, Setup, TaskRecord, Totals};
+use crate::workload::{JobId, ObjectId, ObjectOrigin, TaskId};
+
+/// State that all parts of the engine act on. It schedules events, and applies none.
+pub(super) struct MeshWorld<'a> {
+    pub(super) setup: Setup<'a>,
+    pub(super) hosts: Hosts,
+    pub(super) topology: Topology,
+    pub(super) queue: EventQueue<MeshEvent>,
+    pub(super) members: Vec<Option<Box<SimMember>>>,
+    /// Number of restarts of each host. Events for an earlier incarnation are ignored.
+    pub(super) incarnations: Vec<u32>,
+    /// Time at which others detect the last outage of each host.
+    pub(super) detected_at: Vec<SimTime>,
+    pub(super) is_home: Vec<bool>,
+    /// Hosts of users, in the order of their numbers.
+    pub(super) homes: Vec<HostId>,
+    pub(super) stores: Vec<Store>,
+    pub(super) records: Vec<TaskRecord>,
+    /// Number of executions started for each task; a second copy counts as another one.
+    pub(super) executions: Vec<u32>,
+    pub(super) totals: Totals,
+    pub(super) history: History,
+    /// Limits of real nodes that the simulation has reached.
+    pub(super) limits: BTreeSet<Limit>,
+    pub(super) availability: Availability<'a>,
+}
+
+impl<'a> MeshWorld<'a> {
+    /// Creates a world in which no host is up.
+    pub(super) fn new(setup: Setup<'a>) -> Self {
+        let hosts = Hosts::new(setup.platform, setup.seed);
+        let tasks = setup.graph.tasks().len();
+        let mut is_home = vec![false; hosts.len()];
+        for job in (0..setup.graph.jobs().len() as u32).map(JobId) {
+            is_home[setup.home(job).index()] = true;
+        }
+        let all = || (0..is_home.len() as u32).map(HostId);
+        let homes = Vec::from_iter(all().filter(|host| is_home[host.index()]));
+        let quota = |host: HostId| {
+            hosts.group(setup.platform, host).store.filter(|_| !is_home[host.index()])
+        };
+        let stores = all().map(|host| Store::new(quota(host))).collect();
+        Self {
+            topology: Topology::new(setup.platform, &hosts),
+            queue: EventQueue::default(),
+            members: (0..hosts.len()).map(|_| None).collect(),
+            incarnations: vec![0; hosts.len()],
+            detected_at: vec![SimTime::ZERO; hosts.len()],
+            records: vec![TaskRecord::default(); tasks],
+            executions: vec![0; tasks],
+            totals: Totals::default(),
+            history: History::default(),
+            limits: BTreeSet::new(),
+            availability: Availability::default(),
+            setup,
+            hosts,
+            is_home,
+            homes,
+            stores,
+        }
+    }
+
+    pub(super) fn cores(&self, host: HostId) -> u32 {
+        self.hosts.group(self.setup.platform, host).cores
+    }
+
+    pub(super) fn time(&self) -> Time {
+        Time::ZERO + (self.queue.now() - SimTime::ZERO).into()
+    }
+
+    pub(super) fn member(&mut self, host: HostId) -> Option<&mut SimMember> {
+        self.members[host.index()].as_deref_mut()
+    }
+
+    /// Passes an input to a member and returns the actions that it requests.
+    pub(super) fn handle(
+        &mut self,
+        host: HostId,
+        act: impl FnOnce(&mut SimMember, Time, &mut Vec<Action>),
+    ) -> Vec<Action> {
+        let now = self.time();
+        let mut actions = Vec::new();
+        if let Some(member) = &mut self.members[host.index()] {
+            // A deadline precedes the inputs of its instant, whenever its timer was scheduled.
+            let instant = self.queue.now();
+            let is_first = std::mem::replace(&mut member.driven_at, instant) < instant;
+            if is_first && member.timer.is_some_and(|(at, _)| at <= instant) {
+                member.on_timer(now, &mut actions);
+                member.process_pending(now, &mut actions);
+            }
+            act(member, now, &mut actions);
+            member.process_pending(now, &mut actions);
+        }
+        actions
+    }
+
+    /// Returns the ticket with which a volunteer has joined. The hosts of a group use its tickets in turn.
+    pub(super) fn ticket(&self, host: HostId) -> Option<TicketId> {
+        let tickets = self
+            .hosts
+            .group(self.setup.platform, host)
+            .tickets
+            .filter(|_| !self.is_home[host.index()])?;
+        let number = (self.hosts.group_index(host) as u128) << 32 | u128::from(host.0 % tickets);
+        Some(TicketId(number.to_le_bytes()))
+    }
+
+    pub(super) fn is_volunteer(&self, host: HostId) -> bool {
+        self.ticket(host).is_some()
+    }
+
+    pub(super) fn has_object(&self, host: HostId, object: ObjectId) -> bool {
+        let what = self.setup.graph.object(object);
+        let cache = self.hosts.group(self.setup.platform, host).cache;
+        let is_cached = match what.origin {
+            ObjectOrigin::Source(job) => self.setup.home(job) == host || cache == CacheState::Warm,
+            ObjectOrigin::Common => self.is_home[host.index()] || cache != CacheState::Cold,
+            ObjectOrigin::Product(_) => false,
+        };
+        what.bytes == 0 || is_cached || self.stores[host.index()].contains(object)
+    }
+
+    pub(super) fn can_send(&self, host: HostId, object: ObjectId) -> bool {
+        self.members[host.index()].is_some() && self.has_object(host, object)
+    }
+
+    pub(super) fn round_trip(&self, one: HostId, other: HostId) -> SimDuration {
+        let latency = |from, to| self.topology.path(&self.hosts, from, to).1;
+        SimDuration::from_seconds(latency(one, other) + latency(other, one))
+    }
+
+    /// Draws the duration of the next execution of a task.
+    pub(super) fn draw_duration(&mut self, task: TaskId, host: HostId) -> SimDuration {
+        self.executions[task.index()] += 1;
+        self.setup.duration(&self.hosts, task, host, self.executions[task.index()])
+    }
+
+    pub(super) fn store_outputs(&mut self, host: HostId, task: TaskId) {
+        let (graph, store) = (self.setup.graph, &mut self.stores[host.index()]);
+        graph.outputs(task).for_each(|object| store.insert(graph, object));
+        self.totals.evicted += store.collect(graph);
+    }
+
+    pub(super) fn count_check_time(&mut self, took: SimDuration) {
+        self.totals.busy_core_s += took.seconds();
+        self.totals.checked_core_s += took.seconds();
+    }
+}

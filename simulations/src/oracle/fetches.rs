@@ -1,0 +1,106 @@
+//! Fetches of objects: the choice of a source, and the arrival.
+
+use super::lease::Lease;
+use super::slab::Key;
+use super::state::{OracleEvent, OracleSim};
+use super::transfers::Transfer;
+use crate::kernel::{Purpose, RandomStream, SimDuration};
+use crate::platform::HostId;
+use crate::simulation::{DataModel, TransferRecord};
+use crate::workload::{ObjectId, ObjectOrigin};
+
+/// Maximum number of replicas among which the least busy host is chosen.
+const SOURCES_MAX: usize = 8;
+
+impl OracleSim<'_> {
+    /// Fetches an object for a lease, or as a result if `lease` is `None`. If a transfer of the
+    /// object to this host is in progress, the lease waits for that one.
+    pub(super) fn fetch(&mut self, object: ObjectId, to: HostId, lease: Option<Key<Lease>>) {
+        let bytes = self.setup.graph.object(object).bytes;
+        if let Some(key) = self.transfers.add(&mut self.replicas, (object, bytes), to, lease) {
+            self.start_transfer(key);
+        }
+    }
+
+    /// Starts a transfer from the least busy source. Without a source, retries after the detection
+    /// delay.
+    fn start_transfer(&mut self, key: Key<Transfer>) {
+        let Some(transfer) = self.transfers.get(key) else { return };
+        let (object, to) = (transfer.object, transfer.to);
+        let now = self.queue.now();
+        let Some(from) = self.choose_source(object, to) else {
+            let again = now + self.setup.platform.detection_delay + SimDuration::from_ns(1);
+            let event = self.queue.schedule(again, OracleEvent::TransferRetry(key));
+            self.transfers.set_event(key, Some(event));
+            return;
+        };
+        self.transfers.start(&mut self.queue, key, from, &self.topology, &self.hosts);
+    }
+
+    /// Returns the host, among some that have the object, with the fewest outgoing transfers.
+    pub(super) fn choose_source(&self, object: ObjectId, to: HostId) -> Option<HostId> {
+        if self.setup.data == DataModel::Edges {
+            return Some(self.made_at[object.index()]);
+        }
+        let sources = self.replicas.hosts(object);
+        let owner = match self.setup.graph.object(object).origin {
+            ObjectOrigin::Source(job) => Some(self.home(job)),
+            ObjectOrigin::Common => Some(self.home_for(to)),
+            ObjectOrigin::Product(_) => None,
+        };
+        let offset = if sources.len() > SOURCES_MAX {
+            let entity = (u64::from(object.0) << 32) ^ self.transfers.started();
+            RandomStream::new(self.setup.seed, Purpose::Source, entity).below(sources.len())
+        } else {
+            0
+        };
+        let some = sources.iter().cycle().skip(offset).take(sources.len().min(SOURCES_MAX));
+        let candidates = owner.into_iter().chain(some.copied());
+        candidates.min_by_key(|host| self.transfers.outgoing(*host).len())
+    }
+
+    /// Returns the user's host from which `to` fetches an object that all users have.
+    fn home_for(&self, to: HostId) -> HostId {
+        let count = self.setup.platform.groups[self.setup.home].count;
+        let spread = HostId(self.home_start + to.0 % count);
+        if self.is_home[spread.index()] { spread } else { self.home(crate::workload::JobId(0)) }
+    }
+
+    /// Completes a transfer.
+    pub(super) fn on_transfer_done(&mut self, key: Key<Transfer>) {
+        let from = self.transfers.set_event(key, None).and_then(|transfer| transfer.from);
+        self.transfers.stop(&mut self.queue, key);
+        let Some(transfer) = self.transfers.remove(&mut self.replicas, key) else { return };
+        let bytes = self.setup.graph.object(transfer.object).bytes;
+        if let Some(from) = from {
+            let (to, started, finished) = (transfer.to, transfer.started, self.queue.now());
+            self.history.add_transfer(TransferRecord { from, to, bytes, started, finished });
+        }
+        self.totals.bytes += bytes;
+        self.totals.transfers += 1;
+        if self.setup.data == DataModel::Objects {
+            self.replicas.add(transfer.to, transfer.object);
+        }
+        // The first waiter started the fetch, so the bytes count as its own.
+        let mut share = bytes;
+        for lease in transfer.waiters {
+            self.on_input_received(lease, std::mem::take(&mut share));
+        }
+        if transfer.is_result
+            && let ObjectOrigin::Product(task) = self.setup.graph.object(transfer.object).origin
+        {
+            self.finish_job_part(task);
+        }
+    }
+
+    /// Looks for a source again; without one, marks the object as lost.
+    pub(super) fn on_transfer_retry(&mut self, key: Key<Transfer>) {
+        let Some(transfer) = self.transfers.set_event(key, None) else { return };
+        let (object, to) = (transfer.object, transfer.to);
+        if self.choose_source(object, to).is_some() {
+            self.start_transfer(key);
+        } else {
+            self.mark_lost(object);
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! The transfers in progress: their ends, their flows on the links, and the leases that wait for them.
+
+use super::lease::Lease;
+use super::replicas::{Replica, Replicas};
+use super::slab::{Key, Slab};
+use super::state::OracleEvent;
+use crate::kernel::{EventId, EventQueue, SimDuration, SimTime};
+use crate::network::{FairShare, FlowId, Model, Topology};
+use crate::platform::{HostId, Hosts};
+use crate::simulation::{DataModel, Setup};
+use crate::workload::ObjectId;
+
+/// Transfer of an object to a host.
+#[derive(Debug)]
+pub(super) struct Transfer {
+    pub(super) object: ObjectId,
+    bytes: u64,
+    pub(super) to: HostId,
+    /// `None` while no host that is up has the object.
+    pub(super) from: Option<HostId>,
+    /// Positions in the `incoming` list of `to` and the `outgoing` list of `from`. A join may fetch a million inputs.
+    incoming_at: usize,
+    outgoing_at: usize,
+    /// Time at which this source was chosen.
+    pub(super) started: SimTime,
+    pub(super) waiters: Vec<Key<Lease>>,
+    /// Whether the transfer sends a result to its user.
+    pub(super) is_result: bool,
+    event: Option<EventId>,
+    flow: Option<FlowId>,
+}
+
+/// All transfers, indexed by their hosts and flows.
+pub(super) struct Transfers {
+    all: Slab<Transfer>,
+    incoming: Vec<Vec<Key<Transfer>>>,
+    outgoing: Vec<Vec<Key<Transfer>>>,
+    /// True if hosts keep what they fetch, so that leases share transfers.
+    has_replicas: bool,
+    fair: Option<FairShare>,
+    /// Transfer of each flow.
+    flows: Vec<Option<Key<Transfer>>>,
+    changes: Vec<(FlowId, SimTime)>,
+    started: u64,
+}
+
+impl Transfers {
+    pub(super) fn new(setup: &Setup<'_>, topology: &Topology, hosts: usize) -> Self {
+        Self {
+            all: Slab::default(),
+            incoming: vec![Vec::new(); hosts],
+            outgoing: vec![Vec::new(); hosts],
+            has_replicas: setup.data == DataModel::Objects,
+            fair: (setup.network == Model::Fair).then(|| FairShare::new(topology.bandwidths())),
+            flows: Vec::new(),
+            changes: Vec::new(),
+            started: 0,
+        }
+    }
+
+    pub(super) fn get(&self, key: Key<Transfer>) -> Option<&Transfer> {
+        self.all.get(key)
+    }
+
+    pub(super) fn incoming(&self, host: HostId) -> &[Key<Transfer>] {
+        &self.incoming[host.index()]
+    }
+
+    pub(super) fn outgoing(&self, host: HostId) -> &[Key<Transfer>] {
+        &self.outgoing[host.index()]
+    }
+
+    /// Returns the number of transfers started so far, which varies the choice of sources.
+    pub(super) fn started(&self) -> u64 {
+        self.started
+    }
+
+    /// Adds a transfer without a source. Returns `None` if the object is on its way to the host already.
+    pub(super) fn add(
+        &mut self,
+        replicas: &mut Replicas,
+        (object, bytes): (ObjectId, u64),
+        to: HostId,
+        lease: Option<Key<Lease>>,
+    ) -> Option<Key<Transfer>> {
+        if self.has_replicas
+            && let Some(Replica::Incoming(key)) = replicas.get(to, object)
+            && let Some(transfer) = self.all.get_mut(key)
+        {
+            transfer.waiters.extend(lease);
+            transfer.is_result |= lease.is_none();
+            return None;
+        }
+        let key = self.all.insert(Transfer {
+            object,
+            bytes,
+            to,
+            from: None,
+            incoming_at: self.incoming[to.index()].len(),
+            outgoing_at: 0,
+            started: SimTime::ZERO,
+            waiters: lease.into_iter().collect(),
+            is_result: lease.is_none(),
+            event: None,
+            flow: None,
+        });
+        if self.has_replicas {
+            replicas.add_incoming(to, object, key);
+        }
+        self.incoming[to.index()].push(key);
+        Some(key)
+    }
+
+    /// Starts a transfer from this source.
+    pub(super) fn start(
+        &mut self,
+        queue: &mut EventQueue<OracleEvent>,
+        key: Key<Transfer>,
+        from: HostId,
+        topology: &Topology,
+        hosts: &Hosts,
+    ) {
+        let Some(transfer) = self.all.get_mut(key) else { return };
+        self.started += 1;
+        let (path, latency) = topology.path(hosts, from, transfer.to);
+        let (seconds, event) = match self.fair {
+            Some(_) => (latency, OracleEvent::TransferStarted(key)),
+            None => (
+                latency + transfer.bytes as f64 / topology.bottleneck(&path),
+                OracleEvent::TransferDone(key),
+            ),
+        };
+        let outgoing = &mut self.outgoing[from.index()];
+        transfer.outgoing_at = outgoing.len();
+        outgoing.push(key);
+        transfer.from = Some(from);
+        transfer.started = queue.now();
+        transfer.event =
+            Some(queue.schedule(queue.now() + SimDuration::from_seconds(seconds), event));
+    }
+
+    /// Sets the event that a transfer waits for, and returns the transfer.
+    pub(super) fn set_event(
+        &mut self,
+        key: Key<Transfer>,
+        event: Option<EventId>,
+    ) -> Option<&Transfer> {
+        let transfer = self.all.get_mut(key)?;
+        transfer.event = event;
+        Some(transfer)
+    }
+
+    /// Adds the flow to the shared links when the latency has passed.
+    pub(super) fn start_flow(
+        &mut self,
+        now: SimTime,
+        key: Key<Transfer>,
+        topology: &Topology,
+        hosts: &Hosts,
+    ) {
+        let Some(transfer) = self.all.get_mut(key) else { return };
+        let (Some(from), Some(fair)) = (transfer.from, self.fair.as_mut()) else { return };
+        let (path, _) = topology.path(hosts, from, transfer.to);
+        let flow = fair.add_flow(now, path, transfer.bytes as f64);
+        transfer.flow = Some(flow);
+        transfer.event = None;
+        let index = flow.0 as usize;
+        if self.flows.len() <= index {
+            self.flows.resize(index + 1, None);
+        }
+        self.flows[index] = Some(key);
+    }
+
+    /// Updates the rates at the end of an instant, and reschedules the ends of the transfers that
+    /// they affect.
+    pub(super) fn update_rates(&mut self, queue: &mut EventQueue<OracleEvent>) {
+        let now = queue.now();
+        let Some(fair) = self.fair.as_mut().filter(|fair| fair.is_dirty()) else { return };
+        let mut changes = std::mem::take(&mut self.changes);
+        fair.update_rates(now, &mut changes);
+        for (flow, at) in changes.drain(..) {
+            let Some(key) = self.flows[flow.0 as usize] else { continue };
+            let Some(transfer) = self.all.get_mut(key) else { continue };
+            let event = queue.schedule(at, OracleEvent::TransferDone(key));
+            if let Some(old) = transfer.event.replace(event) {
+                queue.cancel(old);
+            }
+        }
+        self.changes = changes;
+    }
+
+    /// Returns whether the source went down, so that the transfer neither moves nor waits for an
+    /// event.
+    pub(super) fn is_stalled(&self, key: Key<Transfer>) -> bool {
+        self.all.get(key).is_some_and(|t| t.from.is_none() && t.event.is_none())
+    }
+
+    /// Returns whether a result is on its way to its user.
+    pub(super) fn is_result_incoming(
+        &self,
+        replicas: &Replicas,
+        home: HostId,
+        object: ObjectId,
+    ) -> bool {
+        match replicas.get(home, object) {
+            Some(Replica::Incoming(key)) => self.all.get(key).is_some_and(|t| t.is_result),
+            _ => false,
+        }
+    }
+
+    /// Stops a transfer without removing it.
+    pub(super) fn stop(&mut self, queue: &mut EventQueue<OracleEvent>, key: Key<Transfer>) {
+        let now = queue.now();
+        let Some(transfer) = self.all.get_mut(key) else { return };
+        if let Some(event) = transfer.event.take() {
+            queue.cancel(event);
+        }
+        if let (Some(flow), Some(fair)) = (transfer.flow.take(), self.fair.as_mut()) {
+            fair.remove_flow(now, flow);
+            self.flows[flow.0 as usize] = None;
+        }
+        if let Some(from) = transfer.from.take() {
+            let at = transfer.outgoing_at;
+            let moved = remove(&mut self.outgoing[from.index()], at, key);
+            if let Some(moved) = moved.and_then(|key| self.all.get_mut(key)) {
+                moved.outgoing_at = at;
+            }
+        }
+    }
+
+    /// Removes a stopped transfer.
+    pub(super) fn remove(
+        &mut self,
+        replicas: &mut Replicas,
+        key: Key<Transfer>,
+    ) -> Option<Transfer> {
+        let transfer = self.all.remove(key)?;
+        let incoming = &mut self.incoming[transfer.to.index()];
+        let moved = remove(incoming, transfer.incoming_at, key);
+        if let Some(moved) = moved.and_then(|key| self.all.get_mut(key)) {
+            moved.incoming_at = transfer.incoming_at;
+        }
+        if self.has_replicas {
+            replicas.remove_incoming(transfer.to, transfer.object);
+        }
+        Some(transfer)
+    }
+
+    /// Removes a lease from the transfers to its host, and cancels those that nothing else waits
+    /// for.
+    pub(super) fn remove_waiter(
+        &mut self,
+        queue: &mut EventQueue<OracleEvent>,
+        replicas: &mut Replicas,
+        lease: Key<Lease>,
+        host: HostId,
+    ) {
+        for at in (0..self.incoming[host.index()].len()).rev() {
+            let key = self.incoming[host.index()][at];
+            let Some(transfer) = self.all.get_mut(key) else { continue };
+            transfer.waiters.retain(|&waiter| waiter != lease);
+            if transfer.waiters.is_empty() && !transfer.is_result {
+                self.stop(queue, key);
+                self.remove(replicas, key);
+            }
+        }
+    }
+}
+
+/// Removes a transfer from its position in a list, and returns the one that has moved there.
+fn remove(list: &mut Vec<Key<Transfer>>, at: usize, key: Key<Transfer>) -> Option<Key<Transfer>> {
+    let removed = list.swap_remove(at);
+    debug_assert!(removed == key, "a transfer knows its position");
+    list.get(at).copied()
+}
