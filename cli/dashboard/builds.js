@@ -45,10 +45,13 @@ const view = new TimelineView(/** @type {HTMLCanvasElement} */ (byId("timeline")
 );
 search.oninput = showLongest;
 
-addEventListener("hashchange", () => refreshBuilds().catch(console.warn));
+addEventListener("popstate", showCurrent);
+
+/** @type {() => string | null} */
+const chosen = () => new URLSearchParams(location.search).get("build");
 
 /** @type {() => Build | undefined} Returns the build that the address names, or else the newest one. */
-const current = () => builds.find((it) => !location.hash || location.hash === `#${it.id}`);
+const current = () => builds.find((it) => it.id === (chosen() ?? it.id));
 
 /**
  * Fetches the list, and the current build if it has changed.
@@ -72,7 +75,7 @@ async function showCurrent() {
     buildRow,
     "None yet. Builds appear here when you run mesh make, mesh xargs or mesh test.",
   );
-  byId("build-missing").hidden = Boolean(build) || !location.hash;
+  byId("build-missing").hidden = Boolean(build) || chosen() === null;
   if (!build) [byId("build").hidden, timeline] = [true, undefined];
   const isKnown = build?.id === timeline?.build.id && version(build) === version(timeline?.build);
   const isDue = performance.now() - fetchedAt > REFRESH_MS + REFRESH_MS_PER_STEP * (timeline?.steps.length ?? 0);
@@ -99,7 +102,8 @@ function buildRow({ id, command, directory, at_ms, state, end, isCurrent }) {
   );
   button.ariaPressed = String(isCurrent);
   button.onclick = () => {
-    location.hash = id;
+    history.pushState(null, "", `?${new URLSearchParams({ build: id })}#builds`);
+    return showCurrent();
   };
   return element("li", "", button);
 }

@@ -3,3 +3,4 @@
 mod basics;
 mod command_lines;
 mod gnu_compatibility;
+mod second_copy;

@@ -15,13 +15,13 @@ use super::{HeldBuild, logs, project};
 const MARKUP: &str = "<img src=x onerror=alert(1)>";
 
 /// A running `mesh dashboard`.
-struct Dashboard {
+pub(super) struct Dashboard {
     child: Child,
     address: String,
 }
 
 impl Dashboard {
-    fn start(home: &MeshHome) -> Self {
+    pub(super) fn start(home: &MeshHome) -> Self {
         let mut child =
             home.command_with_parent(["dashboard"]).stdout(Stdio::piped()).spawn().unwrap();
         let address = BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
@@ -40,7 +40,7 @@ impl Dashboard {
         answer
     }
 
-    fn get(&self, path: &str) -> Value {
+    pub(super) fn get(&self, path: &str) -> Value {
         let answer = self.ask(&format!("GET /SECRET/{path} HTTP/1.1\r\nHost: HOST"));
         serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).expect(&answer)
     }
@@ -134,6 +134,12 @@ fn chromium_shows_the_pool_during_a_build_and_then_its_critical_path_and_causes(
         "{texts}"
     );
     dashboard.check_looks(&mut browser, "built");
+
+    // The address of an earlier build shows that one in another browser.
+    let address = browser.evaluate("all('#build-list button')[2].click(); location.href");
+    drop(browser);
+    let mut other = Browser::open(address.as_str().unwrap()).unwrap();
+    other.wait_for("text('#build-list [aria-pressed=true]').startsWith('interrupted')");
 }
 
 #[test]

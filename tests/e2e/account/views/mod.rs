@@ -1,5 +1,6 @@
 //! `mesh top` and `mesh dashboard`, during real builds.
 
+mod agreement;
 mod browser;
 mod dashboard;
 mod top;
