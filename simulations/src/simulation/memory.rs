@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::{Condvar, Mutex, PoisonError};
 
+use mesh_watch::proc::{MemoryInfo, Status};
 use rustix::process::{Resource, getrlimit};
 
 use super::RunError;
@@ -26,14 +27,11 @@ static RELEASED: Condvar = Condvar::new();
 /// of its control groups and of the machine.
 fn available() -> u64 {
     let read = |path: &Path| fs::read_to_string(path).unwrap_or_default();
-    let status = read("/proc/self/status".as_ref());
-    let of_process =
-        [(Resource::As, "VmSize:"), (Resource::Data, "VmData:")].map(|(limit, used)| {
-            Some(getrlimit(limit).current?.saturating_sub(field(&status, used)? << 10))
-        });
-    let machine = read("/proc/meminfo".as_ref());
-    let swap = field(&machine, "SwapFree:").unwrap_or(0);
-    let of_machine = field(&machine, "MemAvailable:").map(|kib| (kib + swap) << 10);
+    let status = Status::of("self");
+    let of_process = [(Resource::As, "VmSize"), (Resource::Data, "VmData")].map(|(limit, used)| {
+        Some(getrlimit(limit).current?.saturating_sub(status.as_ref()?.bytes(used)?))
+    });
+    let of_machine = MemoryInfo::read().map(|memory| memory.allocatable_bytes());
     let groups = read("/proc/self/cgroup".as_ref());
     let group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
     let of_groups = Path::new(group).ancestors().filter_map(|group| {
