@@ -1,8 +1,12 @@
 //! Checks the wording, the dependencies and the layout of the source tree. These tests start no process.
 
+mod imports;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use self::imports::Imports;
 
 /// Maximum length of a source file, in lines.
 const LINES_MAX: usize = 800;
@@ -119,6 +123,25 @@ fn crates_depend_on_each_other_as_drawn_in_the_architecture() {
     crates.sort();
     assert_eq!(solid, [], "docs/internals/architecture.md has arrows without a dependency");
     assert_eq!(crates, arrows.into_keys().collect::<Vec<_>>(), "crates, and those drawn");
+}
+
+/// The documentation of the crate has the layers in a table, the lowest first.
+#[test]
+fn the_recorder_has_layers_and_no_ring() {
+    let directory = Path::new("cli/recorder/src");
+    let sources = files().into_iter().filter_map(|path| {
+        let name = path.strip_prefix(directory).ok()?.to_str()?.strip_suffix(".rs")?;
+        Some((name.to_owned(), read(&path)?))
+    });
+    let sources = BTreeMap::from_iter(sources);
+    let rows =
+        sources["lib"].lines().filter_map(|line| line.strip_prefix("//! | `")?.split_once("` |"));
+    let layers = Vec::from_iter(rows.map(|(names, _)| Vec::from_iter(names.split("`, `"))));
+    assert_eq!(layers[0], ["model"]);
+
+    let imports = Imports::of(&sources);
+    assert_eq!(imports.against(&layers), [""; 0], "see the layers in cli/recorder/src/lib.rs");
+    assert_eq!(imports.ring(), None, "move what these modules share into one of its own");
 }
 
 #[test]

@@ -1,69 +1,71 @@
 //! The recorder: runs a command whose inputs no model knows, and remembers its result.
 //!
-//! The command runs as without mesh, on the user's own files. Meanwhile, a [`trace`] collects what it looks at
-//! and what it changes, from its system calls. Both together are a [`manifest`]. When the command is called
+//! The command runs as without mesh, on the user's own files. Meanwhile, a trace collects what it accesses
+//! and what it changes, from its system calls. Both together are a manifest. When the command is called
 //! again and would see the same, its changes and its output are repeated instead.
 //!
 //! ```text
 //!   command ─▶ does an earlier manifest hold? ─yes─▶ repeat its changes and output
 //!                          │ no
 //!                          ▼
-//!              run, with a trace ─▶ any doubt? ─no─▶ new manifest
+//!              run, with a trace ─▶ uncacheable? ─no─▶ new manifest
 //! ```
 //!
 //! Goals: a repeated result is the one that the command would have now, and an unknown command behaves exactly as
-//! without mesh. Non-goals: commands that depend on the time, on [`chance`] or on extended attributes without
-//! a sign of it in their system calls or their scripts.
+//! without mesh. Non-goals: commands that depend on the time, on random numbers or on extended attributes, if
+//! neither their system calls nor their scripts show it.
+//!
+//! A layer imports only from earlier rows, and no files import each other in a ring. The tidy test reads this table.
+//!
+//! | layers | content |
+//! |---|---|
+//! | `model` | observations, facts, changes and reasons |
+//! | `formats`, `os` | codecs of released formats; processes, descriptors and paths |
+//! | `programs` | profiles of programs, and heuristics |
+//! | `observe` | the run of a command, and its trace |
+//! | `replay`, `trust` | the memo, and the repetition of results; the files that other members may read and change |
+//! | `remote`, `team` | commands on other members; results of other members |
+//! | `recorder`, `released` | the [`Recorder`], which joins them; adapters for released items |
 
-mod block;
-mod chance;
-mod changes;
-pub mod child;
-mod command;
-mod copier;
-mod cpu_time;
-mod descriptors;
-mod elsewhere;
-mod end;
-pub mod generators;
-pub mod host;
-mod inputs;
-mod maker;
-mod manifest;
-mod names;
-mod observation;
-mod options;
-mod overlap;
-mod own;
-pub mod own_program;
-mod paths;
-pub mod private_files;
-mod project;
+mod formats;
+mod model;
+mod observe;
+mod os;
+mod programs;
 mod recorder;
-mod recording;
-mod replacing;
-mod scripts;
-mod system;
+mod released;
+mod remote;
+mod replay;
 pub mod team;
-mod timer;
-mod trace;
-mod usage;
-mod waiting;
+mod trust;
 
-pub use block::InputBlock;
-pub use chance::names_chance;
-pub use command::RecordedCommand;
-pub use descriptors::descriptors_of;
-pub use elsewhere::{
-    Footprint, OnlyHere, Prediction, RemoteCommand, RemotePlanner, RemoteResult, Use, command_of,
-    occurrence_of, run_if_asked, summarize,
-};
-pub use end::RecordedEnd;
-pub use inputs::{InputChecker, Inputs, SECTION_MARK, SectionInputs};
-pub use maker::{Maker, Source, Standing};
-pub use mesh_store::{BuildError, ErrorKind};
-pub use options::{ItemStreams, RecordOptions, Role};
-pub use project::root_of;
+pub use formats::marks::SECTION_MARK;
+pub use model::block::InputBlock;
+pub use model::command::RecordedCommand;
+pub use model::fact::{Evidence, HostDependency};
+pub use model::footprint::{Footprint, Use};
+pub use model::nondeterminism::{Code, Nondeterminism};
+pub use model::only_here::OnlyHere;
+pub use model::system::is_time_zone;
+pub use model::uncacheable::{SandboxLimit, Uncacheable};
+pub use model::unshared::{Difference, Refusal, Unshareable, Unshared};
+pub use observe::host;
+pub use observe::options::{ItemStreams, RecordOptions, Role};
+pub use os::descriptors::descriptors_of;
+pub use os::project::root_of;
+pub use os::timer::sleep;
+pub use os::{child, own_program};
+pub use programs::generators;
+pub use programs::randomness::names_nondeterminism;
 pub use recorder::Recorder;
-pub use system::is_time_zone;
-pub use timer::sleep;
+pub use released::{BuildError, ErrorKind, names_chance};
+pub use remote::command::{RemoteCommand, RemoteResult};
+pub use remote::inside::run_if_asked;
+pub use remote::layout::{command_of, occurrence_of};
+pub use remote::plan::RemotePlanner;
+pub use remote::prediction::Prediction;
+pub use remote::summary::summarize;
+pub use replay::end::RecordedEnd;
+pub use replay::inputs::{ChangedInput, InputChecker, Inputs, SectionInputs};
+pub use replay::maker::{Maker, Source, Standing};
+pub use trust::private_files;

@@ -3,35 +3,47 @@
 use std::ffi::OsStr;
 use std::io::{self, Seek, Write};
 use std::os::fd::BorrowedFd;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
+use std::process::ExitStatus;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use mesh_protocol::disclosure::Rule;
 use mesh_protocol::limits;
 use mesh_protocol::name::Digest;
-use mesh_protocol::thunk::Usage;
-use mesh_store::Store;
+use mesh_protocol::thunk::{OutputObject, Usage};
+use mesh_store::{BuildError, Store};
+use parking_lot::Mutex;
 use tempfile::SpooledTempFile;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::child::Signals;
-use crate::descriptors::{Input, doubt_about_descriptors, foreign_descriptors};
-use crate::end::Kept;
-use crate::host::Host;
-use crate::manifest::{Manifest, Manifests};
-use crate::recording::{self, Recording, RecordingPlan};
-use crate::team::{Exchange, SharedCommand, Team};
-use crate::trace::Trace;
-use crate::waiting::{Exit, run_until};
-use crate::{
-    BuildError, Footprint, Inputs, RecordOptions, RecordedCommand, RecordedEnd, Role, Source,
-    changes,
-};
-
-/// Reason why a result is not remembered.
-pub(crate) const LEFT_RUNNING: &str = "it left programs running";
+use crate::formats::report::Report;
+use crate::model::command::RecordedCommand;
+use crate::model::footprint::Footprint;
+use crate::model::manifest::Manifest;
+use crate::model::only_here::OnlyHere;
+use crate::model::uncacheable::Uncacheable;
+use crate::model::unshared::{Unshareable, Unshared};
+use crate::observe::changes::collect_changes;
+use crate::observe::host::{Host, input_of};
+use crate::observe::options::{RecordOptions, RecordingPlan, Role};
+use crate::observe::output::{Kept, print};
+use crate::observe::recording::{Recording, why_not_kept};
+use crate::observe::trace::Trace;
+use crate::observe::waiting::{Exit, run_until};
+use crate::os::child::Signals;
+use crate::os::descriptors::{Input, foreign_descriptors, uncacheable_by_streams};
+use crate::remote::command::{RemoteCommand, RemoteResult};
+use crate::replay::changes::repeat_changes;
+use crate::replay::end::RecordedEnd;
+use crate::replay::inputs::Inputs;
+use crate::replay::maker::{Maker, Source, Standing};
+use crate::replay::memo::Manifests;
+use crate::team::commands::SharedCommand;
+use crate::team::exchange::Exchange;
+use crate::team::results::Team;
 
 /// Maximum number of open files from the caller whose use can be watched.
 const FOREIGN_MAX: usize = 100;
@@ -39,33 +51,27 @@ const FOREIGN_MAX: usize = 100;
 /// First exit status by which timeout(1) and shells report that a program did not end by itself.
 const NOT_ITS_OWN: u8 = 124;
 
-/// Reason why a result is not remembered.
-pub(crate) const TOO_LONG: &str = "it printed more than mesh keeps";
-
-/// Reason why a result is not remembered.
-pub(crate) const INTERRUPTED: &str = "a signal may have interrupted one of its system calls";
-
 /// Runs commands on this machine, and repeats the results that they would have again.
 #[derive(Clone, Debug)]
 pub struct Recorder {
-    pub(crate) store: Store,
-    pub(crate) manifests: Manifests,
+    store: Store,
+    manifests: Manifests,
     /// True once all commands have to end.
     is_stopped: Arc<watch::Sender<bool>>,
-    pub(crate) host: Option<Arc<dyn Host>>,
+    host: Option<Arc<dyn Host>>,
     team: Option<Arc<Team>>,
 }
 
 /// A command with the keys of its results.
-pub(crate) struct Lookup<'a> {
-    pub(crate) command: &'a RecordedCommand,
-    pub(crate) key: Digest,
+struct Lookup<'a> {
+    command: &'a RecordedCommand,
+    key: Digest,
     /// Its form for the team, or the reason why it has none. Not set without a team.
-    pub(crate) shared: Option<Result<SharedCommand<'a>, String>>,
+    shared: Option<Result<SharedCommand<'a>, Unshareable>>,
 }
 
 impl Lookup<'_> {
-    pub(crate) fn shared(&self) -> Option<&SharedCommand<'_>> {
+    fn shared(&self) -> Option<&SharedCommand<'_>> {
         self.shared.as_ref()?.as_ref().ok()
     }
 }
@@ -92,15 +98,16 @@ impl Recorder {
         self.team.as_ref()
     }
 
-    pub(crate) fn lookup<'a>(
+    fn lookup<'a>(
         &'a self,
         command: &'a RecordedCommand,
         key: Digest,
         options: RecordOptions,
     ) -> Lookup<'a> {
         let team = self.team.as_ref().filter(|_| !options.is_test());
-        let shared =
-            team.map(|team| team.command(command, &options.plan(&self.store), self.input()));
+        let shared = team.map(|team| {
+            SharedCommand::new(team, command, &options.plan(&self.store), self.input())
+        });
         Lookup { command, key, shared }
     }
 
@@ -109,8 +116,8 @@ impl Recorder {
         Self { host: Some(host), is_stopped: Arc::default(), ..self.clone() }
     }
 
-    pub(crate) fn input(&self) -> BorrowedFd<'_> {
-        self.host.as_ref().map_or(rustix::stdio::stdin(), |host| host.input())
+    fn input(&self) -> BorrowedFd<'_> {
+        input_of(self.host.as_deref())
     }
 
     /// Ends all commands that run.
@@ -134,71 +141,71 @@ impl Recorder {
         let RecordingPlan { input, is_many, is_test, .. } = plan;
         let mut foreign = if is_test { Vec::new() } else { foreign_descriptors() };
         let lookup = self.lookup(&command, command.key(&plan, &foreign)?, options);
-        let mut doubt = if is_many { None } else { doubt_about_descriptors() };
+        let mut uncacheable = if is_many { None } else { uncacheable_by_streams() };
         if command.directory.is_relative() {
-            doubt = Some("its working directory was removed");
+            uncacheable = Some(Uncacheable::NoDirectory);
         }
-        if doubt.is_none()
+        if uncacheable.is_none()
             && let Some(end) = self.recall(&lookup, options)?
         {
             return Ok(end);
         }
         let is_watched = plan.is_watched && mesh_watch::is_available();
         if options.has_network {
-            doubt = Some("it may use the network (--network)");
+            uncacheable = Some(Uncacheable::Network);
         } else if options.is_unwatched {
-            doubt = Some(INTERRUPTED);
+            uncacheable = Some(Uncacheable::Interrupted);
         } else if !is_watched {
-            doubt = Some("another program already follows its system calls");
+            uncacheable = Some(Uncacheable::AlreadyTraced);
         }
         if foreign.len() > FOREIGN_MAX {
-            doubt = Some("its caller has left too many files open");
+            uncacheable = Some(Uncacheable::TooManyDescriptors);
             foreign.truncate(FOREIGN_MAX);
         }
         let (started, begin) = (SystemTime::now(), Instant::now());
         let plan = RecordingPlan { is_watched, ..plan };
         let signals = Signals::listen()?;
-        let (recording, child) = Recording::start(self, &command, plan, foreign)?;
+        let (recording, child) =
+            Recording::start(&self.store, self.host.as_ref(), &command, plan, foreign)?;
         let stopped = self.is_stopped.subscribe();
         let Exit { status, was_signalled, cpu_time } =
             run_until(child, signals, options.timeout, plan, stopped).await?;
         let usage = Usage { wall_time: begin.elapsed().into(), cpu_time, ..Usage::default() };
         if was_signalled {
-            doubt = Some("it received a signal");
+            uncacheable = Some(Uncacheable::Signalled);
         }
         let (trace, mut output) = recording.finish()?;
         let is_timed_out = was_signalled && options.timeout.is_some_and(|it| begin.elapsed() >= it);
-        let is_disturbed = !was_signalled && trace.as_ref().is_ok_and(|it| it.is_disturbed);
+        let is_disturbed = !was_signalled && trace.as_ref().is_ok_and(Trace::is_disturbed);
         let mut end = RecordedEnd { is_timed_out, is_disturbed, usage, ..RecordedEnd::of(status) };
         let is_result = end.code == 0 || options.remembers_failure && end.code < NOT_ITS_OWN;
-        match (trace, doubt) {
-            _ if !is_result && !is_test => end.doubt = is_disturbed.then(|| INTERRUPTED.to_owned()),
-            (_, Some(doubt)) => end.doubt = Some(doubt.to_owned()),
-            (Err(doubt), _) => end.doubt = Some(doubt),
+        match (trace, uncacheable) {
+            _ if !is_result && !is_test => {
+                end.uncacheable = is_disturbed.then_some(Uncacheable::Interrupted)
+            }
+            (_, Some(reason)) | (Err(reason), _) => end.uncacheable = Some(reason),
             (Ok(mut trace), None) if is_test => {
                 let sections = trace
                     .end_test(&command.directory, command.environment.get(OsStr::new("TMPDIR")));
-                end.inputs = Inputs::of_sections(&self.store, &trace.seen, sections)?;
+                end.sections =
+                    Inputs::of_sections(&self.store, &trace.files.observed(), &sections)?;
             }
             (Ok(trace), None) => {
                 let input_end = matches!(input, Input::File(..))
                     .then(|| rustix::fs::tell(self.input()).ok())
                     .flatten();
-                // The command has done its work, whatever happens to the store.
-                let remembered =
-                    self.remember(&lookup, trace, started, &mut output, input_end, &mut end);
-                match remembered.unwrap_or_else(|error| Err(error.to_string())) {
+                match self.remember(&lookup, trace, started, &mut output, input_end, &mut end) {
                     Ok(manifest) => {
                         end.footprint =
                             options.has_footprint.then(|| manifest.footprint(&self.store));
                     }
-                    Err(doubt) => end.doubt = Some(doubt),
+                    Err(reason) => end.uncacheable = Some(reason),
                 }
             }
         }
         end.output = (is_many && self.host.is_none())
             .then(|| output.map(|stream| stream.unwrap_or_default().0));
-        Ok(end)
+        Ok(end.with_texts())
     }
 
     /// Returns the paths that a command, which is one of many, used when it last ran.
@@ -236,8 +243,9 @@ impl Recorder {
         let found = self.manifests.find(&self.store, lookup.key);
         let found = found.filter(|manifest| manifest.code == 0 || options.remembers_failure);
         let of_team = || {
-            let (manifest, member) = lookup.shared()?.fetch(|| self.changed_by(lookup.key))?;
-            self.manifests.add(&self.store, lookup.key, &manifest).ok()?;
+            let (mut manifest, member) =
+                lookup.shared()?.fetch(|| self.manifests.changed_by(&self.store, lookup.key))?;
+            self.manifests.add(&self.store, lookup.key, &mut manifest).ok()?;
             Some((manifest, Source::Team(member)))
         };
         let found = found.map(|manifest| (manifest, Source::Memo)).or_else(of_team);
@@ -245,7 +253,7 @@ impl Recorder {
         // From now on, a signal does not end this process in the middle of a file.
         let _signals = Signals::listen()?;
         // If that is impossible, the command itself shows why.
-        if changes::repeat(&manifest.changes, &self.store, self.host.as_deref()).is_err() {
+        if repeat_changes(&manifest.changes, &self.store, self.host.as_deref()).is_err() {
             return Ok(None);
         }
         // The files are there, whatever happens to the store.
@@ -260,15 +268,15 @@ impl Recorder {
         Ok(Some(RecordedEnd {
             code,
             is_reused: true,
-            usage: manifest.usage(),
+            usage: manifest.usage,
             output,
             footprint,
             ..RecordedEnd::default()
         }))
     }
 
-    /// Stores the result of a command, or returns the reason why that is impossible. A result that depends on chance is
-    /// only returned, and `end` gets that reason.
+    /// Stores the result of a command, or returns the reason why that is impossible. A nondeterministic result is only
+    /// returned, and `end` gets that reason.
     fn remember(
         &self,
         lookup: &Lookup<'_>,
@@ -277,57 +285,160 @@ impl Recorder {
         output: &mut [Option<Kept>; 2],
         input_end: Option<u64>,
         end: &mut RecordedEnd,
-    ) -> Result<Result<Manifest, String>, BuildError> {
-        trace.check();
-        if let Some(doubt) = trace.doubt {
-            return Ok(Err(doubt));
+    ) -> Result<Manifest, Uncacheable> {
+        // The command has done its work, whatever happens to the store.
+        let failed = |error: BuildError| Uncacheable::Failed(error.to_string());
+        trace.end();
+        trace.files.require_cacheable()?;
+        let [Some(stdout), Some(stderr)] = output else { return Err(why_not_kept()) };
+        let observed = trace.files.observed();
+        let changes = collect_changes(trace.files.own(), &observed.seen, &self.store, started)?;
+        if let Some(reason) = trace.claims.uncacheable() {
+            return Err(reason);
         }
-        let [Some(stdout), Some(stderr)] = output else {
-            return Ok(Err(recording::why_not_kept().to_owned()));
+        let put = |stream: &mut Kept| {
+            stream.put(&self.store).map_err(failed)?.ok_or(Uncacheable::LongOutput)
         };
-        let changes = match changes::collect(&trace, &self.store, started) {
-            Ok(changes) => changes,
-            Err(doubt) => return Ok(Err(doubt)),
-        };
-        if let Some(doubt) = trace.claims.doubt() {
-            return Ok(Err(doubt));
+        let streams = [put(stdout)?, put(stderr)?];
+        let mut manifest = Manifest::new(
+            &self.store,
+            observed,
+            changes,
+            streams,
+            (input_end, end.code),
+            end.usage,
+        )
+        .map_err(failed)?;
+        match trace.nondeterminism.finish() {
+            Some(source) => end.uncacheable = Some(source.into()),
+            None => end.not_shared = self.keep(lookup, &mut manifest).map_err(failed)?,
         }
-        let streams = [stdout.put(&self.store)?, stderr.put(&self.store)?];
-        let [Some(stdout), Some(stderr)] = streams else { return Ok(Err(TOO_LONG.to_owned())) };
-        let streams = [stdout, stderr];
-        let manifest =
-            Manifest::new(&self.store, trace.seen, changes, streams, (input_end, end.code))?
-                .with_usage(end.usage);
-        end.doubt = trace.chance.finish();
-        if end.doubt.is_none() {
-            end.unshared = self.keep(lookup, &manifest)?;
-        }
-        Ok(Ok(manifest))
+        Ok(manifest)
     }
 
-    /// Adds a new result to the memo, and shares it. Returns the sentence for [`RecordedEnd::unshared`].
-    pub(crate) fn keep(
+    /// Adds a new result to the memo, and shares it. Returns the reason for [`RecordedEnd::not_shared`].
+    fn keep(
         &self,
         lookup: &Lookup<'_>,
-        manifest: &Manifest,
-    ) -> Result<Option<String>, BuildError> {
+        manifest: &mut Manifest,
+    ) -> Result<Option<Unshared>, BuildError> {
         self.manifests.add(&self.store, lookup.key, manifest)?;
-        let shared = lookup.shared.as_ref().filter(|_| manifest.code == 0);
-        let withheld = shared.and_then(|it| {
-            it.as_ref().map_or_else(|why| Some(why.clone()), |it| it.share(manifest).err())
-        });
+        let withheld = match lookup.shared.as_ref().filter(|_| manifest.code == 0) {
+            Some(Ok(shared)) => shared.share(manifest).err(),
+            Some(Err(reason)) => Some(reason.clone()),
+            None => None,
+        };
         let refusal = lookup.shared().and_then(SharedCommand::take_refusal);
-        let unshared =
-            withheld.map(|reason| format!("its result is not shared: {reason}")).or(refusal);
-        self.note_maker(lookup, manifest, Source::Ran(unshared.clone()))?;
+        let unshared = withheld.map(Unshared::Unpublished).or(refusal);
+        self.note_maker(lookup, manifest, Source::Ran(unshared.as_ref().map(Unshared::to_string)))?;
         Ok(unshared)
     }
 
-    /// Returns stored output in the form of that of a run.
-    pub(crate) fn output(
+    fn note_maker(
         &self,
-        [stdout, stderr]: [Digest; 2],
-    ) -> Result<[SpooledTempFile; 2], BuildError> {
+        lookup: &Lookup<'_>,
+        manifest: &Manifest,
+        source: Source,
+    ) -> Result<(), BuildError> {
+        let shared = lookup.shared().map(|it| it.name);
+        Maker::note(&self.store, lookup.command, lookup.key, shared, manifest, source)
+    }
+
+    /// Returns the last watched command that has made a file, whose path has no links.
+    pub fn maker_of(&self, file: &Path) -> Option<Maker> {
+        Maker::of(&self.store, file)
+    }
+
+    /// Compares the results of the command that has made a file.
+    pub fn standing(&self, maker: &Maker, file: &Path) -> Standing {
+        maker.standing(&self.store, &self.manifests, file)
+    }
+
+    /// Removes the results of a command, so that its next call runs, whatever other members know. Returns their number.
+    pub fn forget(&self, maker: &Maker) -> Result<usize, BuildError> {
+        maker.forget(&self.store, &self.manifests)
+    }
+
+    /// Returns the exit status in the report of a submitted command, or the reason why the command has not done its
+    /// work. `submitted` is the time of the submission, if it came from this machine.
+    pub fn code_in(
+        &self,
+        report: &OutputObject,
+        submitted: Option<SystemTime>,
+    ) -> Result<u8, OnlyHere> {
+        let report = Report::read(&self.store, report)?;
+        match submitted {
+            Some(time) => report.check_completion().and_then(|()| report.check_absences(time))?,
+            None => report.check_cacheable()?,
+        }
+        Ok(RecordedEnd::of(ExitStatus::from_raw(report.status)).code)
+    }
+
+    /// Returns true if a result comes from the memo, and depends on files that its thunk does not name.
+    pub fn has_other_answers(&self, command: &RemoteCommand, result: &RemoteResult) -> bool {
+        command.queries == 0
+            && Report::read(&self.store, &result.report).is_ok_and(|it| it.queries > 0)
+    }
+
+    /// Makes the changes of a command that ran elsewhere, perhaps earlier, and remembers its result. Changes nothing
+    /// if the command would have done something else on this machine.
+    pub fn adopt(
+        &self,
+        command: &RemoteCommand,
+        result: &RemoteResult,
+        is_reused: bool,
+    ) -> Result<Result<RecordedEnd, OnlyHere>, BuildError> {
+        let streams = result.streams.map(|name| name.digest());
+        if streams.iter().any(|stream| stream.length > limits::STREAM_BYTES) {
+            return Ok(Err(Uncacheable::LongOutput.into()));
+        }
+        let report = Report::read(&self.store, &result.report);
+        // Otherwise, two commands could both find a file unchanged, and then both change it.
+        static ADOPTING: Mutex<()> = Mutex::new(());
+        let _alone = ADOPTING.lock();
+        let report = match report.and_then(|report| command.check(report)) {
+            Ok(checked) => checked,
+            Err(reason) => return Ok(Err(reason)),
+        };
+        let output = Some(self.output(streams)?);
+        let remote_time = Duration::from_millis(report.time_ms.into());
+        let usage = report.usage;
+        let (source, options) = &command.source;
+        if options.is_test() {
+            let sections = Inputs::of_sections(&self.store, &report.observed, &report.sections)?;
+            let end = RecordedEnd::of(ExitStatus::from_raw(report.status));
+            return Ok(
+                Ok(RecordedEnd { output, sections, remote_time, usage, ..end }.with_texts()),
+            );
+        }
+        let mut manifest =
+            Manifest::new(&self.store, report.observed, report.changes, streams, (None, 0), usage)?;
+        if let Err(error) = repeat_changes(&manifest.changes, &self.store, self.host.as_deref()) {
+            // The command itself shows why.
+            return Ok(Err(OnlyHere::of_error(error)));
+        }
+        // The recorder of release 0.1.0, which may have run a submitted job, did not detect nondeterminism.
+        let section = report.sections.into_iter().next();
+        if section.as_ref().is_some_and(|section| section.nondeterminism.is_none()) {
+            self.keep(&self.lookup(source, command.key, *options), &mut manifest)?;
+        }
+        let footprint = Some(manifest.footprint(&self.store));
+        let uncacheable = section.and_then(|it| it.nondeterminism).map(Uncacheable::from);
+        let end = RecordedEnd {
+            is_reused,
+            uncacheable,
+            queries: command.queries,
+            remote_time,
+            usage,
+            output,
+            footprint,
+            ..RecordedEnd::default()
+        };
+        Ok(Ok(end.with_texts()))
+    }
+
+    /// Returns stored output in the form of that of a run.
+    fn output(&self, [stdout, stderr]: [Digest; 2]) -> Result<[SpooledTempFile; 2], BuildError> {
         let kept = |name| {
             let (bytes, Kept(mut file)) =
                 (self.store.read(name, limits::STREAM_BYTES)?, Kept::default());
@@ -352,8 +463,4 @@ impl Recorder {
         print(&mut io::stderr(), &stderr).map_err(BuildError::io("standard error"))?;
         Ok(None)
     }
-}
-
-pub(crate) fn print(stream: &mut impl Write, bytes: &[u8]) -> io::Result<()> {
-    stream.write_all(bytes).and_then(|()| stream.flush())
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use mesh_frontend::{CommandLine, PlannedCommand};
 use mesh_protocol::thunk::{Thunk, ThunkSpec};
-use mesh_recorder::names_chance;
+use mesh_recorder::names_nondeterminism;
 
 use crate::error::CliError;
 use crate::exit;
@@ -19,7 +19,7 @@ const SCRATCH: [&str; 2] = ["/tmp", "/dev/shm"];
 /// Returns a thunk that neither drops the command's only files, nor repeats what the command line leaves to chance.
 pub(super) fn add(planned: &PlannedCommand, line: &CommandLine) -> Result<Thunk, CliError> {
     let mut spec = planned.thunk.spec().clone();
-    if names_chance(&line.words) {
+    if names_nondeterminism(&line.words) {
         let nonce = RandomState::new().hash_one(());
         spec.function.environment.insert(NONCE_VARIABLE.to_owned(), nonce.to_string());
     }

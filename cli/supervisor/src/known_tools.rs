@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use mesh_frontend::{Call, LocalReason, Tool};
 use mesh_recorder::generators::{GENERATORS, is_generator};
-use mesh_recorder::is_time_zone;
+use mesh_recorder::{Uncacheable, is_time_zone};
 use mesh_watch::SystemCall;
 
 use crate::interpose::binding::real_path;
@@ -63,20 +63,18 @@ pub(crate) fn probe_source(call: &Call) -> Option<PathBuf> {
 
 /// Returns the reason why the result of a known tool may contain the time. With `trusts_helpers`, the user vouches for
 /// the programs that it starts.
-pub(crate) fn doubt(call: &Call, made: &SystemCall, trusts_helpers: bool) -> Option<String> {
+pub(crate) fn uncacheable(
+    call: &Call,
+    made: &SystemCall,
+    trusts_helpers: bool,
+) -> Option<Uncacheable> {
     let zone = call.environment.get("TZ").map(OsStr::new);
     match made {
-        SystemCall::Open { path, .. } if is_time_zone(path, zone) => {
-            Some("it reads the time zone, and may write the date".to_owned())
-        }
+        SystemCall::Open { path, .. } if is_time_zone(path, zone) => Some(Uncacheable::TimeZone),
         SystemCall::Execute { path, .. } if !trusts_helpers && path.exists() => {
             let is_helper = is_known(path) || HELPERS.iter().any(|name| path.ends_with(name));
-            (!is_helper).then(|| {
-                format!(
-                    "it started {}, which may use the clock",
-                    path.file_name().unwrap_or_default().display()
-                )
-            })
+            let name = path.file_name().unwrap_or_default().display();
+            (!is_helper).then(|| Uncacheable::UnknownHelper(name.to_string()))
         }
         _ => None,
     }

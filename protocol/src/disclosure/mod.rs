@@ -61,7 +61,7 @@ pub fn matches(pattern: &str, name: &str) -> bool {
 }
 
 /// Reason why a command stays on this machine.
-#[derive(Clone, PartialEq, Eq, Debug, Error)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
 pub enum Withheld {
     /// The variable with this name is a likely secret.
     #[error(

@@ -5,22 +5,26 @@ use std::ffi::OsString;
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 
-use mesh_protocol::codec::Format;
+use mesh_protocol::codec::{self, Format};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use serde::{Deserialize, Serialize};
 
-use super::content::SEARCHED_BYTES_MAX;
-use super::places::Places;
-use super::portable::{Context, Identity, Part, Refusal};
-use super::ties::Tie;
-use super::{Published, Team, encode};
-use crate::changes::{Change, Changes};
-use crate::descriptors::{Input, Sink};
-use crate::elsewhere::check_changes;
-use crate::manifest::{Manifest, read};
-use crate::recording::RecordingPlan;
-use crate::{RecordedCommand, system};
+use super::exchange::Published;
+use super::portable::{Context, Identity, Part};
+use super::results::Team;
+use crate::formats::objects::read_object;
+use crate::model::change::{Change, Changes};
+use crate::model::command::RecordedCommand;
+use crate::model::fact::{Evidence, HostDependency};
+use crate::model::manifest::Manifest;
+use crate::model::places::Places;
+use crate::model::system;
+use crate::model::unshared::{Refusal, Unshareable, Unshared};
+use crate::observe::options::RecordingPlan;
+use crate::os::descriptors::{Input, Sink};
+use crate::programs::content::SEARCHED_BYTES_MAX;
+use crate::trust::changes::check_changes;
 
 const RESULT: Format = Format { magic: *b"\x89MSHARE\x01", bytes_max: limits::SHARED_RESULT_BYTES };
 
@@ -51,34 +55,32 @@ pub(crate) struct SharedCommand<'a> {
     pub(crate) name: ThunkName,
 }
 
-impl Team {
+impl<'a> SharedCommand<'a> {
     /// Returns the shared form of a command with this standard input, or the reason why it has none.
-    pub(crate) fn command<'a>(
-        &'a self,
+    pub(crate) fn new(
+        team: &'a Team,
         command: &'a RecordedCommand,
         plan: &RecordingPlan,
         stdin: BorrowedFd<'_>,
-    ) -> Result<SharedCommand<'a>, String> {
+    ) -> Result<Self, Unshareable> {
         if command.input.is_some() {
             // Nobody knows whether it comes from a private file.
-            return Err("its input is a block of --pipe".to_owned());
+            return Err(Unshareable::PipedInput);
         }
         // A command that reads a stream is not remembered.
         let input = match plan.input {
             Input::File(content, position, _) => {
                 let file = std::fs::read_link(format!("/proc/self/fd/{}", stdin.as_raw_fd()));
-                let is_open = file.is_ok_and(|file| self.sharing.check_content(&file).is_ok());
-                is_open.then_some(Some((content, position))).ok_or("its input is a private file")?
+                let is_open = file.is_ok_and(|file| team.sharing.check_content(&file).is_ok());
+                is_open.then_some(Some((content, position))).ok_or(Unshareable::PrivateInput)?
             }
             Input::Constant | Input::Stream => None,
         };
         let sinks = plan.sinks.map(|sink| if sink == Sink::File { Sink::Pipe } else { sink });
-        let (places, name) = self.name(command, (input, sinks, plan.is_joined, plan.variant))?;
-        Ok(SharedCommand { team: self, command, places, name })
+        let (places, name) = team.name(command, (input, sinks, plan.is_joined, plan.variant))?;
+        Ok(Self { team, command, places, name })
     }
-}
 
-impl SharedCommand<'_> {
     fn context(&self) -> Context<'_> {
         Context { team: self.team, places: &self.places, is_test: false }
     }
@@ -91,7 +93,7 @@ impl SharedCommand<'_> {
     ) -> Option<(Manifest, String)> {
         let mut closest = None::<(Refusal, String)>;
         for result in self.team.find(self.name) {
-            let Some(run) = read(&self.team.store, RESULT, result.object) else { continue };
+            let Some(run) = read_object(&self.team.store, RESULT, result.object) else { continue };
             match self.adopt(&result, run, &writable()) {
                 Ok(manifest) => return Some((manifest, result.member)),
                 Err(refusal) if closest.as_ref().is_none_or(|(it, _)| refusal.is_closer(it)) => {
@@ -102,62 +104,60 @@ impl SharedCommand<'_> {
         }
         let mut refusals = self.team.refusals.lock();
         if let Some((refusal, member)) = closest.filter(|_| refusals.len() < REFUSALS_MAX) {
-            refusals.insert(self.name, refusal.describe("result", &member));
+            refusals.insert(self.name, Unshared::ResultRefused(member, refusal));
         }
         None
     }
 
     /// Returns the reason why the last [`Self::fetch`] has accepted no result, if it has found any.
-    pub(crate) fn take_refusal(&self) -> Option<String> {
+    pub(crate) fn take_refusal(&self) -> Option<Unshared> {
         self.team.refusals.lock().remove(&self.name)
     }
 
     fn adopt(
         &self,
         result: &Published,
-        run: SharedRun,
+        mut run: SharedRun,
         writable: &BTreeSet<PathBuf>,
     ) -> Result<Manifest, Refusal> {
         let Team { store, sharing, exchange, .. } = self.team;
-        let unshared = |reason: &dyn ToString| Refusal::Unshared(reason.to_string());
-        run.part.check_ties(&run.identity, &Identity::of(&self.places), "")?;
+        let usage = run.part.take_usage();
+        run.part.check_dependencies(&run.identity, &Identity::of(&self.places), "")?;
         let seen = self.context().import(&run.part)?;
         let changes =
             run.changes.into_iter().map(|(path, it)| Some((self.places.decode(&path)?, it)));
         let changes = changes.collect::<Option<Changes>>();
-        let changes =
-            changes.ok_or_else(|| unshared(&"it changed a directory that is missing here"))?;
+        let changes = changes.ok_or(Unshareable::MissingOutputPlace)?;
         let changes =
             check_changes(changes, &sharing.for_command(self.command, false), writable, false);
-        let changes = changes.map_err(|reason| unshared(&reason))?;
+        let changes = changes.map_err(Unshareable::Forbidden)?;
         let mut objects = Vec::from_iter(contents(&changes).map(|(_, it)| it).chain(run.streams));
         if !fits(&objects, run.streams) {
-            return Err(unshared(&"its outputs are too large"));
+            return Err(Unshareable::LargeOutputs.into());
         }
-        store.put_bytes(&[]).map_err(|error| unshared(&error))?;
+        store.put_bytes(&[]).map_err(Unshareable::of_error)?;
         objects.retain(|object| !store.contains(*object));
         if !exchange.fetch(result, &objects) {
-            return Err(unshared(&"its outputs did not arrive"));
+            return Err(Unshareable::OutputsLost.into());
         }
-        let seen = seen.into_iter().map(|(path, seen)| (path.into(), seen)).collect();
-        Manifest::new(store, seen, changes, run.streams, (run.input_end, 0))
-            .map_err(|it| unshared(&it))
+        Manifest::new(store, seen.into(), changes, run.streams, (run.input_end, 0), usage)
+            .map_err(|error| Unshareable::of_error(error).into())
     }
 
     /// Publishes a result whose changes are on this machine, or returns the reason why it stays here.
-    pub(crate) fn share(&self, manifest: &Manifest) -> Result<(), String> {
+    pub(crate) fn share(&self, manifest: &Manifest) -> Result<(), Unshareable> {
         if !self.team.effort.lock().may_publish() {
-            return Err("this call has published as many as it may".to_owned());
+            return Err(Unshareable::TooMany);
         }
         let (store, streams) = (&self.team.store, [manifest.stdout, manifest.stderr]);
         let mut changes = manifest.changes.clone();
         changes.retain(|path, _| !system::is_python_cache(path.as_ref()));
         if !fits(&Vec::from_iter(contents(&changes).map(|(_, it)| it)), streams) {
-            return Err("its outputs are too large".to_owned());
+            return Err(Unshareable::LargeOutputs);
         }
-        let seen = manifest.observations(store).ok_or("its inputs were collected")?;
-        let mut part = self.context().export(&seen, &changes)?;
-        part.set_usage(manifest.usage());
+        let observed = manifest.all_observed(store).ok_or(Unshareable::InputsCollected)?;
+        let mut part = self.context().export(&observed, &changes)?;
+        part.set_usage(manifest.usage);
         let variables = self.command.environment.iter();
         let secrets = self
             .team
@@ -165,26 +165,27 @@ impl SharedCommand<'_> {
             .secrets(variables.filter_map(|(name, it)| name.to_str().zip(it.to_str())));
         let files = contents(&changes).map(|(path, content)| (Some(Path::new(path)), content));
         for (file, content) in files.chain(streams.map(|stream| (None, stream))) {
-            let bytes =
-                store.read(content, SEARCHED_BYTES_MAX).map_err(|error| error.to_string())?;
+            let bytes = store.read(content, SEARCHED_BYTES_MAX).map_err(Unshareable::of_error)?;
             let has = |value: &&str| memchr::memmem::find(&bytes, value.as_bytes()).is_some();
             if file.is_some_and(|file| self.team.sharing.check_content(file).is_err())
                 || secrets.0.keys().any(has)
             {
-                return Err("one of its outputs is private, or outside of the project".to_owned());
+                return Err(Unshareable::PrivateOutput);
             }
-            let what = file.map_or("its output".to_owned(), |file| self.context().shown(file));
-            for tie in self.places.named_in(&bytes) {
-                part.tie(tie, format!("{what} contains it"));
+            let evidence = file
+                .map_or(Evidence::InOutput, |file| Evidence::InFile(self.context().shown(file)));
+            for dependency in self.places.named_in(&bytes) {
+                part.depend_on(dependency, evidence.clone());
             }
         }
         if changes.values().any(Change::has_own_time) {
-            part.tie(Tie::Machine, "it set the time of a file".to_owned());
+            part.depend_on(HostDependency::Machine, Evidence::SetTime);
         }
         let changes = changes.into_iter().map(|(path, change)| (self.places.encode(&path), change));
         let (identity, input_end) = (Identity::of(&self.places), manifest.input_end);
         let run = SharedRun { identity, part, changes: changes.collect(), streams, input_end };
-        self.team.publish(self.name, TAG, &encode(RESULT, &run)?).map_err(|error| error.to_string())
+        let bytes = codec::encode(RESULT, &run).map_err(Unshareable::of_error)?;
+        self.team.publish(self.name, TAG, &bytes).map_err(Unshareable::of_error)
     }
 }
 

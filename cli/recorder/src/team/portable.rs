@@ -2,7 +2,7 @@
 //!
 //! | observed | compared |
 //! |---|---|
-//! | any path | relative to its [place](super::places); no inode, owner or time |
+//! | any path | relative to its [place](Places); no inode, owner or time |
 //! | permissions | those of the owner, which no usual umask changes; all if an output may have got them |
 //! | a program in `PATH` | the directory in which the search ends, whatever precedes it |
 //! | a name that is missing above the project | in all directories above the other project |
@@ -17,41 +17,39 @@ use mesh_protocol::name::Digest;
 use mesh_protocol::thunk::Usage;
 use mesh_store::files;
 use mesh_store::times::StatTime;
-use rustix::fs::Access;
 use serde::{Deserialize, Serialize};
 
-use super::Team;
-use super::content::{self, Loaded, SEARCHED_BYTES_MAX};
-use super::places::Places;
-use super::ties::{Mark, Tie, is_package, leaves};
-use crate::chance::source_of;
-use crate::changes::{Change, Changes};
-use crate::elsewhere::printable;
-use crate::manifest::Observations;
-use crate::names::Names;
-use crate::observation::{Contents, DIRECTORY, Look, Observation, digest_of, entries_of};
-use crate::system::{self, PYTHON_CACHE};
-use crate::usage::encode_usage;
+use super::results::Team;
+use crate::formats::marks::{decode_usage, encode_usage};
+use crate::model::change::{Change, Changes};
+use crate::model::fact::{Evidence, Fact, HostDependency};
+use crate::model::listing::{DIRECTORY, Names, digest_of, entries_of};
+use crate::model::observation::{Access, Contents, Observation, Observations};
+use crate::model::observed::Observed;
+use crate::model::places::{Places, leaves};
+use crate::model::system::{self, PYTHON_CACHE, is_package, source_of};
+use crate::model::unshared::{Difference, Refusal, Unshareable};
+use crate::programs::content::{self, Loaded, SEARCHED_BYTES_MAX};
 
 const LOADER_CACHE: &str = "/etc/ld.so.cache";
 
 /// Permissions of the owner.
 const OF_OWNER: u32 = 0o700;
 
-/// Digests of the properties of a member to which a result can be tied, in the order of [`Tie`].
+/// Digests of the properties of a member on which a result can depend, in the order of [`HostDependency`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Identity([Digest; 6]);
 
 impl Identity {
     pub(super) fn of(places: &Places) -> Self {
-        let paths = |tie| format!("{:?}", Vec::from_iter(places.of_tie(tie)));
+        let paths = |dependency| format!("{:?}", Vec::from_iter(places.of_dependency(dependency)));
         let read = |file| std::fs::read_to_string(file).unwrap_or_default();
         let user = rustix::process::geteuid();
         let name = read("/etc/passwd");
         let has_number = |line: &&str| line.split(':').nth(2) == Some(&user.as_raw().to_string());
         let properties = [
-            paths(Tie::Path),
-            paths(Tie::Home),
+            paths(HostDependency::Path),
+            paths(HostDependency::Home),
             format!("{:?}", (user, rustix::process::getegid(), name.lines().find(has_number))),
             user.is_root().to_string(),
             format!(
@@ -67,47 +65,16 @@ impl Identity {
         Self(properties.map(|text| Digest::of(text.as_bytes())))
     }
 
-    pub(super) fn differs(&self, other: &Self, tie: Tie) -> bool {
-        self.0.get(tie as usize) != other.0.get(tie as usize)
-    }
-}
-
-/// Reason why a result of another member does not apply here.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) enum Refusal {
-    /// It depends on a property that differs here, because of this sign.
-    Tied(Tie, String),
-    /// The file with this description differs.
-    Differs(String),
-    /// Any other reason.
-    Unshared(String),
-}
-
-impl Refusal {
-    /// Returns true if this one says more than another. A result for other files says least.
-    pub(super) fn is_closer(&self, other: &Self) -> bool {
-        matches!(other, Self::Differs(_)) && !matches!(self, Self::Differs(_))
-    }
-
-    /// Returns a sentence about the `result` of a member.
-    pub(super) fn describe(&self, result: &str, member: &str) -> String {
-        printable(&match self {
-            Self::Tied(tie, sign) => {
-                format!("the {result} of {member} depends on {}: {sign}", tie.subject())
-            }
-            Self::Differs(file) => format!("the {result} of {member} is for other files: {file}"),
-            Self::Unshared(reason) => {
-                format!("the {result} of {member} cannot be reused: {reason}")
-            }
-        })
+    pub(super) fn differs(&self, other: &Self, dependency: HostDependency) -> bool {
+        self.0.get(dependency as usize) != other.0.get(dependency as usize)
     }
 }
 
 /// The portable form of some observations. Its paths have placeholders.
 #[derive(Default, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Part {
-    /// The first reason for each tie, by the test function to which it applies.
-    ties: BTreeMap<(Tie, String), String>,
+    /// Text of the first evidence for each host dependency, by the test function to which it applies.
+    dependencies: BTreeMap<(HostDependency, String), String>,
     seen: BTreeMap<Vec<u8>, Seen>,
     /// Names that are missing above the project.
     above: BTreeSet<OsString>,
@@ -132,7 +99,7 @@ struct Entry {
     /// Its permissions, as far as they are in the mask.
     mode: u32,
     mask: u32,
-    look: Look,
+    access: Access,
     uses_times: bool,
     length: Option<u64>,
     modified: Option<StatTime>,
@@ -150,35 +117,50 @@ enum Form {
 }
 
 impl Part {
+    /// Adds the usage of the run, for which the released format has no field.
     pub(super) fn set_usage(&mut self, usage: Usage) {
-        self.seen.insert(encode_usage(usage).into_encoded_bytes(), Seen::Same(Observation::Absent));
+        if let Some(mark) = encode_usage(usage) {
+            self.seen.insert(mark.into_encoded_bytes(), Seen::Same(Observation::Absent));
+        }
     }
 
-    /// Adds a tie for all tests.
-    pub(super) fn tie(&mut self, tie: Tie, reason: String) {
-        self.ties.entry((tie, String::new())).or_insert(reason);
+    /// Removes the usage of the run. It is zero if the publisher has release 0.2.0.
+    pub(super) fn take_usage(&mut self) -> Usage {
+        let usage = self.seen.keys().find_map(|path| decode_usage(path));
+        self.seen.retain(|path, _| decode_usage(path).is_none());
+        usage.unwrap_or_default()
+    }
+
+    /// Adds a host dependency for all tests.
+    pub(super) fn depend_on(&mut self, dependency: HostDependency, evidence: Evidence) {
+        self.dependencies
+            .entry((dependency, String::new()))
+            .or_insert_with(|| evidence.to_string());
     }
 
     /// Checks that this member has all properties of the publisher on which a test function, or a command, depends.
-    pub(super) fn check_ties(
+    pub(super) fn check_dependencies(
         &self,
         theirs: &Identity,
         own: &Identity,
         function: &str,
     ) -> Result<(), Refusal> {
-        let applies = |tie: Tie, scope: &str| {
-            (scope.is_empty() || scope == function) && theirs.differs(own, tie)
+        let applies = |dependency: HostDependency, scope: &str| {
+            (scope.is_empty() || scope == function) && theirs.differs(own, dependency)
         };
-        match self.ties.iter().find(|((tie, scope), _)| applies(*tie, scope)) {
-            Some(((tie, _), reason)) => Err(Refusal::Tied(*tie, reason.clone())),
+        match self.dependencies.iter().find(|((dependency, scope), _)| applies(*dependency, scope))
+        {
+            Some(((dependency, _), text)) => {
+                Err(Refusal::Depends(*dependency, Evidence::Reported(text.clone())))
+            }
             None => Ok(()),
         }
     }
 }
 
-/// The marks among some observations, apart from ties.
+/// The facts about a run that decide how its files are compared.
 #[derive(Default)]
-struct Marks {
+struct FileFacts {
     loaded: BTreeSet<PathBuf>,
     read: BTreeSet<PathBuf>,
     wanted: BTreeSet<PathBuf>,
@@ -196,23 +178,28 @@ pub(super) struct Context<'a> {
 
 impl Context<'_> {
     /// Returns a path for a message: relative, if it is in the project.
-    pub(super) fn shown(&self, path: &Path) -> String {
+    pub(super) fn shown(&self, path: &Path) -> PathBuf {
         let below = path.strip_prefix(self.places.root()).ok().filter(|it| *it != Path::new(""));
-        below.unwrap_or(path).display().to_string()
+        below.unwrap_or(path).into()
     }
 
     /// Returns the portable form of observations that still hold, except at the paths of the command's `changes`;
     /// or the reason why they stay here.
-    pub(super) fn export(&self, all: &Observations, changes: &Changes) -> Result<Part, String> {
+    pub(super) fn export(
+        &self,
+        observed: &Observed,
+        changes: &Changes,
+    ) -> Result<Part, Unshareable> {
+        let all = &observed.seen;
         let mut part = Part { ignores_caches: self.is_test, ..Part::default() };
-        let marks = self.read_marks(all, &mut part);
+        let facts = self.read_facts(observed, &mut part);
         let modes = BTreeSet::from_iter(changes.values().filter_map(Change::own_mode));
         let names = BTreeSet::from_iter(all.keys().filter_map(|path| Path::new(path).file_name()));
         for (path, seen) in all.iter().map(|(path, seen)| (Path::new(path), seen)) {
             let seen = match seen {
-                _ if super::is_mark(path) || system::is_python_cache(path) => continue,
+                _ if system::is_python_cache(path) => continue,
                 &Observation::Absent | &Observation::DENIED => {
-                    self.export_absence(path, seen, &marks, &mut part);
+                    self.export_absence(path, seen, &facts, &mut part);
                     continue;
                 }
                 // The way to a place is another one on each member.
@@ -223,7 +210,7 @@ impl Context<'_> {
                 }
                 Observation::Link(text) => {
                     if leaves(self.places.root(), &path.with_file_name(text)) {
-                        part.tie(Tie::Path, format!("{} leads out of it", self.shown(path)));
+                        part.depend_on(HostDependency::Path, Evidence::LinkOut(self.shown(path)));
                     }
                     Seen::Link(self.places.encode(text))
                 }
@@ -233,7 +220,7 @@ impl Context<'_> {
                         path,
                         seen,
                         change.is_none(),
-                        (&marks, &names),
+                        (&facts, &names),
                         &mut part,
                     )?;
                     // `sed -i` and `chmod +x` derive new permissions from those of an input.
@@ -251,39 +238,48 @@ impl Context<'_> {
         Ok(part)
     }
 
-    /// Adds the ties and the searches among the marks to a part, and returns the others.
-    fn read_marks(&self, all: &Observations, part: &mut Part) -> Marks {
-        let mut marks = Marks::default();
-        for mark in all.keys().filter_map(|path| Mark::at(path)) {
-            match mark {
-                Mark::Tie(Tie::Times, ..) => marks.has_times = true,
-                Mark::Tie(tie, scope, reason) => {
-                    part.ties.entry((tie, scope)).or_insert(reason);
+    /// Adds the host dependencies and the searches among the facts to a part, and returns the others.
+    fn read_facts(&self, observed: &Observed, part: &mut Part) -> FileFacts {
+        let all = &observed.seen;
+        let mut facts = FileFacts::default();
+        for fact in observed.facts.iter().cloned() {
+            match fact {
+                Fact::Depends(HostDependency::Times, ..) => facts.has_times = true,
+                Fact::Depends(dependency, scope, evidence) => {
+                    // The least text, which is the same whether the facts were stored or not.
+                    let text = evidence.to_string();
+                    let known = part
+                        .dependencies
+                        .entry((dependency, scope))
+                        .or_insert_with(|| text.clone());
+                    if text < *known {
+                        *known = text;
+                    }
                 }
-                Mark::Loaded(file) => drop(marks.loaded.insert(file)),
-                Mark::Read(file) => drop(marks.read.insert(file)),
-                Mark::Wanted(path) => drop(marks.wanted.insert(path)),
-                Mark::Python => part.ignores_caches = true,
-                Mark::Word(path) => {
+                Fact::Loaded(file) => drop(facts.loaded.insert(file)),
+                Fact::Read(file) => drop(facts.read.insert(file)),
+                Fact::Wanted(path) => drop(facts.wanted.insert(path)),
+                Fact::Python => part.ignores_caches = true,
+                Fact::Word(path) => {
                     let real = path.canonicalize().unwrap_or_else(|_| path.clone());
                     if !all
                         .keys()
                         .any(|seen| [&path, &real].iter().any(|it| Path::new(seen).starts_with(it)))
                     {
-                        part.tie(Tie::Path, format!("it got {} as text", self.shown(&path)));
+                        part.depend_on(HostDependency::Path, Evidence::AsText(self.shown(&path)));
                     }
                 }
             }
         }
-        for name in marks.wanted.iter().filter_map(|path| self.searched_name(path)) {
+        for name in facts.wanted.iter().filter_map(|path| self.searched_name(path)) {
             let directory = self.search(name).1.map(|it| self.places.encode(it.as_os_str()));
             part.programs.extend(directory.map(|directory| (name.to_owned(), directory)));
         }
         let compiled = all
             .iter()
             .filter(|(_, seen)| matches!(seen, Observation::Entry { content: Some(_), .. }));
-        marks.modules = compiled.filter_map(|(path, _)| source_of(path.as_ref())).collect();
-        marks
+        facts.modules = compiled.filter_map(|(path, _)| source_of(path.as_ref())).collect();
+        facts
     }
 
     /// Returns the name of the program for which a search in `PATH` looks at a path.
@@ -293,8 +289,9 @@ impl Context<'_> {
 
     /// Searches a program in `PATH`. Returns the paths that were tried in vain, and the directory that has it.
     fn search(&self, name: &OsStr) -> (Vec<PathBuf>, Option<PathBuf>) {
-        let has_it =
-            |file: &PathBuf| file.is_file() && rustix::fs::access(file, Access::EXEC_OK).is_ok();
+        let has_it = |file: &PathBuf| {
+            file.is_file() && rustix::fs::access(file, rustix::fs::Access::EXEC_OK).is_ok()
+        };
         let tried =
             self.places.programs.iter().map(|it| it.join(name)).take_while(|it| !has_it(it));
         let tried = Vec::from_iter(tried);
@@ -302,16 +299,16 @@ impl Context<'_> {
         (tried, found)
     }
 
-    fn export_absence(&self, path: &Path, seen: &Observation, marks: &Marks, part: &mut Part) {
+    fn export_absence(&self, path: &Path, seen: &Observation, facts: &FileFacts, part: &mut Part) {
         if let Some((parent, name)) = path.parent().zip(path.file_name())
             && parent != self.places.root()
             && self.places.root().starts_with(parent)
-            && !marks.wanted.iter().any(|wanted| wanted != path && wanted.starts_with(path))
+            && !facts.wanted.iter().any(|wanted| wanted != path && wanted.starts_with(path))
         {
             part.above.insert(name.to_owned());
         }
         // Another member may have `~/.local`, but not the file that was wanted there.
-        let wanted = marks.wanted.range(path.to_owned()..).take_while(|it| it.starts_with(path));
+        let wanted = facts.wanted.range(path.to_owned()..).take_while(|it| it.starts_with(path));
         let mut wanted = Vec::from_iter(wanted.map(PathBuf::as_path));
         wanted.extend(wanted.is_empty().then_some(path));
         for path in wanted {
@@ -329,26 +326,26 @@ impl Context<'_> {
         path: &Path,
         seen: &Observation,
         is_there: bool,
-        (marks, names): (&Marks, &BTreeSet<&OsStr>),
+        (facts, names): (&FileFacts, &BTreeSet<&OsStr>),
         part: &mut Part,
-    ) -> Result<Entry, String> {
-        let &Observation::Entry { found, look, uses_times, content, .. } = seen else {
+    ) -> Result<Entry, Unshareable> {
+        let &Observation::Entry { found, access, uses_times, content, .. } = seen else {
             unreachable!("the caller passes entries")
         };
-        let (is_file, is_module) = (found.kind != DIRECTORY, marks.modules.contains(path));
+        let (is_file, is_module) = (found.kind != DIRECTORY, facts.modules.contains(path));
         let (store, sharing) = (&self.team.store, &self.team.sharing);
         let content = content.or_else(|| is_module.then(|| store.digest(path)).flatten());
         let is_allowed = match content {
             Some(_) => sharing.check_content(path).is_ok(),
-            None => !is_file || look == Look::Kind || sharing.check_metadata(path).is_ok(),
+            None => !is_file || access == Access::Kind || sharing.check_metadata(path).is_ok(),
         };
         if !is_allowed {
-            return Err("it used a private file, or one outside of the project".to_owned());
+            return Err(Unshareable::PrivateFile);
         }
-        if look == Look::Content && content.is_none() {
-            part.tie(Tie::User, format!("it may not read {}", self.shown(path)));
+        if access == Access::Content && content.is_none() {
+            part.depend_on(HostDependency::User, Evidence::Unreadable(self.shown(path)));
         }
-        let is_loaded = marks.loaded.contains(path) && !marks.read.contains(path);
+        let is_loaded = facts.loaded.contains(path) && !facts.read.contains(path);
         let is_searched = is_file && is_there && content.is_some();
         let forms = [
             (path == LOADER_CACHE, Form::LoaderCache),
@@ -361,22 +358,22 @@ impl Context<'_> {
         if is_searched && is_of_project && relocated.is_none() && found.length <= SEARCHED_BYTES_MAX
         {
             // Another member would follow such a path to this project instead of its own.
-            for tie in
+            for dependency in
                 self.places.named_in(&files::read(path, SEARCHED_BYTES_MAX).unwrap_or_default())
             {
-                part.tie(tie, format!("{} contains it", self.shown(path)));
+                part.depend_on(dependency, Evidence::InFile(self.shown(path)));
             }
         }
         if is_searched && !seen.holds(path, store) {
-            return Err(format!("{} has changed since", self.shown(path)));
+            return Err(Unshareable::ChangedSince(self.shown(path)));
         }
-        let has_length = is_file && look == Look::Metadata && content.is_none();
-        let has_time = uses_times && marks.has_times && !is_module && !is_loaded;
+        let has_length = is_file && access == Access::Metadata && content.is_none();
+        let has_time = uses_times && facts.has_times && !is_module && !is_loaded;
         Ok(Entry {
             kind: found.kind,
             mode: found.mode & OF_OWNER,
             mask: OF_OWNER,
-            look: if content.is_some() { Look::Content } else { look },
+            access: if content.is_some() { Access::Content } else { access },
             uses_times: uses_times && !is_module,
             length: (has_length && content::of_settings(path, self.places).is_none())
                 .then_some(found.length),
@@ -397,22 +394,19 @@ impl Context<'_> {
 
     /// Returns the observations that the command would make here, if they are those of a part.
     pub(super) fn import(&self, part: &Part) -> Result<Observations, Refusal> {
-        let differs =
-            |path: &Path, how: &str| Refusal::Differs(format!("{} {how}", self.shown(path)));
+        let differs = |path: &Path, how| Refusal::Differs(self.shown(path), how);
         let paths = part
             .seen
             .keys()
             .map(|path| self.places.decode(path).map(PathBuf::from).filter(|it| it.is_absolute()));
         let paths = paths.collect::<Option<Vec<_>>>();
-        let paths = paths.ok_or_else(|| {
-            Refusal::Unshared("it used a virtual environment or a home".to_owned())
-        })?;
+        let paths = paths.ok_or(Unshareable::MissingInputPlace)?;
         let names = BTreeSet::from_iter(paths.iter().filter_map(|path| path.file_name()));
         let mut own = Observations::new();
         for (name, directory) in &part.programs {
             let (tried, found) = self.search(name);
             if found.map(OsString::from) != self.places.decode(directory) {
-                return Err(differs(name.as_ref(), "is another program in PATH"));
+                return Err(differs(name.as_ref(), Difference::Program));
             }
             own.extend(tried.into_iter().map(|path| (path.clone().into(), Observation::of(&path))));
         }
@@ -420,7 +414,7 @@ impl Context<'_> {
         for path in above.flat_map(|above| part.above.iter().map(move |name| above.join(name))) {
             match Observation::of(&path) {
                 Observation::Absent => own.insert(path.into(), Observation::Absent),
-                _ => return Err(differs(&path, "exists here")),
+                _ => return Err(differs(&path, Difference::Exists)),
             };
         }
         // The files of the project differ most often.
@@ -440,35 +434,34 @@ impl Context<'_> {
         seen: &Seen,
         ignores_caches: bool,
         names: &BTreeSet<&OsStr>,
-    ) -> Result<Observation, &'static str> {
-        const DIFFERS: &str = "differs";
+    ) -> Result<Observation, Difference> {
         let mut here = Observation::of(path);
         match (seen, &mut here) {
-            (Seen::Same(Observation::Entry { .. }), _) => return Err(DIFFERS),
+            (Seen::Same(Observation::Entry { .. }), _) => return Err(Difference::Content),
             // The home of another user may be closed.
             (Seen::Same(Observation::Absent), here) if *here == Observation::DENIED => {}
             (Seen::Same(same), _) if same.holds(path, &self.team.store) => return Ok(same.clone()),
-            (Seen::Same(Observation::Absent), _) => return Err("exists here"),
-            (_, Observation::Absent) => return Err("is missing here"),
+            (Seen::Same(Observation::Absent), _) => return Err(Difference::Exists),
+            (_, Observation::Absent) => return Err(Difference::Missing),
             (Seen::Link(text), Observation::Link(own)) if self.places.encode(own) == *text => {}
-            (Seen::Entry(entry), Observation::Entry { found, look, uses_times, content, .. }) => {
+            (Seen::Entry(entry), Observation::Entry { found, access, uses_times, content, .. }) => {
                 if (found.kind, found.mode & entry.mask) != (entry.kind, entry.mode) {
-                    return Err("has other permissions");
+                    return Err(Difference::Permissions);
                 }
                 if entry.length.is_some_and(|length| length != found.length) {
-                    return Err(DIFFERS);
+                    return Err(Difference::Content);
                 }
                 if entry.modified.is_some_and(|time| time != found.modified) {
-                    return Err("has another time, which a program uses");
+                    return Err(Difference::Time);
                 }
-                (*look, *uses_times) = (entry.look, entry.uses_times);
+                (*access, *uses_times) = (entry.access, entry.uses_times);
                 if let Some((form, digest)) = entry.content {
                     // Otherwise a member could learn whether it has guessed the content.
-                    self.team.sharing.check_content(path).map_err(|_| "is private here")?;
+                    self.team.sharing.check_content(path).map_err(|_| Difference::Private)?;
                     *content = match found.kind {
                         DIRECTORY => Some(
                             listing_like(path, digest, ignores_caches)
-                                .ok_or("has other entries")?,
+                                .ok_or(Difference::Entries)?,
                         ),
                         _ => self
                             .team
@@ -476,10 +469,10 @@ impl Context<'_> {
                             .digest(path)
                             .filter(|_| self.digest(path, form, names) == Some(digest)),
                     };
-                    content.ok_or(DIFFERS)?;
+                    content.ok_or(Difference::Content)?;
                 }
             }
-            _ => return Err(DIFFERS),
+            _ => return Err(Difference::Content),
         }
         here.settle();
         Ok(here)

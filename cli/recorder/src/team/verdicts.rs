@@ -3,20 +3,23 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use mesh_protocol::codec::Format;
+use mesh_protocol::codec::{self, Format};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::records::KEPT_RESULT;
+use mesh_store::BuildError;
 use serde::{Deserialize, Serialize};
 
-use super::places::Places;
-use super::portable::{Context, Identity, Part, Refusal};
-use super::ties::Tie;
-use super::{Team, encode};
-use crate::changes::Changes;
-use crate::elsewhere::printable;
-use crate::manifest::{put_observations, read, read_observations};
-use crate::{BuildError, Inputs, RecordedCommand};
+use super::portable::{Context, Identity, Part};
+use super::results::Team;
+use crate::formats::objects::{put_observed, read_object, read_observed};
+use crate::model::change::Changes;
+use crate::model::command::RecordedCommand;
+use crate::model::fact::{Evidence, HostDependency};
+use crate::model::places::Places;
+use crate::model::text::printable;
+use crate::model::unshared::{Refusal, Unshareable, Unshared};
+use crate::replay::inputs::Inputs;
 
 const VERDICTS: Format =
     Format { magic: *b"\x89MVERDS\x01", bytes_max: limits::SHARED_RESULT_BYTES };
@@ -88,7 +91,7 @@ fn id_of(places: &Places, name: &str, source: &str) -> Digest {
 
 impl Team {
     /// Returns the shared key of the suite that a command lists, or the reason why it has none.
-    pub fn name_of_suite(&self, listing: &RecordedCommand) -> Result<ThunkName, String> {
+    pub fn suite_key(&self, listing: &RecordedCommand) -> Result<ThunkName, Unshareable> {
         Ok(self.name(listing, KEPT_RESULT)?.1)
     }
 
@@ -101,8 +104,8 @@ impl Team {
             bytes += it.object.length;
             bytes <= 4 * limits::SHARED_RESULT_BYTES
         });
-        let snapshots =
-            found.filter_map(|it| Some((it.member, read(&self.store, VERDICTS, it.object)?)));
+        let snapshots = found
+            .filter_map(|it| Some((it.member, read_object(&self.store, VERDICTS, it.object)?)));
         Some(TeamVerdicts {
             team: self,
             identity: Identity::of(&places),
@@ -123,14 +126,18 @@ impl Team {
         let (mut parts, mut positions) = (Vec::new(), BTreeMap::new());
         let mut position_of = |object: Digest| {
             let export = || {
-                let seen =
-                    read_observations(&self.store, object).ok_or("its inputs were collected")?;
-                let part = context.export(&seen, &Changes::new())?;
+                let observed =
+                    read_observed(&self.store, object).ok_or(Unshareable::InputsCollected)?;
+                let part = context.export(&observed, &Changes::new())?;
                 let at = parts.iter().position(|known| *known == part).unwrap_or(parts.len());
                 parts.extend((at == parts.len()).then_some(part));
-                Ok::<_, String>(at as u32)
+                Ok::<_, Unshareable>(at as u32)
             };
-            positions.entry(object).or_insert_with(export).clone()
+            positions
+                .entry(object)
+                .or_insert_with(export)
+                .clone()
+                .map_err(|reason| reason.to_string())
         };
         let tests = verdicts.map(|OwnVerdict { name, source, is_skipped, time, inputs }| {
             let parts = inputs.clone().and_then(|inputs| {
@@ -143,7 +150,7 @@ impl Team {
         // The verdicts of a suite that exceeds the limit stay here.
         let is_empty = tests.is_empty();
         let snapshot =
-            encode(VERDICTS, &Snapshot { identity: Identity::of(&places), parts, tests });
+            codec::encode(VERDICTS, &Snapshot { identity: Identity::of(&places), parts, tests });
         snapshot
             .ok()
             .filter(|_| !is_empty)
@@ -152,8 +159,8 @@ impl Team {
 }
 
 impl TeamVerdicts<'_> {
-    /// Returns a verdict of a test that holds here, or else a sentence about the one that comes closest.
-    pub fn of(&mut self, name: &str, source: &str) -> Option<Result<TeamVerdict, String>> {
+    /// Returns a verdict of a test that holds here, or else the refusal of the one that comes closest.
+    pub fn find(&mut self, name: &str, source: &str) -> Option<Result<TeamVerdict, Unshared>> {
         let (id, mut closest) = (id_of(&self.places, name, source), None::<(Refusal, usize)>);
         for at in 0..self.snapshots.len() {
             match self.check(at, id, name) {
@@ -166,7 +173,9 @@ impl TeamVerdicts<'_> {
                 _ => {}
             }
         }
-        closest.map(|(refusal, at)| Err(refusal.describe("verdict", &self.snapshots[at].0)))
+        closest.map(|(refusal, at)| {
+            Err(Unshared::VerdictRefused(self.snapshots[at].0.clone(), refusal))
+        })
     }
 
     fn check(&mut self, at: usize, id: Digest, name: &str) -> Option<Result<TeamVerdict, Refusal>> {
@@ -174,26 +183,30 @@ impl TeamVerdicts<'_> {
         let Shared { is_skipped, time, parts: positions } = tests.get(&id)?;
         let positions = match positions {
             Ok(positions) => positions,
-            Err(reason) => return Some(Err(Refusal::Unshared(printable(reason)))),
+            Err(reason) => return Some(Err(Unshareable::Reported(printable(reason)).into())),
         };
         let [first, own] = positions.map(|position| parts.get(position as usize));
         let (first, own) = (first?, own?);
         let context = Context { team: self.team, places: &self.places, is_test: true };
         let mut import = |position: u32, part: &Part| {
             let compare = || {
-                let stored = put_observations(&self.team.store, &context.import(part)?);
-                stored.map_err(|error| Refusal::Unshared(error.to_string()))
+                let stored = put_observed(&self.team.store, &context.import(part)?.into());
+                stored.map_err(|error| Unshareable::of_error(error).into())
             };
             self.compared.entry((at, position)).or_insert_with(compare).clone()
         };
         let mut check = || {
             for part in [first, own] {
-                part.check_ties(identity, &self.identity, function_of(name))?;
+                part.check_dependencies(identity, &self.identity, function_of(name))?;
             }
             // No file shows why a test was skipped.
-            let differs = |tie: &Tie| *is_skipped && identity.differs(&self.identity, *tie);
-            if let Some(tie) = [Tie::User, Tie::Machine].into_iter().find(differs) {
-                return Err(Refusal::Tied(tie, "it was skipped".to_owned()));
+            let differs = |dependency: &HostDependency| {
+                *is_skipped && identity.differs(&self.identity, *dependency)
+            };
+            if let Some(dependency) =
+                [HostDependency::User, HostDependency::Machine].into_iter().find(differs)
+            {
+                return Err(Refusal::Depends(dependency, Evidence::Skipped));
             }
             let inputs =
                 Inputs::of_parts([import(positions[0], first)?, import(positions[1], own)?]);

@@ -6,17 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use mesh_protocol::limits;
-use mesh_recorder::{BuildError, InputChecker, Inputs, Use};
-use mesh_store::Store;
+use mesh_recorder::{InputChecker, Inputs, Use};
+use mesh_store::{BuildError, Store};
 
 use super::kind::{Test, Verdict};
 use super::record::{LastRun, Record};
+use super::rerun::Rerun;
 
 /// Number of earlier verdicts of a suite above which older states are dropped. Each takes half a kilobyte.
 const VERDICTS_MAX: usize = 50_000;
-
-/// Reason for a test that `mesh forget` has named.
-const FORGOTTEN: &str = "its verdict was forgotten";
 
 impl LastRun {
     /// Returns the inputs with which a test need not run again.
@@ -29,7 +27,7 @@ impl Record {
     /// Returns the inputs of a list of tests that holds. Returns to an earlier list if only that one does.
     pub(super) fn recall_listing(&mut self, checker: &mut InputChecker) -> Option<Inputs> {
         let mut holds =
-            |state: &Self| state.listing.is_some_and(|it| checker.change(&it).is_none());
+            |state: &Self| state.listing.is_some_and(|it| checker.changed(&it).is_none());
         if !holds(self) {
             let mut states = self.earlier.iter().filter(|it| it.surroundings == self.surroundings);
             let state = states.find(|state| holds(state))?.clone();
@@ -43,7 +41,7 @@ impl Record {
     /// Returns to earlier verdicts that hold, for the tests at these positions whose last ones do not.
     pub(super) fn recall_verdicts(&mut self, positions: &[usize], checker: &mut InputChecker) {
         let mut holds =
-            |run: &LastRun| run.inputs.as_ref().is_ok_and(|it| checker.change(it).is_none());
+            |run: &LastRun| run.inputs.as_ref().is_ok_and(|it| checker.changed(it).is_none());
         let tests = positions.iter().map(|at| &self.tests[*at]);
         let due = tests.filter(|test| !self.runs.get(&test.name).is_some_and(&mut holds));
         let mut due = BTreeSet::from_iter(due.map(identity));
@@ -72,7 +70,7 @@ impl Record {
                 // A test that has failed with these inputs, or was flaky, must not pass again without a run.
                 let is_refuted = self.ran.contains(name)
                     && last.is_some_and(|last| last.reusable().is_none())
-                    && checker.change(inputs).is_none();
+                    && checker.changed(inputs).is_none();
                 let is_kept = !is_refuted && last.and_then(LastRun::reusable) != Some(inputs);
                 let count = counts.entry(name.clone()).or_insert(1);
                 *count += usize::from(is_kept);
@@ -115,10 +113,7 @@ pub fn forget(store: &Store, path: &Path) -> Result<usize, BuildError> {
         total += named.len();
         if !named.is_empty() {
             for name in &named {
-                record
-                    .runs
-                    .entry(name.clone())
-                    .and_modify(|it| it.inputs = Err(FORGOTTEN.to_owned()));
+                record.runs.entry(name.clone()).and_modify(|it| it.inputs = Err(Rerun::Forgotten));
                 record.earlier.iter_mut().for_each(|state| drop(state.runs.remove(name)));
             }
             record.save(store)?;

@@ -18,6 +18,7 @@ mod options;
 mod piece;
 mod record;
 mod released;
+mod rerun;
 mod seats;
 mod shards;
 mod starting;
@@ -32,7 +33,7 @@ use std::time::{Duration, Instant};
 
 pub use mesh_events::{DueReason as Reason, TestResult};
 use mesh_events::{Event, Events};
-use mesh_recorder::{BuildError, ErrorKind, InputChecker, RecordedEnd};
+use mesh_recorder::{BuildError, ErrorKind, InputChecker, RecordedEnd, Uncacheable};
 use mesh_store::Store;
 
 use self::blame::ShardEnd;
@@ -44,6 +45,7 @@ pub use self::options::TestOptions;
 use self::piece::Piece;
 use self::record::{LastRun, Record};
 pub use self::released::{TestEvent, TestObserver, run};
+use self::rerun::Rerun;
 use self::seats::Seats;
 use self::shards::Shards;
 use self::starting::{Shard, Waiting, Way};
@@ -243,7 +245,7 @@ impl Run<'_> {
             let is_serial = run.suite.kind.limit(&run.suite.listing.environment) == Some(1);
             tests.iter_mut().for_each(|test| test.is_tied |= is_serial && test.file.is_none());
             run.record.set_tests(tests);
-            run.record.listing = end.inputs.pop().and_then(Result::ok).filter(|_| end.code == 0);
+            run.record.listing = end.sections.pop().and_then(Result::ok).filter(|_| end.code == 0);
             run.record.listing_time = time;
         }
         Ok(())
@@ -407,12 +409,10 @@ impl Run<'_> {
         let mean = time.div_f64(blame.ended.len().max(1) as f64);
         let (mut ended, mut retried) = (Vec::new(), Vec::new());
         for (at, case) in blame.ended {
-            let inputs = match end.inputs.get(case.section) {
-                _ if case.verdict.is_none() => Err("the last run did not end regularly".to_owned()),
-                Some(inputs) => inputs.clone(),
-                None => {
-                    Err(end.doubt.clone().unwrap_or_else(|| "its inputs are not known".to_owned()))
-                }
+            let inputs = match end.sections.get(case.section) {
+                _ if case.verdict.is_none() => Err(Rerun::Unfinished),
+                Some(inputs) => inputs.clone().map_err(Rerun::Uncacheable),
+                None => Err(Rerun::without_section(end)),
             };
             let verdict = case.verdict.unwrap_or(Verdict::Failed);
             let output =
@@ -510,7 +510,7 @@ impl SuiteRun {
             attempts.output.clone_from(&run.output);
         }
         if (1..attempts.runs).contains(&attempts.failures) {
-            run.inputs = Err("the last run was flaky".to_owned());
+            run.inputs = Err(Rerun::Flaky);
         }
         self.shards.measure(&self.record.tests[at], run.time);
         self.record.add(self.record.tests[at].name.clone(), run);
@@ -528,8 +528,8 @@ fn end_without_start(error: BuildError) -> Result<RecordedEnd, BuildError> {
     let mut output = [(); 2].map(|()| tempfile::spooled_tempfile(OUTPUT_BYTES_MAX));
     let written = writeln!(output[0], "mesh: {error}").and_then(|()| output[0].rewind());
     written.map_err(BuildError::io("a temporary file"))?;
-    let doubt = Some("it could not be started".to_owned());
-    Ok(RecordedEnd { code, output: Some(output), doubt, ..RecordedEnd::default() })
+    let uncacheable = Some(Uncacheable::NotStarted);
+    Ok(RecordedEnd { code, output: Some(output), uncacheable, ..RecordedEnd::default() })
 }
 
 fn output_of(end: &mut RecordedEnd) -> Result<String, BuildError> {

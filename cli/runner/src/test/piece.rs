@@ -13,6 +13,7 @@ use mesh_recorder::{RecordedCommand, RecordedEnd};
 use super::blame::noted;
 use super::kind::{Case, SUCCESS, Test, Transcript, Verdict, for_people};
 use super::record::LastRun;
+use super::rerun::Rerun;
 use super::{
     Attempts, Run, Shard, SuiteRun, TestError, TestOptions, TestResult, Way, output_of, shortened,
 };
@@ -113,13 +114,11 @@ impl Run<'_> {
             .emit(Event::TestsExpected(cases.len().saturating_sub(piece.positions.len())))?;
         let mean = time.div_f64(cases.len().max(1) as f64);
         let is_steady = piece.attempts.values().all(|it| it.failures == 0);
-        let inputs = match end.inputs.into_iter().next() {
-            _ if has_reports => Err("the last run was in one piece".to_owned()),
-            _ if !is_steady || code.is_none() => {
-                Err("a test of the same command failed".to_owned())
-            }
-            Some(inputs) => inputs,
-            None => Err(end.doubt.unwrap_or_else(|| "its inputs are not known".to_owned())),
+        let inputs = match end.sections.first() {
+            _ if has_reports => Err(Rerun::OnePiece),
+            _ if !is_steady || code.is_none() => Err(Rerun::OtherFailure),
+            Some(inputs) => inputs.clone().map_err(Rerun::Uncacheable),
+            None => Err(Rerun::without_section(&end)),
         };
         for Case { name, verdict, time, .. } in cases {
             let Attempts { runs, failures, output } =

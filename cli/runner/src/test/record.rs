@@ -7,13 +7,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use mesh_protocol::name::Digest;
-use mesh_recorder::{BuildError, InputChecker, Inputs, RecordOptions, RecordedCommand, Role};
-use mesh_store::{Store, files};
+use mesh_recorder::{InputChecker, Inputs, RecordOptions, RecordedCommand, Role, Unshared};
+use mesh_store::{BuildError, Store, files};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::Reason;
 use super::kind::{Test, Verdict};
+use super::rerun::Rerun;
 
 /// Maximum size of a record.
 const RECORD_BYTES_MAX: u64 = 256 << 20;
@@ -23,10 +24,6 @@ const SUITES: &[u8] = b"suites of mesh test";
 
 /// Maximum length of that list.
 const SUITES_MAX: usize = 4096;
-
-/// Reason for the tests of a suite whose [`Record::surroundings`] have changed.
-pub(super) const OTHER_SURROUNDINGS: &str =
-    "the environment or the limits of the process have changed";
 
 /// Variables that number a window or a login. A verdict depends on whether they are set, and not on their values.
 const SERIAL_NUMBERS: [&str; 11] = [
@@ -71,7 +68,7 @@ pub(super) struct Record {
     pub(super) recalled: BTreeMap<String, bool>,
     /// Reasons why the verdicts of other members do not apply, by test.
     #[serde(skip)]
-    pub(super) refusals: BTreeMap<String, String>,
+    pub(super) refusals: BTreeMap<String, Unshared>,
     /// Tests that have run in this call.
     #[serde(skip)]
     pub(super) ran: BTreeSet<String>,
@@ -87,7 +84,7 @@ pub(super) struct LastRun {
     /// Name of the other member that ran it.
     pub(super) member: Option<String>,
     /// Inputs with which the verdict holds, or the reason why the test has to run again.
-    pub(super) inputs: Result<Inputs, String>,
+    pub(super) inputs: Result<Inputs, Rerun>,
 }
 
 impl Record {
@@ -115,10 +112,7 @@ impl Record {
         if record.surroundings.replace(surroundings) != Some(surroundings) {
             record.listing = None;
             record.shared.clear();
-            record
-                .runs
-                .values_mut()
-                .for_each(|run| run.inputs = Err(OTHER_SURROUNDINGS.to_owned()));
+            record.runs.values_mut().for_each(|run| run.inputs = Err(Rerun::OtherSurroundings));
         }
         Ok(record)
     }
@@ -151,12 +145,14 @@ impl Record {
             _ if let Some(refusal) = self.refusals.get(&test.name)
                 && self.runs.get(&test.name).is_none_or(|run| run.inputs.is_err()) =>
             {
-                Some(Reason::Team(refusal.clone()))
+                Some(Reason::Team(refusal.to_string()))
             }
             None => Some(Reason::New),
             Some(run) if run.verdict == Verdict::Failed && !keeps_failures => Some(Reason::Failed),
-            Some(LastRun { inputs: Err(doubt), .. }) => Some(Reason::Doubt(doubt.clone())),
-            Some(LastRun { inputs: Ok(inputs), .. }) => checker.change(inputs).map(Reason::Changed),
+            Some(LastRun { inputs: Err(reason), .. }) => Some(Reason::Doubt(reason.to_string())),
+            Some(LastRun { inputs: Ok(inputs), .. }) => {
+                checker.changed(inputs).map(|input| Reason::Changed(input.to_string()))
+            }
         }
     }
 

@@ -2,11 +2,12 @@
 
 use mesh_events::Event;
 use mesh_recorder::team::{OwnVerdict, Team};
-use mesh_recorder::{BuildError, InputChecker, RecordedCommand};
-use mesh_store::Store;
+use mesh_recorder::{InputChecker, RecordedCommand};
+use mesh_store::{BuildError, Store};
 
 use super::kind::{Test, Verdict};
-use super::record::{LastRun, OTHER_SURROUNDINGS, Record};
+use super::record::{LastRun, Record};
+use super::rerun::Rerun;
 use super::{Run, SuiteRun};
 
 /// Number of suites that wait for other members at the same time.
@@ -29,7 +30,9 @@ impl Run<'_> {
         let team = self.pool.recorder.team();
         let mut new = Vec::new();
         for run in &mut self.suites {
-            let key = team.map(|team| team.name_of_suite(&run.suite.listing));
+            let key = team.map(|team| {
+                team.suite_key(&run.suite.listing).map_err(|reason| reason.to_string())
+            });
             run.record.close(self.store, key.as_ref().is_some_and(Result::is_ok))?;
             match key.filter(|_| !run.record.ran.is_empty()) {
                 Some(Ok(_)) => new.push(run.shared()),
@@ -80,11 +83,11 @@ impl SharedSuite<'_> {
     /// do not apply.
     fn fetch(&mut self, team: &Team, store: &Store, positions: &[usize]) {
         let (record, mut checker) = (&mut *self.record, InputChecker::new(store.clone()));
-        // A failure or a doubt on this machine counts more than a pass on another one.
+        // A failure or an uncacheable run on this machine counts more than a pass on another one.
         let is_open =
             |at: &&usize| match record.runs.get(&record.tests[**at].name).map(|it| &it.inputs) {
-                Some(Ok(inputs)) => checker.change(inputs).is_some(),
-                Some(Err(doubt)) => doubt == OTHER_SURROUNDINGS,
+                Some(Ok(inputs)) => checker.changed(inputs).is_some(),
+                Some(Err(reason)) => *reason == Rerun::OtherSurroundings,
                 None => true,
             };
         let open = Vec::from_iter(positions.iter().filter(is_open));
@@ -93,7 +96,7 @@ impl SharedSuite<'_> {
             return;
         };
         for test in open.into_iter().map(|at| &record.tests[*at]) {
-            match verdicts.of(&test.name, source_of(test)) {
+            match verdicts.find(&test.name, source_of(test)) {
                 Some(Ok(found)) => {
                     let run = LastRun {
                         verdict: if found.is_skipped { Verdict::Skipped } else { Verdict::Passed },
@@ -114,12 +117,17 @@ impl SharedSuite<'_> {
     /// Publishes the verdicts that may be shared.
     fn publish(&self, team: &Team) -> Result<(), BuildError> {
         let tests = self.record.tests.iter().filter(|test| self.record.shared.contains(&test.name));
-        let verdicts = tests.filter_map(|test| {
+        let runs = Vec::from_iter(tests.filter_map(|test| {
             let run =
                 self.record.runs.get(&test.name).filter(|it| it.verdict != Verdict::Failed)?;
-            let (name, source, is_skipped) =
-                (&*test.name, source_of(test), run.verdict == Verdict::Skipped);
-            Some(OwnVerdict { name, source, is_skipped, time: run.time, inputs: &run.inputs })
+            Some((test, run, run.inputs.as_ref().copied().map_err(Rerun::to_string)))
+        }));
+        let verdicts = runs.iter().map(|(test, run, inputs)| OwnVerdict {
+            name: &test.name,
+            source: source_of(test),
+            is_skipped: run.verdict == Verdict::Skipped,
+            time: run.time,
+            inputs,
         });
         team.share_verdicts(self.listing, verdicts)
     }

@@ -81,8 +81,9 @@ impl Host for WatchedCall {
         }
     }
 
-    fn doubt(&self, call: &SystemCall) -> Option<String> {
-        self.is_known.then(|| known::doubt(&self.call, call, self.pass.is_named(&self.call)))?
+    fn uncacheable(&self, call: &SystemCall) -> Option<mesh_recorder::Uncacheable> {
+        self.is_known
+            .then(|| known::uncacheable(&self.call, call, self.pass.is_named(&self.call)))?
     }
 }
 

@@ -1,7 +1,7 @@
 """Keeps the inputs of a test of pytest to what it really uses. The driver follows this text in the same program.
 
 Python lists each directory in which it looks for a module, and takes the time of each source. The marks of
-cli/recorder/src/trace/python.rs tell mesh which of these looks matter. Only built-in modules may be imported here.
+cli/recorder/src/formats/marks.rs tell mesh which of these looks matter. Only built-in modules may be imported here.
 """
 
 import posix

@@ -1,0 +1,18 @@
+//! The vocabulary of the recorder: observations, facts, changes and reasons. It imports no other layer.
+
+pub(crate) mod block;
+pub(crate) mod change;
+pub(crate) mod command;
+pub(crate) mod fact;
+pub(crate) mod footprint;
+pub(crate) mod listing;
+pub(crate) mod manifest;
+pub(crate) mod nondeterminism;
+pub(crate) mod observation;
+pub(crate) mod observed;
+pub(crate) mod only_here;
+pub(crate) mod places;
+pub(crate) mod system;
+pub(crate) mod text;
+pub(crate) mod uncacheable;
+pub(crate) mod unshared;

@@ -1,0 +1,44 @@
+//! Sources of results that differ from run to run.
+
+use std::path::PathBuf;
+
+use thiserror::Error;
+
+/// Way in which a result depends on random numbers or on the clock.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
+#[non_exhaustive]
+pub enum Nondeterminism {
+    /// This program asked the kernel for more random bytes than its start explains.
+    #[error("{0} drew random numbers")]
+    Draw(String),
+    /// The kernel gives this file a random content.
+    #[error("it read {0}")]
+    RandomFile(PathBuf),
+    /// A temporary file remains.
+    #[error("the name of {0} is a random one")]
+    RandomName(PathBuf),
+    /// The arguments ask this program for noise.
+    #[error("{0} makes random noise")]
+    Noise(String),
+    /// A script names a generator that it does not seed.
+    #[error("{0} uses random numbers")]
+    Generator(Code),
+    /// A script names the clock.
+    #[error("{0} reads the clock")]
+    Clock(Code),
+    /// The report of another member has only this text, for which no variant is known.
+    #[error("{0}")]
+    Reported(String),
+}
+
+/// Code in which a heuristic has matched.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
+#[non_exhaustive]
+pub enum Code {
+    /// A script, a program or a library.
+    #[error("{0}")]
+    File(PathBuf),
+    /// A script on the command line of this interpreter.
+    #[error("the script of {0}")]
+    Argument(String),
+}

@@ -1,0 +1,217 @@
+//! Reasons why the result of a command must not be reused.
+
+use std::path::PathBuf;
+
+use thiserror::Error;
+
+use super::nondeterminism::Nondeterminism;
+
+/// Reason why a command has to run again, although its known inputs are the same.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
+#[non_exhaustive]
+pub enum Uncacheable {
+    /// Its result is valid, but the next run may have another one.
+    #[error("{0}")]
+    Nondeterministic(Nondeterminism),
+    /// It has run on another member, whose sandbox cannot imitate this machine for it.
+    #[error("{0}")]
+    Sandbox(SandboxLimit),
+    /// Its program is missing, or is not executable.
+    #[error("it could not be started")]
+    NotStarted,
+    /// The user has allowed the network, so that it was not traced.
+    #[error("it may use the network (--network)")]
+    Network,
+    /// A process can have only one tracer.
+    #[error("another program already follows its system calls")]
+    AlreadyTraced,
+    /// The tracer did not start.
+    #[error("mesh could not follow its system calls")]
+    Untraced,
+    /// A system call may have failed only because it was traced.
+    #[error("a signal may have interrupted one of its system calls")]
+    Interrupted,
+    /// mesh has sent or forwarded a signal.
+    #[error("it received a signal")]
+    Signalled,
+    /// Some of its processes outlive it.
+    #[error("it left programs running")]
+    LeftRunning,
+    /// Its working directory has no path.
+    #[error("its working directory was removed")]
+    NoDirectory,
+    /// It inherits more descriptors than can be traced.
+    #[error("its caller has left too many files open")]
+    TooManyDescriptors,
+    /// It used an inherited descriptor.
+    #[error("it used a file that its caller had opened")]
+    InheritedFile,
+    /// It read a pipe or a terminal.
+    #[error("it read input that cannot be read again")]
+    StreamInput,
+    /// It may change a file without opening it.
+    #[error("it can write to its standard input")]
+    WritableInput,
+    /// Its output may be mixed with that of other programs.
+    #[error("its output is appended to a file")]
+    AppendedOutput,
+    /// Its output cannot be stored.
+    #[error("its output went to a file that mesh may not read")]
+    UnreadableOutput,
+    /// Its output exceeds the limit.
+    #[error("it printed more than mesh keeps")]
+    LongOutput,
+    /// It connected to a network address that it does not serve itself.
+    #[error("it made a connection")]
+    Connection,
+    /// It connected to the peer with this description, such as the path of a socket.
+    #[error("it made a connection to {0}")]
+    ConnectionTo(String),
+    /// It may have synchronised with another program.
+    #[error("it made a lock on a file")]
+    Lock,
+    /// Its paths no longer mean what they mean to mesh.
+    #[error("it changed its root directory or a namespace")]
+    Namespace,
+    /// It made the system call with this description, whose effects are unknown.
+    #[error("it made {0}")]
+    UnmodelledCall(String),
+    /// It addressed a process that is not its own.
+    #[error("it affected another process, or looked whether it runs")]
+    AffectedProcess,
+    /// It accessed such a process in `/proc`.
+    #[error("it looked at another process")]
+    InspectedProcess,
+    /// It named one of its descriptors through a link.
+    #[error("it reached {0} indirectly")]
+    IndirectDescriptor(PathBuf),
+    /// It asked for a file of the kernel that may come and go.
+    #[error("it looked for {0}")]
+    VolatileLookup(PathBuf),
+    /// It read the current state of the system.
+    #[error("it read {0}, which changes")]
+    VolatileRead(PathBuf),
+    /// It changed a file of the kernel.
+    #[error("it changed {0}")]
+    VolatileChange(PathBuf),
+    /// It opened a device, a pipe or a socket.
+    #[error("it opened {0}")]
+    SpecialInput(PathBuf),
+    /// It ran a program that prints the time, the load or something random.
+    #[error("the output of {0} is a new one each time")]
+    VolatileProgram(String),
+    /// It ran a program that compares something with the clock.
+    #[error("the result of {0} depends on the current time")]
+    RelativeDate(String),
+    /// A compiler has loaded the time zone.
+    #[error("the compiler may write a date")]
+    CompilerDate,
+    /// A tool of a build has loaded the time zone.
+    #[error("it reads the time zone, and may write the date")]
+    TimeZone,
+    /// A tool of a build has started an unknown program.
+    #[error("it started {0}, which may use the clock")]
+    UnknownHelper(String),
+    /// Another program has changed one of its inputs.
+    #[error("{0} changed meanwhile")]
+    ChangedMeanwhile(PathBuf),
+    /// One of its new directories has a foreign entry.
+    #[error("another program created {0} meanwhile")]
+    CreatedMeanwhile(PathBuf),
+    /// One of its files may contain the work of another command.
+    #[error("another command changed {0} at the same time")]
+    Contested(PathBuf),
+    /// It added to a file that it had not written.
+    #[error("it appended to {0}, as others may")]
+    Appended(PathBuf),
+    /// It moved a directory whose content is unknown.
+    #[error("it moved the directory {0}")]
+    MovedDirectory(PathBuf),
+    /// It changed or created a file with hard links.
+    #[error("{0} has several names")]
+    HardLink(PathBuf),
+    /// A file has attributes that are not stored.
+    #[error("{0} has extended attributes")]
+    ExtendedAttributes(PathBuf),
+    /// This directory determines the permissions of new files.
+    #[error("{0} has a default access control list")]
+    DefaultAcl(PathBuf),
+    /// It created a device, a pipe or a socket.
+    #[error("it left {0}, which is no file")]
+    SpecialOutput(PathBuf),
+    /// A file has holes, which would be stored as zeros.
+    #[error("{0} is a sparse file")]
+    SparseFile(PathBuf),
+    /// A write may have failed unseen.
+    #[error("the disk of {0} is almost full")]
+    DiskAlmostFull(PathBuf),
+    /// Its changes exceed this limit.
+    #[error("it changed more than {0} files")]
+    TooManyChanges(usize),
+    /// One of its files could not be stored, because of this error.
+    #[error("{0}: {1}")]
+    Unreadable(PathBuf, String),
+    /// The store or the build has returned this error.
+    #[error("{0}")]
+    Failed(String),
+    /// A released format or interface has only this text, for which no variant is known.
+    #[error("{0}")]
+    Reported(String),
+}
+
+/// Reason why a command may do something else in a sandbox than on the requester's machine.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Error)]
+#[non_exhaustive]
+pub enum SandboxLimit {
+    /// It is nondeterministic, and a memo may know its thunk.
+    #[error("it depends on chance or on the time")]
+    NeedsOwnRun,
+    /// This program drew random bytes, which the worker must not know.
+    #[error("{0} may make a secret key")]
+    SecretKey(String),
+    /// It read a file that describes the machine.
+    #[error("it read {0}")]
+    MachineFile(PathBuf),
+    /// It ran a program that does so.
+    #[error("{0} describes the machine")]
+    MachineProgram(String),
+    /// It ran a program that reads inode numbers or similar details.
+    #[error("{0} looks closely at files")]
+    InodeDetails(String),
+    /// The requester is root, and the user of the sandbox is not.
+    #[error("it needs the rights of root for {0}")]
+    NeedsRoot(PathBuf),
+    /// A sandbox has only one user.
+    #[error("it changed an owner, or extended attributes")]
+    Owner,
+    /// The recorder answers only getdents64(2).
+    #[error("it listed a directory with getdents(2)")]
+    OldListingCall,
+    /// It listed a directory to which it had added entries.
+    #[error("it listed {0}, whose order is unknown")]
+    UnknownOrder(PathBuf),
+    /// It changed a copy that differs from its original.
+    #[error("it changed {0}, which has unusual permissions or several names")]
+    UnusualFile(PathBuf),
+    /// Hard links are separate files in a sandbox.
+    #[error("it used several names of {0}")]
+    SeveralNames(PathBuf),
+    /// It used a file that the requester does not have.
+    #[error("it used {0} of the sandbox")]
+    OwnFile(PathBuf),
+    /// A file could not be fetched, because of this error.
+    #[error("{0} did not arrive: {1}")]
+    NotSupplied(PathBuf, String),
+}
+
+impl From<Nondeterminism> for Uncacheable {
+    fn from(source: Nondeterminism) -> Self {
+        Self::Nondeterministic(source)
+    }
+}
+
+impl From<SandboxLimit> for Uncacheable {
+    fn from(limit: SandboxLimit) -> Self {
+        Self::Sandbox(limit)
+    }
+}

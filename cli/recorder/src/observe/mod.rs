@@ -1,0 +1,20 @@
+//! Runs a command, and turns its system calls into observations, facts and changes.
+
+pub(crate) mod changes;
+mod copier;
+mod dependencies;
+mod files;
+pub mod host;
+mod needs;
+mod nondeterminism;
+pub(crate) mod options;
+pub(crate) mod output;
+pub(crate) mod overlap;
+mod own;
+mod profiles;
+mod python;
+pub(crate) mod recording;
+mod replacing;
+pub(crate) mod supply;
+pub(crate) mod trace;
+pub(crate) mod waiting;

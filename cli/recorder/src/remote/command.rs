@@ -1,0 +1,132 @@
+//! A command as a thunk for other members: it answers the queries of its sandbox, and checks its report.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mesh_protocol::codec::Message;
+use mesh_protocol::name::{Digest, Tag, ThunkName, ValueName};
+use mesh_protocol::thunk::{OutputObject, Reduction, Thunk};
+use mesh_sandbox::query::EnvironmentQuery;
+use mesh_store::Store;
+
+use super::describe::Describer;
+use super::prediction::Common;
+use super::view::Query;
+use crate::formats::report::Report;
+use crate::model::command::RecordedCommand;
+use crate::model::footprint::Footprint;
+use crate::model::only_here::OnlyHere;
+use crate::model::system;
+use crate::observe::options::RecordOptions;
+use crate::trust::changes::check_changes;
+use crate::trust::sharing::Sharing;
+
+/// Outputs of the thunk of a command.
+#[derive(Clone, Debug)]
+pub struct RemoteResult {
+    /// The directory with the report.
+    pub report: OutputObject,
+    /// Standard output and standard error.
+    pub streams: [ValueName; 2],
+}
+
+/// A command as a thunk for other members.
+#[derive(Debug)]
+pub struct RemoteCommand {
+    /// Name of the thunk, which is in the store.
+    pub name: ThunkName,
+    /// The thunk.
+    pub thunk: Arc<Thunk>,
+    /// Tag of the output that has the report.
+    pub tag: Tag,
+    /// Number of queries that were answered.
+    pub queries: u32,
+    /// Reason why a query was refused.
+    pub refusal: Option<OnlyHere>,
+    pub(super) store: Store,
+    pub(crate) key: Digest,
+    /// The command as this machine would run it.
+    pub(crate) source: (RecordedCommand, RecordOptions),
+    pub(super) sharing: Sharing,
+    /// Paths that such commands have changed before.
+    pub(super) writable: BTreeSet<PathBuf>,
+    /// Paths that nearly every command uses. The first answer describes them.
+    pub(super) usual: Footprint,
+    pub(super) is_test: bool,
+    /// Its encoded variables, and their names.
+    pub(super) environment: Vec<u8>,
+    pub(super) variables: Vec<OsString>,
+    /// Files that it has in common with other commands, and the others whose contents it has received.
+    pub(super) common: Arc<Common>,
+    pub(super) files: BTreeSet<OsString>,
+}
+
+impl RemoteCommand {
+    /// Returns its encoded variables, for which its sandbox asks.
+    pub fn environment(&self) -> &[u8] {
+        &self.environment
+    }
+
+    /// Returns the names of the variables that travel with it.
+    pub fn variables(&self) -> impl Iterator<Item = &OsString> {
+        self.variables.iter()
+    }
+
+    /// Returns the paths of the files whose contents were sent ahead, or on request.
+    pub fn files(&self) -> impl Iterator<Item = &OsString> {
+        self.common.view.contents.keys().chain(&self.files)
+    }
+
+    /// Returns the result in a reduction of its thunk.
+    pub fn result(&self, reduction: &Reduction) -> Option<RemoteResult> {
+        Some(RemoteResult {
+            report: reduction.outputs.get(&self.tag)?.clone(),
+            streams: [reduction.stdout, reduction.stderr],
+        })
+    }
+
+    /// Answers a query of the command's sandbox. After one refusal, it refuses all.
+    pub fn answer(&mut self, query: &[u8]) -> Vec<u8> {
+        if EnvironmentQuery::decode(query).is_ok() {
+            return self.environment.clone();
+        }
+        self.queries = self.queries.saturating_add(1);
+        let answer = self
+            .refusal
+            .clone()
+            .map_or_else(|| Query::decode(query).map_err(OnlyHere::of_error), Err);
+        let answer = answer.and_then(|query| {
+            Describer::answer(&self.store, &self.sharing, &query, &std::mem::take(&mut self.usual))
+        });
+        self.files.extend(answer.iter().flat_map(|it| it.view.contents.keys().cloned()));
+        answer.and_then(|answer| answer.encode().map_err(OnlyHere::of_error)).unwrap_or_else(
+            |reason| {
+                self.refusal = Some(reason);
+                Vec::new()
+            },
+        )
+    }
+
+    /// Compares a report with this machine. Returns it with the observations that the command would have made here.
+    pub(crate) fn check(&self, mut report: Report) -> Result<Report, OnlyHere> {
+        self.refusal.clone().map_or_else(|| report.check_completion(), Err)?;
+        report.changes =
+            check_changes(report.changes, &self.sharing, &self.writable, self.is_test)?;
+        let is_fresh = self.queries > 0 || report.queries == 0;
+        for (name, observation) in &mut report.observed.seen {
+            let path = Path::new(name);
+            // Other commands add files to a directory, and to caches. A run here could have seen the old state too.
+            let may_differ = is_fresh
+                && !report.changes.contains_key(name)
+                && (observation.is_of_changed_directory(path) || system::is_python_cache(path));
+            match observation.here(path, &self.store) {
+                Some(here) => *observation = here,
+                None if may_differ => {}
+                None => return Err(OnlyHere::OtherInput(path.into())),
+            }
+        }
+        Ok(report)
+    }
+}

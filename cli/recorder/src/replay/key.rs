@@ -1,0 +1,44 @@
+//! The key under which the results of a command are remembered.
+
+use std::sync::OnceLock;
+
+use mesh_protocol::codec::{self, Format};
+use mesh_protocol::name::Digest;
+use mesh_store::{BuildError, ErrorKind, Store};
+use mesh_watch::process::ancestors::statuses_of;
+
+use crate::model::command::RecordedCommand;
+use crate::observe::options::{RecordOptions, RecordingPlan};
+use crate::os::descriptors::foreign_descriptors;
+
+/// Encoding of a command. Its version rises when a rule becomes stricter, so that results under the old rule are not found.
+const KEY: Format = Format { magic: *b"\x89MCMD\0\0\x06", bytes_max: 64 << 20 };
+
+impl RecordedCommand {
+    /// Returns the digest of a command that is one of many, with everything that it inherits from this process.
+    pub fn key_of_many(&self, store: &Store, options: RecordOptions) -> Result<Digest, BuildError> {
+        let plan = options.plan(store);
+        self.clone().without_dropped_variables(options.is_test()).key(&plan, &foreign_descriptors())
+    }
+
+    pub(crate) fn key(&self, plan: &RecordingPlan, foreign: &[u32]) -> Result<Digest, BuildError> {
+        let RecordingPlan { input, sinks, is_joined, variant, .. } = plan;
+        // What a process inherits besides its environment. Reading it costs as much as repeating a small result.
+        static INHERITED: OnceLock<([Option<String>; 5], String)> = OnceLock::new();
+        let (inherited, limits) = INHERITED.get_or_init(|| {
+            let fields = ["Umask", "Uid", "Gid", "Groups", "Cpus_allowed"];
+            (
+                statuses_of("self", fields),
+                std::fs::read_to_string("/proc/self/limits").unwrap_or_default(),
+            )
+        });
+        let nice = rustix::process::getpriority_process(None).unwrap_or_default();
+        let bytes = codec::encode(
+            KEY,
+            &(self, inherited, limits, nice, input, sinks, is_joined, variant, foreign),
+        );
+        bytes
+            .map(|bytes| Digest::of(&bytes))
+            .map_err(|error| BuildError::new(ErrorKind::Data, error))
+    }
+}

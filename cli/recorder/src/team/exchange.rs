@@ -1,0 +1,29 @@
+//! The way to the other members of a team.
+
+use std::fmt::Debug;
+
+use mesh_protocol::name::{Digest, ThunkName};
+use mesh_protocol::peer::PeerId;
+
+/// A result of another member, which is in the store.
+#[derive(Clone, Debug)]
+pub struct Published {
+    /// Its publisher.
+    pub peer: PeerId,
+    /// Name of the publisher.
+    pub member: String,
+    /// The result.
+    pub object: Digest,
+}
+
+/// The way to other members. All calls block for a limited time.
+pub trait Exchange: Debug + Send + Sync {
+    /// Returns the results that trusted members have published under a name, the latest first.
+    fn find(&self, name: ThunkName) -> Vec<Published>;
+
+    /// Fetches objects that a result names. Returns false if some did not arrive.
+    fn fetch(&self, result: &Published, objects: &[Digest]) -> bool;
+
+    /// Publishes the reduction with this name. With `is_urgent`, waits until other members have a copy.
+    fn announce(&self, name: ThunkName, is_urgent: bool);
+}

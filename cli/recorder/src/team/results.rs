@@ -1,0 +1,126 @@
+//! Names, finds and publishes the results of a team.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+use std::time::{Instant, UNIX_EPOCH};
+
+use mesh_protocol::codec::{self, Format};
+use mesh_protocol::disclosure::{LOCATING_VARIABLES, Rule};
+use mesh_protocol::limits;
+use mesh_protocol::name::{Digest, ThunkName, ValueName};
+use mesh_protocol::records::name_of_results;
+use mesh_protocol::thunk::{OutputObject, Reduction, Usage};
+use mesh_store::{BuildError, Store};
+use parking_lot::Mutex;
+use serde::Serialize;
+
+use super::effort::Effort;
+use super::exchange::{Exchange, Published};
+use crate::model::command::RecordedCommand;
+use crate::model::places::Places;
+use crate::model::unshared::{Unshareable, Unshared};
+use crate::trust::sharing::Sharing;
+
+/// Encoding of a shared key. Its version rises with any change of what is published, or of the rules for host dependencies.
+const KEY: Format = Format { magic: *b"\x89MTEAM\0\x01", bytes_max: 64 << 20 };
+
+/// The other members of a project.
+#[derive(Debug)]
+pub struct Team {
+    pub(super) store: Store,
+    project: String,
+    pub(super) rule: Arc<Rule>,
+    pub(super) sharing: Sharing,
+    pub(super) exchange: Box<dyn Exchange>,
+    pub(super) effort: Mutex<Effort>,
+    /// Reasons why the results of others did not apply, by shared key, until the command has run.
+    pub(super) refusals: Mutex<BTreeMap<ThunkName, Unshared>>,
+}
+
+impl Team {
+    /// Returns the team of a rule, unless nothing is shared.
+    pub(crate) fn of(store: &Store, rule: &Arc<Rule>, exchange: Box<dyn Exchange>) -> Option<Self> {
+        let team = rule.team.as_ref().filter(|team| !team.is_local)?;
+        Some(Self {
+            store: store.clone(),
+            project: team.project.clone(),
+            rule: Arc::clone(rule),
+            sharing: Sharing::new(&team.root, &[], Arc::clone(rule)),
+            exchange,
+            effort: Mutex::default(),
+            refusals: Mutex::default(),
+        })
+    }
+
+    /// Returns the places of a command and its shared key, of which `more` is a part; or the reason why it has none.
+    pub(super) fn name(
+        &self,
+        command: &RecordedCommand,
+        more: impl Serialize,
+    ) -> Result<(Places, ThunkName), Unshareable> {
+        let places = Places::of(&command.environment).ok_or(Unshareable::UnfixedEnvironment)?;
+        if !command.directory.starts_with(places.root()) {
+            return Err(Unshareable::OutsideProject);
+        }
+        let outgoing = self.rule.outgoing(&command.environment, &command.words);
+        if outgoing.map_err(Unshareable::Withheld)? != command.environment {
+            return Err(Unshareable::SecretVariable);
+        }
+        let variables = command.environment.iter();
+        let variables =
+            variables.filter(|(name, _)| !LOCATING_VARIABLES.iter().any(|it| name == it));
+        let key = (
+            (&self.project, std::env::consts::ARCH, command.compares_times, more),
+            places.encode(command.directory.as_os_str()),
+            Vec::from_iter(command.words.iter().map(|word| places.encode(word))),
+            Vec::from_iter(variables.map(|(name, value)| (name.as_bytes(), places.encode(value)))),
+        );
+        let key = codec::encode(KEY, &key).map_err(Unshareable::of_error)?;
+        Ok((places, name_of_results(Digest::of(&key))))
+    }
+
+    /// Returns the results of other members, unless the user has forgotten them or look-ups have not paid.
+    pub(super) fn find(&self, name: ThunkName) -> Vec<Published> {
+        if !self.effort.lock().may_look_up() {
+            return Vec::new();
+        }
+        let begun = Instant::now();
+        let found = self.exchange.find(name);
+        self.effort.lock().count(!found.is_empty(), begun.elapsed());
+        match found.is_empty() || self.store.is_forgotten(name).unwrap_or(true) {
+            true => Vec::new(),
+            false => found,
+        }
+    }
+
+    /// Makes a result the latest that this member publishes under a name. Its tag begins with `kind`.
+    pub(super) fn publish(
+        &self,
+        name: ThunkName,
+        kind: &str,
+        result: &[u8],
+    ) -> Result<(), BuildError> {
+        let (latest, empty) = (self.store.put_bytes(result)?, self.store.put_bytes(&[])?);
+        let known = self.store.find_recorded(name)?.into_iter().flat_map(|it| it.outputs);
+        let earlier = known.map(|(_, output)| output.object().digest());
+        let earlier = earlier.filter(|it| *it != latest && self.store.contains(*it));
+        let all = std::iter::once(latest).chain(earlier).zip(0..limits::RESULTS_KEPT);
+        let outputs = all.filter_map(|(object, rank)| {
+            let output = OutputObject::File { name: ValueName(object), executable: false };
+            Some((format!("{kind}{rank}").parse().ok()?, output))
+        });
+        self.store.record(&Reduction {
+            thunk: name,
+            outputs: outputs.collect(),
+            stdout: ValueName(empty),
+            stderr: ValueName(empty),
+            usage: Usage::default(),
+            executor: Reduction::LOCAL.to_owned(),
+            finished_at_s: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs(),
+        })?;
+        self.exchange.announce(name, kind == mesh_protocol::records::KEPT_RESULT);
+        Ok(())
+    }
+}

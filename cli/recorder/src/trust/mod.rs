@@ -1,0 +1,5 @@
+//! The files of this machine that other members may read and change.
+
+pub(crate) mod changes;
+pub mod private_files;
+pub(crate) mod sharing;

@@ -1,0 +1,247 @@
+//! Files that other members may read and change. A dishonest one can claim that its command needs any of them.
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use mesh_protocol::disclosure::{self, Rule};
+
+use super::private_files::{has_credentials, has_secret_name};
+use crate::model::command::RecordedCommand;
+use crate::model::only_here::OnlyHere;
+use crate::model::system;
+use crate::os::project::root_of;
+
+/// Characters that separate paths in a line of a shell, or in an option.
+const SEPARATORS: &[u8] = b" \t\n'\"<>|;&()=,";
+
+/// Directories of the system with files that no package has installed, and that programs read.
+const CONFIGURATION: &[&str] = &["/etc", "/var/cache/fontconfig"];
+
+/// Variables with directories of libraries.
+const LIBRARY_VARIABLES: [&str; 7] = [
+    "CLASSPATH",
+    "JAVA_HOME",
+    "LD_LIBRARY_PATH",
+    "NODE_PATH",
+    "PERL5LIB",
+    "PYTHONPATH",
+    "RUSTUP_HOME",
+];
+
+/// Names beside the directory of a program that belong to its installation.
+const INSTALLATION: &[&str] = &["lib", "lib64", "libexec", "include", "pyvenv.cfg"];
+
+/// Directory with the programs of a version manager, such as pyenv. It has everything else beside it.
+const SHIMS: &str = "shims";
+
+/// Rules about the files that leave this machine, and those that come back. All paths are without links.
+#[derive(Clone, Debug)]
+pub(crate) struct Sharing {
+    /// Working directory of the command.
+    directory: PathBuf,
+    home: Option<PathBuf>,
+    project: Option<PathBuf>,
+    /// Directories of installed programs. Their files are sent if everybody on this machine may read them.
+    software: Vec<PathBuf>,
+    /// Other directories to which the same applies.
+    readable: Vec<PathBuf>,
+    /// Paths in the words of the command, to which the same applies. They need not exist.
+    pub(crate) mentioned: Vec<PathBuf>,
+    /// Files that the user has named one by one. They are sent even if they are private.
+    named: Vec<PathBuf>,
+    /// Directories that the user has released, without the private files in them.
+    shared: Vec<PathBuf>,
+    pub(crate) rule: Arc<Rule>,
+}
+
+impl Sharing {
+    /// Returns the rules for commands in `directory`. `shared` is what the user has released.
+    pub(crate) fn new(directory: &Path, shared: &[PathBuf], rule: Arc<Rule>) -> Self {
+        let shared = shared.iter().filter_map(|path| directory.join(path).canonicalize().ok());
+        let (shared, named) = shared.partition(|place| place.is_dir());
+        let software = system::DIRECTORIES.iter().filter(|it| !CONFIGURATION.contains(it));
+        let mut rules = Self {
+            directory: directory.to_owned(),
+            home: std::env::home_dir().and_then(|home| home.canonicalize().ok()),
+            software: software.map(PathBuf::from).collect(),
+            readable: CONFIGURATION.iter().map(PathBuf::from).collect(),
+            project: None,
+            mentioned: Vec::new(),
+            named,
+            shared,
+            rule,
+        };
+        rules.project = [root_of(directory), directory.to_owned()]
+            .into_iter()
+            .find(|it| rules.is_particular(it));
+        rules.readable.extend(rules.project.clone());
+        let paths =
+            |name| Vec::from_iter(std::env::var_os(name).iter().flat_map(std::env::split_paths));
+        paths("PATH").iter().for_each(|programs| rules.add_installation(&directory.join(programs)));
+        LIBRARY_VARIABLES.into_iter().flat_map(paths).for_each(|it| rules.add_library(&it));
+        rules
+    }
+
+    /// Adds the files that the words of a command name, and the installations of its programs.
+    pub(crate) fn for_command(&self, command: &RecordedCommand, is_test: bool) -> Self {
+        let mut rules = Self { directory: command.directory.clone(), ..self.clone() };
+        let (mut mentions, mut next) = (BTreeSet::new(), 0);
+        for word in &command.words {
+            let path = command.directory.join(word);
+            let (bytes, text) = (word.as_bytes(), word.to_string_lossy());
+            // There may be thousands of items, and words have them in their order.
+            let mut items = (next..command.listed.len()).chain(0..next);
+            match items.find(|at| text.contains(&*command.listed[*at].to_string_lossy())) {
+                Some(at) => next = at,
+                None => rules.named.extend(path.canonicalize().ok().filter(|path| path.is_file())),
+            }
+            let quoted = bytes.split(|byte| b"'\"".contains(byte)).skip(1).step_by(2);
+            let parts = bytes.split(|byte| SEPARATORS.contains(byte)).chain(quoted).chain([bytes]);
+            mentions.extend(parts.filter(|part| !part.is_empty()));
+        }
+        // The driver of a test runner is a word with thousands of parts, and a test creates none of them.
+        let paths =
+            mentions.into_iter().map(|part| command.directory.join(OsStr::from_bytes(part)));
+        for path in paths.filter(|path| !is_test || path.exists()) {
+            rules.add_mention(&path);
+        }
+        rules
+    }
+
+    fn add_mention(&mut self, path: &Path) {
+        let absent = || Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?));
+        let Some(place) = path.canonicalize().ok().or_else(absent) else { return };
+        if place.is_file() {
+            [path, &place]
+                .iter()
+                .filter_map(|it| it.parent())
+                .for_each(|it| self.add_installation(it));
+        }
+        // A word such as `..` names no particular file.
+        if self.is_particular(&place) && !self.directory.starts_with(&place) {
+            self.mentioned.push(place);
+        }
+    }
+
+    /// Adds a directory of programs with their libraries, such as those of a virtual environment.
+    fn add_installation(&mut self, programs: &Path) {
+        let Ok(programs) = programs.canonicalize() else { return };
+        let Some(prefix) = programs
+            .parent()
+            .filter(|_| !self.is_software(&programs) && !self.software.contains(&programs))
+        else {
+            return;
+        };
+        if programs.ends_with(SHIMS) && self.is_particular(prefix) {
+            self.software.push(prefix.to_owned());
+        } else if programs.ends_with("bin") {
+            self.software.extend(INSTALLATION.iter().map(|name| prefix.join(name)));
+            self.software.push(programs.clone());
+            editable_packages(prefix).iter().for_each(|it| self.add_library(it));
+            if programs.join("rustup").exists() {
+                self.add_library(&prefix.with_file_name(".rustup"));
+            }
+            // A virtual environment links to its interpreter.
+            if let Ok(python) = programs.join("python").canonicalize() {
+                self.add_installation(python.parent().unwrap_or(&programs));
+            }
+        }
+    }
+
+    fn add_library(&mut self, path: &Path) {
+        let place =
+            self.directory.join(path).canonicalize().ok().filter(|it| self.is_particular(it));
+        self.readable.extend(place);
+    }
+
+    /// Returns false for directories that contain all kinds of files: the home, temporary ones, and those around them.
+    fn is_particular(&self, place: &Path) -> bool {
+        let general = ["/tmp", "/var/tmp", "/home"].map(Path::new);
+        !general.into_iter().chain(self.home.as_deref()).any(|it| it.starts_with(place))
+    }
+
+    /// Returns true for a file of an installed program.
+    pub(crate) fn is_software(&self, place: &Path) -> bool {
+        // A project may be in `/opt`, and a virtual environment in a project.
+        let project = self.project.as_ref().filter(|it| place.starts_with(it));
+        self.software
+            .iter()
+            .any(|root| place.starts_with(root) && project.is_none_or(|it| !it.starts_with(root)))
+    }
+
+    /// Checks that the bytes of a file, or the names in a directory, may be sent.
+    pub(crate) fn check_content(&self, place: &Path) -> Result<(), OnlyHere> {
+        let is_private = |at: &Path| {
+            let is_closed = at.symlink_metadata().is_ok_and(|it| disclosure::is_closed(it.mode()));
+            is_closed && !self.rule.is_public(at) || has_secret_name(at)
+        };
+        let is_open = |root: &PathBuf| {
+            let mut inside = place.ancestors().take_while(|at| at != root);
+            place.starts_with(root) && !inside.any(is_private)
+        };
+        // Words of the command can be parts of a script, and so name nothing one by one.
+        let is_open_itself = |root: &PathBuf| {
+            is_open(root) && (place != root || !is_private(root)) && !has_secret_name(root)
+        };
+        let mut roots = self.software.iter().chain(&self.readable).chain(&self.mentioned);
+        let is_named = place == self.directory || self.named.iter().any(|it| it == place);
+        let is_released = self.shared.iter().any(is_open) || roots.any(is_open_itself);
+        if is_named || is_released && !has_credentials(place) {
+            return Ok(());
+        }
+        Err(OnlyHere::PrivateFile(place.into()))
+    }
+
+    /// Checks that the size, owner and times of a file may be sent.
+    pub(crate) fn check_metadata(&self, file: &Path) -> Result<(), OnlyHere> {
+        match file.parent().map(|directory| self.check_content(directory)) {
+            Some(Ok(())) => Ok(()),
+            _ => self.check_content(file),
+        }
+    }
+
+    /// Returns true if a member may create a link. A later command that names the link also names its target, so that
+    /// has to be something that this one names and may read.
+    pub(crate) fn may_link(&self, place: &Path, target: &OsStr) -> bool {
+        let target = place.with_file_name(target);
+        self.mentioned.contains(&target) && self.check_content(&target).is_ok()
+    }
+
+    /// Returns true if a member may change a path that no earlier run has changed. It may create what the words name,
+    /// and new files in the project below the working directory. It may replace only files there that the words name.
+    pub(crate) fn may_change(&self, place: &Path) -> bool {
+        let is_visible_in = |directory: &PathBuf| {
+            let below = place.strip_prefix(directory);
+            below.is_ok_and(|below| !below.iter().any(|step| step.as_bytes().starts_with(b".")))
+        };
+        let is_near = self.is_particular(&self.directory) && is_visible_in(&self.directory);
+        match place.symlink_metadata() {
+            _ if system::is_python_cache(place) => is_near,
+            Ok(_) => {
+                place.starts_with(&self.directory) && self.mentioned.iter().any(|it| it == place)
+            }
+            Err(_) => is_near || !system::owns(place) && self.mentioned.iter().any(is_visible_in),
+        }
+    }
+}
+
+/// Returns the directories that `.pth` files add to an installation of Python (`pip install -e`).
+fn editable_packages(prefix: &Path) -> Vec<PathBuf> {
+    let entries = |directory: PathBuf| {
+        directory.read_dir().into_iter().flatten().flatten().map(|it| it.path())
+    };
+    let files =
+        entries(prefix.join("lib")).flat_map(|version| entries(version.join("site-packages")));
+    let files = files.filter(|file| file.extension().is_some_and(|it| it == "pth"));
+    let texts = Vec::from_iter(files.filter_map(|file| std::fs::read_to_string(file).ok()));
+    texts
+        .iter()
+        .flat_map(|text| text.lines())
+        .filter(|line| line.starts_with('/'))
+        .map(PathBuf::from)
+        .collect()
+}
