@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use mesh_sandbox::engine::{self as sandbox, ProbeResult};
+use mesh_sandbox::engine::{self as sandbox, Feature, ProbeResult};
 use rustix::process::Resource;
 
 /// Result of a check.
@@ -52,9 +52,6 @@ const SWITCHES: [(&str, &str, &str); 3] = [
 const NAMESPACES_HINT: &str = "a container, a chroot or a systemd unit refuses namespaces: run mesh \
     outside of it, or as root in a container";
 
-/// Name of the check that all other checks of namespaces depend on.
-const USER_NAMESPACES: &str = "user namespaces";
-
 const PROC_HINT: &str = "parts of /proc are covered, as in most containers: run the container with \
     --security-opt systempaths=unconfined, or run mesh outside of it";
 
@@ -82,7 +79,10 @@ pub fn probe() -> Vec<Check> {
 
 /// Removes failures that follow from missing user namespaces.
 fn causes(mut checks: Vec<Check>) -> Vec<Check> {
-    let is_cause = |check: &Check| check.name == USER_NAMESPACES && check.status == Status::Broken;
+    let is_cause = |check: &Check| {
+        Feature::named(&check.name) == Some(Feature::UserNamespaces)
+            && check.status == Status::Broken
+    };
     if checks.iter().any(is_cause) {
         checks.retain(|check| check.status == Status::Works || is_cause(check));
     }
@@ -103,29 +103,34 @@ fn kernel() -> Check {
 }
 
 fn check(probed: &ProbeResult) -> Check {
+    let feature = Feature::named(&probed.name);
     let (status, detail) = match probed.errno {
         None => (Status::Works, "works".to_owned()),
         Some(errno) => {
             let text = std::io::Error::from_raw_os_error(errno).to_string();
             let text = probed.step.iter().fold(text, |text, step| format!("cannot {step}: {text}"));
-            (severity(&probed.name), text)
+            (severity(feature), text)
         }
     };
-    let hint = match (status, probed.name.as_str()) {
-        (Status::Works, "the container engine") => "mesh uses it instead of sandboxes",
-        (_, "the container engine") => "it needs root with the default capabilities of a container",
+    let hint = match (status, feature) {
+        (Status::Works, Some(Feature::Container)) => "mesh uses it instead of sandboxes",
+        (_, Some(Feature::Container)) => {
+            "it needs root with the default capabilities of a container"
+        }
         (Status::Works, _) => "",
-        (_, "a private /proc") => PROC_HINT,
-        (_, "overlays") => "load the overlay module: modprobe overlay",
-        (_, "system call filters") => "build the kernel with CONFIG_SECCOMP_FILTER",
-        (_, "system call notification") => "placeholders that programs open cannot be forced",
-        (_, "loopback") => "jobs cannot connect to their own servers on localhost",
-        (_, "memory scores") => {
+        (_, Some(Feature::Proc)) => PROC_HINT,
+        (_, Some(Feature::Overlays)) => "load the overlay module: modprobe overlay",
+        (_, Some(Feature::Filters)) => "build the kernel with CONFIG_SECCOMP_FILTER",
+        (_, Some(Feature::Notification)) => "placeholders that programs open cannot be forced",
+        (_, Some(Feature::Loopback)) => "jobs cannot connect to their own servers on localhost",
+        (_, Some(Feature::OomScores)) => {
             "when memory runs out, the kernel may kill other programs before those of jobs"
         }
-        (_, "a host name" | "host name namespaces") => "jobs see the name of this machine",
-        (_, "control group namespaces") => "jobs see the name of their control group",
-        (_, "stop being root") => "run mesh as an ordinary user",
+        (_, Some(Feature::HostName | Feature::HostNamespaces)) => {
+            "jobs see the name of this machine"
+        }
+        (_, Some(Feature::CgroupNamespaces)) => "jobs see the name of their control group",
+        (_, Some(Feature::DropRoot)) => "run mesh as an ordinary user",
         _ => namespaces_hint(),
     };
     Check { name: probed.name.clone(), status, detail, hint }
@@ -138,15 +143,17 @@ fn namespaces_hint() -> &'static str {
     switch.map_or(NAMESPACES_HINT, |(_, _, remedy)| remedy)
 }
 
-fn severity(name: &str) -> Status {
-    match name {
-        "loopback"
-        | "system call notification"
-        | "the container engine"
-        | "memory scores"
-        | "a host name"
-        | "host name namespaces"
-        | "control group namespaces" => Status::Limited,
+fn severity(feature: Option<Feature>) -> Status {
+    match feature {
+        Some(
+            Feature::Loopback
+            | Feature::Notification
+            | Feature::Container
+            | Feature::OomScores
+            | Feature::HostName
+            | Feature::HostNamespaces
+            | Feature::CgroupNamespaces,
+        ) => Status::Limited,
         _ => Status::Broken,
     }
 }
@@ -206,8 +213,13 @@ mod tests {
             detail: String::new(),
             hint: "",
         };
-        let all = |status| vec![check(USER_NAMESPACES, status), check("overlays", Status::Broken)];
+        let all = |status| {
+            vec![check(Feature::UserNamespaces.name(), status), check("overlays", Status::Broken)]
+        };
         assert_eq!(causes(all(Status::Works)).len(), 2);
-        assert_eq!(causes(all(Status::Broken)), [check(USER_NAMESPACES, Status::Broken)]);
+        assert_eq!(
+            causes(all(Status::Broken)),
+            [check(Feature::UserNamespaces.name(), Status::Broken)]
+        );
     }
 }

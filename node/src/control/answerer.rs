@@ -11,7 +11,7 @@ use mesh_protocol::time::Span;
 use tokio::net::UnixStream;
 use tokio::sync::Semaphore;
 
-use super::session::connect;
+use super::opening::connect;
 use super::{AskError, Request};
 use crate::frame;
 

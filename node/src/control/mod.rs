@@ -13,6 +13,7 @@ mod answerer;
 mod find;
 #[cfg(test)]
 mod message_tests;
+mod opening;
 mod serve;
 mod session;
 mod shutdown;

@@ -35,7 +35,8 @@ use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, watch};
 
-use super::{AskError, PATIENCE, REPLY, REQUEST, Reply, Request, format};
+use super::opening::{OpenError, connect};
+use super::{AskError, Request, format};
 use crate::driver::Load;
 use crate::frame;
 use crate::leasing::client::{Client, LeasingEvent, LeasingRequest, LeasingSender};
@@ -100,10 +101,10 @@ impl BuildSession {
     pub async fn open(home: &Path) -> Result<Option<Self>, AskError> {
         match connect(home, &Request::BuildKeeping).await {
             Ok(stream) => Ok(stream.map(|stream| Self::over(stream, true))),
-            Err(AskError::Io(error)) if error.kind() == io::ErrorKind::Other => {
+            Err(OpenError::UnknownRequest) => {
                 Ok(connect(home, &Request::Build).await?.map(|stream| Self::over(stream, false)))
             }
-            Err(error) => Err(error),
+            Err(OpenError::Failed(error)) => Err(error),
         }
     }
 
@@ -115,16 +116,11 @@ impl BuildSession {
         match connect(home, &Request::BuildFor(Box::new(audience.clone()))).await {
             Ok(stream) => Ok(stream.map(|stream| Self::over(stream, true))),
             // A node of release 0.1.0 has no volunteers, but it would ignore the lists.
-            Err(AskError::Io(error)) if error.kind() == io::ErrorKind::Other => {
-                match audience.has_lists() {
-                    true => Err(io::Error::other(format!(
-                        "it may be too old for workers.allow and workers.deny ({error})"
-                    ))
-                    .into()),
-                    false => Self::open(home).await,
-                }
+            Err(OpenError::UnknownRequest) if audience.has_lists() => {
+                Err(io::Error::other("it is too old for workers.allow and workers.deny").into())
             }
-            Err(error) => Err(error),
+            Err(OpenError::UnknownRequest) => Self::open(home).await,
+            Err(OpenError::Failed(error)) => Err(error),
         }
     }
 
@@ -165,26 +161,6 @@ impl BuildSession {
         tokio::spawn(send_to_node(write, requests));
         let requests = LeasingSender::Remote(request_sender);
         Self { client: Client { events, requests, load, can_keep } }
-    }
-}
-
-/// Sends a request after which the connection continues. Returns `None` if no node is running.
-pub(super) async fn connect(
-    home: &Path,
-    request: &Request,
-) -> Result<Option<UnixStream>, AskError> {
-    let mut stream = match UnixStream::connect(super::socket(home)).await {
-        Ok(stream) => stream,
-        Err(error) if super::is_nobody(&error) => return Ok(None),
-        Err(error) => return Err(error.into()),
-    };
-    let request = codec::encode(REQUEST, request).map_err(io::Error::other)?;
-    frame::send(&mut stream, &request, PATIENCE).await?;
-    let reply = frame::read(&mut stream, REPLY.bytes_max, PATIENCE).await?;
-    match codec::decode(REPLY, &reply.ok_or(AskError::Silent)?)? {
-        Reply::Done => Ok(Some(stream)),
-        Reply::Failed(reason) => Err(io::Error::other(reason).into()),
-        _ => Err(io::Error::other("unexpected reply").into()),
     }
 }
 

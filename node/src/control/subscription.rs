@@ -7,7 +7,7 @@ use mesh_protocol::time::Span;
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 
-use super::session::connect;
+use super::opening::connect;
 use super::{AskError, REPLY, Request};
 use crate::activity::Snapshots;
 use crate::frame;
@@ -18,13 +18,7 @@ pub struct Subscription(UnixStream);
 impl Subscription {
     /// Subscribes at the node of a home; `None` if none is running.
     pub async fn open(home: &Path) -> Result<Option<Self>, AskError> {
-        match connect(home, &Request::Watch).await {
-            // A node that does not know a request reports it as malformed.
-            Err(AskError::Io(error)) if error.to_string().starts_with("malformed") => {
-                Err(AskError::Version)
-            }
-            connected => Ok(connected?.map(Self)),
-        }
+        Ok(connect(home, &Request::Watch).await?.map(Self))
     }
 
     /// Waits for a snapshot that differs from the last one, and returns it as JSON; `None` if the node has ended.

@@ -12,6 +12,7 @@
 mod best;
 mod cgroup;
 mod container;
+mod feature;
 mod filter;
 mod guests;
 mod init;
@@ -30,6 +31,7 @@ use std::time::Instant;
 pub use best::BestEngine;
 pub use cgroup::cgroup_hierarchies;
 pub use cgroup::own::memory_bytes;
+pub use feature::Feature;
 pub use launcher::probe::{ProbeResult, best_isolation, probe};
 pub use launcher::run_launcher_if_asked;
 use mesh_protocol::thunk::Isolation;

@@ -10,19 +10,15 @@ use serde::{Deserialize, Serialize};
 
 use super::network::JobNetwork;
 use super::{NAMESPACES as NAMESPACES_OF_JOBS, begin, namespaces};
-use crate::engine::container;
 use crate::engine::filter::{self, JobFilter};
 use crate::engine::init::oom_score::OomScore;
 use crate::engine::init::rootfs;
 use crate::engine::ipc::{self, Step, StepError};
 use crate::engine::process::{self, Cloned, SingleThreaded};
+use crate::engine::{Feature, container};
 
 /// Name of the probing process, in `argv[0]`.
 pub(super) const PROBE_NAME: &str = "mesh-probe";
-
-/// Names of the tests of whole engines.
-const SANDBOX: &str = "a whole sandbox";
-const CONTAINER: &str = "the container engine";
 
 /// Result of one test.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -35,14 +31,14 @@ pub struct ProbeResult {
     pub step: Option<String>,
 }
 
-const NAMESPACES: [(&str, libc::c_int); 7] = [
-    ("user namespaces", 0),
-    ("mount namespaces", libc::CLONE_NEWNS),
-    ("process namespaces", libc::CLONE_NEWPID),
-    ("network namespaces", libc::CLONE_NEWNET),
-    ("ipc namespaces", libc::CLONE_NEWIPC),
-    ("host name namespaces", libc::CLONE_NEWUTS),
-    ("control group namespaces", libc::CLONE_NEWCGROUP),
+const NAMESPACES: [(Feature, libc::c_int); 7] = [
+    (Feature::UserNamespaces, 0),
+    (Feature::MountNamespaces, libc::CLONE_NEWNS),
+    (Feature::ProcessNamespaces, libc::CLONE_NEWPID),
+    (Feature::NetworkNamespaces, libc::CLONE_NEWNET),
+    (Feature::IpcNamespaces, libc::CLONE_NEWIPC),
+    (Feature::HostNamespaces, libc::CLONE_NEWUTS),
+    (Feature::CgroupNamespaces, libc::CLONE_NEWCGROUP),
 ];
 
 /// Starts the probing process and returns its results.
@@ -67,9 +63,12 @@ pub fn probe() -> std::io::Result<Vec<ProbeResult>> {
 /// Returns the isolation of the best engine that works on this machine, if any does. This needs no store.
 pub fn best_isolation() -> Option<Isolation> {
     let results = probe().ok()?;
-    let works = |name| results.iter().any(|it| it.name == name && it.errno.is_none());
-    let engines = [(SANDBOX, Isolation::Sandbox), (CONTAINER, Isolation::Container)];
-    engines.into_iter().find_map(|(name, isolation)| works(name).then_some(isolation))
+    let works = |feature| {
+        results.iter().any(|it| Feature::named(&it.name) == Some(feature) && it.errno.is_none())
+    };
+    let engines =
+        [(Feature::Sandbox, Isolation::Sandbox), (Feature::Container, Isolation::Container)];
+    engines.into_iter().find_map(|(feature, isolation)| works(feature).then_some(isolation))
 }
 
 /// Runs all tests and sends the results. Returns the exit status of the probing process.
@@ -79,43 +78,43 @@ pub(super) fn run() -> i32 {
     let container = container::check(Isolation::Container, &single);
     let dropped = namespaces::drop_root();
     let mut results = Vec::new();
-    for (name, flags) in NAMESPACES {
-        run_test(&mut results, &single, name, flags, || Ok(()));
+    for (feature, flags) in NAMESPACES {
+        run_test(&mut results, &single, feature, flags, || Ok(()));
     }
     let mount = libc::CLONE_NEWNS;
-    run_test(&mut results, &single, "file systems in memory", mount, mount_memory);
-    run_test(&mut results, &single, "overlays", mount, mount_overlay);
-    run_test(&mut results, &single, "a private /proc", mount | libc::CLONE_NEWPID, mount_processes);
-    run_test(&mut results, &single, "loopback", libc::CLONE_NEWNET, || {
+    run_test(&mut results, &single, Feature::Tmpfs, mount, mount_memory);
+    run_test(&mut results, &single, Feature::Overlays, mount, mount_overlay);
+    run_test(&mut results, &single, Feature::Proc, mount | libc::CLONE_NEWPID, mount_processes);
+    run_test(&mut results, &single, Feature::Loopback, libc::CLONE_NEWNET, || {
         process::loopback_up().step("bring the loopback up")
     });
-    run_test(&mut results, &single, "system call filters", 0, || {
+    run_test(&mut results, &single, Feature::Filters, 0, || {
         let filter = JobFilter::compile().map_err(|_| Errno::INVAL).step("compile")?;
         filter::install_for_launcher().map_err(|_| Errno::NOSYS).step("install")?;
         filter.install().map_err(|_| Errno::NOSYS).step("install")
     });
-    run_test(&mut results, &single, "system call notification", 0, || {
+    run_test(&mut results, &single, Feature::Notification, 0, || {
         process::has_user_notification().step("ask")
     });
-    run_test(&mut results, &single, "memory scores", 0, || {
+    run_test(&mut results, &single, Feature::OomScores, 0, || {
         if OomScore::open().is_adjustable() {
             Ok(())
         } else {
             Err(Errno::ACCESS).step("raise and lower")
         }
     });
-    run_test(&mut results, &single, "a host name", 0, || namespaces::name_host(&single));
+    run_test(&mut results, &single, Feature::HostName, 0, || namespaces::name_host(&single));
     if let Err(error) = dropped {
         results.push(ProbeResult {
-            name: "stop being root".to_owned(),
+            name: Feature::DropRoot.name().to_owned(),
             errno: Some(error.errno),
             step: None,
         });
     }
     let sandbox = process::try_in_child(0, &single, || test_sandbox(&single));
     let needs_container = sandbox.is_err();
-    results.push(ProbeResult::of(SANDBOX, sandbox));
-    results.extend(needs_container.then(|| ProbeResult::of(CONTAINER, container)));
+    results.push(ProbeResult::of(Feature::Sandbox, sandbox));
+    results.extend(needs_container.then(|| ProbeResult::of(Feature::Container, container)));
     i32::from(ipc::send(&control, &results, &[]).is_err())
 }
 
@@ -123,7 +122,7 @@ pub(super) fn run() -> i32 {
 fn run_test(
     results: &mut Vec<ProbeResult>,
     single: &SingleThreaded,
-    name: &str,
+    feature: Feature,
     flags: libc::c_int,
     attempt: impl FnOnce() -> Result<(), StepError>,
 ) {
@@ -142,16 +141,16 @@ fn run_test(
         Err(errno) => errno.raw_os_error(),
     };
     results.push(ProbeResult {
-        name: name.to_owned(),
+        name: feature.name().to_owned(),
         errno: (errno != 0).then_some(errno),
         step: None,
     });
 }
 
 impl ProbeResult {
-    fn of(name: &str, result: Result<(), StepError>) -> Self {
+    fn of(feature: Feature, result: Result<(), StepError>) -> Self {
         let (errno, step) = result.err().map(|error| (error.errno, error.step)).unzip();
-        Self { name: name.to_owned(), errno, step }
+        Self { name: feature.name().to_owned(), errno, step }
     }
 }
 
