@@ -1,4 +1,4 @@
-//! The overlay of an idle mesh: each member runs the real [`View`], in rounds of five seconds.
+//! The overlay of an idle mesh: each member runs the real [`View`] and [`Exchange`], in rounds of five seconds.
 //!
 //! The simulation shows whether views stay bounded and connected, what idle members send, and how
 //! fast a revocation spreads. A dial or a release completes within its round. Traffic is counted
@@ -9,13 +9,11 @@ use std::collections::{BTreeSet, BinaryHeap};
 
 use mesh_protocol::limits;
 use mesh_protocol::overlay::differences::{self, Fingerprint, Held};
+use mesh_protocol::overlay::roster::{Effect, Exchange, Input, OwnRoster};
 use mesh_protocol::overlay::view::View;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::random::Random;
 use mesh_protocol::time::{Span, Time};
-
-/// Interval at which a node tends its view.
-const ROUND: Span = Span::from_s(5);
 
 /// Bytes of both ends, with the headers of TCP and IP, to open a connection with its streams of
 /// gossip and probes, and later to release and close it.
@@ -37,12 +35,40 @@ const LATENCY: (Span, Span) = (Span::from_ms(10), Span::from_ms(150));
 pub struct Overlay {
     peers: Vec<PeerId>,
     views: Vec<View>,
+    exchanges: Vec<Exchange>,
     links: Vec<BTreeSet<usize>>,
     /// Part of the network in which each member is; `None` if it does not run.
     parts: Vec<Option<u8>>,
     now: Time,
-    connections: u64,
+    traffic: Traffic,
     random: Random,
+}
+
+/// Events since the beginning of a measurement.
+#[derive(Default)]
+struct Traffic {
+    /// Share of the greetings that find the rosters different.
+    differing: f64,
+    connections: u64,
+    greetings: u64,
+    pulls: u64,
+}
+
+/// The roster that all members have. Ten thousand real ones would need tens of gigabytes.
+struct CommonRoster;
+
+impl OwnRoster for CommonRoster {
+    fn total(&self) -> u64 {
+        0
+    }
+
+    fn has_card(&self, _: PeerId) -> bool {
+        true
+    }
+
+    fn is_volunteer(&self, _: PeerId) -> bool {
+        false
+    }
 }
 
 fn peer(member: usize) -> PeerId {
@@ -64,7 +90,8 @@ impl Overlay {
             links: vec![BTreeSet::new(); members],
             parts: vec![Some(0); members],
             now: Time::ZERO,
-            connections: 0,
+            exchanges: (0..members).map(|_| Exchange::default()).collect(),
+            traffic: Traffic::default(),
             random,
         }
     }
@@ -83,10 +110,11 @@ impl Overlay {
     pub fn run(&mut self, time: Span) {
         let end = self.now + time;
         while self.now < end {
-            self.now = self.now + ROUND;
+            self.now = self.now + limits::HOUSEKEEPING;
             let running = self.running();
             running.iter().for_each(|member| self.trim(*member));
             running.iter().for_each(|member| self.dial(*member));
+            running.iter().for_each(|member| self.exchange(*member, Input::Tick));
         }
     }
 
@@ -98,23 +126,24 @@ impl Overlay {
     /// Runs for this time, and returns the bytes that a running member sends per second. Each one
     /// signs a new card at the interval `renewal`, which is shorter if it restarts.
     pub fn idle_traffic(&mut self, time: Span, renewal: Span) -> f64 {
-        let (before, running) = (self.connections, self.running().len() as u64);
-        self.run(time);
-        let connections = self.connections - before;
-        let greetings = 2 * connections + running * time.s() / limits::VIEW_SHUFFLE.s();
-        let probes = running * time.s() / limits::LINK_TURN.s();
+        let running = self.running().len() as u64;
         let cards = running as f64 * time.s() as f64 / renewal.s() as f64;
         // Rosters differ while a card spreads, which is taken to last as long as a round.
-        let differing = (cards * ROUND.s() as f64 / time.s() as f64).min(1.0);
-        let fixed =
-            connections * CONNECTION_BYTES + greetings * GREETING_BYTES + probes * PROBE_BYTES;
-        let pulls = greetings as f64 * differing * self.pull_bytes() as f64;
-        let per_member = (fixed as f64 + pulls) / running as f64 + cards * GOSSIP_BYTES as f64;
+        let differing = (cards * limits::HOUSEKEEPING.s() as f64 / time.s() as f64).min(1.0);
+        self.traffic = Traffic { differing, ..Traffic::default() };
+        self.run(time);
+        let Traffic { connections, greetings, pulls, .. } = std::mem::take(&mut self.traffic);
+        let probes = running * time.s() / limits::LINK_TURN.s();
+        let bytes = connections * CONNECTION_BYTES
+            + greetings * GREETING_BYTES
+            + probes * PROBE_BYTES
+            + pulls * self.pull_bytes();
+        let per_member = bytes as f64 / running as f64 + cards * GOSSIP_BYTES as f64;
         per_member / time.s() as f64
     }
 
     /// Returns the times after which a revocation by this member reaches the others that it reaches
-    /// at all, in order. Each passes it on to its neighbours, and a tenth of those messages is lost.
+    /// at all, in order. A tenth of the messages is lost, and the retries of later rounds are left out.
     pub fn revocation(&mut self, by: usize) -> Vec<Span> {
         let mut arrivals = BinaryHeap::from([Reverse((Span::ZERO, by))]);
         let (mut informed, mut times) = (vec![false; self.peers.len()], Vec::new());
@@ -123,7 +152,7 @@ impl Overlay {
                 continue;
             }
             times.push(after);
-            for &to in self.links[member].iter().filter(|to| !informed[**to]) {
+            for to in self.receivers(member).into_iter().filter(|to| !informed[*to]) {
                 // A round trip negotiates the stream.
                 let way = LATENCY.0 + self.random.span_below(LATENCY.1 - LATENCY.0);
                 if !self.random.permille(100) {
@@ -145,6 +174,46 @@ impl Overlay {
         reached.len() == running.len()
     }
 
+    fn effects(&mut self, at: usize, input: Input<'_>) -> Vec<Effect> {
+        let mut effects = Vec::new();
+        self.exchanges[at].handle(input, &CommonRoster, &mut effects);
+        effects
+    }
+
+    fn exchange(&mut self, at: usize, input: Input<'_>) {
+        let effects = self.effects(at, input);
+        self.perform(at, effects);
+    }
+
+    fn perform(&mut self, at: usize, effects: Vec<Effect>) {
+        for effect in effects {
+            match effect {
+                Effect::Introduce(to) => {
+                    let Traffic { differing, greetings, .. } = self.traffic;
+                    let differences = |greetings: u64| (greetings as f64 * differing) as u64;
+                    let total =
+                        CommonRoster.total() + differences(greetings + 1) - differences(greetings);
+                    self.traffic.greetings += 1;
+                    self.exchange(member(to), Input::Total(peer(at), total));
+                }
+                Effect::Pull(_) => {
+                    self.traffic.pulls += 1;
+                    self.exchange(at, Input::Pulled);
+                }
+                Effect::PassOn(_) => unreachable!("an idle mesh has no removals"),
+            }
+        }
+    }
+
+    /// Returns the members to which this one passes a new revocation.
+    fn receivers(&mut self, at: usize) -> BTreeSet<usize> {
+        let receiver = |effect| match effect {
+            Effect::PassOn(to) => Some(member(to)),
+            Effect::Introduce(_) | Effect::Pull(_) => None,
+        };
+        self.effects(at, Input::Removals).into_iter().filter_map(receiver).collect()
+    }
+
     fn running(&self) -> Vec<usize> {
         (0..self.peers.len()).filter(|member| self.parts[*member].is_some()).collect()
     }
@@ -164,11 +233,15 @@ impl Overlay {
                 self.views[from].failed(peer(to), self.now);
                 continue;
             }
-            self.connections += 1;
+            self.traffic.connections += 1;
             for (here, there) in [(from, to), (to, from)] {
                 self.links[here].insert(there);
                 self.views[here].opened(peer(there), self.now);
             }
+            // Both ends know of the connection before a message arrives.
+            let first = self.effects(from, Input::Connected(peer(to)));
+            self.exchange(to, Input::Connected(peer(from)));
+            self.perform(from, first);
         }
     }
 
@@ -188,6 +261,7 @@ impl Overlay {
         for (here, there) in [(one, other), (other, one)] {
             self.links[here].remove(&there);
             self.views[here].closed(peer(there));
+            self.exchange(here, Input::Disconnected(peer(there)));
         }
     }
 

@@ -46,7 +46,7 @@ mod years {
         );
     }
 
-    /// In this run, members dial machines whose renewer is revoked, and that never come back.
+    /// This seed once failed. `src/membership/meeting.rs` also tests its case without a seed.
     #[test]
     fn a_dialer_does_not_take_its_own_refusal_for_a_revocation() {
         assert_eq!(run(&FIVE_YEARS, 27).violations, [""; 0]);

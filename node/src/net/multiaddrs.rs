@@ -55,3 +55,9 @@ pub(super) fn strip(mut address: Multiaddr) -> Multiaddr {
 pub(super) fn parse_all(texts: &[String]) -> impl Iterator<Item = Multiaddr> {
     texts.iter().filter_map(|text| text.parse().ok())
 }
+
+/// Returns an address as a roster has it; `None` if it is too long for that.
+pub(super) fn bare(address: Multiaddr) -> Option<String> {
+    let text = strip(address).to_string();
+    (text.len() <= mesh_protocol::limits::ADDRESS_BYTES).then_some(text)
+}

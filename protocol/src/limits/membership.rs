@@ -41,3 +41,9 @@ pub const SPONSORS_KEPT: usize = 4 * MEMBERS_KEPT;
 
 /// Time for which a report of a cloned machine is shown. Members repeat it every minute while both machines run.
 pub const CLONE_REPORT_LIFE: Span = Span::from_s(5 * 60);
+
+/// Number of admins that one attempt to renew a certificate dials.
+pub const ADMINS_DIALLED: usize = 3;
+
+/// Time after which a member gives up a ticket that it does not depend on.
+pub const REPAIR_PATIENCE: Span = Span::from_s(15);

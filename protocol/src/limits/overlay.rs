@@ -60,3 +60,9 @@ pub const ROSTER_PULLS: usize = 2;
 /// Maximum duration of sending or receiving a roster. On a connection that loses a fifth of its
 /// packets, one takes half of it.
 pub const ROSTER_PATIENCE: Span = Span::from_s(30);
+
+/// Maximum number of rosters received from one member at the same time.
+pub const ROSTERS_PER_PEER: usize = 8;
+
+/// Interval at which a node tends its view, its roster and its certificate.
+pub const HOUSEKEEPING: Span = Span::from_s(5);

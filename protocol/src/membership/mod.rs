@@ -21,8 +21,11 @@ mod absent;
 mod convictions;
 mod exclusion;
 mod farewells;
+#[cfg(test)]
+pub(crate) mod fixtures;
 mod members;
 mod renewal;
+pub mod renewals;
 mod revocations;
 mod sponsors;
 mod standing;

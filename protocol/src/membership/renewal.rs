@@ -1,4 +1,5 @@
-//! Renewal of certificates: when a member asks, which admins it asks, and what they answer.
+//! The rules of renewal: when a certificate is due, which admins may renew it, and what they answer.
+//! [`super::renewals`] makes the attempts.
 //!
 //! A renewed certificate differs from the first one only in its expiry and its signer. It therefore ends with the same
 //! farewell, no wrong clock can move its beginning, and its sponsor stays known.

@@ -8,7 +8,7 @@ use mesh_protocol::random::Random;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Secret, Ticket};
 
-use super::{DAY_S, HashKey, Machine, Plan, Report, START_S, World};
+use super::{DAY_S, HashKey, Machine, Plan, Process, Report, START_S, World};
 
 /// Number of honest admins that the mesh tries to have, with the founder.
 const ADMINS: usize = 4;
@@ -38,6 +38,7 @@ impl World {
     fn add(&mut self, registry: Registry<HashKey>, is_admin: bool, sponsor: usize) {
         self.numbers.insert(registry.own(), self.machines.len());
         self.machines.push(Machine {
+            process: Process::new(&registry),
             registry,
             is_admin,
             sponsor,
@@ -160,6 +161,7 @@ impl World {
             old.refusers().clone(),
         );
         restored.assert_invariants();
+        self.machines[number].process = Process::new(&restored);
         self.machines[number].registry = restored;
     }
 
@@ -191,7 +193,7 @@ impl World {
         };
         self.report.repairs += 1;
         let is_taken = self.machines[number].registry.repair(ticket, None, self.now_s);
-        if !matches!(is_taken, Ok(true)) || !self.meet(number, sponsor) {
+        if !matches!(is_taken, Ok(true)) || !self.redeem(number) {
             self.violate(&format!("a new ticket does not repair member {number}"));
         }
     }

@@ -1,10 +1,10 @@
-//! A connection between two machines: admission, rosters and renewal.
+//! A connection between two machines: their admission.
 
 use std::collections::VecDeque;
 
 use mesh_protocol::limits;
 use mesh_protocol::time::Time;
-use mesh_protocol::wire::admission::{Admission, AdmissionContext, Input, Output, Refusal, Roles};
+use mesh_protocol::wire::admission::{Admission, AdmissionContext, Input, Output, Refusal};
 
 use super::World;
 
@@ -14,8 +14,7 @@ impl World {
         if !self.connect(dialer, listener) {
             return false;
         }
-        self.send_roster(dialer, listener);
-        self.send_roster(listener, dialer);
+        self.converse([dialer, listener]);
         true
     }
 
@@ -112,65 +111,24 @@ impl World {
         }
         result
     }
+}
 
-    fn send_roster(&mut self, from: usize, to: usize) {
-        let roster = self.machines[from].registry.roster(Vec::new(), self.clock_s(from));
-        let (now_s, is_honest) = (self.clock_s(to), self.is_honest(to));
-        let machine = &mut self.machines[to];
-        let (registry, mesh) =
-            (&mut machine.registry, roster.members[0].certificate.member.grant.mesh);
-        for revocation in roster.revocations.iter().filter(|_| is_honest) {
-            if !registry.has_revocation(revocation.peer)
-                && revocation.verify(mesh, now_s, registry).is_ok()
-                && registry.learn_revocation(revocation)
-            {
-                machine.heard.insert(self.numbers[&revocation.peer]);
-            }
-        }
-        registry.follow_revocations(now_s);
-        for farewell in &roster.farewells {
-            if !registry.has_heard(farewell) && farewell.verify(mesh, now_s, registry).is_ok() {
-                registry.learn_farewell(farewell);
-            }
-        }
-        for member in roster.members {
-            let (peer, certificate, seen_s) =
-                (member.certificate.peer(), member.certificate, member.seen_s);
-            let is_known =
-                registry.member(peer).is_some_and(|known| known.certificate == certificate);
-            if is_known || certificate.verify(mesh, peer, now_s, registry).is_ok() {
-                let grant = &certificate.member.grant;
-                let is_first = grant.roles == Roles::ADMIN
-                    || grant.expires_s - grant.issued_s <= limits::CERTIFICATE_LIFE.s();
-                registry.learn_member(certificate, &[], (seen_s, now_s));
-                if is_first && registry.member(peer).is_some() {
-                    machine.witnessed.insert(self.numbers[&peer]);
-                }
-            }
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use mesh_protocol::wire::admission::Roles;
 
-    /// Dials the admins in turn while a renewal is due.
-    pub(super) fn seek_renewal(&mut self, number: usize) {
-        let now_s = self.clock_s(number);
-        let request = |world: &Self| world.machines[number].registry.renewal_request(now_s);
-        if request(self).is_none() {
-            return;
-        }
-        for admin in self.machines[number].registry.renewers(now_s) {
-            let (admin, own) = (self.numbers[&admin], self.machines[number].registry.own());
-            if !self.can_reach(number, admin) || !self.meet(number, admin) {
-                continue;
-            }
-            let (Some(request), its_now_s) = (request(self), self.clock_s(admin)) else { return };
-            if let Ok(renewed) = self.machines[admin].registry.renew(own, &request, its_now_s)
-                && self.machines[number].registry.accept_renewal(renewed, now_s).is_ok()
-            {
-                self.report.renewals += 1;
-                self.report.unaware_renewals +=
-                    u64::from(!self.is_honest(number) && self.is_honest(admin));
-                return;
-            }
-        }
+    use super::super::Plan;
+    use super::*;
+
+    /// Few seeds meet this case, and each change of the simulation changes which.
+    #[test]
+    fn a_dialer_that_refuses_the_machine_of_a_revoked_admin_does_not_blame_itself() {
+        let mut world = World::new(Plan { members: 4, days: 0, step_days: 1 }, 1);
+        let admin = world.join(0, Roles::ADMIN).unwrap();
+        let listener = world.join(admin, Roles::MEMBER).unwrap();
+        let revoked = world.id(admin);
+        world.machines[0].registry.revoke(revoked, world.now_s).unwrap();
+        let dialer = world.join(0, Roles::MEMBER).unwrap();
+        assert_eq!(world.admit([dialer, listener]), Err(Refusal::RevokedAdmin));
     }
 }

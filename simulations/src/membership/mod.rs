@@ -9,7 +9,8 @@
 //! - after twenty calm days, all members list each other, and neither they nor a newcomer admit a revoked machine.
 //!
 //! Time advances in steps of days. Addresses, gossip and the duration of messages are not modelled: in each step, a node
-//! exchanges whole rosters with one listed member and one absent one, and dials the admins if its renewal is due.
+//! meets one listed member and one absent one. The machines of real nodes decide what they exchange, which admins they
+//! dial, and when they ask for a renewal.
 //!
 //! ```
 //! use mesh_simulations::membership::{Plan, run};
@@ -20,6 +21,7 @@
 
 mod events;
 mod meeting;
+mod process;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,6 +30,8 @@ use mesh_protocol::name::Digest;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::random::Random;
 use mesh_protocol::wire::admission::{PeerRegistry as _, Roles, Signature, Verifier};
+
+use self::process::Process;
 
 const DAY_S: u64 = 24 * 60 * 60;
 const START_S: u64 = 1_800_000_000;
@@ -97,6 +101,7 @@ impl SigningKey for HashKey {
 /// A machine, and the truth about it.
 struct Machine {
     registry: Registry<HashKey>,
+    process: Process,
     is_admin: bool,
     /// Number of the machine that issued its ticket.
     sponsor: usize,
@@ -205,7 +210,6 @@ impl World {
         }
         registry.forget_absent(now_s);
         registry.follow_revocations(now_s);
-        registry.renew_own(now_s);
         let listed: Vec<PeerId> = registry.members().map(|(peer, _)| peer).collect();
         let absent: Vec<PeerId> = registry.absent().map(|(peer, _)| peer).collect();
         for peers in [listed, absent] {
@@ -220,7 +224,7 @@ impl World {
                 }
             }
         }
-        self.seek_renewal(number);
+        self.keep_house(number);
     }
 
     /// Checks the certificate of a member that can reach an admin. One that has expired gets a new ticket.
@@ -242,13 +246,12 @@ impl World {
     fn check_end(&mut self) {
         let newcomer = self.join(0, Roles::MEMBER);
         let honest = self.all(|number| self.runs(number) && self.is_honest(number));
-        let id = |world: &Self, number: usize| world.machines[number].registry.own();
         for &number in &honest {
             let registry = &self.machines[number].registry;
             registry.assert_invariants();
             let standing = registry.standing(self.now_s);
             let lacks = |other: &&usize| {
-                Some(**other) != newcomer && registry.roles(id(self, **other), self.now_s).is_none()
+                Some(**other) != newcomer && registry.roles(self.id(**other), self.now_s).is_none()
             };
             let lacking: Vec<&usize> = honest.iter().filter(lacks).collect();
             if standing != Standing::Valid || !lacking.is_empty() {
@@ -260,7 +263,7 @@ impl World {
             // The word of an admin that was revoked before it reached another one is void.
             let is_void = machine.revoked_by.is_some_and(|by| !self.is_honest(by))
                 && self.is_honest(machine.sponsor)
-                && !self.machines[0].registry.is_revoked(id(self, number));
+                && !self.machines[0].registry.is_revoked(self.id(number));
             if !is_void && let Some(by) = honest.iter().find(|other| self.connect(number, **other))
             {
                 self.violate(&format!("member {by} still admits the revoked machine {number}"));

@@ -66,6 +66,19 @@ impl SharedMembership {
             .inspect_err(|_| self.lock().return_changes(changes))
     }
 
+    /// Performs [`SharedMembership::save`], and logs a failure.
+    pub(in crate::net) fn save_or_log(&self) {
+        if let Err(error) = self.save() {
+            tracing::error!("cannot save the membership: {error}");
+        }
+    }
+
+    /// Writes the changes without waiting: a crash at this moment loses only what other members report again.
+    pub(in crate::net) fn save_in_background(&self) {
+        let shared = self.clone();
+        drop(tokio::task::spawn_blocking(move || shared.save_or_log()));
+    }
+
     /// Performs [`SharedMembership::save`] on a thread that may wait for the disk.
     pub(in crate::net) async fn flush(&self) -> Result<(), MembershipError> {
         let shared = self.clone();

@@ -1,18 +1,10 @@
-//! Failed attempts to reach members, what they show, and the search for absent members.
+//! The members that could not be reached, and the search for absent ones.
 
 use std::collections::BTreeMap;
 
-use libp2p::swarm::DialError;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::admission::Refusal;
 
-use super::super::identity::from_libp2p;
-use super::super::membership::now_s;
-use super::super::streams::OpenError;
-use super::MemberInfo;
-use super::addresses::bare;
-use super::dial_error::{away_reason, refusal};
-use super::event_loop::SwarmLoop;
+use crate::net::membership::{Membership, now_s};
 
 /// Number of absent members that a node without connections dials in each housekeeping interval.
 const DIALS_WHEN_ALONE: usize = 8;
@@ -37,6 +29,25 @@ impl Absences {
     pub(super) fn clear(&mut self, peer: PeerId) {
         self.failures.remove(&peer);
     }
+
+    pub(super) fn record(&mut self, peer: PeerId, why: String) {
+        self.failures.insert(peer, (now_s(), why));
+    }
+
+    /// Returns the absent members to dial, in turn: one in each round, or several at once while this node is alone.
+    pub(super) fn due(
+        &mut self,
+        membership: &Membership,
+        is_alone: bool,
+        is_round: bool,
+    ) -> Vec<PeerId> {
+        let count = if is_alone { DIALS_WHEN_ALONE } else { usize::from(is_round) };
+        self.failures.retain(|peer, _| membership.member(*peer).is_some());
+        let absent = membership.absent().map(|(peer, _)| peer);
+        // Stranded members are probably running.
+        let stranded = in_turn(membership.stranded(), count.max(1), &mut self.stranded_turn);
+        [in_turn(absent, count, &mut self.turn), stranded].concat()
+    }
 }
 
 /// Returns the next members of a round, and advances its position.
@@ -50,103 +61,20 @@ fn in_turn(
     all.cycle().skip(first).take(count).collect()
 }
 
-impl SwarmLoop {
-    pub(super) fn on_dial_failed(&mut self, peer: PeerId, error: &DialError) {
-        if let DialError::DialPeerConditionFalse(_) = error {
-            // There is a connection, or another attempt whose end will be reported.
-            let now = self.now();
-            return self.reconnect.failed(peer, now);
-        }
-        self.record_failure(peer, error);
-        let is_known = self.parts.membership.lock().member(peer).is_some();
-        let is_issuer = self.issuer() == Some(peer);
-        let now = self.now();
-        self.reconnect.failed(peer, now);
-        if is_issuer {
-            self.on_issuer_failed(error);
-        } else if is_known && refusal(error) == Some(Refusal::Revoked) {
-            self.on_refused_as_revoked(peer);
-        } else if !is_known {
-            self.reconnect.forget(peer);
-            self.neighbours.remove(&peer);
-        } else if let Some(refusal) = refusal(error).filter(|it| it.is_about_version()) {
-            self.incompatible.insert(peer, refusal);
-        }
-        self.on_unreachable(peer);
-        for request in self.waiting.remove(&peer).unwrap_or_default() {
-            let _ = request.reply.send(Err(OpenError::Gone));
-        }
-    }
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-    fn record_failure(&mut self, peer: PeerId, error: &DialError) {
-        let why = self.follow_successor(error).unwrap_or_else(|| away_reason(error));
-        self.on_renewal_failed(peer, &why);
-        let (is_listed, is_known) = {
-            let membership = self.parts.membership.lock();
-            (membership.member(peer).is_some(), membership.contact(peer).is_some())
+    #[test]
+    fn each_member_has_its_turn_and_none_has_two_at_once() {
+        let mut turn = 0;
+        let mut next = |count| {
+            let some = in_turn((0..3).map(|it| PeerId([it; 32])), count, &mut turn);
+            Vec::from_iter(some.iter().map(|it| it.0[0]))
         };
-        if is_listed && !self.connected.contains_key(&peer) {
-            self.upkeep.absences.failures.insert(peer, (now_s(), why));
-        } else if is_known && !is_listed && refusal(error) == Some(Refusal::Revoked) {
-            self.on_refused_as_revoked(peer);
-        }
-    }
-
-    /// Dials the member that has answered at the address of another one, such as a founder that was restored with a
-    /// new key. Returns the reason why the other one is away.
-    fn follow_successor(&mut self, error: &DialError) -> Option<String> {
-        let DialError::WrongPeerId { obtained, address } = error else { return None };
-        let successor = from_libp2p(obtained)?;
-        // Its admission has just verified its certificate.
-        let name = self.parts.membership.lock().member(successor)?.name().to_owned();
-        if !self.connected.contains_key(&successor) {
-            self.parts.membership.lock().record_connection(
-                successor,
-                bare(address.clone()),
-                now_s(),
-            );
-            let now = self.now();
-            self.reconnect.schedule_now(successor, now);
-        }
-        Some(format!("another member, {name}, now has its address"))
-    }
-
-    /// Dials absent members in turn: one in each round, or several at once while this node is alone.
-    pub(super) fn seek_absent(&mut self, is_round: bool) {
-        let count =
-            if self.connected.is_empty() { DIALS_WHEN_ALONE } else { usize::from(is_round) };
-        let some: Vec<PeerId> = {
-            let (membership, absences) = (self.parts.membership.lock(), &mut self.upkeep.absences);
-            absences.failures.retain(|peer, _| membership.member(*peer).is_some());
-            let absent = membership.absent().map(|(peer, _)| peer);
-            // Stranded members are probably running.
-            let stranded =
-                in_turn(membership.stranded(), count.max(1), &mut absences.stranded_turn);
-            [in_turn(absent, count, &mut absences.turn), stranded].concat()
-        };
-        some.into_iter().for_each(|peer| self.dial_once(peer));
-    }
-
-    /// Dials a listed or absent member, and does not try again.
-    pub(super) fn dial_once(&mut self, peer: PeerId) {
-        match self.dial(peer) {
-            Ok(()) | Err(DialError::DialPeerConditionFalse(_)) => (),
-            Err(error) => self.record_failure(peer, &error),
-        }
-    }
-
-    pub(super) fn peers(&self) -> Vec<MemberInfo> {
-        let membership = self.parts.membership.lock();
-        let members = membership.members().map(|(peer, member)| {
-            let connected = self.connected.get(&peer);
-            MemberInfo {
-                is_connected: connected.is_some(),
-                round_trip: connected.and_then(|connected| connected.round_trip),
-                profile: self.profile_of(peer),
-                incompatibility: self.incompatible.get(&peer).copied(),
-                ..MemberInfo::disconnected(peer, member)
-            }
-        });
-        members.collect()
+        assert_eq!(
+            [next(2), next(0), next(2), next(8)],
+            [vec![0, 1], vec![], vec![2, 0], vec![1, 2, 0]]
+        );
     }
 }

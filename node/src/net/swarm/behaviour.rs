@@ -24,11 +24,11 @@ use super::{StartError, SwarmConfig};
 use crate::net::membership::SharedMembership;
 
 /// Gossipsub, restricted to our topics.
-pub(super) type Gossip =
+pub(super) type Gossipsub =
     gossipsub::Behaviour<gossipsub::IdentityTransform, WhitelistSubscriptionFilter>;
 
 /// Kademlia, used only as a routing table. [`crate::records`] keeps the records.
-pub(super) type Routing = kad::Behaviour<MemoryStore>;
+pub(super) type Kademlia = kad::Behaviour<MemoryStore>;
 
 /// Maximum number of message ids in one IHAVE or IWANT. A node of release 0.1.0 closes its stream
 /// at a message of more than 4,608 bytes, and an id takes 73.
@@ -60,8 +60,8 @@ const SUBJECTS: [(Subject, &str); 3] = [
 pub(super) struct Behaviour {
     limits: connection_limits::Behaviour,
     pub(super) streams: Streams,
-    pub(super) gossip: TrustedOnly<Gossip>,
-    pub(super) kad: TrustedOnly<Routing>,
+    pub(super) gossip: TrustedOnly<Gossipsub>,
+    pub(super) kad: TrustedOnly<Kademlia>,
     pub(super) circuits: Circuits,
     mdns: Toggle<mdns::tokio::Behaviour>,
 }
@@ -97,7 +97,7 @@ fn mdns(own: PeerId) -> Result<mdns::tokio::Behaviour, StartError> {
     mdns::tokio::Behaviour::new(mdns::Config::default(), own).map_err(StartError::Mdns)
 }
 
-fn kad(own: PeerId, mesh: MeshId) -> Result<Routing, StartError> {
+fn kad(own: PeerId, mesh: MeshId) -> Result<Kademlia, StartError> {
     let name = StreamProtocol::try_from_owned(format!("/mesh/{mesh}/kad"))
         .map_err(|error| StartError::Routing(error.to_string()))?;
     let mut config = kad::Config::new(name);
@@ -110,14 +110,14 @@ fn kad(own: PeerId, mesh: MeshId) -> Result<Routing, StartError> {
         // Rosters fill the table.
         .set_kbucket_inserts(kad::BucketInserts::Manual)
         .set_periodic_bootstrap_interval(None);
-    let mut kad = Routing::with_config(own, MemoryStore::new(own), config);
+    let mut kad = Kademlia::with_config(own, MemoryStore::new(own), config);
     // Without this, Kademlia waits until another node confirms that this one is reachable, which
     // never happens on a local network.
     kad.set_mode(Some(kad::Mode::Server));
     Ok(kad)
 }
 
-fn gossip(keypair: &Keypair, mesh: MeshId, config: &SwarmConfig) -> Result<Gossip, StartError> {
+fn gossip(keypair: &Keypair, mesh: MeshId, config: &SwarmConfig) -> Result<Gossipsub, StartError> {
     let settings = gossipsub::ConfigBuilder::default()
         .protocol_id_prefix(format!("/mesh/{mesh}/gossip"))
         .validation_mode(ValidationMode::Strict)
@@ -129,7 +129,7 @@ fn gossip(keypair: &Keypair, mesh: MeshId, config: &SwarmConfig) -> Result<Gossi
         .map_err(|error| StartError::Gossip(error.to_string()))?;
     let topics: Vec<IdentTopic> = SUBJECTS.iter().map(|(subject, _)| subject.name(mesh)).collect();
     let allowed: HashSet<TopicHash> = topics.iter().map(|topic| topic.hash()).collect();
-    let mut gossip = Gossip::new_with_subscription_filter(
+    let mut gossip = Gossipsub::new_with_subscription_filter(
         MessageAuthenticity::Signed(keypair.clone()),
         settings,
         WhitelistSubscriptionFilter(allowed),

@@ -233,17 +233,28 @@ fn expiry_of_others(membership: &Membership, now_s: u64) -> Option<String> {
 }
 
 impl SwarmLoop {
+    pub(super) fn peers(&self) -> Vec<MemberInfo> {
+        let membership = self.net.membership();
+        let members = membership.members().map(|(peer, member)| MemberInfo {
+            is_connected: self.net.is_connected(peer),
+            round_trip: self.net.round_trip(peer),
+            profile: self.net.profile_of(peer, &self.directory),
+            incompatibility: self.net.dialler.incompatibility(peer),
+            ..MemberInfo::disconnected(peer, member)
+        });
+        members.collect()
+    }
+
     pub(super) fn details(&self) -> Details {
         let (now_s, warnings) = (now_s(), self.warnings(true));
-        let membership = self.parts.membership.lock();
-        let is_large = !self.fits_view && !self.connected.is_empty();
+        let membership = self.net.membership();
+        let is_large = !self.net.fits_view() && !self.net.view().is_alone();
         let standing = membership.standing(now_s);
         let members = membership.members().map(|(peer, member)| {
             // In a large mesh, a failure is not tried again, so that later news of the member outweigh it.
-            let failure =
-                self.upkeep.absences.reason(peer, if is_large { member.seen_s } else { 0 });
+            let failure = self.absences.reason(peer, if is_large { member.seen_s } else { 0 });
             let (presence, reason) = match (failure, standing) {
-                _ if self.connected.contains_key(&peer) => (Presence::Connected, None),
+                _ if self.net.is_connected(peer) => (Presence::Connected, None),
                 (_, Standing::Expired(_)) => {
                     (Presence::Away, Some("the certificate of this machine has expired"))
                 }
@@ -257,37 +268,38 @@ impl SwarmLoop {
                 (None, _) if membership.is_volunteer(peer) => {
                     (Presence::Away, Some("a volunteer connects by itself"))
                 }
-                (None, _) if is_large || self.view.is_present(peer) => (Presence::Idle, None),
+                (None, _) if is_large || self.net.view().is_present(peer) => (Presence::Idle, None),
                 (None, _) => (Presence::Away, Some("this node is still dialling it")),
             };
             MemberDetails {
                 clock_offset_s: self.clock_offset_s(peer),
-                is_cloned: self.upkeep.clones.contains_key(&peer),
+                is_cloned: self.upkeep.clones().any(|it| it == peer),
                 ..MemberDetails::new(member, presence, reason.map(str::to_owned), now_s)
             }
         });
-        let reach = Some(self.reach.report.borrow().clone());
+        let reach = Some(self.reach.report().borrow().clone());
         Details { reach, ..Details::new(&membership, members.collect(), warnings, now_s) }
     }
 
     /// Offers the current warnings to the node's log.
     pub(super) fn publish_warnings(&mut self) {
         let mut warnings = self.warnings(false);
-        warnings.extend(self.upkeep.renewals.abandoned.clone());
-        self.parts
+        warnings.extend(self.joining.warning());
+        self.outlets
             .warnings
             .send_if_modified(|known| std::mem::replace(known, warnings.clone()) != warnings);
     }
 
     /// Returns the warnings. Unless `is_asked`, an expiry is left out until a renewal has failed.
     fn warnings(&self, is_asked: bool) -> Vec<String> {
-        let (membership, now_s) = (self.parts.membership.lock(), now_s());
-        let (standing, failure) =
-            (membership.standing(now_s), self.upkeep.renewals.failure.as_deref());
+        let (membership, now_s) = (self.net.membership(), now_s());
+        let standing = membership.standing(now_s);
+        let failure = self.renewals.failure().map(ToString::to_string);
         let is_shown =
             is_asked || (failure.is_some() || !standing.is_good()) && membership.issuer().is_none();
-        let mut warnings =
-            Vec::from_iter(certificate_warning(standing, failure, now_s).filter(|_| is_shown));
+        let mut warnings = Vec::from_iter(
+            certificate_warning(standing, failure.as_deref(), now_s).filter(|_| is_shown),
+        );
         warnings.extend(self.clock_warning(&membership));
         let remedy = "on the copy, run `mesh leave` and join with a new ticket";
         if membership.is_cloned(now_s) {
@@ -295,7 +307,7 @@ impl SwarmLoop {
                 "another machine has the same key as this one, so one is a clone; {remedy}"
             ));
         }
-        for member in self.upkeep.clones.keys().filter_map(|peer| membership.member(*peer)) {
+        for member in self.upkeep.clones().filter_map(|peer| membership.member(peer)) {
             let name = member.name();
             warnings.push(format!(
                 "two machines run as {name} with the same key, so one is a clone; {remedy}"
@@ -317,15 +329,14 @@ impl SwarmLoop {
     }
 
     fn clock_offset_s(&self, peer: PeerId) -> Option<i64> {
-        let offset_s = self.upkeep.clock_offsets_s.get(&peer).copied();
-        offset_s.filter(|it| {
-            it.unsigned_abs() > limits::CLOCK_SKEW.s() && self.connected.contains_key(&peer)
-        })
+        let offset_s = self.upkeep.clock_offsets_s().get(&peer).copied();
+        offset_s
+            .filter(|it| it.unsigned_abs() > limits::CLOCK_SKEW.s() && self.net.is_connected(peer))
     }
 
     /// Returns a warning if the clock of a connected member differs. If most do, it blames this machine.
     fn clock_warning(&self, membership: &Membership) -> Option<String> {
-        let known = &self.upkeep.clock_offsets_s;
+        let known = self.upkeep.clock_offsets_s();
         let wrong = known
             .keys()
             .filter_map(|peer| membership.member(*peer).zip(self.clock_offset_s(*peer)));

@@ -1,75 +1,142 @@
 //! Publishes gossip, and decides which messages of others are accepted and passed on.
 
-use libp2p::gossipsub::{self, MessageAcceptance};
+use libp2p::gossipsub;
+use libp2p::gossipsub::MessageAcceptance;
 use mesh_protocol::codec::Message as _;
-use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::time::Span;
-use mesh_protocol::wire::admission::Roles;
+use mesh_protocol::wire::admission::{Revocation, Roles};
 use mesh_protocol::wire::card::Announcement;
+use mesh_protocol::wire::roster::{Profile, RosterNote};
 
-use super::super::identity::from_libp2p;
-use super::super::membership::now_s;
-use super::super::{NetworkEvent, Topic};
 use super::behaviour::Subject;
-use super::event_loop::SwarmLoop;
+use super::connections::Connections;
+use crate::net::directory::SharedDirectory;
+use crate::net::identity::{Ed25519, from_libp2p};
+use crate::net::membership::now_s;
+use crate::net::{NetworkEvent, Topic};
 
-/// Number of queued events above which gossip is dropped, so that incoming streams have space.
-const GOSSIP_WAITING: usize = limits::NETWORK_EVENTS / 2;
+/// The statements of this node to all members: its card and its offers.
+pub(super) struct Gossip {
+    directory: SharedDirectory,
+    profile: Option<Profile>,
+    /// True if this node has a card that it has not gossiped yet.
+    is_unannounced: bool,
+    last_offer: Option<Vec<u8>>,
+    last_public_offer: Option<Vec<u8>>,
+}
 
-/// Time that a node waits before it dials a member that has announced itself. That member is
-/// dialling too, and they would get two connections.
-const ANNOUNCED_PATIENCE: Span = Span::from_s(2);
+/// An entry that gossip has added to the roster.
+pub(super) enum Heard {
+    Card(PeerId),
+    Revocation(Box<Revocation>),
+}
 
-impl SwarmLoop {
-    pub(super) fn publish(&mut self, topic: Topic, message: Vec<u8>) {
+impl Gossip {
+    pub(super) fn new(directory: SharedDirectory, profile: Option<Profile>) -> Self {
+        Self {
+            directory,
+            profile,
+            is_unannounced: false,
+            last_offer: None,
+            last_public_offer: None,
+        }
+    }
+
+    pub(super) fn on_event(
+        &mut self,
+        net: &mut Connections,
+        event: gossipsub::Event,
+    ) -> Option<Heard> {
+        let mut heard = None;
+        match event {
+            gossipsub::Event::Message { propagation_source, message_id, message } => {
+                let acceptance = self.validate(net, message, &mut heard);
+                let gossip = &mut net.swarm.behaviour_mut().gossip;
+                gossip.report_message_validation_result(
+                    &message_id,
+                    &propagation_source,
+                    acceptance,
+                );
+            }
+            gossipsub::Event::Subscribed { .. } => self.announce_card(net),
+            _ => (),
+        }
+        heard
+    }
+
+    /// Sets the offer in the introductions to volunteers, which take no part in gossip.
+    pub(super) fn set_public_offer(&mut self, offer: Vec<u8>) {
+        self.last_public_offer = Some(offer);
+    }
+
+    /// Gossips a message. An offer travels with the card, and also alone while a node of release 0.1.0 may need that.
+    pub(super) fn publish(
+        &mut self,
+        net: &mut Connections,
+        topic: Topic,
+        message: Vec<u8>,
+        has_old_neighbour: bool,
+    ) {
         if topic == Topic::Offers {
             self.last_offer = Some(message.clone());
-            self.announce(Some(message.clone()));
-            let has_old_neighbour = self.connected.values().any(|it| it.is_upgraded != Some(true));
-            if !has_old_neighbour && !self.directory.has_cardless_member() {
+            self.announce(net, Some(message.clone()));
+            if !has_old_neighbour
+                && !self.directory.locked(|registry, it| it.has_cardless_member(registry, now_s()))
+            {
                 return;
             }
         }
-        self.send_gossip(Subject::Plain(topic), message);
+        self.send_gossip(net, Subject::Plain(topic), message);
     }
 
     /// Signs a new card if this node needs one, or if `is_forced`, and announces it.
-    pub(super) fn update_card(&mut self, is_forced: bool) {
-        let (addresses, profile) = (self.own_addresses(), self.profile.clone());
-        self.is_unannounced |= self.directory.update_own_card(addresses, profile, is_forced);
-        self.announce_card();
+    pub(super) fn update_card(
+        &mut self,
+        net: &mut Connections,
+        addresses: Vec<String>,
+        is_forced: bool,
+    ) {
+        let profile = self.profile.clone();
+        self.is_unannounced |= self.directory.locked(|registry, it| {
+            it.update_own_card(registry, addresses, profile, is_forced, now_s())
+        });
+        self.announce_card(net);
     }
 
     /// Announces a new card, if there is a neighbour to pass it on.
-    pub(super) fn announce_card(&mut self) {
+    fn announce_card(&mut self, net: &mut Connections) {
         if self.is_unannounced {
             let is_guest =
                 self.directory.own_card().is_some_and(|it| it.certificate.member.grant.is_guest());
-            self.is_unannounced = !is_guest && !self.announce(None);
+            self.is_unannounced = !is_guest && !self.announce(net, None);
         }
     }
 
     /// Gossips this node's card, with an offer or alone. Returns true if it was sent.
-    fn announce(&mut self, offer: Option<Vec<u8>>) -> bool {
+    fn announce(&mut self, net: &mut Connections, offer: Option<Vec<u8>>) -> bool {
         let announcement = self.directory.own_card().map(|card| Announcement { card, offer });
         let bytes = announcement.and_then(|it| it.encode().ok());
-        bytes.is_some_and(|bytes| self.send_gossip(Subject::Announcements, bytes))
+        bytes.is_some_and(|bytes| self.send_gossip(net, Subject::Announcements, bytes))
     }
 
-    fn send_gossip(&mut self, subject: Subject, message: Vec<u8>) -> bool {
-        let name = subject.name(self.parts.mesh);
-        let gossip = &mut self.parts.swarm.behaviour_mut().gossip;
-        // Gossip depends on the members that forward it.
-        let forwarders: Vec<PeerId> =
+    fn send_gossip(&mut self, net: &mut Connections, subject: Subject, message: Vec<u8>) -> bool {
+        let name = subject.name(net.mesh());
+        let gossip = &mut net.swarm.behaviour_mut().gossip;
+        // Gossip depends on the members that pass it on.
+        let carriers: Vec<PeerId> =
             gossip.mesh_peers(&name.hash()).filter_map(from_libp2p).collect();
         let published = gossip.publish(name, message);
-        forwarders.into_iter().for_each(|peer| self.on_used(peer));
+        carriers.into_iter().for_each(|peer| net.on_used(peer));
         published.inspect_err(|error| tracing::debug!("cannot publish gossip: {error}")).is_ok()
     }
 
-    pub(super) fn on_gossip(&mut self, message: gossipsub::Message) -> MessageAcceptance {
-        let subject = Subject::of(self.parts.mesh, &message.topic);
+    fn validate(
+        &mut self,
+        net: &mut Connections,
+        message: gossipsub::Message,
+        heard: &mut Option<Heard>,
+    ) -> MessageAcceptance {
+        let subject = Subject::of(net.mesh(), &message.topic);
         let author = message.source.as_ref().and_then(from_libp2p);
         let Some((subject, from)) = subject.zip(author) else { return MessageAcceptance::Reject };
         match subject {
@@ -77,51 +144,79 @@ impl SwarmLoop {
             Subject::Plain(topic) if message.data.len() > topic.bytes_max() => {
                 MessageAcceptance::Reject
             }
-            Subject::Announcements => self.on_announcement(from, &message.data),
-            Subject::Plain(Topic::Offers) => self.on_offer(from, message.data),
+            Subject::Announcements => self.on_announcement(net, from, &message.data, heard),
+            Subject::Plain(Topic::Offers) => self.on_offer(net, from, message.data),
             // The author may be a member that this node does not know yet.
-            Subject::Plain(_) if self.roles(from).is_none() => MessageAcceptance::Ignore,
-            Subject::Plain(Topic::Revocations) => self.on_revocation(&message.data),
+            Subject::Plain(_) if net.roles(from).is_none() => MessageAcceptance::Ignore,
+            Subject::Plain(Topic::Revocations) => self.on_revocation(net, &message.data, heard),
             Subject::Plain(Topic::PublicOffers) => MessageAcceptance::Reject,
         }
     }
 
-    fn on_announcement(&mut self, from: PeerId, bytes: &[u8]) -> MessageAcceptance {
+    fn on_announcement(
+        &mut self,
+        net: &mut Connections,
+        from: PeerId,
+        bytes: &[u8],
+        heard: &mut Option<Heard>,
+    ) -> MessageAcceptance {
         let announcement = Announcement::decode(bytes).ok();
-        let Some(Announcement { mut card, offer }) =
+        let Some(Announcement { card, offer }) =
             announcement.filter(|it| it.card.certificate.peer() == from)
         else {
             return MessageAcceptance::Reject;
         };
-        card.seen_s = now_s();
         // The clocks may differ, so an invalid certificate is no fault of the neighbour.
-        let Ok(is_news) = self.directory.learn_card(card, false) else {
+        let Ok(is_news) = self.directory.intake(from).announced(card) else {
             return MessageAcceptance::Ignore;
         };
         if is_news {
-            self.on_news_of(&[from], self.now() + ANNOUNCED_PATIENCE);
+            *heard = Some(Heard::Card(from));
         }
         match offer {
-            Some(offer) => self.on_offer(from, offer),
-            None if self.roles(from).is_some() => MessageAcceptance::Accept,
+            Some(offer) => self.on_offer(net, from, offer),
+            None if net.roles(from).is_some() => MessageAcceptance::Accept,
             None => MessageAcceptance::Ignore,
         }
     }
 
-    pub(super) fn on_offer(&mut self, from: PeerId, message: Vec<u8>) -> MessageAcceptance {
-        if !self.roles(from).is_some_and(|roles| roles.include(Roles::SUBMITTER)) {
+    pub(super) fn on_offer(
+        &mut self,
+        net: &mut Connections,
+        from: PeerId,
+        message: Vec<u8>,
+    ) -> MessageAcceptance {
+        if !net.roles(from).is_some_and(|roles| roles.include(Roles::SUBMITTER)) {
             return MessageAcceptance::Ignore;
         }
         if message.len() > Topic::Offers.bytes_max() {
             return MessageAcceptance::Reject;
         }
-        if self.outbox.len() < GOSSIP_WAITING {
-            self.outbox.push_back(NetworkEvent::Gossip { from, topic: Topic::Offers, message });
+
+        net.emit(NetworkEvent::Gossip { from, topic: Topic::Offers, message });
+        MessageAcceptance::Accept
+    }
+
+    fn on_revocation(
+        &mut self,
+        net: &mut Connections,
+        bytes: &[u8],
+        heard: &mut Option<Heard>,
+    ) -> MessageAcceptance {
+        let Ok(revocation) = Revocation::decode(bytes) else { return MessageAcceptance::Reject };
+        if revocation.verify(net.mesh(), now_s(), &Ed25519).is_err() {
+            return MessageAcceptance::Reject;
+        }
+        if net.membership().learn_revocation(&revocation) {
+            *heard = Some(Heard::Revocation(Box::new(revocation)));
         }
         MessageAcceptance::Accept
     }
 
-    pub(super) fn roles(&self, peer: PeerId) -> Option<Roles> {
-        self.parts.membership.lock().roles(peer, now_s())
+    /// Returns the description of this node, with the last offer that a member may see.
+    pub(super) fn introduction_for(&self, net: &Connections, peer: PeerId) -> Option<RosterNote> {
+        let is_trusted = net.roles(peer).is_some() && !net.is_volunteer(peer);
+        let offer = if is_trusted { &self.last_offer } else { &self.last_public_offer };
+        self.profile.clone().map(|profile| RosterNote::Introduction(profile, offer.clone()))
     }
 }

@@ -4,24 +4,27 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use libp2p::Swarm;
 use libp2p::swarm::ConnectionId;
 use mesh_protocol::limits;
 use mesh_protocol::link_probe::{Effect, Input, Probes};
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::time::Time;
+use mesh_protocol::time::{Span, Time};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::super::identity::to_libp2p;
-use super::super::member_stream::MemberStream;
-use super::super::probing;
-use super::super::routes::RoutedStream;
-use super::super::streams::{Channel, OpenRequest};
-use super::event_loop::SwarmLoop;
+use super::behaviour::Behaviour;
+use super::clock::Clock;
+use crate::net::identity::to_libp2p;
+use crate::net::member_stream::MemberStream;
+use crate::net::probing;
+use crate::net::routes::RoutedStream;
+use crate::net::streams::{Channel, OpenRequest};
 
 /// All connections. A peer may have several.
 pub(super) struct Links {
     probes: Probes<ConnectionId>,
+    clock: Clock,
     links: BTreeMap<ConnectionId, ProbedConnection>,
     under_way: JoinSet<Probed>,
 }
@@ -47,8 +50,8 @@ pub(super) enum Probed {
 }
 
 impl Links {
-    pub(super) fn new(seed: u64) -> Self {
-        Self { probes: Probes::new(seed), links: BTreeMap::new(), under_way: JoinSet::new() }
+    pub(super) fn new(clock: Clock, seed: u64) -> Self {
+        Self { clock, probes: Probes::new(seed), links: BTreeMap::new(), under_way: JoinSet::new() }
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
@@ -75,60 +78,66 @@ impl Links {
             }
         });
     }
-}
 
-impl SwarmLoop {
-    pub(super) fn on_link_up(&mut self, connection: ConnectionId, peer: PeerId) {
-        self.links.links.insert(connection, ProbedConnection { peer, stream: None, askers: 0 });
-        self.handle_probe_input(Input::Up(connection));
+    pub(super) fn on_link_up(
+        &mut self,
+        swarm: &mut Swarm<Behaviour>,
+        connection: ConnectionId,
+        peer: PeerId,
+    ) {
+        self.links.insert(connection, ProbedConnection { peer, stream: None, askers: 0 });
+        self.handle_probe_input(swarm, Input::Up(connection));
     }
 
-    pub(super) fn on_link_down(&mut self, connection: ConnectionId) {
-        self.links.links.remove(&connection);
-        self.handle_probe_input(Input::Down(connection));
+    pub(super) fn on_link_down(&mut self, swarm: &mut Swarm<Behaviour>, connection: ConnectionId) {
+        self.links.remove(&connection);
+        self.handle_probe_input(swarm, Input::Down(connection));
     }
 
     /// Marks the connections to a peer as used.
-    pub(super) fn on_used(&mut self, peer: PeerId) {
-        self.view.used(peer, self.now());
-        for connection in self.links.of(peer) {
-            self.handle_probe_input(Input::Used(connection));
+    pub(super) fn on_used(&mut self, swarm: &mut Swarm<Behaviour>, peer: PeerId) {
+        for connection in self.of(peer) {
+            self.handle_probe_input(swarm, Input::Used(connection));
         }
     }
 
     /// Answers probes on a stream that the other end opened.
     pub(super) fn on_probe_stream(&mut self, over: ConnectionId, stream: RoutedStream) {
-        let Some(link) = self.links.links.get_mut(&over) else { return };
+        let Some(link) = self.links.get_mut(&over) else { return };
         // A dropped stream is reset.
         if link.askers < limits::LINK_ASKERS {
             link.askers += 1;
-            self.links.listen(over, MemberStream::new(stream, None));
+            self.listen(over, MemberStream::new(stream, None));
         }
     }
 
-    pub(super) fn on_probed(&mut self, probed: Probed) {
+    /// Handles the result of a probe, and passes a new round-trip time to `measured`.
+    pub(super) fn on_probed(
+        &mut self,
+        swarm: &mut Swarm<Behaviour>,
+        probed: Probed,
+        measured: impl FnOnce(PeerId, Span),
+    ) {
         match probed {
             Probed::Answered { over, stream, round_trip } => {
-                let Some(link) = self.links.links.get_mut(&over) else { return };
+                let Some(link) = self.links.get_mut(&over) else { return };
                 link.stream = Some(stream);
-                if let Some(connected) = self.connected.get_mut(&link.peer) {
-                    connected.round_trip = Some(round_trip.into());
-                }
-                self.handle_probe_input(Input::Answered(over));
+                measured(link.peer, round_trip.into());
+                self.handle_probe_input(swarm, Input::Answered(over));
             }
             // The other end may have closed the stream for any reason. A new one shows whether it
             // responds.
-            Probed::Failed { over, was_kept: true } => self.ask(over),
+            Probed::Failed { over, was_kept: true } => self.ask(swarm, over),
             // The state machine declares the connection dead if no answer follows.
             Probed::Failed { was_kept: false, .. } => (),
             Probed::Asked { over, stream } => {
-                if self.links.links.contains_key(&over) {
-                    self.links.listen(over, stream);
-                    self.handle_probe_input(Input::Asked(over));
+                if self.links.contains_key(&over) {
+                    self.listen(over, stream);
+                    self.handle_probe_input(swarm, Input::Asked(over));
                 }
             }
             Probed::Ended { over } => {
-                if let Some(link) = self.links.links.get_mut(&over) {
+                if let Some(link) = self.links.get_mut(&over) {
                     link.askers -= 1;
                 }
             }
@@ -136,42 +145,47 @@ impl SwarmLoop {
     }
 
     /// Sends all probes that are due.
-    pub(super) fn probe_due(&mut self) {
-        let now = self.now();
-        if self.links.next_deadline().is_none_or(|due| now < due) {
+    pub(super) fn probe_due(
+        &mut self,
+        swarm: &mut Swarm<Behaviour>,
+        is_used: impl Fn(PeerId) -> bool,
+    ) {
+        let now = self.clock.now();
+        if self.next_deadline().is_none_or(|due| now < due) {
             return;
         }
-        let is_used = |peer| self.connected.get(&peer).is_some_and(|known| known.usage.is_used());
-        let links = self.links.links.iter().filter(|(_, link)| is_used(link.peer));
+        let links = self.links.iter().filter(|(_, link)| is_used(link.peer));
         let used: Vec<ConnectionId> = links.map(|(connection, _)| *connection).collect();
-        used.into_iter().for_each(|connection| self.handle_probe_input(Input::Used(connection)));
+        used.into_iter()
+            .for_each(|connection| self.handle_probe_input(swarm, Input::Used(connection)));
         let mut effects = Vec::new();
-        self.links.probes.handle_timeout(now, &mut effects);
-        effects.into_iter().for_each(|effect| self.perform_probe(effect));
+        self.probes.handle_timeout(now, &mut effects);
+        effects.into_iter().for_each(|effect| self.perform_probe(swarm, effect));
     }
 
-    fn handle_probe_input(&mut self, input: Input<ConnectionId>) {
-        let (now, mut effects) = (self.now(), Vec::new());
-        self.links.probes.handle(now, input, &mut effects);
-        effects.into_iter().for_each(|effect| self.perform_probe(effect));
+    fn handle_probe_input(&mut self, swarm: &mut Swarm<Behaviour>, input: Input<ConnectionId>) {
+        let now = self.clock.now();
+        let mut effects = Vec::new();
+        self.probes.handle(now, input, &mut effects);
+        effects.into_iter().for_each(|effect| self.perform_probe(swarm, effect));
     }
 
-    fn perform_probe(&mut self, effect: Effect<ConnectionId>) {
+    fn perform_probe(&mut self, swarm: &mut Swarm<Behaviour>, effect: Effect<ConnectionId>) {
         match effect {
-            Effect::Ask(connection) => self.ask(connection),
+            Effect::Ask(connection) => self.ask(swarm, connection),
             Effect::Dead(connection) => {
                 tracing::debug!("connection {connection} is dead: the other end does not answer");
                 // The connection may be closed already.
-                let _ = self.parts.swarm.close_connection(connection);
+                let _ = swarm.close_connection(connection);
             }
         }
     }
 
     /// Sends a probe on the existing stream, or on a new one.
-    fn ask(&mut self, over: ConnectionId) {
-        let Some(link) = self.links.links.get_mut(&over) else { return };
+    fn ask(&mut self, swarm: &mut Swarm<Behaviour>, over: ConnectionId) {
+        let Some(link) = self.links.get_mut(&over) else { return };
         if let Some(mut stream) = link.stream.take() {
-            self.links.under_way.spawn(async move {
+            self.under_way.spawn(async move {
                 match probing::ask(&mut stream).await {
                     Ok(round_trip) => Probed::Answered { over, stream, round_trip },
                     Err(_) => Probed::Failed { over, was_kept: true },
@@ -182,8 +196,8 @@ impl SwarmLoop {
         let Some(name) = to_libp2p(link.peer) else { return };
         let (reply, answer) = oneshot::channel();
         let request = OpenRequest { channel: Channel::Probe, user: None, reply };
-        self.parts.swarm.behaviour_mut().streams.open(name, Some(over), request);
-        self.links.under_way.spawn(async move {
+        swarm.behaviour_mut().streams.open(name, Some(over), request);
+        self.under_way.spawn(async move {
             if let Ok(Ok(mut stream)) = answer.await
                 && let Ok(round_trip) = probing::ask(&mut stream).await
             {

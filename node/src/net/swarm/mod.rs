@@ -2,27 +2,35 @@
 //!
 //! One task owns the swarm. It waits for the next event, and handles it. Everything else has a
 //! [`SwarmHandle`] or a [`Network`], and sends commands to the task through a bounded channel.
+//!
+//! | part | job |
+//! |---|---|
+//! | `connections`, with `dialler` and `links` | the view, streams, dials and probes; all other parts send through it |
+//! | `rosters`, `gossip` | news of members, and offers |
+//! | `upkeep`, `joining`, `absences` | renewals, clocks and clones, tickets, members that are away |
+//! | `reach` | this node's addresses, relays and hole punching |
+//! | `routing` | the members closest to a key |
+//!
+//! The parts above `connections` do not know each other: `handlers` passes the events between them.
 
 mod absences;
-mod addresses;
 mod behaviour;
+mod clock;
+mod connections;
 mod details;
 mod dial_error;
-mod dialling;
+mod dialler;
 mod event_loop;
 mod gossip;
 mod handlers;
+mod joining;
 mod links;
 mod listeners;
 mod reach;
-mod removals;
-mod renewals;
 mod rosters;
 mod routing;
 mod trusted_only;
 mod upkeep;
-mod view;
-mod volunteers;
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU8;
@@ -36,7 +44,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{
-    MeshId, Refusal, Revocation, Roles, Secret, Ticket, TicketId,
+    Grant, MeshId, PeerRegistry as _, Refusal, Revocation, Roles, Secret, Ticket, TicketId,
 };
 use mesh_protocol::wire::roster::Profile;
 use serde::{Deserialize, Serialize};
@@ -45,9 +53,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 use self::behaviour::Behaviour;
+use self::connections::Connections;
 pub(crate) use self::details::rough;
 pub use self::details::{Details, MemberDetails, Presence, certificate_warning};
-use self::event_loop::{Command, Parts, SwarmLoop};
+use self::event_loop::{Command, Outlets, SwarmLoop};
+use self::joining::Joining;
 pub use self::listeners::{can_announce, check_address};
 use self::reach::ReachState;
 pub use self::reach::{ReachReport, RelayLimits};
@@ -264,7 +274,7 @@ pub struct Started {
 
 /// Starts the network of a member, or of a node with a ticket. Must be called in a tokio runtime.
 pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, StartError> {
-    let (own, mesh) = (membership.own(), membership.mesh());
+    let own = membership.own();
     let keypair = membership.key().keypair();
     let is_member = membership.certificate().is_some() && membership.issuer().is_none();
     let (warnings, warnings_seen) = watch::channel(details::warnings_at_start(&membership));
@@ -280,42 +290,31 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
     };
     let peer = keypair.public().to_peer_id();
     let seed = u64::from_le_bytes(random().map_err(StartError::Random)?);
-    let (mut reach, connector, circuits) =
+    let (reach, connector, circuits) =
         ReachState::new((peer, seed), admission, inviter_requests, &config);
-    let reach_seen = reach.report.subscribe();
+    let reach_seen = reach.report();
     let behaviour = Behaviour::new(&keypair, &membership, &config, circuits)?;
     let settings = libp2p::swarm::Config::with_tokio_executor()
         .with_idle_connection_timeout(Duration::from_secs(60 * 60))
         .with_dial_concurrency_factor(ADDRESSES_DIALLED)
         .with_max_negotiating_inbound_streams(limits::OPENS_WAITING);
     let mut swarm = Swarm::new(connector.boxed(), behaviour, peer, settings);
-    reach.wildcards = listeners::listen(&mut swarm, &config)?;
+    let reach = reach.with_wildcards(listeners::listen(&mut swarm, &config)?);
     let (command_sender, commands) = mpsc::channel(limits::NETWORK_COMMANDS);
     let (event_sender, events) = mpsc::channel(limits::NETWORK_EVENTS);
     let state = if is_member { JoinState::Joined } else { JoinState::Waiting };
     let (joined, joined_seen) = watch::channel(state);
-    let (addresses, addresses_seen) = watch::channel(config.external.clone());
+    let addresses_seen = reach.addresses();
     let (revoked_by, revoked_seen) = watch::channel(membership.lock().revoked_by());
     let (dismissed, dismissed_seen) = watch::channel(false);
     let (exclusions, exclusions_seen) = watch::channel(());
-    let shared_membership = membership.clone();
-    let parts = Parts {
-        swarm,
-        membership,
-        commands,
-        events: event_sender,
-        joined,
-        addresses,
-        revoked_by,
-        dismissed,
-        warnings,
-        exclusions,
-        seed,
-        mesh,
-    };
-    let task = tokio::spawn(SwarmLoop::new(parts, reach, &config).run());
+    let net = Connections::new(swarm, membership.clone(), event_sender, &config, seed);
+    let outlets = Outlets { revoked_by, dismissed, warnings, exclusions };
+    let event_loop =
+        SwarmLoop::new(net, reach, &membership, Joining::new(joined), outlets, &config);
+    let task = tokio::spawn(event_loop.run(commands));
     let handle = SwarmHandle {
-        membership: shared_membership,
+        membership,
         admission_slots,
         refusals,
         commands: command_sender.clone(),
@@ -511,6 +510,55 @@ impl SwarmHandle {
             self.membership.commit(move |membership| membership.revoke(peer, now_s)).await?;
         let _ = self.commands.send(Command::Revoked(Box::new(revocation.clone()))).await;
         Ok(revocation)
+    }
+
+    /// Returns the name and the roles of another member; `None` if the peer is not a member.
+    pub(crate) fn grant_of(&self, peer: PeerId) -> Option<Grant> {
+        let membership = self.membership.lock();
+        membership.roles(peer, now_s())?;
+        Some(membership.member(peer)?.certificate.member.grant.clone())
+    }
+
+    /// Signs a conviction of a volunteer, and announces it to the mesh.
+    pub(crate) async fn convict(&self, peer: PeerId) -> Result<(), MembershipError> {
+        let now_s = now_s();
+        self.membership.commit(move |membership| membership.convict(peer, now_s)).await?;
+        let _ = self.commands.send(Command::Convicted).await;
+        Ok(())
+    }
+
+    /// Returns true if a conviction or a revocation excludes this volunteer.
+    pub(crate) fn is_excluded(&self, volunteer: PeerId) -> bool {
+        let membership = self.membership.lock();
+        membership.is_convicted(volunteer) || membership.is_revoked(volunteer)
+    }
+
+    /// Returns a channel that changes with each conviction and revocation.
+    pub(crate) fn exclusions(&self) -> watch::Receiver<()> {
+        self.exclusions.clone()
+    }
+
+    /// Returns the details of this node and of all members that it knows.
+    pub async fn details(&self) -> Details {
+        let (reply, answer) = oneshot::channel();
+        let _ = self.commands.send(Command::Details(reply)).await;
+        answer.await.unwrap_or_default()
+    }
+
+    /// Returns a receiver of the current problems of the membership, for people.
+    pub fn warnings(&self) -> watch::Receiver<Vec<String>> {
+        self.warnings.clone()
+    }
+
+    /// Redeems another ticket of this mesh, under a new name if there is one. Returns false if the ticket has nothing
+    /// new, or the reason why it was not redeemed.
+    pub async fn redeem(&self, ticket: Ticket, name: Option<String>) -> Result<bool, String> {
+        let (reply, answer) = oneshot::channel();
+        let command = Command::Redeem(Box::new(ticket), name, reply);
+        let _ = self.commands.send(command).await;
+        answer
+            .await
+            .unwrap_or_else(|_| Err("the node has stopped, or received another ticket".to_owned()))
     }
 
     /// Returns all other known members.

@@ -4,42 +4,57 @@
 //! closest members, and asks them for closer ones. Afterwards, the absent ones are marked in the
 //! view, and those that the roster lacked are in it.
 
-use libp2p::kad::{self, QueryResult};
+use std::collections::HashMap;
+
+use libp2p::kad;
+use libp2p::kad::{QueryId, QueryResult};
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::{Closest, Target};
 use tokio::sync::oneshot;
 
-use super::super::identity::{from_libp2p, to_libp2p};
-use super::event_loop::SwarmLoop;
+use super::connections::Connections;
+use crate::net::identity::{from_libp2p, to_libp2p};
 
 /// Maximum number of simultaneous queries. Further ones are answered from the roster.
 const QUERIES: usize = 64;
 
-impl SwarmLoop {
+/// The walks of Kademlia.
+#[derive(Default)]
+pub(super) struct Routing {
+    /// Running queries for the closest members, with the callers that wait for them.
+    queries: HashMap<QueryId, (Target, oneshot::Sender<Closest>)>,
+}
+
+impl Routing {
     /// Returns the members closest to a key that this node takes to be running.
-    pub(super) fn closest_known(&self, target: Target) -> Closest {
-        let (mut peers, now) = (self.others(), self.now());
-        if self.is_volunteer(self.own()) {
+    pub(super) fn closest_known(net: &Connections, target: Target) -> Closest {
+        let (mut peers, now) = (net.others(), net.now());
+        if net.is_volunteer(net.own()) {
             return Closest { target, peers: Vec::new(), are_all: true };
         }
-        if self.view.fits(peers.len()) || self.view.is_alone() {
-            peers.retain(|peer| self.view.is_present(*peer));
+        if net.view().fits(peers.len()) || net.view().is_alone() {
+            peers.retain(|peer| net.view().is_present(*peer));
             return Closest { target, peers, are_all: true };
         }
-        Closest::among(target, peers.into_iter().filter(|peer| !self.view.is_down(*peer, now)))
+        Closest::among(target, peers.into_iter().filter(|peer| !net.view().is_down(*peer, now)))
     }
 
-    pub(super) fn closest(&mut self, target: Target, reply: oneshot::Sender<Closest>) {
-        if self.fits_view
-            || self.view.is_alone()
+    pub(super) fn closest(
+        &mut self,
+        net: &mut Connections,
+        target: Target,
+        reply: oneshot::Sender<Closest>,
+    ) {
+        if net.fits_view()
+            || net.view().is_alone()
             || self.queries.len() >= QUERIES
-            || self.is_volunteer(self.own())
+            || net.is_volunteer(net.own())
         {
             // The caller may have stopped waiting.
-            return drop(reply.send(self.closest_known(target)));
+            return drop(reply.send(Self::closest_known(net, target)));
         }
-        let kad = &mut self.parts.swarm.behaviour_mut().kad;
+        let kad = &mut net.swarm.behaviour_mut().kad;
         let key = kad::KBucketKey::new(target.0.to_vec());
         // The query begins with these members.
         let first: Vec<PeerId> = kad
@@ -49,37 +64,37 @@ impl SwarmLoop {
             .collect();
         let query = kad.get_closest_peers(target.0.to_vec());
         self.queries.insert(query, (target, reply));
-        first.into_iter().for_each(|peer| self.on_used(peer));
+        first.into_iter().for_each(|peer| net.on_used(peer));
     }
 
-    pub(super) fn on_routing(&mut self, event: kad::Event) {
+    pub(super) fn on_routing(&mut self, net: &mut Connections, event: kad::Event) {
         let kad::Event::OutboundQueryProgressed { id, result, step, .. } = event else { return };
         if let QueryResult::Bootstrap(_) = result {
             // After the walk to its own id, libp2p would walk once per bucket, and dial most members.
-            let query = self.parts.swarm.behaviour_mut().kad.query_mut(&id);
+            let query = net.swarm.behaviour_mut().kad.query_mut(&id);
             query.into_iter().for_each(|mut query| query.finish());
         } else if step.last
             && let Some((target, reply)) = self.queries.remove(&id)
         {
-            let _ = reply.send(self.closest_known(target));
+            let _ = reply.send(Self::closest_known(net, target));
         }
     }
 
-    pub(super) fn remove_route(&mut self, peer: PeerId) {
+    pub(super) fn remove_route(net: &mut Connections, peer: PeerId) {
         if let Some(name) = to_libp2p(peer) {
-            self.parts.swarm.behaviour_mut().kad.remove_peer(&name);
+            net.swarm.behaviour_mut().kad.remove_peer(&name);
         }
     }
 
     /// Adds a member with known addresses to the routing table.
-    pub(super) fn add_route(&mut self, peer: PeerId) {
+    pub(super) fn add_route(net: &mut Connections, peer: PeerId) {
         let Some(name) = to_libp2p(peer) else { return };
-        let is_guest = self.parts.membership.lock().member(peer).is_some_and(|it| it.is_guest());
-        if is_guest || self.is_volunteer(self.own()) {
+        let is_guest = net.membership().member(peer).is_some_and(|it| it.is_guest());
+        if is_guest || net.is_volunteer(net.own()) {
             return;
         }
-        for address in self.addresses_of(peer) {
-            self.parts.swarm.behaviour_mut().kad.add_address(&name, address);
+        for address in net.dialler.addresses_of(peer) {
+            net.swarm.behaviour_mut().kad.add_address(&name, address);
         }
     }
 }

@@ -1,5 +1,4 @@
-//! Upkeep of the membership while the node runs: its periodic work, and the streams of
-//! [`mesh_protocol::wire::upkeep`].
+//! The streams of [`mesh_protocol::wire::upkeep`], and the wrong clocks and clones that their greetings reveal.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,24 +6,21 @@ use std::io;
 use libp2p::swarm::ConnectionId;
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
+use mesh_protocol::membership::renewals::Cause;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::{Span, Time};
-use mesh_protocol::wire::admission::Ticket;
-use mesh_protocol::wire::upkeep::{Greeting, UpkeepReply, UpkeepRequest};
-use tokio::sync::{oneshot, watch};
+use mesh_protocol::wire::admission::Certificate;
+use mesh_protocol::wire::upkeep::{Greeting, RenewalRequest, UpkeepReply, UpkeepRequest};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::super::identity::{random, to_libp2p};
-use super::super::member_stream::MemberStream;
-use super::super::membership::{SharedMembership, now_s};
-use super::super::served_streams::ServedStreams;
-use super::super::streams::{Channel, OpenError, OpenRequest};
-use super::SwarmHandle;
-use super::absences::Absences;
-use super::details::Details;
-use super::event_loop::{Command, SwarmLoop};
-use super::renewals::{Renewals, RepairReply};
+use super::connections::Connections;
 use crate::frame;
+use crate::net::identity::{random, to_libp2p};
+use crate::net::member_stream::MemberStream;
+use crate::net::membership::{SharedMembership, now_s};
+use crate::net::served_streams::ServedStreams;
+use crate::net::streams::{Channel, OpenError, OpenRequest};
 
 /// Maximum duration of a request and its reply.
 const PATIENCE: Span = Span::from_s(30);
@@ -37,13 +33,12 @@ const TICKS_PER_ROUND: usize = 12;
 
 /// State of the upkeep.
 pub(super) struct Upkeep {
-    pub(super) renewals: Renewals,
-    pub(super) absences: Absences,
+    membership: SharedMembership,
     /// Seconds by which the clock of each connected member is ahead of this one.
-    pub(super) clock_offsets_s: BTreeMap<PeerId, i64>,
+    clock_offsets_s: BTreeMap<PeerId, i64>,
     /// Members that run on two machines, with the time of the last evidence.
-    pub(super) clones: BTreeMap<PeerId, Time>,
-    pub(super) tasks: JoinSet<UpkeepResult>,
+    clones: BTreeMap<PeerId, Time>,
+    tasks: JoinSet<UpkeepResult>,
     served: ServedStreams,
     instance: u64,
     ticks: usize,
@@ -51,30 +46,22 @@ pub(super) struct Upkeep {
     origin_s: u64,
 }
 
-/// Command about the membership.
-pub(super) enum UpkeepCommand {
-    Details(oneshot::Sender<Details>),
-    /// Redeem a ticket, under a new name if there is one.
-    Redeem(Box<Ticket>, Option<String>, RepairReply),
-}
-
 /// Result of a stream.
 pub(super) enum UpkeepResult {
     /// Greetings of a member, one for each connection on which it answered.
     Greeted(PeerId, Vec<Greeting>),
     /// Answer of an admin to the request for a renewal.
-    Renewal(PeerId, io::Result<UpkeepReply>),
+    Renewal(PeerId, Result<Box<Certificate>, Cause>),
     Done,
 }
 
 impl Upkeep {
-    pub(super) fn new(membership: &SharedMembership) -> Self {
-        let mut membership = membership.lock();
+    pub(super) fn new(shared: &SharedMembership) -> Self {
+        let mut membership = shared.lock();
         let place = membership.place();
         membership.record_place(place);
         Self {
-            renewals: Renewals::new(&membership),
-            absences: Absences::default(),
+            membership: shared.clone(),
             clock_offsets_s: BTreeMap::new(),
             clones: BTreeMap::new(),
             tasks: JoinSet::new(),
@@ -85,88 +72,72 @@ impl Upkeep {
             origin_s: now_s(),
         }
     }
-}
 
-impl SwarmHandle {
-    /// Returns the details of this node and of all members that it knows.
-    pub async fn details(&self) -> Details {
-        let (reply, answer) = oneshot::channel();
-        let _ = self.commands.send(Command::Upkeep(UpkeepCommand::Details(reply))).await;
-        answer.await.unwrap_or_default()
+    /// Returns the next result; `None` if no stream is open. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Option<UpkeepResult> {
+        self.tasks.join_next().await?.ok()
     }
 
-    /// Returns a receiver of the current problems of the membership, for people.
-    pub fn warnings(&self) -> watch::Receiver<Vec<String>> {
-        self.warnings.clone()
+    /// Returns the seconds by which the clock of each greeted member is ahead of this one.
+    pub(super) fn clock_offsets_s(&self) -> &BTreeMap<PeerId, i64> {
+        &self.clock_offsets_s
     }
 
-    /// Redeems another ticket of this mesh, under a new name if there is one. Returns false if the ticket has nothing
-    /// new, or the reason why it was not redeemed.
-    pub async fn redeem(&self, ticket: Ticket, name: Option<String>) -> Result<bool, String> {
-        let (reply, answer) = oneshot::channel();
-        let command = UpkeepCommand::Redeem(Box::new(ticket), name, reply);
-        let _ = self.commands.send(Command::Upkeep(command)).await;
-        answer
-            .await
-            .unwrap_or_else(|_| Err("the node has stopped, or received another ticket".to_owned()))
-    }
-}
-
-impl SwarmLoop {
-    pub(super) fn on_upkeep_command(&mut self, command: UpkeepCommand) {
-        match command {
-            UpkeepCommand::Details(reply) => drop(reply.send(self.details())),
-            UpkeepCommand::Redeem(ticket, name, reply) => {
-                self.redeem(*ticket, name.as_deref(), reply);
-            }
-        }
+    /// Returns the members that run on two machines.
+    pub(super) fn clones(&self) -> impl Iterator<Item = PeerId> {
+        self.clones.keys().copied()
     }
 
-    /// Does the periodic work. Absent members must have left the list before.
-    pub(super) fn on_upkeep_due(&mut self) {
-        let now = self.now();
+    /// Greets the members that may be clones, or all after a jump of the clock. Returns true if a round begins.
+    pub(super) fn on_tick(&mut self, net: &mut Connections) -> bool {
+        let now = net.now();
         let origin_s = now_s().saturating_sub((now - Time::ZERO).s());
-        let before_s = std::mem::replace(&mut self.upkeep.origin_s, origin_s);
+        let before_s = std::mem::replace(&mut self.origin_s, origin_s);
         let has_jumped = before_s.abs_diff(origin_s) > limits::CLOCK_SKEW.s() / 2;
-        let is_round = has_jumped || self.upkeep.ticks.is_multiple_of(TICKS_PER_ROUND);
-        self.upkeep.ticks += 1;
-        self.upkeep.clock_offsets_s.retain(|peer, _| self.connected.contains_key(peer));
-        self.upkeep.clones.retain(|_, seen| now < *seen + limits::CLONE_REPORT_LIFE);
+        let is_round = has_jumped || self.ticks.is_multiple_of(TICKS_PER_ROUND);
+        self.ticks += 1;
+        self.clock_offsets_s.retain(|peer, _| net.is_connected(*peer));
+        self.clones.retain(|_, seen| now < *seen + limits::CLONE_REPORT_LIFE);
         if is_round {
-            let peers = self.connected.keys().copied();
-            let peers = peers.filter(|peer| has_jumped || self.links.of(*peer).len() > 1);
-            peers.collect::<Vec<_>>().into_iter().for_each(|peer| self.greet(peer));
+            let peers = net.peers();
+            let peers = peers.filter(|peer| has_jumped || net.links_of(*peer).len() > 1);
+            peers.collect::<Vec<_>>().into_iter().for_each(|peer| self.greet(net, peer));
         }
-        self.follow_revocations();
-        self.seek_absent(is_round);
-        self.tend_certificate();
-        self.publish_warnings();
+        is_round
     }
 
     /// Handles a new connection with a member.
-    pub(super) fn on_upkeep_connected(&mut self, peer: PeerId, is_dialer: bool) {
-        self.upkeep.absences.clear(peer);
-        if is_dialer || self.links.of(peer).len() > 1 {
-            self.greet(peer);
+    pub(super) fn on_connected(&mut self, net: &mut Connections, peer: PeerId, is_dialer: bool) {
+        if is_dialer || net.links_of(peer).len() > 1 {
+            self.greet(net, peer);
         }
-        self.tend_certificate_with(peer);
     }
 
-    pub(super) fn on_upkeep_result(&mut self, result: UpkeepResult) {
-        match result {
-            UpkeepResult::Greeted(peer, greetings) => self.on_greeted(peer, &greetings),
-            UpkeepResult::Renewal(admin, reply) => self.on_renewal(admin, reply),
-            UpkeepResult::Done => (),
-        }
+    pub(super) fn ask_for_renewal(
+        &mut self,
+        net: &mut Connections,
+        admin: PeerId,
+        request: Box<RenewalRequest>,
+    ) {
+        let reply = self.ask_over(net, admin, None, UpkeepRequest::Renew(request));
+        self.tasks.spawn(async move {
+            let answer = match reply.await {
+                Ok(UpkeepReply::Renewed(renewed)) => Ok(renewed),
+                Ok(UpkeepReply::Declined(declined)) => Err(Cause::Declined(declined)),
+                Ok(UpkeepReply::Greeting(_)) => Err(Cause::Invalid),
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => Err(Cause::Unsupported),
+                Err(error) => Err(Cause::Silent(error.to_string())),
+            };
+            UpkeepResult::Renewal(admin, answer)
+        });
     }
 
     /// Exchanges greetings on all connections with a member at once. One from before its restart does not answer, so
     /// two different answers come from two machines.
-    fn greet(&mut self, peer: PeerId) {
-        let request =
-            UpkeepRequest::Greet(Greeting { instance: self.upkeep.instance, now_s: now_s() });
-        let replies = self.ask_everywhere(peer, &request);
-        self.upkeep.tasks.spawn(async move {
+    fn greet(&mut self, net: &mut Connections, peer: PeerId) {
+        let request = UpkeepRequest::Greet(Greeting { instance: self.instance, now_s: now_s() });
+        let replies = self.ask_everywhere(net, peer, &request);
+        self.tasks.spawn(async move {
             let greetings = replies.await.into_iter().filter_map(|reply| match reply {
                 // An answer may have waited for that of another connection.
                 (Ok(UpkeepReply::Greeting(it)), at_s) => {
@@ -179,14 +150,19 @@ impl SwarmLoop {
         });
     }
 
-    fn on_greeted(&mut self, peer: PeerId, greetings: &[Greeting]) {
+    pub(super) fn on_greeted(
+        &mut self,
+        net: &mut Connections,
+        peer: PeerId,
+        greetings: &[Greeting],
+    ) {
         let Some(first) = greetings.first() else { return };
         let signed = |time_s| i64::try_from(time_s).unwrap_or(i64::MAX);
-        self.upkeep.clock_offsets_s.insert(peer, signed(first.now_s) - signed(now_s()));
+        self.clock_offsets_s.insert(peer, signed(first.now_s) - signed(now_s()));
         if greetings.iter().any(|other| other.instance != first.instance) {
-            self.upkeep.clones.insert(peer, self.now());
-            let replies = self.ask_everywhere(peer, &UpkeepRequest::Cloned);
-            self.upkeep.tasks.spawn(async move {
+            self.clones.insert(peer, net.now());
+            let replies = self.ask_everywhere(net, peer, &UpkeepRequest::Cloned);
+            self.tasks.spawn(async move {
                 replies.await;
                 UpkeepResult::Done
             });
@@ -196,30 +172,32 @@ impl SwarmLoop {
     /// Sends a request on each connection with a member. Returns the replies with the times of their arrival.
     fn ask_everywhere(
         &mut self,
+        net: &mut Connections,
         peer: PeerId,
         request: &UpkeepRequest,
     ) -> impl Future<Output = Vec<(io::Result<UpkeepReply>, u64)>> + use<> {
         let mut replies = Vec::new();
-        for connection in self.links.of(peer) {
-            let reply = self.ask_over(peer, Some(connection), request.clone());
+        for connection in net.links_of(peer) {
+            let reply = self.ask_over(net, peer, Some(connection), request.clone());
             replies.push(async move { (reply.await, now_s()) });
         }
         libp2p::futures::future::join_all(replies)
     }
 
     /// Sends a request to a connected member, over the given connection or any.
-    pub(super) fn ask_over(
+    fn ask_over(
         &mut self,
+        net: &mut Connections,
         peer: PeerId,
         over: Option<ConnectionId>,
         request: UpkeepRequest,
     ) -> impl Future<Output = io::Result<UpkeepReply>> + use<> {
         let (reply, answer) = oneshot::channel();
-        if let Some((name, connected)) = to_libp2p(peer).zip(self.connected.get(&peer)) {
+        if let Some((name, user)) = to_libp2p(peer).zip(net.hold(peer)) {
             // A connection that was made for a renewal must not be closed as idle.
-            let user = over.is_none().then(|| connected.usage.user());
+            let user = over.is_none().then_some(user);
             let open = OpenRequest { channel: Channel::Upkeep, user, reply };
-            self.parts.swarm.behaviour_mut().streams.open(name, over, open);
+            net.swarm.behaviour_mut().streams.open(name, over, open);
         }
         within_patience(async move {
             let mut stream = match answer.await {
@@ -233,11 +211,11 @@ impl SwarmLoop {
     }
 
     /// Answers the request on a stream that a member opened.
-    pub(super) fn on_upkeep_stream(&mut self, peer: PeerId, stream: MemberStream) {
+    pub(super) fn on_stream(&mut self, peer: PeerId, stream: MemberStream) {
         // A dropped stream is reset.
-        let Some(slot) = self.upkeep.served.acquire(peer) else { return };
-        let served = serve(stream, peer, self.parts.membership.clone(), self.upkeep.instance);
-        self.upkeep.tasks.spawn(async move {
+        let Some(slot) = self.served.acquire(peer) else { return };
+        let served = serve(stream, peer, self.membership.clone(), self.instance);
+        self.tasks.spawn(async move {
             let greeting = within_patience(served).await.unwrap_or_default();
             drop(slot);
             UpkeepResult::Greeted(peer, Vec::from_iter(greeting))

@@ -8,21 +8,20 @@ use mesh_protocol::reach::{Finding, Input};
 use mesh_protocol::wire::reach::{ReachMessage, Sighting};
 use tokio::sync::oneshot;
 
-use super::super::event_loop::SwarmLoop;
-use super::ReachEvent;
+use super::super::connections::Connections;
+use super::{ReachEvent, ReachState};
 use crate::net::connector::openings::{knock, read, receive_newcomer, write};
 use crate::net::identity::to_libp2p;
 use crate::net::multiaddrs::{ip_of, is_circuit, parse_all};
 use crate::net::routes::RoutedStream;
 use crate::net::streams::{Channel, OpenRequest};
 
-impl SwarmLoop {
+impl ReachState {
     /// Asks a member at which address it sees this node, and if it can dial this node.
-    pub(super) fn check(&mut self, peer: PeerId) {
-        let (own, opening) = (self.own(), self.open_check(peer));
-        let addresses = self.direct_addresses();
-        let (interfaces, has_named) =
-            (self.reach.shared.interfaces.current(), !self.external.is_empty());
+    pub(super) fn check(&mut self, net: &mut Connections, peer: PeerId) {
+        let (own, opening) = (net.own(), self.open_check(net, peer));
+        let addresses = self.direct_addresses(net);
+        let (interfaces, has_named) = (self.shared.interfaces.current(), !self.external.is_empty());
         let check = async move {
             let (mut stream, Sighting { address, relays, is_hidden }) = opening.await?;
             let ip = ip_of(&address.parse().ok()?)?;
@@ -32,8 +31,8 @@ impl SwarmLoop {
                 || !ask_to_knock(&mut stream, own, addresses).await?;
             Some((Finding { needs_relay, relays, is_hidden }, seen_at))
         };
-        let patience = self.reach.task_patience();
-        self.reach.tasks.spawn(async move {
+        let patience = self.task_patience();
+        self.tasks.spawn(async move {
             let (finding, seen_at) =
                 tokio::time::timeout(patience, check).await.ok().flatten().unzip();
             ReachEvent::Checked { peer, finding, seen_at: seen_at.flatten() }
@@ -41,11 +40,11 @@ impl SwarmLoop {
     }
 
     /// Asks a witness to knock at a member that this node could not dial.
-    pub(super) fn inquire(&mut self, witness: PeerId, missed: PeerId) {
-        let direct = self.addresses_of(missed).into_iter().filter(|it| !is_circuit(it));
+    pub(super) fn inquire(&mut self, net: &mut Connections, witness: PeerId, missed: PeerId) {
+        let direct = net.dialler.addresses_of(missed).into_iter().filter(|it| !is_circuit(it));
         let addresses: Vec<Multiaddr> = direct.take(limits::ADDRESSES).collect();
-        let (opening, mesh) = (self.open_check(witness), self.parts.mesh);
-        let sockets = self.reach.shared.sockets.clone();
+        let (opening, mesh) = (self.open_check(net, witness), net.mesh());
+        let sockets = self.shared.sockets.clone();
         let inquiry = async move {
             let (mut stream, sighting) = opening.await?;
             let texts = addresses.iter().map(Multiaddr::to_string).collect();
@@ -56,19 +55,20 @@ impl SwarmLoop {
                 && !knock(&sockets, (mesh, missed), addresses).await;
             bridges.then_some(ReachEvent::Input(Input::Bridges { witness, missed }))
         };
-        let inquiry = tokio::time::timeout(self.reach.task_patience(), inquiry);
-        self.reach.tasks.spawn(async { inquiry.await.ok().flatten().unwrap_or(ReachEvent::Done) });
+        let inquiry = tokio::time::timeout(self.task_patience(), inquiry);
+        self.tasks.spawn(async { inquiry.await.ok().flatten().unwrap_or(ReachEvent::Done) });
     }
 
     fn open_check(
         &mut self,
+        net: &mut Connections,
         peer: PeerId,
     ) -> impl Future<Output = Option<(RoutedStream, Sighting)>> + use<> {
         let (reply, answer) = oneshot::channel();
-        let over = self.reach.direct_link(peer).map(|(connection, _)| connection);
+        let over = self.direct_link(peer).map(|(connection, _)| connection);
         if let Some(name) = to_libp2p(peer).filter(|_| over.is_some()) {
             let request = OpenRequest { channel: Channel::Reach, user: None, reply };
-            self.parts.swarm.behaviour_mut().streams.open(name, over, request);
+            net.swarm.behaviour_mut().streams.open(name, over, request);
         }
         async move {
             let mut stream = answer.await.ok()?.ok()?.into_routed();
@@ -82,17 +82,18 @@ impl SwarmLoop {
     /// Answers the check of another member.
     pub(in crate::net::swarm) fn on_check_stream(
         &mut self,
+        net: &mut Connections,
         over: ConnectionId,
         mut stream: RoutedStream,
     ) {
-        let Some(link) = self.reach.links.get(&over).filter(|it| !it.is_relayed) else { return };
+        let Some(link) = self.links.get(&over).filter(|it| !it.is_relayed) else { return };
         let sighting = Sighting {
             address: link.address.to_string(),
-            relays: self.reach.limits.is_some(),
-            is_hidden: self.reach.machine.is_hidden(),
+            relays: self.limits.is_some(),
+            is_hidden: self.machine.is_hidden(),
         };
-        let (sockets, mesh) = (self.reach.shared.sockets.clone(), self.parts.mesh);
-        self.reach.serve(async move {
+        let (sockets, mesh) = (self.shared.sockets.clone(), net.mesh());
+        self.serve(async move {
             write(&mut stream, ReachMessage::Sighting(sighting)).await.ok()?;
             let ReachMessage::Check { peer, addresses } = read(&mut stream).await.ok()? else {
                 return None;
@@ -107,8 +108,8 @@ impl SwarmLoop {
 
     /// Admits a newcomer that a relay introduces.
     pub(in crate::net::swarm) fn on_introduction(&mut self, relay: PeerId, stream: RoutedStream) {
-        let admission = self.reach.shared.admission.clone();
-        self.reach.serve(async move {
+        let admission = self.shared.admission.clone();
+        self.serve(async move {
             let received = receive_newcomer(admission, relay, Box::new(stream)).await;
             received.inspect_err(|error| tracing::debug!("an introduction failed: {error}")).ok()
         });

@@ -1,6 +1,7 @@
 //! Reaches members that accept no connections, and lets this node be reached if it is one of them.
 //! [`mesh_protocol::reach`] decides; this module performs its effects.
 
+mod addresses;
 mod checks;
 mod relaying;
 mod upgrades;
@@ -28,7 +29,7 @@ pub use self::relaying::RelayLimits;
 pub(super) use self::relaying::{Circuits, CircuitsEvent};
 use self::upgrades::{Link, Upgrade};
 use super::SwarmConfig;
-use super::event_loop::SwarmLoop;
+use super::connections::Connections;
 use crate::net::connector::openings::InviterRequest;
 use crate::net::connector::{Connector, Shared};
 use crate::net::identity::to_libp2p;
@@ -61,29 +62,31 @@ pub struct ReachReport {
 /// State of reachability in the event loop.
 pub(super) struct ReachState {
     machine: Reach,
-    pub(super) shared: Shared,
+    shared: Shared,
     limits: Option<RelayLimits>,
     ledger: Arc<Mutex<Ledger>>,
     links: BTreeMap<ConnectionId, Link>,
     /// Members that have only relayed connections.
     upgrades: BTreeMap<PeerId, Upgrade>,
     /// Members that the node takes to be relayed. A connection that rests keeps its state.
-    pub(super) reported: BTreeSet<PeerId>,
-    /// Addresses of the dials that are under way.
-    pub(super) dialled: BTreeMap<PeerId, Vec<Multiaddr>>,
+    reported: BTreeSet<PeerId>,
+    /// Addresses that the owner has named.
+    external: Vec<String>,
+    addresses: watch::Sender<Vec<String>>,
+    has_moved: bool,
     /// Time of the next check of relayed connections.
     tick: Option<Time>,
     /// Listener of each reservation that is requested or held.
     reservations: BTreeMap<PeerId, ListenerId>,
     /// Addresses of the listeners on all interfaces.
-    pub(super) wildcards: Vec<IpAddr>,
+    wildcards: Vec<IpAddr>,
     /// Direct addresses of this node at their last change.
     known_addresses: Vec<String>,
     seen_at: Option<Multiaddr>,
     tasks: JoinSet<ReachEvent>,
     served: Arc<Semaphore>,
     inviters: mpsc::Receiver<InviterRequest>,
-    pub(super) report: watch::Sender<ReachReport>,
+    report: watch::Sender<ReachReport>,
     random: Random,
 }
 
@@ -116,7 +119,9 @@ impl ReachState {
             links: BTreeMap::new(),
             upgrades: BTreeMap::new(),
             reported: BTreeSet::new(),
-            dialled: BTreeMap::new(),
+            external: config.external.clone(),
+            addresses: watch::Sender::new(config.external.clone()),
+            has_moved: false,
             tick: None,
             reservations: BTreeMap::new(),
             wildcards: Vec::new(),
@@ -129,6 +134,23 @@ impl ReachState {
             random,
         };
         (state, connector, circuits)
+    }
+
+    pub(super) fn with_wildcards(self, wildcards: Vec<IpAddr>) -> Self {
+        Self { wildcards, ..self }
+    }
+
+    pub(super) fn report(&self) -> watch::Receiver<ReachReport> {
+        self.report.subscribe()
+    }
+
+    pub(super) fn addresses(&self) -> watch::Receiver<Vec<String>> {
+        self.addresses.subscribe()
+    }
+
+    /// Records that the node has learned of a member anew, and takes its route to be direct.
+    pub(super) fn on_present(&mut self, peer: PeerId) {
+        self.reported.remove(&peer);
     }
 
     pub(super) fn next_deadline(&self) -> Option<Time> {
@@ -175,42 +197,40 @@ impl ReachState {
     fn relay_of(&self, listener: ListenerId) -> Option<PeerId> {
         self.reservations.iter().find(|(_, it)| **it == listener).map(|(relay, _)| *relay)
     }
-}
 
-impl SwarmLoop {
     /// Returns true while a reservation or a circuit needs the connection to a member.
     pub(super) fn is_pinned(&self, peer: PeerId) -> bool {
-        self.reach.machine.needs(peer)
-            || self.reach.links.values().any(|it| it.relay == Some(peer))
-            || to_libp2p(peer).is_some_and(|name| self.reach.ledger.lock().serves(name))
+        self.machine.needs(peer)
+            || self.links.values().any(|it| it.relay == Some(peer))
+            || to_libp2p(peer).is_some_and(|name| self.ledger.lock().serves(name))
     }
 
-    pub(super) fn on_reach(&mut self, event: ReachEvent) {
+    pub(super) fn on_reach(&mut self, net: &mut Connections, event: ReachEvent) {
         match event {
             ReachEvent::Checked { peer, finding, seen_at } => {
                 if seen_at.is_some() {
-                    self.offer_for_punches(seen_at.as_ref());
-                    self.reach.seen_at = seen_at;
+                    self.offer_for_punches(net, seen_at.as_ref());
+                    self.seen_at = seen_at;
                 }
-                self.handle_reach(Input::Checked(peer, finding));
+                self.handle_reach(net, Input::Checked(peer, finding));
             }
-            ReachEvent::Input(input) => self.handle_reach(input),
+            ReachEvent::Input(input) => self.handle_reach(net, input),
             ReachEvent::Inviter(InviterRequest { inviter, reply }) => {
-                let ledger = &self.reach.ledger;
+                let ledger = &self.ledger;
                 if to_libp2p(inviter).is_some_and(|name| ledger.lock().has_reservation(name)) {
                     let channel = Channel::Introduction;
-                    self.open(inviter, OpenRequest { channel, user: None, reply });
+                    net.open(inviter, OpenRequest { channel, user: None, reply });
                 }
             }
             ReachEvent::Done => (),
         }
     }
 
-    pub(super) fn on_circuits(&mut self, event: CircuitsEvent) {
+    pub(super) fn on_circuits(&mut self, net: &mut Connections, event: CircuitsEvent) {
         match event {
             CircuitsEvent::Server(event) => {
-                self.reach.ledger.lock().apply(&event);
-                self.publish_reach();
+                self.ledger.lock().apply(&event);
+                self.publish_reach(net);
             }
             CircuitsEvent::Punching(event) => tracing::debug!(?event, "a punch has ended"),
             CircuitsEvent::Client(_) => (),
@@ -218,140 +238,113 @@ impl SwarmLoop {
         }
     }
 
-    /// Handles an address that a listener has gained or lost.
-    pub(super) fn on_listen_address(
-        &mut self,
-        listener: ListenerId,
-        address: &Multiaddr,
-        is_new: bool,
-    ) {
-        match self.reach.relay_of(listener) {
-            Some(relay) if is_new => self.handle_reach(Input::Reserved(relay)),
-            Some(_) => (),
-            // The request outlived its connection, and libp2p has dialled the relay again.
-            None if is_circuit(address) => drop(self.parts.swarm.remove_listener(listener)),
-            None if is_new && self.awaits_interfaces(address) => (),
-            None => self.on_interfaces_changed(),
-        }
-    }
-
-    /// Returns true for a loopback address that better ones will follow. A ticket must not get it.
-    fn awaits_interfaces(&self, address: &Multiaddr) -> bool {
-        let interfaces = self.reach.shared.interfaces.current();
-        ip_of(address).is_some_and(|ip| ip.is_loopback())
-            && self.reach.wildcards.iter().any(|family| interfaces.has_outer(*family))
-    }
-
-    fn on_interfaces_changed(&mut self) {
-        self.reach.shared.interfaces.forget();
-        let addresses = self.direct_addresses();
-        if addresses != self.reach.known_addresses {
-            self.reach.known_addresses = addresses;
-            self.reach.seen_at = None;
-            self.offer_for_punches(None);
-            self.handle_reach(Input::Moved);
-            self.on_addresses();
-        }
-    }
-
-    pub(super) fn on_reservation_closed(&mut self, listener: ListenerId) {
-        if let Some(relay) = self.reach.relay_of(listener) {
+    pub(super) fn on_reservation_closed(&mut self, net: &mut Connections, listener: ListenerId) {
+        if let Some(relay) = self.relay_of(listener) {
             self.forget_reservation(relay);
-            self.handle_reach(Input::Lost(relay));
+            self.handle_reach(net, Input::Lost(relay));
         }
     }
 
     /// Forgets a listener that libp2p closes by itself. Removing one whose request is under way
     /// would make libp2p panic when the answer arrives.
     fn forget_reservation(&mut self, relay: PeerId) {
-        self.reach.reservations.remove(&relay);
+        self.reservations.remove(&relay);
     }
 
     /// Returns true if the failed dial was one for a better connection, and shows nothing about the
     /// member. Otherwise asks if the member is on another network.
-    pub(super) fn on_missed(&mut self, peer: PeerId, error: &DialError) -> bool {
-        self.reach.dialled.remove(&peer);
-        if self.connected.contains_key(&peer) {
+    pub(super) fn on_missed(
+        &mut self,
+        net: &mut Connections,
+        peer: PeerId,
+        error: &DialError,
+    ) -> bool {
+        net.dialler.on_dial_ended(peer);
+        if net.is_connected(peer) {
             return true;
         }
-        let is_far = self.parts.membership.lock().member(peer).is_some_and(|it| self.is_far(it));
+        let is_far = net.membership().member(peer).is_some_and(|it| self.is_far(it));
         if is_far && matches!(error, DialError::Transport(_)) {
-            self.handle_reach(Input::Missed(peer));
+            self.handle_reach(net, Input::Missed(peer));
         }
         false
     }
 
     fn is_far(&self, member: &Member) -> bool {
         let best = parse_all(&member.addresses).next();
-        best.is_some_and(|best| !self.reach.shared.interfaces.current().is_near(&best))
+        best.is_some_and(|best| !self.shared.interfaces.current().is_near(&best))
     }
 
     /// Performs the checks and closes the connections that are due.
-    pub(super) fn reach_due(&mut self) {
-        let now = self.now();
-        if self.reach.tick.is_some_and(|due| due <= now) {
-            self.on_route_tick();
+    pub(super) fn reach_due(&mut self, net: &mut Connections) {
+        let now = net.now();
+        if self.tick.is_some_and(|due| due <= now) {
+            self.on_route_tick(net);
         }
-        if self.reach.machine.next_deadline().is_some_and(|due| due <= now) {
-            self.step_reach(|machine, effects| machine.handle_timeout(now, effects));
+        if self.machine.next_deadline().is_some_and(|due| due <= now) {
+            self.step_reach(net, |machine, effects| machine.handle_timeout(now, effects));
         }
     }
 
     /// Keeps the connections to this node's relays probed, and with them their NAT mappings.
-    pub(super) fn watch_relays(&mut self) {
-        self.reach.reported.retain(|peer| self.view.is_present(*peer));
-        let relays: Vec<PeerId> = self.reach.reservations.keys().copied().collect();
-        relays.into_iter().for_each(|relay| self.on_used(relay));
+    pub(super) fn watch_relays(&mut self, net: &mut Connections) {
+        self.reported.retain(|peer| net.view().is_present(*peer));
+        let relays: Vec<PeerId> = self.reservations.keys().copied().collect();
+        relays.into_iter().for_each(|relay| net.on_used(relay));
     }
 
-    fn handle_reach(&mut self, input: Input) {
-        let now = self.now();
-        self.step_reach(|machine, effects| machine.handle(now, input, effects));
+    fn handle_reach(&mut self, net: &mut Connections, input: Input) {
+        let now = net.now();
+        self.step_reach(net, |machine, effects| machine.handle(now, input, effects));
     }
 
-    fn step_reach(&mut self, step: impl FnOnce(&mut Reach, &mut Vec<Effect>)) {
-        let (before, mut effects) = (Vec::from_iter(self.reach.machine.relays()), Vec::new());
-        step(&mut self.reach.machine, &mut effects);
-        if !self.reach.machine.relays().eq(before) {
-            self.on_addresses();
+    fn step_reach(
+        &mut self,
+        net: &mut Connections,
+        step: impl FnOnce(&mut Reach, &mut Vec<Effect>),
+    ) {
+        let (before, mut effects) = (Vec::from_iter(self.machine.relays()), Vec::new());
+        step(&mut self.machine, &mut effects);
+        if !self.machine.relays().eq(before) {
+            self.publish_addresses(net);
         }
         for effect in effects {
             match effect {
-                Effect::Check(peer) => self.check(peer),
-                Effect::Inquire { witness, missed } => self.inquire(witness, missed),
-                Effect::Reserve(relay) => self.reserve(relay),
+                Effect::Check(peer) => self.check(net, peer),
+                Effect::Inquire { witness, missed } => self.inquire(net, witness, missed),
+                Effect::Reserve(relay) => self.reserve(net, relay),
                 Effect::Release(relay) => {
-                    if let Some(listener) = self.reach.reservations.remove(&relay) {
-                        self.parts.swarm.remove_listener(listener);
+                    if let Some(listener) = self.reservations.remove(&relay) {
+                        net.swarm.remove_listener(listener);
                     }
                 }
-                Effect::Search { is_far_only } => self.search(is_far_only),
+                Effect::Search { is_far_only } => self.search(net, is_far_only),
             }
         }
-        self.publish_reach();
+        self.publish_reach(net);
     }
 
-    fn reserve(&mut self, relay: PeerId) {
-        let address = self.circuits_through(relay).into_iter().next();
-        match address.and_then(|address| self.parts.swarm.listen_on(address).ok()) {
-            Some(listener) => drop(self.reach.reservations.insert(relay, listener)),
-            None => self.handle_reach(Input::Lost(relay)),
+    fn reserve(&mut self, net: &mut Connections, relay: PeerId) {
+        let address = self.circuits_through(net, relay).into_iter().next();
+        match address.and_then(|address| net.swarm.listen_on(address).ok()) {
+            Some(listener) => drop(self.reservations.insert(relay, listener)),
+            None => self.handle_reach(net, Input::Lost(relay)),
         }
     }
 
     /// Returns the addresses of circuits to this node.
-    pub(super) fn circuit_addresses(&self) -> Vec<String> {
-        let circuits = self.reach.machine.relays().flat_map(|relay| self.circuits_through(relay));
+    fn circuit_addresses(&self, net: &Connections) -> Vec<String> {
+        let circuits = self.machine.relays().flat_map(|relay| self.circuits_through(net, relay));
         circuits.map(|address| address.to_string()).collect()
     }
 
     /// Returns the circuit at the address by which this node reached a relay, and one of the other
     /// IP family. Members know the relay's other addresses, but holders of tickets do not.
-    fn circuits_through(&self, relay: PeerId) -> Vec<Multiaddr> {
+    fn circuits_through(&self, net: &Connections, relay: PeerId) -> Vec<Multiaddr> {
         let Some(name) = to_libp2p(relay) else { return Vec::new() };
-        let dialled = self.reach.direct_link(relay).filter(|(_, it)| it.is_dialled);
+        let dialled = self.direct_link(relay).filter(|(_, it)| it.is_dialled);
         let dialled = dialled.map(|(_, link)| link.address.clone());
-        let mut known = dialled.into_iter().chain(self.addresses_of(relay));
+        let mut known = dialled.into_iter().chain(net.dialler.addresses_of(relay));
         let Some(first) = known.find(|it| !is_circuit(it)) else { return Vec::new() };
         let family = |address: &Multiaddr| ip_of(address).map(|ip| ip.is_ipv4());
         let second = known.find(|it| !is_circuit(it) && family(it) != family(&first));
@@ -359,11 +352,11 @@ impl SwarmLoop {
     }
 
     /// Dials a member that announces no circuits, and so may accept connections.
-    fn search(&mut self, is_far_only: bool) {
+    fn search(&mut self, net: &mut Connections, is_far_only: bool) {
         let candidates: Vec<PeerId> = {
-            let (membership, now_s) = (self.parts.membership.lock(), now_s());
+            let (membership, now_s) = (net.membership(), now_s());
             let candidates = membership.members().filter(|(peer, member)| {
-                !self.connected.contains_key(peer)
+                !net.is_connected(*peer)
                     && !member.is_guest()
                     && !member.addresses.iter().any(|it| it.ends_with("/p2p-circuit"))
                     && (!is_far_only || self.is_far(member))
@@ -372,18 +365,18 @@ impl SwarmLoop {
             candidates.map(|(peer, _)| peer).collect()
         };
         for _ in 0..candidates.len().min(limits::RESERVATIONS) {
-            let drawn = self.reach.random.below(candidates.len() as u64) as usize;
+            let drawn = self.random.below(candidates.len() as u64) as usize;
             // The next search draws another member.
-            let _ = self.dial(candidates[drawn]);
+            let _ = net.dialler.dial(&mut net.swarm, candidates[drawn]);
         }
     }
 
-    fn publish_reach(&self) {
-        let ReachState { machine, upgrades, limits, ledger, seen_at, .. } = &self.reach;
-        let is_starting = self.now() < Time::ZERO + STARTING
-            && self.reach.links.is_empty()
-            && self.parts.membership.lock().members().any(|(_, it)| self.is_far(it));
-        self.reach.report.send_replace(ReachReport {
+    fn publish_reach(&self, net: &Connections) {
+        let ReachState { machine, upgrades, limits, ledger, seen_at, .. } = self;
+        let is_starting = net.now() < Time::ZERO + STARTING
+            && self.links.is_empty()
+            && net.membership().members().any(|(_, it)| self.is_far(it));
+        self.report.send_replace(ReachReport {
             is_hidden: machine.is_known().then(|| machine.is_hidden()),
             seen_at: seen_at.as_ref().and_then(ip_of).map(|ip| ip.to_string()),
             relays: machine.relays().collect(),
