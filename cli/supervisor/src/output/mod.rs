@@ -15,6 +15,7 @@
 //! one, which remains the controlling terminal and standard input. Interactive programs get the real one for their
 //! output too ([`OutputCapture::yield_terminal`]).
 
+mod handover;
 pub(crate) mod presenter;
 mod printed_lines;
 mod source;

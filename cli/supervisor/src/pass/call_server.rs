@@ -13,7 +13,7 @@ use nix::sys::socket::getsockopt;
 use nix::sys::socket::sockopt::PeerCredentials;
 use rustix::net::Shutdown;
 
-use super::answer::CallReply;
+use super::answer::{Answerer, CallReply};
 use super::real_tool::ToolCaller;
 use super::{CurrentPass, Pass};
 use crate::interpose::protocol::{self, Answer};
@@ -87,7 +87,7 @@ fn serve_call(socket: &UnixStream, pass: &Arc<Pass>, pid: Pid) {
     let Ok(Some((request, streams))) = protocol::receive_request(socket) else { return };
     let caller = ToolCaller::of(&request);
     let call = request.arguments.join(" ");
-    match pass.answer(request, streams, pid) {
+    match (Answerer { pass }).answer(request, streams, pid) {
         CallReply::Done(done) => drop(protocol::send_answer(socket, &Answer::Done(done))),
         CallReply::Local(program) => {
             let tool = caller.become_tool(&pass.context, &program, false);

@@ -68,41 +68,41 @@ pub(super) fn no_operation() -> Option<std::fs::File> {
     SYSTEM.iter().find_map(|directory| std::fs::File::open(Path::new(directory).join("true")).ok())
 }
 
-impl Pass {
+impl FileCopy {
     /// Returns true if the source of a copy that this process starts is a placeholder of a running step.
-    pub(super) fn may_defer(&self, copy: &FileCopy, pid: Pid) -> bool {
-        self.mode == ExecutionMode::Lazy
+    pub(super) fn may_defer(&self, pass: &Pass, pid: Pid) -> bool {
+        pass.mode == ExecutionMode::Lazy
             && mesh_watch::can_redirect()
-            && self.source_of(copy, pid).is_some()
+            && self.source_of(pass, pid).is_some()
     }
 
-    fn source_of(&self, copy: &FileCopy, pid: Pid) -> Option<(Metadata, Arc<Step>)> {
+    fn source_of(&self, pass: &Pass, pid: Pid) -> Option<(Metadata, Arc<Step>)> {
         let source =
-            std::fs::metadata(Path::new(&format!("/proc/{pid}/cwd")).join(&copy.source)).ok()?;
-        let step = self.state.lock().by_placeholder.get(&Inode::of(&source)).cloned()?;
+            std::fs::metadata(Path::new(&format!("/proc/{pid}/cwd")).join(&self.source)).ok()?;
+        let step = pass.state.lock().by_placeholder.get(&Inode::of(&source)).cloned()?;
         Some((source, step))
     }
 
     /// Writes the placeholder for a copy. Returns `None` if the real program has to run. Blocks.
-    pub(super) fn defer(&self, copy: &FileCopy, pid: Pid) -> Option<()> {
-        let (source, step) = self.source_of(copy, pid)?;
-        let output = self.files.placeholders.output(Inode::of(&source))?;
+    pub(super) fn defer(&self, pass: &Pass, pid: Pid) -> Option<()> {
+        let (source, step) = self.source_of(pass, pid)?;
+        let output = pass.files.placeholders.output(Inode::of(&source))?;
         let planned = step.outputs.iter().find(|it| it.tag == output.tag && it.required)?;
         if step.prediction.get().is_some_and(|it| it.tag == output.tag)
             || source.mode() & 0o400 == 0
         {
             return None;
         }
-        let umask = self.umask_if_alike(pid)?;
-        let path = target_of(copy, pid)?;
+        let umask = Self::umask_if_alike(pass, pid)?;
+        let path = target_of(self, pid)?;
         let permissions = self.permissions_of(
-            copy,
+            pass,
             &source,
             umask,
             PlannedOutput { path: path.clone(), ..planned.clone() },
         )?;
-        let transaction = self.transaction.as_ref().filter(|it| it.undo.covers(&path))?;
-        let _writing = self.writing().ok()?;
+        let transaction = pass.transaction.as_ref().filter(|it| it.undo.covers(&path))?;
+        let _writing = pass.writing().ok()?;
         step.add_copy(Inode::of(&source), || {
             let undo = &transaction.undo;
             let saved = undo.change(this_thread(), (&path, false), Intent::Output, || {
@@ -110,18 +110,18 @@ impl Pass {
             });
             let created = saved
                 .ok()
-                .and_then(|()| self.files.placeholders.create(&path, output, permissions).ok());
+                .and_then(|()| pass.files.placeholders.create(&path, output, permissions).ok());
             undo.settle(this_thread());
-            self.state.lock().by_placeholder.insert(created?, Arc::clone(&step));
+            pass.state.lock().by_placeholder.insert(created?, Arc::clone(&step));
             created
         })
     }
 
     /// Returns the umask of a process whose files would be like those that mesh creates.
-    fn umask_if_alike(&self, pid: Pid) -> Option<u32> {
+    fn umask_if_alike(pass: &Pass, pid: Pid) -> Option<u32> {
         let [umask, user, group] = statuses_of(&pid.to_string(), ["Umask", "Uid", "Gid"]);
         let is_alike = [user, group] == statuses_of("self", ["Uid", "Gid"])
-            && ResourceLimits::of(pid) == self.limits
+            && ResourceLimits::of(pid) == pass.limits
             // Libraries such as that of fakeroot would miss the copy.
             && !has_variable(pid, "FAKEROOTKEY");
         u32::from_str_radix(&umask?, 8).ok().filter(|_| is_alike)
@@ -130,19 +130,19 @@ impl Pass {
     /// Returns the permissions of the target, unless a placeholder cannot take its place.
     fn permissions_of(
         &self,
-        copy: &FileCopy,
+        pass: &Pass,
         source: &Metadata,
         umask: u32,
         target: PlannedOutput,
     ) -> Option<Permissions> {
-        let is_guarded = self.guards.iter().any(|guard| guard.is_active());
+        let is_guarded = pass.guards.iter().any(|guard| guard.is_active());
         if is_guarded || has_default_acl(target.path.parent()?) {
             return None;
         }
         let Ok(existing) = target.path.symlink_metadata() else {
             let mode = source.mode() & 0o777 & !umask;
-            let is_final = self.files.placeholders.has_final_mode(source);
-            return Some(match copy.mode {
+            let is_final = pass.files.placeholders.has_final_mode(source);
+            return Some(match self.mode {
                 Some(mode) => Permissions::Final(mode),
                 None if is_final => Permissions::Final(mode),
                 None => Permissions::Predicted(mode),
@@ -151,11 +151,11 @@ impl Pass {
         // `install` removes the target, and `cp` writes into it.
         let executable = existing.mode() & 0o111 != 0;
         let written = PlannedOutput { executable, overwrite: OverwriteMode::InPlace, ..target };
-        let is_plain = || existing.mode() & 0o7200 == 0o200 && !self.keeps_file(&written);
+        let is_plain = || existing.mode() & 0o7200 == 0o200 && !pass.results().keeps_file(&written);
         let is_replaceable = existing.is_file()
             && Inode::of(&existing) != Inode::of(source)
-            && (copy.mode.is_some() || is_plain());
-        is_replaceable.then(|| Permissions::Final(copy.mode.unwrap_or(existing.mode() & 0o777)))
+            && (self.mode.is_some() || is_plain());
+        is_replaceable.then(|| Permissions::Final(self.mode.unwrap_or(existing.mode() & 0o777)))
     }
 }
 

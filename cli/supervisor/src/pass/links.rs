@@ -16,7 +16,7 @@ use mesh_protocol::thunk::Thunk;
 use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::files;
 
-use super::Pass;
+use super::results::Results;
 
 /// Directory in this user's state with a file for each compiler, which lists the links of options.
 const DIRECTORY: &str = "manual-links";
@@ -24,10 +24,10 @@ const DIRECTORY: &str = "manual-links";
 /// Maximum size of such a file. GCC has some 500 warnings.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-impl Pass {
+impl Results<'_> {
     /// Returns the messages of a thunk with their links, or `None` if the compiler does not provide them. May run a thunk.
     pub(super) fn with_links(&self, name: ThunkName, messages: &[u8]) -> Option<Vec<u8>> {
-        let thunk = self.context.store.read_thunk(name).ok()?;
+        let thunk = self.pass.context.store.read_thunk(name).ok()?;
         let file = self.file_of_links(&thunk)?;
         let known = files::read(&file, FILE_BYTES_MAX).unwrap_or_default();
         manual_links::add(messages, &known).or_else(|| {
@@ -53,7 +53,7 @@ impl Pass {
         let Some(argument) = width.and_then(|it| width_argument(it, &messages)) else {
             return Ok(messages);
         };
-        let thunk = self.context.store.read_thunk(name)?;
+        let thunk = self.pass.context.store.read_thunk(name)?;
         let fitted =
             self.messages_with(&thunk, &argument, "the warnings of rustc for this terminal");
         fitted
@@ -64,12 +64,12 @@ impl Pass {
         let compiler = thunk.spec().function.executable.as_str();
         let found = fs::metadata(compiler).ok()?;
         let version = format!("{compiler} {} {}", found.len(), found.mtime());
-        Some(self.context.home.join(DIRECTORY).join(Digest::of(version.as_bytes()).hex()))
+        Some(self.pass.context.home.join(DIRECTORY).join(Digest::of(version.as_bytes()).hex()))
     }
 
     /// Runs a thunk with a further option, unless the memo has that result.
     fn messages_with(&self, thunk: &Thunk, option: &str, description: &str) -> Option<Vec<u8>> {
-        let (store, mut spec) = (&self.context.store, thunk.spec().clone());
+        let (store, mut spec) = (&self.pass.context.store, thunk.spec().clone());
         spec.function.arguments.push(option.to_owned());
         let thunk = Thunk::try_from(spec).ok()?;
         let (name, bytes) = thunk.encode().ok()?;
@@ -77,11 +77,11 @@ impl Pass {
             let tag = thunk.primary_output().or_else(|| thunk.spec().outputs.keys().next())?;
             let output = OutputRef { thunk: name, tag: tag.clone() };
             store.put_bytes(&bytes).ok()?;
-            self.context.events.emit(&Event::Planned(name, description.to_owned()));
-            self.runtime.block_on(async {
-                self.session.driver().add(name, Arc::new(thunk)).await;
+            self.pass.context.events.emit(&Event::Planned(name, description.to_owned()));
+            self.pass.runtime.block_on(async {
+                self.pass.session.driver().add(name, Arc::new(thunk)).await;
                 // The memo tells whether it has succeeded. It may have no output.
-                let _ = self.session.submit(output).await;
+                let _ = self.pass.session.submit(output).await;
             });
         }
         let messages = store.find_reduction(name).ok()??.stderr;

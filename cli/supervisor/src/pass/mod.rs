@@ -28,11 +28,11 @@ pub(crate) mod question;
 mod real_tool;
 pub(crate) mod recipes;
 mod requirements;
+mod results;
 mod saving;
 mod siblings;
 pub(crate) mod stdin;
 pub(crate) mod syscall_handler;
-mod terminal;
 pub(crate) mod transaction;
 mod waiters;
 pub(crate) mod watched;
@@ -62,6 +62,7 @@ use mesh_watch::{Channel, Pid, orphan_handler};
 use parking_lot::{Mutex, RwLock};
 use question::Question;
 use recipes::Recipes;
+use results::Results;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, mpsc, watch};
 use transaction::{Closing, Pause, Phase, Transaction};
@@ -429,8 +430,8 @@ impl Pass {
         reduced: &[(PlannedOutput, OutputObject)],
     ) -> Result<(), BuildError> {
         self.fill_all(step, reduced)?;
-        let reduction = self.reduction(step)?;
-        let (stdout, stderr) = self.tool_output(&reduction, step.output_rules)?;
+        let reduction = self.results().reduction(step)?;
+        let (stdout, stderr) = self.results().tool_output(&reduction, step.output_rules)?;
         let output = step.destination.address(stdout, stderr);
         // After a rollback, its number belongs to another step.
         let _writing = self.writing()?;
@@ -611,7 +612,7 @@ impl Pass {
             BTreeMap::from_iter(self.state.lock().by_placeholder.values().filter_map(numbered));
         for step in steps.values() {
             let Ok(Some(reduction)) = self.context.store.find_recorded(step.name) else { continue };
-            match self.tool_output(&reduction, step.output_rules) {
+            match self.results().tool_output(&reduction, step.output_rules) {
                 Ok((stdout, stderr)) => self.output.print(step.destination.address(stdout, stderr)),
                 Err(error) => {
                     self.context.console.note(&format_args!("{}: {error}", step.description))
@@ -631,6 +632,26 @@ impl Pass {
                 Err(BuildError::new(ErrorKind::FoundWrong, text))
             }
         }
+    }
+
+    /// Does work that may run a preprocessor. A wide build has more calls at once than this machine has cores.
+    pub(super) fn on_own_core<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _core = self.runtime.block_on(self.cores.acquire());
+        work()
+    }
+
+    /// Blocks until `what` completes. Thunks may use the caller's slot meanwhile.
+    pub(super) fn waiting<T>(&self, pid: Pid, what: impl Future<Output = T>) -> T {
+        self.runtime.block_on(async {
+            self.slot_manager.begin_wait(pid).await;
+            let got = what.await;
+            self.slot_manager.end_wait(pid).await;
+            got
+        })
+    }
+
+    fn results(&self) -> Results<'_> {
+        Results { pass: self }
     }
 
     /// Cancels all runs.

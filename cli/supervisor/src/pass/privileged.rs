@@ -17,6 +17,7 @@ use mesh_watch::process::witness::Witness;
 use rustix::process::Signal;
 
 use super::Pass;
+use super::answer::Answerer;
 use super::answer::CallReply;
 use super::watched::while_alive;
 use crate::interpose::protocol::{Done, Request, Streams};
@@ -35,7 +36,7 @@ pub(super) fn is_unconfined(pid: Pid) -> bool {
     describe(&pid.to_string()) == (filters.map(|it| it + 1), identity, places)
 }
 
-impl Pass {
+impl Answerer<'_> {
     /// Runs `program` for a caller. Blocks until it has ended.
     pub(super) fn run_privileged(
         &self,
@@ -61,13 +62,15 @@ impl Pass {
             // The caller meets the error itself.
             return CallReply::Local(program.to_owned());
         };
-        self.privileged.add(caller);
+        self.pass.privileged.add(caller);
         let status =
-            self.runtime.block_on(async { wait(RunningCommand::new(child), caller).await });
-        self.privileged.remove(caller);
+            self.pass.runtime.block_on(async { wait(RunningCommand::new(child), caller).await });
+        self.pass.privileged.remove(caller);
         CallReply::Done(Done { stdout: vec![], stderr: vec![], status: status.unwrap_or(1) })
     }
+}
 
+impl Pass {
     /// Waits for the programs whose callers a signal has ended. `make` would have waited for them.
     pub(super) async fn wait_for_privileged(&self) {
         let is_over = |callers: &Vec<Pid>| !callers.iter().copied().any(has_ended);

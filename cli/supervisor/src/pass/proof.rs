@@ -14,8 +14,6 @@
 //!
 //! [`DiagnosticFormat`]: mesh_frontend::DiagnosticFormat
 
-use std::sync::Arc;
-
 use mesh_frontend::{Call, Frontends, PlannedOutput, PlannedThunk, StaleObject, TerminalInfo};
 use mesh_node::ansi::strip_ansi;
 use mesh_node::driver::restore_outputs;
@@ -24,7 +22,7 @@ use mesh_protocol::name::ThunkName;
 use mesh_protocol::thunk::Reduction;
 use mesh_sandbox::Outcome;
 
-use super::Pass;
+use super::answer::Answerer;
 use super::answer::{CallReply, CallerInfo};
 use crate::step::streams::{CallerStreams, OutputRules};
 
@@ -34,19 +32,15 @@ pub(super) const FOUND_ERRORS: u8 = 1;
 /// Tag of a compiler's main output.
 const OBJECT: &str = "out";
 
-impl Pass {
+impl Answerer<'_> {
     /// Answers a call whose sandbox has failed, if the failure is proven to be the tool's own.
-    pub(super) fn replay_failure(
-        self: &Arc<Self>,
-        call: &Call,
-        origin: &CallerInfo,
-    ) -> Option<CallReply> {
+    pub(super) fn replay_failure(&self, call: &Call, origin: &CallerInfo) -> Option<CallReply> {
         let planned = self.plan(call, origin.pid, Frontends::plan).ok()?;
         let (name, _) = planned.thunk.encode().ok()?;
         let outcome = self.failed_run(&planned, name)?;
         let format = planned.diagnostics.filter(|_| outcome.stdout.digest().length == 0)?;
         let messages =
-            self.context.store.read(outcome.stderr.digest(), limits::STREAM_BYTES).ok()?;
+            self.pass.context.store.read(outcome.stderr.digest(), limits::STREAM_BYTES).ok()?;
         let messages = String::from_utf8(strip_ansi(&messages)).ok()?;
         let rules = origin.output_rules(call, &planned);
         let terminal =
@@ -60,25 +54,24 @@ impl Pass {
             return None;
         }
         let reduction = reduction_of(name, outcome);
-        let mut result = self.result(&planned.outputs, &reduction, origin.umask, rules).ok()?;
+        let mut result =
+            self.pass.results().result(&planned.outputs, &reduction, origin.umask, rules).ok()?;
         result.done.status = FOUND_ERRORS;
         result.removed = removed;
-        self.write_outputs(result, origin.pid).ok()
+        self.pass.results().write_outputs(result, origin.pid).ok()
     }
-}
 
-impl Pass {
     /// Returns the outcome of a failed run of this thunk, or of its relocated variant.
     fn failed_run(&self, planned: &PlannedThunk, name: ThunkName) -> Option<Outcome> {
-        let relocation = self.context.relocation_of(planned);
+        let relocation = self.pass.context.relocation_of(planned);
         let relocated = relocation.and_then(|it| it.thunk(&planned.thunk).map(|thunk| (it, thunk)));
         let Some((relocation, thunk)) = relocated else {
-            return self.context.failures.outcome(name);
+            return self.pass.context.failures.outcome(name);
         };
-        let mut outcome = self.context.failures.outcome(thunk.encode().ok()?.0)?;
+        let mut outcome = self.pass.context.failures.outcome(thunk.encode().ok()?.0)?;
         let streams = [&mut outcome.stdout, &mut outcome.stderr];
         let restored =
-            restore_outputs(&self.context.store, &relocation, &mut outcome.outputs, streams);
+            restore_outputs(&self.pass.context.store, &relocation, &mut outcome.outputs, streams);
         restored.is_ok_and(|is_whole| is_whole).then_some(outcome)
     }
 }

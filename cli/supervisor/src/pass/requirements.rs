@@ -95,7 +95,9 @@ impl Rules<'_> {
             SystemCall::Connect(peer) => self.connect(peer),
             SystemCall::Affect(whom) => self.affect(pid, *whom),
             SystemCall::Use(files) => self.use_files(files),
-            SystemCall::Terminal(path, request) if self.pass.needs_terminal(path, *request) => {
+            SystemCall::Terminal(path, request)
+                if self.pass.output.needs_terminal(path, *request) =>
+            {
                 self.interact()
             }
             SystemCall::Terminal(..) => Requirements::default(),
@@ -158,7 +160,9 @@ impl Rules<'_> {
             Some(found) if found.is_dir() => return Opened::Needs(requirements),
             Some(found) if tests_terminal(pid, flags, found) => {}
             // `> /dev/stderr` is ordinary output.
-            Some(_) if (is_reader || !path.starts_with("/proc")) && pass.is_terminal(&path) => {
+            Some(_)
+                if (is_reader || !path.starts_with("/proc")) && pass.output.is_terminal(&path) =>
+            {
                 requirements = self.interact()
             }
             Some(found) => requirements.quiesce = device(&path, found),
@@ -243,7 +247,7 @@ impl Rules<'_> {
                 .is_some_and(|it| self.pass.context.inherited.values().any(|file| *file == it))
         };
         match files.iter().any(is_ours) {
-            _ if files.iter().any(|file| self.pass.is_terminal(file)) => self.interact(),
+            _ if files.iter().any(|file| self.pass.output.is_terminal(file)) => self.interact(),
             true => self.reach_out("a read of the build's input"),
             false if files.iter().any(is_inherited) => {
                 self.reach_out("a file that was open before the build")

@@ -121,7 +121,7 @@ impl SyscallHandler {
                 return drop(self.shared.reply_with_time(&notification, path));
             }
             SystemCall::Terminal(path, TerminalRequest::GetGroup(address))
-                if self.shared.pass.report_group(pid, path, *address) =>
+                if self.shared.pass.output.report_group(pid, path, *address) =>
             {
                 return drop(self.shared.listener.reply_with_value(&notification, 0));
             }
@@ -240,7 +240,7 @@ impl SyscallHandler {
         });
         if !pass.files.placeholders.is_empty() {
             let copy = FileCopy::of(&path, || read_arguments(pid, arguments));
-            requirements.copy = copy.filter(|copy| pass.may_defer(copy, pid));
+            requirements.copy = copy.filter(|copy| copy.may_defer(pass, pid));
         }
         if pass.files.placeholders.has_programs() && !is_interposer {
             requirements.materialise.extend(self.shared.rules().interpreter(pid, &path));
@@ -324,7 +324,7 @@ impl HandlerContext {
         let (shared, call) = (Arc::clone(self), notification.raw);
         let defer = move || {
             let nothing = copies::no_operation()?;
-            shared.pass.defer(&copy, call.pid)?;
+            copy.defer(&shared.pass, call.pid)?;
             shared.listener.redirect(&call, &nothing).ok()
         };
         matches!(tokio::task::spawn_blocking(defer).await, Ok(Some(())))
@@ -365,7 +365,7 @@ impl HandlerContext {
         self.rules().secure(requirements.save, requirements.quiesce, pid).await;
         if requirements.terminal {
             let (shared, call) = (Arc::clone(&self), notification.raw);
-            let give = move || shared.pass.give_terminal(&shared.listener, &call);
+            let give = move || shared.pass.output.give_terminal(&shared.listener, &call);
             let _ = tokio::task::spawn_blocking(give).await;
         }
         if let Some(program) = requirements.privileged

@@ -27,6 +27,7 @@ use mesh_watch::streams::{Stream, metadata_of};
 use mesh_watch::{Pid, SystemCall};
 use tokio::task::JoinSet;
 
+use super::answer::Answerer;
 use super::answer::CallerInfo;
 use super::local_calls::cause_of;
 use super::real_tool::path_without;
@@ -48,6 +49,7 @@ struct WatchedCall {
     caller: Pid,
     streams: Streams,
     is_known: bool,
+    is_named: bool,
 }
 
 impl Debug for WatchedCall {
@@ -82,8 +84,7 @@ impl Host for WatchedCall {
     }
 
     fn uncacheable(&self, call: &SystemCall) -> Option<mesh_recorder::Uncacheable> {
-        self.is_known
-            .then(|| known::uncacheable(&self.call, call, self.pass.is_named(&self.call)))?
+        self.is_known.then(|| known::uncacheable(&self.call, call, self.is_named))?
     }
 }
 
@@ -140,18 +141,18 @@ fn is_over() -> BuildError {
     BuildError::new(ErrorKind::Internal, "the caller of the tool has ended")
 }
 
-impl Pass {
+impl Answerer<'_> {
     /// Returns true if the user has named the tool of this call.
     fn is_named(&self, call: &Call) -> bool {
-        self.context.watched.iter().any(|name| call.program.ends_with(name))
+        self.pass.context.watched.iter().any(|name| call.program.ends_with(name))
     }
 
     /// Returns true if the recorder runs a call that has no thunk for this reason.
     pub(super) fn watches(&self, call: &Call, reason: &LocalReason) -> bool {
         match known::is_known(&call.program) {
-            _ if self.mode == ExecutionMode::OnUse => false,
+            _ if self.pass.mode == ExecutionMode::OnUse => false,
             true => {
-                (self.context.tools.watches_known || self.is_named(call))
+                (self.pass.context.tools.watches_known || self.is_named(call))
                     && known::is_steady(call, reason)
             }
             false => self.is_named(call),
@@ -160,14 +161,14 @@ impl Pass {
 
     /// Runs a call, or repeats its result. Returns the reason if the caller has to run the tool itself.
     pub(super) fn watch(
-        self: &Arc<Self>,
+        &self,
         call: &Call,
         origin: &CallerInfo,
         streams: Streams,
         reason: &LocalReason,
     ) -> Result<Done, String> {
         let (store, caller, is_known) =
-            (&self.context.store, origin.pid, known::is_known(&call.program));
+            (&self.pass.context.store, origin.pid, known::is_known(&call.program));
         check_caller(caller, call, is_known)?;
         let variant = known::probe_source(call)
             .and_then(|source| store.hash_file(&source).ok())
@@ -176,29 +177,35 @@ impl Pass {
         let hosted = HostedCall::new(store, streams[0].as_fd(), is_terminal, is_joined, variant);
         let options = RecordOptions {
             role: Role::Hosted(hosted),
-            is_new: self.context.reruns(),
+            is_new: self.pass.context.reruns(),
             has_footprint: true,
             ..RecordOptions::default()
         };
-        let host =
-            WatchedCall { pass: Arc::clone(self), call: call.clone(), caller, streams, is_known };
-        let recorder = self.context.recorder.within(Arc::new(host));
+        let host = WatchedCall {
+            pass: Arc::clone(self.pass),
+            call: call.clone(),
+            caller,
+            streams,
+            is_known,
+            is_named: self.is_named(call),
+        };
+        let recorder = self.pass.context.recorder.within(Arc::new(host));
         let command = self.command_of(call);
-        let _runtime = self.runtime.enter();
+        let _runtime = self.pass.runtime.enter();
         // A placeholder differs from the file that an earlier run has read, so no result holds while an input is one.
-        let planning = self.context.events.planning();
+        let planning = self.pass.context.events.planning();
         let known = recorder.repeat(&command, options).transpose();
         drop(planning);
         let end = known.unwrap_or_else(|| {
             let mut need = Need::Apart;
             if self.is_named(call) {
-                self.session.update(|| 0);
+                self.pass.session.update(|| 0);
                 need = Need::Anywhere;
             }
-            let caller = WaitingCaller { pass: self, pid: caller };
+            let caller = WaitingCaller { pass: self.pass, pid: caller };
             let work =
                 Command { items: items_of(&command), command, options, need, recorder, caller };
-            let attempts = self.runtime.block_on(self.session.submit(work))?;
+            let attempts = self.pass.runtime.block_on(self.pass.session.submit(work))?;
             Ok(attempts.end.ok_or_else(is_over)??.0)
         });
         // The tool may have run, so it must not run again.
@@ -219,7 +226,7 @@ impl Pass {
             *flags = without_jobs(flags);
         }
         if let Some(path) = environment.get_mut("PATH") {
-            *path = path_without(path, &self.context.tools.hidden);
+            *path = path_without(path, &self.pass.context.tools.hidden);
         }
         let mut words: Vec<OsString> = call.arguments.iter().map(OsString::from).collect();
         if call.arguments.first().is_some_and(|it| it.contains('/') && !call.spells_program(it)) {
@@ -228,8 +235,8 @@ impl Pass {
         let mut environment =
             environment.into_iter().map(|(name, value)| (name.into(), value.into())).collect();
         // Single calls run on this machine, and mesh cannot tell there which variables their build has set.
-        if !self.context.is_service {
-            self.context.rule.prepare(&mut environment);
+        if !self.pass.context.is_service {
+            self.pass.context.rule.prepare(&mut environment);
         }
         RecordedCommand {
             words,
@@ -248,19 +255,19 @@ impl Pass {
         reason: &LocalReason,
         end: RecordedEnd,
     ) -> Result<Done, BuildError> {
-        match &end.doubt {
-            Some(doubt) => self.context.local_calls.report(
+        match &end.uncacheable {
+            Some(text) => self.pass.context.local_calls.report(
                 None,
                 &call.arguments,
                 cause_of(reason, LocalCause::Uncacheable),
-                doubt,
+                text,
             ),
             None => {
                 let used = end.footprint.into_iter().flatten();
                 let written = used.filter(|(_, used)| matches!(used, Use::Written | Use::Changed));
                 // Temporary files are gone.
                 let outputs = written.map(|(path, _)| path).filter(|path| path.is_file()).collect();
-                self.context.events.emit(&Event::WatchedCall {
+                self.pass.context.events.emit(&Event::WatchedCall {
                     argv: call.arguments.clone(),
                     text: reason.to_string(),
                     reused: end.is_reused.then_some(end.usage),

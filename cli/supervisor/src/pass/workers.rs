@@ -10,8 +10,9 @@ use mesh_frontend::{LocalReason, PlannedThunk};
 use mesh_node::driver::find_result;
 use parking_lot::Mutex;
 
+use super::ExecutionMode;
+use super::answer::Answerer;
 use super::answer::Refusal;
-use super::{ExecutionMode, Pass};
 
 /// Time for which an answer of the node holds.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -51,11 +52,12 @@ impl Workers {
     }
 }
 
-impl Pass {
+impl Answerer<'_> {
     /// Refuses a thunk that no machine would run, unless its result is known.
     pub(super) fn require_executor(&self, planned: PlannedThunk) -> Result<PlannedThunk, Refusal> {
-        let has_executor = self.context.engine.working().is_some()
-            || self.session.driver().has_leasing() && self.context.workers.are_available();
+        let has_executor = self.pass.context.engine.working().is_some()
+            || self.pass.session.driver().has_leasing()
+                && self.pass.context.workers.are_available();
         match has_executor || self.has_result(&planned) {
             true => Ok(planned),
             false => Err(Refusal::Local(LocalReason::NoIsolation)),
@@ -63,14 +65,14 @@ impl Pass {
     }
 
     fn has_result(&self, planned: &PlannedThunk) -> bool {
-        let relocation = self.context.relocation_of(planned);
+        let relocation = self.pass.context.relocation_of(planned);
         let find = |(name, _)| {
             let found =
-                find_result(&self.context.store, relocation.as_deref(), name, &planned.thunk);
+                find_result(&self.pass.context.store, relocation.as_deref(), name, &planned.thunk);
             found.is_ok_and(|found| found.is_some())
         };
-        self.mode != ExecutionMode::OnUse
-            && !self.context.reruns()
+        self.pass.mode != ExecutionMode::OnUse
+            && !self.pass.context.reruns()
             && planned.thunk.encode().is_ok_and(find)
     }
 }

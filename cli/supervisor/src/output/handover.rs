@@ -10,37 +10,36 @@ use mesh_watch::notify::{Call, memory};
 use mesh_watch::{Listener, Pid, TerminalRequest};
 use rustix::termios::tcgetpgrp;
 
-use super::Pass;
+use super::OutputCapture;
 
-impl Pass {
+impl OutputCapture {
     /// Returns true if a path leads to the terminal or its substitute.
-    pub(super) fn is_terminal(&self, path: &Path) -> bool {
-        let terminal = self.output.terminal.as_ref();
+    pub(crate) fn is_terminal(&self, path: &Path) -> bool {
+        let terminal = self.terminal.as_ref();
         terminal.is_some_and(|terminal| path.metadata().is_ok_and(|found| terminal.is(&found)))
     }
 
     /// Returns true if a request needs the real terminal. Otherwise, prepares the substitute for it.
-    pub(super) fn needs_terminal(&self, path: &Path, request: TerminalRequest) -> bool {
-        let Some(terminal) = self.output.terminal.as_ref().filter(|_| self.is_terminal(path))
-        else {
+    pub(crate) fn needs_terminal(&self, path: &Path, request: TerminalRequest) -> bool {
+        let Some(terminal) = self.terminal.as_ref().filter(|_| self.is_terminal(path)) else {
             return false;
         };
         match request {
-            _ if self.output.has_yielded() => true,
+            _ if self.has_yielded() => true,
             // Node.js and others restore modes that they have never changed.
             TerminalRequest::SetModes(modes) => terminal.modes() != Some(modes),
             TerminalRequest::SetGroup => true,
             TerminalRequest::GetGroup(_) => false,
             TerminalRequest::GetSize => {
-                self.output.follow_terminal();
+                self.follow_terminal();
                 false
             }
         }
     }
 
     /// Writes the foreground process group to the memory of a program that asks the substitute. Returns true if it did.
-    pub(super) fn report_group(&self, pid: Pid, path: &Path, address: u64) -> bool {
-        self.output.terminal.as_ref().is_some_and(|terminal| {
+    pub(crate) fn report_group(&self, pid: Pid, path: &Path, address: u64) -> bool {
+        self.terminal.as_ref().is_some_and(|terminal| {
             path.metadata().is_ok_and(|found| terminal.is_substitute(&found))
                 && tcgetpgrp(&terminal.real).is_ok_and(|group| {
                     memory::write(pid, address, &group.as_raw_pid().to_ne_bytes())
@@ -49,9 +48,9 @@ impl Pass {
     }
 
     /// Replaces the substitute in all descriptors of a process whose call waits. Blocks while the terminal does.
-    pub(super) fn give_terminal(&self, listener: &Listener, call: &Call) {
-        let Some(terminal) = &self.output.terminal else { return };
-        self.output.yield_terminal();
+    pub(crate) fn give_terminal(&self, listener: &Listener, call: &Call) {
+        let Some(terminal) = &self.terminal else { return };
+        self.yield_terminal();
         for entry in
             std::fs::read_dir(format!("/proc/{}/fd", call.pid)).into_iter().flatten().flatten()
         {
