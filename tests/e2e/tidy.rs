@@ -145,6 +145,32 @@ fn the_recorder_has_layers_and_no_ring() {
 }
 
 #[test]
+fn commands_hand_over_work_only_through_a_session() {
+    let detours = [
+        "Driver::open",
+        "Driver::start",
+        ".demand(",
+        "Dispatcher",
+        "DriverOptions {",
+        "TestEvent::",
+        "XargsEvent::",
+        "Progress::",
+    ];
+    let mut found = Vec::new();
+    for path in files()
+        .into_iter()
+        .filter(|it| it.starts_with("cli") && it.extension() == Some("rs".as_ref()))
+    {
+        let text = read(&path).unwrap_or_default();
+        let is_interface = path.ends_with("released.rs") || path.ends_with("lib.rs");
+        if !is_interface && detours.iter().any(|it| text.contains(it)) {
+            found.push(path);
+        }
+    }
+    assert_eq!(found, [Path::new("cli/runner/src/session.rs")]);
+}
+
+#[test]
 fn source_files_are_short() {
     for path in files() {
         let is_source = path.extension().is_some_and(|it| it == "rs" || it == "py" || it == "sh");

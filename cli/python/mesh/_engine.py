@@ -56,6 +56,9 @@ WITHDRAWN = 65
 #: Number of times that a call may lack something in the store.
 LOSSES_MAX = 3
 
+#: Code of a line of `mesh force -` that needs a missing object.
+NOT_FOUND = 66
+
 SHARED_GENERATOR = (
     "a function draws from a random generator that exists outside of its calls, so mesh gives it a new seed for each call; "
     "for repeatable results, pass a seed or a generator with each item"
@@ -505,7 +508,7 @@ class Engine:
     def _on_failure(self, group: Group, calls: List[Call], repairs: int, line: Dict[str, Any]) -> None:
         """Handles the failure of a whole chunk: a crash, an exceeded limit, or a problem of mesh."""
         reason = line["error"]
-        if "which no connected member has" in reason and calls[0].losses < LOSSES_MAX:
+        if line.get("code") == NOT_FOUND and "thunk" not in line and calls[0].losses < LOSSES_MAX:
             # `mesh gc` has removed a part of the environment. Chunks that fail together have one cause.
             for call in calls:
                 call.losses += 1

@@ -63,10 +63,10 @@ impl<T: Send + 'static> Runner<T> {
         while !self.is_idle() {
             finished = self.next(true).await?;
         }
-        if let Some(Ok(RecordedEnd { doubt: Some(doubt), footprint: None, .. })) =
+        if let Some(Ok(RecordedEnd { uncacheable: Some(reason), footprint: None, .. })) =
             finished.as_ref().map(|it| &it.end)
         {
-            self.session.reporter.not_learned(doubt);
+            self.session.reporter.not_learned(&reason.to_string());
         }
         Ok(finished.filter(|_| !self.is_halted()))
     }

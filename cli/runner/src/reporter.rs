@@ -64,7 +64,7 @@ impl Reporter {
             member: member.map(str::to_owned),
             time: time.into(),
             usage: end.usage,
-            uncacheable: end.doubt.clone(),
+            uncacheable: end.uncacheable.as_ref().map(ToString::to_string),
         }));
     }
 

@@ -191,6 +191,7 @@ impl ForceFailure {
     /// Adds the reason to a JSON result, and returns the exit code.
     fn report(self, result: &mut Map<String, Value>) -> u8 {
         result.insert("error".to_owned(), json!(self.reason));
+        result.insert("code".to_owned(), json!(self.code));
         result.extend(self.keys);
         self.code
     }

@@ -67,9 +67,9 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         };
         let seconds = summary.elapsed.as_secs_f64();
         stderr::write_line(format_args!("mesh: 1 command, {counts}, {seconds:.1} s"));
-        end.unshared.iter().for_each(|reason| stderr::write_line(format_args!("mesh: {reason}")));
-        if let Some(doubt) = end.doubt {
-            stderr::write_line(format_args!("mesh: the next call runs it again: {doubt}"));
+        end.not_shared.iter().for_each(|reason| stderr::write_line(format_args!("mesh: {reason}")));
+        if let Some(reason) = end.uncacheable {
+            stderr::write_line(format_args!("mesh: the next call runs it again: {reason}"));
         }
     }
     if end.is_timed_out {

@@ -251,7 +251,7 @@ section! {
     "slots" => slots: Slots {
         given: flag(flags.slots).or_else(|| variables::implied(REMOTE_ONLY, 0)),
         default: cores(),
-        page: ["`--slots`, variable `MESH_REMOTE_ONLY` (0)", "0 to 1024", "all cores"],
+        page: ["`--slots`; `--remote-only` or variable `MESH_REMOTE_ONLY` (0)", "0 to 1024", "all cores"],
     }
     // Only `--local=false` overrides `send.local`, so that no variable of a script sends a private project away.
     "local" => local: Switch {

@@ -15,6 +15,7 @@ pub(super) struct NodeLink {
 }
 
 /// News of the node.
+#[expect(clippy::large_enum_variant, reason = "most news are messages")]
 pub(super) enum FromNode {
     Message(LeasingEvent),
     Load(Load),

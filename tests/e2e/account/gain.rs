@@ -6,7 +6,7 @@ use mesh_tests::{MeshHome, Project, TestMesh, With};
 /// busy the machine is.
 fn project(last: &str) -> Project {
     let makefile = "export BEGAN := $(shell date +%s)\nall: 1.o 2.o 3.o 4.o 5.o 6.o 7.o 8.o\n\
-                    \tcat $^ > /dev/null; $(CC) --version > /dev/null\n\t$(LAST)\n\
+                    \tcat $^ > /dev/null; $(CC) -c unit.c -o /dev/null\n\t$(LAST)\n\
                     %.o: unit.c\n\t$(CC) -DNAME=v$* -c -o $@ unit.c\n";
     let linger = "sleep $(($(date +%s) - BEGAN + 2))\n";
     let mut project =
@@ -46,7 +46,7 @@ fn a_build_without_a_mesh_has_neither() {
         "{json}"
     );
     assert!(
-        said.contains("mesh: 8 thunks, 8 run, 0 reused, ")
+        said.contains("mesh: 8 thunks, 8 run, 0 reused, 1 local, ")
             && ["hint", "saved", "local:"].iter().all(|it| !said.contains(it)),
         "{said}"
     );

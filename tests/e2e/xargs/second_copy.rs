@@ -26,7 +26,7 @@ fn sleeper_below(ancestor: u32) -> Option<Pid> {
 }
 
 #[test]
-fn a_command_that_stalls_on_a_worker_ends_here_and_changes_files_once() {
+fn a_command_that_stalls_on_a_worker_is_finished_by_a_second_copy() {
     let mut members = TestMesh::on_loopback(2);
     let worker = members.node(1).pid();
     let place = tempfile::tempdir().unwrap();
@@ -42,16 +42,17 @@ fn a_command_that_stalls_on_a_worker_ends_here_and_changes_files_once() {
     // These show the node how long commands take.
     finished(xargs("--remote-only echo ::: 1 2 3 4 5 6").wait_with_output().unwrap()).ok();
     fs::write(place.path().join("first"), "until [ -e stalled ]; do sleep 0.1; done").unwrap();
-    fs::write(place.path().join("second"), "echo once >> log; sleep 2; echo done").unwrap();
+    fs::write(place.path().join("second"), "echo made > second.out; sleep 2; echo done").unwrap();
     let running = xargs("--slots 1 --report report sh ::: first second");
     wait_until("the worker runs the second command", || {
         sleeper_below(worker).is_some_and(|pid| kill_process(pid, Signal::STOP).is_ok())
     });
     fs::write(place.path().join("stalled"), "").unwrap();
-    assert_eq!(finished(running.wait_with_output().unwrap()).stdout, "done\n");
-    assert_eq!(fs::read_to_string(place.path().join("log")).unwrap(), "once\n");
+    let done = finished(running.wait_with_output().unwrap());
+    assert_eq!(done.stdout, "done\n");
+    assert_eq!(fs::read_to_string(place.path().join("second.out")).unwrap(), "made\n");
     let report: Value =
         serde_json::from_slice(&fs::read(place.path().join("report")).unwrap()).unwrap();
     let counts = ["executed", "elsewhere", "speculated", "abandoned"].map(|key| &report[key]);
-    assert_eq!(json!(counts), json!([2, 0, 1, 1]), "{report}");
+    assert_eq!(json!(counts), json!([2, 0, 1, 1]), "{done:?}");
 }

@@ -93,10 +93,7 @@ impl Exchange {
             }
             // Whatever a volunteer knows, it has from trusted members.
             Input::Total(peer, _)
-                if roster.is_volunteer(peer) || !self.neighbours.contains_key(&peer) =>
-            {
-                ()
-            }
+                if roster.is_volunteer(peer) || !self.neighbours.contains_key(&peer) => {}
             Input::Total(peer, total) => drop(self.totals.insert(peer, total)),
             Input::Pulled => {
                 debug_assert!(self.pulls > 0, "only a pull that began can end");

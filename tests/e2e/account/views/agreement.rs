@@ -91,9 +91,11 @@ fn single_calls_are_listed_as_a_build() {
     let home = MeshHome::new();
     let project = project(1);
     let dashboard = Dashboard::start(&home);
-    for source in ["main.c", "unit0.c", "main.c"] {
+    for source in ["main.c", "unit0.c"] {
         mesh(&project, &home, &format!("gcc -c {source}"));
     }
+    wait_until("both calls are counted", || statistics(&home)[0] == 2);
+    mesh(&project, &home, "gcc -c main.c");
     wait_until("the last call is listed", || dashboard.get("builds")[0]["end"]["reused"] == 1);
     let builds = dashboard.get("builds");
     let sum = |key: &str| {
