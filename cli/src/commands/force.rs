@@ -45,7 +45,7 @@ struct ForceContext {
 
 pub(crate) fn run(store: &Store, args: &ForceArgs) -> Result<(), CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, args.into());
-    let console = session::console(&args.work, &settings)?;
+    let console = session::console(&args.work, &settings, None)?;
     console.account().list_in(home::directory()?);
     let runtime = runtime::start()?;
     let done = runtime.block_on(async {

@@ -1,6 +1,7 @@
 //! The places at which `mesh run`, `mesh xargs` and `mesh test` run commands, from arguments and settings.
 
 use std::ffi::OsString;
+use std::hash::Hash;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,6 +12,7 @@ use super::members;
 use crate::args::{Jobs, PoolArgs};
 use crate::config::{BuildSettings, Config, home};
 use crate::error::CliError;
+use crate::exit;
 use crate::record::{Setting, Unit};
 use crate::ui::{news_of, stderr};
 use crate::views::Account;
@@ -36,11 +38,13 @@ pub(super) fn prepare(rule: &Rule, environment: &mut Environment, words: &[OsStr
     }
 }
 
-/// Returns the options of a session for commands in `directory`, and the account that receives its events.
+/// Returns the options of a session for commands in `directory`, and the account that receives its events. All commands
+/// come from `line`.
 pub(super) fn options(
     directory: &Path,
     args: &PoolArgs,
     unit: Unit,
+    line: impl Hash,
 ) -> Result<(SessionOptions, Account), CliError> {
     let settings = BuildSettings::of(&Config::of_project()?, (&args.work).into());
     let (is_local, is_remote_only) =
@@ -50,12 +54,22 @@ pub(super) fn options(
             "mesh: everything runs here, because of --local or the setting send.local",
         );
     }
+    if args.work.slots() == Some(0) && args.jobs == Some(Jobs::Exactly(1)) {
+        stderr::write_line(
+            "mesh: everything runs here, because with -j 1 each command may need the one before",
+        );
+    }
     let reach = match is_remote_only {
         // With one job, each command may depend on the previous one.
         _ if is_local || args.network || args.jobs == Some(Jobs::Exactly(1)) => Reach::Here,
         true => Reach::All,
         false => Reach::Rest,
     };
+    if reach == Reach::All && members::peers().is_err_and(|it| it.code() == exit::UNAVAILABLE) {
+        stderr::write_line(
+            "mesh: no node runs for this home, so everything runs here; start one with `mesh join`",
+        );
+    }
     let jobs = args.jobs.map_or(settings.resources().slots as usize, Jobs::here);
     let jobs =
         args.work.slots().filter(|slots| *slots > 0).map_or(jobs, |slots| jobs.min(slots as usize));
@@ -66,8 +80,10 @@ pub(super) fn options(
     if let Some(warning) = members::unknown_in(&rule.audience) {
         stderr::write_line(format_args!("mesh: {warning}"));
     }
-    let account =
-        Account::open(&args.work, Setting::here(unit, u32::try_from(jobs).unwrap_or(u32::MAX)))?;
+    let account = Account::open(
+        &args.work,
+        Setting::here(unit, u32::try_from(jobs).unwrap_or(u32::MAX)).of_command(line),
+    )?;
     let events = account.events().and(|event| note_all(news_of(event)));
     let options = SessionOptions {
         directory: directory.to_owned(),

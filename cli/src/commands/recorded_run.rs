@@ -44,10 +44,12 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
             variables: args.variables(),
             ..PoolArgs::default()
         };
-        let (options, account) = pool::options(&task.command.directory, &place, Unit::Commands)?;
+        let (options, account) =
+            pool::options(&task.command.directory, &place, Unit::Commands, &args.command)?;
         (account, runtime::start()?.block_on(run_elsewhere(store, options, task)))
     } else {
-        let account = Account::open(&args.work, Setting::here(Unit::Commands, 1))?;
+        let account =
+            Account::open(&args.work, Setting::here(Unit::Commands, 1).of_command(&args.command))?;
         let options = SessionOptions::new(home::directory()?, rule, account.events());
         (account, runtime::start_without_threads()?.block_on(run_here(store, options, task)))
     };

@@ -58,7 +58,7 @@ fn run_in(store: &Store, args: &RunArgs, umask: u32) -> Result<u8, CliError> {
         });
     }
     let mut settings = BuildSettings::of(&Config::of_project()?, args.into());
-    let console = session::console(&args.work, &settings)?;
+    let console = session::console(&args.work, &settings, Some(&args.command))?;
     let events = console.events();
     let planning = events.planning();
     let planned = plan(&args.declared, &args.command, store)?;

@@ -48,7 +48,9 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     }
     let xargs = Xargs::new(options_of(args, is_resumed)?)?;
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
-    let (mut options, account) = super::pool::options(&directory, &args.pool, Unit::Commands)?;
+    let template = args.command.split(|word| separator(word).is_some()).next();
+    let (mut options, account) =
+        super::pool::options(&directory, &args.pool, Unit::Commands, template)?;
     if args.dry_run {
         for words in xargs.commands(options.policy.jobs) {
             print_bytes(&[mesh_runner::xargs::line_of(&words?).as_bytes(), b"\n"].concat())?;

@@ -63,7 +63,6 @@ impl Calls {
                 entries.extend(end.is_reused.then(|| Entry::ReusedCommand(end.argv.clone())));
             }
             Event::CommandRetried(member) => {
-                summary.retried += 1;
                 summary.commands.take_back(member.is_some());
                 self.share(summary, member).into_iter().for_each(|it| *it = it.saturating_sub(1));
             }

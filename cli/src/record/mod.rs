@@ -33,7 +33,7 @@ use mesh_protocol::time::Span;
 use self::calls::Calls;
 use self::elapsed::{Elapsed, Part};
 use self::idle::Occupancy;
-use self::runs::{Run, RunEnd, Runs};
+use self::runs::{Run, RunEnd, Runs, Subject};
 use self::saving::{Costs, Speeds};
 use self::summary::Retry;
 pub(crate) use self::summary::{Summary, Unit};
@@ -52,6 +52,10 @@ pub(crate) struct Setting {
     pub(crate) slots: u32,
     /// Number of jobs to which the user has limited a build command.
     pub(crate) jobs: Option<u32>,
+    /// Hash of the command line, if all steps come from it. A program such as `sh` says nothing about their nature.
+    pub(crate) kind: Option<u64>,
+    /// True if each call counts, also one that equals an earlier one. In a build, a rollback repeats calls.
+    pub(crate) has_single_calls: bool,
 }
 
 /// Something for the views that list steps one by one.
@@ -102,10 +106,13 @@ impl Record {
     pub(crate) fn add(&mut self, now: Instant, event: &Event) -> Vec<Entry> {
         self.advance(now);
         let mut entries = Vec::new();
+        if let (Event::Planned(name, _), true) = (event, self.setting.has_single_calls) {
+            self.thunks.reopen(*name);
+        }
         if !self.runs.is_of_command(event) {
             self.thunks.add(event, &mut self.summary, &mut entries);
-            self.count_leases(event);
         }
+        self.count_leases(event);
         let runs = self.runs.add(now, event, |name| self.thunks.label(name));
         self.calls.add(event, &runs, &mut self.summary, &mut entries);
         self.count_time(now, event);
@@ -138,7 +145,7 @@ impl Record {
         Summary {
             elapsed: now.saturating_duration_since(self.began),
             parts,
-            alone: self.costs.alone(parts.scripts, speeds),
+            alone: self.costs.alone(parts, speeds),
             unfinished: self.total().saturating_sub(self.summary.thunks),
             reused_thunks: self.thunks.reused(),
             ..self.summary.clone()
@@ -228,7 +235,10 @@ impl Record {
             summary.work += usage.wall_time;
         }
         summary.slots.add_finished(run);
-        self.costs.add_run(run, *usage);
+        // The time for which a submitted job has run is no part of this session.
+        if !matches!(run.subject, Subject::Command(CommandEnd { id: None, .. })) {
+            self.costs.add_run(run, *usage);
+        }
         self.elapsed.add(Part::Runs, run.time.clone());
         run.transfers().for_each(|period| self.elapsed.add(Part::Transfers, period));
     }

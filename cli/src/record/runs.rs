@@ -189,8 +189,7 @@ impl Runs {
     pub(crate) fn is_of_command(&self, event: &Event) -> bool {
         let (Event::Started(thunk, ..)
         | Event::Sent(thunk, ..)
-        | Event::Lease(LeaseUpdate::Ran { thunk, .. } | LeaseUpdate::PutBack { thunk, .. })) =
-            event
+        | Event::Lease(LeaseUpdate::Ran { thunk, .. })) = event
         else {
             return false;
         };

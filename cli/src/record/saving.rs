@@ -16,6 +16,7 @@ use mesh_protocol::time::Span;
 use serde::{Deserialize, Serialize};
 
 use super::Setting;
+use super::elapsed::Parts;
 use super::runs::Run;
 
 /// Maximum number of tools, and of members, that are told apart.
@@ -150,29 +151,39 @@ impl Tool {
 
 pub(super) struct Costs {
     cores: f64,
+    /// Name that takes the place of all tools.
+    kind: Option<String>,
     slots: u64,
     tools: BTreeMap<String, Tool>,
     /// Time of local calls beside other steps. The rest of it is a part of the scripts.
     local: Span,
+    /// Time of all runs, and of their programs alone.
+    runs: Span,
+    programs: Span,
 }
 
 impl Costs {
-    pub(super) fn new(Setting { cores, slots, jobs, .. }: Setting) -> Self {
+    pub(super) fn new(Setting { cores, slots, jobs, kind, .. }: Setting) -> Self {
         // A make without -j counts as one with a job for each slot.
         let slots = jobs.filter(|jobs| *jobs > 1).map_or(slots, |jobs| jobs.min(slots));
         Self {
             cores: cores.max(1).into(),
+            kind: kind.map(|it| format!("#{it:x}")),
             slots: slots.max(1).into(),
             tools: BTreeMap::new(),
             local: Span::ZERO,
+            runs: Span::ZERO,
+            programs: Span::ZERO,
         }
     }
 
     pub(super) fn add_run(&mut self, run: &Run, usage: Usage) {
         let width = run.width.clamp(1, self.slots) as f64;
-        let tool = named(&mut self.tools, &run.tool);
+        let tool = named(&mut self.tools, self.kind.as_deref().unwrap_or(&run.tool));
         // A member may report anything.
         let wall_time = usage.wall_time.min(run.length());
+        self.runs += run.length();
+        self.programs += wall_time;
         match run.member() {
             Some(member) => {
                 named(&mut tool.elsewhere, &member).add(Usage { wall_time, ..usage }, width)
@@ -184,7 +195,8 @@ impl Costs {
     }
 
     pub(super) fn add_reuse(&mut self, tool: &str, executor: &str, usage: Usage) {
-        named(&mut named(&mut self.tools, tool).reused, executor).add(usage, self.slots as f64);
+        named(&mut named(&mut self.tools, self.kind.as_deref().unwrap_or(tool)).reused, executor)
+            .add(usage, self.slots as f64);
     }
 
     /// Adds a period in which this many local calls ran beside other steps.
@@ -192,16 +204,25 @@ impl Costs {
         self.local += length.saturating_mul(calls.min(self.slots));
     }
 
-    /// Returns the estimate for a session that has spent this time on its own scripts.
-    pub(super) fn alone(&self, scripts: Span, speeds: &mut Speeds) -> Alone {
+    /// Returns the seconds that the steps which ran here would have taken without mesh.
+    fn own_share(&self, parts: Parts) -> f64 {
+        if self.tools.values().all(|tool| tool.elsewhere.is_empty()) {
+            // This machine was alone, so whatever has slowed its programs down would have done so too.
+            return seconds(parts.runs) * seconds(self.programs) / seconds(self.runs).max(1e-6);
+        }
+        seconds(self.local / self.slots)
+            + self.tools.values().map(|tool| tool.here.wall.spread).sum::<f64>()
+    }
+
+    /// Returns the estimate for a session whose elapsed time has these parts.
+    pub(super) fn alone(&self, parts: Parts, speeds: &mut Speeds) -> Alone {
         // The tool with the most runs here has the last word on a member.
         let mut tools = Vec::from_iter(&self.tools);
         tools.sort_by(|a, b| a.1.here.wall.sum.total_cmp(&b.1.here.wall.sum));
         tools.iter().for_each(|(name, tool)| tool.calibrate(name, speeds));
         let [mut cpu, mut longest, mut unexplained, mut delay] = [0.0; 4];
-        let mut spread = seconds(self.local / self.slots);
+        let mut spread = self.own_share(parts);
         for (name, tool) in tools {
-            spread += tool.here.wall.spread;
             cpu += tool.here.cpu.sum;
             longest = tool.here.wall.longest.max(longest);
             let stretch = speeds.stretches.get(name).copied();
@@ -221,8 +242,10 @@ impl Costs {
                 }
             }
         }
+        // Steps without a tool have nothing in common with those of another session.
+        speeds.stretches.remove("");
         let steps = spread.max(cpu / self.cores).max(longest);
-        let time = scripts + span(steps);
+        let time = parts.scripts + span(steps);
         Alone {
             time,
             longest: span(longest),

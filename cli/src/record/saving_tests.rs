@@ -3,7 +3,7 @@
 use mesh_events::Event;
 
 use super::*;
-use crate::record::script::{BUILD, LAB, Script, Step, usage};
+use crate::record::script::{BUILD, LAB, Script, Step, local_call, usage};
 
 /// Returns 10 steps of 1 s here, and 20 on a member with as many slots. Each needs `cpu` here.
 fn cold(cpu: u64, (wall_there, cpu_there): (u64, u64)) -> Script {
@@ -74,6 +74,30 @@ fn a_chain_and_scripts_would_be_no_faster_alone() {
         &mut Speeds::default(),
         0,
     );
+}
+
+#[test]
+fn a_busy_machine_that_was_alone_has_saved_and_lost_nothing() {
+    let mut script = Script::of((0..9).map(|it| Step { cpu: 10, ..Step::here(it * 1000, 1500) }));
+    script.at(0, [local_call("cc", "no model", Some(1))]);
+    assert_eq!(script.play(BUILD, &mut Speeds::default()).0.saved_ms(), 0);
+}
+
+#[test]
+fn the_waits_of_one_command_line_say_nothing_about_another() {
+    let mut speeds = Speeds::default();
+    let mut sleeping = cold(10, (1000, 10));
+    sleeping.idle_cores = 1;
+    sleeping.play(Setting { kind: Some(1), ..BUILD }, &mut speeds);
+    let alone = [1, 2].map(|kind| {
+        warm(usage(9000, 100), "")
+            .play(Setting { kind: Some(kind), ..BUILD }, &mut speeds)
+            .0
+            .alone
+            .time
+            .s()
+    });
+    assert_eq!(alone, [90, 1]);
 }
 
 #[test]

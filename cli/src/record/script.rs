@@ -17,7 +17,14 @@ use mesh_sandbox::{Exit, Outcome};
 use super::saving::Speeds;
 use super::{Entry, Record, Setting, Summary, Unit};
 
-pub(crate) const BUILD: Setting = Setting { unit: Unit::Thunks, cores: 2, slots: 2, jobs: None };
+pub(crate) const BUILD: Setting = Setting {
+    unit: Unit::Thunks,
+    cores: 2,
+    slots: 2,
+    jobs: None,
+    kind: None,
+    has_single_calls: false,
+};
 pub(crate) const LAB: PeerId = PeerId([7; 32]);
 
 pub(crate) fn thunk() -> Arc<Thunk> {

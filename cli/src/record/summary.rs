@@ -282,10 +282,10 @@ impl Summary {
         sorted.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
         let more = sorted.len().saturating_sub(REASONS_SHOWN);
         let line = |(reason, (count, call)): (&str, (u64, &LocalCall))| {
-            let mut line = match count {
+            let mut line = escaped(&match count {
                 1 => format!("local: {reason}: {}", call.argv.join(" ")),
                 _ => format!("{count} local: {reason}"),
-            };
+            });
             if line.chars().count() > REASON_COLUMNS {
                 line = line.chars().take(REASON_COLUMNS - 1).chain(['…']).collect();
             }

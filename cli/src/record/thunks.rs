@@ -93,6 +93,15 @@ impl Thunks {
         }
     }
 
+    /// Lets the next call with this name count too.
+    pub(super) fn reopen(&mut self, name: ThunkName) {
+        if self.is_open(name) {
+            self.names.entry(name).or_default().asked = false;
+        } else {
+            self.names.remove(&name);
+        }
+    }
+
     pub(super) fn total(&self) -> u64 {
         self.total
     }

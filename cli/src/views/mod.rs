@@ -8,6 +8,7 @@ pub(crate) mod statistics;
 pub(crate) mod timeline;
 mod trace;
 
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ use self::timeline::{TimelineWriter, Totals};
 use self::trace::Trace;
 use crate::args::WorkArgs;
 use crate::error::CliError;
+use crate::exit;
 use crate::record::{Entry, Record, Setting, Summary, Unit};
 
 /// Minimum interval between two readings of the idle time, which the kernel counts in steps of 10 ms.
@@ -40,7 +42,6 @@ struct Books {
     idle_read: Option<Instant>,
     /// Time at which the record was closed. Only single calls arrive later, and begin another one.
     closed: Option<Instant>,
-    has_single_calls: bool,
     timeline: Option<TimelineWriter>,
     trace: Option<(PathBuf, Trace)>,
     report: Option<(PathBuf, Traffic)>,
@@ -58,10 +59,29 @@ pub(crate) struct Ending {
     pub(crate) causes: Vec<(ThunkName, ThunkName)>,
 }
 
+impl Ending {
+    /// Returns the end of a session that is no build.
+    pub(crate) fn of(code: u8) -> Self {
+        Self { code: Some(code).filter(|code| *code <= exit::SIGNALLED), ..Self::default() }
+    }
+}
+
 impl Setting {
     /// Returns the setting of a session with this many slots on this machine.
     pub(crate) fn here(unit: Unit, slots: u32) -> Self {
-        Self { unit, cores: mesh_node::node::cores(), slots, jobs: None }
+        Self {
+            unit,
+            cores: mesh_node::node::cores(),
+            slots,
+            jobs: None,
+            kind: None,
+            has_single_calls: false,
+        }
+    }
+
+    /// Says that all steps come from this command line.
+    pub(crate) fn of_command(self, line: impl Hash) -> Self {
+        Self { kind: Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(line)), ..self }
     }
 }
 
@@ -74,7 +94,6 @@ impl Account {
             record: Record::new(now, setting),
             idle_read: None,
             closed: None,
-            has_single_calls: false,
             timeline: None,
             trace: args.trace.clone().map(|path| (path, Trace::new(now, setting.slots))),
             report: args.report.clone().map(|path| {
@@ -95,7 +114,7 @@ impl Account {
     pub(crate) fn list_calls_in(&self, home: PathBuf, root: &Path) {
         let mut books = self.0.lock();
         books.timeline = Some(TimelineWriter::new(home, "single calls", root, books.record.began));
-        books.has_single_calls = true;
+        books.record.setting.has_single_calls = true;
     }
 
     /// Returns the receiver of the session's events.
@@ -104,6 +123,11 @@ impl Account {
         let mut events = Events::new(move |event| books.lock().add(event));
         events.lists_files = self.0.lock().report.is_some();
         events
+    }
+
+    /// Returns true until the record has ended.
+    pub(crate) fn is_open(&self) -> bool {
+        self.0.lock().closed.is_none()
     }
 
     /// Reads the record so far.
@@ -129,7 +153,10 @@ impl Account {
     pub(crate) fn publish(&self, summary: &Summary, ending: Ending) -> Result<(), CliError> {
         let books = &mut *self.0.lock();
         // The work itself is complete.
-        let _ = statistics::add(summary, ending.build.is_some() && !books.has_single_calls);
+        let _ = statistics::add(
+            summary,
+            ending.build.is_some() && !books.record.setting.has_single_calls,
+        );
         let build = ending.build.unwrap_or_default();
         let totals = Totals::of(summary);
         if let Some(timeline) = &mut books.timeline {
@@ -149,7 +176,7 @@ impl Account {
     /// Closes and publishes the record of a session that is no build.
     pub(crate) fn finish(&self, store: &Store, code: u8) -> Result<Summary, CliError> {
         let summary = self.close(Some(store), Path::new(""));
-        self.publish(&summary, Ending { code: Some(code), ..Ending::default() }).map(|()| summary)
+        self.publish(&summary, Ending::of(code)).map(|()| summary)
     }
 }
 
@@ -157,7 +184,7 @@ impl Books {
     fn add(&mut self, event: &Event) {
         let now = Instant::now();
         if let Some(closed) = self.closed {
-            if !self.has_single_calls || matches!(event, Event::LocalCallEnded(_)) {
+            if !self.record.setting.has_single_calls || matches!(event, Event::LocalCallEnded(_)) {
                 return;
             }
             self.reopen(closed, now);

@@ -165,7 +165,7 @@ impl Traffic {
             known.map_or((0, 0), |known| (known.sent_bytes, known.received_bytes))
         };
         let shares = summary.shares.iter().map(|(at, share)| {
-            let known = after.iter().find(|known| at.is_some() && known.peer == *at);
+            let known = after.iter().chain(&self.0).find(|known| at.is_some() && known.peer == *at);
             let (then, now) =
                 at.map_or_else(Default::default, |at| (traffic(&self.0, at), traffic(after, at)));
             Peer {
@@ -255,6 +255,13 @@ fn milliseconds(time: Duration) -> u64 {
 
 /// Checks that a report and a trace can be written before the work starts, because it may take hours.
 pub(crate) fn check_destinations(paths: [Option<&Path>; 2]) -> Result<(), CliError> {
+    if let [Some(report), Some(trace)] = paths
+        && report == trace
+        && report != "-"
+        && report.metadata().map_or(true, |it| it.is_file())
+    {
+        return Err(CliError::new(exit::USAGE, "--report and --trace name the same file"));
+    }
     for path in paths.into_iter().flatten() {
         let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
         let directory = parent.unwrap_or(Path::new("."));

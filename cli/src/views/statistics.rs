@@ -18,6 +18,7 @@ use crate::error::CliError;
 use crate::record::elapsed::Parts;
 use crate::record::saving::{Speeds, saving_text};
 use crate::record::summary::{Counts, Summary, ToolCounts, Unit, add_reason};
+use crate::ui::escaped;
 
 /// Name of the file in the home.
 const FILE: &str = "statistics.json";
@@ -224,7 +225,10 @@ fn percent(part: u64, whole: u64) -> String {
 fn frequent(reasons: &BTreeMap<String, u64>) -> impl Iterator<Item = String> {
     let mut sorted: Vec<_> = reasons.iter().collect();
     sorted.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
-    sorted.into_iter().take(REASONS_SHOWN).map(|(reason, count)| format!("{count:>28}  {reason}"))
+    sorted
+        .into_iter()
+        .take(REASONS_SHOWN)
+        .map(|(reason, count)| format!("{count:>28}  {}", escaped(reason)))
 }
 
 /// Locks the file. A process that was stopped while it had the lock must not stop others too.

@@ -84,6 +84,10 @@ impl Executors {
         command: Option<WorkId>,
     ) {
         let id = command.unwrap_or_else(|| self.board.new_id());
+        // The caller of a command may have given up an earlier offer.
+        if let Some(earlier) = self.runs.get(&id) {
+            self.fail(earlier.run, Failure::of_machine("it was offered again"));
+        }
         let has_devices = !thunk.spec().limits.devices.is_empty();
         let new =
             Run { run, name, thunk, level, is_at_node: false, has_started: false, failure: None };

@@ -43,7 +43,8 @@ fn run_suites(
     report: &mut Report<'_>,
 ) -> Result<u8, CliError> {
     let directory = std::env::current_dir().map_err(CliError::io("."))?;
-    let (places, account) = super::pool::options(&directory, &args.pool, Unit::Tests)?;
+    let (places, account) =
+        super::pool::options(&directory, &args.pool, Unit::Tests, (&directory, &args.paths))?;
     account.list_in(places.home.clone());
     let (options, mut printed) = (options_of(args), Ok(()));
     let (is_fixed, mut have_passed) = (places.rule.team.is_some(), true);
@@ -64,13 +65,7 @@ fn run_suites(
             stderr::write_line(format_args!("mesh: {}", super::pool::FIXED_ENVIRONMENT));
         }
     }
-    account.publish(
-        &summary,
-        Ending {
-            code: Some(ended.as_ref().copied().unwrap_or(exit::FOUND_WRONG)),
-            ..Ending::default()
-        },
-    )?;
+    account.publish(&summary, Ending::of(ended.as_ref().copied().unwrap_or(exit::FOUND_WRONG)))?;
     match ended {
         Ok(code) => Ok(code),
         Err(TestError::Build(error)) => Err(error.into()),

@@ -13,7 +13,7 @@ use crate::commands::{counted, output_file, print_bytes, print_data, print_line}
 use crate::error::CliError;
 use crate::exit;
 use crate::record::Summary;
-use crate::ui::{JobLine, Verbosity, stderr};
+use crate::ui::{JobLine, Verbosity, escaped, stderr};
 
 /// Number of tests that `--explain` names for each reason, unless it is `--verbose`.
 const NAMES_SHOWN: usize = 5;
@@ -34,7 +34,13 @@ impl fmt::Display for Headline<'_> {
             Verdict::Skipped => "SKIP",
             Verdict::Failed => "FAIL",
         };
-        write!(f, "{word:>5} [{:7.3} s] {} {}", result.seconds, result.suite, result.name)?;
+        write!(
+            f,
+            "{word:>5} [{:7.3} s] {} {}",
+            result.seconds,
+            escaped(&result.suite),
+            escaped(&result.name)
+        )?;
         match &result.worker {
             _ if result.cached => write!(f, " (cached)"),
             _ if result.is_flaky() => {

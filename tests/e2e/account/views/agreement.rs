@@ -1,8 +1,10 @@
 //! The five commands take the same options, and all views of one call have the same counts.
 
 use std::fs;
+use std::os::unix::process::ExitStatusExt;
 
 use mesh_tests::{MeshHome, Project, TestMesh, binary, finished, wait_until};
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::dashboard::Dashboard;
@@ -91,11 +93,9 @@ fn single_calls_are_listed_as_a_build() {
     let home = MeshHome::new();
     let project = project(1);
     let dashboard = Dashboard::start(&home);
-    for source in ["main.c", "unit0.c"] {
+    for source in ["main.c", "unit0.c", "main.c"] {
         mesh(&project, &home, &format!("gcc -c {source}"));
     }
-    wait_until("both calls are counted", || statistics(&home)[0] == 2);
-    mesh(&project, &home, "gcc -c main.c");
     wait_until("the last call is listed", || dashboard.get("builds")[0]["end"]["reused"] == 1);
     let builds = dashboard.get("builds");
     let sum = |key: &str| {
@@ -103,4 +103,40 @@ fn single_calls_are_listed_as_a_build() {
     };
     assert_eq!(builds[0]["command"], "single calls");
     assert_eq!((statistics(&home), sum("run")), (json!([2, 0, 1, sum("saved_ms")]), 2));
+}
+
+#[test]
+fn an_interrupted_force_leaves_its_report_and_its_totals() {
+    let home = MeshHome::new();
+    let project = project(1);
+    let dashboard = Dashboard::start(&home);
+    mesh(&project, &home, "infer -- make HOLD=1 unit0.o");
+    let mut force = home
+        .command(["force", "--report", "report", "unit0.o"])
+        .current_dir(project.directory())
+        .spawn()
+        .unwrap();
+    wait_until("the thunk runs", || dashboard.get("builds")[0]["state"] == "running");
+    kill_process(Pid::from_child(&force), Signal::TERM).unwrap();
+    assert_eq!(force.wait().unwrap().signal(), Some(Signal::TERM.as_raw()));
+    let report: Value =
+        serde_json::from_slice(&fs::read(project.directory().join("report")).unwrap()).unwrap();
+    let build = &dashboard.get("builds")[0];
+    assert_eq!(
+        json!([build["state"], build["end"]["elapsed_ms"]]),
+        json!(["interrupted", report["wall_ms"]])
+    );
+}
+
+#[test]
+fn control_characters_in_tests_and_reasons_stay_text() {
+    let home = MeshHome::new();
+    let project = Project::made([("checks", "false \x1b[31m\n"), ("a.c", "")]);
+    let run = |words: &[&str]| {
+        finished(home.command(words).current_dir(project.directory()).output().unwrap())
+    };
+    let failure = run(&["test", "lines", "checks"]).stdout;
+    assert!(failure.contains("[31m") && !failure.contains('\x1b'), "{failure:?}");
+    run(&["build", "--", "gcc", "--a\nforged", "-c", "a.c"]);
+    assert!(home.ok(["stats"]).contains("--a\\nforged"));
 }
