@@ -282,14 +282,14 @@ impl Summary {
         sorted.sort_by_key(|(_, (count, _))| std::cmp::Reverse(*count));
         let more = sorted.len().saturating_sub(REASONS_SHOWN);
         let line = |(reason, (count, call)): (&str, (u64, &LocalCall))| {
-            let mut line = escaped(&match count {
+            let mut line = match count {
                 1 => format!("local: {reason}: {}", call.argv.join(" ")),
                 _ => format!("{count} local: {reason}"),
-            });
+            };
             if line.chars().count() > REASON_COLUMNS {
                 line = line.chars().take(REASON_COLUMNS - 1).chain(['…']).collect();
             }
-            line
+            escaped(&line)
         };
         let mut lines: Vec<String> = sorted.into_iter().take(REASONS_SHOWN).map(line).collect();
         if more > 0 {
