@@ -282,13 +282,16 @@ impl UndoLog {
 
     /// Saves a file that `make` itself is about to remove.
     pub(crate) fn save_target(&self, path: &Path) -> Result<(), CannotUndo> {
-        self.save_entry(path, None)?;
-        let Some(path) = self.place_of(path, false) else { return Ok(()) };
-        let Ok(found) = std::fs::symlink_metadata(&path) else { return Ok(()) };
+        // Without a backup the removal has to wait, and make may be killed first. The target must go all the same.
+        let saved = self.save_entry(path, None);
+        let Some(path) = self.place_of(path, false) else { return saved };
+        let Ok(found) = std::fs::symlink_metadata(&path) else { return saved };
         let mut state = self.state.lock();
         match state.closed {
-            true => Ok(()),
-            false => self.save(&mut state, &Record::CleanedUp { path, inode: Inode::of(&found) }),
+            true => saved,
+            false => self
+                .save(&mut state, &Record::CleanedUp { path, inode: Inode::of(&found) })
+                .and(saved),
         }
     }
 
