@@ -94,7 +94,7 @@ pub(super) fn list_flag(values: &[String]) -> Key<Vec<String>> {
     flag((!values.is_empty()).then(|| values.to_vec()))
 }
 
-/// Whether a flag of `mesh join` also holds for later starts.
+/// The effect of a flag of `mesh join` on later starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Remembered {
     Never,

@@ -35,7 +35,7 @@ enum ThunkEnd {
 struct Name {
     /// Number of tool calls that are complete when this thunk is.
     shares: u64,
-    /// Whether a tool call asked for this name, and was counted.
+    /// True if a tool call asked for this name, and was counted.
     asked: bool,
     end: Option<ThunkEnd>,
     /// The thunk that has taken its place.

@@ -24,7 +24,7 @@ pub(super) struct Transfer {
     /// Time at which this source was chosen.
     pub(super) started: SimTime,
     pub(super) waiters: Vec<Key<Lease>>,
-    /// Whether the transfer sends a result to its user.
+    /// True if the transfer sends a result to its user.
     pub(super) is_result: bool,
     event: Option<EventId>,
     flow: Option<FlowId>,

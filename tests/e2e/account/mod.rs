@@ -1,4 +1,4 @@
-//! What mesh reports about its work: progress, closing lines, reports, traces, views, metrics and logs.
+//! The account of a run: progress, closing lines, reports, traces, views, metrics and logs.
 
 mod explain;
 mod gain;
