@@ -110,7 +110,11 @@ impl LeasingLoop {
             fetched => Input::OutputsFetched(lease, fetched.map(drop).map_err(shortened)),
         };
         self.lease(input);
-        self.requester.receipt_times.remove(&lease);
+        // A deferred result of a volunteer ends its run later.
+        let leases = self.member.leases();
+        self.requester
+            .receipt_times
+            .retain(|lease, _| leases.is_some_and(|it| it.has_lease(*lease)));
     }
 
     /// Judges the worker of a lease, and returns the input that settles the lease.

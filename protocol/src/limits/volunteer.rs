@@ -12,8 +12,23 @@ pub const REPLICAS_PERMILLE: u32 = 30;
 /// Number of results of a kind of thunks that trusted members confirm before any is accepted without them.
 pub const KIND_PROVEN: u32 = 3;
 
-/// A kind stays on trusted members if it has fewer confirmed results than this for each command that varies.
+/// Each result of a kind is checked while it has fewer confirmed results than this for each command that varies.
 pub const CONFIRMED_PER_VARYING: u32 = 10;
+
+/// Number of steps of a tool that must vary before volunteers get none of its steps.
+pub const VARYING_PER_KIND: u32 = 3;
+
+/// Time for which a build waits for the claims of proven volunteers, before it leaves its work to new ones.
+pub const PROVEN_AWAITED: Span = Span::from_s(2);
+
+/// Maximum number of volunteers, of kinds and of tickets in a testimony.
+pub const TESTIMONY_ENTRIES: usize = 1024;
+
+/// Maximum size of a testimony, in bytes.
+pub const TESTIMONY_BYTES: u64 = 128 * TESTIMONY_ENTRIES as u64;
+
+/// Shortest time between two testimonies of a node to all its neighbours.
+pub const TESTIMONY_INTERVAL: Span = Span::from_s(1);
 
 /// Maximum number of remembered commands whose results vary. Each takes eight bytes.
 pub const VARYING_KEPT: usize = 65_536;

@@ -11,8 +11,8 @@ use proptest::test_runner::TestRunner;
 
 use super::activity::Report;
 use super::admission::{
-    Certificate, Farewell, FromDialer, FromListener, Grant, MeshId, Refusal, Revocation, Roles,
-    SignedGrant, TicketId,
+    Certificate, Cohort, Farewell, FromDialer, FromListener, Grant, MeshId, Refusal, Revocation,
+    Roles, SignedGrant, TicketId,
 };
 use super::card::{Announcement, Card, CardFace, RosterMessage};
 use super::claim::{FromRequester, FromWorker};
@@ -22,6 +22,7 @@ use super::reach::{Introduction, ReachMessage, Sighting};
 use super::records::tests::{records, requests, responses};
 use super::records::{Record, RecordRequest, RecordResponse};
 use super::roster::{Profile, Roster, RosterMember, RosterNote};
+use super::standing::Testimony;
 use super::submission::{
     Destination, KeeperMessage, KeeperNote, Submission, SubmissionId, ThunkCounts,
 };
@@ -71,6 +72,7 @@ const KINDS: &[Kind] = &[
     kind::<Announcement>("announcement"),
     kind::<KeeperMessage>("keeper message"),
     kind::<Submission>("submission"),
+    kind::<Testimony>("testimony"),
     kind::<Tree>("tree"),
     kind::<Thunk>("thunk"),
     kind::<Reduction>("reduction"),
@@ -288,6 +290,16 @@ fn submissions() -> impl Strategy<Value = Submission> {
     })
 }
 
+fn testimonies() -> impl Strategy<Value = Testimony> {
+    (vec(any::<([u8; 32], u32, u32)>(), 0..4), vec("[a-z]{1,9}", 0..3)).prop_map(
+        |(peers, tools)| Testimony {
+            proven: peers.iter().map(|it| (PeerId(it.0), (Cohort(it.1), it.2))).collect(),
+            kinds: tools.iter().map(|it| crate::sched::estimate::Kind::new(it, None)).collect(),
+            breaches: peers.iter().map(|it| (Cohort(it.2), it.1)).collect(),
+        },
+    )
+}
+
 fn trees() -> impl Strategy<Value = Tree> {
     let entry = prop_oneof![
         (values(), any::<bool>())
@@ -329,6 +341,7 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         records(2).prop_map(|records| records[0].encode().unwrap()),
         keeper_messages().prop_map(encoded),
         submissions().prop_map(encoded),
+        testimonies().prop_map(encoded),
         trees().prop_map(encoded),
         reductions().prop_map(encoded),
     ]

@@ -14,6 +14,7 @@ pub mod outboard;
 pub mod reach;
 pub mod records;
 pub mod roster;
+pub mod standing;
 pub mod submission;
 pub mod transfer;
 pub mod upkeep;

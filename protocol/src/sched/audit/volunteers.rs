@@ -28,6 +28,10 @@ use crate::random::Random;
 use crate::sched::estimate::Kind;
 use crate::time::{Span, Time};
 use crate::wire::admission::Cohort;
+use crate::wire::standing::Testimony;
+
+/// Number of confirmed results from which a volunteer has the lowest rate of checks.
+const AGREED_MAX: u32 = 1000 / limits::REPLICAS_PERMILLE;
 
 /// A volunteer's result that has not been accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,6 +99,11 @@ impl Standing {
         (self.agreed, self.is_proven) = (0, false);
     }
 
+    /// Returns true if no result of it is known to differ from that of a trusted member.
+    fn is_blameless(&self) -> bool {
+        !self.is_disputed && !self.is_liar && self.suspected.is_empty() && self.differs.is_empty()
+    }
+
     fn is_barred_from(&self, Work { kind, command, .. }: Work) -> bool {
         let of_kind = self.differs.range((kind, 0)..=(kind, u64::MAX));
         self.suspected.contains(&kind)
@@ -116,6 +125,11 @@ impl KindRecord {
     fn varies(self) -> bool {
         self.varying.saturating_mul(limits::CONFIRMED_PER_VARYING) > self.confirmed
     }
+
+    fn missing(self) -> u32 {
+        let needed = self.varying.saturating_mul(limits::CONFIRMED_PER_VARYING);
+        needed.max(limits::KIND_PROVEN).saturating_sub(self.confirmed)
+    }
 }
 
 /// The facts about volunteers that survive a restart.
@@ -130,20 +144,19 @@ pub struct Standings {
     breaches: BTreeMap<Cohort, u32>,
 }
 
+impl Standings {
+    /// Returns the volunteers whose trials have not ended.
+    pub fn disputed(&self) -> impl Iterator<Item = PeerId> {
+        self.peers.iter().filter(|(_, it)| it.is_disputed).map(|(peer, _)| *peer)
+    }
+}
+
 /// Adds a command to a set of bounded size. Returns true if it is new.
 fn insert_within(commands: &mut BTreeSet<u64>, command: u64, len_max: usize) -> bool {
     if commands.len() >= len_max && !commands.contains(&command) {
         commands.pop_first();
     }
     commands.insert(command)
-}
-
-/// The ballots of one volunteer that wait for another run.
-#[derive(Clone, Copy, Debug, Default)]
-struct Waiting {
-    ballots: u32,
-    /// Number of its later results that were accepted unchecked, since a run last confirmed one.
-    overtaken_by: u32,
 }
 
 /// State machine for the standing of volunteers. One per requester.
@@ -154,7 +167,8 @@ pub struct Volunteers {
     version: u64,
     spot_permille: u32,
     random: Random,
-    waiting: BTreeMap<PeerId, Waiting>,
+    /// Number of each volunteer's ballots that wait for another run.
+    waiting: BTreeMap<PeerId, u32>,
 }
 
 impl Default for Volunteers {
@@ -218,31 +232,50 @@ impl Volunteers {
             || self.good(peer).is_some_and(|it| it.reproduced.contains(&command))
     }
 
+    /// Returns true if any volunteer is proven.
+    pub(crate) fn has_proven(&self) -> bool {
+        self.saved.peers.values().any(|it| it.is_proven)
+    }
+
+    /// Returns true if a volunteer is on trial, or convicted.
+    pub(crate) fn is_accused(&self, peer: PeerId) -> bool {
+        self.saved.peers.get(&peer).is_some_and(|it| it.is_disputed || it.is_liar)
+    }
+
+    /// Returns the number of a volunteer's confirmed results; `None` if it has never returned a result.
+    pub(crate) fn agreed(&self, peer: PeerId) -> Option<u32> {
+        self.saved.peers.get(&peer).map(|it| it.agreed)
+    }
+
     /// Returns the number of cores that a volunteer's leases may have. A new one gets only as many thunks as it needs
     /// to be proven, because each of them runs twice.
     pub(crate) fn allowance(&self, peer: PeerId) -> u32 {
         let missing = match self.saved.peers.get(&peer) {
-            Some(it) if it.is_disputed || it.is_liar || self.is_ahead(peer) => return 0,
+            Some(it) if it.is_disputed || it.is_liar => return 0,
             Some(it) if it.is_proven => return u32::MAX,
             Some(it) => {
                 self.probation(it.cohort).saturating_sub(it.agreed).clamp(1, limits::AUDITS_PROVEN)
             }
             None => limits::AUDITS_PROVEN,
         };
-        missing.saturating_sub(self.waiting.get(&peer).map_or(0, |it| it.ballots))
+        missing.saturating_sub(self.waiting.get(&peer).copied().unwrap_or(0))
     }
 
-    /// Returns true if a volunteer must wait for its checks. A liar answers without computing, and would otherwise take
-    /// a whole build while its first check runs. The lead grows with its trust, so that large machines stay busy.
-    pub(crate) fn is_ahead(&self, peer: PeerId) -> bool {
-        let lead_max = || self.good(peer).map_or(0, |it| it.agreed).max(limits::AUDITS_PROVEN);
-        self.waiting.get(&peer).is_some_and(|it| it.overtaken_by >= lead_max())
+    fn kind(&self, work: Work) -> KindRecord {
+        self.saved.kinds.get(&work.kind).copied().unwrap_or_default()
     }
 
-    /// Returns true if a program is known not to be deterministic.
-    pub(crate) fn varies(&self, work: Work) -> bool {
+    /// Returns true if volunteers no longer get a command: its results vary, or those of several steps of its tool do.
+    /// Scripts say nothing about each other, so that an interpreter is never closed.
+    pub(crate) fn is_closed(&self, work: Work) -> bool {
+        let kind = self.kind(work);
         self.saved.varying.contains(&work.command)
-            || self.saved.kinds.get(&work.kind).is_some_and(|kind| kind.varies())
+            || work.is_modelled && kind.varies() && kind.varying >= limits::VARYING_PER_KIND
+    }
+
+    /// Returns the number of confirmed results that a kind lacks until one can be accepted without a trusted run.
+    pub(crate) fn missing_for(&self, work: Work) -> u32 {
+        self.kind(work).missing()
     }
 
     /// Returns true if a volunteer may run a thunk that has these ballots.
@@ -255,12 +288,12 @@ impl Volunteers {
         let is_barred = self.saved.peers.get(&peer).is_some_and(|it| it.is_barred_from(work));
         let is_independent =
             |it: &Ballot| it.cohort != cohort && it.peer != peer && self.is_proven(peer);
-        !is_barred && ballots.iter().all(is_independent)
+        !is_barred && !self.is_accused(peer) && ballots.iter().all(is_independent)
     }
 
     /// Records the last of a thunk's ballots, which waits from now on.
     pub(crate) fn cast(&mut self, ballot: &Ballot) {
-        self.waiting.entry(ballot.peer).or_default().ballots += 1;
+        *self.waiting.entry(ballot.peer).or_default() += 1;
         let peers = &mut self.saved.peers;
         if peers.len() >= limits::SCORES_KEPT && !peers.contains_key(&ballot.peer) {
             // An evicted volunteer is new again. Strangers must not displace those that have earned trust.
@@ -275,26 +308,29 @@ impl Volunteers {
     pub(crate) fn release(&mut self, ballots: &[Ballot]) {
         for Ballot { peer, .. } in ballots {
             let all = self.waiting.remove(peer).unwrap_or_default();
-            debug_assert!(all.ballots > 0, "a ballot is released twice");
-            let rest = (all.ballots > 1).then(|| Waiting { ballots: all.ballots - 1, ..all });
-            self.waiting.extend(rest.map(|rest| (*peer, rest)));
+            debug_assert!(all > 0, "a ballot is released twice");
+            self.waiting.extend((all > 1).then(|| (*peer, all - 1)));
         }
     }
 
     /// Returns the number of ballots that wait.
     pub(crate) fn waiting(&self) -> usize {
-        self.waiting.values().map(|it| it.ballots as usize).sum()
+        self.waiting.values().map(|it| *it as usize).sum()
+    }
+
+    /// Returns true if nothing but chance calls for a trusted run after these ballots.
+    pub(crate) fn is_clear(&self, work: Work, ballots: &[Ballot]) -> bool {
+        let Some((last, earlier)) = ballots.split_last() else { return true };
+        self.missing_for(work) == 0
+            && self.may_run((last.peer, last.cohort), work, earlier)
+            && ballots.iter().all(|it| self.good(it.peer).is_some() && it.answer == last.answer)
+            && ballots.iter().all(|it| self.is_alike(it.peer, work))
     }
 
     /// Returns the run that a thunk needs after these ballots; `None` if the last one is accepted.
     pub(crate) fn weigh(&mut self, work: Work, ballots: &[Ballot]) -> Option<Need> {
-        let kind = self.saved.kinds.get(&work.kind).copied().unwrap_or_default();
         let Some((last, earlier)) = ballots.split_last() else { return Some(Need::Any) };
-        let is_clear = kind.confirmed >= limits::KIND_PROVEN
-            && self.may_run((last.peer, last.cohort), work, earlier)
-            && ballots.iter().all(|it| self.good(it.peer).is_some() && it.answer == last.answer)
-            && ballots.iter().all(|it| self.is_alike(it.peer, work));
-        if !is_clear || self.random.permille(self.spot_permille.into()) {
+        if !self.is_clear(work, ballots) || self.random.permille(self.spot_permille.into()) {
             return Some(Need::Trusted);
         }
         if let Some(first) = earlier.first() {
@@ -305,13 +341,11 @@ impl Volunteers {
         let is_replicated = agreed.is_none_or(|agreed| {
             self.random.permille((1000 / agreed).max(limits::REPLICAS_PERMILLE).into())
         });
-        self.waiting.entry(last.peer).and_modify(|it| it.overtaken_by += u32::from(!is_replicated));
         is_replicated.then_some(Need::Replica)
     }
 
     fn credit(&mut self, Ballot { peer, cohort, .. }: &Ballot) {
         let probation = self.probation(*cohort);
-        self.waiting.entry(*peer).and_modify(|it| it.overtaken_by = 0);
         self.change(*peer, |it| {
             it.agreed = it.agreed.saturating_add(1);
             it.is_proven |= it.agreed >= probation;
@@ -369,6 +403,11 @@ impl Volunteers {
         is_new
     }
 
+    /// Begins another trial of a volunteer.
+    pub(crate) fn accuse(&mut self, peer: PeerId) {
+        self.change(peer, |it| it.is_disputed = true);
+    }
+
     /// Makes a volunteer earn its trust again.
     pub(crate) fn demote(&mut self, peer: PeerId) {
         self.change(peer, Standing::demote);
@@ -415,18 +454,59 @@ impl Volunteers {
         liars
     }
 
-    /// Forgets a volunteer that the mesh has excluded. The others of its ticket may be the same person, and earn their
-    /// trust again. They keep it if the volunteer never had any: such a lie gains nothing, and costs no work to repeat.
+    /// Forgets a volunteer that the mesh has excluded. The proven ones of its ticket keep their trust: on a public
+    /// ticket, they are strangers to it.
     pub(crate) fn exclude(&mut self, peer: PeerId) {
         let Some(excluded) = self.saved.peers.remove(&peer) else { return };
         if excluded.is_proven {
             self.record_breach(excluded.cohort);
         }
-        if excluded.was_ever_proven {
-            let others = self.saved.peers.values_mut().filter(|it| it.cohort == excluded.cohort);
-            others.for_each(Standing::demote);
-        }
         self.version += 1;
+    }
+
+    /// Returns the standing to share with other trusted members. Its numbers end where they cease to matter, so that
+    /// it seldom changes.
+    pub fn testimony(&self) -> Testimony {
+        let Standings { peers, kinds, breaches, .. } = &self.saved;
+        let proven = peers.iter().filter(|(peer, it)| self.is_proven(**peer) && it.is_blameless());
+        let proven = proven.map(|(peer, it)| (*peer, (it.cohort, it.agreed.min(AGREED_MAX))));
+        let kinds = kinds.iter().filter(|(_, it)| it.missing() == 0).map(|(kind, _)| *kind);
+        let breaches = breaches.iter().map(|(cohort, count)| (*cohort, *count));
+        Testimony {
+            proven: proven.take(limits::TESTIMONY_ENTRIES).collect(),
+            kinds: kinds.take(limits::TESTIMONY_ENTRIES).collect(),
+            breaches: breaches.take(limits::TESTIMONY_ENTRIES).collect(),
+        }
+    }
+
+    /// Adopts the standing that another trusted member has shared. It never overrules a doubt of this node, and evicts
+    /// nothing.
+    pub(crate) fn adopt(&mut self, testimony: &Testimony) {
+        let before = self.testimony();
+        let Standings { peers, kinds, breaches, .. } = &mut self.saved;
+        for (peer, &(cohort, agreed)) in &testimony.proven {
+            if peers.len() >= limits::SCORES_KEPT && !peers.contains_key(peer) {
+                continue;
+            }
+            let it = peers.entry(*peer).or_insert_with(|| Standing::new(cohort));
+            if it.is_blameless() && it.is_proven == it.was_ever_proven {
+                it.agreed = it.agreed.max(agreed.min(AGREED_MAX));
+                (it.is_proven, it.was_ever_proven) = (true, true);
+            }
+        }
+        for kind in &testimony.kinds {
+            if kinds.len() < limits::KINDS_KEPT || kinds.contains_key(kind) {
+                let it = kinds.entry(*kind).or_default();
+                it.confirmed = it.confirmed.max(limits::KIND_PROVEN);
+            }
+        }
+        for (cohort, count) in &testimony.breaches {
+            if breaches.len() < limits::SCORES_KEPT || breaches.contains_key(cohort) {
+                let it = breaches.entry(*cohort).or_default();
+                *it = (*it).max(*count);
+            }
+        }
+        self.version += u64::from(self.testimony() != before);
     }
 }
 
@@ -438,7 +518,7 @@ mod tests {
     const TRUE: Answer = Answer { outputs: [0; 32], streams: [0; 32] };
 
     fn work(command: u64, is_portable: bool) -> Work {
-        Work { kind: Kind::new("/bin/sh", None), command, is_portable }
+        Work { kind: Kind::new("/bin/sh", None), command, is_modelled: is_portable, is_portable }
     }
 
     fn peer(number: u8) -> PeerId {
@@ -506,23 +586,46 @@ mod tests {
     }
 
     #[test]
-    fn a_volunteer_waits_when_as_many_results_as_were_confirmed_have_overtaken_its_check() {
-        let mut all = Volunteers::default();
-        (0..25).for_each(|_| assert!(!answer(&mut all, 0, work(0, true), 0, true)));
-        let (leased, earned) = (Time::ZERO, Span::ZERO);
-        let checked = Ballot { peer: peer(0), cohort: TICKET, answer: TRUE, leased, earned };
-        all.cast(&checked);
-        let mut accepted = 0;
-        while all.allowance(peer(0)) > 0 {
-            all.cast(&checked);
-            if all.weigh(work(0, true), &[checked]).is_none() {
-                accepted += 1;
+    fn scripts_that_vary_never_close_their_interpreter_and_several_steps_close_their_tool() {
+        for is_tool in [false, true] {
+            let mut all = Volunteers::default();
+            prove(&mut all, 0);
+            let steady = work(99, is_tool);
+            for command in 1..=limits::VARYING_PER_KIND {
+                assert!(!all.is_closed(steady));
+                all.decide(peer(0), work(command.into(), is_tool), Some(AuditResult::Varies));
+                assert!(all.is_closed(work(command.into(), is_tool)));
             }
-            all.release(&[checked]);
+            assert_eq!(all.is_closed(steady), is_tool);
+            // Each result is checked until the confirmed ones outweigh those that vary.
+            (0..all.missing_for(steady))
+                .for_each(|_| assert!(!answer(&mut all, 0, steady, 0, false)));
+            assert!((0..20).any(|_| answer(&mut all, 0, steady, 0, false)));
         }
-        assert_eq!(accepted, 25);
-        all.compare(work(0, true), &checked, TRUE);
-        assert_eq!(all.allowance(peer(0)), u32::MAX);
+    }
+
+    #[test]
+    fn a_testimony_proves_volunteers_but_overrules_no_doubt() {
+        let (mut first, mut second) = (Volunteers::default(), Volunteers::default());
+        (0..4).for_each(|number| assert_eq!(prove(&mut first, number), limits::AUDITS_PROVEN));
+        answer(&mut first, 3, work(1, true), 1, true);
+        answer(&mut first, 4, work(2, true), 0, true);
+        answer(&mut second, 1, work(3, false), 1, true);
+        prove(&mut second, 2);
+        second.demote(peer(2));
+        second.adopt(&first.testimony());
+        assert_eq!(
+            [0, 1, 2, 3, 4].map(|it| second.is_proven(peer(it))),
+            [true, false, false, false, false]
+        );
+        assert_eq!(second.probation(TICKET), 2 * limits::AUDITS_PROVEN);
+
+        let mut third = Volunteers::default();
+        third.adopt(&second.testimony());
+        assert!(third.is_proven(peer(0)) && third.missing_for(work(0, true)) == 0);
+        let (_, version) = third.standings();
+        third.adopt(&second.testimony());
+        assert_eq!(third.standings().1, version, "members would exchange testimonies forever");
     }
 
     #[test]
@@ -545,11 +648,7 @@ mod tests {
                 assert_eq!(prove(&mut all, liar), limits::AUDITS_PROVEN << liar);
                 answer(&mut all, liar, work(u64::MAX, is_portable), 1, true);
             }
-            assert_eq!(
-                all.is_proven(peer(100)),
-                !is_portable,
-                "only a conviction affects the proven"
-            );
+            assert!(all.is_proven(peer(100)), "a liar has cost another volunteer its trust");
         }
     }
 }

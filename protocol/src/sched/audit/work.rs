@@ -35,6 +35,8 @@ fn hash(value: &impl Serialize) -> [u8; 32] {
 pub struct Work {
     pub(super) kind: Kind,
     pub(super) command: u64,
+    /// True if the model of a tool has made the thunk, so that its kind says what it does.
+    pub(super) is_modelled: bool,
     /// True if every machine computes the same outputs, so that other ones prove a lie.
     pub(super) is_portable: bool,
 }
@@ -52,6 +54,7 @@ impl Work {
         Self {
             kind: features.fold(Kind::of(thunk), |kind, word| kind.with(word.split('=').next())),
             command: u64::from_le_bytes(std::array::from_fn(|at| bytes[at])),
+            is_modelled,
             is_portable: is_modelled && !exceeds_model(thunk),
         }
     }
@@ -59,6 +62,11 @@ impl Work {
     /// Returns true if other outputs than those of a trusted member prove a lie.
     pub fn is_portable(self) -> bool {
         self.is_portable
+    }
+
+    /// Returns true if both have the same kind.
+    pub(crate) fn is_like(self, other: Self) -> bool {
+        self.kind == other.kind
     }
 
     /// Returns the work for a dispute between two answers. Messages of tools can mention the memory or the processor.

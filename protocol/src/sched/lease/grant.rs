@@ -106,6 +106,9 @@ impl Granter {
                 }
             }
         }
+        let probation = (!targets.is_empty())
+            .then(|| schedule.grant_probation(now, self.check_slots, effects))
+            .flatten();
         schedule.table.notify_idle(now, effects);
         schedule.table.claimants_mut().update_deadlines();
         self.next_grant =
@@ -113,6 +116,7 @@ impl Granter {
         if has_withheld.get() && !schedule.table.queues().is_empty() {
             self.next_grant = self.next_grant.into_iter().chain([now + CHECK_INTERVAL]).min();
         }
+        self.next_grant = self.next_grant.into_iter().chain(probation).min();
         self.grant_checks(schedule, now, effects);
     }
 

@@ -39,6 +39,7 @@
 //! | `Granter` | fills free slots with queued thunks |
 //! | `IdleSlots` | fills the remaining slots with moves and second copies |
 
+mod ballots;
 mod claimant;
 mod claimants;
 mod failures;
@@ -49,6 +50,7 @@ mod outputs;
 mod own_slots;
 mod places;
 mod preference;
+mod probation;
 mod queries;
 mod ready_queues;
 mod receive;
@@ -95,6 +97,7 @@ use crate::wire::admission::Grant;
 use crate::wire::claim::{
     Capabilities, FromRequester, FromWorker, KeptOutputs, LeaseId, Open, SignedReduction, Timeline,
 };
+use crate::wire::standing::Testimony;
 
 /// Input of the state machine.
 #[derive(Debug)]
@@ -175,6 +178,8 @@ pub enum Input {
     /// Sets the number of this machine's cores that the runs of a session may keep busy, within [`Input::OwnSlots`].
     /// A session begins and ends with none.
     SessionSlots(SessionId, u32),
+    /// Another trusted member has shared the standing of its volunteers.
+    Testimony(Box<Testimony>),
 }
 
 /// Effect for the driver to perform.
@@ -424,6 +429,7 @@ impl Leases {
             Input::Replaced(lease, end) => self.on_replaced(now, lease, end, effects),
             Input::FalseResult(peer) => self.on_false_result(now, peer, effects),
             Input::Volunteers(volunteers) => verifier.set_volunteers(*volunteers),
+            Input::Testimony(testimony) => verifier.adopt(&testimony),
             Input::Decided(peer, work, result) => {
                 let varying = verifier.decide(now, (peer, work), result, effects);
                 varying.into_iter().for_each(|run| table.make_private(run));
@@ -474,6 +480,7 @@ impl Leases {
     }
 
     fn assign(&mut self, now: Time, effects: &mut Vec<Effect>) {
+        self.resume_deferred(now, effects);
         self.granter.assign(&mut self.schedule, now, effects);
         self.idle.plan_check(&self.schedule.table, now);
     }

@@ -124,6 +124,12 @@ impl ReadyQueues {
         BTreeSet::from_iter(ranked).into_iter().take(max).map(|(_, (_, _, run))| *run)
     }
 
+    /// Returns some thunks of each class that volunteers may lease, the least urgent first.
+    pub(super) fn last_public(&self) -> impl Iterator<Item = RunId> {
+        let last = self.public.values().flat_map(|queue| queue.iter().rev().take(SEARCHED_MAX));
+        last.map(|(_, _, run)| *run)
+    }
+
     /// Returns all thunks that a search for a volunteer may examine.
     pub(super) fn searched_for_volunteers(&self) -> impl Iterator<Item = RunId> {
         self.public

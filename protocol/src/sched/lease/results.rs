@@ -8,8 +8,6 @@ use super::task::ActiveLease;
 use super::{Effect, LeaseEvent, Leases, PendingResult};
 use crate::graph::Outputs;
 use crate::peer::PeerId;
-use crate::sched::audit::{Answer, Ballot};
-use crate::sched::credit;
 use crate::sched::force::{Failure, FailureClass};
 use crate::thunk::Reduction;
 use crate::time::{Span, Time};
@@ -71,17 +69,9 @@ impl Leases {
         effects: &mut Vec<Effect>,
     ) {
         let Some(granted) = self.schedule.table.lease_mut(lease) else { return };
-        let Some((peer, mut signed)) = granted.pending.take() else { return };
-        let claimant_id = granted.claimant;
+        let Some((peer, signed)) = granted.pending.take() else { return };
         match fetched {
-            Ok(()) => {
-                let Some(granted) = self.schedule.table.remove_lease(claimant_id, lease) else {
-                    return;
-                };
-                if self.verify(now, (peer, &granted), &mut signed.reduction, effects) {
-                    self.on_reduced(now, peer, (lease, granted), signed, effects);
-                }
-            }
+            Ok(()) => self.verify(now, (peer, lease), signed, effects),
             Err(reason) => {
                 let failure = LeaseFailure { class: FailureClass::Machine, reason };
                 self.fail(now, Some(peer), lease, failure, effects);
@@ -111,33 +101,7 @@ impl Leases {
         self.schedule.finish(now, run, end, effects);
     }
 
-    /// Passes a result whose outputs have arrived to the verifier. Returns false if it does not end its run.
-    fn verify(
-        &mut self,
-        now: Time,
-        (peer, granted): (PeerId, &ActiveLease),
-        reduction: &mut Reduction,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
-        let Schedule { table, verifier, record, .. } = &mut self.schedule;
-        let Some(task) = table.task(granted.run) else { return false };
-        let Some(cohort) = granted.cohort else {
-            verifier.compare(task, reduction, effects);
-            return true;
-        };
-        let cores = task.thunk.spec().limits.cpus;
-        let earned = credit::earned(reduction.usage.cpu_time, now - granted.at, cores);
-        let ballot =
-            Ballot { peer, cohort, answer: Answer::of(reduction), leased: granted.at, earned };
-        let is_accepted = verifier.accept(now, granted.run, ballot, reduction, effects);
-        if !is_accepted {
-            record.answered(now, peer);
-            self.schedule.repeat(now, granted.run, effects);
-        }
-        is_accepted
-    }
-
-    fn on_reduced(
+    pub(super) fn on_reduced(
         &mut self,
         now: Time,
         peer: PeerId,

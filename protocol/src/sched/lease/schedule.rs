@@ -188,8 +188,7 @@ impl Schedule {
             Trust::Nothing(_) => 0,
         };
         let volunteer = claimant.cohort.and(claimant.peer);
-        let bound =
-            volunteer.map_or(bound, |peer| bound.min(self.verifier.volunteers().allowance(peer)));
+        let bound = volunteer.map_or(bound, |peer| bound.min(self.verifier.allowance(peer)));
         let room = bound.saturating_sub(claimant.cores);
         (room > 0).then_some((room, bound))
     }
@@ -219,8 +218,6 @@ impl Schedule {
         self.table.slots_for(task, claimant) > 0
             && task.class.fits(&claimant.capabilities)
             && !matches!(self.record.reputations().trust(now, claimant.peer), Trust::Nothing(_))
-            // Otherwise two volunteers could each wait for the other's replica.
-            && !claimant.cohort.and(claimant.peer).is_some_and(|it| self.verifier.volunteers().is_ahead(it))
             && self.verifier.admits(task.run, claimant)
     }
 

@@ -1,7 +1,7 @@
 //! Leases of volunteers: which thunks they get, and the second runs that their results need.
 //!
 //! ```text
-//!  result of a volunteer -- accepted --------------------------------------------> Ended, marked as unconfirmed
+//!  result of a volunteer -- accepted, once its earlier checks have agreed -------> Ended, marked as unconfirmed
 //!        |                                    ^ the same
 //!        |-- Need::Replica --> queued --> a proven volunteer of another ticket
 //!        |                       |            v another
@@ -12,19 +12,22 @@
 //! A replica is leased only after the first result has arrived, so a volunteer never knows whether it will be checked,
 //! or by whom. Until a result is accepted, it is neither recorded nor the input of a lease.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::Effect;
 use super::claimant::Claimant;
 use super::task::Task;
 use crate::disclosure::Audience;
+use crate::limits;
 use crate::name::ThunkName;
 use crate::peer::PeerId;
 use crate::sched::audit::{Answer, AuditResult, Ballot, Need, Volunteers, Work};
 use crate::sched::force::RunId;
 use crate::thunk::{Reduction, Thunk};
 use crate::time::{Span, Time};
+use crate::wire::claim::LeaseId;
+use crate::wire::standing::Testimony;
 
 /// Effect of the verification of volunteers' results.
 #[derive(Debug, PartialEq)]
@@ -58,6 +61,25 @@ pub struct Dispute {
     pub thunk: Arc<Thunk>,
 }
 
+/// First step for the result of a volunteer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Triage {
+    /// Pass it to [`Verifier::accept`].
+    Weigh,
+    /// Keep its lease until [`Verifier::take_due`] returns it.
+    Defer,
+    /// Requeue its run, because the volunteer is in a dispute.
+    Discard,
+}
+
+/// A result that waits for the checks of earlier ones.
+pub(super) struct Deferred {
+    pub(super) ballot: Ballot,
+    pub(super) lease: LeaseId,
+    pub(super) since: Time,
+    checks: BTreeSet<RunId>,
+}
+
 /// The members that may run a task, and the results that volunteers have returned for it.
 #[derive(Default)]
 struct Case {
@@ -66,9 +88,17 @@ struct Case {
     work: Option<Work>,
     need: Need,
     ballots: Vec<Ballot>,
+    /// Outcome of the lottery for a result that may be deferred: a result takes part only once.
+    drawn: Option<Option<Need>>,
 }
 
 impl Case {
+    /// Returns the program, if a result can end the run without a trusted member.
+    fn acceptable(&self) -> Option<Work> {
+        let accepts = self.audience.as_ref().is_some_and(|it| it.accepts_unconfirmed());
+        self.work.filter(|_| self.is_public() && accepts)
+    }
+
     /// Returns true if the project of the task uses volunteers, and none may get it.
     fn is_kept_from_volunteers(&self) -> bool {
         self.audience.as_ref().is_some_and(|it| it.has_volunteers) && !self.is_public()
@@ -92,6 +122,14 @@ pub(super) struct Verifier {
     cases: BTreeMap<RunId, Case>,
     /// Runs that a volunteer has left to others, with the time of that.
     doubted: BTreeMap<RunId, Time>,
+    deferred: BTreeMap<RunId, Deferred>,
+    /// Further disputes of volunteers that are on trial. One is heard if the trial excuses the volunteer.
+    postponed: BTreeMap<PeerId, Vec<Box<Dispute>>>,
+    /// Volunteers that have returned outputs for a portable step that fails on a trusted member.
+    refuted: BTreeSet<PeerId>,
+    /// Time since which only new volunteers claim public work.
+    unserved_since: Option<Time>,
+    admits_newcomers: bool,
 }
 
 impl Verifier {
@@ -106,23 +144,64 @@ impl Verifier {
 
     pub(super) fn exclude(&mut self, peer: PeerId) {
         self.volunteers.exclude(peer);
+        self.postponed.remove(&peer);
+    }
+
+    pub(super) fn adopt(&mut self, testimony: &Testimony) {
+        self.volunteers.adopt(testimony);
+    }
+
+    /// Returns the number of cores that a volunteer's leases may have.
+    pub(super) fn allowance(&self, peer: PeerId) -> u32 {
+        let is_served = self.admits_newcomers || self.volunteers.is_proven(peer);
+        if is_served { self.volunteers.allowance(peer) } else { 0 }
+    }
+
+    /// Sets whether new volunteers have an allowance.
+    pub(super) fn admit_newcomers(&mut self, admits: bool) {
+        self.admits_newcomers = admits;
+    }
+
+    /// Records whether only new volunteers claim public work; `None` if none of them waits for any. Returns the time
+    /// from which they are served like all claimants.
+    pub(super) fn set_unserved(&mut self, now: Time, is_unserved: Option<bool>) -> Option<Time> {
+        self.admits_newcomers = false;
+        if is_unserved == Some(false) || self.cases.is_empty() {
+            self.unserved_since = None;
+        }
+        let since = (is_unserved == Some(true)).then(|| *self.unserved_since.get_or_insert(now))?;
+        // A proven volunteer may be about to claim.
+        let wait = if self.volunteers.has_proven() { limits::PROVEN_AWAITED } else { Span::ZERO };
+        Some(since + wait)
+    }
+
+    /// Returns the oldest run that any volunteer may get.
+    pub(super) fn first_public(&self) -> Option<RunId> {
+        let is_open = |(run, case): &(&RunId, &Case)| {
+            case.is_public() && case.ballots.is_empty() && !self.deferred.contains_key(run)
+        };
+        self.cases.iter().find(is_open).map(|(run, _)| *run)
     }
 
     /// Limits a new run to an audience.
     pub(super) fn open(&mut self, run: RunId, thunk: &Thunk, audience: Arc<Audience>) {
         let work = audience.is_public(thunk).then(|| Work::of(thunk, audience.is_of_build()));
-        let work = work.filter(|it| !self.volunteers.varies(*it));
+        let work = work.filter(|it| !self.volunteers.is_closed(*it));
         self.cases.insert(run, Case { audience: Some(audience), work, ..Case::default() });
     }
 
     /// Forgets a run that has ended or was stopped.
     pub(super) fn close(&mut self, run: RunId, has_program_failed: bool) {
         self.doubted.remove(&run);
+        self.deferred.remove(&run);
         let Some(case) = self.cases.remove(&run) else { return };
         self.volunteers.release(&case.ballots);
         if has_program_failed {
             // No trial follows, because the trusted member may only have had less memory or time.
             case.ballots.iter().for_each(|ballot| self.volunteers.demote(ballot.peer));
+            if case.work.is_some_and(Work::is_portable) {
+                self.refuted.extend(case.ballots.iter().map(|ballot| ballot.peer));
+            }
         }
     }
 
@@ -151,6 +230,9 @@ impl Verifier {
 
     /// Returns true if a claimant may get a run.
     pub(super) fn admits(&self, run: RunId, claimant: &Claimant) -> bool {
+        if self.deferred.contains_key(&run) {
+            return false;
+        }
         let Some(peer) = claimant.peer else { return true };
         let Some(case) = self.cases.get(&run) else { return claimant.cohort.is_none() };
         let is_wanted =
@@ -160,6 +242,77 @@ impl Verifier {
                 let may_run = |work| self.volunteers.may_run((peer, cohort), work, &case.ballots);
                 case.is_public() && case.work.is_some_and(may_run)
             })
+    }
+
+    /// Decides whether the result of a volunteer is weighed now.
+    pub(super) fn triage(
+        &mut self,
+        now: Time,
+        run: RunId,
+        (ballot, lease): (Ballot, LeaseId),
+    ) -> Triage {
+        let Some(case) = self.cases.get_mut(&run) else { return Triage::Weigh };
+        if self.volunteers.is_accused(ballot.peer) {
+            case.drawn = None;
+            // This machine runs it if no other one can.
+            self.doubted.entry(run).or_insert(now);
+            return Triage::Discard;
+        }
+        // A replica is never deferred, or two volunteers could each wait for the other's.
+        let is_fresh = case.ballots.is_empty() && case.drawn.is_none();
+        let work = case.acceptable().filter(|_| is_fresh && self.volunteers.is_proven(ballot.peer));
+        let Some(work) = work else { return Triage::Weigh };
+
+        // The first checks of a tool decide for all its results, which would otherwise each need a trusted run.
+        let missing = self.volunteers.missing_for(work);
+        let checks = self.checks_beside(run, |case| match missing {
+            0 => case.ballots.iter().any(|it| it.peer == ballot.peer),
+            _ => case.work.is_some_and(|it| it.is_like(work)),
+        });
+        if checks.len() < missing.max(1) as usize {
+            return Triage::Weigh;
+        }
+        if missing == 0 {
+            let need = self.volunteers.weigh(work, &[ballot]);
+            self.cases.entry(run).and_modify(|it| it.drawn = Some(need));
+            if need.is_some() {
+                return Triage::Weigh;
+            }
+        }
+        self.deferred.insert(run, Deferred { ballot, lease, since: now, checks });
+        Triage::Defer
+    }
+
+    /// Returns some of the open checks in the build of a run. It waits for those anyway, but not for those of others.
+    fn checks_beside(&self, run: RunId, is_wanted: impl Fn(&Case) -> bool) -> BTreeSet<RunId> {
+        let audience = self.cases.get(&run).map(|it| &it.audience);
+        let is_check = |run: &RunId| {
+            self.cases.get(run).is_some_and(|it| {
+                !it.ballots.is_empty() && is_wanted(it) && Some(&it.audience) == audience
+            })
+        };
+        self.doubted.keys().copied().filter(is_check).collect()
+    }
+
+    /// Returns the deferred results whose checks have ended, or whose volunteer has lost its trust. Forgets those whose
+    /// leases are gone.
+    pub(super) fn take_due(
+        &mut self,
+        has_lease: impl Fn(LeaseId) -> bool,
+        effects: &mut Vec<Effect>,
+    ) -> Vec<Deferred> {
+        let refuted = std::mem::take(&mut self.refuted).into_iter();
+        effects.extend(refuted.map(|peer| Effect::Verify(Verification::Discredited(peer))));
+        let is_due = |_: &RunId, it: &mut Deferred| {
+            !has_lease(it.lease)
+                || !self.volunteers.is_proven(it.ballot.peer)
+                || !it.checks.iter().any(|check| self.cases.contains_key(check))
+        };
+        let due = Vec::from_iter(self.deferred.extract_if(.., is_due));
+        for (run, _) in due.iter().filter(|(_, it)| !has_lease(it.lease)) {
+            self.cases.entry(*run).and_modify(|it| it.drawn = None);
+        }
+        due.into_iter().map(|(_, it)| it).filter(|it| has_lease(it.lease)).collect()
     }
 
     /// Weighs the result of a volunteer. Returns true if it ends its run, and marks it as unconfirmed then.
@@ -174,11 +327,16 @@ impl Verifier {
         let case = self.cases.entry(run).or_default();
         self.volunteers.cast(&ballot);
         case.ballots.push(ballot);
-        let may_accept =
-            case.is_public() && case.audience.as_ref().is_some_and(|it| it.accepts_unconfirmed());
-        let need = match case.work.filter(|_| may_accept) {
-            Some(work) => self.volunteers.weigh(work, &case.ballots),
-            None => Some(Need::Trusted),
+        // The tool or the volunteer may have lost its trust while the result was deferred.
+        let is_proven = self.volunteers.is_proven(ballot.peer);
+        let need = match (case.acceptable(), case.drawn.take()) {
+            (Some(work), Some(need))
+                if is_proven && self.volunteers.is_clear(work, &case.ballots) =>
+            {
+                need
+            }
+            (Some(work), _) => self.volunteers.weigh(work, &case.ballots),
+            (None, _) => Some(Need::Trusted),
         };
         let Some(need) = need else {
             debug_assert!(self.volunteers.is_proven(ballot.peer), "a new volunteer is believed");
@@ -201,22 +359,32 @@ impl Verifier {
 
     /// Compares the ballots of a task with the result of a trusted member.
     pub(super) fn compare(&mut self, task: &Task, trusted: &Reduction, effects: &mut Vec<Effect>) {
-        let Some(case) = self.cases.get(&task.run).filter(|it| !it.ballots.is_empty()) else {
-            return;
-        };
-        let Some(work) = case.work else { return };
+        let Some(case) = self.cases.get_mut(&task.run) else { return };
+        if let Some(Deferred { ballot, .. }) = self.deferred.remove(&task.run) {
+            self.volunteers.cast(&ballot);
+            case.ballots.push(ballot);
+        }
+        let Some(work) = case.work.filter(|_| !case.ballots.is_empty()) else { return };
         let expected = Answer::of(trusted);
         for &ballot in &case.ballots {
-            effects.extend((ballot.answer == expected).then(|| confirmed(&ballot)));
-            if self.volunteers.compare(work, &ballot, expected) {
-                let dispute = Dispute {
-                    ballot,
-                    expected,
-                    work: work.between(ballot.answer, expected),
-                    name: task.name,
-                    thunk: Arc::clone(&task.thunk),
-                };
-                effects.push(Effect::Verify(Verification::Dispute(Box::new(dispute))));
+            let is_trial_due = self.volunteers.compare(work, &ballot, expected);
+            if ballot.answer == expected {
+                effects.push(confirmed(&ballot));
+                continue;
+            }
+            let dispute = Box::new(Dispute {
+                ballot,
+                expected,
+                work: work.between(ballot.answer, expected),
+                name: task.name,
+                thunk: Arc::clone(&task.thunk),
+            });
+            if is_trial_due {
+                effects.push(Effect::Verify(Verification::Dispute(dispute)));
+            } else if self.volunteers.is_accused(ballot.peer) {
+                let postponed = self.postponed.entry(ballot.peer).or_default();
+                postponed.truncate(limits::COMMANDS_PER_VOLUNTEER - 1);
+                postponed.push(dispute);
             }
         }
         self.convict(work, effects);
@@ -236,13 +404,22 @@ impl Verifier {
         effects: &mut Vec<Effect>,
     ) -> Vec<RunId> {
         self.volunteers.decide(peer, work, result);
-        if result == Some(AuditResult::FalseResult) {
+        let mut postponed = self.postponed.remove(&peer).unwrap_or_default();
+        if matches!(result, None | Some(AuditResult::FalseResult)) {
             effects.push(Effect::Verify(Verification::Discredited(peer)));
             self.convict(work, effects);
+        } else {
+            // A program that varies excuses no difference in another one.
+            postponed.retain(|it| !self.volunteers.is_closed(it.work));
+            if let Some(dispute) = postponed.pop() {
+                self.volunteers.accuse(peer);
+                self.postponed.insert(peer, postponed);
+                effects.push(Effect::Verify(Verification::Dispute(dispute)));
+            }
         }
         let mut varying = Vec::new();
         for (run, case) in &mut self.cases {
-            if case.work.take_if(|work| self.volunteers.varies(*work)).is_some() {
+            if case.work.take_if(|work| self.volunteers.is_closed(*work)).is_some() {
                 varying.push(*run);
                 self.doubted.entry(*run).or_insert(now);
             }
@@ -256,5 +433,7 @@ impl Verifier {
         debug_assert_eq!(ballots.sum::<usize>(), self.volunteers.waiting());
         debug_assert!(self.doubted.keys().all(|run| self.cases.contains_key(run)));
         debug_assert!(self.cases.keys().all(is_unfinished));
+        let has_no_ballot = |run| self.cases.get(run).is_some_and(|it| it.ballots.is_empty());
+        debug_assert!(self.deferred.keys().all(has_no_ballot));
     }
 }

@@ -1,0 +1,36 @@
+//! The standing of volunteers, as trusted members share it.
+//!
+//! A stream carries one [`Testimony`]. Releases 0.1.0 and 0.2.0 refuse the stream.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::admission::Cohort;
+use crate::codec::{CodecError, Format, Message};
+use crate::limits;
+use crate::peer::PeerId;
+use crate::sched::estimate::Kind;
+
+/// The facts with which another member can use volunteers without a probation of its own.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Testimony {
+    /// Proven volunteers, with their tickets and their numbers of confirmed results.
+    pub proven: BTreeMap<PeerId, (Cohort, u32)>,
+    /// Kinds of thunks whose results volunteers have reproduced.
+    pub kinds: BTreeSet<Kind>,
+    /// Number of times that a proven volunteer of each ticket has lost its trust.
+    pub breaches: BTreeMap<Cohort, u32>,
+}
+
+impl Message for Testimony {
+    const FORMAT: Format = Format { magic: *b"\x89MTESTY\x01", bytes_max: limits::TESTIMONY_BYTES };
+
+    fn check(&self) -> Result<(), CodecError> {
+        let longest = self.proven.len().max(self.kinds.len()).max(self.breaches.len());
+        match longest <= limits::TESTIMONY_ENTRIES {
+            true => Ok(()),
+            false => Err(CodecError::Malformed("a testimony has too many entries".to_owned())),
+        }
+    }
+}
