@@ -4,4 +4,5 @@ mod bench;
 mod documents;
 mod harness;
 mod network;
+mod office;
 mod speedup;

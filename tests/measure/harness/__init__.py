@@ -1,1 +1,1 @@
-"""The parts that benchmarks share: processes (`lab`), members of a mesh (`nodes`) and compiles (`emulation`)."""
+"""The parts that benchmarks share: processes, hosts, members of a mesh, its peers, and emulated compiles."""

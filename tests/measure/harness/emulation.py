@@ -12,6 +12,9 @@ from harness.lab import Lab
 # Size of an object file: about the median of FFmpeg without debug information.
 OBJECT_BYTES = 32 * 1024
 
+# The least timer slack that describes a machine to emulator.c.
+MACHINE_SLACK_NS = 51_000
+
 REQUEST = re.compile(rb"emulated-compile (\d+) \d+ (\w+);")
 
 
@@ -23,6 +26,15 @@ def request(seconds: float) -> str:
 def c_source(seconds: float) -> str:
     """Returns a source that the real GCC compiles at once, and that the emulated assembler takes this long for."""
     return f'#ident "{request(seconds)}"\ntypedef int not_empty;\n'
+
+
+def machine(speed: int, cpu_percent: int) -> list[str]:
+    """Returns words that run a command on an emulated machine.
+
+    Its compiles take their time divided by `speed`, and compute for a share of it. With speed 0, they die of SIGILL.
+    """
+    script = 'echo "$0" > /proc/self/timerslack_ns && exec "$@"'
+    return ["sh", "-c", script, str(MACHINE_SLACK_NS + 100 * speed + cpu_percent)]
 
 
 def finished_compiles(tree: Path) -> list[float]:

@@ -3,19 +3,62 @@
 // An input asks for this with the text "emulated-compile MILLISECONDS BYTES TOKEN;". The output repeats that text, and
 // has BYTES of filling. Calls without such an input go to the program REAL. On the core SLOW_CORE, if that is defined,
 // it waits SLOWDOWN times as long.
+//
+// The timer slack can describe the machine: MACHINE_SLACK_NS + 100 * speed + the percentage of the time that is spent
+// computing. Unlike variables, files and resource limits, it passes unchanged into the sandboxes of all tools, and is in
+// the key of no cache.
 #define _GNU_SOURCE
 #include <elf.h>
 #include <err.h>
 #include <sched.h>
+#include <signal.h>
 #include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <time.h>
 #include <unistd.h>
 
 // Emulated sources are tiny, but debug information may precede the request.
 enum { INPUT_BYTES_MAX = 1 << 16, REQUEST_BYTES_MAX = 128 };
+
+// The default slack is 50,000 ns.
+enum { MACHINE_SLACK_NS = 51000, MACHINE_SLACK_NS_MAX = 51999 };
+
+// A step computes once in each slice. It makes up for a short wait for the core, which the other emulated machines
+// cause, but not for a longer one, such as a suspend.
+enum { SLICE_US = 100000, CATCH_UP_US = 300000 };
+
+static long long now_us(clockid_t clock) {
+  struct timespec now;
+  clock_gettime(clock, &now);
+  return now.tv_sec * 1000000LL + now.tv_nsec / 1000;
+}
+
+static void sleep_until(long long us) {
+  struct timespec end = {us / 1000000, us % 1000000 * 1000};
+  while (clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &end, NULL) != 0) continue;
+}
+
+// Takes as long as this machine needs for a step, or longer if it does not get its share of a core.
+static void work(long milliseconds) {
+  long long due = now_us(CLOCK_MONOTONIC), computed = now_us(CLOCK_THREAD_CPUTIME_ID);
+  int slack = prctl(PR_GET_TIMERSLACK);
+  if (slack < MACHINE_SLACK_NS || slack > MACHINE_SLACK_NS_MAX) return sleep_until(due + milliseconds * 1000LL);
+  int speed = (slack - MACHINE_SLACK_NS) / 100, percent = slack % 100;
+  if (speed == 0) raise(SIGILL);
+  for (long long left = milliseconds * 1000LL / speed; left > 0; left -= SLICE_US) {
+    long long slice = left < SLICE_US ? left : SLICE_US;
+    computed += slice * percent / 100;
+    // The clock is a system call. The inner loop keeps the time in user mode, as that of a compiler is.
+    while (now_us(CLOCK_THREAD_CPUTIME_ID) < computed)
+      for (volatile int turn = 0; turn < 20000; turn++) continue;
+    long long earliest = now_us(CLOCK_MONOTONIC) - CATCH_UP_US;
+    due = due + slice > earliest ? due + slice : earliest;
+    sleep_until(due);
+  }
+}
 
 // Reads the request in a file and waits for its time. Returns the content of the output, or NULL without a request.
 static char *emulate(FILE *input, size_t *length) {
@@ -39,8 +82,7 @@ static char *emulate(FILE *input, size_t *length) {
 #ifdef SLOW_CORE
   if (sched_getcpu() == SLOW_CORE) milliseconds *= SLOWDOWN;
 #endif
-  struct timespec left = {milliseconds / 1000, milliseconds % 1000 * 1000000};
-  while (nanosleep(&left, &left) != 0) continue;
+  work(milliseconds);
   return content;
 }
 

@@ -8,6 +8,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -122,6 +123,20 @@ def enter(directory: Path) -> Lab:
     lab = Lab(directory)
     lab.run(["mount", "-t", "tmpfs", "tmpfs", "/run"])
     return lab
+
+
+def put(path: Path, *lines: str) -> None:
+    """Writes a text file, and the directories above it."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    path.write_text("".join(f"{line}\n" for line in lines))
+
+
+def ends_within(process: subprocess.Popen[bytes], seconds: float) -> bool:
+    """Waits for a process. `Popen.wait` with a timeout would poll, and notice the end up to 50 ms late."""
+    waiter = threading.Thread(target=process.wait, daemon=True)
+    waiter.start()
+    waiter.join(seconds)
+    return not waiter.is_alive()
 
 
 def stop(process: subprocess.Popen[bytes], grace_s: float = 0) -> None:

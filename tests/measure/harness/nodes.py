@@ -31,7 +31,7 @@ class Nodes:
         self._workers = workers
         self._log = f"mesh-{requester.name}"
         # Variables with which a command uses the requester's node.
-        self.variables = self._home(requester)
+        self.variables = self.home(requester)
         lab.run([program, "init", "--name", requester.name], self.variables)
         self.requester_pid = self._join(requester)
         lab.wait_for(self._log, "listening on")
@@ -43,10 +43,11 @@ class Nodes:
         for worker in self._workers:
             self._lab.wait_for(self._log, f"{worker.name} connected")
 
-    def _home(self, member: Member) -> dict[str, str]:
+    def home(self, member: Member) -> dict[str, str]:
+        """Returns the variables with which a command uses the node of a member."""
         return {"MESH_HOME": str(self._directory / member.name)}
 
     def _join(self, member: Member, *more: str) -> int:
         options: Words = ["--no-mdns", "--listen", member.listen, "--slots", str(member.slots), *member.options, *more]
         words: Words = [*member.enter, self._program, "join", *options]
-        return self._lab.serve(f"mesh-{member.name}", words, self._home(member))
+        return self._lab.serve(f"mesh-{member.name}", words, self.home(member))

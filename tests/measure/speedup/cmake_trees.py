@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.lab import Lab
-from trees import TARGET
+from harness.programs import TARGET
 
 # Packages with their titles.
 PACKAGES = {"inkscape": "Inkscape", "kcoreaddons": "KCoreAddons (Qt 5)"}

@@ -5,15 +5,14 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
-import threading
 import time
 from dataclasses import dataclass
 from pathlib import Path
 
 from harness.emulation import finished_compiles
-from harness.lab import LabError, stop
+from harness.lab import LabError, ends_within, stop
+from harness.tools import Tool
 from shapes import Shape, Size
-from tools import Tool
 
 
 @dataclass(frozen=True)
@@ -121,11 +120,3 @@ def run_build(tool: Tool, tree: Path, command: list[str], compiles: int | None, 
         machine_busy=max(machine_busy, 0),
         closing=[line for line in output.splitlines() if line.startswith("mesh: ") and "mesh: [" not in line],
     )
-
-
-def ends_within(process: subprocess.Popen[bytes], seconds: float) -> bool:
-    """Waits for a process. `Popen.wait` with a timeout would poll, and notice the end up to 50 ms late."""
-    waiter = threading.Thread(target=process.wait, daemon=True)
-    waiter.start()
-    waiter.join(seconds)
-    return not waiter.is_alive()

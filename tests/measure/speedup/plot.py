@@ -6,7 +6,7 @@ import math
 from collections import Counter
 from html import escape
 
-from network import LINES
+from harness.network import LINES
 from plan import PROJECTS, WAYS
 from results import NOTICE, Result, rows
 

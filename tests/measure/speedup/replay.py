@@ -11,11 +11,11 @@ from pathlib import Path
 
 from cmake_trees import Compile, configure, read_times
 from harness import emulation
-from harness.lab import Lab, LabError
+from harness.lab import Lab, LabError, put
+from harness.network import LINES
+from harness.tools import Ccache, Distcc, Icecream, Mesh, Tool
+from layout import equal_workers
 from measure import Build, run_build
-from network import LINES, Network
-from shapes import put
-from tools import Ccache, Distcc, Icecream, Mesh, Tool
 
 SLOTS = 64
 
@@ -66,7 +66,7 @@ def run(lab: Lab, program: Path, package: str, samples: int, limit_s: float) -> 
     tree, compiles = configure(lab, package)
     # Any part of a build is then typical of the whole.
     random.Random(1).shuffle(compiles)
-    network = Network(lab, LINES["lan"], SLOTS, Path())
+    network = equal_workers(lab, LINES["lan"], SLOTS, Path())
     mesh = Mesh(network, program, is_cold=False)
     figures: dict[str, object] = {"compiles": len(compiles)}
     for tool in mesh, Distcc(network), Icecream(network):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import asdict, dataclass
 
+from harness.network import LINES
 from measure import Build
-from network import LINES
 from plan import PEERS, PROJECTS, WAYS
 
 NOTICE = "Compiles are emulated: they wait instead of computing. Everything else is real."

@@ -7,12 +7,13 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from harness.lab import Lab, LabError
+from harness.network import LINES
+from harness.tools import Distcc, Icecream, Mesh, Tool
+from layout import equal_workers
 from measure import measure
-from network import LINES, Network
 from plan import PEERS, PROJECTS, WAVES, Series
 from results import Result
 from shapes import DIRECTORIES
-from tools import Distcc, Icecream, Mesh, Tool
 
 # Time limit for a build with a cold cache or a real tree, in seconds.
 LONG_S = 600
@@ -20,7 +21,7 @@ LONG_S = 600
 
 def run_series(lab: Lab, series: Series, mesh: Path, delay: Path) -> Iterator[Result]:
     """Yields the results of a series, and prints each build to standard error."""
-    network = Network(lab, LINES[series.line], series.slots, delay)
+    network = equal_workers(lab, LINES[series.line], series.slots, delay)
     ways = {way for _, way in series.cases()}
     tools: dict[str, Tool] = {}
     if ways - set(PEERS):

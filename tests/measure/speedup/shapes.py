@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.emulation import c_source, request
+from harness.lab import put
 
 DIRECTORIES = 8
 
@@ -39,12 +40,6 @@ class Shape:
     def is_make(self) -> bool:
         """True if the build command runs one job at a time unless it has -j."""
         return self.build.split()[0] == "make"
-
-
-def put(path: Path, *lines: str) -> None:
-    """Writes a text file, and the directories above it."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text("".join(f"{line}\n" for line in lines))
 
 
 def c_sources(tree: Path, size: Size, header: str = "common.h") -> dict[str, list[str]]:

@@ -4,15 +4,12 @@ from __future__ import annotations
 
 import csv
 import functools
-import os
 import shutil
 from pathlib import Path
 
 from harness.emulation import c_source
+from harness.programs import ROOT, TARGET
 from shapes import Shape, Size
-
-ROOT = Path(__file__).resolve().parents[3]
-TARGET = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
 
 
 def recorded_times(package: str) -> dict[str, list[float]]:

@@ -13,9 +13,10 @@ from typing import Any
 
 from cmake_trees import Compile, configure, write_times
 from harness.lab import Lab, LabError
+from harness.network import LINES
+from harness.tools import Mesh
+from layout import OWN_SLOTS, equal_workers
 from measure import cpu_of_command_s, cpu_of_tree_s
-from network import LINES, OWN_SLOTS, Network
-from tools import Mesh
 
 NINJA = ["ninja", "-C", "out"]
 
@@ -82,7 +83,7 @@ def draw(lab: Lab, tree: Path) -> None:
 def run(lab: Lab, program: Path, package: str, samples: int) -> dict[str, object]:
     """Builds a package twice, records the times of its compiles, and returns a row of figures."""
     tree, compiles = configure(lab, package)
-    network = Network(lab, LINES["lan"], 2 * OWN_SLOTS, Path())
+    network = equal_workers(lab, LINES["lan"], 2 * OWN_SLOTS, Path())
     mesh = Mesh(network, program, is_cold=False)
     mesh.wait_until_ready()
     first, plain_s = compare(mesh, tree, random.Random(1).sample(compiles, samples))
