@@ -1,10 +1,12 @@
 //! Members behind NAT and firewalls, on IPv6, and on machines with many interfaces.
 
-use std::process::Stdio;
+use std::fs;
+use std::process::{Command, Stdio};
 
 use mesh_protocol::wire::admission::{Secret, Ticket};
 use mesh_tests::{
-    Built, MeshHome, Network, NodeProcess, Ports, Project, TestMesh, With, name, wait_until,
+    Built, MeshHome, Network, NodeProcess, Ports, Project, TestMesh, With, binary, name, skip,
+    wait_until,
 };
 use serde_json::Value;
 
@@ -264,6 +266,28 @@ fn a_renewed_lan_address_stays_first_among_bridges() {
     node.wait_for_line("10.77.0.9");
     let ticket: Ticket = desk.ok(["invite"]).parse().unwrap();
     assert_eq!(ticket.addresses[0], "/ip4/10.77.0.9/tcp/6374");
+}
+
+#[test]
+fn a_name_resolves_as_the_system_resolves_it_now() {
+    const UNSHARE: [&str; 3] = ["unshare", "--map-root-user", "--mount"];
+    if !Command::new(UNSHARE[0]).args(&UNSHARE[1..]).arg("true").status().unwrap().success() {
+        return skip::unable("no mount namespace");
+    }
+    let (members, laptop) = (TestMesh::on_loopback(1), MeshHome::new());
+    let mut ticket: Ticket = members.home(0).ok(["invite"]).parse().unwrap();
+    ticket.addresses = vec![members.address(0).replace("/ip4/127.0.0.1/", "/dns/hub.test/")];
+    fs::write(laptop.home().join("nsswitch.conf"), "hosts: files\n").unwrap();
+    fs::write(laptop.home().join("hosts"), "").unwrap();
+    let script = r#"for file in nsswitch.conf hosts; do mount --bind "$MESH_HOME/$file" /etc/$file; done
+        exec "$0" join --no-mdns --listen /ip4/127.0.0.1/tcp/0 --slots 0 "$1""#;
+    let mut join = Command::new("setpriv");
+    join.args(["--pdeathsig", "KILL"]).args(UNSHARE).args(["sh", "-ec", script]).arg(binary());
+    let mut node = NodeProcess::start(join.arg(ticket.to_string()).env("MESH_HOME", laptop.home()));
+    node.wait_for_line("cannot be reached");
+    // Nothing listens at the first address.
+    fs::write(laptop.home().join("hosts"), "::1 hub.test\n127.0.0.1 hub.test\n").unwrap();
+    node.wait_for_line("n0 connected");
 }
 
 #[test]

@@ -9,10 +9,16 @@ use std::time::Duration;
 
 use libp2p::core::Endpoint;
 use libp2p::core::transport::{Boxed, DialOpts, PortUse, Transport, TransportError};
+use libp2p::futures::future::select_ok;
 use libp2p::futures::{AsyncRead, AsyncWrite};
-use libp2p::{Multiaddr, dns, tcp};
+use libp2p::{Multiaddr, tcp};
 use mesh_protocol::wire::admission::{MeshId, PREAMBLE_BYTES, is_preamble};
 use parking_lot::{Mutex, MutexGuard};
+
+use super::names;
+
+/// Lead of one address of a name over the next one (RFC 8305, section 5).
+const ATTEMPT_LEAD: Duration = Duration::from_millis(250);
 
 /// Ordered bytes in both directions.
 pub(in crate::net) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -25,21 +31,14 @@ pub(in crate::net) type Socket = Box<dyn Duplex>;
 /// An ordinary connection from any free port.
 pub(super) const PLAIN: DialOpts = DialOpts { role: Endpoint::Dialer, port_use: PortUse::New };
 
-/// TCP, with host names if this machine can look them up. Clones share the listeners.
+/// TCP, with host names. Clones share the listeners.
 #[derive(Clone)]
 pub(in crate::net) struct Sockets(Arc<Mutex<Boxed<Socket>>>);
 
 impl Sockets {
     pub(super) fn new() -> Self {
-        let tcp = || tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
-        let transport = match dns::tokio::Transport::system(tcp()) {
-            Ok(dns) => dns.map_err(cause).map(|socket, _| Box::new(socket) as Socket).boxed(),
-            Err(error) => {
-                tracing::warn!("cannot look up host names: {error}");
-                tcp().map(|socket, _| Box::new(socket) as Socket).boxed()
-            }
-        };
-        Self(Arc::new(Mutex::new(transport)))
+        let tcp = tcp::tokio::Transport::new(tcp::Config::default().nodelay(true));
+        Self(Arc::new(Mutex::new(tcp.map(|socket, _| Box::new(socket) as Socket).boxed())))
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Boxed<Socket>> {
@@ -53,22 +52,28 @@ impl Sockets {
         options: DialOpts,
         patience: Duration,
     ) -> io::Result<Socket> {
+        let connecting = async {
+            let attempts = (0..).zip(names::resolve(address).await?).map(|(rank, address)| {
+                Box::pin(async move {
+                    if rank > 0 {
+                        tokio::time::sleep(ATTEMPT_LEAD * rank).await;
+                    }
+                    self.dial(address, options).await
+                })
+            });
+            select_ok(attempts).await.map(|(socket, _)| socket)
+        };
+        let connected = tokio::time::timeout(patience, connecting).await;
+        connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    async fn dial(&self, address: Multiaddr, options: DialOpts) -> io::Result<Socket> {
         let dialled = self.lock().dial(address, options);
         let connecting = dialled.map_err(|error| match error {
             TransportError::Other(error) => error,
             TransportError::MultiaddrNotSupported(_) => io::Error::other("not a TCP address"),
         })?;
-        let connected = tokio::time::timeout(patience, connecting).await;
-        connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-    }
-}
-
-/// Returns the error of the last attempt. libp2p lists all of them, in several lines.
-fn cause(error: dns::Error<io::Error>) -> io::Error {
-    match error {
-        dns::Error::Transport(error) => error,
-        dns::Error::Dial(mut errors) => errors.pop().map_or(io::ErrorKind::NotFound.into(), cause),
-        other => io::Error::other(other),
+        connecting.await
     }
 }
 
