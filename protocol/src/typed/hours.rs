@@ -1,8 +1,9 @@
 //! Weekly hours: `mon-fri 18:00-08:00; sat-sun`.
 //!
-//! A group has days, times or both. Times apply to all days before them in their group, and to every day if
-//! there are none. A semicolon, or a day after a time, begins the next group. A time that passes midnight ends
-//! on the next day.
+//! A group has days, times or both. Times without days apply to every day, and days without times are whole. Between two
+//! semicolons, either the days or the times come first in all groups. A time that passes midnight ends on the next day.
+//!
+//! Text that people write with different meanings is refused, because a wrong guess lends a machine while its owner works.
 
 use std::fmt;
 use std::str::FromStr;
@@ -11,6 +12,8 @@ use super::units::UnitError;
 
 /// Number of minutes in a day.
 pub const DAY_MINUTES: u32 = 24 * 60;
+
+const NOON: u32 = DAY_MINUTES / 2;
 
 const WEEK_MINUTES: u32 = 7 * DAY_MINUTES;
 
@@ -22,18 +25,79 @@ const TEXT_BYTES: usize = 512;
 
 const FORM: &str = "hours are like \"22:00-07:00\" or \"mon-fri 18:00-08:00; sat-sun\", or always";
 
+const SEPARATE: &str = "it is unclear which days have which times; write days before their times, and a \
+                        semicolon between groups: \"mon-fri 18:00-08:00; sat-sun\"";
+
+/// Other ways to write ranges, lists and days.
+const REWORDINGS: [(&str, &str); 17] = [
+    (" to ", "-"),
+    (" until ", "-"),
+    (" through ", "-"),
+    (" and ", ", "),
+    (" on ", " "),
+    (": ", " "),
+    (" am", "am"),
+    (" pm", "pm"),
+    ("midnight", "12am"),
+    ("noon", "12pm"),
+    ("weekdays", "mon-fri"),
+    ("weekends", "sat-sun"),
+    ("weekend", "sat-sun"),
+    ("daily", "mon-sun"),
+    ("every day", "mon-sun"),
+    ("all day", "0-24"),
+    ("24/7", "mon-sun"),
+];
+
 /// Parts of a week.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Hours {
+    /// A text that release 0.2.0, which may find it in a file, reads with the same meaning.
     text: String,
     /// Start of each part in minutes since the beginning of Monday, and its length.
     parts: Vec<(u32, u32)>,
+    doubt: Option<String>,
 }
 
 impl Hours {
     /// Returns the whole week.
     pub fn always() -> Self {
-        Self { text: "always".to_owned(), parts: vec![(0, WEEK_MINUTES)] }
+        Self { text: "always".to_owned(), parts: vec![(0, WEEK_MINUTES)], doubt: None }
+    }
+
+    /// Parses like [`FromStr`], but also accepts text with several meanings, so that a file of settings that has it still
+    /// opens. Such hours have a [doubt](Self::doubt), and must not be used.
+    pub fn parse_stored(text: &str) -> Result<Self, UnitError> {
+        if text.len() > TEXT_BYTES {
+            return Err(UnitError::Form(FORM));
+        }
+        let typed = tidy(text);
+        if typed == "always" {
+            return Ok(Self::always());
+        }
+        let plain =
+            REWORDINGS.iter().fold(typed.clone(), |text, (from, to)| text.replace(from, to));
+        let (mut groups, mut doubt) = (Vec::new(), None);
+        for section in plain.split(';') {
+            groups.extend(parse_section(section, &mut doubt)?);
+        }
+        let parts = Vec::from_iter(groups.iter().flat_map(Group::parts));
+        if parts.is_empty() {
+            return Err(UnitError::Form(FORM));
+        }
+        let doubt = doubt.or_else(|| groups.iter().find_map(Group::doubt));
+        let is_kept = doubt.is_some() || plain == typed && groups.iter().all(|it| !it.is_reworded);
+        let text =
+            if is_kept { typed } else { Vec::from_iter(groups.iter().map(Group::text)).join("; ") };
+        if text.len() > TEXT_BYTES {
+            return Err(UnitError::Form(FORM));
+        }
+        Ok(Self { text, parts, doubt })
+    }
+
+    /// Returns the reason why the text has several meanings, with the way to write each.
+    pub fn doubt(&self) -> Option<&str> {
+        self.doubt.as_deref()
     }
 
     /// Returns the minutes from a minute of the week until the hours begin; 0 if it is within them.
@@ -56,73 +120,165 @@ impl FromStr for Hours {
     type Err = UnitError;
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
-        if text.len() > TEXT_BYTES {
-            return Err(UnitError::Form(FORM));
-        }
-        // Editors and chats turn hyphens into dashes.
-        let text = text.to_lowercase().replace(['–', '—', '‑', '−'], "-");
-        let text = Vec::from_iter(text.split_whitespace()).join(" ");
-        let text = text.replace(" -", "-").replace("- ", "-");
-        if text == "always" {
-            return Ok(Self::always());
-        }
-        let mut parts = Vec::new();
-        for groups in text.split(';') {
-            let (mut days, mut times) = (Vec::new(), Vec::new());
-            for word in groups.split([' ', ',']).filter(|word| !word.is_empty()) {
-                if word.starts_with(|first: char| first.is_ascii_digit()) {
-                    times.push(parse_times(word)?);
-                    continue;
-                }
-                if !times.is_empty() {
-                    parts.extend(group(std::mem::take(&mut days), std::mem::take(&mut times)));
-                }
-                days.extend(parse_days(word).ok_or(UnitError::Form(FORM))?);
-            }
-            parts.extend(group(days, times));
-        }
-        if parts.is_empty() { Err(UnitError::Form(FORM)) } else { Ok(Self { text, parts }) }
+        let hours = Self::parse_stored(text)?;
+        hours.doubt.clone().map_or(Ok(hours), |doubt| Err(UnitError::Meaning(doubt)))
     }
 }
 
-fn group(mut days: Vec<u32>, mut times: Vec<(u32, u32)>) -> Vec<(u32, u32)> {
-    match (days.is_empty(), times.is_empty()) {
-        (true, false) => days.extend(0..7),
-        (false, true) => times.push((0, DAY_MINUTES)),
-        _ => {}
+/// Returns the text in lower case, with plain hyphens, single spaces, and commas between its lines.
+fn tidy(text: &str) -> String {
+    // Editors and chats turn hyphens into dashes.
+    let text = text.to_lowercase().replace(['–', '—', '‑', '−'], "-");
+    let lines = text.lines().map(|line| Vec::from_iter(line.split_whitespace()).join(" "));
+    let text = Vec::from_iter(lines.filter(|line| !line.is_empty())).join(", ");
+    text.replace(" -", "-").replace("- ", "-").replace("-, ", "-").replace(", -", "-")
+}
+
+/// Days with their times.
+#[derive(Default)]
+struct Group {
+    /// The first and the last day of each range.
+    days: Vec<(u32, u32)>,
+    /// The start and the length of each range, in minutes.
+    times: Vec<(u32, u32)>,
+    /// True if release 0.2.0 would refuse or misread the typed words.
+    is_reworded: bool,
+}
+
+impl Group {
+    fn each_day(&self) -> impl Iterator<Item = u32> {
+        let ranges = if self.days.is_empty() { &[(0, 6)][..] } else { &self.days };
+        let days = |&(first, last): &(u32, u32)| first..=first + (last + 7 - first) % 7;
+        ranges.iter().flat_map(days).map(|day| day % 7)
     }
-    let on =
-        |day: u32| times.iter().map(move |(start, length)| (day * DAY_MINUTES + start, *length));
-    days.into_iter().flat_map(on).collect()
+
+    fn parts(&self) -> impl Iterator<Item = (u32, u32)> {
+        let times = if self.times.is_empty() { &[(0, DAY_MINUTES)][..] } else { &self.times };
+        let on = move |day| times.iter().map(move |it| (day * DAY_MINUTES + it.0, it.1));
+        self.each_day().flat_map(on)
+    }
+
+    fn doubt(&self) -> Option<String> {
+        let begins_in = |one: &(u32, u32), other: &(u32, u32)| {
+            (one.0 + DAY_MINUTES - other.0) % DAY_MINUTES < other.1
+        };
+        let overlaps = |(at, one): (usize, &(u32, u32))| {
+            self.times[..at].iter().any(|other| begins_in(one, other) || begins_in(other, one))
+        };
+        let is_whole_week = (0..7).all(|day| self.each_day().any(|it| it == day));
+        let is_split_week = self.days.iter().any(|(first, last)| first != last)
+            && self.days.len() > 1
+            && is_whole_week;
+        if self.times.iter().enumerate().any(overlaps) {
+            Some(format!(
+                "the times of \"{}\" overlap; days have names, such as mon-fri",
+                self.text()
+            ))
+        } else {
+            (is_split_week && !self.times.is_empty()).then(|| SEPARATE.to_owned())
+        }
+    }
+
+    fn text(&self) -> String {
+        let day = |day: u32| &DAYS[day as usize][..3];
+        let days = self.days.iter().map(|&(first, last)| match first == last {
+            true => day(first).to_owned(),
+            false => format!("{}-{}", day(first), day(last)),
+        });
+        let times = self.times.iter().map(|&(start, length)| {
+            let end = (start + length - 1) % DAY_MINUTES + 1;
+            format!("{}-{}", clock(start), clock(end))
+        });
+        let text = [Vec::from_iter(days).join(","), Vec::from_iter(times).join(",")].join(" ");
+        text.trim().to_owned()
+    }
+}
+
+fn clock(minute: u32) -> String {
+    format!("{:02}:{:02}", minute / 60, minute % 60)
+}
+
+/// Parses the text between two semicolons.
+fn parse_section(section: &str, doubt: &mut Option<String>) -> Result<Vec<Group>, UnitError> {
+    let is_time = |word: &str| word.starts_with(|first: char| first.is_ascii_digit());
+    let has_times_first = is_time(section.trim_start_matches([' ', ',']));
+    let (mut groups, mut group) = (Vec::new(), Group::default());
+    let words = section.split(',').flat_map(|item| item.split_whitespace().enumerate());
+    for (place, word) in words {
+        let second = if has_times_first { &group.days } else { &group.times };
+        if is_time(word) == has_times_first && !second.is_empty() {
+            groups.push(std::mem::take(&mut group));
+        }
+        if is_time(word) {
+            group.times.push(parse_times(word, doubt)?);
+            group.is_reworded |= !word.bytes().all(|it| it.is_ascii_digit() || b":-".contains(&it));
+        } else {
+            // As in "22-7, sat-sun": the days may be whole.
+            if place == 0 && has_times_first && group.days.is_empty() {
+                doubt.get_or_insert_with(|| SEPARATE.to_owned());
+            }
+            group.days.push(parse_days(word, doubt).ok_or(UnitError::Form(FORM))?);
+            group.is_reworded |= has_times_first;
+        }
+    }
+    // As in "18-8 mon-fri 10-16".
+    if has_times_first && !groups.is_empty() && group.days.is_empty() {
+        doubt.get_or_insert_with(|| SEPARATE.to_owned());
+    }
+    groups.extend((!group.days.is_empty() || !group.times.is_empty()).then_some(group));
+    Ok(groups)
 }
 
 /// Parses a day or a range of days, which may pass the end of the week.
-fn parse_days(word: &str) -> Option<impl Iterator<Item = u32> + use<>> {
+fn parse_days(word: &str, doubt: &mut Option<String>) -> Option<(u32, u32)> {
     let day = |name: &str| {
         (0..).zip(DAYS).find(|(_, day)| name.len() >= 2 && day.starts_with(name)).map(|it| it.0)
     };
-    let (first, last) = word.split_once('-').unwrap_or((word, word));
-    let (first, last): (u32, u32) = (day(first)?, day(last)?);
-    Some((0..=(last + 7 - first) % 7).map(move |later| (first + later) % 7))
+    let Some((first, last)) = word.split_once('-') else { return day(word).zip(day(word)) };
+    let (first, last) = (day(first)?, day(last)?);
+    if first == last {
+        *doubt = Some(format!("{word} may be one day or a whole week; a whole week is mon-sun"));
+    }
+    Some((first, last))
 }
 
 /// Parses a range of times. Returns its start and its length, in minutes.
-fn parse_times(word: &str) -> Result<(u32, u32), UnitError> {
-    let minute = |text: &str| {
-        let (hours, minutes) = text.split_once(':').unwrap_or((text, "00"));
-        let is_plain = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b':');
-        let (hours, minute) = (hours.parse::<u8>().ok()?, minutes.parse::<u8>().ok()?);
-        let time = u32::from(hours) * 60 + u32::from(minute);
-        (is_plain && minutes.len() == 2 && minute < 60 && time <= DAY_MINUTES).then_some(time)
-    };
-    let times = word.split_once('-').and_then(|(start, end)| minute(start).zip(minute(end)));
-    match times.filter(|(start, _)| *start < DAY_MINUTES).ok_or(UnitError::Form(FORM))? {
-        (start, end) if start == end => Err(UnitError::Meaning(format!(
-            "{word} may be no time or a whole day; a whole day is 00:00-24:00"
-        ))),
-        (start, end) if start < end => Ok((start, end - start)),
-        (start, end) => Ok((start, DAY_MINUTES + end - start)),
+fn parse_times(word: &str, doubt: &mut Option<String>) -> Result<(u32, u32), UnitError> {
+    let (first, last) = word.split_once('-').ok_or(UnitError::Form(FORM))?;
+    let times = parse_time(first).zip(parse_time(last)).filter(|(start, _)| *start < DAY_MINUTES);
+    let (start, end) = times.ok_or(UnitError::Form(FORM))?;
+    if first.ends_with('m') != last.ends_with('m') {
+        return Err(UnitError::Meaning(format!("{word} needs am or pm after both times")));
     }
+    if start == end {
+        return Err(UnitError::Meaning(format!(
+            "{word} may be no time or a whole day; a whole day is 00:00-24:00"
+        )));
+    }
+    // As in "9-5" and "10-6", of which one time is in the afternoon.
+    let may_lack_pm = |text: &str, minute| minute < NOON + 60 && !text.starts_with('0');
+    if end < start && may_lack_pm(first, start) && may_lack_pm(last, end) && !last.ends_with('m') {
+        let by_day = format!("{}-{}", clock(start), clock(end + NOON));
+        let by_night = format!("{}-{}", clock((start + NOON) % DAY_MINUTES), clock(end));
+        let meanings = format!("{by_day} or {by_night}");
+        *doubt = Some(format!("{word} may be {meanings}; write 24-hour times with two digits"));
+    }
+    Ok((start, if start < end { end - start } else { DAY_MINUTES + end - start }))
+}
+
+/// Parses `18`, `18:30` or `6:30pm`. Returns the minutes since midnight.
+fn parse_time(text: &str) -> Option<u32> {
+    let half = |suffix, start| Some((text.strip_suffix(suffix)?, Some(start)));
+    let (text, half) = half("am", 0).or(half("pm", NOON)).unwrap_or((text, None));
+    let (hours, minutes) = text.split_once(':').unwrap_or((text, "00"));
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b':');
+    let (hours, minute) = (hours.parse::<u8>().ok()?, minutes.parse::<u8>().ok()?);
+    let time = u32::from(hours) * 60 + u32::from(minute);
+    let time = match half {
+        Some(start) => (1..=12).contains(&hours).then_some(start + time % NOON)?,
+        None => time,
+    };
+    (is_plain && minutes.len() == 2 && minute < 60 && time <= DAY_MINUTES).then_some(time)
 }
 
 #[cfg(test)]
@@ -155,11 +311,82 @@ mod tests {
     }
 
     #[test]
+    fn other_orders_and_words_are_read_and_saved_in_the_first_form() {
+        for (typed, saved) in [
+            ("18:00-08:00 mon-fri", "mon-fri 18:00-08:00"),
+            ("18-8 Mon-Fri; sat-sun", "mon-fri 18:00-08:00; sat-sun"),
+            ("18-8 mon,wed, 10-12, 14-24 sat", "mon,wed 18:00-08:00; sat 10:00-12:00,14:00-24:00"),
+            ("6 PM to 8:30 AM on weekdays; weekends", "mon-fri 18:00-08:30; sat-sun"),
+            ("Mon-Fri: noon-midnight\r\nSat all day", "mon-fri 12:00-24:00; sat 00:00-24:00"),
+            ("daily 12am-6am", "mon-sun 00:00-06:00"),
+            ("mon-fri 18-8, sat-sun", "mon-fri 18-8, sat-sun"),
+            ("mon-fri, 18-8", "mon-fri, 18-8"),
+            ("09:00-05:00", "09:00-05:00"),
+        ] {
+            let hours: Hours = typed.parse().unwrap();
+            assert_eq!(hours.to_string(), saved);
+            assert_eq!(saved.parse(), Ok(hours));
+        }
+        assert_eq!(wait("18:00-08:00 mon-fri", 1, 12), 6 * 60);
+    }
+
+    #[test]
+    fn text_with_several_meanings_is_refused_and_still_opens_in_a_file() {
+        for (text, advice) in [
+            ("mon-fri 9-5", "09:00-17:00 or 21:00-05:00"),
+            ("10:00-6:00", "10:00-18:00 or 22:00-06:00"),
+            ("12-6", "12:00-18:00 or 00:00-06:00"),
+            ("22-7, sat-sun", "semicolon"),
+            ("22-7\nsat-sun", "semicolon"),
+            ("18-8 mon-fri, sat-sun", "semicolon"),
+            ("sat-sun, mon-fri 18-8", "semicolon"),
+            ("18-8 mon-fri 10-16", "semicolon"),
+            ("1-5 18-8", "overlap"),
+            ("sun-sun", "mon-sun"),
+        ] {
+            let error = text.parse::<Hours>().unwrap_err().to_string();
+            assert!(error.contains(advice), "{text}: {error}");
+            assert_eq!(Hours::parse_stored(text).unwrap().doubt(), Some(error.as_str()));
+        }
+    }
+
+    #[test]
+    fn any_accepted_text_is_saved_with_its_meaning() {
+        let words = ["mon", "fri-tue", "weekends", "18-8", "9-12", "1pm-3pm", ",", ";", "\n", "on"];
+        let mut accepted = 0;
+        for seed in 0..3000 {
+            let mut random = crate::random::Random::new(seed);
+            let text = (0..=seed % 6).map(|_| words[random.bits() as usize % words.len()]);
+            if let Ok(hours) = Vec::from_iter(text).join(" ").parse::<Hours>() {
+                assert_eq!(hours.to_string().parse(), Ok(hours), "seed {seed}");
+                accepted += 1;
+            }
+        }
+        assert!(accepted > 1000, "{accepted}");
+    }
+
+    #[test]
     fn other_texts_are_errors() {
         let long = "mon ".repeat(200);
         for text in [
-            "", ";", "t", "mon-", "18:00", "8-8", "25-3", "24-3", "8:60-9", "8:5-9", "6pm-8am",
-            "8-+9", "é", &long,
+            "",
+            ";",
+            "t",
+            "mon-",
+            "18:00",
+            "8-8",
+            "25-3",
+            "24-3",
+            "8:60-9",
+            "8:5-9",
+            "6-8pm",
+            "13pm-2am",
+            "18.00-8.00",
+            "fri 18:00-mon 08:00",
+            "not sun",
+            "8-+9",
+            "é",
+            &long,
         ] {
             assert!(text.parse::<Hours>().is_err(), "{text}");
         }
