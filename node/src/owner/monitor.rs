@@ -21,6 +21,10 @@ const STALLED_PERMILLE: u64 = 200;
 /// Share of available memory below which the machine lacks it, in thousandths.
 const AVAILABLE_PERMILLE: u64 = 50;
 
+/// Share of available memory from which stalls are no shortage of the machine, in thousandths. They then belong to a
+/// control group at its own limit, such as that of a guest.
+const PLENTY_PERMILLE: u64 = 333;
+
 /// Processor time of processes with normal priority, in clock ticks. Guests run at lower priority
 /// (`nice`), and so do not count. Time in the kernel is left out, because it is counted together with that of thunks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -82,9 +86,10 @@ impl Monitor {
         Some(MachineLoad {
             others_permille: u32::try_from(spent.permille_of(passed)).unwrap_or(u32::MAX),
             on_battery: is_on_battery(Path::new("/sys/class/power_supply")),
-            lacks_memory: (now.stalled - then.stalled).permille_of(passed) >= STALLED_PERMILLE
-                || MemoryInfo::read()
-                    .is_some_and(|it| it.available_permille() < AVAILABLE_PERMILLE),
+            lacks_memory: lacks_memory(
+                (now.stalled - then.stalled).permille_of(passed),
+                MemoryInfo::read().map(|it| it.available_permille()),
+            ),
             activity: (self.terminals.have_input_since(&before).then_some(Activity::Terminal))
                 .or(self.desktop.is_active().then_some(Activity::Desktop)),
         })
@@ -111,6 +116,12 @@ impl Terminals {
     }
 }
 
+fn lacks_memory(stalled_permille: u64, available_permille: Option<u64>) -> bool {
+    let is_stalled = stalled_permille >= STALLED_PERMILLE;
+    let needed = if is_stalled { PLENTY_PERMILLE } else { AVAILABLE_PERMILLE };
+    available_permille.map_or(is_stalled, |available| available < needed)
+}
+
 /// Parses the total time in which some process waited for memory (Documentation/accounting/psi.rst).
 fn stalled(pressure: &str) -> Option<Span> {
     Some(Span::from_us(pressure.lines().next()?.rsplit_once("total=")?.1.parse().ok()?))
@@ -122,20 +133,25 @@ impl Default for Monitor {
     }
 }
 
-/// Returns true if a battery is discharging (Documentation/ABI/testing/sysfs-class-power).
+/// Returns true if the machine runs on a battery (Documentation/ABI/testing/sysfs-class-power). The chargers decide first,
+/// because a battery may discharge to its threshold while plugged in, or report `Unknown` while it is not.
 fn is_on_battery(supplies: &Path) -> bool {
-    let Ok(entries) = fs::read_dir(supplies) else { return false };
-    let has_value = |path: &Path, file: &str, value: &str| {
-        fs::read_to_string(path.join(file)).is_ok_and(|text| text.trim() == value)
+    let value = |path: &Path, file: &str| {
+        fs::read_to_string(path.join(file)).unwrap_or_default().trim().to_owned()
     };
-    entries.flatten().any(|entry| {
-        let path = entry.path();
-        // The batteries of mice and pens have the scope `Device`.
-        let is_peripheral = has_value(&path, "scope", "Device");
-        has_value(&path, "type", "Battery")
-            && !is_peripheral
-            && has_value(&path, "status", "Discharging")
-    })
+    let supplies = fs::read_dir(supplies).into_iter().flatten().flatten().map(|it| it.path());
+    // The batteries of mice and pens have the scope `Device`.
+    let own = supplies.filter(|it| value(it, "scope") != "Device" && value(it, "present") != "0");
+    let (batteries, chargers): (Vec<_>, Vec<_>) =
+        own.partition(|it| value(it, "type") == "Battery");
+    if batteries.is_empty() || chargers.iter().any(|it| matches!(&*value(it, "online"), "1" | "2"))
+    {
+        return false;
+    }
+    let has_status = |status: &str| batteries.iter().any(|it| value(it, "status") == status);
+    let is_unplugged =
+        chargers.iter().any(|it| value(it, "type") == "Mains" && value(it, "online") == "0");
+    has_status("Discharging") || is_unplugged && !has_status("Charging")
 }
 
 #[cfg(test)]
@@ -147,6 +163,13 @@ mod tests {
         let pressure = "some avg10=0.00 avg60=0.00 total=1500\nfull avg10=0.00 total=9\n";
         assert_eq!(stalled(pressure), Some(Span::from_us(1500)));
         assert_eq!(stalled(""), None);
+    }
+
+    #[test]
+    fn stalls_beside_plenty_of_memory_are_no_shortage() {
+        assert!(!lacks_memory(900, Some(700)) && !lacks_memory(0, Some(100)));
+        assert!(lacks_memory(900, Some(100)) && lacks_memory(0, Some(40)));
+        assert!(lacks_memory(900, None) && !lacks_memory(0, None));
     }
 
     #[test]
@@ -181,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_discharging_battery_counts_unless_it_is_a_mouses() {
+    fn the_mains_and_the_battery_decide_unless_it_is_a_mouses() {
         let directory = tempfile::tempdir().unwrap();
         assert!(!is_on_battery(&directory.path().join("missing")));
         let supply = |name: &str, files: &[(&str, &str)]| {
@@ -191,11 +214,26 @@ mod tests {
                 fs::write(supply.join(file), text).unwrap();
             }
         };
-        supply("AC", &[("type", "Mains\n"), ("online", "0\n")]);
         supply("hid", &[("type", "Battery\n"), ("scope", "Device\n"), ("status", "Discharging\n")]);
         supply("BAT0", &[("type", "Battery\n"), ("status", "Full\n")]);
         assert!(!is_on_battery(directory.path()));
         supply("BAT0", &[("status", "Discharging\n")]);
         assert!(is_on_battery(directory.path()));
+        for (online, status, is_on) in [
+            ("1", "Discharging", false),
+            ("0", "Discharging", true),
+            ("0", "Unknown", true),
+            ("0", "Full", true),
+            ("0", "Charging", false),
+        ] {
+            supply("AC", &[("type", "Mains\n"), ("online", online)]);
+            supply("BAT0", &[("status", status)]);
+            assert_eq!(is_on_battery(directory.path()), is_on, "{online} {status}");
+        }
+        supply("BAT0", &[("status", "Unknown"), ("present", "0")]);
+        assert!(!is_on_battery(directory.path()));
+        supply("BAT0", &[("present", "1")]);
+        supply("ucsi", &[("type", "USB"), ("online", "2")]);
+        assert!(!is_on_battery(directory.path()));
     }
 }

@@ -1,8 +1,8 @@
 //! Owner policy: the number of slots that others may use now, the reason why not all, and the
 //! treatment of the guests that run.
 //!
-//! Goals: when the owner returns, guests stop at once; a short burst of use loses no work; a
-//! requester waits for a frozen guest no longer than the grace period; people can see the reason.
+//! Goals: when the owner returns, guests stop at once; a short burst of use loses no work; short
+//! background load is no sign of the owner; a requester waits for a frozen guest no longer than the grace period; people can see the reason.
 //! Non-goal: measuring the machine (the node does).
 //!
 //! ```text
@@ -19,6 +19,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::limits;
 use crate::time::{Span, Time};
+
+/// Time for which load has to last before it is a sign of the owner. Mail clients, indexers and timers need less, and
+/// guests give way to them by their priority.
+const LASTING_LOAD: Span = Span::from_s(10);
+
+/// Quiet time that cancels one unit of busy time. Load with pauses counts if it takes more than a quarter of the time.
+const QUIET_PER_BUSY: u64 = 3;
 
 /// Resources that an owner wants to share.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -132,6 +139,12 @@ pub struct Owner {
     limit: Option<SharingLimit>,
     /// Start of the current quiet period.
     quiet_since: Option<Time>,
+    /// Time of the last measurement.
+    measured_at: Option<Time>,
+    /// Recent time with load, up to [`LASTING_LOAD`].
+    busy: Span,
+    /// True from when load has lasted until it has been cancelled.
+    has_lasted: bool,
     /// Sign that last caused [`SharingLimit::InUse`].
     activity: Option<Activity>,
     is_outside_hours: bool,
@@ -155,6 +168,9 @@ impl Owner {
             is_disk_full: false,
             limit,
             quiet_since: None,
+            measured_at: None,
+            busy: Span::ZERO,
+            has_lasted: false,
             activity: None,
             is_outside_hours: false,
             thaws_at: Time::ZERO,
@@ -194,9 +210,10 @@ impl Owner {
             Some(_) => limits::OWNER_QUIET_PERMILLE,
             None => limits::OWNER_BUSY_PERMILLE,
         };
+        let has_lasted = self.count_load(now, load.others_permille > bound);
         let limit_above = |bound| {
-            let activity =
-                load.activity.or((load.others_permille > bound).then_some(Activity::Load));
+            let is_busy = has_lasted && load.others_permille > bound;
+            let activity = load.activity.or(is_busy.then_some(Activity::Load));
             let limit = (load.on_battery.then_some(SharingLimit::OnBattery))
                 .or(load.lacks_memory.then_some(SharingLimit::LowMemory))
                 .or(activity.and(Some(SharingLimit::InUse)));
@@ -215,6 +232,17 @@ impl Owner {
         if now - since >= limits::OWNER_QUIET {
             self.limit = None;
         }
+    }
+
+    /// Adds the time since the last measurement to the busy time, or cancels some. Returns true if load has lasted.
+    fn count_load(&mut self, now: Time, is_busy: bool) -> bool {
+        let passed = self.measured_at.replace(now).map_or(Span::ZERO, |at| now - at);
+        self.busy = match is_busy {
+            true => (self.busy + passed).min(LASTING_LOAD),
+            false => self.busy.checked_sub(passed / QUIET_PER_BUSY).unwrap_or(Span::ZERO),
+        };
+        self.has_lasted = self.busy == LASTING_LOAD || self.has_lasted && self.busy > Span::ZERO;
+        self.has_lasted
     }
 
     /// Returns the treatment of guests from now on. Must be called after each change, and regularly.
@@ -371,6 +399,26 @@ mod tests {
                 assert!(frozen_s <= limits::FREEZE_GRACE.s(), "seed {seed}");
             }
         }
+    }
+
+    /// Returns the seconds of ten minutes in which a machine is shared, if it is busy for the first seconds of each period.
+    fn shared_seconds(mut owner: Owner, busy_s: u64, period_s: u64) -> usize {
+        let is_shared = |second: &u64| {
+            let now = at(60 + second);
+            owner.update_load(now, if second % period_s < busy_s { BUSY } else { QUIET });
+            owner.treat_guests(now) == Treatment::Run && owner.shared_slots().0 > 0
+        };
+        (0..600).filter(is_shared).count()
+    }
+
+    #[test]
+    fn short_load_is_not_the_owner_and_lasting_load_is() {
+        for (busy_s, period_s) in [(1, 5), (4, 30), (9, 45)] {
+            assert_eq!(shared_seconds(shared_owner(), busy_s, period_s), 600);
+            assert_eq!(shared_seconds(when_idle_owner(), busy_s, period_s), 540);
+        }
+        assert_eq!(shared_seconds(shared_owner(), 1, 1), 10);
+        assert!(shared_seconds(shared_owner(), 5, 10) < 30, "edits and compiles in turn");
     }
 
     #[test]
