@@ -272,8 +272,14 @@ impl Node {
             can_isolate,
         };
         let home = jobs_directory.parent().unwrap_or(&jobs_directory);
-        let owner =
-            SharingController::start(settings, options.owner, home, leasing.clone(), store.clone());
+        let owner = SharingController::start(
+            settings,
+            options.owner,
+            home,
+            leasing.clone(),
+            store.clone(),
+            Arc::clone(transfers.room()),
+        );
         let activity = Activity::new(Arc::clone(&network));
         let submissions = Submissions::start(SubmissionsParts {
             directory: jobs_directory,

@@ -2,10 +2,11 @@
 //! use. Otherwise, a long-running node would keep everything that it ever used from garbage
 //! collection.
 //!
-//! A renewal releases the objects last used before the previous renewal. A running lease may need
-//! such objects if it began before the previous renewal; the next one then waits for its end.
-//! Builds of this home are separate processes with their own sessions, and retain what they need.
+//! A renewal releases the objects last used before the previous renewal, except those that leases still
+//! [need](crate::transfer::Room). Builds of this home are separate processes with their own sessions, and retain what
+//! they need. The jobs that the node leads have only this session.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use mesh_protocol::limits;
@@ -14,17 +15,20 @@ use mesh_store::{Store, StoreError};
 use tokio::time::Instant;
 
 use crate::node::Node;
+use crate::transfer::Room;
 
 /// Time between renewals while no collection needs space. An object is retained for at least this
-/// time after its last use, and for at most twice this time unless a long lease delays a renewal.
+/// time after its last use, and for at most twice this time.
 const EVERY: Duration = Duration::from_secs(60 * 60);
 
 /// Time between checks whether a collection needs space. A check costs one `stat`.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// Minimum time between renewals while the node has work. Requesters fetch the outputs of finished
-/// thunks within this time.
-const EVERY_BUSY: Span = limits::FETCH_TIMEOUT;
+/// Minimum time between renewals while the node serves builds, whose intermediates no lease holds.
+const EVERY_BUILDING: Span = limits::FETCH_TIMEOUT;
+
+/// Time between renewals that free too little. After each one, the inputs of leases are verified again.
+const EVERY_IN_VAIN: Duration = Duration::from_secs(8);
 
 /// Reason for a renewal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -35,80 +39,66 @@ enum Why {
     SpaceNeeded,
 }
 
-/// Work that a node has.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Work {
-    Nothing,
-    /// Age of the oldest lease, if there is one.
-    Something(Option<Duration>),
-}
-
 /// Renews the session of a node's store until it is dropped.
 pub(crate) async fn serve(node: Node) {
-    let leasing = node.leasing().clone();
-    let work = move || {
-        let leasing = leasing.clone();
-        async move {
-            let status = leasing.status().await;
-            if status.is_idle() { Work::Nothing } else { Work::Something(status.oldest_job) }
-        }
-    };
-    let store = node.store().clone();
+    let is_building = || async { node.leasing().status().await.builds > 0 };
+    let (store, room) = (node.store().clone(), node.transfers().room());
     let blocking = store.clone();
     let marked = tokio::task::spawn_blocking(move || blocking.mark_session_renewable()).await;
     if let Ok(Err(error)) = marked {
         tracing::warn!(%error, "cannot declare that this node renews its store session");
     }
     let requested_at = || store.space_requested_at();
-    repeat(work, requested_at, |why| renew(store.clone(), why)).await;
+    repeat(is_building, requested_at, |why| renew(store.clone(), Arc::clone(room), why)).await;
 }
 
-async fn renew(store: Store, why: Why) {
+/// Returns false if space was needed, and the store still exceeds its quota.
+async fn renew(store: Store, room: Arc<Room>, why: Why) -> bool {
     let renewed = tokio::task::spawn_blocking(move || {
-        store.renew(SystemTime::now())?;
-        if why == Why::SpaceNeeded {
-            // The second renewal releases the objects last used before the first.
-            store.renew(SystemTime::now())?;
-            store.collect_in_background();
+        let renew = || store.mark_used(room.held()).and_then(|()| store.renew(SystemTime::now()));
+        renew()?;
+        if why == Why::Due {
+            return Ok(true);
         }
-        Ok::<_, StoreError>(())
+        // The second renewal releases the objects last used before the first.
+        renew()?;
+        store.reduce_to(store.quota_bytes())
     });
-    if let Ok(Err(error)) = renewed.await {
+    let renewed: Result<bool, StoreError> = renewed.await.unwrap_or(Ok(false));
+    renewed.unwrap_or_else(|error| {
         tracing::warn!(%error, "cannot release objects that this node no longer uses");
-    }
+        false
+    })
 }
 
-/// Renews once per [`EVERY`], and when space is needed: at once if the node is idle, and once per
-/// [`EVERY_BUSY`] while it has work.
-async fn repeat<T, W, R>(
-    work: impl Fn() -> W,
+/// Renews once per [`EVERY`], and when space is needed: at once, or once per [`EVERY_BUILDING`] during builds.
+async fn repeat<T, B, R>(
+    is_building: impl Fn() -> B,
     requested_at: impl Fn() -> T,
     renew: impl Fn(Why) -> R,
 ) where
     T: PartialEq,
-    W: Future<Output = Work>,
-    R: Future<Output = ()>,
+    B: Future<Output = bool>,
+    R: Future<Output = bool>,
 {
-    let (mut served, mut last) = (requested_at(), Instant::now());
+    let (mut served, mut last, mut failures) = (requested_at(), Instant::now(), 0);
     loop {
-        tokio::time::sleep(CHECK_EVERY).await;
+        // The first failure may be due to objects that were used within the last second.
+        tokio::time::sleep(if failures > 1 { EVERY_IN_VAIN } else { CHECK_EVERY }).await;
         let wanted = requested_at();
         let since = last.elapsed();
         let is_requested = wanted != served;
         if !is_requested && since < EVERY {
+            failures = 0;
             continue;
         }
-        match work().await {
-            Work::Nothing => {
-                renew(if is_requested { Why::SpaceNeeded } else { Why::Due }).await;
-                served = wanted;
-            }
-            Work::Something(held)
-                if since >= EVERY_BUSY.into() && held.is_none_or(|held| held < since) =>
-            {
-                renew(Why::Due).await;
-            }
-            Work::Something(_) => continue,
+        if is_requested && !is_building().await {
+            failures = if renew(Why::SpaceNeeded).await { 0 } else { 2.min(failures + 1) };
+            served = wanted;
+        } else if since >= EVERY_BUILDING.into() {
+            renew(Why::Due).await;
+        } else {
+            continue;
         }
         last = Instant::now();
     }
@@ -116,31 +106,29 @@ async fn repeat<T, W, R>(
 
 #[cfg(test)]
 mod tests {
-    use std::cell::RefCell;
+    use std::cell::{Cell, RefCell};
+    use std::collections::BTreeSet;
     use std::ops::Range;
+
+    use mesh_protocol::name::ValueName;
+    use mesh_protocol::tree::{Tree, TreeEntry};
+    use mesh_store::StoreOptions;
+    use mesh_store::gc::GcOptions;
 
     use super::*;
 
-    /// Returns the minutes of the renewals within five hours, with their reasons. Leases last for
-    /// the given ranges of minutes, and space is needed from the minute `wanted`.
-    async fn renewals(leases: &[Range<u64>], wanted: u64) -> Vec<(u64, Why)> {
+    /// Returns the minutes of the renewals within five hours, with their reasons. Builds last for
+    /// the given range of minutes, and space is needed from the minute `wanted`.
+    async fn renewals(building: Range<u64>, wanted: u64) -> Vec<(u64, Why)> {
         let began = Instant::now();
         let minutes = || began.elapsed().as_secs() / 60;
         let renewed = RefCell::new(Vec::new());
-        let work = || async {
-            let held = leases.iter().filter(|lease| lease.contains(&minutes()));
-            match held.map(|lease| lease.start).min() {
-                None => Work::Nothing,
-                Some(start) => {
-                    Work::Something(Some(began.elapsed() - Duration::from_secs(60 * start)))
-                }
-            }
-        };
+        let is_building = || async { building.contains(&minutes()) };
         let renew = |why| {
             renewed.borrow_mut().push((minutes(), why));
-            async {}
+            async { true }
         };
-        let repeats = repeat(work, || minutes() >= wanted, renew);
+        let repeats = repeat(is_building, || minutes() >= wanted, renew);
         let lasting = tokio::time::timeout(Duration::from_secs(5 * 60 * 60 - 1), repeats);
         assert!(lasting.await.is_err(), "renewals do not end");
         renewed.into_inner()
@@ -154,36 +142,68 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_session_is_renewed_each_hour() {
-        assert_eq!(renewals(&[], NEVER).await, due(&[60, 120, 180, 240]));
+        assert_eq!(renewals(0..0, NEVER).await, due(&[60, 120, 180, 240]));
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_session_is_renewed_although_the_node_is_never_idle() {
-        let short: Vec<Range<u64>> = (0..150).map(|n| 2 * n..2 * n + 3).collect();
-        assert_eq!(renewals(&short, NEVER).await, due(&[60, 120, 180, 240]));
+    async fn a_session_is_renewed_although_the_node_always_builds() {
+        assert_eq!(renewals(0..300, NEVER).await, due(&[60, 120, 180, 240]));
         // Space is needed from minute 100.
-        let wanted = renewals(&short, 100).await;
+        let wanted = renewals(0..300, 100).await;
         assert_eq!(
             wanted,
             due(&std::iter::once(60).chain((100..300).step_by(10)).collect::<Vec<_>>())
         );
     }
 
-    /// The lease began before the renewal in minute 120, so the next one waits for its end.
     #[tokio::test(start_paused = true)]
-    async fn objects_of_a_lease_are_retained_until_it_ends() {
-        let long = 100..250;
-        assert_eq!(renewals(std::slice::from_ref(&long), NEVER).await, due(&[60, 120, 250]));
+    async fn a_node_without_builds_frees_space_at_once() {
+        let mut wanted = renewals(0..0, 10).await;
+        assert_eq!(wanted.remove(0), (10, Why::SpaceNeeded));
+        assert_eq!(wanted, due(&[70, 130, 190, 250]));
+        let mut later = renewals(5..19, 10).await;
+        // Once during the build, and again after its end.
+        assert_eq!(later.drain(..2).collect::<Vec<_>>(), [(10, Why::Due), (19, Why::SpaceNeeded)]);
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_idle_node_frees_space_at_once() {
-        let mut wanted = renewals(&[], 10).await;
-        assert_eq!(wanted.remove(0), (10, Why::SpaceNeeded));
-        assert_eq!(wanted, due(&[70, 130, 190, 250]));
-        let lease = 5..25;
-        let mut later = renewals(std::slice::from_ref(&lease), 10).await;
-        // Once during the lease, and again after its end.
-        assert_eq!(later.drain(..2).collect::<Vec<_>>(), [(10, Why::Due), (25, Why::SpaceNeeded)]);
+    async fn renewals_that_free_too_little_slow_down() {
+        let count = Cell::new(0);
+        let renew = |_| {
+            count.set(count.get() + 1);
+            async { false }
+        };
+        let repeats = repeat(|| async { false }, Instant::now, renew);
+        assert!(tokio::time::timeout(10 * EVERY_IN_VAIN, repeats).await.is_err());
+        assert_eq!(count.get(), 11);
+    }
+
+    #[tokio::test]
+    async fn objects_of_a_lease_are_retained_until_it_ends() {
+        let home = tempfile::tempdir().unwrap();
+        let store = Store::open(StoreOptions::new(home.path())).unwrap();
+        let room = Arc::new(Room::new(store.clone(), None));
+        let [program, other] = [b"program", b"another"].map(|it| store.put_bytes(it).unwrap());
+        let entry = TreeEntry::File { name: ValueName(program), executable: true };
+        let tree = store.put_tree_value(&Tree::new([("a".to_owned(), entry)].into()).unwrap());
+        let tree = tree.unwrap();
+        let needed = [
+            store.tree_directory(tree).unwrap(),
+            store.executable_blob(program).unwrap(),
+            Store::relative_blob_path(program),
+        ];
+        let lease = Arc::new(parking_lot::Mutex::new(BTreeSet::from([tree])));
+        room.hold(&lease);
+        let exists = |path: &std::path::PathBuf| home.path().join(path).exists();
+        let collect = async || {
+            renew(store.clone(), Arc::clone(&room), Why::SpaceNeeded).await;
+            store.gc(&GcOptions { quota_bytes: 0, dry_run: false }).unwrap()
+        };
+        while exists(&Store::relative_blob_path(other)) {
+            collect().await;
+        }
+        assert!(needed.iter().all(exists));
+        drop(lease);
+        while collect().await.kept > 0 {}
     }
 }

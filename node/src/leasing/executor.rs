@@ -90,7 +90,7 @@ type InputPlaces = BTreeMap<PeerId, BTreeSet<ValueName>>;
 pub(super) type LocalResult = (Result<Outcome, String>, Result<Reduction, Failure>);
 
 impl ThunkExecutor {
-    /// Fetches the thunk of a lease and all its inputs.
+    /// Fetches the thunk of a lease and all its inputs. They stay in the store until the thunk is dropped.
     pub(super) async fn fetch(
         self,
         requester: PeerId,
@@ -125,6 +125,8 @@ impl ThunkExecutor {
         if !thunk.dependencies().is_empty() {
             return Err(Failure::of_program("the thunk depends on other thunks"));
         }
+        let thunk = Arc::new(thunk);
+        self.transfers.room().hold(&thunk);
         let new_toolchain = thunk
             .toolchain()
             .filter(|toolchain| !in_place(|| self.store.contains(toolchain.digest())));
@@ -142,7 +144,7 @@ impl ThunkExecutor {
         if lease.rerun {
             self.reruns.insert(lease.thunk);
         }
-        Ok(Arc::new(thunk))
+        Ok(thunk)
     }
 
     async fn fetch_bytes(&self, name: ThunkName, sources: &Sources) -> Result<Vec<u8>, Failure> {
@@ -213,9 +215,13 @@ impl ThunkExecutor {
         keep_above: Option<u64>,
     ) -> Result<JobResult, Failure> {
         let kept = keep_above.map(|bytes| kept::choose(&self.store, &reduction, bytes));
-        let (kept, (mut files, _)) = (kept.unwrap_or_default(), results(&reduction));
+        let (kept, (mut files, trees)) = (kept.unwrap_or_default(), results(&reduction));
         files.retain(|name| !kept.contains_key(name));
-        let objects = inline(&self.store, files, limits::CLAIM_INLINE_BYTES as u64);
+        let objects = inline(&self.store, files.clone(), limits::CLAIM_INLINE_BYTES as u64);
+        files.retain(|name| objects.iter().all(|object| object.name != *name));
+        let in_trees = self.store.reachable_objects(trees.iter().map(|it| it.digest()).collect());
+        let in_trees = in_trees.map_err(|error| outcome::failure(&error))?;
+        self.transfers.room().hold_until_sent(files.iter().map(|it| it.digest()).chain(in_trees));
         let signed = sign::signed(&*self.signer, reduction, remembered);
         Ok(JobResult { end: Ok(signed.map_err(Failure::of_machine)?), objects, kept })
     }

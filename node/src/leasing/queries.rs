@@ -118,6 +118,8 @@ impl Queries {
         JobPipes { mut requests, mut replies }: JobPipes,
     ) -> io::Result<Infallible> {
         let mut stream = None;
+        let (inputs, mut input_bytes) = (Arc::new(Mutex::new(BTreeSet::new())), 0);
+        self.transfers.room().hold(&inputs);
         while let Some(request) = frame::read(&mut requests, limits::QUERY_BYTES, Span::MAX).await?
         {
             let replied = match JobRequest::decode(&request).map_err(io::Error::other)? {
@@ -125,7 +127,12 @@ impl Queries {
                     let answer = self.ask(requester, thunk, &mut stream, query).await?;
                     frame::send(&mut replies, &answer, Span::MAX).await
                 }
+                // The owner's cap is for guests, and the command has stored its own files.
+                JobRequest::Fetch(_) if requester == self.network.own() => Ok(()),
                 JobRequest::Fetch(names) => {
+                    let new = names.iter().filter(|name| inputs.lock().insert(**name));
+                    let counted = self.transfers.caps().count_inputs(&mut input_bytes, new);
+                    counted.map_err(io::Error::other)?;
                     let sources = Sources::only(requester);
                     let fetch = self.transfers.fetch_forwarded(names, &sources);
                     let fetched = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await?;

@@ -24,6 +24,7 @@ use crate::in_place::in_place;
 use crate::leasing::Leasing;
 use crate::net::identity::{Replace, remove_unfinished_in, write_private};
 use crate::net::membership::now_s;
+use crate::transfer::Room;
 
 /// Directory in a home with the owner's choices and the credit.
 pub const DIRECTORY: &str = "owner";
@@ -90,6 +91,7 @@ struct SharingState {
     pause_file: PathBuf,
     leasing: Leasing,
     store: Store,
+    room: Arc<Room>,
 }
 
 struct Policy {
@@ -107,6 +109,7 @@ impl SharingController {
         home: &Path,
         leasing: Leasing,
         store: Store,
+        room: Arc<Room>,
     ) -> Self {
         let directory = home.join(DIRECTORY);
         // Such files are small, and the next start tries again.
@@ -128,6 +131,7 @@ impl SharingController {
             pause_file,
             leasing,
             store,
+            room,
         }));
         // Before a saved job asks for its slots.
         controller.decide();
@@ -189,6 +193,9 @@ impl SharingController {
                 let activity = activity.filter(|_| reason == SharingLimit::InUse);
                 (activity.map(|it| it.to_string()), quiet.map(|left| now_s() + left.s()))
             }
+            SharingLimit::DiskFull if self.0.room.is_full() => {
+                (Some("no room under --disk".to_owned()), None)
+            }
             SharingLimit::DiskFull | SharingLimit::NoIsolation => (None, None),
         };
         Some(Rest { reason, detail, until_s, freezes: policy.treatment != Treatment::Run })
@@ -206,7 +213,7 @@ impl SharingController {
             monitor.set_urgent(self.0.leasing.has_guests());
             in_place(|| monitor.look())
         });
-        let is_full = in_place(|| self.0.store.is_disk_low());
+        let is_full = self.0.room.is_full() || in_place(|| self.0.store.is_disk_low());
         let mut policy = self.0.policy.lock();
         load.into_iter().for_each(|load| policy.owner.update_load(self.now(), load));
         // Not each time, because a collection lists the whole store.

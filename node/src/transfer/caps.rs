@@ -48,7 +48,7 @@ struct Lane {
 pub(crate) struct Caps {
     download: Option<Arc<Lane>>,
     upload: Option<Arc<Lane>>,
-    disk_bytes: Option<u64>,
+    pub(super) disk_bytes: Option<u64>,
     /// Members with a claim on this node. Their claim streams own the references.
     workers: Arc<Mutex<BTreeMap<PeerId, Weak<()>>>>,
 }
@@ -100,7 +100,7 @@ impl Caps {
     }
 
     /// Adds the sizes of a lease's inputs to `bytes`. Fails if the disk may not hold them.
-    pub(super) fn count_inputs<'a>(
+    pub(crate) fn count_inputs<'a>(
         &self,
         bytes: &mut u64,
         names: impl IntoIterator<Item = &'a ValueName>,

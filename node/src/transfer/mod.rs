@@ -42,6 +42,7 @@ mod large;
 mod outboards;
 mod peer_futures;
 mod released;
+mod room;
 mod serve;
 mod suspects;
 #[cfg(test)]
@@ -65,6 +66,7 @@ use tokio::sync::{Semaphore, oneshot};
 pub use caps::CapOptions;
 pub(crate) use caps::Caps;
 pub(crate) use grants::Readable;
+pub(crate) use room::Room;
 pub use suspects::Suspicion;
 pub use traffic::Traffic;
 
@@ -165,6 +167,7 @@ struct TransferState {
     /// Bounds the fetches of trees that continue for cancelled leases.
     lingering: Semaphore,
     caps: Caps,
+    room: Arc<Room>,
 }
 
 impl Transfers {
@@ -178,8 +181,10 @@ impl Transfers {
         let traffic = Arc::new(traffic::Ledger::default());
         let suspects = Arc::new(suspects::Suspects::default());
         let in_flight = Arc::default();
+        let room = Arc::new(Room::new(store.clone(), caps.disk_bytes));
         let server = serve::Server::new(
             store.clone(),
+            Arc::clone(&room),
             Arc::clone(&in_flight),
             Arc::clone(&traffic),
             Arc::clone(&suspects),
@@ -195,12 +200,18 @@ impl Transfers {
             traffic,
             store,
             caps,
+            room,
         }))
     }
 
     /// Returns the caps that the owner has set.
     pub(crate) fn caps(&self) -> &Caps {
         &self.0.caps
+    }
+
+    /// Returns the room in the store for the work of other members.
+    pub(crate) fn room(&self) -> &Arc<Room> {
+        &self.0.room
     }
 
     /// Serves a member's requests on this stream. Closes streams in excess of
@@ -249,6 +260,7 @@ impl Transfers {
         sources: &Sources,
     ) -> Result<(), FetchError> {
         self.0.caps.count_inputs(&mut 0, &names)?;
+        let _reserved = self.0.room.reserve(&names).await?;
         let names = self.0.copy_installed(names, places).await?;
         self.0.fetch(names, Route::forwarded(sources)).await
     }
@@ -301,9 +313,12 @@ impl Transfers {
         let mut fetches = peer_futures::PeerFutures::default();
         for (holder, names) in places.into_iter().take(limits::CLAIMANTS) {
             if holder != self.0.client.own() && self.0.suspects.is_good(holder) {
-                let fetch =
-                    async move { (holder, self.fetch(names, &Sources::only(holder)).await) };
-                fetches.push(Box::pin(fetch));
+                let fetch = async move {
+                    self.0.caps.count_inputs(&mut 0, &names)?;
+                    let _reserved = self.0.room.reserve(&names).await?;
+                    self.fetch(names, &Sources::only(holder)).await
+                };
+                fetches.push(Box::pin(async move { (holder, fetch.await) }));
             }
         }
         while let Some((holder, fetched)) = fetches.next().await {

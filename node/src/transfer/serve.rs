@@ -25,6 +25,7 @@ use super::compression::{Pace, Packer, Packing};
 use super::grants::Grants;
 use super::in_flight::InFlightFetches;
 use super::outboards::Outboards;
+use super::room::Room;
 use super::suspects::Suspects;
 use super::traffic::Ledger;
 use crate::frame;
@@ -44,6 +45,7 @@ pub(super) struct Server {
 impl Server {
     pub(super) fn new(
         store: Store,
+        room: Arc<Room>,
         in_flight: Arc<InFlightFetches>,
         traffic: Arc<Ledger>,
         suspects: Arc<Suspects>,
@@ -51,7 +53,7 @@ impl Server {
         let (outboards, packer) = (Outboards::new(), Packer::new());
         let (referrals, start) = (Mutex::default(), Instant::now());
         let served =
-            Arc::new(ServedStore { store, outboards, packer, in_flight, referrals, start });
+            Arc::new(ServedStore { store, room, outboards, packer, in_flight, referrals, start });
         let [streams, forwarding_streams] = [(); 2].map(|()| {
             ServedStreams::new(limits::TRANSFER_SERVED_PER_PEER, limits::TRANSFER_SERVED)
         });
@@ -108,6 +110,7 @@ impl Server {
 /// Store that is served, with caches of data derived from its objects.
 struct ServedStore {
     store: Store,
+    room: Arc<Room>,
     outboards: Outboards,
     packer: Packer,
     in_flight: Arc<InFlightFetches>,
@@ -201,7 +204,8 @@ impl Serving {
 
     async fn write(&mut self, pieces: Vec<Piece>) -> io::Result<()> {
         let (served, packing) = (Arc::clone(&self.served), self.pace.packing());
-        let plain: u64 = pieces.iter().map(Piece::length).sum();
+        let parts: Vec<_> = pieces.iter().filter_map(Piece::part).collect();
+        let plain: u64 = parts.iter().map(|(_, bytes)| bytes).sum();
         let join = move || join(pieces, &served.packer, packing);
         let joined = match packing {
             Packing::Level(_) => tokio::task::spawn_blocking(join).await,
@@ -210,6 +214,7 @@ impl Serving {
         let buffer = joined.map_err(io::Error::other)??;
         let start = Instant::now();
         frame::write(&mut self.stream, &buffer, limits::TRANSFER_SILENCE).await?;
+        parts.into_iter().for_each(|(object, bytes)| self.served.room.note_sent(object, bytes));
         self.pace.note(buffer.len(), start.elapsed());
         self.traffic.sent(self.peer, plain, buffer.len() as u64);
         Ok(())
@@ -238,10 +243,11 @@ struct Found {
 }
 
 impl Piece {
-    fn length(&self) -> u64 {
+    /// Returns the object of which it has bytes, and their number.
+    fn part(&self) -> Option<(Digest, u64)> {
         match &self.content {
-            Content::Found(found) => found.bytes.len() as u64,
-            Content::Missing | Content::Referred(..) => 0,
+            Content::Found(found) => Some((found.position.0, found.bytes.len() as u64)),
+            Content::Missing | Content::Referred(..) => None,
         }
     }
 }

@@ -59,8 +59,10 @@ impl TransferState {
             let round;
             (round, walk) = blocking(move || (walk.advance(&store, &installed), walk)).await?;
             let Round { directories, mut files, places } = round?;
+            let mut _reserved = None;
             if route.is_forwarded {
                 self.caps.count_inputs(&mut bytes, files.union(&directories))?;
+                _reserved = self.room.reserve(files.union(&directories)).await?;
                 files = self.copy_installed(files, places).await?;
             }
             files.extend(directories);

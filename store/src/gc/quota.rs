@@ -14,7 +14,7 @@
 //! counts. Each collection counts exactly and stores the result.
 //!
 //! A node is a long session. When too many objects are in use, a collection touches the file
-//! `wanted`. An idle node then renews its session, which releases the objects that it used.
+//! `wanted`. The node then renews its session, which releases the objects that it no longer needs.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, Write};
@@ -49,7 +49,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time for which a collection frees space for a write that failed.
 const FAILED_COUNTS: Duration = Duration::from_secs(60);
 
-/// Time for an idle node to release the objects that it used. It checks every two seconds.
+/// Time for a node to release the objects that it no longer needs. It checks every two seconds.
 pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// Interval at which a process that needs space checks whether there is some.
@@ -205,7 +205,7 @@ impl Store {
         }
         let inner = self.inner();
         if session::renewals(&inner.layout)?.contains_key(inner.session.path()) {
-            // This process itself releases objects, when it is idle.
+            // This process itself releases objects, at its next check.
             return self.request_space();
         }
         if self.wait_for_space(RELEASE_TIMEOUT)? {
@@ -260,6 +260,24 @@ impl Store {
             self.request_space()?;
         }
         Ok(Some(report))
+    }
+
+    /// Collects until the store has at most this size, which may be less than its quota. Returns false if too many
+    /// objects are in use, and asks long-running processes to release them.
+    pub fn reduce_to(&self, bytes: u64) -> Result<bool, StoreError> {
+        let (file, path) = self.collection_lock()?;
+        let _lock = FileLock::acquire(&file, &path)?;
+        let spare = bytes / 100 * (100 - LEFT_PERCENT);
+        let report = self.collect(&GcOptions { quota_bytes: bytes - spare, dry_run: false })?;
+        if report.kept_bytes > bytes {
+            self.request_space()?;
+        }
+        Ok(report.kept_bytes <= bytes)
+    }
+
+    /// Returns the size of the store without listing it; `None` if it was never counted.
+    pub fn used_bytes(&self) -> Result<Option<u64>, StoreError> {
+        Ok(self.note_growth()?.map(|bytes| bytes + self.inner().blobs.growth.added()))
     }
 
     /// Adds the bytes of this process to the shared total, and returns it; `None` if it was never

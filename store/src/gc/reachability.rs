@@ -14,6 +14,7 @@ use mesh_protocol::tree::{Tree, TreeEntry};
 use parking_lot::Mutex;
 
 use crate::Store;
+use crate::blob::FileForm;
 use crate::store::error::{Context, StoreError};
 use crate::sys::files;
 
@@ -50,6 +51,22 @@ impl Store {
     /// Returns the size of these objects and of all that are reachable from them, in bytes.
     pub fn reachable_bytes(&self, roots: Vec<Digest>) -> Result<u64, StoreError> {
         Ok(self.reachable(roots)?.iter().fold(0, |sum, object| object.length.saturating_add(sum)))
+    }
+
+    /// Returns these objects and all that are reachable from them.
+    pub fn reachable_objects(&self, roots: Vec<Digest>) -> Result<Vec<Digest>, StoreError> {
+        Ok(self.reachable(roots)?.into_iter().collect())
+    }
+
+    /// Marks these objects and all that are reachable from them as used in the current epoch, with their executable twins
+    /// and materialised trees. They then outlast the next [renewal](Store::renew).
+    pub fn mark_used(&self, roots: Vec<Digest>) -> Result<(), StoreError> {
+        for digest in self.reachable(roots)? {
+            for form in [FileForm::Blob, FileForm::Executable, FileForm::Tree] {
+                self.inner().blobs.touch(form, digest);
+            }
+        }
+        Ok(())
     }
 
     /// Returns the type of an object, without marking it as used.
