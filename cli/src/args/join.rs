@@ -57,7 +57,7 @@ pub(crate) struct JoinArgs {
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) memory: Option<u64>,
     /// Maximum size of the files that one thunk from another member creates, such as 8G (default: half of this
-    /// machine's memory)
+    /// machine's memory, and at most --disk)
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     pub(crate) files: Option<u64>,
     /// Continue in the background after joining, and log to MESH_HOME/node.log
@@ -97,6 +97,17 @@ pub(crate) struct JoinArgs {
     /// Policy that decides when to start a second copy of a slow thunk; the first result counts (default: ours)
     #[arg(long, value_name = "NAME", value_parser = named(&SpeculationName::ALL, describe_speculation))]
     pub(crate) speculation: Option<SpeculationName>,
+    /// Return options that earlier starts have left to the configuration file or their defaults, such as slots,announce; or all
+    ///
+    /// A start remembers all options except --detach, --ephemeral, --json and --max-lifetime.
+    #[arg(
+        long,
+        value_name = "OPTIONS",
+        value_delimiter = ',',
+        allow_hyphen_values = true,
+        conflicts_with = "ephemeral"
+    )]
+    pub(crate) forget: Vec<String>,
     /// Set by --detach for the process that it starts
     #[arg(long, hide = true, conflicts_with = "detach")]
     pub(crate) detached: bool,

@@ -16,11 +16,9 @@ const RATE_MIN: f64 = 125_000.0;
 const DISK_MIN: u64 = 1 << 20;
 
 #[derive(Args, Default, Debug)]
-#[command(next_help_heading = "Options of the owner, which later starts remember")]
+#[command(next_help_heading = "Options of the owner")]
 pub(crate) struct OwnerArgs {
     /// Choose the defaults for a machine that people use: --only-when-idle, half of the memory, and no relaying
-    ///
-    /// Such a machine also remembers --slots, --memory, --files and --only-when-idle.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) volunteer: Option<bool>,
     /// Local times at which thunks from other members may run, such as "mon-fri 18:00-08:00; sat-sun" [default: always]

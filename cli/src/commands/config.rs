@@ -81,6 +81,7 @@ fn rows(config: Config, command: Option<Command>) -> Result<Vec<Row>, CliError> 
     }
     let config = &config.with_choices(&join)?;
     let settings = JoinSettings::of(config, &join);
+    settings.check_hours()?;
     logging::parse(&settings.machine.log)?;
     let mut rows = [settings.machine.rows(), settings.rows()].concat();
     // Like the default number of slots, the default engine depends on the machine. `--ephemeral` stands for "auto".

@@ -28,9 +28,6 @@ use crate::ui::logging::{self, Log};
 use crate::ui::node_log::NodeLog;
 use crate::ui::{NodeConsole, describe, stderr};
 
-/// Default grace of an ephemeral node. Docker and podman kill a container 10 s after SIGTERM.
-const EPHEMERAL_GRACE: Span = Span::from_s(5);
-
 pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let started = Instant::now();
     let ticket = ticket(args)?;
@@ -44,6 +41,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     }
     let config = Config::of_home()?.with_choices(args)?;
     let settings = JoinSettings::of(&config, args);
+    settings.check_hours()?;
     let filter = logging::parse(&config::log_filter(&config))?;
     if !args.detached {
         let store = config::store(&config, None).rows();
@@ -53,6 +51,9 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         && redeem_in_running_node(ticket, args.name.clone())?
     {
         return Ok(());
+    }
+    if !args.ephemeral && !args.detached {
+        print_choices(args, &settings);
     }
     if args.detach {
         return detach::start(&home::directory()?, std::env::args_os().skip(1), args.ephemeral);
@@ -65,18 +66,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     let quota_bytes = config::store(&config, None).quota_bytes.value;
     let runtime = runtime::start()?;
     let lifetime = args.ephemeral.then(|| args.max_lifetime.unwrap_or(limits::EPHEMERAL_LIFE));
-    let prepare = |home: &Path| {
-        let membership = membership(home, ticket, (&name, lifetime), args.name.as_deref())?;
-        // Only now, when no other node runs with other choices.
-        if membership.is_some()
-            && let Err(error) = settings.remember(home)
-        {
-            stderr::write_line(format_args!(
-                "mesh: warning: the next start forgets these options: {error}"
-            ));
-        }
-        Ok(membership)
-    };
+    let prepare = |home: &Path| membership(home, ticket, (&name, lifetime), args.name.as_deref());
     let console = console(args.detached)?;
     let log = start_log(&filter, &console);
     let (mut is_joined, mut listens, mut is_revoked) = (false, false, false);
@@ -91,8 +81,18 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
             NodeNotice::Join(JoinState::Joined) => is_revoked && !is_joined,
             _ => false,
         };
-        for text in text(&notice, args.detached).filter(|_| !is_hidden).unwrap_or_default().lines()
+        let mut lines = text(&notice, args.detached).filter(|_| !is_hidden).unwrap_or_default();
+        // Only now, so that a flag with which the node cannot start does not spoil later starts.
+        if matches!(notice, NodeNotice::Started(..))
+            && !args.ephemeral
+            && let Err(error) = config.remember(&settings, &home)
         {
+            lines.insert_str(
+                0,
+                &format!("warning: the next start forgets these options: {error}\n"),
+            );
+        }
+        for text in lines.lines() {
             let line = format!("mesh: {text}");
             console.print_line(&line);
             starter.send(&line);
@@ -107,7 +107,7 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         console.print_line(&format!("mesh: the state of this node is in {}", home.display()));
     }
     let ended = runtime.block_on(serve_describing(
-        options(args, &settings, home, quota_bytes),
+        options(args, &settings, home.clone(), quota_bytes),
         crate::ui::describe,
         prepare,
         on_notice,
@@ -116,6 +116,25 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
     console.finish();
     ended?;
     if args.json { print_line(serde_json::json!(report)) } else { Ok(()) }
+}
+
+/// Names the options that count although the command line lacks them, and those that it has but that do not last.
+fn print_choices(args: &JoinArgs, settings: &JoinSettings) {
+    if let Some(remembered) = settings.remembered() {
+        stderr::write_line(format_args!("mesh: remembered (--forget drops them): {remembered}"));
+    }
+    if args.max_lifetime.is_some() {
+        stderr::write_line("mesh: --max-lifetime holds for this start only");
+    }
+    if let Some(wanted) = args.name.as_ref().filter(|_| args.ticket.is_empty())
+        && let Some(known) = home::directory().ok().and_then(|it| Membership::open(&it).ok()?)
+        && let Some(name) = known.certificate().map(|it| &it.member.grant.name)
+        && name != wanted
+    {
+        stderr::write_line(format_args!(
+            "mesh: warning: this machine keeps the name {name:?}; --name changes it only with a ticket"
+        ));
+    }
 }
 
 fn ticket(args: &JoinArgs) -> Result<Option<Ticket>, CliError> {
@@ -179,9 +198,7 @@ fn options(
         Metrics::Off => None,
         Metrics::At(address) => Some(address),
     };
-    let grace =
-        args.grace.unwrap_or(if args.ephemeral { EPHEMERAL_GRACE } else { limits::DRAIN_TIMEOUT });
-    let lifetime = Lifetime { idle, max: args.max_lifetime, grace };
+    let lifetime = Lifetime { idle, max: args.max_lifetime, grace: settings.grace.value };
     let node = NodeOptions { only_works: args.ephemeral, ..settings.node() };
     ServeOptions { home, quota_bytes, node, lifetime, metrics }
 }

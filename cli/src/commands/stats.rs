@@ -2,8 +2,8 @@
 
 use super::credit::CreditReport;
 use super::print_line;
-use crate::args::StatsArgs;
-use crate::config::home;
+use crate::args::{JoinArgs, StatsArgs};
+use crate::config::{Config, JoinSettings, home};
 use crate::error::CliError;
 use crate::views::statistics::{Statistics, StoreSize, update};
 
@@ -12,10 +12,13 @@ pub(crate) fn run(args: &StatsArgs) -> Result<(), CliError> {
         return update(|statistics| *statistics = Statistics::default());
     }
     let statistics = Statistics::read(&home::directory()?);
+    let (config, join) = (Config::of_home()?, JoinArgs::default());
+    let config = config.clone().with_choices(&join).unwrap_or(config);
+    let cap_bytes = JoinSettings::of(&config, &join).disk.value.0.unwrap_or(u64::MAX);
     let store = home::with_store(|store| {
         let stats = store.stats()?;
         let bytes = stats.blob_bytes + stats.derived_bytes;
-        Ok(StoreSize { bytes, quota_bytes: store.quota_bytes() })
+        Ok(StoreSize { bytes, quota_bytes: store.quota_bytes().min(cap_bytes) })
     })?;
     let credit = CreditReport::of(&home::directory()?);
     if args.json {

@@ -15,6 +15,8 @@ use super::table::{
     BuildSettings, JoinSettings, LISTEN, MachineSettings, SendSettings, StoreSettings,
 };
 use crate::args::{BuildArgs, ForceArgs, GuestPriority, InferArgs, JoinArgs, RunArgs, WorkArgs};
+use crate::error::CliError;
+use crate::exit;
 use crate::ui::stderr;
 
 /// Size below which a limit is probably a mistake.
@@ -53,6 +55,14 @@ impl JoinSettings {
         let send = SendSettings::of(config);
         let defaults = NodeOptions::default();
         Self::resolve(&config.keys.join, args, &defaults, config.is_lent(args), machine, send)
+    }
+
+    /// Refuses stored hours that have several meanings. Commands that do not use them still work.
+    pub(crate) fn check_hours(&self) -> Result<(), CliError> {
+        let Setting { value, origin } = &self.hours;
+        let Some(doubt) = value.doubt() else { return Ok(()) };
+        let message = format_args!("join.hours ({origin}) is \"{value}\": {doubt}");
+        Err(CliError::new(exit::DATA, message).hint("`mesh join --hours HOURS` replaces them"))
     }
 
     /// Returns the options for the node.

@@ -4,6 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::project::{self, Project};
+use super::remembered::Values;
 use super::table::MachineKeys;
 use super::variables::{self, ENGINE_VARIABLE, PRIORITY};
 use super::{home, syntax};
@@ -17,6 +18,10 @@ pub(crate) struct Config {
     pub(crate) path: Option<PathBuf>,
     pub(super) keys: MachineKeys,
     pub(super) project: Project,
+    /// Flags of earlier calls of `mesh join` that still count.
+    pub(super) remembered: Values,
+    /// Values of the configuration file that flags of `mesh join` can override.
+    pub(super) written: Values,
 }
 
 impl Config {
@@ -51,7 +56,7 @@ impl Config {
     pub(crate) fn read(path: &Path) -> Result<Self, CliError> {
         let mut keys: MachineKeys = syntax::read(path)?;
         keys.send.resolve_paths(path);
-        Self { path: Some(path.to_owned()), keys, project: Project::default() }.with_variables()
+        Self { path: Some(path.to_owned()), keys, ..Self::default() }.with_variables()
     }
 
     /// Applies the variables that can be invalid.

@@ -128,7 +128,7 @@ forms! {
         write: |it| cap(*it, "B/s");
     DiskCap: Cap = |it| parsed(it, r#""unlimited", or a size such as "5G""#, parse_disk_cap),
         write: |it| cap(*it, "B");
-    WeeklyHours: Hours = |it| parsed(it, r#""always", or hours such as "mon-fri 18:00-08:00; sat-sun""#, str::parse),
+    WeeklyHours: Hours = |it| parsed(it, r#""always", or hours such as "mon-fri 18:00-08:00; sat-sun""#, Hours::parse_stored),
         write: |it| json!(it.to_string());
     Time: Span = |it| parsed(it, r#"a time such as "30s" or "5m""#, parse_span),
         write: |it| json!(format!("{}s", it.s()));

@@ -6,12 +6,9 @@
 //! |---|---|
 //! | `given` | optional: the flag or variable that overrides the file |
 //! | `default` | the value if nothing sets it. It may use the section's parameters, and earlier fields |
-//! | `remembered` | optional: whether `mesh join` [remembers](Remembered) the flag |
 //! | `page` | the cells of its row in docs/reference/settings.md |
 //!
 //! Before the entries, `sections` lists nested sections, and `with` further fields of the values in effect.
-
-use super::setting::Remembered;
 
 /// The keys of a section, as one file sets them.
 pub(super) trait Keys {
@@ -22,14 +19,12 @@ pub(super) trait Keys {
     /// Marks the keys as those of a project's file.
     fn of_project(self) -> Self;
 
-    /// Adds one kind of remembered flags. They replace keys that are set only if they were written later.
-    fn add_remembered(&mut self, chosen: &Self, kind: Remembered, is_later: bool);
+    /// Adds the remembered flags whose keys count. They replace values of the file, but not those of variables.
+    fn add_remembered(&mut self, chosen: &Self, counts: &dyn Fn(&str) -> bool);
 }
 
 /// Defines the two types of a section: its keys in a file, and its values in effect.
 macro_rules! section {
-    (@remembered) => { Remembered::Never };
-    (@remembered $kind:ident) => { Remembered::$kind };
     (@given) => { None };
     (@given $given:expr) => { $given };
     (
@@ -40,7 +35,6 @@ macro_rules! section {
         $($key:literal => $field:ident: $form:ident {
             $(given: $given:expr,)?
             default: $default:expr,
-            $(remembered: $remembered:ident,)?
             page: $page:expr,
         })*
     ) => {
@@ -75,10 +69,10 @@ macro_rules! section {
                 self
             }
 
-            fn add_remembered(&mut self, chosen: &Self, kind: Remembered, is_later: bool) {
+            fn add_remembered(&mut self, chosen: &Self, counts: &dyn Fn(&str) -> bool) {
                 $(if let Some(setting) = &chosen.$field
-                    && kind == section!(@remembered $($remembered)?)
-                    && (is_later || self.$field.is_none())
+                    && counts(concat!($prefix, $key))
+                    && !matches!(self.$field, Some(Setting { origin: Origin::Environment(_), .. }))
                 {
                     self.$field = Some(Setting { origin: Origin::Remembered, ..setting.clone() });
                 })*
@@ -110,7 +104,6 @@ macro_rules! section {
                     value: form::$form::write(&self.$field.value),
                     origin: self.$field.origin,
                     is_size: form::$form::IS_SIZE,
-                    remembered: section!(@remembered $($remembered)?),
                 }),*]
             }
         }

@@ -94,15 +94,6 @@ pub(super) fn list_flag(values: &[String]) -> Key<Vec<String>> {
     flag((!values.is_empty()).then(|| values.to_vec()))
 }
 
-/// The effect of a flag of `mesh join` on later starts.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Remembered {
-    Never,
-    /// Only on a machine that its owner lends.
-    IfLent,
-    Always,
-}
-
 /// A setting for display.
 #[derive(Clone, PartialEq, Debug)]
 pub(crate) struct Row {
@@ -111,5 +102,4 @@ pub(crate) struct Row {
     pub(crate) value: Value,
     pub(crate) origin: Origin,
     pub(super) is_size: bool,
-    pub(super) remembered: Remembered,
 }

@@ -24,6 +24,11 @@ const BYTES_MAX: u64 = 1 << 20;
 
 /// Reads a file. Rejects pipes and other special files.
 pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, CliError> {
+    parse(&read_text(path)?, path)
+}
+
+/// Returns the text of such a file.
+pub(super) fn read_text(path: &Path) -> Result<String, CliError> {
     let file = files::open_followed(path, std::fs::OpenOptions::new().read(true))
         .map_err(CliError::io(path))?;
     let invalid = |problem: &dyn Display| {
@@ -35,7 +40,7 @@ pub(super) fn read<T: DeserializeOwned>(path: &Path) -> Result<T, CliError> {
     {
         return Err(invalid(&"larger than 1 MiB"));
     }
-    parse(&decode(&bytes).map_err(|it| invalid(&it))?, path)
+    decode(&bytes).map_err(|it| invalid(&it))
 }
 
 /// Parses the text of the file at `path`.

@@ -5,6 +5,7 @@ use mesh_node::node::{NodeOptions, cores};
 use mesh_protocol::limits;
 use mesh_protocol::sched::placement::PlacementName;
 use mesh_protocol::sched::speculation::SpeculationName;
+use mesh_protocol::time::Span;
 use mesh_protocol::typed::hours::Hours;
 use mesh_sandbox::{EngineChoice, SandboxOptions};
 
@@ -12,7 +13,7 @@ use super::effective::BuildFlags;
 use super::form::{self, Checked, Form};
 use super::project::ProjectSettings;
 use super::section::{Keys, section};
-use super::setting::{Key, Origin, Remembered, Row, Setting, flag, list_flag, negated_flag};
+use super::setting::{Key, Origin, Row, Setting, flag, list_flag, negated_flag};
 use super::variables::{self, NO_BIND, PREFER, REMOTE_ONLY};
 use crate::args::{Cap, GuestPriority, IdleExit, JoinArgs, Metrics, RelayRate};
 use crate::ui::logging;
@@ -22,6 +23,9 @@ pub(super) const LISTEN: [&str; 2] = ["/ip4/0.0.0.0/tcp/6374", "/ip6/::/tcp/6374
 
 /// The same for ephemeral nodes, of which a machine may have several.
 const LISTEN_ANYWHERE: [&str; 2] = ["/ip4/0.0.0.0/tcp/0", "/ip6/::/tcp/0"];
+
+/// Default grace of an ephemeral node. Docker and podman kill a container 10 s after SIGTERM.
+const EPHEMERAL_GRACE: Span = Span::from_s(5);
 
 /// Default quota of the store.
 const QUOTA_BYTES: u64 = 20 << 30;
@@ -84,25 +88,31 @@ section! {
     "slots" => slots: Slots {
         given: flag(args.slots),
         default: node.slots,
-        remembered: IfLent,
         page: ["`--slots`", "0 to 1024", "all cores"],
     }
     "memory" => memory_bytes: Size {
         given: flag(args.memory),
         default: if is_lent { node.memory_bytes / 2 } else { node.memory_bytes },
-        remembered: IfLent,
         page: ["`--memory`", "a [size](#sizes-times-and-rates)", "all memory of this machine"],
     }
+    "disk" => disk: DiskCap {
+        given: flag(args.owner.disk),
+        default: Cap::default(),
+        page: [
+            "`--disk`",
+            r#"a [size](#sizes-times-and-rates) from 1 MiB, or `"unlimited"`"#,
+            r#"`"unlimited"`"#,
+        ],
+    }
+    // The outputs of a thunk go into the store.
     "files" => files_bytes: Size {
         given: flag(args.files),
-        default: if is_lent { node.files_bytes / 2 } else { node.files_bytes },
-        remembered: IfLent,
-        page: ["`--files`", "a [size](#sizes-times-and-rates)", "half of this machine's memory"],
+        default: (node.files_bytes / if is_lent { 2 } else { 1 }).min(disk.value.0.unwrap_or(u64::MAX)),
+        page: ["`--files`", "a [size](#sizes-times-and-rates)", "half of this machine's memory, and at most the cap on the disk"],
     }
     "only-when-idle" => only_when_idle: Switch {
         given: flag(args.only_when_idle),
         default: is_lent,
-        remembered: IfLent,
         page: ["`--only-when-idle`", "true or false", "false"],
     }
     "check" => check_percent: Percent {
@@ -114,6 +124,11 @@ section! {
         given: flag(args.idle_exit),
         default: IdleExit::Never,
         page: ["`--idle-exit`", r#"a [time](#sizes-times-and-rates), or `"never"`"#, r#"`"never"`"#],
+    }
+    "grace" => grace: Time {
+        given: flag(args.grace),
+        default: if args.ephemeral { EPHEMERAL_GRACE } else { limits::DRAIN_TIMEOUT },
+        page: ["`--grace`", "a [time](#sizes-times-and-rates)", r#"`"30s"`; `"5s"` for a temporary worker"#],
     }
     "metrics" => metrics: MetricsAddress {
         given: flag(args.metrics),
@@ -147,7 +162,6 @@ section! {
     "relay" => relay: Switch {
         given: negated_flag(args.reach.no_relay),
         default: !is_lent,
-        remembered: IfLent,
         page: [
             "`--no-relay`",
             "true or false: [relay for other members](network.md#relaying-for-others)",
@@ -176,7 +190,6 @@ section! {
     "volunteer" => lent: Switch {
         given: flag(args.owner.volunteer),
         default: false,
-        remembered: Always,
         page: [
             "`--volunteer`",
             "true or false: [other defaults](lending.md) for `only-when-idle`, `memory`, `files` and `relay`",
@@ -186,20 +199,17 @@ section! {
     "hours" => hours: WeeklyHours {
         given: flag(args.owner.hours.clone()),
         default: Hours::always(),
-        remembered: Always,
         page: ["`--hours`", r#"[weekly hours](lending.md#hours), or `"always"`"#, r#"`"always"`"#],
     }
     "freeze-grace" => freeze_grace: Time {
         given: flag(args.owner.freeze_grace),
         default: limits::FREEZE_GRACE,
-        remembered: Always,
         page: ["`--freeze-grace`", "a [time](#sizes-times-and-rates)", r#"`"30s"`"#],
     }
     // A dedicated machine has no user to give way to, and guests that start together finish sooner at normal priority.
     "guest-priority" => guest_priority: Priority {
         given: flag(args.owner.guest_priority),
         default: if args.ephemeral || slots.value > cores() { GuestPriority::Normal } else { GuestPriority::Idle },
-        remembered: Always,
         page: [
             "`--guest-priority`, variable `MESH_GUEST_PRIORITY`",
             r#"`"idle"` or `"normal"`"#,
@@ -209,7 +219,6 @@ section! {
     "download-rate" => download_rate: RateCap {
         given: flag(args.owner.download_rate),
         default: Cap::default(),
-        remembered: Always,
         page: [
             "`--download-rate`",
             r#"a [rate](#sizes-times-and-rates) from 1 Mbit/s, or `"unlimited"`"#,
@@ -219,27 +228,15 @@ section! {
     "upload-rate" => upload_rate: RateCap {
         given: flag(args.owner.upload_rate),
         default: Cap::default(),
-        remembered: Always,
         page: [
             "`--upload-rate`",
             r#"a [rate](#sizes-times-and-rates) from 1 Mbit/s, or `"unlimited"`"#,
             r#"`"unlimited"`"#,
         ],
     }
-    "disk" => disk: DiskCap {
-        given: flag(args.owner.disk),
-        default: Cap::default(),
-        remembered: Always,
-        page: [
-            "`--disk`",
-            r#"a [size](#sizes-times-and-rates) from 1 MiB, or `"unlimited"`"#,
-            r#"`"unlimited"`"#,
-        ],
-    }
     "fair-share" => fair_share: Switch {
         given: flag(args.owner.fair_share),
         default: false,
-        remembered: Always,
         page: ["`--fair-share`", "true or false", "false"],
     }
 }

@@ -126,6 +126,109 @@ fn choices_and_a_pause_survive_a_restart() {
     }
 }
 
+/// Starts a node with these options until it listens, and returns all that it has printed.
+fn start_once(mesh: &MeshHome, options: &str) -> String {
+    let words = ["join", "--detach"].into_iter().chain(options.split_whitespace());
+    let started = mesh.run(words);
+    assert_eq!(started.code, Some(0), "{started:?}");
+    mesh.ok(["stop"]);
+    started.stderr
+}
+
+const HERE: &str = "--no-mdns --listen /ip4/127.0.0.1/tcp/0";
+
+#[test]
+fn every_flag_of_join_is_remembered_and_can_be_forgotten() {
+    let mesh = MeshHome::new();
+    mesh.ok(["init"]);
+    let flags = format!(
+        "{HERE} --announce /ip4/127.0.0.1/tcp/7 --no-relay --relay-members 3 --relay-circuits 4 \
+         --relay-rate 1MB/s --view 9 --slots 1 --only-when-idle --check 100 --memory 1G --files 2G \
+         --idle-exit 1h --grace 7s --engine sandbox --min-isolation bare --metrics 127.0.0.1:0 \
+         --placement fifo --speculation late --volunteer --hours 0-24 --freeze-grace 9s \
+         --guest-priority normal --download-rate 1MB/s --upload-rate 2MB/s --disk 3G --fair-share"
+    );
+    let others = "--name --detach --ephemeral --json --max-lifetime --forget";
+    let help = mesh.ok(["join", "-h"]);
+    for flag in
+        help.lines().filter_map(|line| line.strip_prefix("      --")?.split([' ', '[']).next())
+    {
+        let mut known = flags.split(' ').chain(others.split(' '));
+        assert!(known.any(|it| it == format!("--{flag}")), "this test lacks --{flag}");
+    }
+    let settings = |options: &str| {
+        let words = "config check --json -- join".split(' ').chain(options.split_whitespace());
+        serde_json::from_str::<Value>(&mesh.ok(words)).unwrap()["settings"].to_string()
+    };
+    let (defaults, chosen) = (settings(""), settings(&flags));
+    start_once(&mesh, &flags);
+    assert!(start_once(&mesh, "").contains("check = 100"));
+    assert_eq!(settings(""), chosen.replace(r#""from":"flag""#, r#""from":"remembered""#));
+    assert_eq!(settings("--forget all"), defaults);
+    start_once(&mesh, "--forget announce,--no-relay --forget grace --check 5");
+    let now = json_of(&mesh, "config check")["settings"].clone();
+    let origins =
+        ["announce", "relay", "grace", "slots"].map(|it| &now[format!("join.{it}")]["from"]);
+    assert_eq!(origins, ["default", "default", "default", "remembered"]);
+    assert_eq!(now["join.check"]["value"], 5);
+    assert_eq!(mesh.run(["join", "--forget", "slot"]).code, Some(64));
+    fs::write(mesh.home().join("owner/choices.toml"), "damaged").unwrap();
+    start_once(&mesh, &format!("--forget all {HERE}"));
+    assert_eq!(settings("--forget listen,mdns"), defaults);
+}
+
+#[test]
+fn a_flag_counts_until_its_own_key_changes_and_only_if_the_node_starts() {
+    let mesh = MeshHome::new();
+    mesh.ok(["init", "--name", "desk"]);
+    let write = |text: &str| fs::write(mesh.home().join("config.toml"), text).unwrap();
+    let slots = || json_of(&mesh, "config check")["settings"]["join.slots"]["value"].clone();
+    write("join.slots = 4");
+    assert!(start_once(&mesh, &format!("{HERE} --slots 1 --name lab")).contains("keeps the name"));
+    write("join.slots = 4\nbuild.quiet = true");
+    assert_eq!(slots(), 1);
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = taken.local_addr().unwrap().to_string();
+    assert_ne!(mesh.run(["join", "--slots", "2", "--metrics", &address]).code, Some(0));
+    assert_eq!(slots(), 1);
+    write("join.slots = 3");
+    assert_eq!(slots(), 3);
+    write("join.hours = 'mon-fri 9-5'");
+    let refused = mesh.run(["join"]);
+    assert!(refused.code == Some(65) && refused.stderr.contains("09:00-17:00"), "{refused:?}");
+    mesh.ok(["gc"]);
+    start_once(&mesh, "--hours 09:00-17:00");
+}
+
+#[test]
+fn the_cap_on_the_disk_holds_beside_a_long_step() {
+    const MIB: usize = 1 << 20;
+    let members = requester_and_worker(MeshHome::new(), &[]);
+    let (ticket, small) = (members.home(0).ok(["invite"]), MeshHome::new());
+    members.home(1).ok(["pause"]);
+    let mut node = NodeProcess::join(&small, &[&ticket, "--disk", "24M", "--slots", "2"]);
+    node.wait_for_line("n0 connected");
+    let long = start_guest(members.home(0), &[], UNTIL_SIGNALLED);
+    let pid = guests_of(members.home(0), 1)[0];
+    let project = Project::made([("in", "")]);
+    // Inputs that the thunk names, inputs that it asks for, and outputs.
+    let steps = ["-i in -- wc -c in", "-- wc -c in", "-i in -o out -- dd if=in of=out conv=ucase"];
+    for (round, step) in (b'a'..).zip(steps.repeat(2)) {
+        fs::write(project.directory().join("in"), vec![round; 6 * MIB]).unwrap();
+        let mut run = project.command(binary());
+        run.env("MESH_HOME", members.home(0).home()).args(["run", "--remote-only"]);
+        finished(run.args(step.split(' ')).output().unwrap()).ok();
+        wait_until("the store to be within the cap", || {
+            let store = json_of(&small, "stats")["store"].clone();
+            assert_eq!(store["quota_bytes"], 24 * MIB);
+            store["bytes"].as_u64().unwrap() <= 24 * MIB as u64
+        });
+    }
+    kill_process(to_pid(pid), Signal::USR1).unwrap();
+    assert_eq!(finished(long.wait_with_output().unwrap()).ok(), "done");
+    assert_eq!(json_of(members.home(0), "status")["put_back"], 0);
+}
+
 #[test]
 fn credit_survives_a_restart_and_leaving_removes_the_data_of_others() {
     let mut members = requester_and_worker(MeshHome::new(), &[]);
