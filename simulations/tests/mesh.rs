@@ -129,15 +129,15 @@ fn clone_copies_every_task_of_small_jobs_only() {
     let mut makespans = [0.0, 0.0, 0.0];
     for seed in 0..50 {
         let small = ["none", "ours", "clone"].map(|name| speculating(name, slow, &bag(4), seed));
-        assert_eq!((small[1].speculated, small[2].speculated), (0, 4));
+        assert!(small[1].speculated < 4 && small[2].speculated == 4, "{small:?}");
         for (sum, seen) in makespans.iter_mut().zip(small) {
             *sum += seen.makespan_s / 50.0;
         }
     }
     // In a third of the jobs one of the four tasks is slow, and no durations are known yet. Both
-    // copies of a task are slow in one job of 25.
+    // copies of a task are slow in one job of 25. Ours copies only on the idle cores of the user's host.
     let [none, ours, clone] = makespans;
-    assert!(ours == none && clone < 0.5 * none, "{makespans:?}");
+    assert!(ours < none && clone < 0.5 * none, "{makespans:?}");
     let large = speculating("clone", slow, &bag(600), 1);
     assert!(large.speculated <= 10, "{large:?}");
 }

@@ -104,6 +104,11 @@ impl Store {
         Ok(report)
     }
 
+    /// Makes this process verify every object and extracted tree again before its next use.
+    pub fn doubt_verified(&self) {
+        self.inner().blobs.forget_verified();
+    }
+
     fn verify_one(&self, file: &Candidate, report: &mut VerifyReport) -> Result<(), StoreError> {
         let inner = self.inner();
         let Some(digest) = file.digest else {

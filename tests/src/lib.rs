@@ -32,7 +32,7 @@ use container::Container;
 pub use faults::{Chaos, Fault};
 pub use fuzz::Fuzz;
 pub use network::{Host, Network, Ports};
-pub use node::{NORMAL_GUESTS, NodeProcess, PATIENCE};
+pub use node::{NodeProcess, PATIENCE};
 pub use processes::{
     ProcessCounter, ProcessTree, Usage, commands_with_env, control_groups, descendants_named,
     end_env_processes, usage, wait_env_processes,

@@ -14,9 +14,6 @@ use crate::{Finished, MeshHome, Usage, usage};
 /// Maximum time of one step on a slow machine. A longer wait will not succeed.
 pub const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Variable for nodes of tests. At idle priority, their guests would wait for all other tests.
-pub const NORMAL_GUESTS: (&str, &str) = ("MESH_GUEST_PRIORITY", "normal");
-
 /// Port of a node on a [`Host`](crate::Host). On loopback, a node listens on any free port.
 const PORT: u16 = 4001;
 
@@ -47,7 +44,6 @@ impl NodeProcess {
 
     /// Starts any long-running command, so that it can be used like a node.
     pub fn start(command: &mut Command) -> Self {
-        command.envs([NORMAL_GUESTS]);
         let mut child = command.stderr(Stdio::piped()).spawn().expect("mesh starts");
         let lines = BufReader::new(child.stderr.take().expect("stderr is a pipe")).lines();
         let (sender, receiver) = mpsc::channel();

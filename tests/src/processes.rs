@@ -93,6 +93,14 @@ impl ProcessTree {
         self.0.len()
     }
 
+    /// Lists the running processes of that name that descend from a process.
+    pub fn named(root: u32, name: &str) -> Self {
+        let all = all();
+        let is_named = |pid: &u32| all[pid].name == name && !matches!(all[pid].state, 'Z' | 'X');
+        let named = descendants(&all, root).into_iter().filter(is_named);
+        Self(named.map(|pid| (pid, all[&pid].started)).collect())
+    }
+
     /// Kills those that still run.
     pub fn kill(&self) {
         let all = all();
@@ -160,9 +168,7 @@ fn strings_of(pid: u32, file: &str) -> Vec<String> {
 
 /// Returns the number of running processes of that name that descend from a process.
 pub fn descendants_named(root: u32, name: &str) -> usize {
-    let all = all();
-    let is_named = |pid: &u32| all[pid].name == name && !matches!(all[pid].state, 'Z' | 'X');
-    descendants(&all, root).iter().filter(|pid| is_named(pid)).count()
+    ProcessTree::named(root, name).count()
 }
 
 /// Returns the control groups of a node's launchers.

@@ -34,12 +34,12 @@ class Members:
             self.start(number, self.call(0, "invite"))
 
     def call(self, number, *words):
-        environment = {**os.environ, "MESH_HOME": self.homes[number], "MESH_GUEST_PRIORITY": "normal"}
+        environment = {**os.environ, "MESH_HOME": self.homes[number]}
         return subprocess.check_output([program(), *words], env=environment, text=True).strip()
 
     def start(self, number, *words):
         command = ["setpriv", "--pdeathsig=KILL", program(), "join", *words, "--slots=1", "--no-mdns"]
-        environment = {**os.environ, "MESH_HOME": self.homes[number], "MESH_GUEST_PRIORITY": "normal"}
+        environment = {**os.environ, "MESH_HOME": self.homes[number]}
         listen = "--listen=/ip4/127.0.0.1/tcp/0"
         node = self.nodes[number] = subprocess.Popen([*command, listen], env=environment, stderr=subprocess.PIPE, text=True)
         assert any((" connected" if number else "listening") in line for line in node.stderr)

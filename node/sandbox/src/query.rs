@@ -24,6 +24,10 @@ pub fn has_queries(thunk: &Thunk) -> bool {
     thunk.spec().function.environment.contains_key(PIPES_VARIABLE)
 }
 
+/// Name of a file in an output directory with which such a job shows that its result describes a failure. The job of a
+/// failed test succeeds, because its report is wanted.
+pub const FAILURE_MARK: &str = "failed";
+
 /// Message from a job to its node. It is sent as a frame: the length as a little-endian `u32`, then the content.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum JobRequest {

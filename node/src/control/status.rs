@@ -9,6 +9,7 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::offload::Slots;
 use mesh_protocol::sched::policy_name::PolicyNames;
+use mesh_protocol::sched::reputation::Fault;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
@@ -191,6 +192,9 @@ fn peers(node: &Node, status: &leasing::LeasingStatus) -> Vec<PeerStatus> {
             known.sent_wire_bytes = traffic.sent_wire_bytes + traffic.inline_sent_bytes;
         });
     }
+    for (peer, fault) in &status.faults {
+        of(*peer, &|known| known.suspicion = Some(fault_text(*fault)));
+    }
     for (peer, suspicion) in node.transfers().suspicions() {
         of(peer, &|known| known.suspicion = Some(text(&suspicion)));
     }
@@ -201,6 +205,15 @@ fn peers(node: &Node, status: &leasing::LeasingStatus) -> Vec<PeerStatus> {
     });
     // Ephemeral workers would fill the list.
     named.filter(|it| it.name.is_some() || it.suspicion.is_some()).collect()
+}
+
+fn fault_text(Fault { steps, rest }: Fault) -> String {
+    let steps = if steps == 1 { "a step".to_owned() } else { format!("{steps} steps") };
+    let next = match rest {
+        Span::ZERO => "it gets one at a time until one succeeds".to_owned(),
+        rest => format!("it rests for {} s", rest.ms().div_ceil(1000)),
+    };
+    format!("it failed {steps} that other machines passed; {next}")
 }
 
 fn text(suspicion: &Suspicion) -> String {

@@ -114,7 +114,7 @@ impl DriverParts {
 
     /// Makes the driver a part of the node in this process.
     pub fn within(self, leasing: &Leasing) -> Self {
-        let node = Some(BuildSession { client: leasing.client() });
+        let node = Some(BuildSession { client: leasing.client().without_repeats() });
         Self { node, own_part: OwnPart::CoresOfNode, ..self }
     }
 }

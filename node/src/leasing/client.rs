@@ -93,6 +93,8 @@ pub(crate) struct LocalSender {
     id: ClientId,
     /// Member whose job the driver leads, unless it is this one.
     guest: Option<PeerId>,
+    /// True if the driver cannot repeat a thunk that fails.
+    is_final: bool,
     inbox: mpsc::Sender<LeasingMessage>,
     /// Sender for the driver's events, until the first message passes it to the task.
     event_sender: Option<mpsc::Sender<LeasingEvent>>,
@@ -113,8 +115,17 @@ impl Client {
     ) -> Self {
         let (event_sender, events) = mpsc::channel(EVENTS_MAX);
         let event_sender = Some(event_sender);
-        let requests = LeasingSender::Local(LocalSender { id, guest, inbox, event_sender });
+        let requests =
+            LeasingSender::Local(LocalSender { id, guest, is_final: false, inbox, event_sender });
         Self { events, requests, load, can_keep: true }
+    }
+
+    /// Says that the driver cannot repeat a thunk that fails, so that the node has to confirm the failure.
+    pub(crate) fn without_repeats(mut self) -> Self {
+        if let LeasingSender::Local(sender) = &mut self.requests {
+            sender.is_final = true;
+        }
+        self
     }
 }
 
@@ -133,7 +144,7 @@ impl LocalSender {
         if self.event_sender.is_some() {
             let permit = self.inbox.reserve().await.ok()?;
             if let Some(sender) = self.event_sender.take() {
-                permit.send(LeasingMessage::Join(self.id, self.guest, sender));
+                permit.send(LeasingMessage::Join(self.id, self.guest, self.is_final, sender));
             }
         }
         let permit = self.inbox.reserve().await.ok()?;

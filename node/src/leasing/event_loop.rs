@@ -21,14 +21,16 @@ use tokio::time::Instant;
 
 use super::client::{ClientId, LeasingEvent, LeasingRequest};
 use super::executor::{Reruns, ThunkExecutor};
+use super::free_cores::CoreMeter;
 use super::lookups::ResultLookups;
 use super::oversight::{Overseer, Oversight, VolunteerEvent};
 use super::queries::Queries;
 use super::requester::Requester;
+use super::run_times::{RUN_TIMES_FILE, RunTimesFile};
 use super::streams::ClaimStreams;
 use super::tasks::{TaskResult, Tasks};
 use super::worker::Worker;
-use super::{LeasingMessage, LeasingParts, LeasingStatus};
+use super::{LeasingMessage, LeasingParts, LeasingStatus, Workstation};
 use crate::deadline::sleep_until;
 use crate::driver::Load;
 use crate::metrics::Durations;
@@ -63,6 +65,11 @@ pub(super) struct LeasingLoop {
     backlogs: BTreeMap<ClientId, Backlog>,
     load: watch::Sender<Load>,
     pub(super) lookups: ResultLookups,
+    run_times: Option<RunTimesFile>,
+    meter: Option<CoreMeter>,
+    /// Number of slots whose cores the owner's processes have left free in the last measurement.
+    free_slots: u32,
+    are_guests_frozen: bool,
 }
 
 impl LeasingLoop {
@@ -127,13 +134,27 @@ impl LeasingLoop {
             backlogs: BTreeMap::new(),
             load,
             lookups: ResultLookups::default(),
+            run_times: None,
+            meter: None,
+            free_slots: u32::MAX,
+            are_guests_frozen: false,
         }
+    }
+
+    fn settle_on(&mut self, workstation: &Workstation) {
+        let (file, history) = RunTimesFile::open(workstation.home.join(RUN_TIMES_FILE));
+        self.run_times = Some(file);
+        self.lease(lease::Input::History(Box::new(history)));
+        self.meter = workstation.has_idle_guests.then(CoreMeter::new);
     }
 
     pub(super) async fn serve(mut self, mut inbox: mpsc::Receiver<LeasingMessage>) {
         self.finish_event();
         loop {
             let due = sleep_until(self.next_deadline());
+            let has_guests = self.has_guests.load(Ordering::Relaxed);
+            let measurement =
+                sleep_until(self.meter.as_ref().map(|it| it.next_measurement(has_guests)));
             tokio::select! {
                 message = inbox.recv() => match message {
                     Some(message) => self.on_message(message),
@@ -141,6 +162,7 @@ impl LeasingLoop {
                 },
                 result = self.tasks.next() => self.on_task_result(result),
                 () = due => self.on_due(),
+                () = measurement => self.measure_cores(),
             }
             self.finish_event();
             self.send_client_events().await;
@@ -161,6 +183,21 @@ impl LeasingLoop {
         let mut effects = Vec::new();
         self.member.handle_timeout(self.now(), &mut effects);
         self.carry_out(effects);
+    }
+
+    fn measure_cores(&mut self) {
+        let Some(meter) = &mut self.meter else { return };
+        let before = std::mem::replace(&mut self.free_slots, meter.measure(self.shared_slots));
+        // Runs of a guest's job may have started here since.
+        if self.free_slots != before || self.requester.runs.has_guests() {
+            self.pass_on_free_slots();
+        }
+    }
+
+    fn pass_on_free_slots(&mut self) {
+        let free = if self.are_guests_frozen { 0 } else { self.free_slots };
+        self.claim(claim::Input::Free(free));
+        self.lease(lease::Input::Free(free));
     }
 
     fn on_message(&mut self, message: LeasingMessage) {
@@ -189,11 +226,16 @@ impl LeasingLoop {
                 self.worker.close(stream);
                 self.claim(claim::Input::Closed(stream));
             }
-            LeasingMessage::Join(client, guest, sender) => {
+            LeasingMessage::Join(client, guest, is_final, sender) => {
+                // Without slots, this machine has no engine.
+                if is_final || self.slots == 0 {
+                    self.requester.runs.add_final(client);
+                }
                 guest.into_iter().for_each(|owner| self.requester.runs.add_guest(client, owner));
                 self.clients.insert(client, (sender, 0));
             }
             LeasingMessage::Client(client, message) => self.on_client(client, message),
+            LeasingMessage::Workstation(workstation) => self.settle_on(&workstation),
             LeasingMessage::Slots(slots) => self.slots = slots,
             LeasingMessage::SharedSlots(slots) => self.shared_slots = slots,
             LeasingMessage::Guests(treatment) => self.treat_guests(treatment),
@@ -239,7 +281,12 @@ impl LeasingLoop {
                 self.requester.writer.on_recorded(all, &mut self.requester.runs, &mut self.tasks)
             }
             TaskResult::LookedUp(client, name, known) => self.on_looked_up(client, name, known),
-            TaskResult::OutputsFetched(lease, result) => self.on_outputs_fetched(lease, result),
+            TaskResult::OutputsFetched(lease, result, reports_failure) => {
+                if reports_failure {
+                    self.lease(lease::Input::ReportsFailure(lease));
+                }
+                self.on_outputs_fetched(lease, result);
+            }
         }
     }
 
@@ -247,6 +294,9 @@ impl LeasingLoop {
     fn treat_guests(&mut self, treatment: Treatment) {
         let is_frozen = treatment != Treatment::Run;
         self.executor.engine.freeze_guests(is_frozen);
+        if std::mem::replace(&mut self.are_guests_frozen, is_frozen) != is_frozen {
+            self.pass_on_free_slots();
+        }
         // A node that is ending does not wait for frozen thunks.
         if treatment == Treatment::Evict || is_frozen && self.worker.is_draining() {
             self.claim(claim::Input::Evict);
@@ -278,7 +328,7 @@ impl LeasingLoop {
             }
             NetworkEvent::Connected(peer) => {
                 self.members.insert(peer);
-                self.lease(lease::Input::Others(true));
+                self.lease(lease::Input::Members(self.members.len()));
                 self.update_preferred();
                 self.handle_input(member::Input::Joined);
             }
@@ -287,7 +337,7 @@ impl LeasingLoop {
                 self.executor.transfers.forget(peer);
                 self.lease(lease::Input::Left(peer));
                 self.requester.workers.forget(peer);
-                self.lease(lease::Input::Others(self.has_others()));
+                self.lease(lease::Input::Members(self.members.len()));
                 self.update_preferred();
             }
             NetworkEvent::Route { peer, is_relayed } => {
@@ -376,6 +426,9 @@ impl LeasingLoop {
         self.has_guests.store(has_guests, Ordering::Relaxed);
         if let Some(leases) = self.member.leases() {
             self.overseer.publish_offer(self.now(), leases, &self.streams);
+            if let Some(file) = &mut self.run_times {
+                file.save(leases.history(), self.clients.is_empty());
+            }
             // Withdrawn results may be on their way into the memo.
             if !self.requester.writer.is_busy() {
                 self.overseer.sweep(&mut self.tasks);
@@ -397,10 +450,13 @@ impl LeasingLoop {
     }
 
     pub(super) fn lease(&mut self, input: lease::Input) {
-        if let lease::Input::Ready { run, .. } = &input
-            && self.requester.runs.is_of_guest(*run)
-        {
-            self.handle_input(member::Input::Lease(lease::Input::Guest(*run)));
+        if let lease::Input::Ready { run, .. } = input {
+            if self.requester.runs.is_of_guest(run) {
+                self.handle_input(member::Input::Lease(lease::Input::Guest(run)));
+            }
+            if self.requester.runs.is_final(run) {
+                self.handle_input(member::Input::Lease(lease::Input::Final(run)));
+            }
         }
         self.handle_input(member::Input::Lease(input));
     }
@@ -469,6 +525,9 @@ impl LeasingLoop {
             workers: leases.into_iter().flat_map(Leases::claimants).collect(),
             worker_cores: self.requester.workers.cores().clone(),
             ended: self.worker.counts(),
+            faults: (leases.into_iter().flat_map(|leases| leases.scores().iter()))
+                .filter_map(|(peer, score)| peer.zip(score.fault(self.now())))
+                .collect(),
             scores: leases
                 .into_iter()
                 .flat_map(|leases| leases.scores().iter())

@@ -23,12 +23,14 @@ pub mod client;
 mod compose;
 mod event_loop;
 mod executor;
+mod free_cores;
 mod kept;
 mod lookups;
 mod memo_writer;
 mod oversight;
 mod queries;
 mod requester;
+mod run_times;
 mod runs;
 mod served;
 mod sign;
@@ -39,6 +41,7 @@ mod withdrawals;
 mod worker;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -48,7 +51,7 @@ use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::burst::Backlog;
 use mesh_protocol::sched::lease::{self, LeasePolicy};
-use mesh_protocol::sched::reputation::PeerReputation;
+use mesh_protocol::sched::reputation::{Fault, PeerReputation};
 use mesh_protocol::sched::sharing::Treatment;
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::time::Span;
@@ -67,6 +70,7 @@ pub(crate) use self::oversight::Oversight;
 use self::oversight::VolunteerEvent;
 pub use self::queries::Environments;
 use self::queries::Queries;
+pub use self::run_times::RUN_TIMES_FILE;
 pub(crate) use self::sign::peer_of;
 pub use self::sign::{Signer, Verifier};
 pub(crate) use self::steps::Steps;
@@ -113,6 +117,14 @@ pub struct LeasingParts {
     pub watcher: Box<dyn FnMut(lease::LeaseEvent) + Send>,
 }
 
+/// Facts about the machine of a node.
+pub(crate) struct Workstation {
+    /// Home of the node.
+    pub(crate) home: PathBuf,
+    /// True if guests get only the time that the owner's processes leave.
+    pub(crate) has_idle_guests: bool,
+}
+
 /// Status of a node's leases and claims.
 #[derive(Clone, Debug, Default)]
 pub struct LeasingStatus {
@@ -149,6 +161,8 @@ pub struct LeasingStatus {
     pub durations: Durations,
     /// Number of thunks and commands of this machine that wait for a slot.
     pub waiting: u64,
+    /// Workers that have failed steps which other machines have passed.
+    pub faults: Vec<(PeerId, Fault)>,
 }
 
 impl LeasingStatus {
@@ -218,8 +232,10 @@ pub(crate) enum LeasingMessage {
     ServedClosed(StreamId),
     FromRequester(StreamId, FromRequester),
     ClaimClosed(StreamId),
-    Join(ClientId, Option<PeerId>, mpsc::Sender<client::LeasingEvent>),
+    /// A driver, the member whose job it leads, and true if it cannot repeat a thunk that fails.
+    Join(ClientId, Option<PeerId>, bool, mpsc::Sender<client::LeasingEvent>),
     Client(ClientId, LeasingRequest),
+    Workstation(Workstation),
     Slots(u32),
     SharedSlots(u32),
     Guests(Treatment),
@@ -253,6 +269,13 @@ impl Leasing {
         }
         tokio::spawn(event_loop.serve(messages));
         Self { inbox, load, next_client: Arc::default(), guest: None, credit, has_guests, queries }
+    }
+
+    /// Continues with the run times that a home has saved, and follows the load of its owner. Call it before the first build.
+    pub(crate) fn settle_on(&self, workstation: Workstation) {
+        if self.inbox.try_send(LeasingMessage::Workstation(workstation)).is_err() {
+            tracing::warn!("cannot read the saved run times: the leasing task is busy");
+        }
     }
 
     /// Returns a handle for a job of another member, whose thunks give way to those of this machine's owner.

@@ -6,8 +6,8 @@
 //!
 //! A stream begins with a frame that has the name of the thunk. Queries and answers then alternate.
 //!
-//! Goals: only a member with a lease for the thunk may ask; only a command that waits for the thunk answers; a job whose
-//! query is lost fails as on a lost machine, and is requeued. Non-goal: understanding queries. The command decides what it
+//! Goals: only a member with a lease for the thunk may ask; only a command that waits for the thunk answers; a job waits
+//! while its requester cannot be reached, and fails as on a lost machine if the requester does not answer. Non-goal: understanding queries. The command decides what it
 //! reveals. A submitted job has no command that waits, so the node answers its only query, the one for its variables.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +38,13 @@ use crate::transfer::{Sources, Transfers};
 
 /// Size of the pieces in which a job receives an object.
 const PIECE_BYTES: usize = 1 << 20;
+
+/// Maximum number of attempts of one request, each with a requester that could be reached before.
+const ATTEMPTS_MAX: u32 = 3;
+
+/// Number of failed attempts of one request.
+#[derive(Default)]
+struct Attempts(u32);
 
 /// A query, and the channel for its answer.
 type Pending = (Vec<u8>, oneshot::Sender<Vec<u8>>);
@@ -124,7 +131,17 @@ impl Queries {
         {
             let replied = match JobRequest::decode(&request).map_err(io::Error::other)? {
                 JobRequest::Ask(query) => {
-                    let answer = self.ask(requester, thunk, &mut stream, query).await?;
+                    let mut attempts = Attempts::default();
+                    let answer = loop {
+                        match self.ask(requester, thunk, &mut stream, &query).await {
+                            Ok(answer) => break answer,
+                            Err(error) => {
+                                stream = Some(
+                                    self.reconnect(requester, thunk, &mut attempts, error).await?,
+                                )
+                            }
+                        }
+                    };
                     frame::send(&mut replies, &answer, Span::MAX).await
                 }
                 // The owner's cap is for guests, and the command has stored its own files.
@@ -134,9 +151,12 @@ impl Queries {
                     let counted = self.transfers.caps().count_inputs(&mut input_bytes, new);
                     counted.map_err(io::Error::other)?;
                     let sources = Sources::only(requester);
-                    let fetch = self.transfers.fetch_forwarded(names, &sources);
-                    let fetched = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await?;
-                    fetched.map(drop).map_err(io::Error::other)
+                    let mut attempts = Attempts::default();
+                    while let Err(error) = self.fetch(&names, &sources).await {
+                        stream =
+                            Some(self.reconnect(requester, thunk, &mut attempts, error).await?);
+                    }
+                    Ok(())
                 }
                 JobRequest::Read(name) => self.copy(name, &mut replies).await,
             };
@@ -154,21 +174,50 @@ impl Queries {
         requester: PeerId,
         thunk: ThunkName,
         stream: &mut Option<BoxStream>,
-        query: Vec<u8>,
+        query: &[u8],
     ) -> io::Result<Vec<u8>> {
         if requester == self.network.own() {
-            return self.ask_command(thunk, query).await;
+            return self.ask_command(thunk, query.to_vec()).await;
         }
         let stream = match stream {
             Some(stream) => stream,
-            None => {
-                let opened = self.network.open(requester, Service::Queries).await;
-                let stream = stream.insert(opened.map_err(io::Error::other)?);
-                frame::send(stream, thunk.to_string().as_bytes(), limits::LINK_PATIENCE).await?;
-                stream
-            }
+            None => stream.insert(self.open(requester, thunk).await?),
         };
-        exchange(stream, &query).await
+        exchange(stream, query).await
+    }
+
+    async fn fetch(&self, names: &BTreeSet<ValueName>, sources: &Sources) -> io::Result<()> {
+        let fetch = self.transfers.fetch_forwarded(names.clone(), sources);
+        let fetched = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await?;
+        fetched.map(drop).map_err(io::Error::other)
+    }
+
+    async fn open(&self, requester: PeerId, thunk: ThunkName) -> io::Result<BoxStream> {
+        let opened = self.network.open(requester, Service::Queries).await;
+        let mut stream = opened.map_err(io::Error::other)?;
+        frame::send(&mut stream, thunk.to_string().as_bytes(), limits::LINK_PATIENCE).await?;
+        Ok(stream)
+    }
+
+    /// Waits for a new stream after a request has failed, perhaps in an outage. The claim machine stops the job if its
+    /// requester stays away.
+    async fn reconnect(
+        &self,
+        requester: PeerId,
+        thunk: ThunkName,
+        Attempts(failed): &mut Attempts,
+        error: io::Error,
+    ) -> io::Result<BoxStream> {
+        *failed += 1;
+        if *failed >= ATTEMPTS_MAX || requester == self.network.own() {
+            return Err(error);
+        }
+        loop {
+            match self.open(requester, thunk).await {
+                Ok(stream) => return Ok(stream),
+                Err(_) => tokio::time::sleep(limits::HEARTBEAT.into()).await,
+            }
+        }
     }
 
     async fn copy(&self, name: ValueName, to: &mut pipe::Sender) -> io::Result<()> {

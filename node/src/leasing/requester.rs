@@ -13,6 +13,8 @@ use mesh_protocol::sched::lease::{Effect, Input, LeaseEvent, PendingResult};
 use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::claim::{FromWorker, LeaseId, SignedReduction, Timeline};
+use mesh_sandbox::query::{FAILURE_MARK, has_queries};
+use mesh_store::Store;
 use tokio::task::AbortHandle;
 
 use super::checks::{AuditOutcome, ReceiptResult};
@@ -26,6 +28,7 @@ use super::served::ServedStreams;
 use super::sign;
 use super::streams::Outgoing;
 use super::tasks::TaskResult;
+use crate::in_place::in_place;
 use crate::net::membership::now_s;
 
 /// State that the lease machine's effects act on.
@@ -35,7 +38,12 @@ pub(super) struct Requester {
     pub(super) writer: MemoWriter,
     /// Times of the receipts whose outputs are being fetched.
     receipt_times: BTreeMap<LeaseId, ReceiptTimes>,
-    own: BTreeMap<LeaseId, AbortHandle>,
+    own: BTreeMap<LeaseId, OwnRun>,
+}
+
+struct OwnRun {
+    task: AbortHandle,
+    is_command: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -74,6 +82,9 @@ impl LeasingLoop {
             let at = self.requester.workers.peer(stream);
             self.requester.runs.record_start(name, at);
         }
+        if let FromWorker::Progress(progress) = &message {
+            self.requester.workers.on_reserve(stream, progress.reserve);
+        }
         self.lease(Input::Received(stream, message));
     }
 
@@ -87,14 +98,20 @@ impl LeasingLoop {
         let times = ReceiptTimes { granted, received, timeline, earned };
         self.requester.receipt_times.insert(lease, times);
         let kept = self.member.leases().and_then(|leases| leases.kept_outputs(lease)).cloned();
+        let (store, reported) =
+            (self.executor.store.clone(), has_queries(&thunk).then(|| reduction.clone()));
         let fetch = self.executor.clone().fetch_outputs(peer, reduction, kept.unwrap_or_default());
-        let broken = TaskResult::OutputsFetched(lease, Err(executor::BROKEN.to_owned()));
+        let broken = TaskResult::OutputsFetched(lease, Err(executor::BROKEN.to_owned()), false);
         self.tasks.spawn(broken, async move {
             let fetched = match (fetch.await, audit) {
                 (Ok(()), Some(audit)) => Ok(audit.run().await),
                 (fetched, _) => fetched.map(|()| None),
             };
-            TaskResult::OutputsFetched(lease, fetched)
+            TaskResult::OutputsFetched(
+                lease,
+                fetched,
+                reported.is_some_and(|it| reports_failure(&store, &it)),
+            )
         });
     }
 
@@ -145,12 +162,15 @@ impl LeasingLoop {
     }
 
     pub(super) fn on_own_ended(&mut self, lease: LeaseId, name: ThunkName, end: LocalResult) {
-        self.requester.own.remove(&lease);
+        let is_command = self.requester.own.remove(&lease).is_some_and(|run| run.is_command);
         let (outcome, reduction) = end;
         self.requester.runs.record_attempt(name, &outcome);
         if let Ok(reduction) = &reduction {
             self.durations.own_runs.record(reduction.usage.wall_time);
             self.requester.runs.send_update(name, &ran(reduction, None, None));
+            if is_command && reports_failure(&self.executor.store, reduction) {
+                self.lease(Input::ReportsFailure(lease));
+            }
         }
         self.lease(match reduction {
             Ok(reduction) => Input::OwnReduced(lease, Box::new(reduction)),
@@ -171,7 +191,7 @@ impl LeasingLoop {
             Effect::Run { lease, name, thunk, .. } => self.run_own(lease, name, thunk),
             Effect::StopOwn(lease) => {
                 if let Some(run) = self.requester.own.remove(&lease) {
-                    run.abort();
+                    run.task.abort();
                 }
             }
             Effect::Record(lease, signed) => self.record(lease, &signed),
@@ -200,7 +220,7 @@ impl LeasingLoop {
         } else {
             self.sources(worker, &thunk, lease)
         };
-        if mesh_sandbox::query::has_queries(&thunk) {
+        if has_queries(&thunk) {
             self.executor.queries.admit(name, worker, |other| self.requester.runs.is_wanted(other));
         }
         let draft = LeaseDraft { lease, name, thunk, sources };
@@ -245,7 +265,8 @@ impl LeasingLoop {
         let broken = (Err(executor::BROKEN.to_owned()), Err(executor::broken()));
         let broken = TaskResult::Own(lease, name, Box::new(broken));
         let absent = self.member.leases().map(|it| it.absent_among(compose::values(&thunk).0));
-        let run = self.tasks.spawn(broken, async move {
+        let is_command = has_queries(&thunk);
+        let task = self.tasks.spawn(broken, async move {
             for (holders, names) in absent.into_iter().flatten() {
                 if let Some(lost) = executor.fetch_kept(holders, names).await.first() {
                     let reason = format!("its input {lost} was lost with the worker that had it");
@@ -261,7 +282,7 @@ impl LeasingLoop {
             }
             TaskResult::Own(lease, name, Box::new(end))
         });
-        self.requester.own.insert(lease, run);
+        self.requester.own.insert(lease, OwnRun { task, is_command });
     }
 
     fn record(&mut self, lease: LeaseId, signed: &SignedReduction) {
@@ -316,6 +337,12 @@ impl LeasingLoop {
         }
         (self.watcher)(event);
     }
+}
+
+/// Returns true if the result of a command, which is in the store, has the mark of a failure.
+fn reports_failure(store: &Store, reduction: &Reduction) -> bool {
+    let has_mark = |tree| store.read_tree(tree).is_ok_and(|tree| tree.get(FAILURE_MARK).is_some());
+    in_place(|| compose::results(reduction).1.into_iter().any(has_mark))
 }
 
 fn ran(reduction: &Reduction, at: Option<PeerId>, trip: Option<LeaseTimes>) -> LeaseUpdate {

@@ -28,6 +28,8 @@ pub(super) struct Runs {
     policies: BTreeMap<ClientId, OutputPolicy>,
     /// Drivers of the jobs that this node leads for other members, with those members.
     guests: BTreeMap<ClientId, PeerId>,
+    /// Drivers that cannot repeat a thunk that fails.
+    finals: BTreeSet<ClientId>,
 }
 
 /// Result that a worker had from an earlier run.
@@ -74,6 +76,7 @@ impl Runs {
     pub(super) fn leave(&mut self, client: ClientId) -> Vec<RunId> {
         self.policies.remove(&client);
         self.guests.remove(&client);
+        self.finals.remove(&client);
         let range = (client, RunId(0))..=(client, RunId(u64::MAX));
         let runs: Vec<RunId> = self.by_client.range(range).map(|(_, id)| *id).collect();
         for id in &runs {
@@ -183,6 +186,15 @@ impl Runs {
     /// Returns true if a run belongs to a job that this node leads for another member.
     pub(super) fn is_of_guest(&self, id: RunId) -> bool {
         self.runs.get(&id).is_some_and(|driver_run| self.guests.contains_key(&driver_run.client))
+    }
+
+    /// Marks a driver as one that cannot repeat a thunk that fails.
+    pub(super) fn add_final(&mut self, client: ClientId) {
+        self.finals.insert(client);
+    }
+
+    pub(super) fn is_final(&self, id: RunId) -> bool {
+        self.client_of(id).is_some_and(|client| self.finals.contains(&client))
     }
 
     /// Marks a driver as that of another member's job.

@@ -56,6 +56,15 @@ impl ServedStreams {
         }
     }
 
+    /// Counts the slots of a worker whose owner uses their cores as given, if it has opened its claim without any.
+    pub(super) fn on_reserve(&mut self, stream: StreamId, reserve: u32) {
+        if let Some((_, given)) =
+            self.peer(stream).and_then(|peer| self.worker_cores.get_mut(&peer))
+        {
+            *given = reserve.max(*given);
+        }
+    }
+
     pub(super) fn queue(&mut self, stream: StreamId, outgoing: Outgoing) {
         let Some((peer, queue)) = self.workers.get(&stream) else { return };
         if queue.try_send(outgoing).is_err() {

@@ -108,9 +108,8 @@ impl ClaimStreams {
         );
         let stream = opening.await?.map_err(io::Error::other)?;
         let (read, mut write) = tokio::io::split(stream);
-        if open.holds.len() == limits::CLAIM_HOLDS {
-            open.holds.pop_last();
-        }
+        // The trees of an offer leave room for the marks.
+        const _: () = assert!(limits::OFFER_TREES + 2 <= limits::CLAIM_HOLDS);
         open.holds.insert(keeper_mark());
         send(&mut write, FromWorker::Open(open).encode()).await?;
         tokio::select! {

@@ -27,7 +27,8 @@ pub(super) enum TaskResult {
     Fetched(JobKey, Result<Arc<Thunk>, Failure>),
     Ran(JobKey, Box<JobResult>),
     Own(LeaseId, ThunkName, Box<LocalResult>),
-    OutputsFetched(LeaseId, ReceiptResult),
+    /// With true if the result describes a failure.
+    OutputsFetched(LeaseId, ReceiptResult, bool),
     /// Results of recording the reductions of workers.
     Recorded(Vec<(ThunkName, Result<(), Failure>)>),
     /// The result of a thunk of a build, if another member knows it.

@@ -10,7 +10,7 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::claim::{Effect, Input, JobKey};
 use mesh_protocol::sched::credit;
-use mesh_protocol::sched::force::Failure;
+use mesh_protocol::sched::force::{Failure, FailureClass};
 use mesh_protocol::thunk::Thunk;
 use mesh_protocol::wire::claim::{FromWorker, Lease, SignedReduction, Terms};
 use mesh_protocol::wire::offer::Offer;
@@ -27,6 +27,9 @@ use super::{JobCounts, JobEvent, compose};
 use crate::metrics::Durations;
 use crate::net::membership::now_s;
 use crate::owner::credit::Credit;
+
+/// Minimum time between two verifications after failures. Each hashes a toolchain, and most failures are the user's.
+const DOUBT_EVERY: Duration = Duration::from_secs(30);
 
 /// Performs the effects of the claim machine, and turns their results into its inputs.
 pub(super) struct Worker {
@@ -53,6 +56,8 @@ pub(super) struct Worker {
     watchers: Vec<mpsc::Sender<JobEvent>>,
     /// Number of thunks that ended, by result.
     counts: JobCounts,
+    /// Time of the last [`Worker::doubt_store`] that took effect.
+    doubted: Option<Instant>,
 }
 
 /// A thunk of another member that runs here.
@@ -88,6 +93,7 @@ impl Worker {
             running: BTreeMap::new(),
             watchers: Vec::new(),
             counts: JobCounts::default(),
+            doubted: None,
         }
     }
 
@@ -235,15 +241,27 @@ impl Worker {
         if !kept.is_empty() {
             self.send_message(job.stream, FromWorker::Kept(job.lease, kept));
         }
+        if end.as_ref().is_err_and(|failure| failure.class == FailureClass::Program) {
+            self.doubt_store();
+        }
         let failure = end.as_ref().err().map(|failure| Arc::clone(&failure.reason));
         end.iter().for_each(|signed| self.record_given(job, signed, durations));
         self.record_end(job, failure);
         Some(Input::Ended(job, end, objects))
     }
 
+    /// Verifies the inputs of the next jobs again, because a damaged one may have made a program fail.
+    fn doubt_store(&mut self) {
+        if self.doubted.is_none_or(|at| at.elapsed() >= DOUBT_EVERY) {
+            self.doubted = Some(Instant::now());
+            self.executor.store.doubt_verified();
+        }
+    }
+
     pub(super) fn close(&mut self, stream: StreamId) {
         self.requesters.remove(&stream);
-        self.held.retain(|job, _| job.stream != stream);
+        // A running job may continue as an orphan.
+        self.held.retain(|job, _| job.stream != stream || self.running.contains_key(job));
     }
 
     /// Answers when the claim machine has drained.

@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 pub use self::monitor::Monitor;
 use crate::in_place::in_place;
-use crate::leasing::Leasing;
+use crate::leasing::{Leasing, Workstation};
 use crate::net::identity::{Replace, remove_unfinished_in, write_private};
 use crate::net::membership::now_s;
 use crate::transfer::Room;
@@ -115,6 +115,8 @@ impl SharingController {
         // Such files are small, and the next start tries again.
         let _ = remove_unfinished_in(&directory);
         leasing.credit().open(home);
+        let has_idle_guests = options.has_idle_guests || settings.only_when_idle;
+        leasing.settle_on(Workstation { home: home.to_owned(), has_idle_guests });
         let pause_file = directory.join(PAUSE_FILE);
         let is_watchful = settings.only_when_idle || options.hours != Hours::always();
         let policy = Policy {

@@ -43,6 +43,22 @@ pub const HEARTBEAT: Span = Span::from_s(2);
 /// declared dead.
 pub const CLAIM_TIMEOUT: Span = Span::from_s(10);
 
+/// Run time from which a job continues when its claim stream breaks. A younger one is repeated in less time than its
+/// requester needs to return.
+pub const RESUME_RUN_TIME: Span = Span::from_s(5);
+
+/// Minimum time for which such a job continues without a requester. One that had run for longer gets that time.
+pub const RESUME_WAIT: Span = Span::from_s(4 * 60);
+
+/// The same if the requester has closed the stream. Its node has restarted by then, or its job has a new leader.
+pub const SUCCESSOR_WAIT: Span = Span::from_s(60);
+
+/// Time after its last message within which the end of a claim stream was a deliberate one, and no outage.
+pub const CLOSED_WITHIN: Span = HEARTBEAT.saturating_mul(2);
+
+/// Time in which a worker connects and claims again, if its stream was closed and its node still runs.
+pub const REOPEN_WAIT: Span = Span::from_s(15);
+
 /// Time that a claim stays open when its requester has no work. Steps of one build follow each
 /// other within milliseconds, and a new claim costs a gossip message.
 pub const CLAIM_LINGER: Span = Span::from_s(3);

@@ -134,6 +134,36 @@ pub const LEVELS_SENT: usize = 4_096;
 /// Maximum number of kinds of thunks whose run times a requester remembers.
 pub const KINDS_KEPT: usize = 256;
 
+/// Maximum number of steps whose work a requester remembers: two builds of Chromium, in 8 MiB of memory.
+pub const STEPS_KEPT: usize = 128 * 1024;
+
+/// Maximum size of the saved history of run times, in bytes.
+pub const HISTORY_BYTES: u64 = 64 * STEPS_KEPT as u64;
+
+/// Part of a batch's run time that its second copies may waste, as a divisor: 4 %.
+pub const COPY_BUDGET_DIVISOR: u64 = 25;
+
+/// Run time that the second copies of a batch may waste however small the batch is.
+pub const COPY_BUDGET_MIN: Span = Span::from_s(20);
+
+/// Time after which a run is late if nothing like it has ended, although its machine reports no lack of progress.
+pub const HEALTHY_RUN_TIME: Span = Span::from_s(15 * 60);
+
+/// Minimum time for which a run starves before it goes elsewhere. Shorter load is a command of the owner's shell.
+pub const STARVED_MIN: Span = Span::from_ms(250);
+
+/// Time for which a failure waits for a member that may confirm it, if none has claimed work.
+pub const CONFIRMATION_WAIT: Span = Span::from_s(1);
+
+/// Rest of a worker after it has failed a step that another machine has passed. Each further such step doubles it.
+pub const REST_MIN: Span = Span::from_s(10);
+
+/// Maximum rest of such a worker. Afterwards it is probed with a single thunk.
+pub const REST_MAX: Span = Span::from_s(10 * 60);
+
+/// Number of successful runs that make up for one such step.
+pub const RUNS_PER_FAULT: u64 = 32;
+
 /// Minimum run time before a run can be late, because a second copy costs part of that.
 pub const LATE_RUN_TIME_MIN: Span = Span::from_s(1);
 

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use crate::limits;
+use crate::path::AbsPath;
 use crate::thunk::Thunk;
 use crate::time::Span;
 
@@ -22,6 +23,13 @@ impl Kind {
         let spec = thunk.spec();
         let output = thunk.primary_output().and_then(|tag| spec.outputs.get(tag));
         Self::new(spec.function.executable.as_str(), output.and_then(|it| it.path.file_name()))
+    }
+
+    /// Returns the path of a thunk's primary output, if its name shows a type. Other thunks of one kind may have nothing in
+    /// common: all commands have the same executable.
+    pub(crate) fn typed_output(thunk: &Thunk) -> Option<&AbsPath> {
+        let path = &thunk.spec().outputs.get(thunk.primary_output()?)?.path;
+        path.file_name().and_then(file_type).map(|_| path)
     }
 
     /// Returns the part of this kind that has a further property.
@@ -90,6 +98,11 @@ impl RunTimeTable {
         } else if self.0.len() < limits::KINDS_KEPT {
             self.0.entry(kind).or_default().record(took);
         }
+    }
+
+    /// Removes the run times of a kind.
+    pub(crate) fn remove(&mut self, kind: Kind) {
+        self.0.remove(&kind);
     }
 }
 

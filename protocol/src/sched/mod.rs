@@ -25,6 +25,7 @@ pub mod estimate;
 pub mod failover;
 pub mod force;
 pub mod forwarding;
+pub mod history;
 pub mod lease;
 pub mod level;
 pub mod member;

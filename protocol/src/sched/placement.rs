@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::random::Random;
 use crate::sched::level::Level;
+use crate::time::Span;
 use crate::wire::claim::Capabilities;
 
 /// A thunk that could be leased now.
@@ -31,6 +32,18 @@ pub trait Placement: Send {
     /// Returns the sort key of a thunk; the lowest key is first, and `order` breaks ties.
     /// `input_bytes` is the total size of the files that the thunk reads, without trees.
     fn key(&mut self, level: Level, order: u64, input_bytes: u64) -> u64;
+
+    /// Like [`Placement::key`], for a step that has run before. `path` is the time that it took, and an estimate for the
+    /// thunks after it.
+    fn remembered_key(&mut self, level: Level, order: u64, input_bytes: u64, path: Span) -> u64 {
+        let _ = path;
+        self.key(level, order, input_bytes)
+    }
+
+    /// Returns true if a claimant should not get the thunks that faster machines are expected to finish sooner.
+    fn looks_ahead(&self) -> bool {
+        false
+    }
 
     /// Returns true if keys must be computed again when the level of a thunk changes.
     fn follows_levels(&self) -> bool {
@@ -84,14 +97,23 @@ impl Placement for Shuffled {
 
 /// Highest b-level in thunks first, as known when the thunk became ready; ties by fewest missing
 /// bytes, then by largest input, because a thunk with large inputs probably runs longest (Graham,
-/// SIAM J. Appl. Math. 1969: longest processing time first). The default.
+/// SIAM J. Appl. Math. 1969: longest processing time first). Steps that have run before follow, by their b-level in
+/// remembered time. Each goes to the machine that is expected to finish it first. The default.
 #[derive(Debug, Default)]
 pub struct CriticalPath;
 
 impl Placement for CriticalPath {
     fn key(&mut self, level: Level, _: u64, input_bytes: u64) -> u64 {
         let kib = u32::try_from(input_bytes >> 10).unwrap_or(u32::MAX);
-        u64::from(u32::MAX - level.thunks) << 32 | u64::from(u32::MAX - kib)
+        u64::from((u32::MAX >> 1).saturating_sub(level.thunks)) << 32 | u64::from(u32::MAX - kib)
+    }
+
+    fn remembered_key(&mut self, _: Level, _: u64, _: u64, path: Span) -> u64 {
+        u64::MAX - path.ms()
+    }
+
+    fn looks_ahead(&self) -> bool {
+        true
     }
 
     fn choose(&mut self, _: &Capabilities, candidates: &[Candidate]) -> usize {

@@ -30,11 +30,34 @@ pub struct PeerReputation {
     hand_backs: u32,
     /// Number of runs that a copy begun later has overtaken, since its last success.
     overtaken: u32,
+    /// Number of steps that failed there and passed elsewhere, less those for which successes have made up.
+    faults: u32,
+    /// True from such a step until the next success.
+    is_faulty: bool,
     backoff_until: Time,
     updated: Time,
 }
 
+/// State of a worker that has failed steps which other machines have passed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Fault {
+    /// Number of those steps.
+    pub steps: u32,
+    /// Time until the worker gets a step again.
+    pub rest: Span,
+}
+
 impl PeerReputation {
+    /// Returns the end of its last backoff.
+    pub(crate) fn backoff_until(&self) -> Time {
+        self.backoff_until
+    }
+
+    /// Returns the fault of the peer, unless it has succeeded since.
+    pub fn fault(&self, now: Time) -> Option<Fault> {
+        self.is_faulty.then(|| Fault { steps: self.faults, rest: self.backoff_until - now })
+    }
+
     fn new(now: Time) -> Self {
         Self {
             succeeded: 0,
@@ -44,6 +67,8 @@ impl PeerReputation {
             failures_in_a_row: 0,
             hand_backs: 0,
             overtaken: 0,
+            faults: 0,
+            is_faulty: false,
             backoff_until: Time::ZERO,
             updated: now,
         }
@@ -95,7 +120,13 @@ impl Reputations {
         let reputation = self.entry(now, peer);
         reputation.succeeded += 1;
         reputation.busy += took;
-        (reputation.failures_in_a_row, reputation.hand_backs, reputation.overtaken) = (0, 0, 0);
+        (reputation.hand_backs, reputation.overtaken) = (0, 0);
+        // A run that was leased before a fault does not end the rest.
+        if !reputation.is_faulty || reputation.backoff_until <= now {
+            (reputation.failures_in_a_row, reputation.is_faulty) = (0, false);
+            let makes_up = reputation.succeeded.is_multiple_of(limits::RUNS_PER_FAULT);
+            reputation.faults = reputation.faults.saturating_sub(makes_up.into());
+        }
         if usual > Span::ZERO {
             let speed = usual.permille_of(took).clamp(10, 100_000);
             reputation.speed_permille = (reputation.speed_permille * 7 + speed) / 8;
@@ -110,6 +141,26 @@ impl Reputations {
         reputation.failures_in_a_row += 1;
         reputation.backoff_until =
             reputation.backoff_until.max(now + doubled.min(limits::BACKOFF_MAX));
+    }
+
+    /// Records that a step has failed on the peer and passed on another machine. The peer rests.
+    pub fn record_fault(&mut self, now: Time, peer: PeerId) {
+        let reputation = self.entry(now, Some(peer));
+        let is_resting = reputation.is_faulty && reputation.backoff_until > now;
+        reputation.failed += 1;
+        reputation.failures_in_a_row = reputation.failures_in_a_row.max(1);
+        // The steps that fail together show one fault.
+        if !is_resting {
+            let rest = limits::REST_MIN.saturating_mul(1 << reputation.faults.min(20));
+            reputation.backoff_until =
+                reputation.backoff_until.max(now + rest.min(limits::REST_MAX));
+        }
+        (reputation.faults, reputation.is_faulty) = (reputation.faults.saturating_add(1), true);
+    }
+
+    /// Sets the speed of a peer, in thousandths.
+    pub(crate) fn set_speed(&mut self, now: Time, peer: Option<PeerId>, speed_permille: u64) {
+        self.entry(now, peer).speed_permille = speed_permille;
     }
 
     /// Records that a peer claimed work and handed it back. Its owner may have returned, but a peer

@@ -4,7 +4,7 @@
 //! | name | runs that get a copy |
 //! |---|---|
 //! | `none` | none |
-//! | `ours` | runs that take longer than usual for their kind ([`Stragglers`], the default) |
+//! | `ours` | runs that starve, that another machine would finish sooner, or that take longer than usual ([`Stragglers`], the default) |
 //! | `late` | the run with the most time left, among the slowest quarter; never on slow machines ([`Late`]) |
 //! | `clone` | all runs of small batches, at once ([`Clones`]) |
 //!
@@ -84,6 +84,11 @@ pub trait Speculation: Send {
         true
     }
 
+    /// Returns true if copies follow the progress that workers report and the speeds of machines, and share a budget.
+    fn follows_progress(&self) -> bool {
+        false
+    }
+
     /// Returns the maximum number of thunks with copies at the same time.
     fn copies_max(&self, all: &Overview) -> u32 {
         let _ = all;
@@ -131,7 +136,7 @@ impl Speculation for NoSpeculation {
 /// and a half times the mean (the estimate of TCP's retransmission timer, RFC 6298). The most
 /// overdue run first. A run of a kind of which few have ended is late after
 /// [`limits::UNSEEN_RUN_TIME`] at the earliest, so that a worker that never answers does not delay a
-/// build forever.
+/// build forever. It may just be long, so its copy runs only as long as the budget allows.
 #[derive(Debug, Default)]
 pub struct Stragglers;
 
@@ -159,6 +164,10 @@ impl Speculation for Stragglers {
 
     fn copies_of_one(&self) -> usize {
         limits::LEASE_COPIES
+    }
+
+    fn follows_progress(&self) -> bool {
+        true
     }
 
     fn compares_runs(&self) -> bool {

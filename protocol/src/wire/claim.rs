@@ -18,6 +18,7 @@
 //!
 //! Release 0.1.0 does not know [`Terms`] and [`FromWorker::Kept`]. A requester sends the first only
 //! to a worker that lists [`keeper_mark`] among its trees, and a worker the second only in reply.
+//! The same holds for release 0.2.0, [`FromRequester::Report`], [`progress_mark`] and [`Progress`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,6 +57,36 @@ pub enum FromWorker {
     HandBack(BTreeSet<LeaseId>),
     /// The next receipt, of this lease, does not carry these outputs.
     Kept(LeaseId, KeptOutputs),
+    /// The answer to [`FromRequester::Report`], and each later change of it.
+    Progress(Progress),
+}
+
+/// Reasons why a worker's jobs do not advance as its window and its leases suggest.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct Progress {
+    /// Slots beyond the window whose cores the owner uses. The worker accepts leases for them, which starve.
+    pub reserve: u32,
+    /// Running leases for which the owner leaves no core.
+    pub starved: BTreeSet<LeaseId>,
+    /// Jobs that have outlived their claim streams, with their run times. A lease of the same thunk continues such a
+    /// job, or gets its result, whatever the window is.
+    pub orphans: BTreeMap<ThunkHint, Span>,
+}
+
+/// The beginning of a thunk's name. It identifies the thunk only to those who know the name.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct ThunkHint(pub [u8; 8]);
+
+impl ThunkHint {
+    /// Returns the hint for a name.
+    pub fn of(name: ThunkName) -> Self {
+        Self(std::array::from_fn(|at| name.digest().sha256[at]))
+    }
+}
+
+/// Returns the name with which a worker shows, in [`Open::holds`], that it accepts [`FromRequester::Report`].
+pub fn progress_mark() -> ValueName {
+    ValueName::of(b"mesh claim: this worker reports progress")
 }
 
 /// Files that a worker keeps, each with true if it contains the
@@ -205,6 +236,11 @@ pub enum FromRequester {
     Refuse(u32),
     /// The next lease has these terms.
     Terms(Terms),
+    /// Send [`Progress`].
+    Report {
+        /// True if long jobs should continue when the stream breaks, and the requester adopts such jobs.
+        resumes: bool,
+    },
 }
 
 /// A thunk to run.
@@ -238,6 +274,10 @@ impl Message for FromWorker {
             Self::Window(window) => window.keeps_rules(),
             Self::Started(_) => true,
             Self::Kept(_, kept) => kept.len() <= limits::KEPT_OUTPUTS,
+            Self::Progress(Progress { reserve, starved, orphans }) => {
+                *reserve <= limits::CLAIM_CORES
+                    && starved.len().max(orphans.len()) <= limits::CLAIM_LEASES
+            }
             Self::Heartbeat(leases) | Self::HandBack(leases) => {
                 leases.len() <= limits::CLAIM_LEASES
             }
@@ -265,7 +305,7 @@ impl Message for FromRequester {
                 let counts = places.values().map(|names| names.len().max(1));
                 counts.sum::<usize>() <= limits::TERMS_PLACES
             }
-            Self::Alive | Self::Dry | Self::Refuse(_) => true,
+            Self::Alive | Self::Dry | Self::Refuse(_) | Self::Report { .. } => true,
         };
         codec::require(are_kept, BROKEN)
     }

@@ -39,6 +39,8 @@ pub struct Scenario {
     /// Policies of the mesh engine; `None` selects the oracle engine.
     pub(super) protocol: Option<(ProtocolPolicies, Options)>,
     task_kind: TaskKind,
+    /// Number of earlier runs of the workload that the requesters remember.
+    history: u32,
     estimates: Estimates,
     pub(super) network: Model,
     pub(super) data: DataModel,
@@ -57,6 +59,9 @@ pub enum SimulationError {
     #[error(transparent)]
     Run(#[from] RunError),
 }
+
+/// Maximum number of earlier runs. Each is simulated.
+const HISTORY_MAX: u64 = 20;
 
 /// Default horizon, in seconds: one year, after the last arrival in a log of jobs.
 const HORIZON_S: f64 = 365.0 * 86_400.0;
@@ -101,6 +106,7 @@ impl Scenario {
             about: root.text("about")?.unwrap_or_default().trim().to_owned(),
             seeds: root.integer("seeds", 1..=100_000)?.unwrap_or(10) as u32,
             task_kind: read_task_kind(&root, is_protocol, &policy)?,
+            history: root.integer("history", 0..=HISTORY_MAX)?.unwrap_or(0) as u32,
             policy,
             protocol,
             estimates,
@@ -119,6 +125,7 @@ impl Scenario {
         }
         let any = |is_set: fn(&HostGroup) -> bool| scenario.platform.groups.iter().any(is_set);
         let of_protocol = [
+            ("requesters have a history", scenario.history > 0),
             ("hosts have liars", any(|group| group.liars.is_some())),
             ("hosts are a burst", any(|group| group.burst.is_some())),
             ("hosts have a store with a quota", any(|group| group.store.is_some())),
@@ -155,7 +162,7 @@ impl Scenario {
         let setup = self.setup(&graph, seed);
         let mut outcome = match &self.protocol {
             Some((policies, options)) => {
-                mesh::simulate_as(setup, *policies, options, self.task_kind)?
+                mesh::simulate_as(setup, *policies, options, self.task_kind, self.history)?
             }
             None => oracle::simulate(setup, self.policy.make().as_mut())?,
         };

@@ -1,11 +1,13 @@
 //! Event loop of the mesh engine.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use mesh_protocol::limits;
 use mesh_protocol::peer::{PeerId, StreamId};
 use mesh_protocol::sched::force::{FailureClass, RunId};
+use mesh_protocol::sched::history::History;
 use mesh_protocol::sched::member::Simulation;
 use mesh_protocol::sched::{claim, lease, member, offload};
 use mesh_protocol::thunk::Thunk;
@@ -105,6 +107,9 @@ pub(super) struct MeshSim<'a> {
     error: Option<RunError>,
 }
 
+/// Run times that the requesters remember.
+pub(super) type Histories = BTreeMap<HostId, History>;
+
 /// Converts a time of the state machines.
 pub(super) fn sim_time(time: Time) -> SimTime {
     SimTime::ZERO + (time - Time::ZERO).into()
@@ -166,14 +171,28 @@ impl<'a> MeshSim<'a> {
         Ok(sim)
     }
 
-    pub(super) fn run(mut self) -> Result<Outcome, RunError> {
+    /// Simulates requesters that begin with these histories, and leaves theirs there.
+    pub(super) fn run(mut self, histories: &mut Histories) -> Result<Outcome, RunError> {
+        for (home, history) in std::mem::take(histories) {
+            let input = lease::Input::History(Box::new(history));
+            self.drive(home, |member, now, actions| member.lease(now, input, actions));
+        }
+        let left = self.run_to_horizon()?;
+        for home in self.world.homes.clone() {
+            let leases = self.world.member(home).and_then(|member| member.leases());
+            histories.extend(leases.map(|leases| (home, leases.history().clone())));
+        }
+        Ok(self.into_outcome(left))
+    }
+
+    /// Returns the work that is left at the horizon, if any.
+    fn run_to_horizon(&mut self) -> Result<Option<Remainder>, RunError> {
         while self.tasks.jobs_left > 0 {
             let Some((now, event)) = self.world.queue.pop() else {
                 return Err(RunError::Stuck { policy: "protocol", left: self.tasks.tasks_left });
             };
             if now > self.world.setup.horizon {
-                let left = self.remainder();
-                return Ok(self.into_outcome(Some(left)));
+                return Ok(Some(self.remainder()));
             }
             self.memory.grow(EVENT_BYTES)?;
             self.apply_after_cpu_time(event);
@@ -186,7 +205,7 @@ impl<'a> MeshSim<'a> {
                 self.downloads.update_rates(&mut self.world.queue);
             }
         }
-        Ok(self.into_outcome(None))
+        Ok(None)
     }
 
     /// Returns the state at the horizon, and counts the core time of the executions in progress.

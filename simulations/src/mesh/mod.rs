@@ -90,16 +90,21 @@ pub fn simulate(
     policies: ProtocolPolicies,
     options: &Options,
 ) -> Result<Outcome, RunError> {
-    simulate_as(setup, policies, options, TaskKind::Thunks)
+    simulate_as(setup, policies, options, TaskKind::Thunks, 0)
 }
 
-/// Like [`simulate`], for tasks of either kind.
+/// Like [`simulate`], for tasks of either kind, and for requesters that remember `earlier_runs` of the same setup.
 pub(crate) fn simulate_as(
     setup: Setup<'_>,
     policies: ProtocolPolicies,
     options: &Options,
     kind: TaskKind,
+    earlier_runs: u32,
 ) -> Result<Outcome, RunError> {
     let _memory = setup.reserve([200, 60, 1_500, 0])?;
-    event_loop::MeshSim::new(setup, policies, options, kind)?.run()
+    let mut histories = event_loop::Histories::new();
+    for _ in 0..earlier_runs {
+        event_loop::MeshSim::new(setup, policies, options, kind)?.run(&mut histories)?;
+    }
+    event_loop::MeshSim::new(setup, policies, options, kind)?.run(&mut histories)
 }

@@ -231,7 +231,8 @@ impl<'a> TaskTable<'a> {
         let spec = ThunkSpec {
             function: Function {
                 executable: executable.clone(),
-                arguments: vec!["task".to_owned()],
+                // A requester remembers run times by the command.
+                arguments: vec![format!("task {}", task.0)],
                 environment: BTreeMap::new(),
                 working_directory: AbsPath::root(),
             },

@@ -165,6 +165,10 @@ impl Blobs {
         self.touched.epoch()
     }
 
+    pub(crate) fn forget_verified(&self) {
+        self.verified.clear();
+    }
+
     /// Begins a new epoch, in which everything used is marked again. Returns the start of the
     /// previous one.
     pub(crate) fn begin_epoch(&self, now: SystemTime) -> SystemTime {

@@ -60,7 +60,6 @@ fn run_examples(page: &str) {
         command
             .args(["-euxc", &format!("{CLEANUP}\n{block}")])
             .env("MESH_HOME", mesh.home())
-            .envs([mesh_tests::NORMAL_GUESTS])
             .env("PATH", &path);
         let output = command.output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);

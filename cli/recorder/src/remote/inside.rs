@@ -138,6 +138,9 @@ fn run() -> io::Result<ExitCode> {
         let code = status.code().unwrap_or_else(|| 128 + status.signal().unwrap_or_default());
         return Ok(u8::try_from(code).unwrap_or(u8::MAX).into());
     }
+    if !status.success() {
+        File::create(Path::new(RESULT).join(mesh_sandbox::query::FAILURE_MARK))?;
+    }
     let trace = match channel {
         Some(channel) => channel.finish(&traces),
         // The engine closes a proxy after the last process. A job in a container cannot list processes.

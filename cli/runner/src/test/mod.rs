@@ -390,9 +390,13 @@ impl Run<'_> {
         run.shards.end(&shard.tests);
         let mut blame = run.blame(&shard.tests, end, output);
         let has_failed = |verdict: Option<Verdict>| verdict.is_none_or(|it| it == Verdict::Failed);
-        if end.is_disturbed && blame.ended.iter().any(|(_, case)| has_failed(case.verdict)) {
-            self.enqueue(shard, Way::Unwatched);
-            return Ok(());
+        if blame.ended.iter().any(|(_, case)| has_failed(case.verdict)) {
+            // The other member may be at fault. The whole shard runs, because a test may fail only after another one.
+            let is_unconfirmed = member.is_some() && !shard.is_submitted;
+            if end.is_disturbed || is_unconfirmed {
+                self.enqueue(shard, if end.is_disturbed { Way::Unwatched } else { Way::Here });
+                return Ok(());
+            }
         }
         // A test may have missed something in the sandbox that this machine has.
         let doubted = blame.ended.extract_if(.., |(at, case)| {

@@ -20,6 +20,8 @@ pub(super) struct Shard {
     pub(super) seat: Seat,
     /// Its parts, if they run at the same time, each with a seat of its own.
     pub(super) lanes: Vec<Self>,
+    /// True if a job has run it, whose leader has confirmed a failure on a second machine.
+    pub(super) is_submitted: bool,
 }
 
 /// Way in which a shard runs.

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::JobKey;
 use crate::limits;
 use crate::name::ThunkName;
 use crate::peer::PeerId;
 use crate::thunk::Thunk;
 use crate::time::{Span, Time};
-use crate::wire::claim::{LeaseId, Timeline, Window};
+use crate::wire::claim::{LeaseId, Progress, Timeline, Window};
 
 /// One claim stream.
 #[derive(Debug)]
@@ -29,6 +30,10 @@ pub(super) struct Stream {
     pub(super) dry_since: Option<Time>,
     /// Since this time, the window has been zero, so that the stream can be closed.
     pub(super) leaving: Option<Time>,
+    /// The progress that the requester received last; `None` unless it has asked for it.
+    pub(super) reported: Option<Progress>,
+    /// True if its long jobs outlive it, and it learns of orphans.
+    pub(super) resumes: bool,
 }
 
 impl Stream {
@@ -44,6 +49,8 @@ impl Stream {
             last_sent: now,
             dry_since: None,
             leaving: None,
+            reported: None,
+            resumes: false,
         }
     }
 
@@ -68,6 +75,8 @@ impl Stream {
 #[derive(Debug)]
 pub(super) struct JobState {
     pub(super) name: ThunkName,
+    /// Key by which the driver knows the job: that of its first lease.
+    pub(super) key: JobKey,
     /// Sequence number of its arrival.
     pub(super) order: u64,
     pub(super) arrived: Time,

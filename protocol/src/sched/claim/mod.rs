@@ -3,9 +3,9 @@
 //!
 //! Goals: a free slot gets work within moments of an offer; the next jobs are fetched and prepared
 //! while others run; never more cores busy than there are slots; requesters share the slots by weight;
-//! when a requester vanishes, its jobs are stopped within seconds. Non-goals: choosing thunks (the
-//! requester knows its graph), stopping running jobs for the sake of fairness, and delivering
-//! receipts after the stream broke.
+//! no window promises cores that the owner uses; when a requester vanishes, its short jobs are stopped within seconds,
+//! and its long ones continue for a while as [`orphans`]. Non-goals: choosing thunks (the requester knows its graph),
+//! and stopping running jobs for the sake of fairness.
 //!
 //! ```text
 //!  one requester:         chosen               first message        all leases ended, dry for long
@@ -14,9 +14,13 @@
 //!                                      '------> backing off <----'      has an offer <--------------'
 //!  one lease:
 //!    Lease --> Fetching --> Queued --> Running --> Receipt        Cancel, stream gone, drained: dropped
+//!                       stream gone |     ^ Lease of the same thunk
+//!                                   `--> orphan
 //! ```
 
 mod job;
+mod orphans;
+mod progress;
 #[cfg(test)]
 mod tests;
 mod windows;
@@ -25,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::job::{JobState, Stage, Stream};
+use self::orphans::Orphans;
 use crate::limits;
 use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
@@ -72,6 +77,8 @@ pub enum Input {
     Evict,
     /// Sets the shares of requesters relative to each other. The others have the weight 1.
     Weights(BTreeMap<PeerId, u32>),
+    /// Sets the number of slots whose cores the owner's processes leave free; initially, all. Further jobs starve.
+    Free(u32),
 }
 
 /// Effect for the driver to perform.
@@ -110,12 +117,15 @@ pub enum Effect {
 pub struct Claims {
     me: Capabilities,
     slots: u32,
+    free: u32,
     holds: BTreeSet<ValueName>,
     offer_table: OfferTable,
     weights: BTreeMap<PeerId, u32>,
     random: Random,
     streams: BTreeMap<StreamId, Stream>,
     jobs: BTreeMap<JobKey, JobState>,
+    orphans: Orphans,
+    /// Cores of the running jobs, including orphans.
     running_cores: u32,
     next_stream: u64,
     next_order: u64,
@@ -135,12 +145,14 @@ impl Claims {
         Self {
             me,
             slots: 0,
+            free: u32::MAX,
             holds: BTreeSet::new(),
             offer_table: OfferTable::default(),
             weights: BTreeMap::new(),
             random: Random::new(seed),
             streams: BTreeMap::new(),
             jobs: BTreeMap::new(),
+            orphans: Orphans::default(),
             running_cores: 0,
             next_stream: 0,
             next_order: 0,
@@ -179,9 +191,9 @@ impl Claims {
         self.running_cores
     }
 
-    /// Returns the number of leases, and of requesters served.
+    /// Returns the number of leases and running orphans, and of requesters served.
     pub fn load(&self) -> (usize, usize) {
-        (self.jobs.len(), self.streams.len())
+        (self.jobs.len() + self.orphans.running(), self.streams.len())
     }
 
     /// Returns each requester served, with its number of leases and of busy cores.
@@ -204,9 +216,14 @@ impl Claims {
             Input::Ended(job, end, objects) => self.on_ended(now, job, end, objects, effects),
             Input::Drain(grace) => {
                 self.drain = self.drain.into_iter().chain([now + grace]).min();
+                self.drop_orphans(Time::MAX, effects);
             }
-            Input::Evict => self.hand_back(now, |_| true, effects),
+            Input::Evict => {
+                self.hand_back(now, |_| true, effects);
+                self.drop_orphans(Time::MAX, effects);
+            }
             Input::Weights(weights) => self.weights = weights,
+            Input::Free(free) => self.free = free,
         }
         self.reschedule(now, effects);
         self.check_invariants();
@@ -220,20 +237,22 @@ impl Claims {
             Stage::Fetching | Stage::Queued { .. } => 0,
         };
         debug_assert!(self.jobs.len() <= limits::CLAIM_LEASES);
-        debug_assert_eq!(self.jobs.values().map(cores).sum::<u32>(), self.running_cores);
+        let leased_cores = self.running_cores - self.orphans.cores();
+        debug_assert_eq!(self.jobs.values().map(cores).sum::<u32>(), leased_cores);
         let leases = self.streams.iter().flat_map(|(id, stream)| {
             stream.leases.iter().map(|lease| JobKey { stream: *id, lease: *lease })
         });
         debug_assert!(self.jobs.keys().copied().eq(leases), "in the same order");
         let streams = self.streams.values().map(|stream| stream.running_cores);
-        debug_assert_eq!(streams.sum::<u32>(), self.running_cores);
+        debug_assert_eq!(streams.sum::<u32>(), leased_cores);
     }
 
     /// Returns the time when [`Claims::handle_timeout`] must be called.
     pub fn next_deadline(&self) -> Option<Time> {
         let streams = self.streams.values().filter_map(|stream| self.deadline(stream));
         let drain = self.drain.filter(|_| !self.is_drained);
-        streams.chain(self.next_claim).chain(self.next_prepare()).chain(drain).min()
+        let others = [self.next_claim, self.next_prepare(), self.orphans.next_deadline(), drain];
+        streams.chain(others.into_iter().flatten()).min()
     }
 
     /// Performs all actions that are due.
@@ -247,6 +266,7 @@ impl Claims {
         for stream in due {
             self.on_stream_due(now, stream, effects);
         }
+        self.drop_orphans(now, effects);
         if self.drain.is_some_and(|bound| bound <= now) {
             self.hand_back(now, |_| true, effects);
         }
@@ -291,6 +311,7 @@ impl Claims {
         match message {
             // Terms concern only the transfers of the driver.
             FromRequester::Alive | FromRequester::Terms(_) => {}
+            FromRequester::Report { resumes } => self.on_report(now, id, resumes, effects),
             FromRequester::Dry => {
                 if stream.leases.is_empty() {
                     stream.dry_since.get_or_insert(now);
@@ -315,12 +336,14 @@ impl Claims {
         let job = JobKey { stream: id, lease: lease.lease };
         let Some(stream) = self.streams.get_mut(&id) else { return };
         (stream.dry_since, stream.leaving) = (None, None);
-        if self.jobs.contains_key(&job) {
+        if self.jobs.contains_key(&job) || self.adopt(now, job, lease.thunk, effects) {
             return;
         }
+        let has_result = self.orphans.take_ended(lease.thunk);
+        let Some(stream) = self.streams.get_mut(&id) else { return };
         // The requester may not have received a smaller window yet. Each lease takes at least one
         // core.
-        let is_within = stream.leases.len() < stream.widest as usize;
+        let is_within = stream.leases.len() < stream.widest as usize || has_result;
         if self.drain.is_some() || !is_within || self.jobs.len() >= limits::CLAIM_LEASES {
             let back = FromWorker::HandBack(BTreeSet::from([lease.lease]));
             return self.send(now, id, back, effects);
@@ -329,7 +352,8 @@ impl Claims {
         let order = self.next_order;
         self.next_order += 1;
         let (name, stage) = (lease.thunk, Stage::Fetching);
-        self.jobs.insert(job, JobState { name, order, arrived: now, fetched: None, stage });
+        self.jobs
+            .insert(job, JobState { name, key: job, order, arrived: now, fetched: None, stage });
         effects.push(Effect::Fetch(job, lease));
     }
 
@@ -365,6 +389,11 @@ impl Claims {
         objects: Vec<InlineObject>,
         effects: &mut Vec<Effect>,
     ) {
+        if let Some(cores) = self.orphans.end(now, job, end.is_ok()) {
+            self.running_cores -= cores;
+            return;
+        }
+        let Some(job) = self.lease_of(job) else { return };
         let Some(JobState { stage: Stage::Running { since, cores }, .. }) = self.jobs.get(&job)
         else {
             return;
@@ -417,7 +446,7 @@ impl Claims {
     }
 
     fn drop_job(&mut self, now: Time, job: JobKey, effects: &mut Vec<Effect>) {
-        let Some(JobState { stage, .. }) = self.remove_job(job) else { return };
+        let Some(JobState { stage, key, .. }) = self.remove_job(job) else { return };
         if let (Stage::Running { since, cores }, Some(stream)) =
             (&stage, self.streams.get(&job.stream))
         {
@@ -425,19 +454,21 @@ impl Claims {
             self.offer_table.serve(stream.peer, used / self.weight(stream.peer).into());
         }
         if !matches!(stage, Stage::Queued { is_prepared: false, .. }) {
-            effects.push(Effect::Stop(job));
+            effects.push(Effect::Stop(key));
         }
     }
 
-    /// Closes a stream whose requester is gone, and drops its jobs.
+    /// Closes a stream whose requester is gone, and drops its jobs unless they become orphans.
     fn drop_stream(&mut self, now: Time, id: StreamId, effects: &mut Vec<Effect>) {
         let Some(stream) = self.streams.get(&id) else { return };
         let (peer, leases, answered) = (stream.peer, stream.leases.clone(), stream.is_answered);
         if !answered || !leases.is_empty() {
             self.offer_table.record_failure(now, peer);
         }
-        for lease in leases {
-            self.drop_job(now, JobKey { stream: id, lease }, effects);
+        for job in leases.into_iter().map(|lease| JobKey { stream: id, lease }) {
+            if !self.orphan(now, job) {
+                self.drop_job(now, job, effects);
+            }
         }
         self.streams.remove(&id);
     }
@@ -464,6 +495,8 @@ impl Claims {
         if self.drain.is_some() || self.slots == 0 {
             // No lease may wait in the queue of a machine that does not run jobs.
             self.hand_back(now, |stage| !matches!(stage, Stage::Running { .. }), effects);
+        }
+        if self.drain.is_some() || self.free_slots() == 0 {
             // A requester that receives an empty window does not report that it has no work.
             for stream in self.streams.values_mut().filter(|stream| stream.leases.is_empty()) {
                 stream.dry_since.get_or_insert(now);
@@ -472,6 +505,7 @@ impl Claims {
         self.start_queued(now, effects);
         self.prepare_queued(now, effects);
         self.send_windows(now, effects);
+        self.send_progress(now, effects);
         self.plan_claim(now);
         self.end_drain(effects);
     }
@@ -492,7 +526,10 @@ impl Claims {
             match message {
                 FromWorker::Heartbeat(_) => stream.last_sent = now,
                 // A worker that hands back receives nothing until its next window.
-                FromWorker::HandBack(_) => stream.window = Window::default(),
+                FromWorker::HandBack(_) => {
+                    stream.window = Window::default();
+                    stream.reported.iter_mut().for_each(|progress| progress.reserve = 0);
+                }
                 _ => {}
             }
             effects.push(Effect::Send(id, message));

@@ -11,7 +11,7 @@ use crate::thunk::{
     Function, Input as ThunkInput, Limits, Output, OutputObject, Platform, Reduction, ThunkSpec,
     Usage,
 };
-use crate::wire::claim::Timeline;
+use crate::wire::claim::{Progress, ThunkHint, Timeline};
 use crate::wire::offer::ResourceClass;
 
 const MACHINE: Capabilities = Capabilities::new(Platform::X86_64Linux, 8, 1024);
@@ -439,4 +439,65 @@ fn without_spread_a_claim_follows_at_once() {
     assert_eq!(bench.claims.next_deadline(), Some(bench.now));
     bench.claims.handle_timeout(bench.now, &mut bench.effects);
     assert_eq!(bench.opened(), [(StreamId(0), peer(1))]);
+}
+
+/// Returns a worker with a job of requester 1, who has asked for reports, after this run time.
+fn running_for(time: Span) -> (Bench, JobKey) {
+    let mut bench = Bench::new(1);
+    bench.offer(1).pass(limits::CLAIM_SPREAD).receive(0, FromRequester::Report { resumes: true });
+    let job = bench.lease(0);
+    bench.fetch(job, 1).pass(time).receive(0, FromRequester::Alive).take();
+    (bench, job)
+}
+
+fn last_progress(bench: &mut Bench) -> Option<Progress> {
+    bench.take().into_iter().rev().find_map(|effect| match effect {
+        Effect::Send(_, FromWorker::Progress(progress)) => Some(progress),
+        _ => None,
+    })
+}
+
+#[test]
+fn cores_of_the_owner_leave_the_window_and_their_jobs_are_reported() {
+    let (mut bench, job) = running_for(Span::ZERO);
+    bench.handle(Input::Free(0));
+    assert!(
+        bench.effects.contains(&Effect::Send(job.stream, FromWorker::Window(Window::default())))
+    );
+    let progress = last_progress(&mut bench).unwrap();
+    assert_eq!((progress.reserve, progress.starved), (1, BTreeSet::from([job.lease])));
+    assert_eq!(last_progress(bench.handle(Input::Free(u32::MAX))), Some(Progress::default()));
+}
+
+#[test]
+fn a_long_job_outlives_its_stream_and_any_requester_adopts_it() {
+    let (mut bench, job) = running_for(limits::RESUME_RUN_TIME);
+    bench.pass(Span::from_s(120));
+    assert!(!bench.take().contains(&Effect::Stop(job)));
+    bench.offer(2).pass(limits::CLAIM_SHARE).receive(1, FromRequester::Report { resumes: true });
+    let orphans = last_progress(&mut bench).unwrap().orphans;
+    assert!(orphans[&ThunkHint::of(ThunkName::of(b"thunk"))] > Span::from_s(120));
+    let again = bench.lease(1);
+    assert!(!bench.take().iter().any(|it| matches!(it, Effect::Fetch(..) | Effect::Run { .. })));
+    bench.handle(Input::Ended(job, Ok(reduced()), Vec::new()));
+    let answers = |effect: &Effect| matches!(effect, Effect::Send(stream, FromWorker::Receipt(it)) if (*stream, it.lease) == (again.stream, again.lease));
+    assert!(bench.take().iter().any(answers));
+    assert_eq!(bench.claims.running_cores(), 0);
+}
+
+#[test]
+fn an_orphan_is_stopped_in_the_end() {
+    type End = fn(&mut Bench) -> &mut Bench;
+    let ends: [(u64, End); 5] = [
+        (1, |it| it.handle(Input::Closed(StreamId(0)))),
+        (6, |it| it.handle(Input::Closed(StreamId(0))).pass(limits::SUCCESSOR_WAIT)),
+        (6, |it| it.pass(limits::CLAIM_TIMEOUT + limits::RESUME_WAIT)),
+        (6, |it| it.pass(limits::CLAIM_TIMEOUT).handle(Input::Evict)),
+        (6, |it| it.pass(limits::CLAIM_TIMEOUT).handle(Input::Drain(limits::DRAIN_TIMEOUT))),
+    ];
+    for (ran_s, end) in ends {
+        let (mut bench, job) = running_for(Span::from_s(ran_s));
+        assert!(end(&mut bench).take().contains(&Effect::Stop(job)));
+        assert_eq!((bench.claims.load().0, bench.claims.running_cores()), (0, 0));
+    }
 }

@@ -10,7 +10,7 @@ use crate::name::ThunkName;
 use crate::peer::{PeerId, StreamId};
 use crate::thunk::Thunk;
 use crate::time::Time;
-use crate::wire::claim::{FromWorker, Open, Window};
+use crate::wire::claim::{FromWorker, Open, Window, progress_mark};
 
 impl Claims {
     /// Starts fetched jobs while slots are free.
@@ -94,18 +94,30 @@ impl Claims {
         }
     }
 
-    /// Returns a share of the slots among requesters with work, and some prefetch, so that
-    /// the next job is fetched when a slot becomes free. `None` stands for an additional requester.
+    /// Returns the number of slots for leases whose cores are free.
+    pub(super) fn free_slots(&self) -> u32 {
+        self.slots.min(self.free).saturating_sub(self.orphans.cores())
+    }
+
+    /// Returns a share of the free slots, and some prefetch, so that the next job is fetched when a slot becomes free.
+    /// `None` stands for an additional requester.
     fn window(&self, peer: PeerId, stream: Option<&Stream>) -> Window {
+        let slots = self.share(self.free_slots(), peer, stream);
+        // A prefetched job would start on a core of the owner.
+        let prefetch = if slots == 0 || self.free < self.slots { 0 } else { slots / 4 + 1 };
+        Window { slots, prefetch }
+    }
+
+    /// Returns the part of some slots that a requester gets among those with work.
+    pub(super) fn share(&self, slots: u32, peer: PeerId, stream: Option<&Stream>) -> u32 {
         let leaving = stream.is_some_and(|stream| stream.leaving.is_some());
         let full = self.jobs.len() >= limits::CLAIM_LEASES;
-        if self.slots == 0 || self.drain.is_some() || leaving || full {
-            return Window::default();
+        if slots == 0 || self.drain.is_some() || leaving || full {
+            return 0;
         }
         let active = self.streams.values().filter(|other| other.is_active() && other.peer != peer);
         let (own, others) = (self.weight(peer), active.map(|other| self.weight(other.peer)));
-        let slots = self.slots.saturating_mul(own).div_ceil(own + others.sum::<u32>()).max(1);
-        Window { slots, prefetch: slots / 4 + 1 }
+        slots.saturating_mul(own).div_ceil(own + others.sum::<u32>()).max(1)
     }
 
     /// Schedules the search for another requester, if there is a free slot or stream for one.
@@ -165,7 +177,8 @@ impl Claims {
         self.next_stream += 1;
         self.last_claim = Some(now);
         let window = self.window(peer, None);
-        let holds = self.offer_table.held_of(&peer, &self.holds);
+        let mut holds = self.offer_table.held_of(&peer, &self.holds);
+        holds.insert(progress_mark());
         self.streams.insert(id, Stream::new(now, peer, window));
         effects.push(Effect::Open(id, peer, Open { capabilities: self.me, window, holds }));
     }

@@ -6,6 +6,7 @@ use super::line::Line;
 use crate::limits;
 use crate::name::ValueName;
 use crate::peer::{PeerId, StreamId};
+use crate::sched::history::Speed;
 use crate::time::Time;
 use crate::wire::admission::Cohort;
 use crate::wire::claim::{Capabilities, LeaseId, Window};
@@ -30,6 +31,14 @@ pub(super) struct Claimant {
     pub(super) cohort: Option<Cohort>,
     pub(super) capabilities: Capabilities,
     pub(super) window: Window,
+    /// See [`Progress::reserve`](crate::wire::claim::Progress::reserve).
+    pub(super) reserve: u32,
+    /// True if it is trusted to report a lack of progress, and continues long jobs without a stream.
+    pub(super) resumes: bool,
+    /// Changes only through [`Claimants::set_speed`](super::claimants::Claimants::set_speed).
+    pub(super) speed: Speed,
+    /// Time of its claim.
+    pub(super) opened: Time,
     pub(super) leases: BTreeSet<LeaseId>,
     /// Total cores of those leases.
     pub(super) cores: u32,
@@ -61,6 +70,10 @@ impl Claimant {
             cohort: None,
             capabilities,
             window,
+            reserve: 0,
+            resumes: false,
+            speed: Speed::default(),
+            opened: now,
             leases: BTreeSet::new(),
             cores: 0,
             queue_opens: if peer.is_some() { now + limits::CLAIM_SPREAD } else { now },
@@ -91,9 +104,9 @@ impl Claimant {
         few && bound > 0 && (self.cores == 0 || self.cores.saturating_add(cores) <= bound)
     }
 
-    /// Returns true if the claimant has fewer leases than its window allows.
+    /// Returns true if the claimant has fewer leases than its window and its reserve allow.
     pub(super) fn has_free_cores(&self) -> bool {
-        self.window.cores() > self.cores
+        self.window.cores().saturating_add(self.reserve) > self.cores
     }
 
     /// Returns the time when the requester must act if nothing happens: send a message, or drop the

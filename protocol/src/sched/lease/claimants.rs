@@ -7,7 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::claimant::{Claimant, ClaimantId};
 use super::line::Line;
+use crate::limits;
 use crate::peer::{PeerId, StreamId};
+use crate::sched::history::Speed;
 use crate::time::Time;
 
 /// Claimants by their ids.
@@ -15,6 +17,8 @@ use crate::time::Time;
 pub(super) struct Claimants {
     all: BTreeMap<ClaimantId, Claimant>,
     by_peer: BTreeMap<PeerId, ClaimantId>,
+    /// Claimants by the classes of their speeds.
+    by_speed: BTreeSet<(i32, ClaimantId)>,
     /// Claimants that may have free cores. All that do are included.
     with_free: BTreeSet<ClaimantId>,
     /// Claimants that may have changed since the last [`Claimants::take_changed`].
@@ -31,11 +35,13 @@ pub(super) struct Claimants {
 impl Claimants {
     /// Returns an index with this machine only.
     pub(super) fn new(own: Claimant) -> Self {
+        let by_speed = BTreeSet::from([(own.speed.class(), ClaimantId::Own)]);
         let all = BTreeMap::from([(ClaimantId::Own, own)]);
         let (with_free, changed) = (BTreeSet::from([ClaimantId::Own]), BTreeSet::new());
         Self {
             all,
             by_peer: BTreeMap::new(),
+            by_speed,
             with_free,
             changed,
             due: BTreeSet::new(),
@@ -72,6 +78,33 @@ impl Claimants {
         Some(claimant)
     }
 
+    /// Sets the speed of a machine, if it is a claimant.
+    pub(super) fn set_speed(&mut self, machine: Option<PeerId>, speed: Speed) {
+        let Some(id) = machine.map_or(Some(ClaimantId::Own), |peer| self.of_peer(peer)) else {
+            return;
+        };
+        let Some(claimant) = self.all.get_mut(&id) else { return };
+        self.by_speed.remove(&(std::mem::replace(&mut claimant.speed, speed).class(), id));
+        self.by_speed.insert((speed.class(), id));
+    }
+
+    /// Returns the claimants that are certainly faster, the fastest first.
+    pub(super) fn faster_than(
+        &self,
+        speed: Speed,
+    ) -> impl Iterator<Item = (ClaimantId, &Claimant)> {
+        let higher =
+            self.by_speed.iter().rev().take_while(move |(class, _)| *class > speed.class());
+        let higher = higher.filter_map(|(_, id)| Some((*id, self.all.get(id)?)));
+        higher.take(2 * limits::LEASE_CHOICE).filter(move |(_, it)| it.speed.exceeds(speed))
+    }
+
+    /// Returns true if some claimants are faster than others.
+    pub(super) fn are_unequal(&self) -> bool {
+        self.by_speed.first().map(|(class, _)| class)
+            != self.by_speed.last().map(|(class, _)| class)
+    }
+
     /// Returns the line to a member, if that is a claimant.
     pub(super) fn line_mut(&mut self, peer: PeerId) -> Option<&mut Line> {
         let id = self.of_peer(peer)?;
@@ -104,14 +137,16 @@ impl Claimants {
         if let Some(deadline) = claimant.deadline().filter(|_| !self.is_quiet) {
             self.due.insert((deadline, id));
         }
+        self.by_speed.insert((claimant.speed.class(), id));
         self.all.insert(id, claimant);
         self.with_free.insert(id);
         self.changed.insert(id);
     }
 
     pub(super) fn remove(&mut self, id: ClaimantId) {
-        let peer = self.all.remove(&id).and_then(|claimant| claimant.peer);
-        if let Some(peer) = peer {
+        let Some(claimant) = self.all.remove(&id) else { return };
+        self.by_speed.remove(&(claimant.speed.class(), id));
+        if let Some(peer) = claimant.peer {
             self.by_peer.remove(&peer);
         }
         self.with_free.remove(&id);
@@ -169,7 +204,6 @@ impl Claimants {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits;
     use crate::random::Random;
     use crate::thunk::Platform;
     use crate::wire::claim::{Capabilities, Window};

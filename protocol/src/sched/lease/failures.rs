@@ -1,6 +1,7 @@
 //! Leases that end without a result: failed runs, and claimants that are lost or evicted.
 
 use super::claimant::{Claimant, ClaimantId};
+use super::resumption::Loss;
 use super::task::ActiveLease;
 use super::{Effect, LeaseEvent, Leases};
 use crate::limits;
@@ -78,7 +79,7 @@ impl Leases {
             let again = task.failures < limits::LEASE_MACHINE_FAILURES;
             // If there is no other machine, the force machine decides at once whether to retry
             // here.
-            let elsewhere = self.has_others || self.schedule.table.claimants().len() > 1;
+            let elsewhere = self.members > 0 || self.schedule.table.claimants().len() > 1;
             if elsewhere {
                 self.schedule.record.reputations_mut().record_failure(now, peer);
             }
@@ -86,7 +87,12 @@ impl Leases {
                 return self.schedule.table.requeue(granted.run, peer, &reason, effects);
             }
         }
-        let failure = Failure { class, reason: reason.into() };
+        let failure = Failure { class, reason: reason.as_str().into() };
+        if class == FailureClass::Program
+            && self.doubts_failure(now, (granted.run, peer), Some(failure.clone()))
+        {
+            return self.schedule.table.requeue(granted.run, peer, &reason, effects);
+        }
         self.schedule.finish(now, granted.run, Err(failure), effects);
     }
 
@@ -132,27 +138,36 @@ impl Leases {
         self.schedule.finish(now, run, Err(failure), effects);
     }
 
-    /// Removes a claimant that is gone, and requeues its leases. Leases whose results are being
-    /// checked stay.
+    /// Removes a claimant that is gone, and requeues its leases, unless they wait for its return. Leases whose results
+    /// are being checked stay.
     pub(super) fn drop_claimant(
         &mut self,
         now: Time,
         claimant_id: ClaimantId,
-        reason: &str,
+        (loss, reason): (Loss, &str),
         effects: &mut Vec<Effect>,
     ) {
         let Some(claimant) = self.schedule.table.claimant(claimant_id) else { return };
         let (peer, leases) = (claimant.peer, claimant.leases.iter());
         let leases: Vec<LeaseId> =
             leases.copied().filter(|lease| !self.schedule.table.is_pending(*lease)).collect();
-        if !leases.is_empty() {
-            self.schedule.record.reputations_mut().record_failure(now, peer);
-        }
+        let (mut has_lost, mut is_awaited) = (false, false);
         for lease in leases {
-            if let Some(granted) = self.schedule.table.remove_lease(claimant_id, lease) {
+            let Some(granted) = self.schedule.table.remove_lease(claimant_id, lease) else {
+                continue;
+            };
+            if self.schedule.await_return(now, &granted, loss) {
+                is_awaited = true;
+            } else {
+                has_lost = true;
                 self.lose_lease(now, granted.run, peer, reason, effects);
             }
         }
+        // A backoff would refuse the claim with which it returns.
+        if has_lost && !is_awaited {
+            self.schedule.record.reputations_mut().record_failure(now, peer);
+        }
+        self.schedule.resumption.forget_orphans(claimant_id);
         self.schedule.table.claimants_mut().remove(claimant_id);
     }
 
@@ -160,10 +175,10 @@ impl Leases {
         &mut self,
         now: Time,
         claimant_id: ClaimantId,
-        reason: &str,
+        loss: (Loss, &str),
         effects: &mut Vec<Effect>,
     ) {
-        self.drop_claimant(now, claimant_id, reason, effects);
+        self.drop_claimant(now, claimant_id, loss, effects);
         if let ClaimantId::Stream(stream) = claimant_id {
             effects.push(Effect::Close(stream));
         }
@@ -182,7 +197,7 @@ impl Leases {
             self.schedule.record.reputations_mut().record_failure(now, Some(peer));
             effects.push(Effect::Event(LeaseEvent::Misbehaved(peer, what)));
         }
-        self.evict(now, claimant_id, what, effects);
+        self.evict(now, claimant_id, (Loss::Evicted, what), effects);
     }
 
     /// Bars a peer that returned false results, and requeues its leases.
@@ -208,7 +223,7 @@ impl Leases {
             }
         }
         if let Some(claimant_id) = self.schedule.table.claimants().of_peer(peer) {
-            self.evict(now, claimant_id, reason, effects);
+            self.evict(now, claimant_id, (Loss::Evicted, reason), effects);
         }
     }
 }

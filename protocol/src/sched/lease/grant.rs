@@ -12,6 +12,7 @@ use super::table::LeaseTable;
 use super::task::Task;
 use crate::limits;
 use crate::sched::force::{Failure, RunId};
+use crate::sched::history::{History, Speed};
 use crate::sched::level::Level;
 use crate::sched::placement::{Candidate, Placement};
 use crate::time::Time;
@@ -28,6 +29,8 @@ pub(super) struct Granter {
     preference_deadline: Option<Time>,
     /// Time when the next claimant may be probed after its backoff, or its queue opens, if there is a thunk for it.
     next_grant: Option<Time>,
+    /// Time at which a free slot is compared with faster machines again, to which it has left all thunks.
+    next_plan: Option<Time>,
 }
 
 impl Granter {
@@ -39,6 +42,7 @@ impl Granter {
             next_order: 0,
             preference_deadline: None,
             next_grant: None,
+            next_plan: None,
         }
     }
 
@@ -50,20 +54,39 @@ impl Granter {
         self.check_slots = slots;
     }
 
+    fn looks_ahead(&self) -> bool {
+        self.placement.looks_ahead() && !self.is_directed
+    }
+
     pub(super) fn awaits_preferred(&self) -> bool {
         self.preference_deadline.is_some()
     }
 
     /// Returns the time when [`Self::assign`] may grant more, even if nothing happens.
     pub(super) fn next_deadline(&self) -> Option<Time> {
-        self.next_grant.into_iter().chain(self.preference_deadline).min()
+        [self.next_grant, self.next_plan, self.preference_deadline].into_iter().flatten().min()
     }
 
     /// Returns the position of a new task in its queue.
-    pub(super) fn next_position(&mut self, task: &Task) -> QueuePosition {
+    pub(super) fn next_position(&mut self, task: &Task, history: &History) -> QueuePosition {
         let order = self.next_order;
         self.next_order += 1;
-        (self.placement.key(task.level, order, task.input_bytes), order, task.run)
+        let (level, bytes) = (task.level, task.input_bytes);
+        let key = match history.remembered(task.step) {
+            Some(work) => {
+                // The later thunks are not known here, so each counts as a typical one.
+                let each = history.typical(task.step).unwrap_or(work).time_at(Speed::default());
+                let later = each.saturating_mul(level.thunks.saturating_sub(1).into());
+                self.placement.remembered_key(
+                    level,
+                    order,
+                    bytes,
+                    work.time_at(Speed::default()) + later,
+                )
+            }
+            None => self.placement.key(level, order, bytes),
+        };
+        (key, order, task.run)
     }
 
     /// Orders the queues by new levels, if the policy uses them.
@@ -91,10 +114,14 @@ impl Granter {
         let targets: &[FillTarget] = if must_wait || self.is_directed {
             &[]
         } else {
-            &[FillTarget::Slots, FillTarget::Queues]
+            &[FillTarget::Slots, FillTarget::Queues, FillTarget::Reserves]
         };
         let has_withheld = Cell::new(false);
+        self.next_plan = None;
         for target in targets.iter().copied() {
+            if target == FillTarget::Reserves && !schedule.needs_reserves(now) {
+                break;
+            }
             let mut passed = BTreeSet::new();
             while !schedule.table.queues().is_empty() {
                 let Some(claimant_id) = schedule.next_claimant(now, target, &passed) else { break };
@@ -129,11 +156,21 @@ impl Granter {
         effects: &mut Vec<Effect>,
     ) {
         let Some(task) = schedule.table.task(run) else { return };
-        if task.inputs.products.is_empty() || !schedule.preference.is_empty() || self.is_directed {
+        if task.inputs.products.is_empty()
+            || !task.leases.is_empty()
+            || !schedule.preference.is_empty()
+            || self.is_directed
+        {
             return;
         }
         let holders = schedule.holders_of_inputs(now, task);
-        if let Some(holder) = holders.into_iter().find(|id| schedule.can_start(now, run, *id)) {
+        let is_fast = |id: &ClaimantId| {
+            let left = |it| schedule.left_to_faster(now, it, &[task.queue_position]);
+            !self.looks_ahead() || schedule.table.claimant(*id).map(left) == Some(Ok(0))
+        };
+        if let Some(holder) =
+            holders.into_iter().find(|id| schedule.can_start(now, run, *id) && is_fast(id))
+        {
             schedule.grant(now, run, holder, effects);
         }
     }
@@ -159,6 +196,8 @@ impl Granter {
                 schedule.suits(now, task, claimant, bound)
                     && !is_withheld(task)
                     && !schedule.yields(run, claimant_id)
+                    && (target != FillTarget::Reserves
+                        || schedule.is_last_resort(now, task, claimant))
             })
         };
         let positions = match claimant_id {
@@ -171,6 +210,18 @@ impl Granter {
                 claimant.cohort.is_some(),
                 suits,
             ),
+        };
+        let left = if self.looks_ahead() {
+            schedule.left_to_faster(now, claimant, &positions)
+        } else {
+            Ok(0)
+        };
+        let positions = match left {
+            Ok(left) => &positions[left..],
+            Err(wait) => {
+                self.next_plan = self.next_plan.into_iter().chain([now + wait]).min();
+                return None;
+            }
         };
         let tasks = positions.iter().filter_map(|(_, _, run)| schedule.table.task(*run));
         let candidates: Vec<Candidate> = tasks

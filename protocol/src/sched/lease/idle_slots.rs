@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::claimant::ClaimantId;
+use super::copies::Purpose;
 use super::schedule::{FillTarget, Schedule};
 use super::stragglers::LateRuns;
 use super::table::LeaseTable;
-use super::task::Task;
+use super::task::{ActiveLease, Task};
 use super::{Effect, LeaseCounters, LeaseEvent};
 use crate::limits;
 use crate::sched::force::RunId;
@@ -17,6 +18,9 @@ use crate::wire::offer::ResourceClass;
 
 /// Interval of the checks for late and stuck leases while slots are idle.
 pub(super) const CHECK_INTERVAL: Span = Span::from_us(limits::LEASE_STALE.us() / 2);
+
+/// Maximum number of idle claimants that one check compares with all runs.
+const OVERTAKERS_MAX: usize = 8;
 
 /// Checks periodically for leases that an idle slot should take over or copy.
 pub(super) struct IdleSlots {
@@ -29,6 +33,8 @@ pub(super) struct IdleSlots {
     overdue: BTreeMap<ResourceClass, u32>,
     /// Number of leases that waited for transfers at the last check, and had no slot of this machine.
     in_transfer: u32,
+    /// Time of the first check in a row that found a free slot on this machine.
+    own_idle_since: Option<Time>,
     next_check: Option<Time>,
     /// Version of the table at the last check, and the time until which another check of it would find nothing new.
     steady: Option<(u64, Time)>,
@@ -44,6 +50,7 @@ impl IdleSlots {
             batch_thunks: 0,
             overdue: BTreeMap::new(),
             in_transfer: 0,
+            own_idle_since: None,
             next_check: None,
             steady: None,
             speculated: 0,
@@ -69,11 +76,14 @@ impl IdleSlots {
     }
 
     /// Counts a new thunk, in the current batch or as the first of the next one.
-    pub(super) fn count_thunk(&mut self, table: &LeaseTable, now: Time) {
-        if table.empty_since().is_some_and(|since| since + limits::BATCH_PAUSE <= now) {
+    pub(super) fn count_thunk(&mut self, schedule: &mut Schedule, now: Time) {
+        if schedule.table.empty_since().is_some_and(|since| since + limits::BATCH_PAUSE <= now) {
             self.batch_thunks = 0;
+            *schedule.table.budget_mut() = Default::default();
+            schedule.record.begin_batch();
         }
         self.batch_thunks += 1;
+        self.own_idle_since = None;
     }
 
     /// Records an event after which a check may find something new.
@@ -137,22 +147,26 @@ impl IdleSlots {
     fn fill(&mut self, schedule: &mut Schedule, now: Time, effects: &mut Vec<Effect>) {
         schedule.table.claimants_mut().update_free();
         self.take_over_transfers(schedule, now, effects);
+        let is_budgeted = self.speculation.follows_progress();
+        let mut allowance = if is_budgeted { schedule.allowance(now) } else { Span::MAX };
+        if is_budgeted && LateRuns::new(schedule, &*self.speculation).may_overtake() {
+            self.overtake(schedule, now, &mut allowance, effects);
+        }
         let runs = LateRuns::new(schedule, &*self.speculation);
         let all = runs.overview(now, self.batch_thunks);
         let mut stuck = runs.stuck_leases(now);
         let mut late = runs.late_leases(now, &all);
         let mut copies = self.speculation.copies_max(&all).saturating_sub(all.copies);
-        let mut passed = BTreeSet::new();
+        let (mut passed, share) = (BTreeSet::new(), allowance / (late.len() as u64 + 1));
         while !(stuck.is_empty() && late.is_empty()) {
-            // The slots of workers belong to the ready thunks of any session.
-            let next = if schedule.table.queues().is_empty() {
-                schedule.next_claimant(now, FillTarget::Slots, &passed)
-            } else {
-                passed.is_empty().then_some(ClaimantId::Own)
+            let Some(claimant_id) = next_idle(schedule, now, &mut passed) else { break };
+            let gains = |schedule: &Schedule, granted: &ActiveLease| {
+                let to = schedule.table.claimant(claimant_id)?;
+                (!schedule.is_worth_waiting(now, granted, to)).then_some(())
             };
-            let Some(claimant_id) = next else { break };
-            passed.insert(claimant_id);
-            while let Some(run) = pop_first_for(schedule, now, &mut stuck, claimant_id) {
+            while let Some((run, ())) =
+                pop_first_with(schedule, now, &mut stuck, claimant_id, gains)
+            {
                 self.relocate(schedule, now, run, claimant_id, effects);
             }
             let speed = schedule.record.speed_permille(
@@ -161,10 +175,25 @@ impl IdleSlots {
             let takes = self.speculation.takes(speed, &all);
             while takes
                 && copies > 0
-                && let Some(run) = pop_first_for(schedule, now, &mut late, claimant_id)
+                && let Some((run, purpose)) =
+                    pop_first_with(schedule, now, &mut late, claimant_id, |schedule, granted| {
+                        match is_budgeted {
+                            true => purpose_of(schedule, granted, claimant_id, (allowance, share))
+                                .map(Some),
+                            false => Some(None),
+                        }
+                    })
             {
                 copies -= 1;
-                self.speculate(schedule, now, run, claimant_id, effects);
+                allowance = allowance - purpose.map_or(Span::ZERO, Purpose::cost);
+                self.speculate(schedule, now, (run, purpose), claimant_id, effects);
+            }
+        }
+        // All idle claimants have had their probes of these runs, and get another turn.
+        for lease in late.iter().filter(|_| !passed.is_empty()) {
+            let run = schedule.table.lease(*lease).map(|granted| granted.run);
+            if let Some(task) = run.and_then(|run| schedule.table.task_mut(run)) {
+                task.probed.clear();
             }
         }
         // Late leases without a slot are offered to other members.
@@ -191,6 +220,54 @@ impl IdleSlots {
         self.steady = Some((schedule.table.version(), until));
     }
 
+    /// Copies the runs that idle slots would finish sooner, those that gain most first.
+    fn overtake(
+        &mut self,
+        schedule: &mut Schedule,
+        now: Time,
+        allowance: &mut Span,
+        effects: &mut Vec<Effect>,
+    ) {
+        let is_own_idle = schedule.free_cores(now, ClaimantId::Own, FillTarget::Slots).is_some();
+        self.own_idle_since = is_own_idle.then(|| self.own_idle_since.unwrap_or(now));
+        let mut passed = BTreeSet::new();
+        while passed.len() < OVERTAKERS_MAX
+            && let Some(id) = next_idle(schedule, now, &mut passed)
+        {
+            let Some(to) = schedule.table.claimant(id).filter(|it| it.cohort.is_none()) else {
+                continue;
+            };
+            let idle_since = self.own_idle_since.filter(|_| id == ClaimantId::Own);
+            let candidates = schedule.table.leases().iter().filter_map(|(lease, granted)| {
+                let holder = schedule.table.claimant(granted.claimant)?;
+                let is_bound =
+                    granted.pending.is_some() || schedule.preference.includes(holder.peer);
+                if is_bound || granted.claimant == id || !schedule.table.is_single(granted) {
+                    return None;
+                }
+                let lags = || idle_since.is_some_and(|since| schedule.may_lag(now, granted, since));
+                let gain = schedule.overtaking(now, granted, to).map(|(gain, _)| gain);
+                Some((gain.or_else(|| lags().then_some(Span::ZERO))?, *lease))
+            });
+            let mut candidates = Vec::from_iter(candidates);
+            candidates.sort_by_key(|(gain, lease)| (std::cmp::Reverse(*gain), *lease));
+            let share = *allowance / (candidates.len() as u64 + 1);
+            let mut leases = VecDeque::from_iter(candidates.into_iter().map(|(_, lease)| lease));
+            while let Some((run, purpose)) =
+                pop_first_with(schedule, now, &mut leases, id, |schedule, granted| {
+                    let to = schedule.table.claimant(id)?;
+                    match schedule.overtaking(now, granted, to) {
+                        Some((_, purpose)) => (purpose.cost() <= *allowance).then_some(purpose),
+                        None => schedule.probe(granted, to, (*allowance, share)),
+                    }
+                })
+            {
+                *allowance = *allowance - purpose.cost();
+                self.speculate(schedule, now, (run, Some(purpose)), id, effects);
+            }
+        }
+    }
+
     /// Fills the idle slots of this machine with leases that wait for transfers.
     fn take_over_transfers(
         &mut self,
@@ -207,7 +284,7 @@ impl IdleSlots {
             self.relocate(schedule, now, run, ClaimantId::Own, effects);
         }
         while let Some(run) = pop_first_for(schedule, now, &mut returning, ClaimantId::Own) {
-            self.speculate(schedule, now, run, ClaimantId::Own, effects);
+            self.speculate(schedule, now, (run, None), ClaimantId::Own, effects);
         }
         self.in_transfer = u32::try_from(fetching.len() + returning.len()).unwrap_or(u32::MAX);
     }
@@ -216,14 +293,16 @@ impl IdleSlots {
         &mut self,
         schedule: &mut Schedule,
         now: Time,
-        run: RunId,
+        (run, purpose): (RunId, Option<Purpose>),
         to: ClaimantId,
         effects: &mut Vec<Effect>,
     ) {
         let Some(task) = schedule.table.task(run) else { return };
         self.speculated += 1;
         effects.push(Effect::Event(LeaseEvent::Speculated(task.name, to)));
+        let lease = schedule.table.next_lease();
         schedule.grant(now, run, to, effects);
+        purpose.into_iter().for_each(|purpose| schedule.set_purpose(now, lease, purpose));
     }
 
     fn relocate(
@@ -245,6 +324,35 @@ impl IdleSlots {
     }
 }
 
+/// Returns the next claimant with a slot for moves and copies, and adds it to those that have had their turn.
+fn next_idle(
+    schedule: &Schedule,
+    now: Time,
+    passed: &mut BTreeSet<ClaimantId>,
+) -> Option<ClaimantId> {
+    // The slots of workers belong to the ready thunks of any session.
+    let next = match schedule.table.queues().is_empty() {
+        true => schedule.next_claimant(now, FillTarget::Slots, passed),
+        false => passed.is_empty().then_some(ClaimantId::Own),
+    };
+    passed.extend(next);
+    next
+}
+
+/// Returns the purpose of a late lease's copy; `None` if the budget or earlier probes forbid it.
+fn purpose_of(
+    schedule: &Schedule,
+    granted: &ActiveLease,
+    to: ClaimantId,
+    allowance: (Span, Span),
+) -> Option<Purpose> {
+    if granted.starved_since.is_some() || granted.started.is_none() {
+        return Some(Purpose::Relief);
+    }
+    schedule.table.task(granted.run).filter(|task| !task.probed.contains(&to))?;
+    schedule.probe(granted, schedule.table.claimant(to)?, allowance)
+}
+
 /// Removes the first of these leases that a claimant may copy, and returns its run.
 fn pop_first_for(
     schedule: &Schedule,
@@ -252,12 +360,27 @@ fn pop_first_for(
     leases: &mut VecDeque<LeaseId>,
     to: ClaimantId,
 ) -> Option<RunId> {
+    pop_first_with(schedule, now, leases, to, |_, _| Some(())).map(|(run, ())| run)
+}
+
+/// Like [`pop_first_for`], for the leases for which `reason` has a value.
+fn pop_first_with<T>(
+    schedule: &Schedule,
+    now: Time,
+    leases: &mut VecDeque<LeaseId>,
+    to: ClaimantId,
+    reason: impl Fn(&Schedule, &ActiveLease) -> Option<T>,
+) -> Option<(RunId, T)> {
     let table = &schedule.table;
     let is_theirs = |lease: &LeaseId| table.lease(*lease).is_some_and(|held| held.claimant == to);
     let can_copy =
         |task: &Task| !task.leases.iter().any(is_theirs) && schedule.can_start(now, task.run, to);
-    let first = leases.iter().position(|it| table.newest_copy_of(*it).is_some_and(can_copy))?;
-    table.lease(leases.remove(first)?).map(|granted| granted.run)
+    let (first, found) = leases.iter().enumerate().find_map(|(at, lease)| {
+        let run = table.newest_copy_of(*lease).filter(|task| can_copy(task))?.run;
+        Some((at, (run, reason(schedule, table.lease(*lease)?)?)))
+    })?;
+    leases.remove(first);
+    Some(found)
 }
 
 /// Returns the first of the periodic checks from `check` on that is not before `from`.

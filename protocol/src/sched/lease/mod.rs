@@ -3,8 +3,7 @@
 //! Goals: every run that the force machine starts ends with exactly one result, whatever happens to
 //! workers; late, duplicate and foreign receipts change nothing; a worker gets no more than its
 //! window, and one that fails, vanishes or is slow does not delay the build; the cost of a lease
-//! does not grow with the number of ready thunks. Non-goals: keeping leases across a broken stream
-//! (the worker drops them, too, and the memo has its finished results), and checking that a
+//! does not grow with the number of ready thunks. Non-goal: checking that a
 //! trusted member's reduction is true. Those of volunteers go through [`Verification`].
 //!
 //! One thunk:
@@ -35,14 +34,18 @@
 //! | `Verifier` | decides who may get a run, and which results of volunteers count |
 //! | `OutputCustody` | decides which outputs stay on workers, and tracks them |
 //! | `TrackRecord` | remembers reputations, run times and failures |
-//! | `Schedule` | combines these four into the conditions of a lease |
+//! | `Resumption` | lets long runs wait for their lost workers, and adopts the jobs that have continued |
+//! | `Schedule` | combines these five into the conditions of a lease |
 //! | `Granter` | fills free slots with queued thunks |
 //! | `IdleSlots` | fills the remaining slots with moves and second copies |
 
 mod ballots;
 mod claimant;
 mod claimants;
+mod confirmation;
+mod copies;
 mod failures;
+mod finish_time;
 mod grant;
 mod idle_slots;
 mod line;
@@ -55,14 +58,17 @@ mod queries;
 mod ready_queues;
 mod receive;
 mod results;
+mod resumption;
 mod schedule;
 mod simulated;
 mod stages;
+mod starvation;
 mod stragglers;
 mod table;
 mod task;
 #[cfg(test)]
 mod tests;
+mod timers;
 mod track_record;
 mod transfer_time;
 mod verification;
@@ -75,11 +81,13 @@ use self::grant::Granter;
 use self::idle_slots::IdleSlots;
 pub use self::outputs::OutputCopy;
 pub use self::own_slots::SessionId;
+use self::resumption::Loss;
 use self::schedule::Schedule;
 pub use self::simulated::Room;
 pub use self::stages::{Stage, StepState, WaitReason};
 use self::task::Task;
 pub use self::task::Wish;
+use self::timers::Timer;
 pub use self::verification::{Dispute, Verification};
 use crate::disclosure::Audience;
 use crate::graph::Outputs;
@@ -88,6 +96,7 @@ use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
 use crate::sched::audit::{AuditResult, Volunteers, Work};
 use crate::sched::force::{Failure, RunId};
+use crate::sched::history::History;
 use crate::sched::level::Level;
 use crate::sched::placement::{CriticalPath, Placement};
 use crate::sched::speculation::{Speculation, Stragglers};
@@ -180,6 +189,16 @@ pub enum Input {
     SessionSlots(SessionId, u32),
     /// Another trusted member has shared the standing of its volunteers.
     Testimony(Box<Testimony>),
+    /// Sets the run times of earlier builds, before the first run.
+    History(Box<History>),
+    /// Like [`Input::Others`], with the number of those members.
+    Members(usize),
+    /// The session of the next [`Input::Ready`] does not repeat the run after a failure.
+    Final(RunId),
+    /// The next result of this lease describes a failure, as that of a failed test does.
+    ReportsFailure(LeaseId),
+    /// Sets the number of cores that the owner's processes leave to the runs of guests.
+    Free(u32),
 }
 
 /// Effect for the driver to perform.
@@ -317,7 +336,8 @@ pub struct Leases {
     idle: IdleSlots,
     /// See [`LeasePolicy::isolation`].
     isolation: Isolation,
-    has_others: bool,
+    /// Number of other members that are connected.
+    members: usize,
     next: NextRun,
 }
 
@@ -328,6 +348,7 @@ struct NextRun {
     wish: Wish,
     audience: Option<Arc<Audience>>,
     session: Option<SessionId>,
+    is_final: bool,
 }
 
 impl NextRun {
@@ -346,11 +367,11 @@ impl Leases {
         // An owner who has chosen `bare` accepts it for own thunks. The engine refuses those that demand more.
         let own = Capabilities { isolation: own.isolation.max(Isolation::Container), ..own };
         Self {
-            schedule: Schedule::new(own),
+            schedule: Schedule::new(own, policy.placement.looks_ahead()),
             granter: Granter::new(policy.placement),
             idle: IdleSlots::new(policy.speculation),
             isolation: policy.isolation,
-            has_others: false,
+            members: 0,
             next: NextRun::default(),
         }
     }
@@ -367,6 +388,10 @@ impl Leases {
             Input::Wish(run, wish) => return self.next.of(run).wish = wish,
             Input::Audience(run, audience) => return self.next.of(run).audience = Some(audience),
             Input::Session(run, session) => return self.next.of(run).session = Some(session),
+            Input::Final(run) => return self.next.of(run).is_final = true,
+            Input::ReportsFailure(lease) => {
+                return table.lease_mut(lease).into_iter().for_each(|it| it.reports_failure = true);
+            }
             Input::Guest(run) => return table.own_mut().add_guest(run),
             Input::Levels(levels) => return self.granter.reorder(table, levels),
             Input::Silent(stream, at) => return table.claimants_mut().expire_at(stream, at),
@@ -397,7 +422,13 @@ impl Leases {
                 self.on_own_ended(now, lease, Ok(Arc::new(reduction.outputs)), effects);
             }
 
-            Input::Others(others) => self.has_others = others,
+            Input::Free(cores) => self.schedule.set_free(now, cores, effects),
+            Input::History(history) => {
+                table.claimants_mut().set_speed(None, history.speed(None));
+                self.schedule.record.set_history(*history);
+            }
+            Input::Others(others) => self.members = others.into(),
+            Input::Members(members) => self.members = members,
             Input::Relayed(peer, is_relayed) => table.claimants_mut().set_relayed(peer, is_relayed),
             Input::Opened(stream, peer, open) => {
                 self.on_opened(now, stream, (peer, None), open, effects)
@@ -406,9 +437,12 @@ impl Leases {
                 self.on_opened(now, stream, (grant.peer, Some(*grant)), open, effects)
             }
             Input::Received(stream, message) => self.on_received(now, stream, message, effects),
-            Input::Closed(stream) => {
-                self.drop_claimant(now, ClaimantId::Stream(stream), "its stream broke", effects)
-            }
+            Input::Closed(stream) => self.drop_claimant(
+                now,
+                ClaimantId::Stream(stream),
+                (Loss::Closed, "its stream broke"),
+                effects,
+            ),
 
             Input::OutputsFetched(lease, fetched) => {
                 self.on_outputs_fetched(now, lease, fetched, effects)
@@ -446,7 +480,11 @@ impl Leases {
     /// Returns the time when [`Leases::handle_timeout`] must be called.
     pub fn next_deadline(&self) -> Option<Time> {
         let table = &self.schedule.table;
-        let claimants = table.claimants().next_deadline().into_iter();
+        let claimants = table
+            .claimants()
+            .next_deadline()
+            .into_iter()
+            .chain(self.schedule.timers.next_deadline());
         claimants.chain(self.granter.next_deadline()).chain(self.idle.next_deadline(table)).min()
     }
 
@@ -465,13 +503,23 @@ impl Leases {
         let (silent, quiet): (Vec<ClaimantId>, Vec<ClaimantId>) =
             due.into_iter().partition(is_silent);
         for claimant_id in silent {
-            self.evict(now, claimant_id, "it stopped responding", effects);
+            self.evict(now, claimant_id, (Loss::Silent, "it stopped responding"), effects);
         }
         for claimant_id in quiet {
             let last_sent =
                 self.schedule.table.claimant(claimant_id).map(|claimant| claimant.last_sent);
             if last_sent.is_some_and(|last_sent| last_sent + limits::HEARTBEAT <= now) {
                 self.schedule.table.send(now, claimant_id, FromRequester::Alive, effects);
+            }
+        }
+        while let Some(timer) = self.schedule.timers.pop_due(now) {
+            self.idle.invalidate();
+            match timer {
+                Timer::Absence(run) => self.on_absence_due(now, run, effects),
+                Timer::Confirmation(run) => self.schedule.on_confirmation_due(now, run, effects),
+                Timer::Starved(lease) => self.schedule.on_starved_due(now, lease, effects),
+                Timer::Probe(lease) => self.schedule.on_probe_due(now, lease, effects),
+                Timer::Room => {}
             }
         }
         self.assign(now, effects);
@@ -487,11 +535,14 @@ impl Leases {
 
     fn on_ready(&mut self, now: Time, mut task: Task, effects: &mut Vec<Effect>) {
         let run = task.run;
-        let NextRun { wish, audience, session, .. } = std::mem::take(self.next.of(run));
+        let NextRun { wish, audience, session, is_final, .. } = std::mem::take(self.next.of(run));
         task.class.isolation = task.class.isolation.max(self.isolation);
-        let queue_position = self.granter.next_position(&task);
-        self.idle.count_thunk(&self.schedule.table, now);
+        task.is_final |= is_final;
+        self.idle.count_thunk(&mut self.schedule, now);
+        session.into_iter().for_each(|session| self.schedule.record.classify(&mut task, session));
+        let queue_position = self.granter.next_position(&task, self.schedule.record.history());
         self.schedule.add(Task { wish, session, queue_position, ..task }, audience);
+        self.schedule.adopt_orphan(now, run, effects);
         self.granter.grant_near_inputs(&mut self.schedule, now, run, effects);
     }
 }

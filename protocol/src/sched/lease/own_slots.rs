@@ -28,6 +28,8 @@ pub(super) struct OwnSlots {
     limit: u32,
     /// Number of cores that thunks claimed from other members keep busy.
     claimed: u32,
+    /// Number of cores that the owner's other processes leave to guests; `None` if they leave all.
+    free: Option<u32>,
     /// Unfinished runs of guests.
     guests: BTreeSet<RunId>,
     /// The sessions that have slots or keep cores busy.
@@ -41,6 +43,14 @@ impl OwnSlots {
 
     pub(super) fn set_claimed(&mut self, cores: u32) {
         self.claimed = cores;
+    }
+
+    pub(super) fn set_free(&mut self, cores: u32) {
+        self.free = Some(cores).filter(|cores| *cores < self.limit);
+    }
+
+    pub(super) fn free(&self) -> Option<u32> {
+        self.free
     }
 
     pub(super) fn add_guest(&mut self, run: RunId) {

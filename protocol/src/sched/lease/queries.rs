@@ -10,7 +10,7 @@ use crate::name::{ThunkName, ValueName};
 use crate::peer::{PeerId, StreamId};
 use crate::sched::audit::Volunteers;
 use crate::sched::burst::Backlog;
-use crate::sched::estimate::Kind;
+use crate::sched::history::History;
 use crate::sched::reputation::Reputations;
 use crate::thunk::Thunk;
 use crate::time::{Span, Time};
@@ -86,6 +86,11 @@ impl Leases {
         self.schedule.record.reputations()
     }
 
+    /// Returns the run times of this and earlier builds.
+    pub fn history(&self) -> &History {
+        self.schedule.record.history()
+    }
+
     /// Returns the standing of the volunteers.
     pub fn volunteers(&self) -> &Volunteers {
         self.schedule.verifier.volunteers()
@@ -113,7 +118,7 @@ impl Leases {
             self.schedule.table.leases().values().filter_map(|granted| granted.started).min();
         let unknown = (now - started.unwrap_or(now)).max(limits::LATE_RUN_TIME_MIN);
         let sample = self.schedule.table.tasks().values().take(SAMPLE).map(|task| {
-            let times = self.schedule.record.run_times().get(Kind::of(&task.thunk));
+            let times = self.schedule.record.run_times().get(task.kind);
             if times.runs == 0 { unknown } else { times.mean }
         });
         let members = self.schedule.table.claimants().values();

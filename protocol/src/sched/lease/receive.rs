@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::claimant::{Claimant, ClaimantId};
+use super::resumption::Loss;
+use super::starvation::RESERVE_WAIT;
 use super::task::ActiveLease;
+use super::timers::Timer;
 use super::{Effect, Leases};
 use crate::limits;
 use crate::peer::{PeerId, StreamId};
@@ -11,7 +14,8 @@ use crate::sched::reputation::Trust;
 use crate::time::Time;
 use crate::wire::admission::Grant;
 use crate::wire::claim::{
-    FromRequester, FromWorker, KeptOutputs, LeaseId, Open, Receipt, Window, keeper_mark,
+    FromRequester, FromWorker, KeptOutputs, LeaseId, Open, Progress, Receipt, Window, keeper_mark,
+    progress_mark,
 };
 
 impl Leases {
@@ -25,8 +29,9 @@ impl Leases {
     ) {
         if let Some(claimant_id) = self.schedule.table.claimants().of_peer(peer) {
             // The peer knows best whether its older stream is alive.
-            self.evict(now, claimant_id, "it opened another stream", effects);
+            self.evict(now, claimant_id, (Loss::Closed, "it opened another stream"), effects);
         }
+        self.schedule.record_contact(now);
         let wait = match self.schedule.record.reputations().trust(now, Some(peer)) {
             Trust::Nothing(until) => until - now,
             _ if self.schedule.table.claimants().len() > limits::CLAIMANTS => limits::OFFER_LIFE,
@@ -40,6 +45,12 @@ impl Leases {
                 if can_keep {
                     self.schedule.custody.add_keeper(peer);
                 }
+                if open.holds.contains(&progress_mark()) {
+                    claimant.resumes = claimant.cohort.is_none();
+                    let request = FromRequester::Report { resumes: claimant.resumes };
+                    effects.push(Effect::Send(stream, request));
+                }
+                claimant.speed = self.schedule.record.history().speed(Some(peer));
                 open.holds.into_iter().for_each(|name| claimant.holds.insert(name));
                 self.schedule.table.claimants_mut().insert(stream, claimant);
                 return;
@@ -80,6 +91,17 @@ impl Leases {
             FromWorker::Receipt(receipt) => self.on_receipt(now, claimant_id, *receipt, effects),
             FromWorker::Kept(lease, kept) => self.on_kept(claimant_id, lease, kept),
             FromWorker::HandBack(leases) => self.on_hand_back(now, claimant_id, &leases, effects),
+            FromWorker::Progress(Progress { reserve, starved, orphans }) => {
+                let (resumer, reserve_opens) =
+                    (claimant.peer.filter(|_| claimant.resumes), claimant.opened + RESERVE_WAIT);
+                if std::mem::replace(&mut claimant.reserve, reserve) == 0 && reserve > 0 {
+                    self.schedule.timers.set(reserve_opens.max(now), Timer::Room);
+                }
+                self.schedule.on_starved(now, claimant_id, &starved, effects);
+                if let Some(peer) = resumer {
+                    self.on_orphans(now, (claimant_id, peer), orphans, effects);
+                }
+            }
         }
     }
 
@@ -118,6 +140,7 @@ impl Leases {
         let Some(claimant) = self.schedule.table.claimant_mut(claimant_id) else { return };
         // Several may arrive for one window, because leases in flight are handed back one by one.
         let had_asked = std::mem::take(&mut claimant.window) != Window::default();
+        let had_asked = std::mem::take(&mut claimant.reserve) > 0 || had_asked;
         let peer = claimant.peer;
         let taken: Vec<ActiveLease> = leases
             .iter()

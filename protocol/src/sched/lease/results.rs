@@ -47,7 +47,7 @@ impl Leases {
         let can_run_here = table.own_slots(task) > 0;
         let kept =
             custody.accept_kept(task, claimant, (&signed.reduction, &granted.kept), can_run_here);
-        let is_timed = timeline.ended > Span::ZERO;
+        let is_timed = timeline.ended > Span::ZERO && !granted.is_disturbed;
         let ended = if is_timed { (granted.at + timeline.ended).min(now) } else { now };
         let upload_bytes = task.inputs.upload_bytes;
         if is_timed && let Some(line) = table.claimants_mut().line_mut(peer) {
@@ -58,6 +58,11 @@ impl Leases {
         granted.pending = Some((peer, signed));
         granted.kept = kept;
         granted.ended = Some(ended);
+        granted.starved_since = None;
+        if is_timed {
+            // The message of its start has been on its way, and that of its end may have been longer.
+            granted.started = Some((granted.at + timeline.started).min(ended));
+        }
     }
 
     /// Handles the outputs of a lease. If the run was stopped meanwhile, nothing happens.
@@ -109,14 +114,15 @@ impl Leases {
         signed: SignedReduction,
         effects: &mut Vec<Effect>,
     ) {
-        let Schedule { table, custody, record, .. } = &mut self.schedule;
-        let Some(task) = table.task(granted.run) else { return };
-        if signed.remembered {
-            record.answered(now, peer);
-        } else {
-            record.ran_on(now, peer, granted.kind, now - granted.started.unwrap_or(granted.at));
+        if !self.accepts_result(now, &granted, Some(peer), effects) {
+            return;
         }
-        record.blame(now, task.name, Some(peer));
+        match signed.remembered {
+            true => self.schedule.record.answered(now, peer),
+            false => self.schedule.record_run(now, &granted, Some(peer)),
+        }
+        let Schedule { table, custody, .. } = &mut self.schedule;
+        let Some(task) = table.task(granted.run) else { return };
         let holder = granted.cohort.is_none().then_some(peer);
         let fetched = custody.record_outputs(now, task, holder, (&signed, &granted.kept), effects);
         if let Some(claimant) = table.claimant_mut(granted.claimant) {
@@ -138,16 +144,14 @@ impl Leases {
         end: Result<Outputs, Failure>,
         effects: &mut Vec<Effect>,
     ) {
-        let Schedule { table, custody, record, .. } = &mut self.schedule;
-        let Some(granted) = table.remove_lease(ClaimantId::Own, lease) else {
-            return table.count_unexpected_receipt(lease, effects);
+        let Some(granted) = self.schedule.table.remove_lease(ClaimantId::Own, lease) else {
+            return self.schedule.table.count_unexpected_receipt(lease, effects);
         };
-        let Some(task) = table.task(granted.run) else { return };
         match end {
+            Ok(_) if !self.accepts_result(now, &granted, None, effects) => {}
             Ok(outputs) => {
-                record.ran_here(now, granted.kind, now - granted.at);
-                record.blame(now, task.name, None);
-                custody.record_own_outputs(now, granted.kind, outputs.values());
+                self.schedule.record_run(now, &granted, None);
+                self.schedule.custody.record_own_outputs(now, granted.kind, outputs.values());
                 self.schedule.count_overtaken(now, &granted);
                 self.schedule.finish(now, granted.run, Ok(outputs), effects);
             }

@@ -5,29 +5,36 @@ use std::sync::Arc;
 
 use super::Effect;
 use super::claimant::{Claimant, ClaimantId};
+use super::copies::Purpose;
 use super::outputs::OutputCustody;
 use super::preference::Preference;
+use super::resumption::Resumption;
+use super::starvation::RESERVE_WAIT;
 use super::table::LeaseTable;
 use super::task::{ActiveLease, Task};
+use super::timers::Timers;
 use super::track_record::TrackRecord;
 use super::verification::Verifier;
 use crate::disclosure::Audience;
 use crate::graph::Outputs;
 use crate::limits;
+use crate::peer::PeerId;
 use crate::sched::force::{Failure, FailureClass, RunId};
 use crate::sched::reputation::Trust;
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::wire::claim::{Capabilities, FromRequester};
 
-/// Thunks fill all slots first, and then the workers' queues.
+/// Thunks fill all slots first, then the workers' queues, and as the last resort the slots whose cores are busy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum FillTarget {
     Slots,
     Queues,
+    Reserves,
 }
 
-/// Preferred, own and directly connected claimants first, then the share of free slots, the speed and the id.
-type ClaimantRank = ((bool, bool, bool), u64, u64, ClaimantId);
+/// Preferred, own and directly connected claimants first, then the class of the speed, the share of free slots, the speed
+/// and the id.
+type ClaimantRank = ((bool, bool, bool, i32), u64, u64, ClaimantId);
 
 /// The parts that every choice of a lease consults. Changes that concern several of them are made here.
 pub(super) struct Schedule {
@@ -36,16 +43,23 @@ pub(super) struct Schedule {
     pub(super) custody: OutputCustody,
     pub(super) record: TrackRecord,
     pub(super) preference: Preference,
+    pub(super) resumption: Resumption,
+    pub(super) timers: Timers,
+    /// True if a much faster claimant is served before one with more free slots.
+    ranks_by_speed: bool,
 }
 
 impl Schedule {
-    pub(super) fn new(own: Capabilities) -> Self {
+    pub(super) fn new(own: Capabilities, ranks_by_speed: bool) -> Self {
         Self {
+            ranks_by_speed,
             table: LeaseTable::new(own),
             verifier: Verifier::default(),
             custody: OutputCustody::default(),
             record: TrackRecord::default(),
             preference: Preference::default(),
+            resumption: Resumption::default(),
+            timers: Timers::default(),
         }
     }
 
@@ -70,6 +84,7 @@ impl Schedule {
             return;
         };
         debug_assert!(self.verifier.admits(run, claimant));
+        self.resumption.remove(run);
         if to == ClaimantId::Own {
             self.custody.copy_inputs(now, task, effects);
         } else if let Some(terms) = self.custody.terms(self.table.next_lease(), task, claimant) {
@@ -86,7 +101,7 @@ impl Schedule {
         end: Result<Outputs, Failure>,
         effects: &mut Vec<Effect>,
     ) {
-        if self.table.remove(now, run, effects) {
+        if self.remove(now, run, effects) {
             self.verifier
                 .close(run, end.as_ref().is_err_and(|it| it.class == FailureClass::Program));
             effects.push(Effect::Ended(run, end));
@@ -95,8 +110,16 @@ impl Schedule {
 
     /// Removes a run that is no longer wanted.
     pub(super) fn stop(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) {
-        self.table.remove(now, run, effects);
+        self.remove(now, run, effects);
         self.verifier.close(run, false);
+    }
+
+    fn remove(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) -> bool {
+        if let Some(first) = self.table.task(run).and_then(|task| task.unconfirmed.as_ref()) {
+            self.record.remove_unconfirmed(first.peer);
+        }
+        self.resumption.remove(run);
+        self.table.remove(now, run, effects)
     }
 
     /// Queues a run that the verifier doubts. Its copies on volunteers began too early to be independent.
@@ -113,11 +136,41 @@ impl Schedule {
         self.table.enqueue(run);
     }
 
-    /// Counts a finished run against the peers that were late with it.
+    /// Learns from a run that has ended with a result, on `peer`.
+    pub(super) fn record_run(&mut self, now: Time, granted: &ActiveLease, peer: Option<PeerId>) {
+        let Some(task) = self.table.task(granted.run) else { return };
+        let started = granted.started.unwrap_or(granted.at);
+        self.record.reputations_mut().record_success(now, peer, now - started, Span::ZERO);
+        // The time of its outputs is that of the line.
+        let took = granted.ended.unwrap_or(now) - started;
+        if !granted.is_disturbed && !granted.reports_failure {
+            self.record.measure(now, task, peer, took);
+        }
+        let others = task.leases.iter().filter_map(|lease| self.table.lease(*lease));
+        let mut measured = vec![peer];
+        for other in others.filter(|it| !it.is_disturbed && it.pending.is_none()) {
+            let Some((holder, started)) = self.table.claimant(other.claimant).zip(other.started)
+            else {
+                continue;
+            };
+            self.record.measure_unfinished(now, task.step, holder.peer, now - started);
+            measured.push(holder.peer);
+        }
+        for peer in measured {
+            self.table.claimants_mut().set_speed(peer, self.record.history().speed(peer));
+        }
+        self.table.budget_mut().work += took;
+    }
+
+    /// Counts a finished run against the peers that were late with it, without a reason that they have shown.
     pub(super) fn count_overtaken(&mut self, now: Time, granted: &ActiveLease) {
         let Some(task) = self.table.task(granted.run) else { return };
+        if matches!(granted.purpose, Some(Purpose::Overtaking(_))) {
+            return;
+        }
         let others = task.leases.iter().filter_map(|lease| self.table.lease(*lease));
-        let late = others.filter(|other| other.at + limits::LATE_RUN_TIME_MIN <= granted.at);
+        let late =
+            others.filter(|it| !it.is_disturbed && it.at + limits::LATE_RUN_TIME_MIN <= granted.at);
         let peers = late.filter_map(|other| self.table.claimant(other.claimant)?.peer);
         for peer in peers.collect::<Vec<_>>() {
             self.record.reputations_mut().record_overtaken(now, Some(peer));
@@ -125,7 +178,7 @@ impl Schedule {
     }
 
     /// Returns the claimant to serve next: a preferred member, then this machine, then one with a
-    /// direct connection, then the one with the largest share of free slots, then the fastest.
+    /// direct connection, then a much faster one, then the one with the largest share of free slots, then the fastest.
     pub(super) fn next_claimant(
         &self,
         now: Time,
@@ -148,6 +201,7 @@ impl Schedule {
                     self.preference.includes(claimant.peer),
                     *claimant_id == ClaimantId::Own,
                     !claimant.line.is_relayed,
+                    if self.ranks_by_speed { claimant.speed.class() } else { 0 },
                 );
                 Some((is_first, u64::from(room) * 1000 / u64::from(bound), speed, *claimant_id))
             });
@@ -176,7 +230,10 @@ impl Schedule {
     ) -> Option<(u32, u32)> {
         let window = match target {
             FillTarget::Queues if claimant.queue_opens <= now => claimant.window.cores(),
-            FillTarget::Queues | FillTarget::Slots => claimant.window.slots,
+            FillTarget::Reserves if claimant.opened + RESERVE_WAIT <= now => {
+                claimant.window.slots.saturating_add(claimant.reserve)
+            }
+            FillTarget::Queues | FillTarget::Slots | FillTarget::Reserves => claimant.window.slots,
         };
         if window <= claimant.cores {
             return None;
@@ -184,13 +241,21 @@ impl Schedule {
         let trust = self.record.reputations().trust(now, claimant.peer);
         let bound = match trust {
             Trust::Full => window,
-            Trust::Probe => window.min(u32::from(claimant.leases.is_empty())),
+            Trust::Probe if self.has_probe(claimant) => 0,
+            Trust::Probe => window.min(claimant.cores + 1),
             Trust::Nothing(_) => 0,
         };
         let volunteer = claimant.cohort.and(claimant.peer);
         let bound = volunteer.map_or(bound, |peer| bound.min(self.verifier.allowance(peer)));
         let room = bound.saturating_sub(claimant.cores);
         (room > 0).then_some((room, bound))
+    }
+
+    /// Returns true if a claimant has a lease from after its backoff. Older ones may last for hours, and show nothing.
+    fn has_probe(&self, claimant: &Claimant) -> bool {
+        let since = self.record.reputations().get(claimant.peer).map(|it| it.backoff_until());
+        let mut leases = claimant.leases.iter().filter_map(|lease| self.table.lease(*lease));
+        leases.any(|granted| Some(granted.at) >= since)
     }
 
     /// Returns the next time at which a claimant accepts more: after its backoff, or in its queue.
@@ -239,12 +304,16 @@ impl Schedule {
         self.table.has_room(task, claimant, bound)
             && self.table.has_devices(claimant, task.class)
             && !self.is_avoided(now, task, claimant)
+            && !self.awaits_confirmation(task, claimant)
+            && self.resumption.awaits(task.run).is_none()
             && self.verifier.admits(task.run, claimant)
     }
 
     /// Returns true if a run must not start on this claimant, because the owner needs the machine.
     pub(super) fn yields(&self, run: RunId, claimant_id: ClaimantId) -> bool {
-        claimant_id == ClaimantId::Own && self.table.own().yields(run, self.table.tasks().len())
+        claimant_id == ClaimantId::Own
+            && (self.table.own().yields(run, self.table.tasks().len())
+                || self.would_starve_here(run))
     }
 
     /// Returns true if the thunk failed on that claimant, and another one could run it.
@@ -264,6 +333,10 @@ impl Schedule {
         let tasks = self.table.tasks();
         if tasks.len() <= CHECKED_MAX {
             self.table.check_invariants();
+            self.resumption
+                .check_invariants(|run| tasks.get(&run).is_some_and(|it| it.leases.is_empty()));
+            let unconfirmed = tasks.values().filter(|task| task.unconfirmed.is_some());
+            debug_assert_eq!(unconfirmed.count(), self.record.unconfirmed());
             self.verifier.check_invariants(|run| tasks.contains_key(run));
             debug_assert!(tasks.values().all(|it| it.is_public == self.verifier.is_public(it.run)));
         }

@@ -88,6 +88,9 @@ impl Leases {
             let task = self.schedule.table.task(run)?;
             let (stage, since) = match lease {
                 Some(lease) => self.schedule.stage_of(lease),
+                None if let Some(peer) = self.schedule.resumption.awaits(run) => {
+                    (Stage::Runs(Some(peer)), task.ready_at)
+                }
                 None if self.granter.awaits_preferred() => {
                     (Stage::Waits(WaitReason::Preferred), task.ready_at)
                 }

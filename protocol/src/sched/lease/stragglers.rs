@@ -2,15 +2,19 @@
 
 use std::collections::VecDeque;
 
-use super::claimant::Claimant;
+use super::claimant::{Claimant, ClaimantId};
 use super::schedule::Schedule;
 use super::table::LeaseTable;
 use super::task::{ActiveLease, Task};
 use super::track_record::TrackRecord;
 use crate::limits;
+use crate::sched::estimate::RunTimeStats;
 use crate::sched::speculation::{Overview, RunProgress, Speculation};
 use crate::time::{Span, Time};
 use crate::wire::claim::LeaseId;
+
+/// Part of its age after which a run is compared with idle slots again, as a divisor.
+const RECHECK_DIVISOR: u64 = 16;
 
 /// Compares the progress of leases with that of earlier runs. It changes nothing.
 pub(super) struct LateRuns<'a> {
@@ -89,7 +93,8 @@ impl<'a> LateRuns<'a> {
     pub(super) fn steady_for(&self, now: Time, granted: &ActiveLease, is_quiet: bool) -> Span {
         let age = now - granted.at;
         let is_changing = age < limits::LEASE_STALE || granted.pending.is_some();
-        let may_rest = self.table.is_single(granted) || is_quiet;
+        let may_rest =
+            self.table.is_single(granted) || is_quiet || self.speculation.follows_progress();
         let steady = match self.run_progress(now, granted) {
             Some(progress) if !is_changing && may_rest => match progress.ran {
                 Some(_) => self.speculation.steady_for(&progress),
@@ -97,9 +102,42 @@ impl<'a> LateRuns<'a> {
             },
             _ => return Span::ZERO,
         };
+        let steady = match granted.started.filter(|_| self.speculation.follows_progress()) {
+            // Budgets, estimates and the patience of probes change with time.
+            Some(started)
+                if steady == Span::MAX
+                    || granted.starved_since.is_some()
+                    || self.may_overtake() =>
+            {
+                steady.min((now - started) / RECHECK_DIVISOR)
+            }
+            _ => steady,
+        };
         let task = granted.had_copy.then(|| self.table.task(granted.run)).flatten();
         let next_copy = task.map(|task| self.next_copy_at(now, task));
         next_copy.filter(|at| *at > now).map_or(steady, |at| steady.min(at - now))
+    }
+
+    /// Returns true if an idle slot may be better for a run than its own.
+    pub(super) fn may_overtake(&self) -> bool {
+        let claimants = self.table.claimants();
+        claimants.are_unequal()
+            || claimants.len() > 1
+                && claimants.get(&ClaimantId::Own).is_some_and(Claimant::has_free_cores)
+    }
+
+    /// Returns the run times with which a lease is compared: those of its step on its machine, or else those of its kind.
+    fn run_times(&self, granted: &ActiveLease) -> RunTimeStats {
+        let of_step = || {
+            let speed = self.table.claimant(granted.claimant)?.speed;
+            let work = self.record.history().remembered(self.table.task(granted.run)?.step);
+            let work = work.filter(|work| work.is_exact)?;
+            let mean = work.time_at(speed);
+            let deviation = (work.bound_at(speed) - mean) / 4;
+            Some(RunTimeStats { runs: limits::KIND_RUNS_MIN, mean, deviation })
+        };
+        let of_step = self.speculation.follows_progress().then(of_step).flatten();
+        of_step.unwrap_or_else(|| self.record.run_times().get(granted.kind))
     }
 
     fn run_progress(&self, now: Time, granted: &ActiveLease) -> Option<RunProgress> {
@@ -109,18 +147,14 @@ impl<'a> LateRuns<'a> {
             None => self.record.speed_permille(self.table.claimant(granted.claimant)?.peer),
         };
         let ran = granted.started.map(|started| now - started);
-        Some(RunProgress {
-            ran,
-            run_times: self.record.run_times().get(granted.kind),
-            speed_permille,
-        })
+        Some(RunProgress { ran, run_times: self.run_times(granted), speed_permille })
     }
 
     /// Returns the estimated time until a claimant has a free slot; zero if unknown.
     fn time_until_free(&self, now: Time, holder: &Claimant) -> Span {
         let running = holder.leases.iter().filter_map(|lease| {
             let granted = self.table.lease(*lease)?;
-            Some(self.record.run_times().get(granted.kind).mean - (now - granted.started?))
+            Some(self.run_times(granted).mean - (now - granted.started?))
         });
         running.min().unwrap_or_default()
     }
@@ -129,7 +163,10 @@ impl<'a> LateRuns<'a> {
     /// run for much longer than the copies before it had when it began.
     fn may_have_copy(&self, now: Time, lease: LeaseId) -> bool {
         let Some(task) = self.table.newest_copy_of(lease) else { return false };
-        task.leases.len() < self.speculation.copies_of_one() && self.next_copy_at(now, task) <= now
+        let is_starved = self.table.lease(lease).is_some_and(|it| it.starved_since.is_some());
+        task.leases.len() < self.speculation.copies_of_one()
+            && self.next_copy_at(now, task) <= now
+            && (is_starved || task.next_probe <= now)
     }
 
     /// Returns the time from which the newest copy of a thunk has run long enough for another one.
@@ -140,9 +177,32 @@ impl<'a> LateRuns<'a> {
         last + (last - first).saturating_mul(limits::LEASE_COPY_PATIENCE)
     }
 
+    /// Returns true if a run's machine would report a lack of progress. After a long time, a run of its kind must also
+    /// have lasted about as long elsewhere, because a report may be false.
+    fn seems_healthy(&self, now: Time, granted: &ActiveLease) -> bool {
+        let Some(ran) = granted.started.map(|started| now - started) else { return false };
+        let is_witness = |other: &ActiveLease| {
+            (other.kind == granted.kind
+                && other.claimant != granted.claimant
+                && other.run != granted.run)
+                && other.started.is_some_and(|started| now - started >= ran / 2)
+        };
+        self.table.claimant(granted.claimant).is_some_and(|it| it.resumes || it.peer.is_none())
+            && (ran < limits::HEALTHY_RUN_TIME || self.table.leases().values().any(is_witness))
+    }
+
     /// Returns the urgency of a copy; `None` if no copy is needed.
     fn urgency_of(&self, now: Time, granted: &ActiveLease, all: &Overview) -> Option<Span> {
-        let urgency = self.speculation.urgency(&self.run_progress(now, granted)?, all);
+        let progress = self.run_progress(now, granted)?;
+        if self.speculation.follows_progress() && granted.pending.is_none() {
+            if let Some(at) = granted.relief_at() {
+                return (at <= now).then_some(Span::MAX);
+            }
+            if progress.run_times.runs == 0 && self.seems_healthy(now, granted) {
+                return None;
+            }
+        }
+        let urgency = self.speculation.urgency(&progress, all);
         match granted.started {
             Some(_) => urgency,
             None => urgency.or((now - granted.at).checked_sub(limits::START_TIMEOUT)),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::claimant::{Claimant, ClaimantId};
 use super::claimants::Claimants;
+use super::copies::{Budget, Purpose};
 use super::outputs::InputPlaces;
 use super::own_slots::OwnSlots;
 use super::ready_queues::{QueuePosition, ReadyQueues, SharedInputs};
@@ -11,7 +12,6 @@ use super::task::{ActiveLease, Task};
 use super::{Effect, LeaseCounters, LeaseEvent};
 use crate::limits;
 use crate::peer::PeerId;
-use crate::sched::estimate::Kind;
 use crate::sched::force::RunId;
 use crate::sched::level::Level;
 use crate::thunk::{DeviceCounts, Thunk};
@@ -28,6 +28,7 @@ pub(super) struct LeaseTable {
     claimants: Claimants,
     own: OwnSlots,
     counts: LeaseCounters,
+    budget: Budget,
     /// Number of times that a lease began or ended.
     version: u64,
     /// Time when a task was last removed.
@@ -44,6 +45,7 @@ impl LeaseTable {
             claimants: Claimants::new(Claimant::new(Time::ZERO, None, own, Window::default())),
             own: OwnSlots::default(),
             counts: LeaseCounters::default(),
+            budget: Budget::default(),
             version: 0,
             last_removal: Time::ZERO,
         }
@@ -108,6 +110,14 @@ impl LeaseTable {
     /// Returns the counters, without those of moves and second copies.
     pub(super) fn counts(&self) -> LeaseCounters {
         self.counts
+    }
+
+    pub(super) fn budget(&self) -> Budget {
+        self.budget
+    }
+
+    pub(super) fn budget_mut(&mut self) -> &mut Budget {
+        &mut self.budget
     }
 
     /// Returns a number that changes when a lease begins or ends.
@@ -202,13 +212,17 @@ impl LeaseTable {
         let started = (claimant_id == ClaimantId::Own).then_some(now);
         let granted = ActiveLease {
             run,
-            kind: Kind::of(&task.thunk),
+            kind: task.kind,
             had_copy: task.leases.len() > 1,
+            purpose: None,
             claimant: claimant_id,
             cores,
             cohort: claimant.cohort,
             at: now,
             started,
+            starved_since: None,
+            is_disturbed: false,
+            reports_failure: false,
             listed: now,
             pending: None,
             ended: None,
@@ -223,15 +237,24 @@ impl LeaseTable {
         });
     }
 
-    fn cancel_copies(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) {
+    pub(super) fn cancel_copies(&mut self, now: Time, run: RunId, effects: &mut Vec<Effect>) {
         let Some(task) = self.tasks.get(&run) else { return };
-        let name = task.name;
         for lease in task.leases.clone() {
-            if let Some(wasted) = self.revoke(now, lease, effects) {
-                self.counts.wasted += wasted;
-                effects.push(Effect::Event(LeaseEvent::Wasted(name, wasted)));
-            }
+            self.cancel_copy(now, lease, effects);
         }
+    }
+
+    /// Revokes a lease, and counts its time as wasted.
+    pub(super) fn cancel_copy(&mut self, now: Time, lease: LeaseId, effects: &mut Vec<Effect>) {
+        let Some(granted) = self.granted.get(&lease) else { return };
+        let Some(name) = self.tasks.get(&granted.run).map(|task| task.name) else { return };
+        let is_probe = matches!(granted.purpose, Some(Purpose::Probe(_)));
+        let Some(wasted) = self.revoke(now, lease, effects) else { return };
+        self.counts.wasted += wasted;
+        if is_probe {
+            self.budget.spent += wasted;
+        }
+        effects.push(Effect::Event(LeaseEvent::Wasted(name, wasted)));
     }
 
     /// Revokes a lease and notifies its holder. Returns how long the lease ran.
@@ -319,7 +342,8 @@ impl LeaseTable {
     pub(super) fn notify_idle(&mut self, now: Time, effects: &mut Vec<Effect>) {
         for claimant_id in self.claimants.take_changed() {
             let Some(claimant) = self.claimants.get(&claimant_id) else { continue };
-            let is_idle = claimant.leases.is_empty() && claimant.window.slots > 0;
+            let is_idle =
+                claimant.leases.is_empty() && claimant.window.slots.max(claimant.reserve) > 0;
             if is_idle && claimant.peer.is_some() && !claimant.is_notified {
                 self.send(now, claimant_id, FromRequester::Dry, effects);
                 if let Some(claimant) = self.claimants.get_mut(&claimant_id) {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use super::claimant::ClaimantId;
+use super::confirmation::Unconfirmed;
+use super::copies::Purpose;
 use super::outputs::InputPlaces;
 use super::own_slots::SessionId;
 use super::ready_queues;
@@ -13,6 +15,7 @@ use crate::peer::PeerId;
 use crate::sched::custody::OutputPolicy;
 use crate::sched::estimate::Kind;
 use crate::sched::force::RunId;
+use crate::sched::history::Step;
 use crate::sched::level::Level;
 use crate::thunk::{OutputObject, Thunk};
 use crate::time::Time;
@@ -34,6 +37,8 @@ pub(super) struct Task {
     pub(super) run: RunId,
     pub(super) name: ThunkName,
     pub(super) thunk: Arc<Thunk>,
+    pub(super) kind: Kind,
+    pub(super) step: Step,
     pub(super) level: Level,
     pub(super) queue_position: QueuePosition,
     pub(super) class: ResourceClass,
@@ -47,6 +52,14 @@ pub(super) struct Task {
     pub(super) leases: Vec<LeaseId>,
     pub(super) failures: u32,
     pub(super) losses: u32,
+    /// Number of times that it was taken back from a busy worker.
+    pub(super) starvations: u32,
+    /// Claimants whose probes of it have not ended in time, and the earliest time for another probe.
+    pub(super) probed: Vec<ClaimantId>,
+    pub(super) next_probe: Time,
+    /// True if its session does not repeat it after a failure.
+    pub(super) is_final: bool,
+    pub(super) unconfirmed: Option<Unconfirmed>,
     /// True while volunteers may get it.
     pub(super) is_public: bool,
     pub(super) session: Option<SessionId>,
@@ -59,12 +72,20 @@ pub(super) struct ActiveLease {
     pub(super) kind: Kind,
     /// True if the thunk has had another lease at the same time.
     pub(super) had_copy: bool,
+    /// Reason for a second copy, if the policy has a budget.
+    pub(super) purpose: Option<Purpose>,
     pub(super) claimant: ClaimantId,
     pub(super) cores: u32,
     /// Ticket of the claimant, if it is a volunteer.
     pub(super) cohort: Option<Cohort>,
     pub(super) at: Time,
     pub(super) started: Option<Time>,
+    /// Time since which the worker has no core for it.
+    pub(super) starved_since: Option<Time>,
+    /// True if it has starved or was resumed, so that its times say nothing about its step, machine or line.
+    pub(super) is_disturbed: bool,
+    /// True if its result describes a failure, as that of a failed test does.
+    pub(super) reports_failure: bool,
     /// Last time that the worker listed the lease.
     pub(super) listed: Time,
     /// Worker and reduction, while the result is pending.
@@ -84,9 +105,12 @@ impl Task {
         thunk: Arc<Thunk>,
         level: Level,
     ) -> Self {
+        let kind = Kind::of(&thunk);
         Self {
             run,
             name,
+            kind,
+            step: Step::of(&thunk, kind),
             level,
             queue_position: (0, 0, run),
             class: ResourceClass::of(&thunk.spec().limits),
@@ -99,6 +123,11 @@ impl Task {
             leases: Vec::new(),
             failures: 0,
             losses: 0,
+            starvations: 0,
+            probed: Vec::new(),
+            next_probe: now,
+            is_final: !thunk.spec().limits.devices.is_empty(),
+            unconfirmed: None,
             is_public: false,
             session: None,
             thunk,

@@ -1,8 +1,11 @@
 //! Tests of the lease machine, one situation at a time. `tests/cluster` tests all machines
 //! together.
 
+mod confirmation;
 mod custody;
+mod progress;
 mod sessions;
+mod speeds;
 mod stages;
 mod stragglers;
 mod transfers;

@@ -19,7 +19,6 @@ use super::task::Task;
 use crate::limits;
 use crate::name::ValueName;
 use crate::sched::custody::OutputPolicy;
-use crate::sched::estimate::Kind;
 use crate::time::{Span, Time};
 use crate::wire::claim::LeaseId;
 
@@ -88,7 +87,7 @@ impl Schedule {
         {
             return false;
         }
-        let times = self.record.run_times().get(Kind::of(&task.thunk));
+        let times = self.record.run_times().get(task.kind);
         let rounds = (self.table.queues().len() as u64).div_ceil(self.table.own_slots(task).into());
         let transfers =
             worker.line.cost(task.inputs.upload_bytes, self.custody.returned_bytes(task));

@@ -1,0 +1,84 @@
+//! Placement by remembered run times and measured speeds.
+
+use super::*;
+use crate::sched::estimate::Kind;
+use crate::sched::history::Step;
+
+/// Returns a machine that remembers these steps with their seconds here, and workers with these speeds in percent.
+fn remembering(steps: &[(&str, u64)], speeds: &[u64]) -> Bench {
+    let mut history = History::default();
+    let workers = (1..).map(|number| Some(peer(number))).zip(speeds.iter().copied());
+    let machines = Vec::from_iter([(None, 100)].into_iter().chain(workers));
+    for _ in 0..8 {
+        for (label, seconds) in steps {
+            let thunk = thunk(label, "tree");
+            for (machine, speed) in &machines {
+                let took = Span::from_s(seconds * 100) / *speed;
+                history.record(Step::of(&thunk, Kind::of(&thunk)), *machine, took);
+            }
+        }
+    }
+    let mut bench = Bench::new();
+    bench.send(Input::History(Box::new(history)));
+    bench
+}
+
+fn name(label: &str) -> ThunkName {
+    thunk(label, "tree").encode().unwrap().0
+}
+
+#[test]
+fn the_step_that_took_longest_starts_first() {
+    let mut bench = remembering(&[("a.o", 1), ("long.o", 10), ("b.o", 2)], &[100]);
+    for label in ["a.o", "b.o", "long.o", "new.o"] {
+        bench.ready(label);
+    }
+    let order = Vec::from_iter(bench.open(1, 4, 0).granted_leases().into_iter().map(|it| it.2));
+    assert_eq!(order, ["new.o", "long.o", "b.o", "a.o"].map(name));
+}
+
+#[test]
+fn a_slow_worker_gets_only_what_a_fast_one_would_finish_later() {
+    let labels = Vec::from_iter((0..6).map(|number| format!("{number}.o")));
+    let steps = Vec::from_iter(labels.iter().map(|label| (label.as_str(), 1)));
+    for (count, on_slow) in [(3, 0), (6, 1)] {
+        let mut bench = remembering(&steps, &[100, 25]);
+        labels.iter().take(count).for_each(|label| _ = bench.ready(label));
+        bench.open(2, 1, 0).pass(limits::CLAIM_SPREAD).open(1, 1, 0).pass(Span::from_ms(100));
+        let claimants = bench.claimants();
+        assert_eq!(claimants[0], stream(1), "although the slow one has claimed first");
+        assert_eq!(claimants.len(), 1 + on_slow, "{count} thunks");
+    }
+}
+
+#[test]
+fn a_thunk_stops_waiting_for_a_fast_worker_that_is_overdue() {
+    let mut bench = remembering(&[("a.o", 1), ("b.o", 1)], &[100, 25]);
+    bench.open(1, 1, 0).open(2, 1, 0).pass(Span::from_s(1)).ready("a.o");
+    bench.ready("b.o");
+    assert_eq!(bench.pass_beside(Span::from_s(2), &[1, 2]).claimants(), [stream(1)]);
+    assert_eq!(bench.pass_beside(Span::from_s(3), &[1, 2]).claimants(), [stream(2)]);
+}
+
+#[test]
+fn an_idle_slot_of_this_machine_takes_over_only_what_it_would_finish_sooner() {
+    for (ran_s, is_copied) in [(60, true), (350, false)] {
+        let mut bench = remembering(&[("a.o", 100)], &[25]);
+        bench.open_reporting(1, 1, 1).pass(Span::from_s(1)).ready("a.o");
+        bench.pass_beside(Span::from_s(ran_s), &[1]).granted_leases();
+        let claimants = bench.send(Input::OwnSlots(1)).pass(Span::from_s(1)).claimants();
+        assert_eq!(claimants == [ClaimantId::Own], is_copied, "after {ran_s} s");
+    }
+}
+
+#[test]
+fn this_machine_doubts_a_worker_of_unknown_speed_for_a_limited_time() {
+    let mut bench = Bench::new();
+    bench.open_reporting(1, 1, 1).ready("long");
+    bench.pass_beside(Span::from_s(2), &[1]).granted_leases();
+    let claimants = bench.send(Input::OwnSlots(1)).pass(Span::from_s(1)).claimants();
+    assert_eq!(claimants, [ClaimantId::Own]);
+    bench.pass_beside(Span::from_s(3600), &[1]);
+    assert!(bench.leases.counts().wasted <= Span::from_s(3600) / 20, "{:?}", bench.leases.counts());
+    assert_eq!(bench.leases.load(), (1, 1));
+}
