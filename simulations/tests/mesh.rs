@@ -148,7 +148,11 @@ fn late_copies_earlier_but_at_most_a_tenth_of_the_slots() {
         format!("[[platform.hosts]]\nname = 'slow'\ncount = {count}\nspeed = 0.15\ncores = 2")
     };
     let stages = "kind = 'fan'\nstages = 20\nwidth = 60\nwork = 2\nsplit = 0.1\njoin = 0.1";
-    let run = |name: &str, count: u32| speculating(name, &slow(count), stages, 3);
+    // The default placement would keep the tasks from slow machines.
+    let run = |name: &str, count: u32| {
+        let root = format!("{PROTOCOL}\nspeculation = '{name}'");
+        scenario(&root, &slow(count), stages, "fifo").unwrap().run(3).unwrap().summary
+    };
     // Two of 62 slots are slow. A task beyond the usual duration is slower than three quarters of
     // all tasks.
     let [none, ours, late] = ["none", "ours", "late"].map(|name| run(name, 1).makespan_s);

@@ -199,7 +199,7 @@ fn describe_speculation(name: SpeculationName) -> &'static str {
     match name {
         SpeculationName::None => "Only when a machine does not start the thunk in time",
         SpeculationName::Ours => {
-            "When the thunk takes much longer than others with the same program"
+            "When the thunk starves, is late, or would end sooner on another machine"
         }
         SpeculationName::Late => {
             "When the thunk is among the slowest quarter; most time left first, never on slow machines"

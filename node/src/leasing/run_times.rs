@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::net::identity::{Replace, remove_unfinished_in, write_private};
 
 /// Path of the file in a home.
-pub const RUN_TIMES_FILE: &str = "scheduler/run-times";
+pub(super) const RUN_TIMES_FILE: &str = "scheduler/run-times";
 
 /// Time between two writes while builds run.
 const SAVE_EVERY: Duration = Duration::from_secs(60);

@@ -4,7 +4,7 @@
 //! | purpose | reason | cost for the budget |
 //! |---|---|---|
 //! | relief | the run starves, or does not start | none |
-//! | overtaking | a faster machine would finish first | the run that is overtaken, unless this machine does it |
+//! | overtaking | a faster machine would finish first | the run that is overtaken, unless that is short or this machine overtakes it |
 //! | probe | the run is late, and may be stuck or just long | the copy, unless it ends first. It has a limited time |
 
 use super::Effect;
@@ -92,7 +92,8 @@ impl Schedule {
         let (task, ran) = (self.table.task(granted.run)?, now - granted.started?);
         let work = self.work_of(task)?.after(ran, holder.speed);
         let (left, copy) = (work.time_at(holder.speed) - ran, self.time_on(task, work, to));
-        let cost = if to.peer.is_some() { ran + copy } else { Span::ZERO };
+        let is_charged = to.peer.is_some() && ran + copy > limits::COPY_BUDGET_MIN;
+        let cost = if is_charged { ran + copy } else { Span::ZERO };
         is_clearly_sooner(copy, left).then_some((left - copy, Purpose::Overtaking(cost)))
     }
 
