@@ -41,4 +41,5 @@ pub mod owner;
 pub mod records;
 mod store_renewal;
 pub mod submissions;
+mod testimonies;
 pub mod transfer;

@@ -46,6 +46,7 @@ use crate::net::{BoxStream, NetworkEvent, Service, Topic};
 use crate::owner::{OwnerOptions, SharingController};
 use crate::records::{MembersAndKademlia, Records, RecordsParts, SwarmRegistry};
 use crate::submissions::{SubmissionError, Submissions, SubmissionsParts};
+use crate::testimonies::Testimonies;
 use crate::transfer::{CapOptions, Caps, Transfers};
 
 /// Maximum number of queued events for people. Further ones are dropped.
@@ -177,6 +178,7 @@ pub struct Node {
     records: Records,
     submissions: Submissions,
     activity: Activity,
+    testimonies: Testimonies,
     swarm: SwarmHandle,
     own: PeerId,
     owner: SharingController,
@@ -263,8 +265,13 @@ impl Node {
             check_permille: options.check_permille,
             watcher: Box::new(log),
         };
-        let oversight =
-            Oversight { swarm: handle.clone(), file: standing, summarize: options.summarize };
+        let (testimonies, testimony) = Testimonies::start(handle.clone(), Arc::clone(&network));
+        let oversight = Oversight {
+            swarm: handle.clone(),
+            file: standing,
+            summarize: options.summarize,
+            testimony,
+        };
         let leasing = Leasing::start_with(parts, Some(oversight));
         let settings = SharingSettings {
             slots: options.slots,
@@ -302,6 +309,7 @@ impl Node {
             records,
             submissions,
             activity,
+            testimonies,
             swarm: handle,
             own,
             owner,
@@ -414,6 +422,7 @@ impl Node {
             NetworkEvent::Connected(peer) => {
                 let others = self.connected.fetch_add(1, Ordering::Relaxed) + 1;
                 self.records.connected(peer, others);
+                self.testimonies.send(peer);
                 self.leasing.deliver(NetworkEvent::Connected(peer)).await;
                 let name = self.swarm.name_of(peer).unwrap_or_else(|| "unnamed".to_owned());
                 tracing::info!(%peer, ?name, "a member connected");
@@ -481,6 +490,10 @@ impl Node {
             }
             Service::Activity => {
                 self.activity.serve_follower(peer, stream);
+                None
+            }
+            Service::Standing => {
+                self.testimonies.receive(peer, stream, &self.leasing);
                 None
             }
             Service::Records => {

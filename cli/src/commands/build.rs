@@ -10,6 +10,7 @@ use mesh_protocol::limits;
 use mesh_store::Store;
 use mesh_supervisor::{BuildEnd, BuildOptions, ExecutionMode, ExecutionResources, Offers};
 
+use super::reliance::{self, Reliance};
 use super::{members, runtime};
 use crate::args::{BuildArgs, InferArgs, MakeArgs, ServeCallsArgs, VariableArgs, WorkArgs};
 use crate::config::{self, BuildFlags, BuildSettings, Config, home};
@@ -20,6 +21,9 @@ use crate::ui::{BuildConsole, Verbosity};
 use crate::views::report::{Ahead, BuildFacts};
 use crate::views::{Account, Ending};
 use crate::{exit, history, tool_call};
+
+/// Maximum number of times that a build begins again because results were withdrawn.
+const REPEATS_MAX: u32 = 3;
 
 pub(crate) fn make(args: &MakeArgs) -> Result<u8, CliError> {
     let command = std::iter::once("make".into()).chain(args.arguments.iter().cloned()).collect();
@@ -139,7 +143,29 @@ pub(crate) fn warning_without_workers() -> Option<String> {
     }
 }
 
+/// Runs a build, and runs it again if results of a volunteer that it has used are withdrawn.
 fn run(options: &BuildOptions, work: &WorkArgs, verbosity: Verbosity) -> Result<u8, CliError> {
+    let is_repeatable =
+        options.mode != ExecutionMode::OnUse && reliance::is_incremental(&options.command);
+    let mut options = options.clone();
+    let mut repeats = if is_repeatable { REPEATS_MAX } else { 0 };
+    loop {
+        if let Some(code) = run_once(&options, work, verbosity, repeats > 0)? {
+            return Ok(code);
+        }
+        repeats -= 1;
+        // That volunteer may have been the only worker.
+        options.resources.elsewhere = Offload::Rest;
+    }
+}
+
+/// Returns the exit code; `None` if the build must run again, which `may_repeat` allows.
+fn run_once(
+    options: &BuildOptions,
+    work: &WorkArgs,
+    verbosity: Verbosity,
+    may_repeat: bool,
+) -> Result<Option<u8>, CliError> {
     let jobs =
         mesh_supervisor::jobs_limit(&options.command, std::env::var_os("MAKEFLAGS").as_deref());
     let account = Account::open(
@@ -160,7 +186,7 @@ fn run(options: &BuildOptions, work: &WorkArgs, verbosity: Verbosity) -> Result<
     if let Some(warning) = members::unknown_in(&options.rule.audience) {
         console.note(warning);
     }
-    let reliance = super::reliance::Reliance::begin(options.rule.audience.clone());
+    let reliance = Reliance::begin(options.rule.audience.clone());
     if console.is_live() && options.resources.mesh {
         // Without the names, ids appear.
         console.name_members(members::names().unwrap_or_default());
@@ -192,9 +218,15 @@ fn run(options: &BuildOptions, work: &WorkArgs, verbosity: Verbosity) -> Result<
     let has_reused = store.as_ref().is_ok_and(|it| it.has_found_unconfirmed());
     // A single call cannot know if the build around it is about to replace earlier outputs.
     let whole = ended.root.as_deref().filter(|_| options.service.is_none());
-    if let Err(withdrawal) = reliance.check_build(has_reused, whole) {
+    let note = |note: String| console.note(note);
+    let settlement = reliance.settle(has_reused, (!is_interrupted).then_some(&note));
+    let repeat = settlement.removed().zip(whole).filter(|_| may_repeat && !is_interrupted);
+    let repeat = repeat.map(|(volunteer, _)| volunteer);
+    if let Err(withdrawal) = reliance.check_build(&settlement, whole) {
         // The outputs of this build may be false.
-        console.note(format_args!("error: {withdrawal}"));
+        if repeat.is_none() {
+            console.note(format_args!("error: {withdrawal}"));
+        }
         ended.code = ended.code.map(|code| if code == exit::SUCCESS { exit::DATA } else { code });
     }
     let is_shown = verbosity == Verbosity::Normal || work.report.is_some();
@@ -214,6 +246,9 @@ fn run(options: &BuildOptions, work: &WorkArgs, verbosity: Verbosity) -> Result<
         ));
     }
     summary.notes().iter().for_each(|note| console.note(note));
+    if repeat.is_some() {
+        home::with_store(|it| reliance.remove_outputs(&settlement, (&root, &ended.steps), it))?;
+    }
     // The build itself is complete.
     let causes = history::record(&root, ended.steps, &summary).unwrap_or_default();
     let ahead = Ahead { taken_back: ended.rolled_back, ended_because: ended.early_commit_reason };
@@ -226,7 +261,14 @@ fn run(options: &BuildOptions, work: &WorkArgs, verbosity: Verbosity) -> Result<
     if let Some(signal) = ended.signal {
         mesh_watch::process::signal::end_by(signal);
     }
-    Ok(ended.code.unwrap_or(exit::INTERNAL))
+    if let Some(volunteer) = repeat {
+        console.note(format_args!(
+            "the results of the volunteer {volunteer} were withdrawn; removed the outputs that may be false, and \
+             building again"
+        ));
+        return Ok(None);
+    }
+    Ok(Some(ended.code.unwrap_or(exit::INTERNAL)))
 }
 
 fn supervise(

@@ -538,9 +538,10 @@ fn details(answer: &impl serde::Serialize) -> Reply {
 
 async fn membership_details(node: &Node) -> Details {
     let mut details = node.swarm().details().await;
-    let crate::leasing::Notices { withdrawals, differences } = node.leasing().notices().await;
+    let crate::leasing::Notices { withdrawals, disputes, differences } =
+        node.leasing().notices().await;
     details.warnings.extend(withdrawals.iter().map(ToString::to_string).chain(differences));
-    details.withdrawals = withdrawals;
+    (details.withdrawals, details.disputes) = (withdrawals, disputes);
     details.checks_results = node.leasing().trusted().await.is_some();
     details
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use mesh_protocol::graph::Outputs;
+use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::audit::{
@@ -15,7 +16,7 @@ use mesh_protocol::thunk::{Reduction, Thunk};
 use mesh_protocol::time::Span;
 use mesh_sandbox::query::has_queries;
 use mesh_store::Store;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, oneshot};
 
 use super::executor::ThunkExecutor;
 use crate::in_place::in_place;
@@ -109,20 +110,29 @@ impl Audit {
 }
 
 /// Holds the trial of a volunteer whose lease began `age` ago. Returns `None` if it proves nothing.
+/// Notifies `adjourn` if only the last run is left, and must wait for the next minute.
 pub(super) async fn hold_trial(
     executor: ThunkExecutor,
     permits: Arc<Semaphore>,
     dispute: &Dispute,
     age: Span,
+    adjourn: oneshot::Sender<()>,
 ) -> Option<AuditResult> {
     let now = || Span::from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let mut trial = Trial::new(dispute.expected, now() - age, now());
+    let mut adjourn = Some(adjourn);
     loop {
         let permit = permits.acquire().await.ok()?;
         let (_, reduced) = executor.execute(dispute.name, Arc::clone(&dispute.thunk), None).await;
         drop(permit);
         match trial.record(reduced.ok().as_ref().map(Answer::of), now()) {
-            TrialStep::Run(pause) => tokio::time::sleep(pause.into()).await,
+            TrialStep::Run(pause) => {
+                if let Some(adjourn) = adjourn.take_if(|_| pause > limits::TRIAL_PAUSE) {
+                    // Nobody listens unless the step is portable.
+                    let _ = adjourn.send(());
+                }
+                tokio::time::sleep(pause.into()).await;
+            }
             TrialStep::End(result) => return result,
         }
     }

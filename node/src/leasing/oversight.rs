@@ -15,8 +15,9 @@ use mesh_protocol::sched::audit::{
 use mesh_protocol::sched::lease::{Dispute, Input, Leases, PendingResult, Verification};
 use mesh_protocol::sched::offer::{self, Offerer};
 use mesh_protocol::time::Time;
+use mesh_protocol::wire::standing::Testimony;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::checks::{Audit, AuditOutcome, Summarizer, hold_trial};
 use super::client::{ClientId, LeaseUpdate};
@@ -25,6 +26,7 @@ use super::runs::Runs;
 use super::streams::ClaimStreams;
 use super::tasks::{TaskResult, Tasks};
 use super::withdrawals::{BuildStart, Ledger, Notices};
+use super::{Leasing, LeasingMessage};
 use crate::net::Topic;
 use crate::net::membership::{StandingFile, now_s};
 use crate::net::swarm::SwarmHandle;
@@ -38,6 +40,23 @@ pub(crate) struct Oversight {
     pub(crate) swarm: SwarmHandle,
     pub(crate) file: StandingFile,
     pub(crate) summarize: Option<Summarizer>,
+    /// Receives the standing that other members should know.
+    pub(crate) testimony: watch::Sender<Testimony>,
+}
+
+impl Oversight {
+    fn testify(&self, volunteers: &Volunteers) {
+        let new = volunteers.testimony();
+        self.testimony.send_if_modified(|known| std::mem::replace(known, new) != *known);
+    }
+}
+
+impl Leasing {
+    /// Passes on the standing of volunteers that a member has shared.
+    pub(crate) async fn adopt(&self, member: PeerId, testimony: Testimony) {
+        let event = VolunteerEvent::Testified(member, Box::new(testimony));
+        self.send(LeasingMessage::Volunteers(event)).await;
+    }
 }
 
 /// Content of the file.
@@ -55,6 +74,10 @@ pub(crate) enum VolunteerEvent {
     /// There are new convictions or revocations.
     Exclusions,
     Notices(oneshot::Sender<Notices>),
+    /// This member has shared the standing of its volunteers.
+    Testified(PeerId, Box<Testimony>),
+    /// The trial of this volunteer has only its last run left, which must wait for the next minute.
+    Adjourned(PeerId),
     Decided(Arc<Dispute>, Option<AuditResult>),
     /// The memo was searched for withdrawn results. No more can follow if `is_final`.
     Swept {
@@ -78,6 +101,8 @@ pub(super) struct Overseer {
     oversight: Option<Oversight>,
     audiences: BTreeMap<ClientId, (Arc<Audience>, BuildStart)>,
     offerer: Offerer,
+    /// Volunteers whose trials run.
+    on_trial: BTreeSet<PeerId>,
     ledger: Ledger,
     /// True if the audits or the ledger differ from the file.
     has_unsaved: bool,
@@ -105,6 +130,7 @@ impl Overseer {
             oversight: None,
             audiences: BTreeMap::new(),
             offerer: Offerer::new(first_offer),
+            on_trial: BTreeSet::new(),
             ledger: Ledger::default(),
             has_unsaved: false,
             saved_version: 0,
@@ -241,7 +267,10 @@ impl Overseer {
         (self.is_sweep_due, self.has_unsaved) =
             (saved.ledger.is_memo_stale, saved.ledger.is_memo_stale);
         (self.ledger, self.oversight) = (saved.ledger, Some(oversight));
+        // No trial has excused them.
+        saved.standings.disputed().for_each(|peer| self.withdraw(peer));
         let volunteers = Volunteers::new(saved.standings, check_permille, seed);
+        self.oversight.iter().for_each(|it| it.testify(&volunteers));
         volunteers.liars().for_each(|peer| self.convict(peer, tasks));
         volunteers
     }
@@ -259,9 +288,16 @@ impl Overseer {
             }
             VolunteerEvent::Exclusions => return self.on_exclusions(volunteers),
             // The caller may have stopped waiting.
-            VolunteerEvent::Notices(reply) => drop(reply.send(self.ledger.notices(now_s()))),
+            VolunteerEvent::Notices(reply) => {
+                drop(reply.send(self.ledger.notices(&self.on_trial, now_s())));
+            }
+            VolunteerEvent::Testified(member, testimony) => {
+                return Vec::from_iter(self.screen(member, testimony).map(Input::Testimony));
+            }
+            VolunteerEvent::Adjourned(peer) => self.withdraw(peer),
             VolunteerEvent::Decided(dispute, result) => {
                 let peer = dispute.ballot.peer;
+                self.on_trial.remove(&peer);
                 tracing::info!(%peer, ?result, "the trial of a volunteer has ended");
                 if result == Some(AuditResult::FalseResult) && !dispute.work.is_portable() {
                     self.warn_of(&dispute);
@@ -280,6 +316,14 @@ impl Overseer {
             VolunteerEvent::Done => {}
         }
         Vec::new()
+    }
+
+    /// Returns the part of a member's testimony that counts.
+    fn screen(&self, member: PeerId, mut testimony: Box<Testimony>) -> Option<Box<Testimony>> {
+        let swarm = &self.oversight.as_ref()?.swarm;
+        testimony.proven.retain(|volunteer, _| !swarm.is_excluded(*volunteer));
+        // An owner who verifies the results of members does not believe their testimonies either.
+        self.proven().is_none_or(|proven| proven.contains(&member)).then_some(testimony)
     }
 
     fn on_exclusions(&mut self, volunteers: &Volunteers) -> Vec<Input> {
@@ -320,15 +364,24 @@ impl Overseer {
         }
     }
 
-    fn dispute(&self, now: Time, dispute: Dispute, tasks: &mut Tasks) {
-        let age = now - dispute.ballot.leased;
+    fn dispute(&mut self, now: Time, dispute: Dispute, tasks: &mut Tasks) {
+        let (peer, age) = (dispute.ballot.peer, now - dispute.ballot.leased);
+        self.on_trial.insert(peer);
+        let (adjourn, adjourned) = oneshot::channel();
+        // Few tools print the minute, and redoing a build is cheaper than a minute's wait for every trial.
+        if dispute.work.is_portable() {
+            tasks.spawn(TaskResult::Volunteers(VolunteerEvent::Done), async move {
+                let event = adjourned.await.map(|()| VolunteerEvent::Adjourned(peer));
+                TaskResult::Volunteers(event.unwrap_or(VolunteerEvent::Done))
+            });
+        }
         let dispute = Arc::new(dispute);
         let executor = self.executor.clone();
         let permits = Arc::clone(&self.permits);
         let decided =
             |dispute, result| TaskResult::Volunteers(VolunteerEvent::Decided(dispute, result));
         tasks.spawn(decided(Arc::clone(&dispute), None), async move {
-            let result = hold_trial(executor, permits, &dispute, age).await;
+            let result = hold_trial(executor, permits, &dispute, age, adjourn).await;
             decided(dispute, result)
         });
     }
@@ -389,6 +442,7 @@ impl Overseer {
             return;
         }
         (self.is_saving, self.has_unsaved, self.saved_version) = (true, false, version);
+        oversight.testify(volunteers);
         let (file, ledger) = (oversight.file.clone(), self.ledger.clone());
         let saved = Saved { audits: self.audits.records(), standings: standings.clone(), ledger };
         tasks.spawn_blocking(TaskResult::Volunteers(VolunteerEvent::Saved), move || {

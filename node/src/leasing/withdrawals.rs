@@ -40,6 +40,8 @@ pub struct Withdrawal {
 #[derive(Default)]
 pub(crate) struct Notices {
     pub(crate) withdrawals: Vec<Withdrawal>,
+    /// Withdrawals that follow unless a running trial excuses their volunteer.
+    pub(crate) disputes: Vec<Withdrawal>,
     /// Warnings about volunteers that differ from trusted members without a conviction.
     pub(crate) differences: Vec<String>,
 }
@@ -68,6 +70,11 @@ struct Users {
 }
 
 impl Users {
+    fn withdrawal(self, at_s: u64) -> Withdrawal {
+        let Self { volunteer, builds, others } = self;
+        Withdrawal { volunteer, at_s, builds, others, removed: None }
+    }
+
     fn has_received(&self, build: &BuildStart) -> bool {
         self.builds.iter().any(|it| it.project == build.project)
     }
@@ -132,12 +139,9 @@ impl Ledger {
 
     /// Withdraws the results of a volunteer. Returns `None` if no build has received any.
     pub(super) fn withdraw(&mut self, volunteer: PeerId, at_s: u64) -> Option<&Withdrawal> {
-        let Users { volunteer, builds, others } = self.users.remove(&volunteer)?;
+        let users = self.users.remove(&volunteer)?;
         self.is_memo_stale = true;
-        push_within(
-            &mut self.withdrawals,
-            Withdrawal { volunteer, at_s, builds, others, removed: None },
-        );
+        push_within(&mut self.withdrawals, users.withdrawal(at_s));
         self.withdrawals.last()
     }
 
@@ -150,10 +154,12 @@ impl Ledger {
         push_within(&mut self.differences, (now_s, warning));
     }
 
-    pub(super) fn notices(&self, now_s: u64) -> Notices {
+    pub(super) fn notices(&self, on_trial: &BTreeSet<PeerId>, now_s: u64) -> Notices {
         let is_recent = |at_s| now_s.saturating_sub(at_s) < limits::WITHDRAWAL_WARNING.s();
         let differences = self.differences.iter().filter(|(at_s, _)| is_recent(*at_s));
+        let disputed = on_trial.iter().filter_map(|peer| self.users.get(peer)).cloned();
         Notices {
+            disputes: disputed.map(|users| users.withdrawal(now_s)).collect(),
             withdrawals: self.withdrawals.iter().filter(|it| is_recent(it.at_s)).cloned().collect(),
             differences: differences.map(|(_, warning)| warning.clone()).collect(),
         }

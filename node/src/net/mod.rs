@@ -61,6 +61,8 @@ pub enum Service {
     Relay,
     /// Reports for users who watch the pool ([`mesh_protocol::wire::activity`]). Release 0.1.0 does not have it.
     Activity,
+    /// The standing of volunteers ([`mesh_protocol::wire::standing`]). Releases 0.1.0 and 0.2.0 do not have it.
+    Standing,
 }
 
 /// Topic of gossip: soft state that may be lost.

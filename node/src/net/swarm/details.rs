@@ -29,6 +29,8 @@ pub struct Details {
     /// Recent withdrawals of the results of volunteers. Each has a warning too.
     #[serde(default)]
     pub withdrawals: Vec<crate::leasing::Withdrawal>,
+    /// Withdrawals that follow unless a running trial excuses their volunteer.
+    pub disputes: Vec<crate::leasing::Withdrawal>,
     /// True if the node verifies results of trusted members.
     pub checks_results: bool,
 }
@@ -200,6 +202,7 @@ impl Details {
             members,
             reach: None,
             withdrawals: Vec::new(),
+            disputes: Vec::new(),
             checks_results: false,
         }
     }

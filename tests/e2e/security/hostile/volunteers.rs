@@ -35,7 +35,7 @@ fn ticket(members: &TestMesh) -> String {
 
 /// A real node that has joined with a volunteer's ticket.
 struct Volunteer {
-    _node: NodeProcess,
+    node: NodeProcess,
     home: MeshHome,
 }
 
@@ -44,7 +44,21 @@ impl Volunteer {
         let home = MeshHome::new();
         let mut node = NodeProcess::join(&home, &[&ticket(members), "--name", name]);
         node.wait_for_line("n0 connected");
-        Self { _node: node, home }
+        Self { node, home }
+    }
+
+    /// Joins with one core. Returns `None` if the other members have no more.
+    fn join_small(members: &TestMesh, name: &str) -> Option<Self> {
+        let (all, mut one) = (sched_getaffinity(None).unwrap(), CpuSet::new());
+        if all.count() < 2 {
+            skip::unable("this machine has one core");
+            return None;
+        }
+        one.set((0..CpuSet::MAX_CPU).find(|core| all.is_set(*core)).unwrap());
+        sched_setaffinity(None, &one).unwrap();
+        let small = Self::join(members, name);
+        sched_setaffinity(None, &all).unwrap();
+        Some(small)
     }
 
     fn has_stored(&self, text: &str) -> bool {
@@ -427,10 +441,7 @@ fn unconfirmed_results_are_not_shared_and_are_withdrawn_with_their_volunteer() {
 /// One volunteer is like the requester, and reproduces the very command for which the other one differs.
 #[test]
 fn a_program_that_describes_the_machine_convicts_nobody() {
-    let (all, mut one) = (sched_getaffinity(None).unwrap(), CpuSet::new());
-    if all.count() < 2 {
-        return skip::unable("this machine has one core");
-    }
+    let all = sched_getaffinity(None).unwrap();
     let members = TestMesh::on_loopback(1);
     let (alike, place) = (Volunteer::join(&members, "alike"), Place::new(ONLY_VOLUNTEERS));
     let run = |input: u32, script: &str| {
@@ -443,10 +454,7 @@ fn a_program_that_describes_the_machine_convicts_nobody() {
     };
     assert_eq!(run(1, "nproc"), format!("{} alike", all.count()));
     alike.home.ok(["pause"]);
-    one.set((0..CpuSet::MAX_CPU).find(|core| all.is_set(*core)).unwrap());
-    sched_setaffinity(None, &one).unwrap();
-    let _small = Volunteer::join(&members, "small");
-    sched_setaffinity(None, &all).unwrap();
+    let Some(_small) = Volunteer::join_small(&members, "small") else { return };
     assert_eq!(run(2, "nproc"), format!("{} small", all.count()));
     // The volunteer gets no thunk during its trial.
     assert_eq!(run(3, "echo other"), "other small");
@@ -455,6 +463,65 @@ fn a_program_that_describes_the_machine_convicts_nobody() {
     alike.home.ok(["resume"]);
     assert_eq!(run(4, "nproc"), format!("{} alike", all.count()));
     assert_eq!(convictions(members.home(0)), 0);
+}
+
+/// The last recipe makes a check contradict the volunteer, and ends while the trial runs.
+#[test]
+fn a_build_waits_for_its_dispute_and_redoes_the_work_of_the_volunteer() {
+    const MAKEFILE: &str = "all: $(patsubst %.c,%.o,$(wildcard *.c)) vendor.a
+\techo pass >> passes; mesh run --remote-only -i /usr/bin/nproc -- nproc
+vendor.a: u0.o
+\tar rcD $@ $<
+";
+    let members = TestMesh::on_loopback(1);
+    let Some(_small) = Volunteer::join_small(&members, "small") else { return };
+    let place = Place::new(ONLY_VOLUNTEERS);
+    place.compile(&members, "text", 24);
+    fs::write(place.0.path().join("Makefile"), MAKEFILE).unwrap();
+    // The objects stand for false ones. Nothing could make the first member of the archive again.
+    let prepare = "for it in *.o; do echo false > new; touch -r $it new; mv new $it; done; rm u0.o; \
+                   echo precious > old.txt; ar rcD vendor.a old.txt; rm old.txt";
+    place.shell(&members, prepare).ok();
+    let built = place.shell(&members, "mesh build --slots 0 -- make -s");
+    assert!(built.code == Some(0) && built.stderr.contains("building again"), "{built:?}");
+    let left = place.shell(&members, "grep -L text *.o; ls *.o | wc -l; cat passes; ar t vendor.a");
+    assert_eq!(Vec::from_iter(left.ok().lines()), ["24", "pass", "pass", "old.txt", "u0.o"]);
+    place.shell(&members, "mesh make -s u0.o").ok();
+}
+
+#[test]
+fn a_script_that_varies_keeps_no_other_script_from_volunteers() {
+    let members = TestMesh::on_loopback(1);
+    let (_volunteer, place) = (Volunteer::join(&members, "v"), Place::new(ONLY_VOLUNTEERS));
+    for script in ["od -N16 /dev/urandom", "echo one", "echo two"] {
+        let line = format!(
+            "mesh run --remote-only --report report -i /usr/bin/od -- sh -c '{script}' >&2; cat report"
+        );
+        let report = serde_json::from_str(&place.shell(&members, &line).ok()).unwrap();
+        assert_eq!(receivers(&report), ["v"], "{script}");
+    }
+}
+
+#[test]
+fn a_second_member_adopts_the_standing_of_a_volunteer() {
+    let mut members = TestMesh::on_loopback(1);
+    let (mut volunteer, place) = (Volunteer::join(&members, "v"), Place::new(ONLY_VOLUNTEERS));
+    place.compile(&members, "text", 12);
+    let id = Membership::open(volunteer.home.home()).unwrap().unwrap().own();
+    members.admit_another();
+    let file = members.home(1).home().join("identity/standing");
+    let has_volunteer = |bytes: Vec<u8>| bytes.windows(id.0.len()).any(|it| it == id.0);
+    wait_until("the testimony", || fs::read(&file).is_ok_and(has_volunteer));
+    volunteer.node.wait_for_line("n1 connected");
+    members.take(0).interrupt();
+    let line = format!(
+        "sed -i s/text/other/ *.c; rm *.o; MESH_HOME={} mesh build --slots 0 --report report -- \
+         make -s $(ls *.c | tr c o); cat report",
+        members.home(1).home().display()
+    );
+    let report = serde_json::from_str(&place.shell(&members, &line).ok()).unwrap();
+    assert_eq!(receivers(&report), ["v"]);
+    assert!(report["checked"].as_u64().unwrap() < 10, "it was on probation again: {report}");
 }
 
 #[test]
