@@ -3,6 +3,8 @@
 //! Each volunteer has one slot, each run takes one round, and the requester runs only checks. Colluders know when they
 //! are proven, return the same false result, and repeat it when they get the replica of another's lie.
 
+pub mod public_ticket;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

@@ -3,6 +3,7 @@
 #![allow(clippy::print_stdout)] // the figures are a result
 
 use mesh_protocol::random::Random;
+use mesh_simulations::volunteers::public_ticket::{Maintainer, Volunteer};
 use mesh_simulations::volunteers::{Pool, Tally};
 
 /// Five honest volunteers, each with its own ticket.
@@ -81,5 +82,87 @@ mod pools {
         // A rare lie takes longer to find, but a liar gains about as few.
         let [_, accepted, ..] = means(Pool { lies: 100, ..pool }, 20);
         assert!(accepted < 30.0, "{accepted} lies");
+    }
+}
+
+mod public_ticket {
+    use super::*;
+
+    /// Ten rounds of the maintainer's two slots and of eight volunteers with four each.
+    const THUNKS: u64 = 340;
+
+    fn honest(numbers: std::ops::Range<u8>) -> Vec<Volunteer> {
+        numbers.map(|number| Volunteer { number, slots: 4, lies: false }).collect()
+    }
+
+    /// Returns a maintainer that checks these volunteers at about the lowest rate.
+    fn warm(seed: u64, volunteers: &[Volunteer]) -> Maintainer {
+        let mut maintainer = Maintainer::new(seed);
+        maintainer.build(volunteers, 500 * volunteers.len() as u64);
+        assert!(volunteers.iter().all(|it| maintainer.trusts(it)), "seed {seed}");
+        maintainer
+    }
+
+    #[test]
+    fn a_second_maintainer_newcomers_and_a_conviction_keep_the_warm_speed_up() {
+        const SEEDS: u64 = 5;
+        let mut means = [0.0; 5];
+        for seed in 0..SEEDS {
+            let mut eight = honest(0..8);
+            let cold = Maintainer::new(seed).build(&eight, THUNKS);
+            let mut first = warm(seed, &eight);
+            let usual = first.build(&eight, THUNKS);
+            let mut second = Maintainer::new(seed + SEEDS);
+            second.meet(&first);
+            let shared = second.build(&eight, THUNKS);
+            let crowded = second.build(&honest(0..16), THUNKS);
+            eight[0].lies = true;
+            let caught = first.build(&eight, THUNKS);
+            assert_eq!((caught.convicted, caught.lasting_lies), (1, 0), "seed {seed}");
+            let later = first.build(&eight[1..], THUNKS);
+            for (mean, built) in means.iter_mut().zip([cold, usual, shared, crowded, later]) {
+                *mean += built.speed_up / SEEDS as f64;
+            }
+        }
+        println!("{means:.1?}: cold, warm, second maintainer, eight newcomers, after a conviction");
+        let [cold, usual, others @ ..] = means;
+        assert!(cold > 2.0 && usual > 11.0, "{means:?}");
+        assert!(others.iter().all(|it| *it >= 0.7 * usual), "{means:?}");
+    }
+
+    #[test]
+    fn colluders_that_another_maintainer_has_proven_are_caught() {
+        let mut eight = honest(0..8);
+        let first = warm(0, &eight);
+        eight[..3].iter_mut().for_each(|it| it.lies = true);
+        for seed in 0..3 {
+            let mut second = Maintainer::new(seed);
+            second.meet(&first);
+            let built = second.build(&eight, 2 * THUNKS);
+            assert_eq!((built.convicted, built.lasting_lies), (3, 0), "seed {seed}");
+            assert!(eight[3..].iter().all(|it| second.trusts(it)), "seed {seed}");
+        }
+    }
+
+    /// At the lowest rate, one result in twenty is checked. Nineteen therefore precede the first check, on average.
+    #[test]
+    fn a_liar_gains_nothing_by_its_speed_or_its_slots() {
+        const SEEDS: u64 = 60;
+        let first = warm(0, &honest(0..2));
+        for slots in [1, 64] {
+            let mut accepted = 0;
+            for seed in 0..SEEDS {
+                let mut second = Maintainer::new(seed);
+                second.meet(&first);
+                let liar = Volunteer { number: 0, slots, lies: true };
+                let built =
+                    second.build(&[liar, Volunteer { number: 1, slots: 16, lies: false }], 200);
+                assert_eq!((built.convicted, built.lasting_lies), (1, 0), "seed {seed}");
+                accepted += built.accepted_lies;
+            }
+            let mean = accepted as f64 / SEEDS as f64;
+            println!("{mean:.1} false results of a liar with {slots} slots that answers at once");
+            assert!((11.0..27.0).contains(&mean), "{mean}");
+        }
     }
 }
