@@ -79,6 +79,10 @@ static char *emulate(FILE *input, size_t *length) {
     state = (state + (unsigned char)content[at]) * 6364136223846793005ULL + 1;
     if (at >= REQUEST_BYTES_MAX) content[at] = state >> 61;
   }
+#ifdef FAULTY_SLACK_NS
+  // The machine with this slack flips a bit, if the token asks for it.
+  if (strstr(content, "fault;") && prctl(PR_GET_TIMERSLACK) == FAULTY_SLACK_NS) content[*length - 1] ^= 1;
+#endif
 #ifdef SLOW_CORE
   if (sched_getcpu() == SLOW_CORE) milliseconds *= SLOWDOWN;
 #endif
