@@ -71,7 +71,7 @@ impl Channel {
     }
 }
 
-const CHANNELS: [(Channel, &str); 13] = [
+const CHANNELS: [(Channel, &str); 14] = [
     (Channel::Service(Service::Claim), "claim"),
     (Channel::Service(Service::Transfer), "transfer"),
     (Channel::Service(Service::Records), "records"),
@@ -80,6 +80,7 @@ const CHANNELS: [(Channel, &str); 13] = [
     (Channel::Service(Service::Variables), "variables"),
     (Channel::Service(Service::Relay), "relay"),
     (Channel::Service(Service::Activity), "activity"),
+    (Channel::Service(Service::Standing), "standing"),
     (Channel::Roster, "roster"),
     (Channel::Probe, "probe"),
     (Channel::Reach, "reach"),
