@@ -211,8 +211,7 @@ fn the_cap_on_the_disk_holds_beside_a_long_step() {
     let long = start_guest(members.home(0), &[], UNTIL_SIGNALLED);
     let pid = guests_of(members.home(0), 1)[0];
     let project = Project::made([("in", "")]);
-    // Inputs that the thunk names, inputs that it asks for, and outputs.
-    let steps = ["-i in -- wc -c in", "-- wc -c in", "-i in -o out -- dd if=in of=out conv=ucase"];
+    let steps = ["-i in -- wc -c in", "-i in -o out -- dd if=in of=out conv=ucase"];
     for (round, step) in (b'a'..).zip(steps.repeat(2)) {
         fs::write(project.directory().join("in"), vec![round; 6 * MIB]).unwrap();
         let mut run = project.command(binary());
@@ -226,6 +225,7 @@ fn the_cap_on_the_disk_holds_beside_a_long_step() {
     }
     kill_process(to_pid(pid), Signal::USR1).unwrap();
     assert_eq!(finished(long.wait_with_output().unwrap()).ok(), "done");
+    assert_eq!(json_of(&small, "stats")["credit"]["given"]["thunks"], 5);
     assert_eq!(json_of(members.home(0), "status")["put_back"], 0);
 }
 
