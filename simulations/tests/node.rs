@@ -91,6 +91,24 @@ fn workers_forward_a_common_input_and_volunteers_do_not() {
 }
 
 #[test]
+fn a_common_input_spreads_in_logarithmic_time() {
+    // One copy takes 1 s, and the work almost nothing.
+    let copies = |workers: u32| {
+        let counts =
+            [format!("platform.hosts.1.count={workers}"), format!("workload.tasks={workers}")];
+        let rest = [
+            "workload.common=40 MB",
+            "workload.work=1 ms",
+            "platform.hosts.0.access.bandwidth=40 MB/s",
+            "platform.hosts.1.access.bandwidth=40 MB/s",
+        ];
+        run(&[&counts.each_ref().map(String::as_str)[..], &rest].concat()).summary.makespan_s
+    };
+    let [few, more, many] = [16, 64, 256].map(copies);
+    assert!(many < 2.0 * few && many - more < 2.0, "{few} {more} {many}");
+}
+
+#[test]
 fn every_task_completes_although_forwarders_and_holders_go_down() {
     let rough = [
         "workload={ kind = 'make', units = 40, libraries = 4, compile = 1, link = 2, archive = 1, toolchain = '30 MB', object = '2 MB', memory = '1 MB' }",

@@ -81,13 +81,14 @@ fn throttled(outer: BoxStream, line: Arc<Semaphore>) -> BoxStream {
     Box::new(served)
 }
 
-/// Returns an origin and three workers that have received the first pieces of an object, of which
+/// Returns an origin and workers that have received the first pieces of an object, of which
 /// no member but the origin has more, with their fetches and the line to the first worker.
 async fn half_way(
     mesh: &MemoryMesh,
+    workers: u8,
 ) -> (Vec<Member>, Vec<JoinHandle<Result<(), FetchError>>>, Arc<Semaphore>) {
     let (line, mut members, mut fetches) = (Arc::new(Semaphore::new(0)), Vec::new(), Vec::new());
-    for number in 0..4 {
+    for number in 0..=workers {
         members.push(Member::start(mesh, number, 1, &line).await);
     }
     let mut random = mesh_protocol::random::Random::new(1);
@@ -103,7 +104,7 @@ async fn half_way(
 #[tokio::test]
 async fn workers_get_pieces_from_one_that_is_still_receiving_them() {
     let mesh = MemoryMesh::new();
-    let (members, fetches, line) = half_way(&mesh).await;
+    let (members, fetches, line) = half_way(&mesh, 3).await;
     assert!(fetches.iter().all(|fetch| !fetch.is_finished()));
     line.add_permits(1);
     for fetch in fetches {
@@ -116,12 +117,42 @@ async fn workers_get_pieces_from_one_that_is_still_receiving_them() {
 #[tokio::test]
 async fn another_worker_replaces_a_forwarder_whose_fetch_ends() {
     let mesh = MemoryMesh::new();
-    let (members, mut fetches, _line) = half_way(&mesh).await;
+    let (members, mut fetches, _line) = half_way(&mesh, 3).await;
     fetches.remove(0).abort();
     for fetch in fetches {
         fetch.await.unwrap().unwrap();
     }
     let uploads: u64 = members[2..].iter().map(|it| it.received_from(members[0].peer)).sum();
     assert!(uploads < BYTES, "the rest went up once: {uploads}");
+    assert!(members.iter().all(|it| it.transfers.suspicions().is_empty()));
+}
+
+/// Workers in the third level and below get pieces from forwarders that wait for forwarders.
+#[tokio::test]
+async fn no_worker_sends_more_than_a_few_copies() {
+    let mesh = MemoryMesh::new();
+    let (members, fetches, line) = half_way(&mesh, 16).await;
+    line.add_permits(1);
+    for fetch in fetches {
+        fetch.await.unwrap().unwrap();
+    }
+    let sent = |from: &Member| members.iter().map(|it| it.received_from(from.peer)).sum::<u64>();
+    assert_eq!(sent(&members[0]), BYTES);
+    assert_eq!(members.iter().map(sent).max(), Some(u64::from(limits::FORWARDING_FAN_OUT) * BYTES));
+}
+
+#[tokio::test]
+async fn the_subtree_of_a_forwarder_whose_fetch_ends_still_gets_the_object() {
+    let mesh = MemoryMesh::new();
+    let (members, mut fetches, line) = half_way(&mesh, 16).await;
+    let second = fetches.remove(1);
+    second.abort();
+    assert!(second.await.is_err());
+    line.add_permits(1);
+    for fetch in fetches {
+        fetch.await.unwrap().unwrap();
+    }
+    let uploads: u64 = members.iter().map(|it| it.received_from(members[0].peer)).sum();
+    assert_eq!(uploads, BYTES);
     assert!(members.iter().all(|it| it.transfers.suspicions().is_empty()));
 }

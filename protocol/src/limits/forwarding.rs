@@ -13,11 +13,19 @@ pub const FORWARDERS_AVOIDED: usize = 32;
 /// fewer bytes do not repay.
 pub const FORWARDING_BYTES_MIN: u64 = 16 * 1024;
 
-/// Maximum number of ranges whose receivers an origin remembers: about 8 MiB of memory.
+/// Maximum number of ranges whose receivers an origin remembers.
 pub const FORWARDING_RANGES: usize = 32 * 1024;
 
-/// Maximum number of receivers that an origin remembers for one range.
+/// Maximum number of receivers that an origin remembers for all ranges together: 12 MiB, or a
+/// toolchain of 128 ranges on 2,048 workers.
+pub const FORWARDING_RECEIVERS_TOTAL: usize = 256 * 1024;
+
+/// Number of receivers of a range that an origin still remembers when it has too many in all.
 pub const FORWARDING_RECEIVERS: usize = 4;
+
+/// Number of askers that an origin refers to one receiver of a range before it uses the next one.
+/// They share its link, whereas fewer would make the tree deeper.
+pub const FORWARDING_FAN_OUT: u32 = 3;
 
 /// Time after which a member that was referred elsewhere probably has the range itself.
 pub const FORWARDING_SETTLED: Span = Span::from_s(30);

@@ -218,13 +218,14 @@ impl Downloads {
         }
         while let Some(forwarder) = self.referral(world, id, object) {
             let theirs = self.arriving(forwarder, object).map(|(theirs, _)| theirs);
+            // Between nodes, a time limit ends a cycle. One needs an origin that has forgotten the asker.
+            let is_cycle = theirs.is_some_and(|theirs| self.follows(theirs, id));
             if let Some(theirs) = theirs.and_then(|theirs| self.all.get_mut(&theirs)) {
                 if (0..theirs.received).any(|received| theirs.part(received) == part) {
                     return self.ask(world, id, forwarder);
                 }
-                // Nobody waits for a forwarder that waits itself, so no cycle can form.
-                let has_sender = matches!(theirs.stage, Stage::Asking(..) | Stage::Receiving(..));
-                if has_sender && theirs.part(theirs.received) == part {
+                let has_begun = !matches!(theirs.stage, Stage::Queued);
+                if has_begun && !is_cycle && theirs.part(theirs.received) == part {
                     return theirs.followers.push(id);
                 }
             } else if world.can_send(forwarder, object) {
@@ -237,6 +238,12 @@ impl Downloads {
             }
         }
         self.ask(world, id, origin);
+    }
+
+    /// Returns true if a download waits for `leader`, directly or through others.
+    fn follows(&self, id: DownloadId, leader: DownloadId) -> bool {
+        let followers = self.all.get(&leader).map_or(&[][..], |it| &it.followers);
+        followers.iter().any(|follower| *follower == id || self.follows(id, *follower))
     }
 
     fn avoid_forwarder(&mut self, id: DownloadId, forwarder: HostId) {

@@ -1,9 +1,14 @@
 //! Decisions of [forwarded transfers](crate::wire::forwarding): whom an origin refers an asker to
 //! ([`Referrals`]), and whether an asker accepts referrals, and for how long ([`Lines`]).
 //!
-//! Goals: an origin sends each range once, plus once for each forwarder that fails; no member waits for
-//! a member that waits for it; a slow or unreachable forwarder delays an asker once. Non-goal: knowing
-//! what members have. A referral is a guess, and the asker returns if it is wrong.
+//! Goals: an origin sends each range once, plus once for each forwarder that fails; a range reaches any
+//! number of askers in logarithmic time; no member waits for a member that waits for it; a slow or
+//! unreachable forwarder delays an asker once. Non-goal: knowing what members have. A referral is a
+//! guess, and the asker returns if it is wrong.
+//!
+//! The receivers of each range form a tree, which fills level by level in the order of their requests.
+//! Nobody waits for a new asker, so it may wait for anybody. An asker that returns may have a subtree,
+//! so it is referred only to members that wait for no forwarder.
 
 mod lines;
 #[cfg(test)]
@@ -31,30 +36,47 @@ pub enum Delivery {
     Inlined,
 }
 
+/// The place from which a member gets a part.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Supply {
+    Origin(Delivery),
+    Forwarder,
+    /// A lease has left the part out, and the member has not asked for it yet.
+    Pending,
+}
+
 /// A member that has received a part, or is receiving it.
 #[derive(Clone, Copy, Debug)]
 struct Receiver {
     peer: PeerId,
     since: Time,
-    /// `None` if the member was referred to another one.
-    delivery: Option<Delivery>,
+    supply: Supply,
+    /// Number of askers that were referred to it.
+    children: u32,
 }
 
 impl Receiver {
-    /// Returns true if the member waits for nobody but the origin.
-    fn can_forward(&self, now: Time) -> bool {
-        self.delivery.is_some() || self.since + limits::FORWARDING_SETTLED <= now
+    fn is_direct(&self) -> bool {
+        matches!(self.supply, Supply::Origin(_))
+    }
+
+    /// Returns true if the member probably has the part by now.
+    fn is_settled(&self, now: Time) -> bool {
+        self.since + limits::FORWARDING_SETTLED <= now
     }
 }
 
 /// The receivers of the parts that an origin has sent last.
 #[derive(Debug, Default)]
 pub struct Referrals {
+    /// The receivers of each part, in the order of their first requests.
     receivers: BTreeMap<PartKey, Vec<Receiver>>,
     /// The keys of `receivers`, the oldest first.
     order: VecDeque<PartKey>,
-    /// Number of requests so far, which rotates the choice of a forwarder.
-    turn: usize,
+    /// Number of receivers of all parts.
+    count: usize,
+    /// Position in `order` of the next part whose tree is cut back.
+    next_cut: usize,
 }
 
 impl Referrals {
@@ -69,7 +91,6 @@ impl Referrals {
         avoid: &BTreeSet<PeerId>,
         delivery: Delivery,
     ) -> Vec<Option<Referral>> {
-        self.turn = self.turn.wrapping_add(1);
         let mut referrals: Vec<_> = ranges
             .iter()
             .map(|range| self.choose(now, asker, key(range), avoid, delivery))
@@ -78,11 +99,19 @@ impl Referrals {
         if referred.map(|(range, _)| range.length).sum::<u64>() < limits::FORWARDING_BYTES_MIN {
             referrals.fill(None);
         }
-        let is_new = |referral: &Option<Referral>| referral.is_none_or(|it| it.relay != asker);
-        for (range, referral) in ranges.iter().zip(&referrals).filter(|(_, it)| is_new(it)) {
-            let delivery = referral.is_none().then_some(delivery);
-            self.record(key(range), Receiver { peer: asker, since: now, delivery });
+        for (range, referral) in ranges.iter().zip(&referrals) {
+            let supply = match (referral, delivery) {
+                (None, _) => Supply::Origin(delivery),
+                (Some(referral), _) if referral.relay == asker => continue,
+                (Some(_), Delivery::Inlined) => Supply::Pending,
+                (Some(_), Delivery::Asked) => Supply::Forwarder,
+            };
+            let parent = referral.filter(|_| supply == Supply::Forwarder).map(|it| it.relay);
+            let receiver = Receiver { peer: asker, since: now, supply, children: 0 };
+            self.record(key(range), receiver, parent);
         }
+        self.shrink();
+        debug_assert!(self.count <= limits::FORWARDING_RECEIVERS_TOTAL);
         debug_assert_eq!(self.order.len(), self.receivers.len());
         debug_assert!(self.order.len() <= limits::FORWARDING_RANGES);
         referrals
@@ -91,6 +120,7 @@ impl Referrals {
     /// Stops referring askers to a member that has disconnected.
     pub fn forget(&mut self, peer: PeerId) {
         self.receivers.values_mut().for_each(|all| all.retain(|it| it.peer != peer));
+        self.count = self.receivers.values().map(Vec::len).sum();
     }
 
     fn choose(
@@ -102,43 +132,73 @@ impl Referrals {
         delivery: Delivery,
     ) -> Option<Referral> {
         let receivers = self.receivers.get(&key)?;
-        if delivery == Delivery::Inlined && receivers.iter().any(|it| it.peer == asker) {
+        let own = receivers.iter().enumerate().find(|(_, it)| it.peer == asker);
+        if delivery == Delivery::Inlined && own.is_some() {
             return Some(Referral { relay: asker, is_announced: false });
         }
-        // Others may be waiting for this asker, so it must not wait for them.
-        let is_awaited = |it: &Receiver| {
-            it.peer == asker && it.delivery.is_some() && now < it.since + limits::FORWARDING_SETTLED
-        };
-        if receivers.iter().any(is_awaited) {
+        // Members that returned may be waiting for this asker, so it must not wait for them.
+        if own.is_some_and(|(_, it)| it.is_direct() && !it.is_settled(now)) {
             return None;
         }
-        let forwarders = receivers
+        let returned = own.filter(|(_, it)| it.supply != Supply::Pending).map(|(at, _)| at);
+        let can_forward = |at: usize, it: &Receiver| match returned {
+            None => it.supply != Supply::Pending || it.is_settled(now),
+            // On a slow line, a later receiver may still wait for the asker although it counts as settled.
+            Some(own) => it.is_direct() || (at < own && it.is_settled(now)),
+        };
+        let (_, chosen) = receivers
             .iter()
-            .filter(|it| it.peer != asker && it.can_forward(now) && !avoid.contains(&it.peer));
-        let chosen = forwarders.clone().nth(self.turn.checked_rem(forwarders.count())?)?;
-        let is_announced = chosen.delivery == Some(Delivery::Inlined)
+            .enumerate()
+            .filter(|(at, it)| {
+                can_forward(*at, it) && it.peer != asker && !avoid.contains(&it.peer)
+            })
+            .min_by_key(|(_, it)| it.children / limits::FORWARDING_FAN_OUT)?;
+        let is_announced = chosen.supply == Supply::Origin(Delivery::Inlined)
             && now < chosen.since + limits::FORWARDING_ANNOUNCED;
         Some(Referral { relay: chosen.peer, is_announced })
     }
 
-    fn record(&mut self, key: PartKey, receiver: Receiver) {
+    fn record(&mut self, key: PartKey, receiver: Receiver, parent: Option<PeerId>) {
         let receivers = self.receivers.entry(key).or_insert_with(|| {
             self.order.push_back(key);
             Vec::with_capacity(1)
         });
-        receivers.retain(|it| it.peer != receiver.peer);
-        if receivers.len() >= limits::FORWARDING_RECEIVERS {
-            if receiver.delivery.is_none() {
-                return;
-            }
-            let referred = receivers.iter().position(|it| it.delivery.is_none());
-            receivers.remove(referred.unwrap_or(0));
+        if let Some(parent) = receivers.iter_mut().find(|it| Some(it.peer) == parent) {
+            parent.children = parent.children.saturating_add(1);
         }
-        receivers.push(receiver);
-        if self.order.len() > limits::FORWARDING_RANGES
+        match receivers.iter().position(|it| it.peer == receiver.peer) {
+            Some(at) if receivers[at].supply == Supply::Pending => {
+                receivers.remove(at);
+                receivers.push(receiver);
+            }
+            Some(at) => receivers[at] = Receiver { children: receivers[at].children, ..receiver },
+            None => {
+                receivers.push(receiver);
+                self.count += 1;
+            }
+        }
+    }
+
+    /// Forgets the oldest parts, and cuts trees back to their first receivers, until both limits hold.
+    fn shrink(&mut self) {
+        while self.order.len() > limits::FORWARDING_RANGES
             && let Some(oldest) = self.order.pop_front()
         {
-            self.receivers.remove(&oldest);
+            self.count -= self.receivers.remove(&oldest).map_or(0, |all| all.len());
+            self.next_cut = self.next_cut.saturating_sub(1);
+        }
+        const {
+            let uncut = limits::FORWARDING_RANGES * limits::FORWARDING_RECEIVERS;
+            assert!(uncut <= limits::FORWARDING_RECEIVERS_TOTAL, "one round of cuts is enough");
+        }
+        while self.count > limits::FORWARDING_RECEIVERS_TOTAL {
+            let at = self.next_cut % self.order.len();
+            if let Some(all) = self.receivers.get_mut(&self.order[at]) {
+                self.count -= all.len().saturating_sub(limits::FORWARDING_RECEIVERS);
+                all.truncate(limits::FORWARDING_RECEIVERS);
+                all.shrink_to_fit();
+            }
+            self.next_cut = at + 1;
         }
     }
 }

@@ -9,7 +9,9 @@ use crate::wire::forwarding::Role;
 const NONE: BTreeSet<PeerId> = BTreeSet::new();
 
 fn peer(number: u64) -> PeerId {
-    PeerId([number as u8; 32])
+    let mut id = [0; 32];
+    id[..8].copy_from_slice(&number.to_le_bytes());
+    PeerId(id)
 }
 
 fn range(object: u64, length: u64) -> WantedRange {
@@ -31,14 +33,14 @@ fn forwarder_for(
 
 /// Workers ask for the same objects in random batches and orders.
 #[test]
-fn each_range_is_sent_once_and_forwarders_wait_only_for_the_origin() {
+fn each_range_is_sent_once_and_askers_wait_only_for_earlier_ones() {
     for seed in 0..200 {
         let mut random = Random::new(seed);
         let (workers, objects) = (2 + random.below(30), 1 + random.below(40));
         let mut left: Vec<(u64, Vec<u64>)> =
             (0..workers).map(|worker| (worker, (0..objects).collect())).collect();
         let (mut referrals, mut now) = (Referrals::default(), Time::ZERO);
-        let mut sent_to = BTreeMap::new();
+        let (mut sent_to, mut children) = (BTreeMap::new(), BTreeMap::new());
         while !left.is_empty() {
             now = now + random.span_below(limits::FORWARDING_SETTLED / (workers * objects));
             let at = random.below(left.len() as u64) as usize;
@@ -51,8 +53,13 @@ fn each_range_is_sent_once_and_forwarders_wait_only_for_the_origin() {
             for (range, route) in batch.iter().zip(routes) {
                 match route {
                     None => assert_eq!(sent_to.insert(range.name, peer(*worker)), None, "{seed}"),
-                    Some(it) => assert_eq!(sent_to.get(&range.name), Some(&it.relay), "{seed}"),
+                    Some(it) => {
+                        let count = children.get_mut(&(range.name, it.relay)).unwrap();
+                        *count += 1;
+                        assert!(*count <= limits::FORWARDING_FAN_OUT, "{seed}");
+                    }
                 }
+                children.insert((range.name, peer(*worker)), 0);
             }
             left.retain(|(_, wanted)| !wanted.is_empty());
         }
@@ -61,11 +68,64 @@ fn each_range_is_sent_once_and_forwarders_wait_only_for_the_origin() {
 }
 
 #[test]
+fn the_depth_of_a_tree_is_the_logarithm_of_its_size() {
+    let (mut referrals, mut depths) = (Referrals::default(), BTreeMap::new());
+    for asker in 0..2000 {
+        let parent = forwarder_for(&mut referrals, Time::ZERO, asker, &[]);
+        let depth = parent.map_or(0, |parent| depths[&parent] + 1);
+        assert!(depth <= (asker + 1).ilog(limits::FORWARDING_FAN_OUT.into()) + 1, "{asker}");
+        depths.insert(peer(asker), depth);
+    }
+}
+
+/// Askers return at random, with or without a complaint, on a line so slow that no part is complete.
+#[test]
+fn no_member_waits_for_itself() {
+    for seed in 0..200 {
+        let mut random = Random::new(seed);
+        let workers = 2 + random.below(60);
+        let (mut referrals, mut parents) = (Referrals::default(), BTreeMap::new());
+        for _ in 0..4 * workers {
+            let asker = random.below(workers);
+            let avoid: Vec<u64> = (0..random.below(3)).map(|_| random.below(workers)).collect();
+            parents.insert(peer(asker), forwarder_for(&mut referrals, Time::ZERO, asker, &avoid));
+            let chain = std::iter::successors(parents[&peer(asker)], |it| parents[it]);
+            assert!(chain.take(workers as usize).all(|it| it != peer(asker)), "{seed}");
+        }
+    }
+}
+
+#[test]
+fn an_asker_that_returns_late_is_not_referred_to_its_own_subtree() {
+    let mut referrals = Referrals::default();
+    let parents: Vec<_> =
+        (0..20).map(|asker| forwarder_for(&mut referrals, Time::ZERO, asker, &[])).collect();
+    assert!(parents.contains(&Some(peer(1))));
+    let later = Time::ZERO + limits::FORWARDING_SETTLED;
+    assert_eq!(forwarder_for(&mut referrals, later, 1, &[0]), None);
+}
+
+#[test]
+fn a_member_forwards_what_its_lease_left_out_only_after_it_has_asked() {
+    let (mut referrals, now) = (Referrals::default(), Time::ZERO);
+    for worker in 0..20 {
+        referrals.route(now, peer(worker), &[range(0, 1 << 20)], &NONE, Delivery::Inlined);
+    }
+    let mut parents = BTreeSet::new();
+    for asker in (1..20).rev() {
+        let parent = forwarder_for(&mut referrals, now, asker, &[]).unwrap();
+        assert!([0].into_iter().chain(asker + 1..20).any(|it| peer(it) == parent), "{asker}");
+        parents.insert(parent);
+    }
+    assert_eq!(parents.len() as u32, 19_u32.div_ceil(limits::FORWARDING_FAN_OUT));
+}
+
+#[test]
 fn the_first_to_report_a_failed_forwarder_replaces_it() {
     let (mut referrals, now) = (Referrals::default(), Time::ZERO);
     assert_eq!(forwarder_for(&mut referrals, now, 0, &[]), None);
     for asker in 1..9 {
-        assert_eq!(forwarder_for(&mut referrals, now, asker, &[]), Some(peer(0)));
+        assert!(forwarder_for(&mut referrals, now, asker, &[]).is_some());
     }
     assert_eq!(forwarder_for(&mut referrals, now, 8, &[0]), None);
     for asker in 1..8 {
@@ -105,6 +165,19 @@ fn the_number_of_remembered_ranges_is_bounded() {
     let ranges: Vec<_> = (0..limits::FORWARDING_RANGES as u64 + 9).map(|it| range(it, 1)).collect();
     referrals.route(Time::ZERO, peer(0), &ranges, &NONE, Delivery::Asked);
     assert_eq!(referrals.receivers.len(), limits::FORWARDING_RANGES);
+}
+
+#[test]
+fn too_many_receivers_cost_the_leaves_of_trees_and_no_range() {
+    let mut referrals = Referrals::default();
+    let ranges: Vec<_> = (0..16 * 1024).map(|it| range(it, 1024)).collect();
+    for asker in 0..limits::FORWARDING_RECEIVERS_TOTAL / ranges.len() + 2 {
+        let routes =
+            referrals.route(Time::ZERO, peer(asker as u64), &ranges, &NONE, Delivery::Asked);
+        assert!(routes.iter().all(|it| it.is_some() == (asker > 0)));
+        let count: usize = referrals.receivers.values().map(Vec::len).sum();
+        assert!(count == referrals.count && count <= limits::FORWARDING_RECEIVERS_TOTAL);
+    }
 }
 
 #[test]
