@@ -98,9 +98,7 @@ impl ThunkExecutor {
         places: InputPlaces,
     ) -> Result<Arc<Thunk>, Failure> {
         self.transfers.caps().settle().await;
-        let fetch = self.fetch_inputs(requester, lease, places);
-        let fetched = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await;
-        fetched.map_err(|_| Failure::of_machine("its inputs did not arrive in time"))?
+        self.fetch_inputs(requester, lease, places).await
     }
 
     async fn fetch_inputs(
@@ -170,15 +168,8 @@ impl ThunkExecutor {
         let (mut files, trees) = results(&reduction);
         files.retain(|name| !kept.contains_key(name));
         let sources = Sources::only(worker);
-        let fetch = tokio::time::timeout(
-            limits::FETCH_TIMEOUT.into(),
-            self.transfers.fetch_both(files, trees, &sources),
-        );
-        match fetch.await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => Err(format!("cannot fetch its outputs: {}", outcome::chain(&error))),
-            Err(_) => Err("its outputs did not arrive in time".to_owned()),
-        }
+        let fetched = self.transfers.fetch_both(files, trees, &sources).await;
+        fetched.map_err(|error| format!("cannot fetch its outputs: {}", outcome::chain(&error)))
     }
 
     /// Runs another member's thunk, once the gate opens if there is one. Reuses the result if this

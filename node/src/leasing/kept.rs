@@ -50,8 +50,7 @@ impl ThunkExecutor {
         mut names: BTreeSet<ValueName>,
     ) -> BTreeSet<ValueName> {
         let sources = Sources { origin: None, hints: holders };
-        let fetch = self.transfers.fetch(names.clone(), &sources);
-        if let Ok(Err(error)) = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await {
+        if let Err(error) = self.transfers.fetch(names.clone(), &sources).await {
             tracing::info!(%error, "cannot fetch an output that a worker has kept");
         }
         in_place(|| names.retain(|name| !self.store.contains(name.digest())));

@@ -187,9 +187,7 @@ impl Queries {
     }
 
     async fn fetch(&self, names: &BTreeSet<ValueName>, sources: &Sources) -> io::Result<()> {
-        let fetch = self.transfers.fetch_forwarded(names.clone(), sources);
-        let fetched = tokio::time::timeout(limits::FETCH_TIMEOUT.into(), fetch).await?;
-        fetched.map(drop).map_err(io::Error::other)
+        self.transfers.fetch_forwarded(names.clone(), sources).await.map_err(io::Error::other)
     }
 
     async fn open(&self, requester: PeerId, thunk: ThunkName) -> io::Result<BoxStream> {

@@ -43,12 +43,12 @@ pub(super) enum ReceivedPart {
     Referred { item: usize, referral: Referral, root: Option<outboard::Root> },
 }
 
-/// Time limit for an answer, however steadily it arrives.
+/// Time limit for an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum TimeLimit {
     /// Short: other peers may have the object, too.
     Brief,
-    /// Long: no other peer has the object.
+    /// Long, and renewed with each piece: no other peer has the object.
     Patient,
     /// For a forwarder, whose bytes the origin has too.
     Forwarder(Span),
@@ -102,6 +102,7 @@ pub(super) struct PendingAnswer<'a> {
     stream: BoxStream,
     expected: AnswerTracker,
     first: Option<ReceivedPart>,
+    time_limit: TimeLimit,
     deadline: Instant,
     /// Time of the request, and the time from then until the first frame of the answer.
     times: (Instant, Option<Span>),
@@ -189,6 +190,7 @@ impl TransferClient {
             stream,
             expected: AnswerTracker::new(want.clone()),
             first: None,
+            time_limit,
             deadline,
             times: (Instant::now(), None),
             received_bytes: 0,
@@ -298,7 +300,12 @@ impl<'a> PendingAnswer<'a> {
         if bytes.len() != length as usize {
             return Err(malformed(io::Error::other("a piece has the wrong length")).into());
         }
+        let pieces = |bytes: u64| bytes / u64::from(limits::TRANSFER_PIECE_BYTES);
+        let before = pieces(self.received_bytes);
         self.received_bytes += bytes.len() as u64;
+        if self.time_limit == TimeLimit::Patient && pieces(self.received_bytes) > before {
+            self.deadline = Instant::now() + self.time_limit.span().into();
+        }
         self.client.traffic.received(self.target.0, bytes.len() as u64);
         Ok(ReceivedPart::Bytes { item, start, bytes, last, proof })
     }

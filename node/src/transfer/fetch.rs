@@ -14,6 +14,16 @@ use super::client::{AskError, ReceivedPart, Request, TimeLimit};
 use super::in_flight::{Leads, PATIENCE};
 use super::{FetchError, Route, TransferState, blocking};
 
+/// Error of a peer that has answered without the object.
+pub(super) const LACKS: &str = "it does not have the object";
+
+impl FetchError {
+    /// Returns true if the last source failed to answer, so that a later fetch may succeed.
+    pub(crate) fn is_interruption(&self) -> bool {
+        matches!(self, Self::Nowhere { last: Some(last), .. } if last != LACKS)
+    }
+}
+
 /// Result of requesting a batch from one peer.
 pub(super) enum BatchResult {
     /// The peer answered, and the objects that it sent are stored.
@@ -113,32 +123,35 @@ impl TransferState {
         let peers = self.suspects.order(sources.origin.iter().chain(&sources.hints).copied());
         let first = if peers.len() > 1 { TimeLimit::Brief } else { TimeLimit::Patient };
         let mut peers: VecDeque<_> = peers.into_iter().map(|peer| (peer, first)).collect();
-        let (mut asked, mut last) = (0, None);
+        let (mut asked, mut last) = (BTreeSet::new(), None);
         while let Some((peer, time_limit)) = peers.pop_front() {
             let mut open: BTreeSet<ValueName> = leads.names().collect();
             if open.is_empty() {
                 break;
             }
-            asked += usize::from(time_limit == first);
+            asked.insert(peer);
+            let missing = open.len();
             while let Some(batch) = take_batch(&mut open) {
                 match self.ask_batch(peer, Request::plain(time_limit), &batch, &mut leads).await? {
                     BatchResult::Answered { is_complete: true, .. } => {}
-                    BatchResult::Answered { .. } => {
-                        last = Some("it does not have the object".to_owned())
-                    }
+                    BatchResult::Answered { .. } => last = Some(LACKS.to_owned()),
                     BatchResult::IsSlow => {
                         peers.push_back((peer, TimeLimit::Patient));
                         break;
                     }
                     BatchResult::Failed(how) => {
                         last = Some(how);
+                        // A stream may break although its peer is still there.
+                        if leads.names().count() < missing && !self.suspects.is_liar(peer) {
+                            peers.push_back((peer, time_limit));
+                        }
                         break;
                     }
                 }
             }
         }
         match leads.names().next() {
-            Some(name) => Err(FetchError::Nowhere { name, asked, last }),
+            Some(name) => Err(FetchError::Nowhere { name, asked: asked.len(), last }),
             None => Ok(()),
         }
     }

@@ -21,6 +21,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::arriving::Arrivals;
+use super::large::Interrupted;
 
 /// Time for which a follower with another source waits before it leads a fetch itself.
 pub(super) const PATIENCE: Span = limits::TRANSFER_BRIEF;
@@ -30,6 +31,8 @@ pub(super) struct InFlightFetches {
     fetches: Mutex<BTreeMap<ValueName, InFlightFetch>>,
     /// Pieces of these objects, for members that wait for them.
     pub(super) arrivals: Arrivals,
+    /// Files of large objects whose fetches have ended early.
+    pub(super) interrupted: Arc<Interrupted>,
 }
 
 struct InFlightFetch {

@@ -3,8 +3,10 @@
 //!
 //! Peers whose pieces have the same root have the same bytes, and fill one file. A peer with
 //! another root fills another file: one of the two lies, and neither can delay the other.
+//!
+//! A fetch that fails or is dropped leaves its file for a while, and the next one continues it.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use mesh_protocol::codec::CodecError;
@@ -16,9 +18,11 @@ use mesh_protocol::wire::forwarding::Referral;
 use mesh_protocol::wire::transfer::{Want, WantedRange};
 use mesh_store::{Incoming, ReceiveResult, Store, StoreError};
 use parking_lot::Mutex;
+use tokio::time::Instant;
 
 use super::arriving::Arriving;
 use super::client::{AskError, ReceivedPart, Request, TimeLimit};
+use super::fetch::LACKS;
 use super::in_flight::InFlightFetches;
 use super::peer_futures::PeerFutures;
 use super::{FetchError, Route, TransferState, blocking};
@@ -36,6 +40,10 @@ struct LargeFetch {
     files: Mutex<Vec<Arc<PartialFile>>>,
 }
 
+/// Files that no fetch is filling, with the times at which they are removed.
+#[derive(Default)]
+pub(super) struct Interrupted(Mutex<BTreeMap<ValueName, (Instant, Arc<PartialFile>)>>);
+
 /// A file that is being filled, and may become the object.
 struct PartialFile {
     name: ValueName,
@@ -49,6 +57,8 @@ struct PartialState {
     /// Parts that are not assigned to a peer.
     left: VecDeque<Part>,
     written_bytes: u64,
+    /// Offsets of the pieces that are written, or being written.
+    offsets: BTreeSet<u64>,
     /// Root of the hash tree, from the proof of the first piece.
     root: Option<outboard::Root>,
     /// Peers whose pieces have this root.
@@ -111,7 +121,7 @@ impl TransferState {
         let (good, mut doubtful) = self.suspects.sort(hints);
         let (asked, mut last) = (good.len() + doubtful.len(), None);
         let mut waiting = VecDeque::from(good);
-        let mut slow = BTreeSet::new();
+        let (mut slow, mut written_before) = (BTreeSet::new(), BTreeMap::new());
         // Peers whose root has no file, because there are too many roots.
         let mut dissenters = Vec::new();
         let ([a, b, ..], referrer) = (self.client.own().0, route.referrer());
@@ -121,7 +131,7 @@ impl TransferState {
             in_flight: Arc::clone(&self.in_flight),
             referrer,
             first_part: referrer.map_or(0, |_| u16::from_le_bytes([a, b]).into()),
-            files: Mutex::default(),
+            files: Mutex::new(self.in_flight.interrupted.take(name).into_iter().collect()),
         };
         let shared = &fetch;
         let mut running = PeerFutures::default();
@@ -136,6 +146,7 @@ impl TransferState {
                     TimeLimit::Brief
                 };
                 let parts = self.fetch_parts(shared, file, peer, time_limit);
+                written_before.insert(peer, fetch.written_bytes());
                 let parts = async move { (peer, parts.await) };
                 running.push(Box::pin(parts));
             }
@@ -156,7 +167,7 @@ impl TransferState {
                 // If another peer fails, this one can send its parts.
                 StopReason::Idle => waiting.push_front(peer),
                 StopReason::Lacks | StopReason::Referred(..) => {
-                    last = Some("it does not have the object".to_owned());
+                    last = Some(LACKS.to_owned());
                 }
                 StopReason::Dissents(_) => dissenters.push(peer),
                 StopReason::IsSlow => {
@@ -167,21 +178,24 @@ impl TransferState {
                 StopReason::Failed(error) => {
                     self.blame(peer, &error);
                     last = Some(error.to_string());
+                    // A stream may break although its peer is still there.
+                    let has_advanced = written_before.get(&peer) < Some(&fetch.written_bytes());
+                    if has_advanced && !self.suspects.is_liar(peer) {
+                        doubtful.push(peer);
+                    }
                 }
-                StopReason::Store(error) => return Err(error),
+                StopReason::Store(error) => {
+                    fetch.files.lock().clear();
+                    return Err(error);
+                }
             }
             let Some(filled) = fetch.take_filled() else { continue };
             let senders = filled.state.lock().senders.clone();
             match self.finish(filled).await? {
                 ReceiveResult::Stored => {
-                    let others = fetch
-                        .files
-                        .lock()
-                        .iter()
-                        .map(|it| it.state.lock().senders.clone())
-                        .collect();
-                    let others: Vec<BTreeSet<PeerId>> = others;
-                    let liars = others.into_iter().flatten().chain(dissenters);
+                    let others = std::mem::take(&mut *fetch.files.lock());
+                    let others = others.iter().flat_map(|it| it.state.lock().senders.clone());
+                    let liars = others.chain(dissenters);
                     liars.for_each(|liar| self.lied(liar, name));
                     return Ok(());
                 }
@@ -339,7 +353,48 @@ impl TransferState {
     }
 }
 
+impl Interrupted {
+    fn take(&self, name: ValueName) -> Option<Arc<PartialFile>> {
+        self.0.lock().remove(&name).map(|(_, file)| file)
+    }
+
+    fn keep(self: &Arc<Self>, file: Arc<PartialFile>) {
+        // Without a runtime, the node is ending.
+        let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+        let until = Instant::now() + limits::TRANSFER_RESUME.into();
+        let mut files = self.0.lock();
+        files.insert(file.name, (until, file));
+        if files.len() > limits::TRANSFER_RESUMABLE
+            && let Some(least) =
+                files.iter().min_by_key(|(_, it)| it.1.written_bytes()).map(|it| *it.0)
+        {
+            files.remove(&least);
+        }
+        let interrupted = Arc::downgrade(self);
+        runtime.spawn(async move {
+            tokio::time::sleep_until(until).await;
+            if let Some(interrupted) = interrupted.upgrade() {
+                interrupted.0.lock().retain(|_, (end, _)| *end > until);
+            }
+        });
+    }
+}
+
+impl Drop for LargeFetch {
+    fn drop(&mut self) {
+        let files = self.files.get_mut().drain(..);
+        let begun = files.filter(|file| file.has_left() && file.written_bytes() > 0);
+        if let Some(fullest) = begun.max_by_key(|file| file.written_bytes()) {
+            self.in_flight.interrupted.keep(fullest);
+        }
+    }
+}
+
 impl LargeFetch {
+    fn written_bytes(&self) -> u64 {
+        self.files.lock().iter().map(|file| file.written_bytes()).sum()
+    }
+
     /// Removes and returns the next peer that can send a part, with the file to fill.
     async fn next_to_ask(
         &self,
@@ -407,8 +462,9 @@ impl LargeFetch {
             start += length;
         }
         left.rotate_left(self.first_part as usize % left.len().max(1));
-        let (senders, pieces) = (BTreeSet::new(), Vec::new());
-        let state = Mutex::new(PartialState { left, written_bytes: 0, root, senders, pieces });
+        let (offsets, senders, pieces) = Default::default();
+        let state = PartialState { left, written_bytes: 0, offsets, root, senders, pieces };
+        let state = Mutex::new(state);
         Ok(Arc::new(PartialFile { name, incoming, arriving, state }))
     }
 
@@ -416,7 +472,7 @@ impl LargeFetch {
     fn take_filled(&self) -> Option<PartialFile> {
         let mut files = self.files.lock();
         let is_filled = |file: &Arc<PartialFile>| {
-            let complete = file.state.lock().written_bytes == self.name.digest().length;
+            let complete = file.written_bytes() == self.name.digest().length;
             complete && Arc::strong_count(file) == 1
         };
         let at = files.iter().position(is_filled)?;
@@ -448,6 +504,10 @@ impl PartialFile {
                 return Ok(if has_sent { PieceResult::False } else { PieceResult::Dissents(root) });
             }
             state.senders.insert(peer);
+            // A fetch that was dropped has not seen the end of its last write.
+            if !state.offsets.insert(start) {
+                return Ok(PieceResult::Written);
+            }
             let index = (start / u64::from(limits::TRANSFER_PIECE_BYTES)) as usize;
             if state.pieces.len() <= index {
                 state.pieces.resize(index + 1, outboard::NodeHash::default());
@@ -460,6 +520,10 @@ impl PartialFile {
         self.arriving.iter().for_each(|arriving| arriving.add(start, proof));
         self.state.lock().written_bytes += bytes.len() as u64;
         Ok(PieceResult::Written)
+    }
+
+    fn written_bytes(&self) -> u64 {
+        self.state.lock().written_bytes
     }
 
     fn next_part(&self) -> Option<Part> {

@@ -205,6 +205,91 @@ async fn a_source_that_never_answers_is_replaced() {
     assert!(!held.lock().is_empty() && c.liars().is_empty());
 }
 
+/// Starts a member whose streams carry 32 KiB at a time with this pause, and break after `bytes_max`.
+async fn behind_a_poor_line(mesh: &MemoryMesh, pause: Duration, bytes_max: usize) -> Member {
+    Member::with(mesh, 1, move |transfers, peer, stream| {
+        let (near, far) = tokio::io::duplex(1 << 20);
+        transfers.serve(peer, Box::new(far));
+        let (mut answers, mut to_server) = tokio::io::split(near);
+        let (mut requests, mut to_client) = tokio::io::split(stream);
+        let (queue, mut queued) = tokio::sync::mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            let mut bytes = vec![0; 32 << 10];
+            while let Ok(length @ 1..) = answers.read(&mut bytes).await {
+                let _ = queue.send(bytes[..length].to_vec());
+            }
+        });
+        let carry = async move {
+            let mut carried = 0;
+            while let Some(bytes) = queued.recv().await.filter(|_| carried < bytes_max) {
+                tokio::time::sleep(pause).await;
+                to_client.write_all(&bytes).await?;
+                carried += bytes.len();
+            }
+            Ok::<_, std::io::Error>(())
+        };
+        tokio::spawn(async move {
+            let ask = async {
+                let _ = tokio::io::copy(&mut requests, &mut to_server).await;
+                std::future::pending().await
+            };
+            tokio::select! { carried = carry => carried, never = ask => never }
+        });
+    })
+    .await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_fetch_takes_as_long_as_it_needs() {
+    let mesh = MemoryMesh::new();
+    let a = behind_a_poor_line(&mesh, Duration::from_secs(8), usize::MAX).await;
+    let (b, start) = (Member::new(&mesh, 2).await, tokio::time::Instant::now());
+    let name = a.put(&noise(1, 3 << 20));
+    b.fetch(&[name], &Sources::only(a.peer)).await.unwrap();
+    assert!(start.elapsed() > limits::FETCH_TIMEOUT.into());
+    assert_eq!((b.received_from(a.peer), b.transfers.suspicions()), (3 << 20, vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_continues_over_streams_that_break() {
+    let mesh = MemoryMesh::new();
+    let a = behind_a_poor_line(&mesh, Duration::ZERO, 600_000).await;
+    let b = Member::new(&mesh, 2).await;
+    let small = (2..22).map(|seed| a.put(&noise(seed, 100_000)));
+    let names = Vec::from_iter(small.chain([a.put(&noise(1, 3 << 20))]));
+    b.fetch(&names, &Sources::only(a.peer)).await.unwrap();
+    assert_eq!(b.received_from(a.peer), 2_000_000 + (3 << 20));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fetch_resumes_one_that_failed_or_was_dropped_unless_that_was_long_ago() {
+    let mesh = MemoryMesh::new();
+    let a = behind_a_poor_line(&mesh, Duration::from_millis(10), usize::MAX).await;
+    let (name, sources) = (a.put(&noise(1, LARGE)), Sources::only(a.peer));
+    let (names, piece) = ([name], u64::from(limits::TRANSFER_PIECE_BYTES));
+    let b = Member::new(&mesh, 2).await;
+    let begun = tokio::time::timeout(Duration::from_secs(1), b.fetch(&names, &sources));
+    assert!(begun.await.is_err() && b.received_from(a.peer) > 8 * piece);
+    let outage = async {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        mesh.cut(a.peer, b.peer).await;
+    };
+    let (failed, ()) = tokio::join!(b.fetch(&names, &sources), outage);
+    assert!(failed.unwrap_err().is_interruption());
+    mesh.heal(a.peer, b.peer).await;
+    b.fetch(&names, &sources).await.unwrap();
+    assert_eq!(b.store.read(name.digest(), u64::MAX).unwrap(), noise(1, LARGE));
+    assert!(b.received_from(a.peer) <= LARGE as u64 + 2 * piece && b.liars().is_empty());
+
+    let c = Member::new(&mesh, 3).await;
+    let files = || c.store.root().join("tmp").read_dir().unwrap().count();
+    let begun = tokio::time::timeout(Duration::from_secs(1), c.fetch(&names, &sources));
+    assert!(begun.await.is_err());
+    let with_part = files();
+    tokio::time::sleep(limits::TRANSFER_RESUME.saturating_mul(2).into()).await;
+    assert_eq!(files(), with_part - 1);
+}
+
 /// False content that a member sends for objects: bytes, and the tree for their proofs.
 #[derive(Clone, Default)]
 struct Lies(Arc<parking_lot::Mutex<BTreeMap<ValueName, Lie>>>);

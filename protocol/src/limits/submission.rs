@@ -17,6 +17,19 @@ pub const LEADER_LEASE: Span = Span::from_s(6);
 /// Time without a leader after which a keeper asks for another one. The old one has stopped by then.
 pub const LEADER_TIMEOUT: Span = Span::from_s(8);
 
+/// Silence after which a keeper is replaced. A restart or a change of the network takes less, and so causes no
+/// further copy of the inputs.
+pub const KEEPER_ABSENCE: Span = Span::from_s(20);
+
+/// Maximum time between two searches for keepers while all members refuse.
+pub const KEEPER_SEARCH_PAUSE: Span = Span::from_s(5 * 60);
+
+/// Maximum number of members among which keepers are chosen. Their ids fit into one message.
+pub const KEEPER_CANDIDATES: usize = 64;
+
+/// Time for which an interrupted upload of a job is tried again: longer than a change of the network takes.
+pub const UPLOAD_STALL: Span = Span::from_s(120);
+
 /// Maximum time for which a job and its result are kept.
 pub const SUBMISSION_LIFE: Span = Span::from_s(30 * 24 * 60 * 60);
 

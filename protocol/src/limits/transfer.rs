@@ -75,17 +75,24 @@ pub const TRANSFER_IDLE: Span = Span::from_s(30);
 /// Time without any bytes after which a request to a peer fails.
 pub const TRANSFER_SILENCE: Span = Span::from_s(10);
 
-/// Maximum duration of one answer, however steadily it arrives: four megabytes at an eighth of a
-/// megabit per second.
+/// Maximum time for each [`TRANSFER_PIECE_BYTES`] of an answer: seven kilobits per second. A slower
+/// answer has stalled.
 pub const TRANSFER_ANSWER: Span = Span::from_s(5 * 60);
 
-/// The same if other peers have the object too: four megabytes at a megabit per second. A slower peer is
-/// asked again when nobody else has it.
+/// Maximum duration of an answer if other peers have the object too: four megabytes at a megabit per
+/// second. A slower peer is asked again when nobody else has it.
 pub const TRANSFER_BRIEF: Span = Span::from_s(30);
+
+/// Time for which the received part of a large object is kept after its fetch has ended, so that the
+/// next fetch resumes. It exceeds [`UPLOAD_STALL`](super::UPLOAD_STALL).
+pub const TRANSFER_RESUME: Span = Span::from_s(5 * 60);
+
+/// Maximum number of such objects. Each has an open file.
+pub const TRANSFER_RESUMABLE: usize = 16;
 
 /// Time for which a peer that sent false bytes is not asked for objects.
 pub const TRANSFER_LIAR: Span = Span::from_s(60 * 60);
 
-/// Maximum time to fetch the inputs or outputs of a thunk: a toolchain of 90 MB at 1.5 megabits per
-/// second.
+/// Maximum time for which a member may work on objects without visible progress, such as while it
+/// hashes or stores the largest one. A transfer that makes progress has no time limit.
 pub const FETCH_TIMEOUT: Span = Span::from_s(10 * 60);
