@@ -79,6 +79,7 @@ fn requests() -> [Request; 19] {
         Request::FindResults(_) | Request::FetchFrom(..) | Request::PublishResults { .. } => {}
         Request::PauseFor(_) | Request::Rest | Request::Credit => {}
         Request::BuildFor(_) | Request::Watch | Request::WidthFor(_) => {}
+        Request::Uploads(_) => {}
     }
     [
         Request::Peers,

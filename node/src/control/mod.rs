@@ -154,6 +154,9 @@ pub enum Request {
     Watch,
     /// Like [`Request::Width`], for such a build. A node of release 0.1.0 refuses it.
     WidthFor(Box<Audience>),
+    /// Return the running [uploads](crate::submissions::UploadInfo) of a job, as [`Reply::Details`]. A node of release
+    /// 0.2.0 refuses it.
+    Uploads(SubmissionId),
 }
 
 /// Reply of a node.
@@ -208,11 +211,10 @@ impl ObjectLocations {
 }
 
 impl Request {
-    /// Returns the maximum time until the reply. Fetching a large object takes long.
+    /// Returns the maximum time until the reply. Transfers end by themselves when they stall.
     fn patience(&self) -> Span {
         match self {
-            Self::Bring(_) | Self::FetchFrom(..) => limits::FETCH_TIMEOUT,
-            Self::Submit(_) => limits::FETCH_TIMEOUT.saturating_mul(2 + limits::KEEPERS as u64),
+            Self::Bring(_) | Self::FetchFrom(..) | Self::Submit(_) => Span::MAX,
             Self::Redeem(..) => PATIENCE.saturating_mul(3),
             _ => PATIENCE,
         }

@@ -423,6 +423,11 @@ async fn serve_connection(
     let session = is_build.then(|| sessions.try_acquire_owned().ok()).flatten();
     let reply = match (is_build, &session) {
         (true, None) => Reply::Failed("this node serves as many builds as it can".to_owned()),
+        // A transfer has no time limit, and so ends with its command.
+        _ if patience == Span::MAX => tokio::select! {
+            reply = reply(request, node, metrics) => reply,
+            _ = stream.read_u8() => return Ok(None),
+        },
         _ => within(patience, async { Ok(reply(request, node, metrics).await) }).await?,
     };
     let bytes = frame(REPLY, &reply)?;
@@ -514,6 +519,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             Ok(refusals) => Reply::Submitted(refusals),
             Err(error) => Reply::Failed(error.to_string()),
         },
+        Request::Uploads(id) => details(&node.submissions().uploads(id)),
         Request::Submissions => Reply::Submissions(node.submissions().list()),
         Request::RemoveSubmission(id) => {
             node.submissions().remove(id).await;

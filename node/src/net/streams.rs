@@ -57,8 +57,13 @@ impl Channel {
     }
 
     /// Returns the latest version of its protocol. This node also knows all earlier ones.
-    fn version(self) -> u8 {
-        if self == Self::Roster { super::roster_dialogues::DIFFERENCES } else { 1 }
+    pub(super) fn version(self) -> u8 {
+        match self {
+            Self::Roster => super::roster_dialogues::DIFFERENCES,
+            // The second version adds `KeeperRequest`.
+            Self::Service(Service::Submissions) => 2,
+            _ => 1,
+        }
     }
 
     /// Returns the way in which the end that opened such a stream uses its connection.

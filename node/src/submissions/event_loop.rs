@@ -4,14 +4,16 @@ use std::ops::ControlFlow;
 
 use mesh_events::Events;
 use mesh_protocol::limits;
-use mesh_protocol::name::ValueName;
+use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::credit;
-use mesh_protocol::sched::failover::{Effect, Input, Replica, Role, Vote};
+use mesh_protocol::sched::failover::{Effect, Input, Lineup, Replica, Role, Status, Vote};
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_protocol::time::{Span, Time};
 use mesh_protocol::wire::admission::Roles;
-use mesh_protocol::wire::submission::{KeeperMessage, KeeperNote, ThunkCounts};
+use mesh_protocol::wire::submission::{
+    Charter, KeeperMessage, KeeperNews, KeeperNote, ThunkCounts,
+};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -19,8 +21,10 @@ use tokio::time::Instant;
 use super::forcing::{Tally, force};
 use super::links::QUEUE_MAX;
 use super::objects::{Effort, roots};
+use super::replacing::Replacing;
 use super::{
-    JobHandle, SavedSubmission, SubmissionError, SubmissionInfo, Submissions, read_submission,
+    JobHandle, Mail, SavedSubmission, SubmissionError, SubmissionInfo, Submissions, heartbeats,
+    read_submission,
 };
 use crate::driver::{Driver, DriverParts};
 use crate::in_place::in_place;
@@ -29,11 +33,18 @@ use crate::transfer::Sources;
 
 const START: Time = Time::from_us(0);
 
+/// Number of earlier results that a leader announces to new keepers per heartbeat.
+const BACKLOG_AT_ONCE: usize = QUEUE_MAX / 4;
+
 /// At most one task that leads to a result. Replacing the set stops it.
 type ResultTask = JoinSet<Result<ValueName, SubmissionError>>;
 
 /// Starts the task of a saved job.
-pub(super) fn spawn(submissions: &Submissions, saved: SavedSubmission) -> JobHandle {
+pub(super) fn spawn(
+    submissions: &Submissions,
+    saved: SavedSubmission,
+    mut charter: Option<Charter>,
+) -> JobHandle {
     let (inbox, mut notes) = mpsc::channel(QUEUE_MAX);
     let (shown, info) = watch::channel(SubmissionInfo {
         saved,
@@ -46,7 +57,7 @@ pub(super) fn spawn(submissions: &Submissions, saved: SavedSubmission) -> JobHan
     tokio::spawn(async move {
         let mut is_failing = false;
         while let Err(error) =
-            JobLoop::new(&submissions, &shown, is_failing).serve(&mut notes).await
+            JobLoop::new(&submissions, &shown, &mut charter, is_failing).serve(&mut notes).await
         {
             tracing::warn!(job = %shown.borrow().saved.id, %error, "cannot continue a job");
             shown.send_modify(|info| (info.leader, info.problem) = (None, Some(error.to_string())));
@@ -62,15 +73,19 @@ async fn recover_variables(
     shown: watch::Sender<SubmissionInfo>,
     found: watch::Sender<bool>,
 ) {
-    let SavedSubmission { id, group, .. } = shown.borrow().saved.clone();
-    let (queries, others) =
-        (&submissions.parts.leasing.queries, group.others(submissions.parts.swarm.own()));
+    let (id, own) = (shown.borrow().saved.id, submissions.parts.swarm.own());
+    let queries = &submissions.parts.leasing.queries;
     // Forcing reports a job that cannot be read.
     let is_needed = submissions.needs_variables(id).unwrap_or(false);
-    let (others, mut problem) = (Vec::from_iter(others), None);
+    let mut problem = None;
     while is_needed && queries.held(id).is_none() && shown.borrow().saved.vote.result().is_none() {
-        match submissions.find_variables(id, &others).await {
+        let group = shown.borrow().saved.group.clone();
+        match submissions.find_variables(id, &Vec::from_iter(group.others(own))).await {
             Ok(environments) => queries.hold(id, environments),
+            // A member on standby receives the variables when it gets a seat.
+            Err(_) if own != group.owner && !group.keepers.contains(&own) => {
+                tokio::time::sleep(limits::LEADER_TIMEOUT.into()).await;
+            }
             Err(error) => {
                 problem = Some(error.to_string());
                 shown.send_modify(|info| info.problem.clone_from(&problem));
@@ -86,6 +101,11 @@ struct JobLoop<'a> {
     submissions: &'a Submissions,
     shown: &'a watch::Sender<SubmissionInfo>,
     saved: SavedSubmission,
+    /// `None` if the keepers cannot be replaced.
+    charter: &'a mut Option<Charter>,
+    replacing: Replacing,
+    /// Results that this leader has yet to announce to keepers that came after them.
+    backlog: Vec<(PeerId, ThunkName)>,
     own: PeerId,
     /// Start of the replica's clock. The replica gets no statuses before.
     began: Instant,
@@ -106,6 +126,7 @@ impl<'a> JobLoop<'a> {
     fn new(
         submissions: &'a Submissions,
         shown: &'a watch::Sender<SubmissionInfo>,
+        charter: &'a mut Option<Charter>,
         is_failing: bool,
     ) -> Self {
         let (saved, own) = (shown.borrow().saved.clone(), submissions.parts.swarm.own());
@@ -119,6 +140,9 @@ impl<'a> JobLoop<'a> {
             has_variables,
             submissions,
             shown,
+            charter,
+            replacing: Replacing::new(START),
+            backlog: Vec::new(),
             own,
             began: Instant::now() + silence.into(),
             replica: Replica::new(START, own, saved.group.clone(), saved.vote),
@@ -134,10 +158,9 @@ impl<'a> JobLoop<'a> {
     /// Runs until the job is removed or the node stops.
     async fn serve(
         mut self,
-        notes: &mut mpsc::Receiver<(PeerId, KeeperNote)>,
+        notes: &mut mpsc::Receiver<(PeerId, Mail)>,
     ) -> Result<(), SubmissionError> {
-        let mut checks = tokio::time::interval(limits::KEEPER_HEARTBEAT.into());
-        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut checks = heartbeats();
         loop {
             let deadline =
                 self.replica.next_deadline().map(|due| self.began + (due - START).into());
@@ -147,9 +170,13 @@ impl<'a> JobLoop<'a> {
                     self.replica.handle_timeout(self.now(), &mut effects);
                     None
                 }
-                _ = checks.tick() => self.check().await,
+                _ = checks.tick() => {
+                    self.replace_keepers(&mut effects).await?;
+                    self.check().await
+                }
                 note = notes.recv() => match note {
-                    Some((peer, note)) => self.on_note(peer, note).await,
+                    Some((peer, Mail::Note(note))) => self.on_note(peer, note).await,
+                    Some((peer, Mail::News(news))) => self.on_news(peer, news, &mut effects)?,
                     None => return Ok(()),
                 },
                 Some(Ok(forced)) = self.forcing.join_next() => Some(Input::Forced(forced?)),
@@ -194,6 +221,88 @@ impl<'a> JobLoop<'a> {
         (!has_owner || now_s() > self.saved.expires_s).then_some(Input::Unknown(owner))
     }
 
+    /// Replaces keepers that have left, and brings the others up to date.
+    async fn replace_keepers(&mut self, effects: &mut Vec<Effect>) -> Result<(), SubmissionError> {
+        let now = self.now();
+        let Some(charter) = self.charter.as_ref().filter(|_| self.began <= Instant::now()) else {
+            return Ok(());
+        };
+        let job = (&self.saved, charter);
+        self.replacing.spread(self.submissions, job, self.replica.status(), self.tally.counts());
+        if let Some(lineup) = self.replacing.check(now, self.submissions, job, &self.replica).await
+        {
+            self.adopt(lineup, true, effects)?;
+        }
+        for (peer, thunk) in
+            self.backlog.split_off(self.backlog.len().saturating_sub(BACKLOG_AT_ONCE))
+        {
+            self.send(peer, KeeperNote::Finished(thunk));
+        }
+        Ok(())
+    }
+
+    /// Saves a later lineup, and continues with it.
+    fn adopt(
+        &mut self,
+        lineup: Lineup,
+        is_author: bool,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), SubmissionError> {
+        let Some(earlier) = self.charter.clone() else { return Ok(()) };
+        let (keepers, parts) = (lineup.keepers.clone(), &self.submissions.parts);
+        let charter = Charter { lineup, ..earlier };
+        in_place(|| self.saved.write_charter(parts, &charter))?;
+        *self.charter = Some(charter);
+        let before = std::mem::replace(&mut self.saved.group.keepers, keepers.clone());
+        self.shown.send_modify(|info| info.saved.group.keepers.clone_from(&keepers));
+        in_place(|| self.saved.write(parts))?;
+        let names = Vec::from_iter(keepers.iter().map(|it| self.submissions.name_of(*it)));
+        tracing::info!(job = %self.saved.id, keepers = names.join(", "), "a job has new keepers");
+        for newcomer in keepers.iter().filter(|it| !before.contains(it) && **it != self.own) {
+            self.backlog.extend(self.tally.finished().into_iter().map(|thunk| (*newcomer, thunk)));
+        }
+        self.replica.regroup(self.now(), keepers, is_author, effects);
+        if let Some(charter) = self.charter.as_ref().filter(|_| is_author) {
+            self.replacing.audience.extend(self.saved.group.others(self.own));
+            let (job, counts) = ((&self.saved, charter), self.tally.counts());
+            // The new status is not saved yet, and so must not leave this node.
+            let status = Status { vote: self.saved.vote, ..self.replica.status() };
+            self.replacing.spread(self.submissions, job, status, counts);
+        }
+        Ok(())
+    }
+
+    fn on_news(
+        &mut self,
+        peer: PeerId,
+        KeeperNews { lineup, status, counts }: KeeperNews,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Option<Input>, SubmissionError> {
+        let Some(charter) = self.charter.as_ref().filter(|it| self.hears(it, peer)) else {
+            return Ok(None);
+        };
+        if lineup > charter.lineup && lineup.keepers.iter().all(|it| charter.admits(*it)) {
+            self.adopt(lineup, false, effects)?;
+        }
+        Ok(Some(self.on_status(peer, status, counts)))
+    }
+
+    /// Returns true if the statuses of a member count, although it may have no seat.
+    fn hears(&self, charter: &Charter, peer: PeerId) -> bool {
+        self.began <= Instant::now() && self.submissions.may_speak_for(charter, peer)
+    }
+
+    fn on_status(&mut self, peer: PeerId, status: Status, counts: ThunkCounts) -> Input {
+        if self.replica.leader() == Some(peer) && status.role == Role::Leader {
+            self.shown.send_modify(|info| info.counts = counts);
+        }
+        if self.charter.as_ref().is_some_and(|it| self.hears(it, peer)) {
+            self.replacing.succession.hear(self.now(), peer);
+            self.replica.learn(self.now(), peer, status);
+        }
+        Input::Status(peer, status)
+    }
+
     fn slots(&self) -> u32 {
         match self.saved.group.owner == self.own {
             true => crate::node::cores(),
@@ -202,14 +311,15 @@ impl<'a> JobLoop<'a> {
     }
 
     async fn on_note(&mut self, peer: PeerId, note: KeeperNote) -> Option<Input> {
-        let is_leader = self.replica.leader() == Some(peer);
         match note {
             KeeperNote::Unknown => return Some(Input::Unknown(peer)),
             KeeperNote::Status(status, counts) if self.began <= Instant::now() => {
-                if is_leader && status.role == Role::Leader {
-                    self.shown.send_modify(|info| info.counts = counts);
+                if !self.saved.group.others(self.own).contains(&peer)
+                    && self.charter.as_ref().is_some_and(|it| self.hears(it, peer))
+                {
+                    self.replacing.audience.insert(peer);
                 }
-                return Some(Input::Status(peer, status));
+                return Some(self.on_status(peer, status, counts));
             }
             KeeperNote::Finished(thunk) if self.copies_from(peer) => {
                 let driver =
@@ -233,6 +343,13 @@ impl<'a> JobLoop<'a> {
         match effect {
             Effect::Save(vote) => self.save(vote)?,
             Effect::Send(peer, status) => {
+                if self
+                    .charter
+                    .as_ref()
+                    .is_some_and(|it| it.lineup.generation > 0 && self.hears(it, peer))
+                {
+                    self.replacing.audience.insert(peer);
+                }
                 self.send(peer, KeeperNote::Status(status, self.tally.counts()))
             }
             Effect::Force => self.start_forcing(),
@@ -299,21 +416,22 @@ impl<'a> JobLoop<'a> {
     fn start_forcing(&mut self) {
         let (id, links) = (self.saved.id, self.submissions.links.clone());
         tracing::info!(job = %id, term = self.saved.vote.term, "forcing a submitted job");
-        let mut followers = self.saved.group.keepers.clone();
-        followers.retain(|peer| *peer != self.own);
+        let (own, shown) = (self.own, self.shown.subscribe());
         self.tally = Tally::default();
         let tally = self.tally.clone();
         let driver = self.start_driver(Events::new(move |event| {
             let Some(thunk) = tally.record(event) else { return };
-            for peer in &followers {
+            let keepers = shown.borrow().saved.group.keepers.clone();
+            for peer in keepers.iter().filter(|peer| **peer != own) {
                 links.send(*peer, KeeperMessage(id, KeeperNote::Finished(thunk)));
             }
         }));
         let store = self.submissions.parts.store.clone();
         let (tally, name) = (self.tally.clone(), self.submissions.parts.swarm.own_name());
         let forced = force(store, driver.clone(), tally, id, (self.own, name), self.may_resign);
+        let is_changed = self.charter.as_ref().is_some_and(|it| it.lineup.generation > 0);
         // This node may have missed results of an earlier leader, which another keeper has copied.
-        let follower = self.replica.follower().filter(|_| self.saved.vote.term > 0);
+        let follower = self.replica.follower().filter(|_| self.saved.vote.term > 0 || is_changed);
         let asking = driver.clone();
         let mut has_variables = self.has_variables.clone();
         self.forcing.spawn(async move {

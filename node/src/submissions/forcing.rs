@@ -61,6 +61,11 @@ impl Tally {
         None
     }
 
+    /// Returns the thunks that have a result.
+    pub(super) fn finished(&self) -> Vec<ThunkName> {
+        self.state.lock().finished.iter().copied().collect()
+    }
+
     fn effort(&self, leader: PeerId) -> Effort {
         let state = self.state.lock();
         Effort { leader, thunks: state.runs, cpu_time: state.cpu_time }

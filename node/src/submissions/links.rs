@@ -1,4 +1,4 @@
-//! Streams for messages about jobs: one to each member, and one for each request.
+//! Streams for messages about jobs: two to each member, and one for each request.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,37 +7,64 @@ use std::sync::Arc;
 use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
-use mesh_protocol::wire::submission::{KeeperMessage, KeeperNote};
+use mesh_protocol::time::Span;
+use mesh_protocol::wire::submission::{KeeperMessage, KeeperNews, KeeperRequest, SubmissionId};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use crate::frame;
-use crate::net::{BoxStream, Network, Service};
+use crate::net::swarm::SwarmHandle;
+use crate::net::{BoxStream, Network, NetworkError, Service};
 
 /// Maximum number of queued messages for one member or one job. Further ones are dropped.
 pub(super) const QUEUE_MAX: usize = 1024;
+
+/// Kind of the messages in a queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Notes,
+    /// Messages that only the latest version of the protocol has.
+    News,
+}
+
+/// Encoded messages that wait for their streams.
+type Queues = BTreeMap<(PeerId, Kind), mpsc::Sender<Vec<u8>>>;
 
 /// Queues to other members; clones share them.
 #[derive(Clone)]
 pub(super) struct Links {
     network: Arc<dyn Network>,
-    queues: Arc<Mutex<BTreeMap<PeerId, mpsc::Sender<KeeperMessage>>>>,
+    swarm: SwarmHandle,
+    queues: Arc<Mutex<Queues>>,
 }
 
 impl Links {
-    pub(super) fn new(network: Arc<dyn Network>) -> Self {
-        Self { network, queues: Arc::default() }
+    pub(super) fn new(network: Arc<dyn Network>, swarm: SwarmHandle) -> Self {
+        Self { network, swarm, queues: Arc::default() }
     }
 
     /// Sends a message without a guarantee.
     pub(super) fn send(&self, peer: PeerId, message: KeeperMessage) {
+        self.enqueue(peer, Kind::Notes, &message);
+    }
+
+    /// Sends news without a guarantee. A member of release 0.2.0 does not receive them.
+    pub(super) fn send_news(&self, peer: PeerId, id: SubmissionId, news: KeeperNews) {
+        self.enqueue(peer, Kind::News, &KeeperRequest::News(id, news));
+    }
+
+    fn enqueue(&self, peer: PeerId, kind: Kind, message: &impl Message) {
         let mut queues = self.queues.lock();
         queues.retain(|_, queue| !queue.is_closed());
-        let queue = queues.entry(peer).or_insert_with(|| {
+        let queue = queues.entry((peer, kind)).or_insert_with(|| {
             let (queue, mut messages) = mpsc::channel(QUEUE_MAX);
-            let network = Arc::clone(&self.network);
+            let (network, swarm) = (Arc::clone(&self.network), self.swarm.clone());
             tokio::spawn(async move {
-                if let Err(error) = forward(&*network, peer, &mut messages).await {
+                let opened = match kind {
+                    Kind::Notes => network.open(peer, Service::Submissions).await,
+                    Kind::News => swarm.open_latest(peer, Service::Submissions).await,
+                };
+                if let Err(error) = forward(opened, &mut messages).await {
                     tracing::debug!(%peer, %error, "cannot send messages about jobs");
                     // However many jobs there are, the member is dialled at most once per heartbeat.
                     tokio::time::sleep(limits::KEEPER_HEARTBEAT.into()).await;
@@ -45,51 +72,40 @@ impl Links {
             });
             queue
         });
-        let _ = queue.try_send(message);
-    }
-
-    /// Sends a request, and returns the reason if it was not fulfilled.
-    pub(super) async fn ask(&self, peer: PeerId, request: KeeperMessage) -> Result<(), String> {
-        let answer = async {
-            let mut stream = open(&*self.network, peer).await?;
-            write(&mut stream, &request).await?;
-            read(&mut stream).await
-        };
-        match answer.await.map_err(|error| error.to_string())? {
-            Some(KeeperMessage(_, KeeperNote::Answer(answer))) => {
-                answer.map_err(|reason| reason.replace(char::is_control, " "))
-            }
-            _ => Err("it did not answer".to_owned()),
+        match message.encode() {
+            Ok(bytes) => drop(queue.try_send(bytes)),
+            Err(error) => tracing::warn!(%peer, %error, "cannot encode a message about a job"),
         }
     }
 }
 
 /// Writes messages to a member until none has come for a while.
 async fn forward(
-    network: &dyn Network,
-    peer: PeerId,
-    messages: &mut mpsc::Receiver<KeeperMessage>,
+    opened: Result<BoxStream, NetworkError>,
+    messages: &mut mpsc::Receiver<Vec<u8>>,
 ) -> io::Result<()> {
-    let mut stream = open(network, peer).await?;
-    while let Ok(Some(message)) =
+    let mut stream = opened.map_err(io::Error::other)?;
+    while let Ok(Some(bytes)) =
         tokio::time::timeout(limits::LINK_USED.into(), messages.recv()).await
     {
-        write(&mut stream, &message).await?;
+        frame::send(&mut stream, &bytes, limits::LINK_PATIENCE).await?;
     }
     Ok(())
 }
 
-async fn open(network: &dyn Network, peer: PeerId) -> io::Result<BoxStream> {
-    network.open(peer, Service::Submissions).await.map_err(io::Error::other)
-}
-
-pub(super) async fn write(stream: &mut BoxStream, message: &KeeperMessage) -> io::Result<()> {
+pub(super) async fn write(stream: &mut BoxStream, message: &impl Message) -> io::Result<()> {
     frame::send(stream, &message.encode().map_err(io::Error::other)?, limits::LINK_PATIENCE).await
 }
 
-/// Reads a message; `None` at the end of the stream.
-pub(super) async fn read(stream: &mut BoxStream) -> io::Result<Option<KeeperMessage>> {
-    let bytes = frame::read(stream, limits::KEEPER_MESSAGE_BYTES, limits::FETCH_TIMEOUT).await?;
-    let message = bytes.as_deref().map(KeeperMessage::decode).transpose();
-    message.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+/// Reads a message; `None` at the end of the stream. Fails if nothing arrives for `silence`.
+pub(super) async fn read<M: Message>(
+    stream: &mut BoxStream,
+    silence: Span,
+) -> io::Result<Option<M>> {
+    let bytes = frame::read(stream, M::FORMAT.bytes_max, silence).await?;
+    bytes.as_deref().map(decode).transpose()
+}
+
+pub(super) fn decode<M: Message>(bytes: &[u8]) -> io::Result<M> {
+    M::decode(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }

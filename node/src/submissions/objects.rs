@@ -29,6 +29,9 @@ use crate::transfer::Sources;
 const ABOUT: &str = "about";
 const EFFORT: &str = "effort";
 
+/// Reason for refusing a job because of its size.
+pub(super) const TOO_LARGE: &str = "jobs would take more than half of its store";
+
 /// Number of thunks whose inputs are fetched together.
 const THUNKS_AT_ONCE: usize = 256;
 
@@ -114,17 +117,18 @@ pub(super) fn roots(submission: &Submission) -> BTreeSet<ThunkName> {
     submission.targets.iter().map(|(output, _)| output.thunk).collect()
 }
 
-/// Fetches a job with all its thunks and their inputs. On the owner, this checks that nothing is missing.
+/// Fetches a job with all its thunks and their inputs. If the source is this node, checks that nothing is missing.
 pub(super) async fn fetch_graph(
     parts: &SubmissionsParts,
-    owner: PeerId,
+    source: PeerId,
     id: SubmissionId,
 ) -> Result<(), SubmissionError> {
     let SubmissionsParts { store, transfers, swarm, .. } = parts;
-    let sources = if owner == swarm.own() { Sources::default() } else { Sources::only(owner) };
+    let sources = if source == swarm.own() { Sources::default() } else { Sources::only(source) };
     transfers.fetch_trees([id.0].into(), &sources).await?;
     let mut seen = roots(&in_place(|| read_submission(store, id))?);
     let mut waiting = Vec::from_iter(seen.iter().copied());
+    let (mut counted, mut bytes) = (BTreeSet::new(), 0_u64);
     while !waiting.is_empty() {
         let (mut files, mut trees) = (BTreeSet::new(), BTreeSet::new());
         for name in waiting.split_off(waiting.len().saturating_sub(THUNKS_AT_ONCE)) {
@@ -139,6 +143,10 @@ pub(super) async fn fetch_graph(
             let count = seen.len().max(files.len() + trees.len());
             require(count <= limits::SUBMISSION_THUNKS, "the graph of the job is too large")?;
         }
+        let new = files.iter().filter(|name| counted.insert(**name));
+        bytes = new.fold(bytes, |sum, name| sum.saturating_add(name.digest().length));
+        // The sender need not upload a job that this node would then refuse.
+        require(source == swarm.own() || bytes <= store.quota_bytes() / 2, TOO_LARGE)?;
         transfers.fetch_both(files, trees, &sources).await?;
     }
     Ok(())

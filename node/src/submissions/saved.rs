@@ -1,4 +1,4 @@
-//! State of jobs on the disk: a file for each, and pins for its objects.
+//! State of jobs on the disk: a file for each, one for its [`Charter`], and pins for its objects.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,7 @@ use mesh_protocol::codec::{CodecError, Format, Message};
 use mesh_protocol::name::Digest;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::sched::failover::{Group, Vote};
-use mesh_protocol::wire::submission::{SubmissionId, check_keepers};
+use mesh_protocol::wire::submission::{Charter, SubmissionId, check_keepers};
 use mesh_store::{Store, StoreError, files};
 use serde::{Deserialize, Serialize};
 
@@ -62,6 +62,28 @@ impl SavedSubmission {
             .map_err(|error| SubmissionError::File(path, error))
     }
 
+    /// Writes the charter, which has to precede the state: after a crash between the two, its keepers count.
+    pub(super) fn write_charter(
+        &self,
+        parts: &SubmissionsParts,
+        charter: &Charter,
+    ) -> Result<(), SubmissionError> {
+        let path = self.path(&charters(&parts.directory));
+        write_private(&path, &charter.encode()?, Replace::Always)
+            .map_err(|error| SubmissionError::File(path, error))
+    }
+
+    fn read_charter(&self, directory: &Path) -> Result<Option<Charter>, SubmissionError> {
+        let path = self.path(&charters(directory));
+        match files::read(&path, Charter::FORMAT.bytes_max) {
+            Ok(bytes) => {
+                Charter::decode(&bytes).map(Some).map_err(|it| SubmissionError::Damaged(path, it))
+            }
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(SubmissionError::File(path, error)),
+        }
+    }
+
     /// Removes the state and the pins. What remains after an error goes when the job expires or the node starts.
     pub(super) fn remove(&self, parts: &SubmissionsParts) {
         super::variables::remove(parts, self.id);
@@ -76,7 +98,11 @@ impl SavedSubmission {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(SubmissionError::File(path, error))
             }
-            _ => unpin(store, |note| note == self.pin_note()).map_err(Into::into),
+            _ => {
+                // Jobs of earlier releases have none.
+                let _ = fs::remove_file(self.path(&charters(directory)));
+                unpin(store, |note| note == self.pin_note()).map_err(Into::into)
+            }
         }
     }
 
@@ -89,9 +115,31 @@ impl SavedSubmission {
     }
 }
 
-/// Reads all jobs, and removes unfinished files and the pins that belong to no job.
-pub(super) fn load_all(parts: &SubmissionsParts) -> Result<Vec<SavedSubmission>, SubmissionError> {
-    load_from(&parts.directory, &parts.store)
+/// Returns the directory of the charters. It is beside `jobs`, in which earlier releases take every file for a job.
+fn charters(jobs: &Path) -> PathBuf {
+    jobs.with_extension("charters")
+}
+
+/// Reads all jobs with their charters, and removes unfinished files, and the charters and pins that belong to no job.
+pub(super) fn load_all(
+    parts: &SubmissionsParts,
+) -> Result<Vec<(SavedSubmission, Option<Charter>)>, SubmissionError> {
+    let jobs = load_from(&parts.directory, &parts.store)?;
+    for entry in fs::read_dir(charters(&parts.directory)).into_iter().flatten().flatten() {
+        if !parts.directory.join(entry.file_name()).exists() {
+            // The next start tries again.
+            let _ = fs::remove_file(entry.path());
+        }
+    }
+    let with_charter = |mut job: SavedSubmission| {
+        let charter = job.read_charter(&parts.directory).unwrap_or_else(|error| {
+            tracing::warn!(job = %job.id, %error, "this node cannot replace the keepers of a job");
+            None
+        });
+        charter.iter().for_each(|it| job.group.keepers.clone_from(&it.lineup.keepers));
+        (job, charter)
+    };
+    Ok(jobs.into_iter().map(with_charter).collect())
 }
 
 /// Removes the jobs that a node keeps for other members, while it is not running. Returns their number.

@@ -27,6 +27,10 @@ use crate::leasing::Environments;
 use crate::net::identity::{Replace, write_private};
 use crate::net::{BoxStream, Service};
 
+/// Reason why a node cannot continue a job whose variables no member has sent.
+pub(super) const MISSING: &str =
+    "it waits for its variables, which only its owner keeps across a restart";
+
 /// Variables of a job, as its owner saves them.
 #[derive(Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub struct JobVariables {
@@ -102,9 +106,7 @@ impl Submissions {
                 }
             }
         }
-        Err(SubmissionError::Refused(
-            "it waits for its variables, which only its owner keeps across a restart",
-        ))
+        Err(SubmissionError::Refused(MISSING))
     }
 
     async fn fetch_variables(&self, member: PeerId, id: SubmissionId) -> io::Result<Environments> {
@@ -134,7 +136,7 @@ impl Submissions {
         let name = String::from_utf8_lossy(&name.unwrap_or_default()).parse::<ValueName>();
         let id = SubmissionId(name.map_err(io::Error::other)?);
         let is_asked =
-            self.candidates.lock().get_mut(&(id, peer)).map(|has_fetched| *has_fetched = true);
+            self.candidates.lock().get_mut(&(id, peer)).map(|it| it.has_fetched_variables = true);
         let is_keeper = self
             .list()
             .iter()

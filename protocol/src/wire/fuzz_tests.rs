@@ -24,7 +24,8 @@ use super::records::{Record, RecordRequest, RecordResponse};
 use super::roster::{Profile, Roster, RosterMember, RosterNote};
 use super::standing::Testimony;
 use super::submission::{
-    Destination, KeeperMessage, KeeperNote, Submission, SubmissionId, ThunkCounts,
+    Charter, Destination, KeeperMessage, KeeperNote, KeeperReply, KeeperRequest, Submission,
+    SubmissionId, ThunkCounts,
 };
 use super::tests::{from_requesters, from_workers, offers, reductions, values};
 use super::transfer::{Answer, Encoding, Want, WantedRange};
@@ -71,6 +72,8 @@ const KINDS: &[Kind] = &[
     kind::<RosterMessage>("roster message"),
     kind::<Announcement>("announcement"),
     kind::<KeeperMessage>("keeper message"),
+    kind::<KeeperRequest>("keeper request"),
+    kind::<KeeperReply>("keeper reply"),
     kind::<Submission>("submission"),
     kind::<Testimony>("testimony"),
     kind::<Tree>("tree"),
@@ -273,6 +276,27 @@ fn keeper_messages() -> impl Strategy<Value = KeeperMessage> {
         .prop_map(|(id, note)| KeeperMessage(SubmissionId(id), note))
 }
 
+fn keeper_requests() -> impl Strategy<Value = KeeperRequest> {
+    let keepers = vec(any::<[u8; 32]>().prop_map(PeerId), 1..=limits::KEEPERS);
+    let keep = (values(), any::<u64>(), keepers).prop_map(|(id, generation, keepers)| {
+        let charter = Charter {
+            owner: keepers[0],
+            isolation: crate::thunk::Isolation::Sandbox,
+            eligible: Some(keepers.iter().copied().collect()),
+            lineup: crate::sched::failover::Lineup { generation, keepers },
+        };
+        KeeperRequest::Keep(SubmissionId(id), charter, limits::SUBMISSION_LIFE)
+    });
+    prop_oneof![keep, Just(KeeperRequest::Describe)]
+}
+
+fn keeper_replies() -> impl Strategy<Value = KeeperReply> {
+    prop_oneof![
+        any::<u64>().prop_map(KeeperReply::Working),
+        ".{0,20}".prop_map(KeeperReply::Interrupted)
+    ]
+}
+
 fn submissions() -> impl Strategy<Value = Submission> {
     let target = "[a-z]{1,9}".prop_map(|name| {
         let output =
@@ -340,6 +364,8 @@ fn messages() -> impl Strategy<Value = Vec<u8>> {
         responses().prop_map(encoded),
         records(2).prop_map(|records| records[0].encode().unwrap()),
         keeper_messages().prop_map(encoded),
+        keeper_requests().prop_map(encoded),
+        keeper_replies().prop_map(encoded),
         submissions().prop_map(encoded),
         testimonies().prop_map(encoded),
         trees().prop_map(encoded),

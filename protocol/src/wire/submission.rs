@@ -6,6 +6,9 @@
 //!   keeper ◀─ Status, Finished, Unknown ─▶ keeper or owner                  may be lost
 //! ```
 //!
+//! Release 0.2.0 knows only these. Later members send a [`KeeperRequest`] instead of `Copy` and `Keep`, in the second
+//! version of the protocol. Its replies show progress, and any member that has the job can ask a further one to keep it.
+//!
 //! Goal: the job continues without its owner, and has one result ([`crate::sched::failover`]). Non-goal: keepers
 //! that lie. Like any worker, a keeper can return a wrong result.
 
@@ -17,7 +20,7 @@ use crate::codec::{self, CodecError, Format, Message};
 use crate::limits;
 use crate::name::{OutputRef, ThunkName, ValueName};
 use crate::peer::PeerId;
-use crate::sched::failover::Status;
+use crate::sched::failover::{Lineup, Status, Steadiness};
 use crate::thunk::Isolation;
 use crate::time::Span;
 
@@ -124,6 +127,96 @@ impl Message for KeeperMessage {
             _ => Ok(()),
         }
     }
+}
+
+/// The owner's rules for the keepers of a job, and the keepers at present.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Charter {
+    /// Member that submitted the job.
+    pub owner: PeerId,
+    /// Weakest isolation that the owner accepts.
+    pub isolation: Isolation,
+    /// The only members besides the owner that may keep the job, if the owner does not trust all.
+    pub eligible: Option<BTreeSet<PeerId>>,
+    /// Latest known keepers.
+    pub lineup: Lineup,
+}
+
+impl Charter {
+    /// Returns true if the owner allows this member to keep the job.
+    pub fn admits(&self, peer: PeerId) -> bool {
+        peer == self.owner || self.eligible.as_ref().is_none_or(|it| it.contains(&peer))
+    }
+}
+
+impl Message for Charter {
+    const FORMAT: Format =
+        Format { magic: *b"\x89MCHART\x01", bytes_max: limits::KEEPER_MESSAGE_BYTES };
+
+    fn check(&self) -> Result<(), CodecError> {
+        let count = self.eligible.as_ref().map_or(0, BTreeSet::len);
+        codec::require(count <= limits::KEEPER_CANDIDATES, "too many members are eligible")?;
+        check_keepers(&self.lineup.keepers)
+    }
+}
+
+/// State of a member that has a job, with the keepers that it knows.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct KeeperNews {
+    /// Its keepers.
+    pub lineup: Lineup,
+    /// Its status.
+    pub status: Status,
+    /// Its counts, which matter only if it leads.
+    pub counts: ThunkCounts,
+}
+
+/// Message to a member that may keep jobs.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum KeeperRequest {
+    /// Request for the member's [`Steadiness`].
+    Describe,
+    /// Like [`KeeperNote::Copy`].
+    Copy(SubmissionId, Isolation),
+    /// Request to copy a job from the sender, and to save it for at most this time. A member without a seat in the lineup
+    /// is on standby.
+    Keep(SubmissionId, Charter, Span),
+    /// News about a job, which has no reply and may be lost.
+    News(SubmissionId, KeeperNews),
+}
+
+impl Message for KeeperRequest {
+    const FORMAT: Format =
+        Format { magic: *b"\x89MKPASK\x01", bytes_max: limits::KEEPER_MESSAGE_BYTES };
+
+    fn check(&self) -> Result<(), CodecError> {
+        match self {
+            Self::Keep(_, charter, _) => charter.check(),
+            Self::News(_, news) => check_keepers(&news.lineup.keepers),
+            Self::Describe | Self::Copy(..) => Ok(()),
+        }
+    }
+}
+
+/// Reply to a [`KeeperRequest`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum KeeperReply {
+    /// Answer to [`KeeperRequest::Describe`].
+    Steadiness(Steadiness),
+    /// The member is at work, and has received this number of bytes since its previous reply. Another reply follows
+    /// within a heartbeat.
+    Working(u64),
+    /// The request is fulfilled.
+    Done,
+    /// The transfer broke for this reason. Another request resumes it.
+    Interrupted(String),
+    /// The member does not take the job, for this reason.
+    Refused(String),
+}
+
+impl Message for KeeperReply {
+    const FORMAT: Format =
+        Format { magic: *b"\x89MKPANS\x01", bytes_max: limits::KEEPER_MESSAGE_BYTES };
 }
 
 /// Checks that these members can be the keepers of a job.

@@ -4,7 +4,7 @@ use mesh_tests::{Finished, MeshHome, Project, TestMesh, With, binary, finished, 
 use serde_json::{Value, json};
 
 /// Runs a line of shell in which `mesh` has this home.
-fn shell(project: &Project, mesh: &MeshHome, line: &str) -> Finished {
+pub(super) fn shell(project: &Project, mesh: &MeshHome, line: &str) -> Finished {
     let mut command = project.command("sh");
     command
         .env("MESH_HOME", mesh.home())
@@ -13,11 +13,11 @@ fn shell(project: &Project, mesh: &MeshHome, line: &str) -> Finished {
     finished(command.arg(binary()).output().unwrap())
 }
 
-fn jobs(mesh: &MeshHome) -> Value {
+pub(super) fn jobs(mesh: &MeshHome) -> Value {
     serde_json::from_str(&mesh.ok(["jobs", "--json"])).unwrap()
 }
 
-fn number(name: &Value) -> usize {
+pub(super) fn number(name: &Value) -> usize {
     name.as_str().unwrap()[1..].parse().unwrap()
 }
 

@@ -165,6 +165,22 @@ impl Network {
         self.hosts[host].order(TC, &from).expect("a rate can be set");
     }
 
+    /// Removes the limit of a host's rate.
+    #[track_caller]
+    pub fn lift_rate(&mut self, host: usize) {
+        let towards = format!("qdisc del dev {} root\n", port(host));
+        self.switch.order(TC, &towards).expect("the rate is limited");
+        self.hosts[host].order(TC, "qdisc del dev eth0 root\n").expect("the rate is limited");
+    }
+
+    /// Gives a host an address in the same network that no host had at first, or its own again. Connections of the
+    /// previous address fall silent. Only a node that listens on all addresses accepts new ones meanwhile.
+    #[track_caller]
+    pub fn move_host(&mut self, host: usize, is_away: bool) {
+        let address = address(if is_away { HOSTS_MAX - host } else { host });
+        self.configure(host, &format!("address flush dev eth0\naddress add {address}/24 dev eth0"));
+    }
+
     /// Ends all faults. Limited rates remain.
     #[track_caller]
     pub fn heal(&mut self) {

@@ -3,6 +3,7 @@
 pub(crate) mod deferred;
 pub(crate) mod result;
 pub(crate) mod submit;
+mod upload;
 
 use mesh_node::control::{Peers, Reply, Request};
 use mesh_node::submissions::{SubmissionInfo, SubmissionResult, read_submission};

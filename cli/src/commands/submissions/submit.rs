@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use mesh_node::control::{Reply, Request};
+use mesh_node::control::Reply;
 use mesh_node::submissions::put_submission;
 use mesh_protocol::limits;
 use mesh_protocol::name::OutputRef;
@@ -13,14 +13,14 @@ use mesh_protocol::wire::submission::{Destination, Submission};
 use mesh_store::Store;
 use mesh_supervisor::placeholder;
 
-use super::{JobList, deferred};
+use super::{JobList, deferred, upload};
 use crate::args::{SandboxArgs, SubmitArgs};
 use crate::commands::force::ForceTarget;
-use crate::commands::{one_line, print_line, request_node, run, unexpected_reply, withheld};
+use crate::commands::{one_line, print_line, run, unexpected_reply, withheld};
 use crate::config::{BuildFlags, BuildSettings, Config, SendSettings, home};
 use crate::error::CliError;
 use crate::exit;
-use crate::ui::{JobLine, Verbosity, stderr};
+use crate::ui::stderr;
 
 type Targets = Vec<(OutputRef, Destination)>;
 
@@ -74,11 +74,9 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
     if let Some(variables) = variables {
         variables.write(&home::jobs_directory()?, id)?;
     }
-    let mut line = JobLine::new(Verbosity::Normal);
-    line.draw("mesh: copying the inputs to other members");
-    let reply = request_node(&Request::Submit(id));
-    line.close();
-    let Reply::Submitted(refusals) = reply? else { return Err(unexpected_reply()) };
+    let Reply::Submitted(refusals) = upload::run(store, id)? else {
+        return Err(unexpected_reply());
+    };
     print_line(id)?;
     let list = JobList::of_node()?;
     let job = list.find(&id.to_string())?;

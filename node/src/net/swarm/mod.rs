@@ -258,6 +258,7 @@ pub struct SwarmHandle {
     dismissed: watch::Receiver<bool>,
     warnings: watch::Receiver<Vec<String>>,
     exclusions: watch::Receiver<()>,
+    network: Arc<SwarmNetwork>,
 }
 
 /// Result of [`start`].
@@ -313,11 +314,14 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
     let event_loop =
         SwarmLoop::new(net, reach, &membership, Joining::new(joined), outlets, &config);
     let task = tokio::spawn(event_loop.run(commands));
+    let patience = config.patience;
+    let network = Arc::new(SwarmNetwork { own, commands: command_sender.clone(), patience });
     let handle = SwarmHandle {
+        network: Arc::clone(&network),
         membership,
         admission_slots,
         refusals,
-        commands: command_sender.clone(),
+        commands: command_sender,
         addresses: addresses_seen,
         reach: reach_seen,
         joined: joined_seen,
@@ -326,8 +330,6 @@ pub fn start(membership: Membership, config: SwarmConfig) -> Result<Started, Sta
         warnings: warnings_seen,
         exclusions: exclusions_seen,
     };
-    let patience = config.patience;
-    let network = Arc::new(SwarmNetwork { own, commands: command_sender, patience });
     Ok(Started { network, events, handle, task })
 }
 
@@ -356,6 +358,16 @@ pub async fn say_farewell(membership: Membership) -> Result<usize, StartError> {
 }
 
 impl SwarmHandle {
+    /// Like [`Network::open`], but a member that lacks the latest version of the protocol refuses.
+    pub(crate) async fn open_latest(
+        &self,
+        peer: PeerId,
+        service: Service,
+    ) -> Result<BoxStream, NetworkError> {
+        let version = super::streams::Channel::Service(service).version();
+        self.network.open_stream(peer, service, version).await
+    }
+
     /// Returns the id of this node.
     pub fn own(&self) -> PeerId {
         self.membership.lock().own()
@@ -619,16 +631,22 @@ struct SwarmNetwork {
 }
 
 impl SwarmNetwork {
-    async fn open_stream(&self, peer: PeerId, service: Service) -> Result<BoxStream, NetworkError> {
+    /// Opens a stream whose protocol has at least this version.
+    async fn open_stream(
+        &self,
+        peer: PeerId,
+        service: Service,
+        version: u8,
+    ) -> Result<BoxStream, NetworkError> {
         let (reply, answer) = oneshot::channel();
         let command = Command::Open { peer, service, reply };
         self.commands.send(command).await.map_err(|_| NetworkError::Closed)?;
         // Dialling, admission and negotiation have their own deadlines. This one is for their sum.
         let answer = tokio::time::timeout(self.patience.saturating_mul(3).into(), answer).await;
         match answer.map_err(|_| NetworkError::TimedOut(peer))? {
-            Ok(Ok(stream)) => Ok(Box::new(stream)),
+            Ok(Ok(stream)) if stream.version() >= version => Ok(Box::new(stream)),
             Ok(Err(OpenError::TimedOut)) => Err(NetworkError::TimedOut(peer)),
-            Ok(Err(OpenError::Refused)) => Err(NetworkError::Refused(peer, service)),
+            Ok(Ok(_) | Err(OpenError::Refused)) => Err(NetworkError::Refused(peer, service)),
             Ok(Err(OpenError::Gone)) => Err(NetworkError::Unreachable(peer)),
             Err(_) if self.commands.is_closed() => Err(NetworkError::Closed),
             Err(_) => Err(NetworkError::Unreachable(peer)),
@@ -642,7 +660,7 @@ impl Network for SwarmNetwork {
     }
 
     fn open(&self, peer: PeerId, service: Service) -> OpenFuture<'_> {
-        Box::pin(self.open_stream(peer, service))
+        Box::pin(self.open_stream(peer, service, 1))
     }
 
     fn publish(&self, topic: Topic, message: Vec<u8>) {

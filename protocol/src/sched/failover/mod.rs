@@ -7,17 +7,23 @@
 //! the latest result that it finds in a majority. This is single-decree Paxos (Lamport, "Paxos Made Simple", 2001,
 //! section 2), in which every message is the sender's whole state, so that any may be lost, late or repeated.
 //!
-//! Goals: a job commits at most one result, whatever the clocks and the network do; a majority has the files of that
+//! Goals: one set of keepers commits at most one result, whatever the clocks and the network do; a majority has the files of that
 //! result; a keeper that returns does not disturb a working leader, because only a majority starts a new term
-//! (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 9.6). Non-goal: replacing lost keepers.
+//! (Ongaro, "Consensus: Bridging Theory and Practice", 2014, section 9.6). [`Succession`] replaces lost keepers.
 
+mod succession;
+#[cfg(test)]
+mod succession_tests;
 #[cfg(test)]
 mod tests;
+mod upload;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::succession::{Lineup, Steadiness, Succession};
+pub use self::upload::Upload;
 use crate::limits;
 use crate::name::ValueName;
 use crate::peer::PeerId;
@@ -136,7 +142,9 @@ pub struct Replica {
     status: Status,
     /// Statuses of other keepers that arrived within [`limits::LEADER_LEASE`], with the times.
     heard: BTreeMap<PeerId, (Time, Status)>,
-    /// Keepers whose last message says that they do not have the job.
+    /// Result that a member without a seat has committed, with that member and the time of its status.
+    reported: Option<(PeerId, Time, ValueName)>,
+    /// Present and former keepers whose last message says that they do not have the job.
     absent: BTreeSet<PeerId>,
     /// Last time that the term had a leader, or its beginning.
     led_at: Time,
@@ -154,6 +162,7 @@ impl Replica {
             group,
             status: Status { vote, role: Role::Follower },
             heard: BTreeMap::new(),
+            reported: None,
             absent: BTreeSet::new(),
             led_at: now,
             next_heartbeat: Some(now),
@@ -174,10 +183,54 @@ impl Replica {
 
     /// Returns true if the job cannot end, because a majority of its keepers has dropped it.
     pub fn is_lost(&self) -> bool {
+        let absent = self.group.keepers.iter().filter(|it| self.absent.contains(it));
         // At first, keepers may not have received the job yet.
         self.status.role == Role::Candidate
-            && self.group.is_majority(self.absent.len())
+            && self.group.is_majority(absent.count())
             && self.status.vote.committed.or(self.chosen()).is_none()
+    }
+
+    /// Returns the status of this member.
+    pub fn status(&self) -> Status {
+        self.status
+    }
+
+    /// Returns the members that have dropped the job while they were keepers.
+    pub fn absent(&self) -> &BTreeSet<PeerId> {
+        &self.absent
+    }
+
+    /// Continues with the keepers of a later [`Lineup`]. Its author takes the next turn, unless it leads already: it has
+    /// the results of the earlier work.
+    pub fn regroup(
+        &mut self,
+        now: Time,
+        keepers: Vec<PeerId>,
+        is_author: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        assert!(!keepers.is_empty(), "a job has a keeper");
+        self.heard.retain(|peer, _| keepers.contains(peer));
+        (self.group.keepers, self.led_at, self.next_heartbeat) = (keepers, now, Some(now));
+        if is_author && self.is_keeper() && self.status.role != Role::Leader {
+            let mut later = (self.status.vote.term..u64::MAX).skip(1);
+            if let Some(term) = later.find(|term| self.group.leader_of(*term) == self.own) {
+                self.status.vote.term = term;
+                effects.push(Effect::Save(self.status.vote));
+            }
+        }
+        self.advance(now, None, effects);
+    }
+
+    /// Notes the status of a member that may have been a keeper, before it is [handled](Self::handle). A result that
+    /// earlier keepers have committed ends the job.
+    pub fn learn(&mut self, now: Time, peer: PeerId, status: Status) {
+        if let Some(result) = status.vote.committed
+            && !self.group.keepers.contains(&peer)
+            && self.reported.is_none_or(|(first, ..)| first == peer)
+        {
+            self.reported = Some((peer, now, result));
+        }
     }
 
     /// Applies an event.
@@ -228,6 +281,7 @@ impl Replica {
     fn advance(&mut self, now: Time, input: Option<Input>, effects: &mut Vec<Effect>) {
         let before = self.status;
         self.heard.retain(|_, (at, _)| now < *at + limits::LEADER_LEASE);
+        self.reported.take_if(|(_, at, _)| now >= *at + limits::LEADER_LEASE);
         if before.vote.committed.is_none() {
             self.elect(now);
             self.vote(input, effects);
@@ -291,7 +345,9 @@ impl Replica {
         if ![arrived, self.status.vote.result()].contains(&Some(result)) {
             if self.fetching.replace(result) != Some(result) {
                 let sources = self.keepers().filter(|(_, it)| it.vote.result() == Some(result));
-                effects.push(Effect::Fetch(result, sources.map(|(peer, _)| peer).collect()));
+                let reporter = self.reported.filter(|(.., it)| *it == result).map(|it| it.0);
+                let sources = sources.map(|(peer, _)| peer).chain(reporter);
+                effects.push(Effect::Fetch(result, sources.collect()));
             }
             return;
         }
@@ -312,11 +368,12 @@ impl Replica {
     /// Returns the result that a majority is known to have accepted in one term.
     fn chosen(&self) -> Option<ValueName> {
         let votes = || self.keepers().map(|(_, status)| status.vote);
-        votes().find_map(|vote| {
+        let by_keepers = votes().find_map(|vote| {
             let count = votes().filter(|other| other.accepted == vote.accepted).count();
             let accepted = vote.accepted.filter(|_| self.group.is_majority(count));
             vote.committed.or(accepted.map(|(_, result)| result))
-        })
+        });
+        by_keepers.or(self.reported.map(|(.., result)| result))
     }
 
     fn is_keeper(&self) -> bool {

@@ -1,0 +1,67 @@
+//! Shows the progress of a submission while the node copies the job to its keepers.
+
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use mesh_node::control::{Reply, Request};
+use mesh_node::submissions::UploadInfo;
+use mesh_protocol::wire::submission::SubmissionId;
+use mesh_store::Store;
+
+use crate::commands::{request_node, size};
+use crate::error::CliError;
+use crate::ui::{JobLine, Verbosity, stderr};
+
+/// Time between two requests for the progress.
+const POLL: Duration = Duration::from_millis(500);
+
+/// Time between two lines about the progress where there is no terminal.
+const LOG_EVERY: Duration = Duration::from_secs(15);
+
+/// Submits a job that is in the store, and returns the reply of the node.
+pub(super) fn run(store: &Store, id: SubmissionId) -> Result<Reply, CliError> {
+    let mut line = JobLine::new(Verbosity::Normal);
+    line.draw(describe(None, &[]));
+    let (is_running, ended) = mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            let (mut logged, mut total) = (Instant::now(), None);
+            while ended.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout) {
+                let total =
+                    total.get_or_insert_with(|| store.reachable_bytes(vec![id.0.digest()]).ok());
+                let text = describe(*total, &uploads(id));
+                if line.is_live() {
+                    line.draw(text);
+                } else if logged.elapsed() >= LOG_EVERY {
+                    logged = Instant::now();
+                    stderr::write_line(text);
+                }
+            }
+            line.close();
+        });
+        let _is_running = is_running;
+        request_node(&Request::Submit(id))
+    })
+}
+
+/// Returns the running uploads. A node of an earlier release names none.
+fn uploads(id: SubmissionId) -> Vec<UploadInfo> {
+    match request_node(&Request::Uploads(id)) {
+        Ok(Reply::Details(json)) => serde_json::from_str(&json).unwrap_or_default(),
+        _ => Vec::new(),
+    }
+}
+
+/// Describes the uploads. Members fetch only the inputs that they lack, which may be less than the total.
+fn describe(total_bytes: Option<u64>, uploads: &[UploadInfo]) -> String {
+    let total = total_bytes.map(|bytes| format!(" (at most {})", size(bytes))).unwrap_or_default();
+    let each = uploads.iter().map(|UploadInfo { member, bytes, is_interrupted }| {
+        let state = if *is_interrupted { ", interrupted" } else { "" };
+        format!("{member} ({}{state})", size(*bytes))
+    });
+    let members = match uploads.is_empty() {
+        true => "other members".to_owned(),
+        false => Vec::from_iter(each).join(", "),
+    };
+    format!("mesh: copying the inputs{total} to {members}")
+}
