@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::{Random, TestMesh, name};
 
-/// Maximum time between two changes.
+/// Maximum time between two changes, unless a test sets another.
 const PAUSE_MS_MAX: u64 = 800;
 
 /// A fault of a node.
@@ -27,10 +27,20 @@ pub enum Fault {
     Lossy(u32),
     /// Frames are delayed by this many milliseconds, in each direction.
     Slow(u32),
+    /// Shut down regularly, and started again when the fault ends.
+    Stopped,
+    /// Frozen and unplugged, like a laptop whose lid is closed.
+    Suspended,
+    /// Moved to another address, and back when the fault ends.
+    Moved,
+    /// The link carries this number of megabits per second.
+    Narrow(u32),
+    /// `mesh gc --clear` removes all objects that are not in use.
+    Collected,
 }
 
 impl Fault {
-    /// All kinds of faults.
+    /// The kinds of faults that suit pauses of less than a second.
     pub const ALL: [Self; 8] = [
         Self::Killed,
         Self::Restarted,
@@ -55,13 +65,21 @@ impl Fault {
             Self::Unplugged => members.network().unplug(number),
             Self::Lossy(percent) => members.network().lose(number, percent),
             Self::Slow(milliseconds) => drop(members.network().delay(number, milliseconds)),
+            Self::Stopped => members.take(number).interrupt(),
+            Self::Suspended => {
+                members.node(number).freeze();
+                members.network().unplug(number);
+            }
+            Self::Moved => members.network().move_host(number, true),
+            Self::Narrow(megabits) => members.network().limit_rate(number, megabits),
+            Self::Collected => drop(members.home(number).ok(["gc", "--clear"])),
         }
     }
 
     fn end(self, members: &mut TestMesh, number: usize) {
         match self {
-            Self::Killed => members.start(number),
-            Self::Restarted | Self::CutOff => {}
+            Self::Killed | Self::Stopped => members.start(number),
+            Self::Restarted | Self::CutOff | Self::Collected => {}
             Self::Interrupted => {
                 // Its shutdown may still be running.
                 members.take(number).kill();
@@ -71,6 +89,12 @@ impl Fault {
             Self::Unplugged => members.network().plug(number),
             Self::Lossy(_) => members.network().lose(number, 0),
             Self::Slow(_) => drop(members.network().delay(number, 0)),
+            Self::Suspended => {
+                members.node(number).thaw();
+                members.network().plug(number);
+            }
+            Self::Moved => members.network().move_host(number, false),
+            Self::Narrow(_) => members.network().lift_rate(number),
         }
     }
 }
@@ -85,14 +109,23 @@ pub struct Chaos {
     current: BTreeMap<usize, Fault>,
     /// Number of nodes that have no fault at any time.
     spared: usize,
+    pause_ms_max: u64,
     started: Instant,
 }
 
 impl Chaos {
-    /// Creates faults of all kinds for these nodes. At any time, at least one of the nodes has none.
+    /// Creates faults of the kinds in [`Fault::ALL`] for these nodes. At any time, at least one of the nodes has none.
     pub fn new(random: Random, victims: Vec<usize>) -> Self {
         let (faults, current) = (Fault::ALL.to_vec(), BTreeMap::new());
-        Self { random, victims, faults, current, spared: 1, started: Instant::now() }
+        Self {
+            random,
+            victims,
+            faults,
+            current,
+            spared: 1,
+            pause_ms_max: PAUSE_MS_MAX,
+            started: Instant::now(),
+        }
     }
 
     /// Restricts the faults to these kinds.
@@ -102,9 +135,20 @@ impl Chaos {
         self
     }
 
+    /// Sets the maximum time between two changes, and the number of nodes that have no fault at any time.
+    #[must_use]
+    pub fn paced(self, pause_ms_max: u64, spared: usize) -> Self {
+        Self { pause_ms_max, spared, ..self }
+    }
+
+    /// Returns the present fault of a node.
+    pub fn fault_of(&self, number: usize) -> Option<Fault> {
+        self.current.get(&number).copied()
+    }
+
     /// Returns the time until the next change.
     pub fn pause(&mut self) -> Duration {
-        Duration::from_millis(self.random.below(PAUSE_MS_MAX))
+        Duration::from_millis(self.random.below(self.pause_ms_max))
     }
 
     /// Begins or ends one fault.
@@ -118,7 +162,7 @@ impl Chaos {
             fault.end(members, number);
         } else if self.current.len() + self.spared < self.victims.len() {
             self.note(number, fault, "begins");
-            if fault != Fault::Restarted {
+            if !matches!(fault, Fault::Restarted | Fault::Collected) {
                 self.current.insert(number, fault);
             }
             self.cut_off(members);

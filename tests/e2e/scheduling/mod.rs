@@ -1,10 +1,12 @@
 //! Work and results that pass between members.
 
 mod chaos;
+mod keepers;
 mod killed_requester;
 pub(crate) mod leasing;
 mod memo;
 mod owner;
 mod priority;
+mod soak;
 mod submitted;
 mod team_results;
