@@ -32,8 +32,10 @@ fn begin_upload(project: &Project, members: &mut TestMesh) -> NodeProcess {
 #[test]
 fn a_job_ends_although_two_of_its_three_keepers_have_left() {
     let (project, mut members) = (Project::made([("in", "")]), TestMesh::on_loopback(4));
-    shell(&project, members.home(0), "mesh submit -- sh -c 'sleep 4; echo done'").ok();
+    let line = "mesh submit -i /bin/sleep -- sh -c 'sleep 4 && echo done'";
+    shell(&project, members.home(0), line).ok();
     let first = keepers(members.home(0));
+    wait_until("a leader", || jobs(members.home(0))[0]["state"] == "running");
     first[1..].iter().for_each(|keeper| members.take(*keeper).kill());
     assert_eq!(members.home(0).ok(["attach", "--keep"]), "done");
     let now = keepers(members.home(0));

@@ -45,8 +45,18 @@ const FAULTS: [Fault; 10] = [
     Fault::Collected,
 ];
 
-/// The users: the member of each, and the kinds of work that it starts in turn.
-const USERS: [(usize, &[Kind]); 4] = [
+/// Users: the member of each, and the kinds of work that it starts in turn.
+type Users = [(usize, &'static [Kind]); 4];
+
+/// The users of a short run. Submitted items are missing, because each keeper would first copy the `mesh` binary.
+const QUICK_USERS: Users = [
+    (0, &[Kind::Build]),
+    (1, &[Kind::Items]),
+    (0, &[Kind::Command]),
+    (1, &[Kind::SubmittedCommand]),
+];
+
+const USERS: Users = [
     (0, &[Kind::Build, Kind::Items, Kind::Command]),
     (1, &[Kind::Command, Kind::Build, Kind::Items]),
     (0, &[Kind::SubmittedItems, Kind::SubmittedCommand]),
@@ -329,8 +339,8 @@ impl Soak {
 
     /// Applies faults and starts work until `end`. Each user then finishes its work, and tries again the kinds that
     /// have had no right result yet.
-    fn work_until(&mut self, end: Instant) {
-        let mut users = USERS.map(|(requester, kinds)| User {
+    fn work_until(&mut self, end: Instant, users: Users) {
+        let mut users = users.map(|(requester, kinds)| User {
             requester,
             kinds,
             started: 0,
@@ -377,16 +387,16 @@ impl Soak {
 
 #[test]
 fn members_work_rightly_under_faults_and_then_heal() {
-    run(std::env::var(SECONDS.0).map_or(SECONDS.1, |it| it.parse().unwrap()));
+    run(std::env::var(SECONDS.0).map_or(SECONDS.1, |it| it.parse().unwrap()), USERS);
 }
 
 #[test]
-fn each_kind_of_work_is_right_after_a_few_brief_faults() {
-    run(3);
+fn work_is_right_after_a_few_brief_faults() {
+    run(3, QUICK_USERS);
 }
 
 /// Applies faults for this number of seconds.
-fn run(seconds: u64) {
+fn run(seconds: u64, users: Users) {
     let Some(network) = Network::new(MEMBERS) else { return };
     let step_s = (seconds / 4).clamp(1, STEP_S_MAX);
     let mut members = TestMesh::on(network, MEMBERS);
@@ -401,7 +411,7 @@ fn run(seconds: u64) {
     let chaos = Some(chaos.of(&FAULTS).paced(1000 * step_s, 2));
     let mut soak = Soak { members, random, chaos, step_s, suspends: [0; MEMBERS] };
 
-    soak.work_until(Instant::now() + Duration::from_secs(seconds));
+    soak.work_until(Instant::now() + Duration::from_secs(seconds), users);
 
     soak.wait_for("all connections", |it| {
         (0..MEMBERS).all(|at| it.members.connected_to(at).len() == MEMBERS - 1)
