@@ -82,7 +82,9 @@ fn workers_forward_a_common_input_and_volunteers_do_not() {
     // Volunteers share the link, so none has its copy when the members have long had theirs.
     let early = |role: &str| {
         let more = [role, "platform.hosts.0.memory=1 GB", "workload.work=100", "horizon=10"];
-        scenario(&[&common[..], &more].concat()).simulate(1).unwrap().summary.transfers
+        // Nine new volunteers get a lease only if the user can check nine results at once.
+        let checkers = ["platform.hosts.0.cores=9", "workload.tasks=18"];
+        scenario(&[&common[..], &more, &checkers].concat()).simulate(1).unwrap().summary.transfers
     };
     assert_eq!(
         ["platform.hosts.1.role=member", "platform.hosts.1.role=volunteer"].map(early),

@@ -18,6 +18,10 @@ pub const CONFIRMED_PER_VARYING: u32 = 10;
 /// Number of steps of a tool that must vary before volunteers get none of its steps.
 pub const VARYING_PER_KIND: u32 = 3;
 
+/// Number of deferred results for each of its slots at which a volunteer gets no more leases. An honest one collects
+/// one in the time of a run, and a check takes two or three such times.
+pub const DEFERRED_PER_SLOT: u32 = 8;
+
 /// Time for which a build waits for the claims of proven volunteers, before it leaves its work to new ones.
 pub const PROVEN_AWAITED: Span = Span::from_s(2);
 

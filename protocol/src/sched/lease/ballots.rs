@@ -53,7 +53,8 @@ impl Leases {
         let Some((run, claimant)) = table.lease(lease).map(|it| (it.run, it.claimant)) else {
             return;
         };
-        let triage = verifier.triage(now, run, (ballot, lease));
+        let slots = table.claimant(claimant).map_or(0, |it| it.window.slots).max(1);
+        let triage = verifier.triage(now, run, (ballot, lease), slots);
         if triage == Triage::Defer {
             return self.defer(now, (ballot.peer, lease), signed, effects);
         }

@@ -44,9 +44,9 @@ impl Schedule {
 
     /// Counts the slots that may run the oldest public task. Returns `None` if no new volunteer waits for one.
     fn census(&self, now: Time) -> Option<Census> {
-        let task = self.table.task(self.verifier.first_public()?)?;
         let claimants = self.table.claimants();
         claimants.with_free_cores().find_map(|(_, it)| self.newcomer(it))?;
+        let task = self.table.task(self.verifier.first_public()?)?;
         let mut census = Census::default();
         for claimant in claimants.values() {
             if self.newcomer(claimant).is_some() {

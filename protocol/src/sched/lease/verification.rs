@@ -78,6 +78,8 @@ pub(super) struct Deferred {
     pub(super) lease: LeaseId,
     pub(super) since: Time,
     checks: BTreeSet<RunId>,
+    /// Number of slots of its volunteer.
+    slots: u32,
 }
 
 /// The members that may run a task, and the results that volunteers have returned for it.
@@ -123,6 +125,9 @@ pub(super) struct Verifier {
     /// Runs that a volunteer has left to others, with the time of that.
     doubted: BTreeMap<RunId, Time>,
     deferred: BTreeMap<RunId, Deferred>,
+    /// Volunteers with so many deferred results that they get no lease. A liar that answers without computing would
+    /// otherwise take the whole queue while its first check runs.
+    ahead: BTreeSet<PeerId>,
     /// Further disputes of volunteers that are on trial. One is heard if the trial excuses the volunteer.
     postponed: BTreeMap<PeerId, Vec<Box<Dispute>>>,
     /// Volunteers that have returned outputs for a portable step that fails on a trusted member.
@@ -154,7 +159,7 @@ impl Verifier {
     /// Returns the number of cores that a volunteer's leases may have.
     pub(super) fn allowance(&self, peer: PeerId) -> u32 {
         let is_served = self.admits_newcomers || self.volunteers.is_proven(peer);
-        if is_served { self.volunteers.allowance(peer) } else { 0 }
+        if is_served && !self.ahead.contains(&peer) { self.volunteers.allowance(peer) } else { 0 }
     }
 
     /// Sets whether new volunteers have an allowance.
@@ -234,6 +239,10 @@ impl Verifier {
             return false;
         }
         let Some(peer) = claimant.peer else { return true };
+        // Otherwise two volunteers could each wait for the other's replica.
+        if self.ahead.contains(&peer) {
+            return false;
+        }
         let Some(case) = self.cases.get(&run) else { return claimant.cohort.is_none() };
         let is_wanted =
             |it: &Arc<Audience>| it.admits(peer, &claimant.name, claimant.cohort.is_some());
@@ -250,6 +259,7 @@ impl Verifier {
         now: Time,
         run: RunId,
         (ballot, lease): (Ballot, LeaseId),
+        slots: u32,
     ) -> Triage {
         let Some(case) = self.cases.get_mut(&run) else { return Triage::Weigh };
         if self.volunteers.is_accused(ballot.peer) {
@@ -279,7 +289,7 @@ impl Verifier {
                 return Triage::Weigh;
             }
         }
-        self.deferred.insert(run, Deferred { ballot, lease, since: now, checks });
+        self.deferred.insert(run, Deferred { ballot, lease, since: now, checks, slots });
         Triage::Defer
     }
 
@@ -311,6 +321,15 @@ impl Verifier {
         let due = Vec::from_iter(self.deferred.extract_if(.., is_due));
         for (run, _) in due.iter().filter(|(_, it)| !has_lease(it.lease)) {
             self.cases.entry(*run).and_modify(|it| it.drawn = None);
+        }
+        let mut counts = BTreeMap::new();
+        self.ahead.clear();
+        for Deferred { ballot, slots, .. } in self.deferred.values() {
+            let count = counts.entry(ballot.peer).or_insert(0_u32);
+            *count += 1;
+            if *count >= slots.saturating_mul(limits::DEFERRED_PER_SLOT) {
+                self.ahead.insert(ballot.peer);
+            }
         }
         due.into_iter().map(|(_, it)| it).filter(|it| has_lease(it.lease)).collect()
     }
