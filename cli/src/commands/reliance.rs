@@ -178,7 +178,7 @@ impl Reliance {
         let modified = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
         let mut is_new: BTreeMap<PathBuf, bool> = BTreeMap::new();
         for (path, origin) in History::of_project(root)?.outputs {
-            // Somebody has edited a file that is younger than its build.
+            // A user has edited a file that is younger than its build.
             let built = UNIX_EPOCH + Duration::from_secs(origin.at_s + 1);
             if modified(&path).is_some_and(|it| period.contains(&it) && it < built) {
                 is_new.insert(path, creates_outputs(store, origin.thunk));

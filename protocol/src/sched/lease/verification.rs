@@ -125,7 +125,7 @@ pub(super) struct Verifier {
     /// Runs that a volunteer has left to others, with the time of that.
     doubted: BTreeMap<RunId, Time>,
     deferred: BTreeMap<RunId, Deferred>,
-    /// Volunteers with so many deferred results that they get no lease. A liar that answers without computing would
+    /// Volunteers that get no lease, because too many of their results are deferred. A liar that answers without computing would
     /// otherwise take the whole queue while its first check runs.
     ahead: BTreeSet<PeerId>,
     /// Further disputes of volunteers that are on trial. One is heard if the trial excuses the volunteer.
