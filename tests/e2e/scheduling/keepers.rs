@@ -69,7 +69,7 @@ fn a_job_outlives_all_its_first_keepers_while_its_owner_is_away() {
     first[..2].iter().for_each(|keeper| members.take(*keeper).kill());
     wait_until("new keepers", || spares.iter().all(|at| keepers(members.home(*at)).contains(at)));
     members.take(first[2]).kill();
-    members.pass(&[]);
+    members.pass(&["--slots", "2"]);
     members.take(spares[0]).kill();
     members.start(spares[0]);
     wait_until("the end", || jobs(members.home(spares[1]))[0]["state"] == "succeeded");
