@@ -379,6 +379,7 @@ impl Node {
 
     /// Leaves submitted jobs to their other keepers, and finishes the running thunks of others.
     pub(crate) async fn drain(&self, grace: Span) {
+        self.leasing.release_workers().await;
         self.submissions.stop();
         self.leasing.drain(grace).await;
     }

@@ -73,6 +73,13 @@ fn a_team_builds_faster_than_one_machine() {
 }
 
 #[test]
+fn an_office_with_a_history_comes_close_to_a_plan_that_knows_the_future() {
+    let [without, with] = ["history=0", "history=2"].map(|it| run("office", &[it]).makespan_s);
+    let planned = run("office", &["history=0", "fidelity=flow", "policy.name=heft"]).makespan_s;
+    assert!(with < 0.6 * without && with < 1.15 * planned, "{with} {without} {planned}");
+}
+
+#[test]
 fn the_transfer_of_the_compiler_delays_a_replay() {
     let cold = run("replay", &[]).makespan_s;
     let common = run("replay", &["platform.hosts.1.cache=common"]).makespan_s;

@@ -236,6 +236,12 @@ impl LeasingLoop {
             }
             LeasingMessage::Client(client, message) => self.on_client(client, message),
             LeasingMessage::Workstation(workstation) => self.settle_on(&workstation),
+            LeasingMessage::ReleaseWorkers if self.requester.runs.has_finals() => {
+                for stream in self.requester.workers.streams() {
+                    self.on_message(LeasingMessage::ServedClosed(stream));
+                }
+            }
+            LeasingMessage::ReleaseWorkers => {}
             LeasingMessage::Slots(slots) => self.slots = slots,
             LeasingMessage::SharedSlots(slots) => self.shared_slots = slots,
             LeasingMessage::Guests(treatment) => self.treat_guests(treatment),

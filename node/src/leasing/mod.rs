@@ -235,6 +235,7 @@ pub(crate) enum LeasingMessage {
     Join(ClientId, Option<PeerId>, bool, mpsc::Sender<client::LeasingEvent>),
     Client(ClientId, LeasingRequest),
     Workstation(Workstation),
+    ReleaseWorkers,
     Slots(u32),
     SharedSlots(u32),
     Guests(Treatment),
@@ -357,6 +358,12 @@ impl Leasing {
         self.send(LeasingMessage::Drain(grace, sender)).await;
         // If the task has ended, there is nothing to drain.
         let _ = drained.await;
+    }
+
+    /// Closes the streams of all workers if this node leads a job. Their long runs continue, and the next leader adopts
+    /// them. The end of the job on this node would cancel them.
+    pub(crate) async fn release_workers(&self) {
+        self.send(LeasingMessage::ReleaseWorkers).await;
     }
 
     /// Sends events of others' thunks to a channel. Drops events while the channel is full.

@@ -193,6 +193,10 @@ impl Runs {
         self.finals.insert(client);
     }
 
+    pub(super) fn has_finals(&self) -> bool {
+        !self.finals.is_empty()
+    }
+
     pub(super) fn is_final(&self, id: RunId) -> bool {
         self.client_of(id).is_some_and(|client| self.finals.contains(&client))
     }

@@ -79,6 +79,10 @@ impl ServedStreams {
         self.grants.remove(&stream);
     }
 
+    pub(super) fn streams(&self) -> Vec<StreamId> {
+        self.workers.keys().copied().collect()
+    }
+
     pub(super) fn peer(&self, stream: StreamId) -> Option<PeerId> {
         self.workers.get(&stream).map(|(peer, _)| *peer)
     }

@@ -5,6 +5,7 @@ mod keepers;
 mod killed_requester;
 pub(crate) mod leasing;
 mod memo;
+mod office;
 mod owner;
 mod priority;
 mod soak;

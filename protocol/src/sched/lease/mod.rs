@@ -419,6 +419,9 @@ impl Leases {
                 if let Some(task) = granted.and_then(|granted| table.task(granted.run)) {
                     verifier.compare(task, &reduction, effects);
                 }
+                if let Some(granted) = table.lease_mut(lease) {
+                    granted.wall_time = reduction.usage.wall_time;
+                }
                 self.on_own_ended(now, lease, Ok(Arc::new(reduction.outputs)), effects);
             }
 

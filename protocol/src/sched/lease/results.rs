@@ -55,6 +55,7 @@ impl Leases {
             line.record_upload(upload_bytes, timeline.fetched);
         }
         let Some(granted) = table.lease_mut(lease) else { return };
+        granted.wall_time = signed.reduction.usage.wall_time;
         granted.pending = Some((peer, signed));
         granted.kept = kept;
         granted.ended = Some(ended);

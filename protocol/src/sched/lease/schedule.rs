@@ -141,8 +141,9 @@ impl Schedule {
         let Some(task) = self.table.task(granted.run) else { return };
         let started = granted.started.unwrap_or(granted.at);
         self.record.reputations_mut().record_success(now, peer, now - started, Span::ZERO);
-        // The time of its outputs is that of the line.
-        let took = granted.ended.unwrap_or(now) - started;
+        // Neither the transfer of its outputs nor the extraction of a new toolchain shows the speed of the machine.
+        let held = granted.ended.unwrap_or(now) - started;
+        let took = if granted.wall_time > Span::ZERO { granted.wall_time.min(held) } else { held };
         if !granted.is_disturbed && !granted.reports_failure {
             self.record.measure(now, task, peer, took);
         }

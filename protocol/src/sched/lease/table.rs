@@ -222,6 +222,7 @@ impl LeaseTable {
             started,
             starved_since: None,
             is_disturbed: false,
+            wall_time: Span::ZERO,
             reports_failure: false,
             listed: now,
             pending: None,

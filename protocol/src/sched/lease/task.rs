@@ -18,7 +18,7 @@ use crate::sched::force::RunId;
 use crate::sched::history::Step;
 use crate::sched::level::Level;
 use crate::thunk::{OutputObject, Thunk};
-use crate::time::Time;
+use crate::time::{Span, Time};
 use crate::wire::admission::Cohort;
 use crate::wire::claim::{KeptOutputs, LeaseId, SignedReduction};
 use crate::wire::offer::ResourceClass;
@@ -84,6 +84,8 @@ pub(super) struct ActiveLease {
     pub(super) starved_since: Option<Time>,
     /// True if it has starved or was resumed, so that its times say nothing about its step, machine or line.
     pub(super) is_disturbed: bool,
+    /// Time of its program, as its result states it; zero if unknown.
+    pub(super) wall_time: Span,
     /// True if its result describes a failure, as that of a failed test does.
     pub(super) reports_failure: bool,
     /// Last time that the worker listed the lease.
