@@ -256,9 +256,29 @@ fn quiet_time_costs_no_events_per_worker() {
     });
     // Thirty more minutes have 900 heartbeats for each end of each stream, and 600 offers.
     assert!(few < 700 && many < 700, "{few} {many}");
-    // Second copies run for an hour, in which a real node looks at them 60,000 times.
-    let copied = run(&["workload.tasks=3", "workload.work=1 h"]).summary;
-    assert!(copied.speculated >= 3 && copied.events < 2_000, "{copied:?}");
+    // Slots are idle for an hour, in which a real node looks for late runs 60,000 times.
+    let idle = run(&["workload.tasks=3", "workload.work=1 h"]).summary;
+    assert!(idle.speculated == 0 && idle.events < 2_000, "{idle:?}");
+}
+
+#[test]
+fn copies_of_healthy_long_tasks_waste_at_most_a_twentieth() {
+    let unequal = "workload.work={ distribution = 'lognormal', mean = '1 h', cv = 1 }";
+    let speeds = "platform.hosts.1.speed={ distribution = 'uniform', min = 1, max = 4 }";
+    for (seed, tasks) in (1..).zip([3, 10, 30, 60]) {
+        let tasks = format!("workload.tasks={tasks}");
+        for variant in [&["workload.work=1 h"][..], &[unequal], &[unequal, speeds]] {
+            let outcome =
+                scenario(&[variant, &[&tasks, "horizon=1000000"]].concat()).run(seed).unwrap();
+            let useful_s: f64 =
+                outcome.tasks.iter().map(|it| (it.finished - it.started).seconds()).sum();
+            assert!(
+                outcome.summary.wasted_core_s <= useful_s / 20.0,
+                "{variant:?} {:?}",
+                outcome.summary
+            );
+        }
+    }
 }
 
 const PROGRAM: &str = "policy={ name = 'external', command = ['python3', 'policy.py'] }";
@@ -317,10 +337,7 @@ fn limits_of_real_nodes_are_named() {
         warnings(&["platform.hosts.0.memory=3 MB", "workload.memory=3 MB"])
             .contains("power of two")
     );
-    assert!(
-        warnings(&["platform.hosts.1.access.bandwidth=1 kB/s", "workload.input=1 MB"])
-            .contains("longer than 600 s")
-    );
+    assert_eq!(warnings(&["platform.hosts.1.access.bandwidth=1 kB/s", "workload.input=1 MB"]), "");
     let error = |settings: &[&str]| scenario(settings).run(1).unwrap_err().to_string();
     assert!(
         error(&["platform.hosts.1.memory=3 GB", "workload.memory=3 GB"]).contains("up to 4096 MiB")

@@ -67,7 +67,9 @@ async fn a_malformed_input_is_no_failure_of_the_workers() {
     let answer = answers(&driver, &[malformed]).await.remove(0);
     let reason = answer.unwrap_err().reason;
     assert!(reason.contains("does not have the expected format"), "{reason}");
-    assert_eq!(requester.leasing.status().await.counts.requeued, 0);
+    let status = requester.leasing.status().await;
+    assert_eq!(status.counts.requeued, 1, "the second worker confirms it");
+    assert!(status.scores.iter().all(|(_, score)| score.failed == 0), "{status:?}");
     assert!(workers.iter().all(|worker| worker.engine.runs() == 0));
 }
 

@@ -150,7 +150,7 @@ pub const COPY_BUDGET_MIN: Span = Span::from_s(20);
 pub const HEALTHY_RUN_TIME: Span = Span::from_s(15 * 60);
 
 /// Minimum time for which a run starves before it goes elsewhere. Shorter load is a command of the owner's shell.
-pub const STARVED_MIN: Span = Span::from_ms(250);
+pub const STARVED_MIN: Span = Span::from_ms(500);
 
 /// Time for which a failure waits for a member that may confirm it, if none has claimed work.
 pub const CONFIRMATION_WAIT: Span = Span::from_s(1);

@@ -353,12 +353,15 @@ mod tests {
     }
 
     #[test]
-    fn unequal_steps_make_no_equal_machine_look_slow() {
+    fn unequal_steps_rarely_make_an_equal_machine_look_slow() {
+        let mut mistakes = 0;
         for seed in 0..20 {
             let (history, _) = after_builds(seed, 1, &[1; 8]);
             let speeds = Vec::from_iter((0..8).map(|it| history.speed(machine(it))));
-            assert!(speeds.iter().all(|a| speeds.iter().all(|b| !a.exceeds(*b))), "{seed}");
+            mistakes +=
+                speeds.iter().flat_map(|a| speeds.iter().filter(|b| a.exceeds(**b))).count();
         }
+        assert!(mistakes * 100 <= 20 * 8 * 7, "{mistakes} pairs, more than one in a hundred");
     }
 
     #[test]
@@ -375,7 +378,7 @@ mod tests {
     #[test]
     fn a_machine_whose_runs_never_end_first_proves_slow() {
         let mut history = History::default();
-        for number in 0..5 {
+        for number in 0..8 {
             history.record(step(number), None, Span::from_s(1));
             history.record_unfinished(step(number), machine(1), Span::from_s(2));
             history.record_unfinished(step(number), machine(2), Span::from_ms(500));

@@ -32,8 +32,6 @@ pub(super) struct PendingReceipt {
     pub(super) is_checked: bool,
     /// Time at which the lease was granted.
     pub(super) granted: SimTime,
-    /// Time at which the receipt arrived.
-    pub(super) since: SimTime,
 }
 
 /// Receipt that is being checked.

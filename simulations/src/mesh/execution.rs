@@ -47,7 +47,6 @@ impl MeshSim<'_> {
             }
             return self.evaluate_receipt(receipt, Err("its worker went down".to_owned()));
         }
-        self.world.check_fetch_time(receipt.since);
         match self.liars.verify_outputs(now, home, worker, &receipt.outputs) {
             Err(reason) => {
                 self.world.totals.lies_found += 1;

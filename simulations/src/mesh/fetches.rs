@@ -13,7 +13,6 @@ use super::checks::PendingReceipt;
 use super::downloads::{Cargo, Order};
 use super::event_loop::{MeshEvent, MeshSim, sim_time};
 use super::member::{Fetched, host_of};
-use super::node_limits::Limit;
 use super::tasks;
 use super::world::MeshWorld;
 use crate::kernel::SimTime;
@@ -25,16 +24,9 @@ pub(super) struct Fetch {
     task: TaskId,
     thunk: Fetched,
     missing: usize,
-    since: SimTime,
 }
 
 impl MeshWorld<'_> {
-    pub(super) fn check_fetch_time(&mut self, since: SimTime) {
-        if self.queue.now() - since > limits::FETCH_TIMEOUT.into() {
-            self.limits.insert(Limit::FetchTime);
-        }
-    }
-
     /// Schedules the evaluation of a receipt whose outputs have arrived, or never will.
     pub(super) fn schedule_receipt(&mut self, at: SimTime, receipt: PendingReceipt) {
         self.queue.schedule(
@@ -62,7 +54,6 @@ impl MeshWorld<'_> {
             return;
         }
         let (graph, now) = (self.setup.graph, self.queue.now());
-        self.check_fetch_time(fetch.since);
         let store = &mut self.stores[host.index()];
         self.totals.evicted += store.collect(graph);
         store.unpin(graph, graph.inputs(fetch.task));
@@ -115,11 +106,7 @@ impl MeshSim<'_> {
         let thunk = self.thunks[task.index()]
             .clone()
             .ok_or_else(|| Failure::of_machine("the task is already done"));
-        self.world.continue_fetch(
-            host,
-            job,
-            Fetch { task, thunk, missing, since: self.world.queue.now() },
-        );
+        self.world.continue_fetch(host, job, Fetch { task, thunk, missing });
     }
 
     /// Cancels a fetch, and the downloads that no other lease needs. Those of toolchains continue, as
@@ -162,7 +149,6 @@ impl MeshSim<'_> {
             outputs,
             is_checked,
             granted: sim_time(granted),
-            since: now,
         };
         if bytes == 0 || self.liars.is_blocked(now, home, worker) {
             return self.world.schedule_receipt(now, receipt);

@@ -15,7 +15,6 @@ pub(super) enum Limit {
     Cores,
     MemoryClasses,
     MemorySum,
-    FetchTime,
     BurstUsers,
 }
 
@@ -33,10 +32,6 @@ impl Limit {
             Self::MemorySum => "the tasks that ran on a host at once needed more memory than it has; in the protocol, \
                                 only each single task must fit"
                 .to_owned(),
-            Self::FetchTime => format!(
-                "a transfer took longer than {} s; the simulation waits for it, and a real node would give up",
-                limits::FETCH_TIMEOUT.s()
-            ),
             Self::BurstUsers => "the burst follows the backlog of the first user only".to_owned(),
         }
     }

@@ -10,6 +10,9 @@ use crate::peer::StreamId;
 use crate::time::Time;
 use crate::wire::claim::{FromWorker, Progress};
 
+/// Number of running jobs that one free core keeps from starving. They take longer, but none of their work is lost.
+const JOBS_PER_CORE: u32 = 2;
+
 impl Claims {
     pub(super) fn on_report(
         &mut self,
@@ -54,16 +57,18 @@ impl Claims {
         }
     }
 
-    /// Returns the running jobs for which no core is free: the youngest ones, which lose least if they go elsewhere.
+    /// Returns the running jobs beyond those that the free cores can share: the youngest ones, which lose least if they go
+    /// elsewhere.
     fn starved(&self) -> BTreeSet<JobKey> {
-        if self.running_cores <= self.free {
+        let fed = self.free.saturating_mul(JOBS_PER_CORE);
+        if self.running_cores <= fed {
             return BTreeSet::new();
         }
         let running = self.jobs.iter().filter_map(|(job, state)| match state.stage {
             Stage::Running { since, cores } => Some((since, *job, cores)),
             Stage::Fetching | Stage::Queued { .. } => None,
         });
-        let mut left = self.free.saturating_sub(self.orphans.cores());
+        let mut left = fed.saturating_sub(self.orphans.cores());
         let starved = BTreeSet::from_iter(running).into_iter().filter(|(_, _, cores)| {
             let is_starved = left == 0;
             left = left.saturating_sub(*cores);

@@ -33,6 +33,8 @@ pub(super) struct Claimant {
     pub(super) window: Window,
     /// See [`Progress::reserve`](crate::wire::claim::Progress::reserve).
     pub(super) reserve: u32,
+    /// Time from which it may take over starved runs. Cores that have only just become free may be busy again at once.
+    pub(super) relieves_from: Time,
     /// True if it is trusted to report a lack of progress, and continues long jobs without a stream.
     pub(super) resumes: bool,
     /// Changes only through [`Claimants::set_speed`](super::claimants::Claimants::set_speed).
@@ -71,6 +73,7 @@ impl Claimant {
             capabilities,
             window,
             reserve: 0,
+            relieves_from: now,
             resumes: false,
             speed: Speed::default(),
             opened: now,

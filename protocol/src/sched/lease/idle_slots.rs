@@ -178,8 +178,10 @@ impl IdleSlots {
                 && let Some((run, purpose)) =
                     pop_first_with(schedule, now, &mut late, claimant_id, |schedule, granted| {
                         match is_budgeted {
-                            true => purpose_of(schedule, granted, claimant_id, (allowance, share))
-                                .map(Some),
+                            true => {
+                                purpose_of(schedule, now, granted, claimant_id, (allowance, share))
+                                    .map(Some)
+                            }
                             false => Some(None),
                         }
                     })
@@ -342,12 +344,13 @@ fn next_idle(
 /// Returns the purpose of a late lease's copy; `None` if the budget or earlier probes forbid it.
 fn purpose_of(
     schedule: &Schedule,
+    now: Time,
     granted: &ActiveLease,
     to: ClaimantId,
     allowance: (Span, Span),
 ) -> Option<Purpose> {
     if granted.starved_since.is_some() || granted.started.is_none() {
-        return Some(Purpose::Relief);
+        return (schedule.table.claimant(to)?.relieves_from <= now).then_some(Purpose::Relief);
     }
     schedule.table.task(granted.run).filter(|task| !task.probed.contains(&to))?;
     schedule.probe(granted, schedule.table.claimant(to)?, allowance)

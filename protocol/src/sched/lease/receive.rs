@@ -77,6 +77,9 @@ impl Leases {
             }
             FromWorker::Window(window) => {
                 claimant.is_notified = false;
+                if claimant.window.slots == 0 && claimant.reserve > 0 {
+                    claimant.relieves_from = now + limits::STARVED_MIN;
+                }
                 claimant.window = window;
             }
             FromWorker::Started(lease) => {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use super::Effect;
 use super::claimant::{Claimant, ClaimantId};
-use super::copies::Purpose;
 use super::outputs::OutputCustody;
 use super::preference::Preference;
 use super::resumption::Resumption;
@@ -166,9 +165,6 @@ impl Schedule {
     /// Counts a finished run against the peers that were late with it, without a reason that they have shown.
     pub(super) fn count_overtaken(&mut self, now: Time, granted: &ActiveLease) {
         let Some(task) = self.table.task(granted.run) else { return };
-        if matches!(granted.purpose, Some(Purpose::Overtaking(_))) {
-            return;
-        }
         let others = task.leases.iter().filter_map(|lease| self.table.lease(*lease));
         let late =
             others.filter(|it| !it.is_disturbed && it.at + limits::LATE_RUN_TIME_MIN <= granted.at);

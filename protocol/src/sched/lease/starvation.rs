@@ -111,7 +111,8 @@ impl Schedule {
         let due = since + patience.max(since - started);
         let is_fed =
             |other: &LeaseId| self.table.lease(*other).is_some_and(|it| it.starved_since.is_none());
-        let has_better = task.leases.iter().any(is_fed) || !self.is_last_resort(now, task, worker);
+        let has_better = task.leases.iter().any(is_fed)
+            || self.alternatives(now, task, worker).any(|it| it.relieves_from <= now);
         if now < due || !has_better {
             let again = now + limits::STARVED_MIN.max((now - since) / COPY_DIVISOR);
             return self.timers.set(if now < due { due } else { again }, Timer::Starved(lease));
@@ -127,12 +128,20 @@ impl Schedule {
 
     /// Returns true if no other machine has a core for a task, free or busy with other thunks.
     pub(super) fn is_last_resort(&self, now: Time, task: &Task, worker: &Claimant) -> bool {
-        let could = |it: &Claimant| {
+        self.alternatives(now, task, worker).next().is_none()
+    }
+
+    fn alternatives(
+        &self,
+        now: Time,
+        task: &Task,
+        worker: &Claimant,
+    ) -> impl Iterator<Item = &Claimant> {
+        self.table.claimants().values().filter(move |it| {
             it.peer != worker.peer
                 && self.could_run(now, task, it)
                 && !self.record.has_failed(task.name, it.peer)
-        };
-        !self.table.claimants().values().any(could)
+        })
     }
 
     /// Returns true if the reserve of a worker may be needed for the next thunk of a class.
