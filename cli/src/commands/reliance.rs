@@ -79,7 +79,7 @@ impl Reliance {
     pub(super) fn check(&self, has_reused: bool) -> Result<(), CliError> {
         let settlement = self.settle(
             has_reused,
-            Some(&|note| crate::ui::stderr::write_line(&format!("mesh: {note}"))),
+            Some(&|note| crate::ui::stderr::write_line(format!("mesh: {note}"))),
         );
         self.check_build(&settlement, None)
     }

@@ -129,6 +129,7 @@ pub(super) struct Verifier {
     /// otherwise take the whole queue while its first check runs.
     ahead: BTreeSet<PeerId>,
     /// Further disputes of volunteers that are on trial. One is heard if the trial excuses the volunteer.
+    #[expect(clippy::vec_box, reason = "effects carry them in boxes")]
     postponed: BTreeMap<PeerId, Vec<Box<Dispute>>>,
     /// Volunteers that have returned outputs for a portable step that fails on a trusted member.
     refuted: BTreeSet<PeerId>,
