@@ -42,6 +42,10 @@ const JITTER_S: f32 = 0.02;
 /// Variance of a kind before it has runs, and the number of runs that this assumption is worth.
 const UNKNOWN_KIND: (f32, u32) = (1.0, 2);
 
+/// Factor on the variance of a kind when a first run of a step judges a machine. The kind is estimated from the same
+/// runs as the speeds, so their errors are not independent.
+const KIND_DOUBT: f32 = 1.5;
+
 /// Number of recent runs over which a kind is averaged.
 const KIND_WINDOW: u32 = 16;
 
@@ -135,6 +139,14 @@ impl Speed {
         let certain = (self.0.mean.abs() - libm::sqrtf(self.0.variance)).max(0.0);
         (certain.copysign(self.0.mean) / CLASS_WIDTH).round() as i32
     }
+
+    /// Returns the estimate after a run of `work` whose time has the logarithm `observed`.
+    fn after(self, work: Work, observed: f32) -> Self {
+        let surprise = work.belief.mean - self.0.mean - observed;
+        let doubt = if work.is_exact { 1.0 } else { KIND_DOUBT };
+        let total = doubt * work.belief.variance + self.0.variance + noise_of(observed);
+        Self(self.0.updated(surprise, total).widened(SPEED_DRIFT))
+    }
 }
 
 /// Expected work of a step.
@@ -170,6 +182,11 @@ impl Work {
 
 fn logarithm(time: Span) -> f32 {
     libm::logf(time.clamp(Span::from_ms(1), limits::RUN_TIME_MAX).us() as f32 / 1e6)
+}
+
+/// Returns the variance between equal runs whose time has this logarithm.
+fn noise_of(logarithm: f32) -> f32 {
+    (NOISE + (JITTER_S / libm::expf(logarithm)).powi(2)).min(MAGNITUDE_MAX)
 }
 
 fn span_of(logarithm: f32) -> Span {
@@ -266,15 +283,15 @@ impl History {
     pub fn record(&mut self, step: Step, machine: Option<PeerId>, took: Span) {
         self.runs += 1;
         let observed = logarithm(took);
-        let noise = (NOISE + (JITTER_S / libm::expf(observed)).powi(2)).min(MAGNITUDE_MAX);
+        let noise = noise_of(observed);
         let mut speed = self.speed(machine).0;
         let exact = self.remembered(step).filter(|it| it.is_exact);
         let work = match exact.or_else(|| self.typical(step)) {
-            Some(Work { belief: work, .. }) => {
-                let surprise = observed - (work.mean - speed.mean);
-                let total = work.variance + speed.variance + noise;
-                speed = speed.updated(-surprise, total).widened(SPEED_DRIFT);
-                work.updated(surprise, total)
+            Some(work) => {
+                let surprise = observed - (work.belief.mean - speed.mean);
+                let total = work.belief.variance + speed.variance + noise;
+                speed = Speed(speed).after(work, observed).0;
+                work.belief.updated(surprise, total)
             }
             None => {
                 let mean = (observed + speed.mean).clamp(-MAGNITUDE_MAX, MAGNITUDE_MAX);
@@ -288,11 +305,13 @@ impl History {
     }
 
     /// Records that another copy has ended first, while this one had lasted for `ran`. Otherwise, the machines whose runs
-    /// are always overtaken would never prove slow.
+    /// are always overtaken would never prove slow. The work of the step is left to the copy that has measured it.
     pub fn record_unfinished(&mut self, step: Step, machine: Option<PeerId>, ran: Span) {
         let speed = self.speed(machine);
         if let Some(work) = self.work(step).filter(|work| work.time_at(speed) < ran) {
-            self.record(step, machine, work.after(ran, speed).time_at(speed));
+            self.runs += 1;
+            let observed = logarithm(work.after(ran, speed).time_at(speed));
+            self.machines.insert(machine, speed.after(work, observed).0, self.runs);
         }
     }
 
