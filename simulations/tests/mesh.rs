@@ -143,7 +143,7 @@ fn clone_copies_every_task_of_small_jobs_only() {
 }
 
 #[test]
-fn late_copies_earlier_but_at_most_a_tenth_of_the_slots() {
+fn late_copies_in_time_but_at_most_a_tenth_of_the_slots() {
     let slow = |count: u32| {
         format!("[[platform.hosts]]\nname = 'slow'\ncount = {count}\nspeed = 0.15\ncores = 2")
     };
@@ -154,9 +154,9 @@ fn late_copies_earlier_but_at_most_a_tenth_of_the_slots() {
         scenario(&root, &slow(count), stages, "fifo").unwrap().run(3).unwrap().summary
     };
     // Two of 62 slots are slow. A task beyond the usual duration is slower than three quarters of
-    // all tasks.
+    // all tasks. Ours learns which machines are slow, and copies as early.
     let [none, ours, late] = ["none", "ours", "late"].map(|name| run(name, 1).makespan_s);
-    assert!(late < ours && ours < 0.3 * none, "{late} and {ours} and {none}");
+    assert!(late.max(ours) < 0.3 * none && ours < 1.05 * late, "{late} and {ours} and {none}");
     // A third of the slots are slow: more than LATE copies at once, so the rest must wait.
     let [ours, late] = ["ours", "late"].map(|name| run(name, 15));
     assert!(late.makespan_s > 1.05 * ours.makespan_s, "{late:?} and {ours:?}");
