@@ -73,6 +73,8 @@ pub struct NodeOptions {
     pub check_permille: u32,
     /// Reader of the results of watched commands, with which those checks compare them.
     pub summarize: Option<crate::leasing::Summarizer>,
+    /// Source of the program that watches commands, which then need not be transferred.
+    pub own_program: Option<crate::transfer::OwnProgram>,
     /// Policies for leasing the thunks of this machine's builds.
     pub policies: PolicyNames,
     /// Isolation of the jobs on this machine.
@@ -100,6 +102,7 @@ impl Default for NodeOptions {
             caps: CapOptions::default(),
             check_permille: 0,
             summarize: None,
+            own_program: None,
             policies: PolicyNames::default(),
             engine: EngineChoice::Auto,
             only_works: false,
@@ -229,7 +232,8 @@ impl Node {
         let Started { network, events, handle, task } = started;
         let caps = Caps::new(options.caps);
         let network = caps.network(network);
-        let transfers = Transfers::with_caps(store.clone(), Arc::clone(&network), caps);
+        let transfers =
+            Transfers::of_node(store.clone(), Arc::clone(&network), caps, options.own_program);
         let own = network.own();
         let slots = options.slots.max(cores());
         let signer: Arc<dyn Signer> = Arc::new(NodeKey(key));

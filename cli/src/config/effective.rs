@@ -87,6 +87,7 @@ impl JoinSettings {
             caps: self.caps(),
             check_permille: 10 * self.check_percent.value,
             summarize: Some(mesh_recorder::summarize),
+            own_program: Some(mesh_recorder::own_program::store_if_like),
             engine: self.machine.engine.value,
             huge_pages: self.machine.huge_pages.value && huge_pages::are_available(),
             only_works: false,

@@ -66,6 +66,7 @@ use tokio::sync::{Semaphore, oneshot};
 pub use caps::CapOptions;
 pub(crate) use caps::Caps;
 pub(crate) use grants::Readable;
+pub use installed::OwnProgram;
 pub(crate) use room::Room;
 pub use suspects::Suspicion;
 pub use traffic::Traffic;
@@ -173,11 +174,16 @@ struct TransferState {
 impl Transfers {
     /// Returns a handle without any transfers.
     pub fn new(store: Store, network: Arc<dyn Network>) -> Self {
-        Self::with_caps(store, network, Caps::default())
+        Self::of_node(store, network, Caps::default(), None)
     }
 
     /// Like [`Transfers::new`], for a network that has these caps.
-    pub(crate) fn with_caps(store: Store, network: Arc<dyn Network>, caps: Caps) -> Self {
+    pub(crate) fn of_node(
+        store: Store,
+        network: Arc<dyn Network>,
+        caps: Caps,
+        own_program: Option<OwnProgram>,
+    ) -> Self {
         let traffic = Arc::new(traffic::Ledger::default());
         let suspects = Arc::new(suspects::Suspects::default());
         let in_flight = Arc::default();
@@ -193,7 +199,7 @@ impl Transfers {
             client: client::TransferClient::new(network, Arc::clone(&traffic)),
             in_flight,
             lingering: Semaphore::new(limits::TREES_LINGERING),
-            installed: Arc::new(installed::Installed::of_system()),
+            installed: Arc::new(installed::Installed::of_system(own_program)),
             suspects,
             server,
             grants: Arc::default(),

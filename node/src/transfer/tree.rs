@@ -138,7 +138,7 @@ mod tests {
         });
         let open = [Directory { name, place: None, depth: 0 }].into();
         let mut walk = Walk { open, seen: BTreeSet::new(), objects: 0, is_fetched: false };
-        let round = walk.advance(&store, &Installed::of_system()).unwrap();
+        let round = walk.advance(&store, &Installed::of_system(None)).unwrap();
         assert_eq!((round.directories, round.files), ([absent].into(), files.into()));
     }
 }

@@ -362,3 +362,15 @@ fn a_worker_takes_rust_from_its_own_home() {
     assert_eq!(elsewhere(&report), (1, 1), "{report}");
     assert!(number(&report["peers"][0], "bytes_in") < 1_000_000, "{report}");
 }
+
+#[test]
+fn a_worker_watches_commands_with_its_own_copy_of_mesh() {
+    let (project, cluster) = (Project::made([("a", "text\n")]), Cluster::new(1));
+    let mut xargs = project.command(binary());
+    xargs.env("MESH_HOME", cluster.home().home()).args(["xargs", "--remote-only", "--report"]);
+    xargs.arg(project.report_path()).args(["cat", ":::", "a"]);
+    let (_, report) = end(&project, xargs.stdout(Stdio::piped()).spawn().unwrap());
+    assert_eq!(elsewhere(&report), (1, 1), "{report}");
+    // The libraries of mesh still travel, and are much smaller than the program.
+    assert!((1..8_000_000).contains(&number(&report["peers"][0], "bytes_in")), "{report}");
+}

@@ -7,6 +7,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::{libraries_of, loaded_length, loader_of};
+use mesh_protocol::name::Digest;
+use mesh_store::Store;
 
 /// Path of this program, even if its file has been replaced.
 pub const PATH: &str = "/proc/self/exe";
@@ -26,6 +28,16 @@ pub fn write_stripped(to: &mut impl Write) -> io::Result<()> {
     SECTIONS.into_iter().for_each(|place| header[place].fill(0));
     to.write_all(&header)?;
     io::copy(&mut program, to).map(drop)
+}
+
+/// Stores the program as thunks have it, if it has the length of this object.
+pub fn store_if_like(store: &Store, object: Digest) -> io::Result<()> {
+    if loaded_length(PATH.as_ref()) == Some(object.length) {
+        let mut copy = tempfile::tempfile_in(store.root())?;
+        write_stripped(&mut copy)?;
+        store.put_file(&copy).map_err(io::Error::other)?;
+    }
+    Ok(())
 }
 
 /// Returns the dynamic loader; none if the program is static.

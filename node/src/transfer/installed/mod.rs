@@ -3,19 +3,19 @@
 //!
 //! A requester can tell from the traffic whether a file here has the content that it names, and its thunk can read that
 //! content. So only public files count: those of the system's packages, at the paths that the thunk has for them, and
-//! those of [compilers], at any path.
+//! those of [compilers] and of mesh itself, at any path.
 
 mod compilers;
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
-use mesh_protocol::name::ValueName;
+use mesh_protocol::name::{Digest, ValueName};
 use mesh_store::Store;
 use parking_lot::Mutex;
 
@@ -34,10 +34,14 @@ const SEARCH_BYTES_MIN: u64 = 512 * 1024;
 /// Minimum interval between searches. The owner may install a compiler while the node runs.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(60);
 
+/// Stores the program of this process as the thunks of commands have it, if it may be this object.
+pub type OwnProgram = fn(&Store, Digest) -> io::Result<()>;
+
 /// The installed files of this machine.
 pub(super) struct Installed {
     directories: Vec<PathBuf>,
     locations: Locations,
+    own_program: Option<OwnProgram>,
     /// Time and result of the last search.
     catalogue: Mutex<Option<(Instant, Catalogue)>>,
     /// Locked during a copy, so that the first leases do not all copy the same compiler.
@@ -70,14 +74,20 @@ impl TransferState {
 }
 
 impl Installed {
-    pub(super) fn of_system() -> Self {
+    pub(super) fn of_system(own_program: Option<OwnProgram>) -> Self {
         let mut directories = compilers::target_directories("/usr".as_ref());
         directories.extend(DIRECTORIES.iter().map(PathBuf::from));
-        Self::within(directories, Locations::of_environment())
+        Self { own_program, ..Self::within(directories, Locations::of_environment()) }
     }
 
     fn within(directories: Vec<PathBuf>, locations: Locations) -> Self {
-        Self { directories, locations, catalogue: Mutex::default(), copying: Mutex::default() }
+        Self {
+            directories,
+            locations,
+            own_program: None,
+            catalogue: Mutex::default(),
+            copying: Mutex::default(),
+        }
     }
 
     /// Returns true if a file of the system's packages may be at this path or below it.
@@ -95,7 +105,16 @@ impl Installed {
                     && store.name_file(path).is_ok_and(|it| it.name == name)
         };
         place.is_some_and(|path| self.may_have(path) && is_public(path, length) && copy(path))
+            || self.copy_own_program(store, name.digest())
             || self.of_compilers(length).iter().any(|it| it.is_public(length) && copy(&it.path))
+    }
+
+    /// Stores the program of this node if it is this object. It is the largest input of the first commands of a member.
+    fn copy_own_program(&self, store: &Store, object: Digest) -> bool {
+        self.own_program.filter(|_| object.length >= SEARCH_BYTES_MIN).is_some_and(|copy| {
+            let _alone = self.copying.lock();
+            store.contains(object) || copy(store, object).is_ok() && store.contains(object)
+        })
     }
 
     /// Returns the files of compilers that had this length at the last search.
