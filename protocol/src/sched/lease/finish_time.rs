@@ -28,6 +28,11 @@ const REPLAN_DIVISOR: u64 = 16;
 /// Time for which a new thunk does not go to a slow worker, while a faster one may still answer the offer.
 const SLOW_WORKER_WAIT: Span = limits::CLAIM_SPREAD.saturating_mul(4);
 
+/// Longest time at the start of work for which any slot waits for the fastest worker, and the largest part of the
+/// expected gain that it waits, as a divisor.
+const FASTEST_WAIT: Span = Span::from_ms(500);
+const GAIN_DIVISOR: u64 = 8;
+
 /// Returns true if one finish is earlier than another by more than estimates err.
 pub(super) fn is_clearly_sooner(one: Span, other: Span) -> bool {
     one + one / 8 + LEASE_OVERHEAD < other
@@ -121,16 +126,19 @@ impl Schedule {
         }
     }
 
-    /// Returns the time for which a long task still waits for the claim of a worker that is faster than this one.
-    fn wait_for_fastest(&self, now: Time, task: &Task, worker: &Claimant) -> Option<Span> {
-        let wait = task.ready_at.max(worker.opened) + SLOW_WORKER_WAIT - now;
-        let fastest =
-            self.record.fastest().filter(|_| wait > Span::ZERO && worker.peer.is_some())?;
-        let speed = self.record.history().speed(Some(fastest));
-        let work = self.work_of(task).filter(|_| speed.exceeds(worker.speed))?;
-        let gain = work.time_at(worker.speed) - work.time_at(speed);
-        let is_absent = self.table.claimants().of_peer(fastest).is_none();
-        (is_absent && gain > SLOW_WORKER_WAIT.saturating_mul(4)).then_some(wait)
+    /// Returns the time for which a long task still waits for the claim of a worker that is faster than a claimant.
+    fn wait_for_fastest(&self, now: Time, task: &Task, slower: &Claimant) -> Option<Span> {
+        let is_absent = |peer: &_| self.table.claimants().of_peer(*peer).is_none();
+        let speed = self.record.history().speed(Some(self.record.fastest().filter(is_absent)?));
+        let work = self.work_of(task).filter(|_| speed.exceeds(slower.speed))?;
+        let gain = work.time_at(slower.speed) - work.time_at(speed);
+        let of_batch = self
+            .record
+            .fastest_expected()
+            .map(|since| since + FASTEST_WAIT.min(gain / GAIN_DIVISOR));
+        let of_offer = slower.peer.map(|_| task.ready_at.max(slower.opened) + SLOW_WORKER_WAIT);
+        let wait = of_batch.max(of_offer)? - now;
+        (wait > Span::ZERO && gain > SLOW_WORKER_WAIT.saturating_mul(4)).then_some(wait)
     }
 
     /// Returns the first free slots of the machines that are faster than a claimant.

@@ -82,6 +82,9 @@ impl IdleSlots {
             *schedule.table.budget_mut() = Default::default();
             schedule.record.begin_batch();
         }
+        if schedule.table.tasks().is_empty() {
+            schedule.record.resume(now);
+        }
         self.batch_thunks += 1;
         self.own_idle_since = None;
     }

@@ -19,6 +19,9 @@ use crate::wire::claim::LeaseId;
 /// Part of its run time for which a run starves before an idle slot copies it, as a divisor.
 const COPY_DIVISOR: u64 = 8;
 
+/// Least time for which a run starves while other thunks wait. No slot is idle for lack of it, and most load is short.
+const QUEUED_PATIENCE: Span = Span::from_s(2);
+
 /// Time after its claim before the reserve of a worker is used. By then, the others have answered the same offer.
 pub(super) const RESERVE_WAIT: Span = limits::CLAIM_SPREAD.saturating_mul(5);
 
@@ -108,7 +111,8 @@ impl Schedule {
         };
         // A run that has come back before waits longer, so that it ends although all machines are busy in turns.
         let patience = limits::STARVED_MIN.saturating_mul(1 << task.starvations.min(20));
-        let due = since + patience.max(since - started);
+        let least = if self.table.queues().is_empty() { Span::ZERO } else { QUEUED_PATIENCE };
+        let due = since + patience.max(least).max(since - started);
         let is_fed =
             |other: &LeaseId| self.table.lease(*other).is_some_and(|it| it.starved_since.is_none());
         let has_better = task.leases.iter().any(is_fed)

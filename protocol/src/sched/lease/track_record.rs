@@ -12,6 +12,9 @@ use crate::sched::history::{History, Step};
 use crate::sched::reputation::Reputations;
 use crate::time::{Span, Time};
 
+/// Number of runs elsewhere after which a worker no longer counts as the fastest. It is busy or gone.
+const FASTEST_ABSENCE: u64 = 32;
+
 /// Experience of one requester. A peer of `None` is this machine.
 #[derive(Default)]
 pub(super) struct TrackRecord {
@@ -21,6 +24,12 @@ pub(super) struct TrackRecord {
     history: History,
     /// See [`History::fastest`], which is too slow for each lease.
     fastest: Option<PeerId>,
+    /// Number of recorded runs when that worker last ended one.
+    fastest_seen: u64,
+    /// True if that worker has ended a run of the previous batch, and of the current one.
+    has_fastest_worked: [bool; 2],
+    /// Last time at which work began after there was none.
+    resumed: Time,
     /// Kinds that belong to sessions of the current batch, and a number that no earlier batch has.
     batch_kinds: BTreeSet<Kind>,
     batch: u64,
@@ -44,13 +53,24 @@ impl TrackRecord {
 
     pub(super) fn set_history(&mut self, history: History) {
         (self.batch, self.fastest, self.history) = (history.runs(), history.fastest(), history);
+        self.fastest_seen = self.batch;
     }
 
     pub(super) fn fastest(&self) -> Option<PeerId> {
         self.fastest
     }
 
+    /// Returns the time from which a claim of the fastest worker is expected; `None` if it has not worked lately.
+    pub(super) fn fastest_expected(&self) -> Option<Time> {
+        self.has_fastest_worked.contains(&true).then_some(self.resumed)
+    }
+
+    pub(super) fn resume(&mut self, now: Time) {
+        self.resumed = now;
+    }
+
     pub(super) fn begin_batch(&mut self) {
+        self.has_fastest_worked = [self.has_fastest_worked[1], false];
         std::mem::take(&mut self.batch_kinds).into_iter().for_each(|it| self.run_times.remove(it));
         self.batch = self.history.runs();
     }
@@ -90,8 +110,18 @@ impl TrackRecord {
     pub(super) fn measure(&mut self, now: Time, task: &Task, peer: Option<PeerId>, took: Span) {
         self.run_times.record(task.kind, took);
         self.history.record(task.step, peer, took);
-        let class = |peer| self.history.speed(Some(peer)).class();
-        self.fastest = self.fastest.into_iter().chain(peer).max_by_key(|peer| class(*peer));
+        let runs = self.history.runs();
+        let known = self.fastest.filter(|_| runs <= self.fastest_seen + FASTEST_ABSENCE);
+        let speed = |peer: &PeerId| self.history.speed(Some(*peer)).permille();
+        self.fastest = known.into_iter().chain(peer).max_by_key(speed);
+        if peer.is_some() && peer == self.fastest {
+            (self.fastest_seen, self.has_fastest_worked[1]) = (runs, true);
+        }
+        self.update_speed(now, peer);
+    }
+
+    /// Copies the speed of a machine to its reputation, which `status` shows.
+    fn update_speed(&mut self, now: Time, peer: Option<PeerId>) {
         self.reputations.set_speed(now, peer, self.history.speed(peer).permille());
     }
 
@@ -104,7 +134,7 @@ impl TrackRecord {
         ran: Span,
     ) {
         self.history.record_unfinished(step, peer, ran);
-        self.reputations.set_speed(now, peer, self.history.speed(peer).permille());
+        self.update_speed(now, peer);
     }
 
     /// Records a result that says nothing about run times.

@@ -78,6 +78,18 @@ fn a_starved_run_returns_when_it_has_waited_as_long_as_it_had_run() {
 }
 
 #[test]
+fn a_young_run_outlasts_short_load_while_other_thunks_wait() {
+    for (waiting, kept_ms) in [(0, 400), (1, 1_900)] {
+        let (mut bench, _, lease, _) = running_for(Span::from_ms(200));
+        bench.send(Input::OwnSlots(1)).ready("keeps this machine busy");
+        (0..waiting).for_each(|_| _ = bench.ready("waits"));
+        bench.starve(1, &[lease]).pass_beside(Span::from_ms(kept_ms), &[1]);
+        assert!(!bench.has_cancelled(1, lease));
+        assert!(bench.pass(Span::from_ms(100)).has_cancelled(1, lease));
+    }
+}
+
+#[test]
 fn a_starved_run_stays_if_no_other_machine_can_run_it() {
     let (mut bench, run, lease, name) = running_for(Span::from_s(1));
     bench.starve(1, &[lease]).pass_beside(Span::from_s(300), &[1]);

@@ -52,6 +52,42 @@ fn a_slow_worker_gets_only_what_a_fast_one_would_finish_later() {
 }
 
 #[test]
+fn a_long_step_waits_briefly_for_a_fast_worker_that_has_worked_lately() {
+    let after = |has_worked: bool, wait_ms: u64, claims: bool| {
+        let mut bench = remembering(&[("a.o", 4), ("long.o", 8)], &[400]);
+        if has_worked {
+            bench.open(1, 1, 0).ready("a.o");
+            let (lease, name) = bench.one();
+            bench.pass(Span::from_s(1)).receipt(1, lease, Ok(reduced(name)));
+            bench.send(Input::Closed(StreamId(1)));
+        }
+        bench.pass(Span::from_s(60)).send(Input::OwnSlots(1)).ready("long.o");
+        bench.pass(Span::from_ms(wait_ms));
+        if claims {
+            bench.open(1, 1, 0);
+        }
+        bench.claimants()
+    };
+    assert_eq!(after(true, 400, true), [stream(1)]);
+    assert_eq!(after(true, 500, false), [ClaimantId::Own]);
+    assert_eq!(after(false, 0, false), [ClaimantId::Own]);
+}
+
+#[test]
+fn a_faster_worker_that_no_longer_works_does_not_hide_the_next_one() {
+    let mut bench = remembering(&[("a.o", 4), ("long.o", 8)], &[400, 1600]);
+    bench.open(1, 1, 0);
+    for _ in 0..40 {
+        bench.ready("a.o");
+        let (lease, name) = bench.pass(Span::from_ms(100)).one();
+        bench.pass_beside(Span::from_s(1), &[1]).receipt(1, lease, Ok(reduced(name)));
+    }
+    bench.send(Input::Closed(StreamId(1))).pass(Span::from_s(60));
+    bench.send(Input::OwnSlots(1)).ready("long.o");
+    assert_eq!(bench.pass(Span::from_ms(400)).open(1, 1, 0).claimants(), [stream(1)]);
+}
+
+#[test]
 fn a_thunk_stops_waiting_for_a_fast_worker_that_is_overdue() {
     let mut bench = remembering(&[("a.o", 1), ("b.o", 1)], &[100, 25]);
     bench.open(1, 1, 0).open(2, 1, 0).pass(Span::from_s(1)).ready("a.o");
