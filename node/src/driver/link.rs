@@ -44,15 +44,21 @@ impl NodeLink {
         let Client { events, requests, load, .. } = &mut self.client;
         loop {
             tokio::select! {
-                event = events.recv() => return event.map_or(FromNode::Ended, FromNode::Message),
+                event = events.recv() => match event {
+                    Some(event) => return FromNode::Message(event),
+                    None => break,
+                },
                 Ok(()) = load.changed() => return FromNode::Load(*load.borrow_and_update()),
                 permit = requests.reserve(), if !self.outbox.is_empty() => {
                     match permit.zip(self.outbox.pop_front()) {
                         Some((permit, message)) => permit.send(message),
-                        None => return FromNode::Ended,
+                        None => break,
                     }
                 }
             }
         }
+        // A runtime that shuts down closes the channels too, but it resumes no task.
+        tokio::task::yield_now().await;
+        FromNode::Ended
     }
 }
