@@ -207,6 +207,12 @@ impl From<AskError> for CliError {
             AskError::Version | AskError::Silent => {
                 Self::new(exit::UNAVAILABLE, error).hint("restart it: mesh stop, then mesh join")
             }
+            AskError::Io(cause)
+                if matches!(cause.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut) =>
+            {
+                Self::new(exit::UNAVAILABLE, "this machine's node does not answer")
+                    .hint("it may be suspended: `fg` or `kill -CONT` continues it")
+            }
             AskError::Io(_) => {
                 Self::new(exit::IO, format_args!("no answer from this machine's node: {error}"))
             }

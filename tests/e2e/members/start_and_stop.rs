@@ -17,6 +17,19 @@ fn stop_and_leave_return_when_the_process_has_ended() {
 }
 
 #[test]
+fn a_suspended_node_is_unavailable() {
+    let mesh = MeshHome::new();
+    mesh.ok(["init"]);
+    let mut node = NodeProcess::join(&mesh, &[]);
+    node.wait_for_line("listening");
+    node.freeze();
+    let asked = mesh.run(["invite"]);
+    node.thaw();
+    assert_eq!(asked.code, Some(69), "{asked:?}");
+    assert!(asked.stderr.contains("node does not answer"), "{asked:?}");
+}
+
+#[test]
 fn a_node_that_cannot_listen_names_the_reason() {
     let Some(network) = Network::new(1) else { return };
     let mesh = MeshHome::at(network.host(0));
