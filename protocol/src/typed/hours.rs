@@ -15,6 +15,9 @@ pub const DAY_MINUTES: u32 = 24 * 60;
 
 const NOON: u32 = DAY_MINUTES / 2;
 
+/// End of the hours at which few people begin their day.
+const EARLY_END: u32 = 8 * 60;
+
 const WEEK_MINUTES: u32 = 7 * DAY_MINUTES;
 
 const DAYS: [&str; 7] =
@@ -143,6 +146,8 @@ struct Group {
     times: Vec<(u32, u32)>,
     /// True if release 0.2.0 would refuse or misread the typed words.
     is_reworded: bool,
+    /// Reason why a time may be one of the afternoon.
+    early: Option<String>,
 }
 
 impl Group {
@@ -175,7 +180,9 @@ impl Group {
                 self.text()
             ))
         } else {
-            (is_split_week && !self.times.is_empty()).then(|| SEPARATE.to_owned())
+            (is_split_week && !self.times.is_empty())
+                .then(|| SEPARATE.to_owned())
+                .or(self.early.clone())
         }
     }
 
@@ -210,7 +217,9 @@ fn parse_section(section: &str, doubt: &mut Option<String>) -> Result<Vec<Group>
             groups.push(std::mem::take(&mut group));
         }
         if is_time(word) {
-            group.times.push(parse_times(word, doubt)?);
+            let times = parse_times(word, doubt)?;
+            group.early = group.early.or_else(|| doubt_of_early(word, times));
+            group.times.push(times);
             group.is_reworded |= !word.bytes().all(|it| it.is_ascii_digit() || b":-".contains(&it));
         } else {
             // As in "22-7, sat-sun": the days may be whole.
@@ -264,6 +273,19 @@ fn parse_times(word: &str, doubt: &mut Option<String>) -> Result<(u32, u32), Uni
         *doubt = Some(format!("{word} may be {meanings}; write 24-hour times with two digits"));
     }
     Ok((start, if start < end { end - start } else { DAY_MINUTES + end - start }))
+}
+
+/// Doubts a range such as "1-5" or "6-9", which people also write for the afternoon or the evening.
+fn doubt_of_early(word: &str, (start, length): (u32, u32)) -> Option<String> {
+    let is_bare = !word.starts_with('0') && !word.contains("-0") && !word.ends_with('m');
+    let range = |start| format!("{}-{}", clock(start), clock(start + length));
+    (is_bare && start < EARLY_END && start + length <= NOON).then(|| {
+        format!(
+            "{word} may be {} or {}; write 24-hour times with two digits",
+            range(start),
+            range(start + NOON)
+        )
+    })
 }
 
 /// Parses `18`, `18:30` or `6:30pm`. Returns the minutes since midnight.
@@ -322,6 +344,8 @@ mod tests {
             ("mon-fri 18-8, sat-sun", "mon-fri 18-8, sat-sun"),
             ("mon-fri, 18-8", "mon-fri, 18-8"),
             ("09:00-05:00", "09:00-05:00"),
+            ("01-5, 7-19", "01-5, 7-19"),
+            ("1am-5am", "01:00-05:00"),
         ] {
             let hours: Hours = typed.parse().unwrap();
             assert_eq!(hours.to_string(), saved);
@@ -336,6 +360,8 @@ mod tests {
             ("mon-fri 9-5", "09:00-17:00 or 21:00-05:00"),
             ("10:00-6:00", "10:00-18:00 or 22:00-06:00"),
             ("12-6", "12:00-18:00 or 00:00-06:00"),
+            ("8-12,1-5", "01:00-05:00 or 13:00-17:00"),
+            ("mon 6:30-12", "06:30-12:00 or 18:30-24:00"),
             ("22-7, sat-sun", "semicolon"),
             ("22-7\nsat-sun", "semicolon"),
             ("18-8 mon-fri, sat-sun", "semicolon"),
