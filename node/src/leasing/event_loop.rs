@@ -16,6 +16,7 @@ use mesh_protocol::sched::sharing::Treatment;
 use mesh_protocol::sched::{claim, lease};
 use mesh_protocol::time::Time;
 use mesh_protocol::wire::claim::FromRequester;
+use mesh_sandbox::query::has_queries;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
@@ -456,7 +457,10 @@ impl LeasingLoop {
     }
 
     pub(super) fn lease(&mut self, input: lease::Input) {
-        if let lease::Input::Ready { run, .. } = input {
+        if let lease::Input::Ready { run, ref thunk, .. } = input {
+            if has_queries(thunk) {
+                self.handle_input(member::Input::Lease(lease::Input::Command(run)));
+            }
             if self.requester.runs.is_of_guest(run) {
                 self.handle_input(member::Input::Lease(lease::Input::Guest(run)));
             }

@@ -91,10 +91,15 @@ int main(void) {
 
 /// Runs a script in a project with that program, while one of two workers has one core.
 fn check_beside_a_broken_worker(script: &str) {
-    let Some(core) = one_of_several_cores() else { return };
     let homes = vec![MeshHome::new(), MeshHome::new()];
     fs::write(homes[0].home().join("config.toml"), "join.slots = 0").unwrap();
     fs::write(homes[1].home().join("config.toml"), "join.slots = 1").unwrap();
+    check_with_a_broken_worker(homes, script);
+}
+
+/// Runs the script for the first of these members, after a worker with one core has joined them.
+fn check_with_a_broken_worker(homes: Vec<MeshHome>, script: &str) {
+    let Some(core) = one_of_several_cores() else { return };
     let members = TestMesh::of(homes, &[]);
     let _broken = admit_on_core(&members, "old", &core);
     let project = Project::made([("picky.c", PICKY)]);
@@ -117,6 +122,20 @@ fn tests_pass_beside_a_broken_worker() {
 #[test]
 fn commands_pass_beside_a_broken_worker() {
     check_beside_a_broken_worker("seq 12 | $MESH xargs --remote-only ./picky {}");
+}
+
+#[test]
+fn the_only_worker_rests_if_it_fails_tests() {
+    let script = "seq -f './picky %g' 3 > list; $MESH test --remote-only lines list";
+    check_with_a_broken_worker(vec![MeshHome::new()], script);
+}
+
+#[test]
+fn the_only_worker_rests_if_it_fails_commands() {
+    check_with_a_broken_worker(
+        vec![MeshHome::new()],
+        "seq 3 | $MESH xargs --remote-only ./picky {}",
+    );
 }
 
 #[test]

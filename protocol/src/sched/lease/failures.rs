@@ -89,7 +89,7 @@ impl Leases {
         }
         let failure = Failure { class, reason: reason.as_str().into() };
         if class == FailureClass::Program
-            && self.doubts_failure(now, (granted.run, peer), Some(failure.clone()))
+            && self.doubts_failure(now, (&granted, peer), Some(failure.clone()))
         {
             return self.schedule.table.requeue(granted.run, peer, &reason, effects);
         }

@@ -22,8 +22,6 @@ pub(super) struct Granter {
     placement: Box<dyn Placement>,
     /// True if the driver places all runs.
     is_directed: bool,
-    /// Number of this machine's cores that may check the results of volunteers.
-    check_slots: u32,
     next_order: u64,
     /// Time until which ready thunks wait for a preferred member.
     preference_deadline: Option<Time>,
@@ -38,7 +36,6 @@ impl Granter {
         Self {
             placement,
             is_directed: false,
-            check_slots: 0,
             next_order: 0,
             preference_deadline: None,
             next_grant: None,
@@ -48,10 +45,6 @@ impl Granter {
 
     pub(super) fn set_directed(&mut self, is_directed: bool) {
         self.is_directed = is_directed;
-    }
-
-    pub(super) fn set_check_slots(&mut self, slots: u32) {
-        self.check_slots = slots;
     }
 
     fn looks_ahead(&self) -> bool {
@@ -133,9 +126,8 @@ impl Granter {
                 }
             }
         }
-        let probation = (!targets.is_empty())
-            .then(|| schedule.grant_probation(now, self.check_slots, effects))
-            .flatten();
+        let probation =
+            (!targets.is_empty()).then(|| schedule.grant_probation(now, effects)).flatten();
         schedule.table.notify_idle(now, effects);
         schedule.table.claimants_mut().update_deadlines();
         self.next_grant =
@@ -254,7 +246,7 @@ impl Granter {
         };
         let (mut next, mut able) = (RunId(0), ClaimantId::Own);
         while let Some((run, since)) = schedule.verifier.next_doubted(next)
-            && schedule.table.own_cores() < self.check_slots.max(1)
+            && schedule.table.own_cores() < schedule.check_slots.max(1)
         {
             next = RunId(run.0 + 1);
             let Some(task) = schedule.table.task(run).filter(|task| task.leases.is_empty()) else {
@@ -269,7 +261,7 @@ impl Granter {
                 able = id;
                 continue;
             }
-            if self.check_slots > 0 && task.class.fits(&own) {
+            if schedule.check_slots > 0 && task.class.fits(&own) {
                 schedule.grant(now, run, ClaimantId::Own, effects);
             } else if since + limits::LOCAL_FALLBACK <= now {
                 let failure =

@@ -199,6 +199,9 @@ pub enum Input {
     ReportsFailure(LeaseId),
     /// Sets the number of cores that the owner's processes leave to the runs of guests.
     Free(u32),
+    /// The next [`Input::Ready`] is a command. After a failure, its session runs it without a sandbox, which says
+    /// nothing about the worker.
+    Command(RunId),
 }
 
 /// Effect for the driver to perform.
@@ -349,6 +352,7 @@ struct NextRun {
     audience: Option<Arc<Audience>>,
     session: Option<SessionId>,
     is_final: bool,
+    is_command: bool,
 }
 
 impl NextRun {
@@ -389,6 +393,7 @@ impl Leases {
             Input::Audience(run, audience) => return self.next.of(run).audience = Some(audience),
             Input::Session(run, session) => return self.next.of(run).session = Some(session),
             Input::Final(run) => return self.next.of(run).is_final = true,
+            Input::Command(run) => return self.next.of(run).is_command = true,
             Input::ReportsFailure(lease) => {
                 return table.lease_mut(lease).into_iter().for_each(|it| it.reports_failure = true);
             }
@@ -411,7 +416,7 @@ impl Leases {
             Input::OwnSlots(slots) => table.own_mut().set_limit(slots),
             Input::SessionSlots(session, slots) => table.own_mut().set_slots(session, slots),
             Input::Claimed(cores) => table.own_mut().set_claimed(cores),
-            Input::CheckSlots(slots) => self.granter.set_check_slots(slots),
+            Input::CheckSlots(slots) => self.schedule.check_slots = slots,
             Input::EvictGuests => table.evict_guests(now, effects),
             Input::OwnEnded(lease, end) => self.on_own_ended(now, lease, end, effects),
             Input::OwnReduced(lease, reduction) => {
@@ -538,9 +543,11 @@ impl Leases {
 
     fn on_ready(&mut self, now: Time, mut task: Task, effects: &mut Vec<Effect>) {
         let run = task.run;
-        let NextRun { wish, audience, session, is_final, .. } = std::mem::take(self.next.of(run));
+        let NextRun { wish, audience, session, is_final, is_command, .. } =
+            std::mem::take(self.next.of(run));
         task.class.isolation = task.class.isolation.max(self.isolation);
         task.is_final |= is_final;
+        task.is_command = is_command;
         self.idle.count_thunk(&mut self.schedule, now);
         session.into_iter().for_each(|session| self.schedule.record.classify(&mut task, session));
         let queue_position = self.granter.next_position(&task, self.schedule.record.history());

@@ -63,12 +63,7 @@ impl Schedule {
     }
 
     /// Grants the leases of new volunteers, after those of all others. Returns the time at which it may grant more.
-    pub(super) fn grant_probation(
-        &mut self,
-        now: Time,
-        check_slots: u32,
-        effects: &mut Vec<Effect>,
-    ) -> Option<Time> {
+    pub(super) fn grant_probation(&mut self, now: Time, effects: &mut Vec<Effect>) -> Option<Time> {
         let census = self.census(now);
         let unlimited = self.verifier.set_unserved(now, census.as_ref().map(Census::is_empty));
         let is_unlimited = unlimited.is_some_and(|from| from <= now);
@@ -81,7 +76,7 @@ impl Schedule {
                 next = next.into_iter().chain([opens]).min();
                 continue;
             }
-            let checkers = census.checkers(cohort, check_slots);
+            let checkers = census.checkers(cohort, self.check_slots);
             let waiting = self.verifier.volunteers().waiting();
             // A volunteer's first result shows whether its machine works at all.
             let is_first = self.table.claimant(id).and_then(|it| it.peer);

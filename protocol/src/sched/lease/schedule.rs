@@ -44,6 +44,8 @@ pub(super) struct Schedule {
     pub(super) preference: Preference,
     pub(super) resumption: Resumption,
     pub(super) timers: Timers,
+    /// Number of this machine's cores that may check the results of volunteers, and the failures of suspect workers.
+    pub(super) check_slots: u32,
     /// True if a much faster claimant is served before one with more free slots.
     ranks_by_speed: bool,
 }
@@ -52,6 +54,7 @@ impl Schedule {
     pub(super) fn new(own: Capabilities, ranks_by_speed: bool) -> Self {
         Self {
             ranks_by_speed,
+            check_slots: 0,
             table: LeaseTable::new(own),
             verifier: Verifier::default(),
             custody: OutputCustody::default(),

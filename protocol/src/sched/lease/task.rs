@@ -59,6 +59,8 @@ pub(super) struct Task {
     pub(super) next_probe: Time,
     /// True if its session does not repeat it after a failure.
     pub(super) is_final: bool,
+    /// See [`Input::Command`](super::Input::Command).
+    pub(super) is_command: bool,
     pub(super) unconfirmed: Option<Unconfirmed>,
     /// True while volunteers may get it.
     pub(super) is_public: bool,
@@ -129,6 +131,7 @@ impl Task {
             probed: Vec::new(),
             next_probe: now,
             is_final: !thunk.spec().limits.devices.is_empty(),
+            is_command: false,
             unconfirmed: None,
             is_public: false,
             session: None,

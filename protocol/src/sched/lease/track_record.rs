@@ -35,6 +35,8 @@ pub(super) struct TrackRecord {
     batch: u64,
     /// Machines whose last programs have failed.
     suspects: BTreeMap<Option<PeerId>, Suspect>,
+    /// True if two machines have agreed on a failure in the current batch.
+    has_real_failures: bool,
     /// Peers where a thunk failed. It runs elsewhere, if possible.
     avoid: BTreeMap<ThunkName, BTreeSet<Option<PeerId>>>,
 }
@@ -70,6 +72,7 @@ impl TrackRecord {
     }
 
     pub(super) fn begin_batch(&mut self) {
+        self.has_real_failures = false;
         self.has_fastest_worked = [self.has_fastest_worked[1], false];
         std::mem::take(&mut self.batch_kinds).into_iter().for_each(|it| self.run_times.remove(it));
         self.batch = self.history.runs();
@@ -172,8 +175,17 @@ impl TrackRecord {
         *failures > 1
     }
 
-    /// Records that a machine has agreed with another one, or has succeeded.
-    pub(super) fn clear_suspicion(&mut self, peer: Option<PeerId>) {
+    /// Records that a program has failed on both of two machines.
+    pub(super) fn record_agreement(&mut self, peers: [Option<PeerId>; 2]) {
+        self.has_real_failures = true;
+        peers.into_iter().for_each(|peer| self.clear_suspicion(peer));
+    }
+
+    pub(super) fn has_real_failures(&self) -> bool {
+        self.has_real_failures
+    }
+
+    fn clear_suspicion(&mut self, peer: Option<PeerId>) {
         self.change_suspect(peer, |suspect| suspect.failures_in_a_row = 0);
     }
 

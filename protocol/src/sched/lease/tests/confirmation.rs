@@ -41,6 +41,34 @@ fn a_failure_counts_without_a_second_machine() {
 }
 
 #[test]
+fn this_machine_confirms_the_short_failures_of_commands_on_its_only_worker() {
+    /// Fails a command on the worker after some seconds. Returns the lease with which this machine repeats it.
+    fn fail(bench: &mut Bench, label: &str, seconds: u64) -> Option<LeaseId> {
+        bench.send(Input::Command(RunId(bench.next_run))).ready(label);
+        let (lease, _) = bench.one();
+        bench.receive(1, FromWorker::Started(lease)).pass_beside(Span::from_s(seconds), &[1]);
+        bench.receipt(1, lease, Err(FailureClass::Program)).pass(Span::from_ms(1));
+        let own = bench.granted_leases().into_iter().find(|it| it.0 == ClaimantId::Own);
+        own.map(|(_, lease, _)| lease)
+    }
+
+    for passes in [true, false] {
+        let mut bench = Bench::new();
+        bench.send(Input::Members(1)).send(Input::CheckSlots(1)).open_reporting(1, 1, 1);
+        assert_eq!([fail(&mut bench, "first", 0), fail(&mut bench, "long", 11)], [None, None]);
+        let lease = fail(&mut bench, "a", 0).unwrap();
+        let end =
+            if passes { Ok(Arc::default()) } else { Err(Failure::of_program("it fails here too")) };
+        bench.send(Input::OwnEnded(lease, end));
+        let fault = bench.leases.scores().get(Some(peer(1))).and_then(|it| it.fault(bench.now));
+        assert_eq!((fault.is_some(), bench.leases.load()), (passes, (0, 0)));
+        if !passes {
+            assert_eq!([fail(&mut bench, "b", 0), fail(&mut bench, "c", 0)], [None, None]);
+        }
+    }
+}
+
+#[test]
 fn a_failed_copy_does_not_end_its_original() {
     let mut bench = super::stragglers::after_compiles();
     let run = bench.ready("late.o");
