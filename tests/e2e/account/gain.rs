@@ -2,13 +2,13 @@
 
 use mesh_tests::{MeshHome, Project, TestMesh, With};
 
-/// Returns a project with eight compiles, and then this command. `sh linger` takes most of the build's time, however
-/// busy the machine is.
+/// Returns a project with eight compiles, and then this command. `sh linger` takes three quarters of the build's time,
+/// however busy the machine is. A call must take three fifths to get the hint, because it occupies one of two slots.
 fn project(last: &str) -> Project {
     let makefile = "export BEGAN := $(shell date +%s)\nall: 1.o 2.o 3.o 4.o 5.o 6.o 7.o 8.o\n\
                     \tcat $^ > /dev/null; $(CC) -c unit.c -o /dev/null\n\t$(LAST)\n\
                     %.o: unit.c\n\t$(CC) -DNAME=v$* -c -o $@ unit.c\n";
-    let linger = "sleep $(($(date +%s) - BEGAN + 2))\n";
+    let linger = "sleep $((3 * ($(date +%s) - BEGAN + 1)))\n";
     let mut project =
         Project::made([("Makefile", makefile), ("unit.c", "int NAME;\n"), ("linger", linger)]);
     project.set("LAST", last);
