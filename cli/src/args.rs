@@ -41,6 +41,7 @@ mod withdraw;
 mod work;
 mod xargs;
 
+use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
 pub(crate) use build::{BuildArgs, InferArgs, MakeArgs};
@@ -77,7 +78,7 @@ pub(crate) use sim::{
     Settings, SimCalibrateArgs, SimCommand, SimCompareArgs, SimOutput, SimReplayArgs, SimRunArgs,
     SimSweepArgs, SimValidateArgs,
 };
-pub(crate) use store::StoreCommand;
+pub(crate) use store::{RestoreArgs, SaveArgs, StoreCommand};
 pub(crate) use submit::{CancelArgs, ResultArgs, SubmitArgs};
 pub(crate) use test::TestArgs;
 pub(crate) use thunk::{ThunkCommand, ThunkCreateArgs, ThunkGraphArgs, ThunkShowArgs};
@@ -114,7 +115,7 @@ pub(crate) struct Args {
     /// Change to this directory first, as for git and make
     #[arg(short = 'C', value_name = "DIR")]
     pub(crate) directory: Option<PathBuf>,
-    /// Set by `mesh function`, with which its invocations end
+    /// Set by another process of mesh, with which this one ends
     #[arg(long, hide = true)]
     pub(crate) with_parent: bool,
     #[command(subcommand)]
@@ -291,7 +292,7 @@ pub(crate) enum Command {
         after_help = "Examples:\n  mesh stats\n  mesh stats --zero && mesh make && mesh stats"
     )]
     Stats(StatsArgs),
-    /// Check the store, and show its size
+    /// Check the store, show its size, and save or restore its results
     #[command(subcommand)]
     Store(StoreCommand),
     /// List the compilers that builds have used, or copy one to another machine
@@ -453,6 +454,19 @@ impl Command {
             _ => return None,
         };
         start.directory.as_deref()
+    }
+
+    /// Returns the options of a command whose work other members may run, and whose results they may know.
+    pub(crate) fn work(&self) -> Option<Cow<'_, WorkArgs>> {
+        Some(Cow::Borrowed(match self {
+            Self::Make(_) => return Some(Cow::Owned(WorkArgs::default())),
+            Self::Build(args) => &args.work,
+            Self::Run(args) => &args.work,
+            Self::Xargs(args) => &args.pool.work,
+            Self::Test(args) => &args.pool.work,
+            Self::Force(args) => &args.work,
+            _ => return None,
+        }))
     }
 }
 

@@ -69,9 +69,7 @@ pub(crate) struct History {
 impl History {
     /// Returns the history of the innermost project that contains this file.
     pub(crate) fn of(file: &Path) -> Result<Option<Self>, CliError> {
-        let directory = home::directory()?.join(DIRECTORY);
-        let candidates = file.ancestors().skip(1).map(|root| place(&directory, root));
-        Ok(candidates.into_iter().find(|path| path.exists()).map(|path| read(&path)))
+        root_of(file).map(Self::of_project).transpose()
     }
 
     /// Returns the history of the project with this root.
@@ -126,6 +124,16 @@ impl History {
             had_none || !call.outputs.is_empty()
         });
     }
+}
+
+/// Returns true if a build has run in the project with this root.
+pub(crate) fn exists(root: &Path) -> bool {
+    home::directory().is_ok_and(|home| place(&home.join(DIRECTORY), root).exists())
+}
+
+/// Returns the root of the innermost project that contains this file, and in which a build has run.
+pub(crate) fn root_of(file: &Path) -> Option<&Path> {
+    file.ancestors().skip(1).find(|root| exists(root))
 }
 
 fn place(directory: &Path, root: &Path) -> PathBuf {

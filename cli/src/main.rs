@@ -63,7 +63,7 @@ fn main() -> std::process::ExitCode {
         // Fails only for a wrong signal.
         let _ = set_parent_process_death_signal(Some(Signal::TERM));
     }
-    match change_directory(&args).and_then(|()| dispatch(args.command)) {
+    match run(args) {
         Ok(code) => {
             print_hint((code != exit::SUCCESS).then(|| spelling::for_failed(&words)).flatten());
             code.into()
@@ -73,6 +73,18 @@ fn main() -> std::process::ExitCode {
             error.code().into()
         }
     }
+}
+
+fn run(args: Args) -> Result<u8, CliError> {
+    let start = std::env::current_dir().unwrap_or_default();
+    change_directory(&args)?;
+    if let Some(work) = args.command.work() {
+        if let Some(code) = commands::visit::run(&work, &start)? {
+            return Ok(code);
+        }
+        commands::resume::after_boot();
+    }
+    dispatch(args.command)
 }
 
 fn print_hint(hint: Option<String>) {
@@ -146,6 +158,12 @@ fn dispatch(command: Command) -> Result<u8, CliError> {
         }
         Command::Store(StoreCommand::Stats(args)) => {
             with_store(|store| commands::store::stats(store, &args))
+        }
+        Command::Store(StoreCommand::Save(args)) => {
+            with_store(|store| commands::archive::save(store, &args))
+        }
+        Command::Store(StoreCommand::Restore(args)) => {
+            with_store(|store| commands::archive::restore(store, &args))
         }
         Command::Toolchain(ToolchainCommand::List(args)) => {
             with_store(|store| commands::toolchain::list(store, &args))

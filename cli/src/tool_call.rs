@@ -161,11 +161,12 @@ fn service(tool: &OsStr) -> Result<(PathBuf, PathBuf), CliError> {
     Ok((program, socket))
 }
 
-/// Describes the settings for what leaves this machine from a directory. A change of them applies to the next call.
+/// Describes the settings for what leaves this machine from a directory, and for its paths. A change of them applies to the next call.
 fn send_settings(directory: &Path) -> Result<String, CliError> {
     let config = Config::of_home()?.with_project(directory)?;
-    let BuildSettings { local, send, .. } = BuildSettings::of(&config, BuildFlags::default());
-    Ok(format!("{local:?}{send:?}"))
+    let BuildSettings { local, send, map_paths, .. } =
+        BuildSettings::of(&config, BuildFlags::default());
+    Ok(format!("{local:?}{send:?}{}", map_paths.value))
 }
 
 fn socket_of(home: &Path, root: &Path, send_settings: &str) -> PathBuf {

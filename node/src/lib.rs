@@ -39,6 +39,7 @@ pub mod node;
 mod outcome;
 pub mod owner;
 pub mod records;
+mod steadiness;
 mod store_renewal;
 pub mod submissions;
 mod testimonies;

@@ -4,7 +4,7 @@
 //! ```text
 //!   network events ──▶ route ─┬─ Claim, Offers ──▶ leasing     of peers whose role allows it; Queries too
 //!                             ├─ Transfer ───────▶ transfer
-//!                             ├─ Records ────────▶ records
+//!                             ├─ Records, Copies ▶ records
 //!                             ├─ Submissions ────▶ submissions
 //!                             ├─ Activity ───────▶ activity
 //!                             └─ events for people ──▶ NodeEvents
@@ -44,7 +44,7 @@ use crate::net::membership::Membership;
 use crate::net::swarm::{self, StartError, Started, SwarmConfig, SwarmHandle};
 use crate::net::{BoxStream, NetworkEvent, Service, Topic};
 use crate::owner::{OwnerOptions, SharingController};
-use crate::records::{MembersAndKademlia, Records, RecordsParts, SwarmRegistry};
+use crate::records::{CopyCounts, MembersAndKademlia, Records, RecordsParts, SwarmRegistry};
 use crate::submissions::{SubmissionError, Submissions, SubmissionsParts};
 use crate::testimonies::Testimonies;
 use crate::transfer::{CapOptions, Caps, Transfers};
@@ -87,6 +87,8 @@ pub struct NodeOptions {
     pub announces_store: bool,
     /// True to give the compilers of build steps [huge pages](mesh_sandbox::huge_pages).
     pub huge_pages: bool,
+    /// True to keep a copy of every result of the mesh, within the quota of the store.
+    pub keeps_all: bool,
 }
 
 impl Default for NodeOptions {
@@ -109,6 +111,7 @@ impl Default for NodeOptions {
             min_isolation: Isolation::Container,
             announces_store: true,
             huge_pages: false,
+            keeps_all: false,
         }
     }
 }
@@ -154,6 +157,9 @@ pub enum NodeError {
     /// The saved jobs cannot be read.
     #[error(transparent)]
     Submissions(#[from] SubmissionError),
+    /// The file with the copies of results cannot be opened.
+    #[error(transparent)]
+    Store(#[from] mesh_store::StoreError),
     /// No thunk can run on this platform.
     #[error("this machine cannot run thunks: mesh needs Linux on x86-64 or aarch64")]
     Platform,
@@ -247,6 +253,8 @@ impl Node {
             registry: Arc::new(SwarmRegistry(handle.clone())),
             seed: seed(own),
         });
+        let home = jobs_directory.parent().unwrap_or(&jobs_directory);
+        records.keep_copies(home, handle.clone(), Arc::clone(&network), options.keeps_all)?;
         let parts = LeasingParts {
             store: store.clone(),
             engine: Arc::new(engine),
@@ -282,7 +290,6 @@ impl Node {
             only_when_idle: options.only_when_idle,
             can_isolate,
         };
-        let home = jobs_directory.parent().unwrap_or(&jobs_directory);
         let owner = SharingController::start(
             settings,
             options.owner,
@@ -386,6 +393,13 @@ impl Node {
         self.leasing.release_workers().await;
         self.submissions.stop();
         self.leasing.drain(grace).await;
+    }
+
+    /// Hands the results that only this node has to other members, for at most this time.
+    pub(crate) async fn hand_over(&self, time: Span) -> CopyCounts {
+        // The counts show what is left.
+        let _ = tokio::time::timeout(time.into(), self.records.hand_over()).await;
+        self.records.copy_counts()
     }
 
     /// Disconnects from the network. An ephemeral node leaves the mesh permanently.
@@ -499,6 +513,12 @@ impl Node {
             }
             Service::Standing => {
                 self.testimonies.receive(peer, stream, &self.leasing);
+                None
+            }
+            Service::Copies => {
+                if grant.roles != Roles::VOLUNTEER {
+                    self.records.serve_copies(peer, stream, self.leasing.clone());
+                }
                 None
             }
             Service::Records => {

@@ -24,6 +24,7 @@
 //! | [`mesh`] | engine that runs the protocol's own state machines |
 //! | [`membership`] | years of joins, renewals and revocations, apart from scheduling |
 //! | [`overlay`] | connections and traffic of idle members |
+//! | [`copies`] | hits of builds on laptops that keep results for each other |
 //! | [`simulation`] | input and output of both engines |
 //! | [`experiment`], [`report`] | many seeds, sweeps, comparisons; figures, HTML and traces |
 //! | [`provenance`] | version, and hashes of the files on which results depend |
@@ -79,6 +80,7 @@
 //!   within a tenth ([`experiment::Replay`]).
 
 pub mod config;
+pub mod copies;
 pub mod experiment;
 mod input;
 pub mod kernel;

@@ -54,5 +54,5 @@ pub use store::error::{StoreError, is_disk_full};
 pub use store::notice::{Notice, RebuildReason};
 pub use store::options::{ExportOptions, StoreOptions};
 pub use sys::open_files::is_open_elsewhere;
-pub use sys::{OBJECT_MTIME_S, files, times};
+pub use sys::{OBJECT_MTIME_S, boot_id, files, times};
 pub use verify::StoreStats;

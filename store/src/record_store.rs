@@ -175,8 +175,25 @@ impl RecordStore {
         if body.len() > self.limits.record_bytes || !self.make_room(key, publisher, location) {
             return Ok(PutResult::Full);
         }
-        let bytes = frame(key, publisher, expires_s, body);
-        let written = fault::write_by(FaultPoint::Append, &bytes, |bytes| {
+        self.append(&frame(key, publisher, expires_s, body))?;
+        self.insert(key, publisher, location);
+        self.compact_if_worth_it();
+        Ok(PutResult::Stored)
+    }
+
+    /// Removes a record, also for later starts.
+    pub fn delete(&mut self, key: Key, publisher: Publisher) -> Result<(), StoreError> {
+        self.remove(key, publisher);
+        self.append(&frame(key, publisher, 0, &[]))
+    }
+
+    /// Returns the expiry, the key and the publisher of all records, the first to expire first.
+    pub fn by_expiry(&self) -> impl Iterator<Item = (u64, Key, Publisher)> {
+        self.expiries.iter().copied()
+    }
+
+    fn append(&mut self, bytes: &[u8]) -> Result<(), StoreError> {
+        let written = fault::write_by(FaultPoint::Append, bytes, |bytes| {
             self.file.write_all_at(bytes, self.end)
         });
         if let Err(error) = written {
@@ -185,9 +202,7 @@ impl RecordStore {
             return Err(StoreError::io("write", &self.path, error));
         }
         self.end += bytes.len() as u64;
-        self.insert(key, publisher, location);
-        self.compact_if_worth_it();
-        Ok(PutResult::Stored)
+        Ok(())
     }
 
     /// Returns all valid records of a key, with their publishers.

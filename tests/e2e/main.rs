@@ -3,6 +3,7 @@
 
 mod account;
 mod build;
+mod cache;
 mod cli;
 mod elastic;
 mod equivalence;

@@ -174,6 +174,13 @@ impl MeshHome {
         command
     }
 
+    /// Returns a command that runs a line of shell in the container of [`Self::contained`].
+    pub fn shell_in_container(&self, line: &str) -> Command {
+        let container = self.container.as_ref().expect("the user has a container");
+        let arguments = ["-ec".to_owned(), line.to_owned()];
+        container.command(Path::new("/bin/sh"), &arguments, &[("MESH_HOME", self.home())])
+    }
+
     fn program(&self, program: impl AsRef<OsStr>) -> Command {
         let mut command = match (&self.host, &self.other) {
             (Some(host), _) => return host.command(program),

@@ -27,6 +27,7 @@ mod link;
 pub mod manual_links;
 mod model;
 mod overwrite;
+pub mod own_paths;
 mod path_binding;
 mod plan;
 mod reason;

@@ -116,14 +116,14 @@ pub enum PathBinding {
 pub enum PathRemedy {
     /// A root that contains all sources (`--root`).
     Root,
-    /// Other paths in debug information and macros (`--map-paths`).
+    /// Other paths in debug information, macros and run paths (`--map-paths`).
     MapPaths,
-    /// Run paths that begin with `$ORIGIN`.
+    /// Run paths that begin with `$ORIGIN`, where they cannot be mapped.
     Origin,
 }
 
 /// The reasons that a user can remove.
-static REMEDIES: [(PathBinding, PathRemedy); 8] = [
+static REMEDIES: [(PathBinding, PathRemedy); 10] = [
     (PathBinding::SourceBesideRoot, PathRemedy::Root),
     (PathBinding::CrossesRoot, PathRemedy::Root),
     (PathBinding::DebugInformation, PathRemedy::MapPaths),
@@ -131,7 +131,9 @@ static REMEDIES: [(PathBinding, PathRemedy); 8] = [
     (PathBinding::IntermediateCode, PathRemedy::MapPaths),
     (PathBinding::FileMacro, PathRemedy::MapPaths),
     (PathBinding::FunctionMacro, PathRemedy::MapPaths),
-    (PathBinding::RunPath, PathRemedy::Origin),
+    (PathBinding::RunPath, PathRemedy::MapPaths),
+    (PathBinding::RustDebugInformation, PathRemedy::MapPaths),
+    (PathBinding::CrateMetadata, PathRemedy::MapPaths),
 ];
 
 impl PathBinding {
@@ -152,7 +154,7 @@ impl Display for PathRemedy {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Root => "see --root",
-            Self::MapPaths => "see --map-paths",
+            Self::MapPaths => "see map-paths in .mesh.toml",
             Self::Origin => "use $ORIGIN in run paths",
         })
     }
@@ -189,7 +191,7 @@ mod tests {
             ("a source beside the root", Some(PathRemedy::Root)),
             ("a link or `..` that crosses the root", Some(PathRemedy::Root)),
             ("-g", Some(PathRemedy::MapPaths)),
-            ("a run path", Some(PathRemedy::Origin)),
+            ("a run path", Some(PathRemedy::MapPaths)),
             ("--coverage", None),
         ] {
             assert_eq!(PathRemedy::of_stored_reason(text), remedy, "{text}");

@@ -61,7 +61,7 @@ pub use recorder::Recorder;
 pub use released::{BuildError, ErrorKind, names_chance};
 pub use remote::command::{RemoteCommand, RemoteResult};
 pub use remote::inside::run_if_asked;
-pub use remote::layout::{command_of, occurrence_of};
+pub use remote::layout::{REPORT_TAG, command_of, occurrence_of};
 pub use remote::plan::RemotePlanner;
 pub use remote::prediction::Prediction;
 pub use remote::summary::summarize;

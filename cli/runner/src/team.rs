@@ -13,19 +13,23 @@ use mesh_store::Store;
 
 /// Returns a recorder that shares results with the team, if the rule allows it.
 pub fn recorder(store: &Store, home: &Path, rule: &Arc<Rule>) -> Recorder {
-    Recorder::new(store.clone(), home).sharing(rule, Box::new(ThroughNode(home.to_owned())))
+    Recorder::new(store.clone(), home)
+        .sharing(rule, Box::new(ThroughNode(home.to_owned(), Arc::clone(rule))))
 }
 
 /// The node of a home. Without one, or with one of release 0.1.0, nothing is found.
 #[derive(Debug)]
-struct ThroughNode(PathBuf);
+struct ThroughNode(PathBuf, Arc<Rule>);
 
 impl Exchange for ThroughNode {
     fn find(&self, name: ThunkName) -> Vec<Published> {
         let Ok(Some(Reply::Results(all))) = ask(&self.0, &Request::FindResults(name)) else {
             return Vec::new();
         };
-        all.into_iter().map(|(peer, member, object)| Published { peer, member, object }).collect()
+        let accepted = all
+            .into_iter()
+            .filter(|(peer, name, _)| self.1.audience.accepts_results_of(*peer, name));
+        accepted.map(|(peer, member, object)| Published { peer, member, object }).collect()
     }
 
     fn fetch(&self, result: &Published, objects: &[Digest]) -> bool {
@@ -38,5 +42,8 @@ impl Exchange for ThroughNode {
     fn announce(&self, name: ThunkName, is_urgent: bool) {
         // A node that starts later finds the results in the store.
         let _ = ask(&self.0, &Request::PublishResults { name, is_urgent });
+        if is_urgent {
+            let _ = ask(&self.0, &Request::ShareResults(name, self.1.audience.readers()));
+        }
     }
 }

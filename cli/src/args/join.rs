@@ -65,7 +65,8 @@ pub(crate) struct JoinArgs {
     pub(crate) detach: bool,
     /// Keep key, membership and objects in a temporary directory, which is removed at the end
     ///
-    /// The node then listens on any free port and uses no mDNS, unless other options say so.
+    /// The node then listens on any free port and uses no mDNS, unless other options say so. With --detach
+    /// on a machine that is no member, it uses the store of the user instead, and serves the user's builds.
     #[arg(long)]
     pub(crate) ephemeral: bool,
     /// End after this time without work, such as 90s or 1h30m; or never

@@ -40,6 +40,9 @@ pub(crate) struct OwnerArgs {
     /// Maximum size of the store, such as 5G; thunks with larger inputs run elsewhere [default: unlimited, within store.quota]
     #[arg(long, value_name = "SIZE", value_parser = parse_disk_cap)]
     pub(crate) disk: Option<Cap>,
+    /// Keep a copy of every result of the mesh, within --disk and the setting store.quota
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
+    pub(crate) keep_all: Option<bool>,
     /// Give up to four times as many cores to members that have recently worked for this machine
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) fair_share: Option<bool>,

@@ -10,8 +10,9 @@ use mesh_protocol::limits;
 use mesh_store::Store;
 use mesh_supervisor::{BuildEnd, BuildOptions, ExecutionMode, ExecutionResources, Offers};
 
+use super::explain::Misses;
 use super::reliance::{self, Reliance};
-use super::{members, runtime};
+use super::{members, runtime, status};
 use crate::args::{BuildArgs, InferArgs, MakeArgs, ServeCallsArgs, VariableArgs, WorkArgs};
 use crate::config::{self, BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
@@ -26,14 +27,15 @@ use crate::{exit, history, tool_call};
 const REPEATS_MAX: u32 = 3;
 
 pub(crate) fn make(args: &MakeArgs) -> Result<u8, CliError> {
-    let command = std::iter::once("make".into()).chain(args.arguments.iter().cloned()).collect();
-    let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
+    let command =
+        Vec::from_iter(std::iter::once("make".into()).chain(args.arguments.iter().cloned()));
+    let settings = BuildSettings::of(&config_of(&command)?, BuildFlags::default());
     run(&options(command, &settings)?, &WorkArgs::default(), Verbosity::of(settings.quiet.value))
 }
 
 pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
     let targets = Some(&args.targets_only).filter(|targets| !targets.is_empty());
-    let mut settings = BuildSettings::of(&Config::of_project()?, args.into());
+    let mut settings = BuildSettings::of(&config_of(&args.command)?, args.into());
     settings.prefer.value = args.prefer.clone().or(settings.prefer.value);
     settings.watch.value.extend_from_slice(&args.watch);
     // The setting `build.keep-going` is that of `mesh force`, and does not change a build command.
@@ -49,11 +51,20 @@ pub(crate) fn build(args: &BuildArgs) -> Result<u8, CliError> {
 }
 
 pub(crate) fn infer(args: &InferArgs) -> Result<u8, CliError> {
-    let settings = BuildSettings::of(&Config::of_project()?, args.into());
+    let settings = BuildSettings::of(&config_of(&args.command)?, args.into());
     let default = options(args.command.clone(), &settings)?;
     let (mode, root) = (ExecutionMode::OnUse, checked_root(args.root.clone().or(default.root))?);
     let options = BuildOptions { targets: Some(Vec::new()), mode, root, ..default };
     run(&options, &WorkArgs::default(), Verbosity::of(settings.quiet.value))
+}
+
+/// Reads the settings of the project around the working directory, or else of the one that a command builds.
+fn config_of(command: &[OsString]) -> Result<Config, CliError> {
+    let config = Config::of_project()?;
+    match config::sources_beside(&mesh_supervisor::directory_of(command)) {
+        Some(sources) if !config.has_project() => config.with_project(&sources),
+        _ => Ok(config),
+    }
 }
 
 fn checked_root(root: Option<PathBuf>) -> Result<Option<PathBuf>, CliError> {
@@ -95,6 +106,9 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         let error = CliError::new(exit::USAGE, format!("cannot watch {path:?}"));
         return Err(error.hint("give the name by which the build finds the tool in PATH"));
     }
+    let around_both = || config::common_root(&mesh_supervisor::directory_of(&command));
+    let root =
+        settings.root.value.clone().or_else(|| settings.map_paths.value.then(around_both)?);
     Ok(BuildOptions {
         watched: settings.watch.value.clone(),
         offers: Some(Offers::default()),
@@ -104,7 +118,7 @@ fn options(command: Vec<OsString>, settings: &BuildSettings) -> Result<BuildOpti
         targets: None,
         resources: ExecutionResources { prefer, ..settings.resources() },
         bind: settings.bind.value,
-        root: settings.root.value.clone(),
+        root,
         map_paths: settings.map_paths.value,
         rerun: config::must_rerun(),
         service: None,
@@ -173,16 +187,7 @@ fn run_once(
         Setting { jobs, ..Setting::here(Unit::Thunks, options.resources.slots) },
     )?;
     let console = BuildConsole::new(verbosity, account.clone());
-    if options.resources.mesh
-        && options.resources.elsewhere == Offload::All
-        && let Some(warning) = warning_without_workers()
-    {
-        console.note(warning);
-    }
-    if let Some(warning) = options.resources.mesh.then(super::status::revocation_warning).flatten()
-    {
-        console.note(warning);
-    }
+    let misses = options.resources.mesh.then(|| meet_team(options, &console)).flatten();
     if let Some(warning) = members::unknown_in(&options.rule.audience) {
         console.note(warning);
     }
@@ -206,6 +211,11 @@ fn run_once(
     let summary = account.close(store.as_ref().ok(), &root);
     // Threads of an interrupted build may still use the store.
     let is_interrupted = ended.as_ref().is_ok_and(|ended| ended.signal.is_some());
+    if let (Some(misses), Ok(store), Ok(ended)) =
+        (misses.filter(|_| !is_interrupted), &store, &ended)
+    {
+        misses.finish(store, &ended.steps, &summary).iter().for_each(|line| console.note(line));
+    }
     let closed = match &store {
         Ok(store) if is_interrupted => {
             store.close_quickly();
@@ -269,6 +279,28 @@ fn run_once(
         return Ok(None);
     }
     Ok(Some(ended.code.unwrap_or(exit::INTERNAL)))
+}
+
+/// Says why a build runs without the other members. If it has any, begins the comparison with their steps.
+fn meet_team(options: &BuildOptions, console: &BuildConsole) -> Option<Misses> {
+    let without_workers =
+        (options.resources.elsewhere == Offload::All).then(warning_without_workers).flatten();
+    without_workers.iter().for_each(|warning| console.note(warning));
+    let membership = status::saved_membership();
+    if let Some(warning) = membership.as_ref().and_then(status::revocation_warning) {
+        console.note(warning);
+        return None;
+    }
+    let known = members::peers();
+    if let Some(reason) = membership.and_then(|it| members::why_alone(&it, &known))
+        && without_workers.is_none()
+    {
+        console.note(format_args!("building alone: {reason}"));
+    }
+    known.ok().filter(|_| options.mode != ExecutionMode::OnUse && options.service.is_none())?;
+    let root = options.root.as_ref().and_then(|root| root.canonicalize().ok());
+    let root = root.unwrap_or_else(|| mesh_recorder::root_of(Path::new(".")));
+    Misses::begin(&root, &options.rule.audience)
 }
 
 fn supervise(

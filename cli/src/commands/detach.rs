@@ -8,17 +8,23 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::time::{Duration, Instant};
 
 use mesh_node::control::with_home_locked;
 use mesh_store::files;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::error::CliError;
 use crate::exit;
 use crate::ui::node_log::NodeLog;
 use crate::ui::{stderr, timestamp};
 
-/// Line by which the new process reports that it has joined.
-const READY: &str = "ready";
+/// Line by which the new process reports that it has joined. Its message for the user follows on the same line.
+const READY: &str = "ready ";
+
+/// Time in which a member's node has to start.
+pub(super) const RESUME_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Starts the process for the words of a `mesh join --detach`, and waits until it has joined or ended. Its log is in
 /// `home`, even if it is ephemeral and has its state elsewhere.
@@ -27,11 +33,31 @@ pub(crate) fn start(
     words: impl IntoIterator<Item = OsString>,
     ephemeral: bool,
 ) -> Result<(), CliError> {
-    files::create_private_directory(home).map_err(CliError::io(home))?;
     if !ephemeral {
         // Fails if a node runs, before its log is touched.
         with_home_locked(home, || Ok(()))?;
     }
+    launch(home, words, Path::new("."), None, &mut |line| stderr::write_line(line))
+}
+
+/// Like [`start`], in this directory and without messages. Ends the process if it has not joined in time.
+pub(super) fn start_quietly(
+    home: &Path,
+    words: impl IntoIterator<Item = OsString>,
+    directory: &Path,
+    patience: Duration,
+) -> Result<(), CliError> {
+    launch(home, words, directory, Some(Instant::now() + patience), &mut |_| {})
+}
+
+fn launch(
+    home: &Path,
+    words: impl IntoIterator<Item = OsString>,
+    directory: &Path,
+    deadline: Option<Instant>,
+    show: &mut dyn FnMut(&str),
+) -> Result<(), CliError> {
+    files::create_private_directory(home).map_err(CliError::io(home))?;
     let log = NodeLog::path(home);
     let file = NodeLog::open(home).map_err(CliError::io(&log))?.into_file();
     let before = file.metadata().map_err(CliError::io(&log))?.len();
@@ -39,27 +65,49 @@ pub(crate) fn start(
     let instead = |word: OsString| if word == "--detach" { "--detached".into() } else { word };
     let mut child = mesh_watch::inherit_only_streams(&mut Command::new(&own))
         .args(words.into_iter().map(instead))
+        .current_dir(directory)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(file)
         .spawn()
         .map_err(CliError::io(&own))?;
-    let mut is_ready = false;
-    if let Some(stdout) = child.stdout.take() {
-        for line in BufReader::new(stdout).lines().map_while(Result::ok) {
-            is_ready = line == READY;
-            if is_ready {
-                break;
+    let (sender, lines) = mpsc::sync_channel(0);
+    let stdout = child.stdout.take().map(BufReader::new);
+    // Ends with the last line, so that this process has one thread again.
+    let read = move || {
+        for line in stdout.into_iter().flat_map(BufRead::lines).map_while(Result::ok) {
+            let is_last = line.starts_with(READY);
+            if sender.send(line).is_err() || is_last {
+                return;
             }
-            stderr::write_line(line);
         }
-    }
-    if is_ready {
-        stderr::write_line(format_args!(
-            "mesh: the node continues in the background as process {}; `mesh stop` stops it",
-            child.id()
-        ));
-        return Ok(());
+    };
+    std::thread::Builder::new().spawn(read).map_err(CliError::io("starting a thread"))?;
+    let mut last = "it has not answered".to_owned();
+    loop {
+        let left =
+            deadline.map_or(Duration::MAX, |it| it.saturating_duration_since(Instant::now()));
+        match lines.recv_timeout(left) {
+            Ok(line) if line.starts_with(READY) => {
+                show(&line[READY.len()..]);
+                return Ok(());
+            }
+            Ok(line) => {
+                show(&line);
+                if let Some((reason, _)) =
+                    line.trim_start_matches("mesh: ").split_once("; trying again")
+                {
+                    last = reason.to_owned();
+                }
+            }
+            Err(RecvTimeoutError::Disconnected) => break,
+            Err(RecvTimeoutError::Timeout) => {
+                // It may have ended meanwhile. Unlike SIGKILL, this lets it remove its temporary files.
+                let _ = kill_process(Pid::from_child(&child), Signal::TERM);
+                child.wait().map_err(CliError::io(&own))?;
+                return Err(CliError::new(exit::UNAVAILABLE, last));
+            }
+        }
     }
     let status = child.wait().map_err(CliError::io(&own))?;
     let code = status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(exit::INTERNAL);
@@ -111,8 +159,12 @@ impl Starter {
         }
     }
 
-    pub(crate) fn ready(&mut self) {
-        self.send(READY);
+    /// Lets the starter end. `stop` is the command that ends this node.
+    pub(crate) fn ready(&mut self, stop: &str) {
+        let own = std::process::id();
+        self.send(&format!(
+            "{READY}mesh: the node continues in the background as process {own}; {stop} stops it"
+        ));
         self.waits = false;
     }
 }

@@ -5,13 +5,15 @@ use std::fs::{File, FileTimes};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use mesh_node::control::Request;
+use mesh_node::control::{Reply, Request, ask};
+use mesh_protocol::limits;
 use mesh_protocol::name::{ObjectName, ThunkName};
+use mesh_protocol::wire::copies::RunMark;
 use mesh_recorder::Recorder;
 use mesh_runner::test;
 use mesh_store::Store;
 
-use super::{counted, explain, members, request_node};
+use super::{counted, explain, members, request_node, status};
 use crate::args::ForgetArgs;
 use crate::config::home;
 use crate::error::CliError;
@@ -85,16 +87,32 @@ fn forget_steps(
             users.entry(output.thunk).or_default().push(known);
         }
     }
+    let made = queue.iter().filter_map(|thunk| RunMark::of(&store.find_recorded(*thunk).ok()??));
+    let runs = BTreeSet::from_iter(made).into_iter().take(limits::WITHDRAWN_KEPT).collect();
     while let Some(next) = queue.pop() {
         if forgotten.insert(next) {
             store.forget(next)?;
             queue.extend(users.remove(&next).into_iter().flatten());
         }
     }
+    withdraw(runs)?;
     stderr::write_line(format_args!(
         "mesh: forgot {meant} ({}); the next build makes it again",
         counted(forgotten.len(), "result")
     ));
+    Ok(())
+}
+
+/// Removes the results of these runs from the other members too, or says that they keep them.
+fn withdraw(runs: Vec<RunMark>) -> Result<(), CliError> {
+    let home = home::directory()?;
+    let is_done = runs.is_empty()
+        || matches!(ask(&home, &Request::WithdrawResults(runs)), Ok(Some(Reply::Done)));
+    if !is_done && status::saved_membership().is_some_and(|it| it.members().next().is_some()) {
+        stderr::write_line(
+            "mesh: warning: other members keep the result, because no node of this version runs here",
+        );
+    }
     Ok(())
 }
 

@@ -3,7 +3,7 @@
 use mesh_node::control::{ServeError, with_home_locked};
 use mesh_node::net::membership::{Membership, MembershipError, now_s};
 
-use super::{detach, invite, print_line};
+use super::{detach, invite, print_line, resume};
 use crate::args::{InitArgs, InviteArgs};
 use crate::config::{self, Config, home};
 use crate::error::CliError;
@@ -36,6 +36,7 @@ pub(crate) fn run(args: &InitArgs) -> Result<(), CliError> {
         let again = "the mesh exists: continue with `mesh join --detach` and `mesh invite`";
         detach::start(&home, ["join".into(), "--detach".into()], false)
             .inspect_err(|_| stderr::write_line(format_args!("mesh: {again}")))?;
+        resume::arrange(&home);
         return invite::run(&InviteArgs::default());
     }
     if !is_restored {

@@ -1,15 +1,35 @@
 //! `mesh invite`
 
+use std::io::{self, IsTerminal as _};
+use std::time::{Duration, UNIX_EPOCH};
+
 use mesh_node::control::{Reply, Request};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Ticket};
 
-use super::{print_line, request_node, unexpected_reply};
+use super::{counted, print_line, request_node, time_until, unexpected_reply};
 use crate::args::InviteArgs;
 use crate::error::CliError;
+use crate::ui::stderr;
+
+/// End of the year 9999, in seconds since 1970.
+const LAST_DATE_S: u64 = 253_402_300_799;
 
 pub(crate) fn run(args: &InviteArgs) -> Result<(), CliError> {
-    print_line(ticket(args)?)
+    let ticket = ticket(args)?;
+    print_line(&ticket)?;
+    // Where standard output is captured, this must not put the secret into a log.
+    let shown = if io::stdout().is_terminal() { ticket.to_string() } else { "TICKET".to_owned() };
+    let lends = if ticket.roles == Roles::VOLUNTEER { " --volunteer" } else { "" };
+    stderr::write_line(format_args!(
+        "mesh: the ticket admits {} until {} ({}); there, type:\n  mesh join --detach{lends} {shown}",
+        counted(ticket.uses, "machine"),
+        httpdate::fmt_http_date(
+            UNIX_EPOCH + Duration::from_secs(ticket.expires_s.min(LAST_DATE_S))
+        ),
+        time_until(ticket.expires_s.saturating_add(59)),
+    ));
+    Ok(())
 }
 
 pub(super) fn worker_ticket(

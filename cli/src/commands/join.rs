@@ -5,21 +5,22 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use mesh_node::control::{
-    EndReason, Lifetime, NodeNotice, Reply, Request, RevokedBy, ServeOptions, ask, serve_describing,
+    EndReason, Lifetime, NodeNotice, Reply, Request, RevokedBy, ServeOptions, ask,
+    serve_describing, with_home_locked,
 };
 use mesh_node::leasing::JobEvent;
 use mesh_node::net::membership::{Membership, MembershipError, Standing, now_s};
 use mesh_node::net::swarm::{JoinState, certificate_warning};
-use mesh_node::node::{NodeEvent, NodeOptions};
+use mesh_node::node::NodeEvent;
 use mesh_protocol::limits;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::admission::{Ticket, TicketError};
+use mesh_protocol::wire::admission::{Roles, Ticket, TicketError};
 use tracing_subscriber::filter::Targets;
 
 use super::detach::{self, Starter};
 use super::ephemeral::{LifeReport, TemporaryHome};
-use super::{input, one_line, print_line, runtime};
+use super::{input, one_line, print_line, resume, runtime};
 use crate::args::{ANNOUNCED, IdleExit, JoinArgs, Metrics};
 use crate::config::{self, Config, JoinSettings, home};
 use crate::error::CliError;
@@ -56,20 +57,41 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         print_choices(args, &settings);
     }
     if args.detach {
-        return detach::start(&home::directory()?, std::env::args_os().skip(1), args.ephemeral);
+        let home = home::directory()?;
+        detach::start(&home, std::env::args_os().skip(1), args.ephemeral)?;
+        if !args.ephemeral
+            && args.max_lifetime.is_none()
+            && settings.idle_exit.value == IdleExit::Never
+        {
+            resume::arrange(&home);
+        }
+        return Ok(());
     }
     let mut starter = Starter::new(args.detached);
     let temporary = args.ephemeral.then(TemporaryHome::new).transpose();
     let temporary = temporary.map_err(CliError::io(std::env::temp_dir()))?;
-    let home = temporary.as_ref().map_or_else(home::directory, |it| Ok(it.path().to_owned()))?;
+    let apart = temporary.as_ref().filter(|_| !args.detached || !may_borrow_home(ticket.as_ref()));
+    let home = apart.map_or_else(home::directory, |it| Ok(it.path().to_owned()))?;
+    let stop = match (args.detached, apart) {
+        (false, _) => "Ctrl-C".to_owned(),
+        (true, None) => "`mesh stop`".to_owned(),
+        (true, Some(_)) => format!("`kill {}`", std::process::id()),
+    };
     let name = config::name(&config, args.name.as_ref()).value;
     let quota_bytes = config::store(&config, None).quota_bytes.value;
     let runtime = runtime::start()?;
     let lifetime = args.ephemeral.then(|| args.max_lifetime.unwrap_or(limits::EPHEMERAL_LIFE));
-    let prepare = |home: &Path| membership(home, ticket, (&name, lifetime), args.name.as_deref());
+    let prepare = |home: &Path| {
+        let place = temporary.as_ref().map_or(home, TemporaryHome::path);
+        membership(place, ticket, (&name, lifetime), args.name.as_deref())
+    };
     let console = console(args.detached)?;
     let log = start_log(&filter, &console);
     let (mut is_joined, mut listens, mut is_revoked) = (false, false, false);
+    if apart.is_some() {
+        console.print_line(&format!("mesh: the state of this node is in {}", home.display()));
+        starter.send("mesh: this node only works for others; builds on this machine do not use it");
+    }
     let mut report = LifeReport::default();
     let on_notice = |notice| {
         report.add(started, &notice);
@@ -81,7 +103,8 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
             NodeNotice::Join(JoinState::Joined) => is_revoked && !is_joined,
             _ => false,
         };
-        let mut lines = text(&notice, args.detached).filter(|_| !is_hidden).unwrap_or_default();
+        let mut lines =
+            text(&notice, args.detached, &stop).filter(|_| !is_hidden).unwrap_or_default();
         // Only now, so that a flag with which the node cannot start does not spoil later starts.
         if matches!(notice, NodeNotice::Started(..))
             && !args.ephemeral
@@ -100,22 +123,26 @@ pub(crate) fn run(args: &JoinArgs) -> Result<(), CliError> {
         is_joined |= matches!(notice, NodeNotice::Join(JoinState::Joined));
         listens |= matches!(notice, NodeNotice::Listening(_));
         if is_joined && listens {
-            starter.ready();
+            starter.ready(&stop);
         }
     };
-    if args.ephemeral {
-        console.print_line(&format!("mesh: the state of this node is in {}", home.display()));
-    }
-    let ended = runtime.block_on(serve_describing(
-        options(args, &settings, home.clone(), quota_bytes),
-        crate::ui::describe,
-        prepare,
-        on_notice,
-    ));
+    let mut options = options(args, &settings, home.clone(), quota_bytes);
+    options.node.only_works = apart.is_some();
+    let ended =
+        runtime.block_on(serve_describing(options, crate::ui::describe, prepare, on_notice));
     drop(log);
     console.finish();
     ended?;
     if args.json { print_line(serde_json::json!(report)) } else { Ok(()) }
+}
+
+/// Returns true if an ephemeral node may serve the builds of the user's home, as a CI job expects.
+fn may_borrow_home(ticket: Option<&Ticket>) -> bool {
+    let is_vacant = |home: PathBuf| {
+        with_home_locked(&home, || Membership::open(&home)).is_ok_and(|known| known.is_none())
+    };
+    ticket.is_some_and(|it| it.roles.include(Roles::SUBMITTER))
+        && home::directory().is_ok_and(is_vacant)
 }
 
 /// Names the options that count although the command line lacks them, and those that it has but that do not last.
@@ -199,8 +226,7 @@ fn options(
         Metrics::At(address) => Some(address),
     };
     let lifetime = Lifetime { idle, max: args.max_lifetime, grace: settings.grace.value };
-    let node = NodeOptions { only_works: args.ephemeral, ..settings.node() };
-    ServeOptions { home, quota_bytes, node, lifetime, metrics }
+    ServeOptions { home, quota_bytes, node: settings.node(), lifetime, metrics }
 }
 
 /// Passes a ticket to this machine's node. Returns false if none runs, or if it has no use for the ticket.
@@ -245,16 +271,13 @@ fn membership(
 }
 
 /// Returns the message for an event, or `None` if it needs none.
-fn text(notice: &NodeNotice, is_detached: bool) -> Option<String> {
+fn text(notice: &NodeNotice, is_detached: bool, stop: &str) -> Option<String> {
     // A detached node outlives the command that waits for it, even if Ctrl-C ends that.
-    let again = if is_detached { "trying again until `mesh stop`" } else { "trying again" };
+    let again = if is_detached { &format!("trying again until {stop}") } else { "trying again" };
     let text = match notice {
         NodeNotice::Listening(addresses) => format!("listening on {}", addresses.join(", ")),
         NodeNotice::Join(JoinState::Waiting) => "redeeming the ticket".to_owned(),
-        NodeNotice::Join(JoinState::Joined) => {
-            let stop = if is_detached { "`mesh stop`" } else { "Ctrl-C" };
-            format!("member of the mesh; {stop} stops the node")
-        }
+        NodeNotice::Join(JoinState::Joined) => format!("member of the mesh; {stop} stops the node"),
         NodeNotice::Join(JoinState::Unreachable(why)) => {
             format!("the node that issued the ticket cannot be reached ({why}); {again}")
         }

@@ -73,10 +73,13 @@ fn remove_data_of_others(
         .map_err(|error| CliError::new(exit::IO, error))?;
     let only_works =
         membership.certificate().is_some_and(|it| !it.member.grant.roles.include(Roles::SUBMITTER));
-    let had_guests =
-        jobs > 0 || only_works || credit::read(home).map_or(true, |it| it.has_had_guests());
+    let had_guests = jobs > 0
+        || only_works
+        || records::has_copies_of_others(home, membership.own())
+        || credit::read(home).map_or(true, |it| it.has_had_guests());
     let mut files = vec![
         home.join(records::KEPT_FILE),
+        home.join(records::COPIES_FILE),
         home.join(owner::DIRECTORY).join(owner::PAUSE_FILE),
         credit::path(home),
     ];

@@ -7,6 +7,7 @@ use mesh_node::net::membership::Membership;
 use mesh_protocol::disclosure::{Audience, names_member};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::thunk::Isolation;
+use mesh_protocol::wire::admission::Roles;
 
 use super::{request_node, unexpected_reply};
 use crate::config::{self, BuildSettings, home};
@@ -57,6 +58,26 @@ pub(super) fn has_isolating_worker() -> bool {
 /// Returns the number of slots of the connected workers of this project.
 pub(super) fn remote_slots() -> u32 {
     home::directory().map_or(0, |home| mesh_runner::workers::slots(&home, config::audience()))
+}
+
+/// Returns the reason why a member builds without the others, given what its node has answered.
+pub(super) fn why_alone(
+    membership: &Membership,
+    known: &Result<Peers, CliError>,
+) -> Option<&'static str> {
+    membership.members().chain(membership.absent()).next()?;
+    let roles = membership.certificate()?.member.grant.roles;
+    match known {
+        Err(error) if error.code() == exit::UNAVAILABLE => {
+            Some("the node of this machine is not running; `mesh join --detach` starts it")
+        }
+        Err(_) => None,
+        Ok(_) if !roles.include(Roles::SUBMITTER) => {
+            Some("the role of this machine lets it send no work")
+        }
+        Ok(known) => (!known.members.iter().any(MemberInfo::is_available))
+            .then_some("no other member is connected; `mesh peers` says why"),
+    }
 }
 
 /// Returns the member that the settings prefer. Without a node, there is none.

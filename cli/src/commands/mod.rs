@@ -1,5 +1,6 @@
 //! Implementations of the commands, one file for each, and the code that they share.
 
+pub(crate) mod archive;
 pub(crate) mod build;
 pub(crate) mod burst;
 pub(crate) mod cat;
@@ -43,6 +44,7 @@ pub(crate) mod put;
 mod recorded_run;
 mod reliance;
 mod resolve;
+pub(crate) mod resume;
 pub(crate) mod revoke;
 pub(crate) mod run;
 mod run_guards;
@@ -61,6 +63,7 @@ pub(crate) mod thunk;
 pub(crate) mod tickets;
 pub(crate) mod toolchain;
 pub(crate) mod top;
+pub(crate) mod visit;
 pub(crate) mod withheld;
 pub(crate) mod xargs;
 

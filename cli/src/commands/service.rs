@@ -24,6 +24,9 @@ use crate::ui::stderr;
 /// Name of the unit of a user's first home.
 const FIRST: &str = "mesh";
 
+/// Name of the unit that starts a detached node again.
+const OF_DETACHED: &str = "mesh-detached";
+
 /// Variables that select the directories of state and settings. The unit sets them to their current values.
 const VARIABLES: [&str; 3] = ["MESH_HOME", "XDG_DATA_HOME", "XDG_CONFIG_HOME"];
 
@@ -87,6 +90,34 @@ pub(crate) fn uninstall() -> Result<(), CliError> {
         ),
     }
     Ok(())
+}
+
+/// Has systemd start the node of the user's default home after a restart of the machine. Returns when it does so.
+pub(super) fn start_at_boot() -> Option<&'static str> {
+    std::env::var_os("MESH_HOME").is_none_or(|home| home.is_empty()).then_some(())?;
+    if !systemctl(&["is-enabled", FIRST])? {
+        let path = path(OF_DETACHED).ok()?;
+        is_there_and_ours(&path).and_then(|_| write(&path, &text()?)).ok()?;
+        if systemctl(&["enable", OF_DETACHED]) != Some(true) {
+            // The file has no effect.
+            let _ = fs::remove_file(path);
+            return None;
+        }
+    }
+    let lingers = run("loginctl", &["--no-ask-password", "enable-linger"]) == Some(true);
+    Some(if lingers { "when this machine starts" } else { "when you log in" })
+}
+
+/// Reverses [`start_at_boot`].
+pub(super) fn cancel_start_at_boot() {
+    let is_default = std::env::var_os("MESH_HOME").is_none_or(|home| home.is_empty());
+    if let Some(path) =
+        path(OF_DETACHED).ok().filter(|it| is_default && is_there_and_ours(it).unwrap_or(false))
+    {
+        systemctl(&["disable", OF_DETACHED]);
+        // Without its link, the file has no effect.
+        let _ = fs::remove_file(path);
+    }
 }
 
 fn text() -> Result<String, CliError> {
@@ -160,8 +191,12 @@ fn write(path: &Path, text: &str) -> Result<(), CliError> {
 
 /// Runs `systemctl --user`. Returns whether it succeeded, or `None` if it does not exist.
 fn systemctl(arguments: &[&str]) -> Option<bool> {
-    let mut command = Command::new("systemctl");
-    command.arg("--user").args(arguments);
+    run("systemctl", &[&["--user"], arguments].concat())
+}
+
+fn run(program: &str, arguments: &[&str]) -> Option<bool> {
+    let mut command = Command::new(program);
+    command.args(arguments);
     let ended = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
     match ended {
         Ok(status) => Some(status.success()),

@@ -3,6 +3,7 @@
 use mesh_node::control::{NodeStatus, PeerStatus, Reply, Request, RevokedBy, ask};
 use mesh_node::net::membership::Membership;
 use mesh_node::owner::Rest;
+use mesh_node::records::CopyCounts;
 use mesh_protocol::sched::policy_name::PolicyNames;
 use mesh_protocol::wire::admission::PeerRegistry as _;
 use serde_json::{Value, json};
@@ -29,11 +30,15 @@ pub(crate) fn run(args: &JsonArgs) -> Result<(), CliError> {
         json["cores"]["frozen"] =
             json!(rest.is_some_and(|rest| rest.freezes && status.others_cores > 0));
         json["expires_s"] = json!(details.expires_s);
+        json["copies"] = json!({ "kept": details.copies.kept, "waiting": details.copies.waiting });
         json["warnings"] = json!(details.warnings);
         return print_line(json);
     }
     let warnings = details.warnings.iter().map(|warning| format!("warning: {warning}"));
-    lines(&status, rest.as_ref()).into_iter().chain(warnings).try_for_each(print_line)
+    let CopyCounts { kept, waiting, .. } = details.copies;
+    let copies = (kept + waiting > 0)
+        .then(|| format!("copies: {} here, {waiting} to send or check", counted(kept, "result")));
+    lines(&status, rest.as_ref()).into_iter().chain(copies).chain(warnings).try_for_each(print_line)
 }
 
 /// Returns the details of the reason why the node accepts no thunks. A node of release 0.1.0 has none.
@@ -87,13 +92,12 @@ fn lines(status: &NodeStatus, rest: Option<&Rest>) -> Vec<String> {
 }
 
 /// Returns a warning if this machine was revoked. Does not ask the node, for which a build must not wait.
-pub(super) fn revocation_warning() -> Option<String> {
-    let membership = saved_membership()?;
-    let line = revocation_line(membership.revoked_by()?, Some(&membership));
+pub(super) fn revocation_warning(membership: &Membership) -> Option<String> {
+    let line = revocation_line(membership.revoked_by()?, Some(membership));
     Some(format!("the mesh takes no work from this machine: it was {line}"))
 }
 
-fn saved_membership() -> Option<Membership> {
+pub(super) fn saved_membership() -> Option<Membership> {
     Membership::open(&home::directory().ok()?).ok()?
 }
 

@@ -15,6 +15,7 @@ pub(crate) fn run() -> Result<(), CliError> {
 
 /// Stops the node of a home and waits until it has ended. Returns false if no node runs.
 pub(crate) fn end(home: &std::path::Path) -> Result<bool, CliError> {
+    super::resume::cancel(home);
     let process = NodeProcess::of(home);
     let is_asked = stop(home)?;
     if is_asked {

@@ -90,6 +90,7 @@ impl JoinSettings {
             own_program: Some(mesh_recorder::own_program::store_if_like),
             engine: self.machine.engine.value,
             huge_pages: self.machine.huge_pages.value && huge_pages::are_available(),
+            keeps_all: self.keeps_all.value,
             only_works: false,
             announces_store: !self.send.local.value,
             min_isolation: self.min_isolation.value,

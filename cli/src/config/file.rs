@@ -47,9 +47,15 @@ impl Config {
         if let Some(file) = project::find(directory) {
             self.project = Project::read(&file)?;
             self.keys.send.add_project(self.project.send.clone());
+            self.keys.build.add_project(self.project.build.clone());
         }
         self.keys.send.env = variables::exact_list()?.or(self.keys.send.env);
         Ok(self)
+    }
+
+    /// Returns true if a project has added its settings.
+    pub(crate) fn has_project(&self) -> bool {
+        !self.project.root.as_os_str().is_empty()
     }
 
     /// Reads the configuration file at `path`.

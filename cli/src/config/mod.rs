@@ -21,6 +21,7 @@ mod remembered;
 mod section;
 mod send;
 mod setting;
+mod sources;
 mod syntax;
 mod table;
 mod variables;
@@ -32,6 +33,7 @@ use mesh_protocol::disclosure::Audience;
 pub(crate) use effective::{BuildFlags, log_filter, name, store, warn_of_tiny_sizes};
 pub(crate) use file::Config;
 pub(crate) use setting::{Origin, Row, Setting};
+pub(crate) use sources::{beside as sources_beside, common_root};
 pub(crate) use table::{BuildSettings, JoinSettings, SendSettings};
 pub(crate) use variables::{CALL_VARIABLES, ENGINE_VARIABLE, is_remote_only, must_rerun};
 

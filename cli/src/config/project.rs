@@ -10,13 +10,22 @@ use serde::Deserialize;
 use super::section::Keys;
 use super::setting::{Origin, Row};
 use super::syntax;
-use super::table::{SendKeys, TeamKeys, TeamSettings, WorkerKeys, WorkerSettings};
+use super::table::MachineKeys;
+use super::table::{BuildKeys, SendKeys, TeamKeys, TeamSettings, WorkerKeys, WorkerSettings};
+use super::{BuildFlags, BuildSettings, Config};
 use crate::error::CliError;
 use crate::exit;
 
+/// Keys of the section `[build]` that a project may have.
+const OF_PROJECTS: [&str; 4] = ["map-paths", "eager", "bind", "watch"];
+
 /// Returns the nearest file of a project. Above the root of version control, ignores that of another user, who may
-/// have put it into `/tmp`.
+/// have put it into `/tmp`. A build directory without one has that of its sources.
 pub(super) fn find(directory: &Path) -> Option<PathBuf> {
+    find_above(directory).or_else(|| find_above(&super::sources::beside(directory)?))
+}
+
+fn find_above(directory: &Path) -> Option<PathBuf> {
     let root = mesh_recorder::root_of(directory);
     let user = rustix::process::geteuid().as_raw();
     let is_trusted = |file: &PathBuf| {
@@ -30,17 +39,19 @@ pub(super) fn find(directory: &Path) -> Option<PathBuf> {
 #[derive(Clone, Default, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Project {
+    pub(super) build: BuildKeys,
     pub(super) send: SendKeys,
     team: TeamKeys,
     workers: WorkerKeys,
     /// Directory of the file, without links.
     #[serde(skip)]
-    root: PathBuf,
+    pub(super) root: PathBuf,
 }
 
 impl Project {
     pub(super) fn read(file: &Path) -> Result<Self, CliError> {
-        let Self { mut send, team, workers, .. } = syntax::read(file)?;
+        let Self { build, mut send, team, workers, .. } = syntax::read(file)?;
+        build.check_project(file)?;
         if team.project.is_none() && team.env.is_some() {
             let text = format!("{}: team.env has no effect without team.project", file.display());
             return Err(
@@ -50,6 +61,7 @@ impl Project {
         let root = file.with_file_name(".").canonicalize().map_err(CliError::io(file))?;
         send.resolve_paths(file);
         Ok(Self {
+            build: build.of_project(),
             send: send.of_project(),
             team: team.of_project(),
             workers: workers.of_project(),
@@ -63,6 +75,38 @@ impl Project {
             workers: WorkerSettings::resolve(&self.workers),
             root: self.root.clone(),
         }
+    }
+}
+
+impl BuildKeys {
+    /// Refuses the keys that describe a machine or a user.
+    fn check_project(&self, file: &Path) -> Result<(), CliError> {
+        let config = Config {
+            keys: MachineKeys { build: self.clone(), ..MachineKeys::default() },
+            ..Config::default()
+        };
+        let mut rows = BuildSettings::of(&config, BuildFlags::default()).rows().into_iter();
+        let Some((key, line)) = rows.find_map(|Row { key, origin, .. }| match origin {
+            Origin::File(line)
+                if !OF_PROJECTS.iter().any(|it| key.strip_prefix("build.") == Some(it)) =>
+            {
+                Some((key, line))
+            }
+            _ => None,
+        }) else {
+            return Ok(());
+        };
+        let text = format!("{}:{line}: {key} is no setting of a project", file.display());
+        Err(CliError::new(exit::DATA, text)
+            .hint(format!("its section [build] may have {}", OF_PROJECTS.join(", "))))
+    }
+
+    /// Replaces the user's keys by those of a project.
+    pub(super) fn add_project(&mut self, project: Self) {
+        self.map_paths = project.map_paths.or(self.map_paths.take());
+        self.eager = project.eager.or(self.eager.take());
+        self.bind = project.bind.or(self.bind.take());
+        self.watch = project.watch.or(self.watch.take());
     }
 }
 
@@ -100,6 +144,7 @@ impl ProjectSettings {
             confirms_all: self.workers.confirm.value,
             project: if has_volunteers { root.into() } else { PathBuf::new() },
             directories: None,
+            builders: self.workers.results_from.chosen(),
         }
     }
 

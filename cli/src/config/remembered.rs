@@ -21,7 +21,7 @@ use crate::error::CliError;
 use crate::exit;
 
 /// Keys that release 0.2.0 does not know.
-const LATER_KEYS: [&str; 1] = ["join.grace"];
+const LATER_KEYS: [&str; 2] = ["join.grace", "join.keep-all"];
 
 /// Beginning of a line with one of [`LATER_KEYS`].
 const LATER: &str = "#+ ";

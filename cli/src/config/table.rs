@@ -234,6 +234,11 @@ section! {
             r#"`"unlimited"`"#,
         ],
     }
+    "keep-all" => keeps_all: Switch {
+        given: flag(args.owner.keep_all),
+        default: false,
+        page: ["`--keep-all`", "true or false: [keep every result of the mesh](cache.md#who-keeps-a-result)", "false"],
+    }
     "fair-share" => fair_share: Switch {
         given: flag(args.owner.fair_share),
         default: false,
@@ -376,6 +381,13 @@ section! {
     "deny" => deny: Members {
         default: Vec::new(),
         page: ["names or ids of members and volunteers that get none", "`[]`"],
+    }
+    "results-from" => results_from: Members {
+        default: Vec::new(),
+        page: [
+            "names or ids of the only members [whose stored results count](cache.md#whose-results-count), or ids of their tickets",
+            "all that get work",
+        ],
     }
     "volunteers" => volunteers: Switch {
         default: false,

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use mesh_events::{LocalCause, ReturnCause};
+use mesh_frontend::PathRemedy;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
@@ -332,6 +333,12 @@ impl fmt::Display for Summary {
         let path_bound: u64 = self.path_bound.values().sum();
         if path_bound > 0 {
             match self.advice.iter().map(|(advice, count)| (count, advice)).max() {
+                Some((count, hint)) if *hint == PathRemedy::MapPaths.to_string() => {
+                    write!(
+                        f,
+                        "{path_bound} path-bound (map-paths = true in .mesh.toml would share {count}), "
+                    )?;
+                }
                 Some((_, hint)) => write!(f, "{path_bound} path-bound ({hint}), ")?,
                 None => write!(f, "{path_bound} path-bound, ")?,
             }
@@ -391,11 +398,13 @@ mod tests {
         let line = line.replace("12 reused", "12 reused, 4 of them known to the mesh");
         assert_eq!(summary.to_string(), line);
         summary.path_bound = BTreeMap::from([("-g".to_owned(), 5), ("a link".to_owned(), 2)]);
-        summary.advice = [("see --map-paths".to_owned(), 5), ("see --root".to_owned(), 2)].into();
-        let line = line.replace("4 machines", "7 path-bound (see --map-paths), 4 machines");
+        summary.advice =
+            [(PathRemedy::MapPaths.to_string(), 5), ("see --root".to_owned(), 2)].into();
+        let gain = "map-paths = true in .mesh.toml would share 5";
+        let line = line.replace("4 machines", &format!("7 path-bound ({gain}), 4 machines"));
         assert_eq!(summary.to_string(), line);
         summary.advice = [("use $ORIGIN in run paths".to_owned(), 7)].into();
-        let line = line.replace("see --map-paths", "use $ORIGIN in run paths");
+        let line = line.replace(gain, "use $ORIGIN in run paths");
         assert_eq!(summary.to_string(), line);
         let call = |word: &str, reason: &str| LocalCall {
             argv: vec!["gcc".to_owned(), word.to_owned()],

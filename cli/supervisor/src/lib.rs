@@ -45,6 +45,7 @@ pub use slots::build_command::jobs_limit;
 pub use supervisor::{
     BuildEnd, BuildOptions, CallService, FinishedStep, Offers, check_limits, plain, supervise,
 };
+pub use tree_lock::directory_of;
 
 /// Runs as a helper if this process was started as one: the cleanup process, the orphan handler, a
 /// pump for the output of programs that outlive the build, or the recorder of a sandbox.

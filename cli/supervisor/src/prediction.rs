@@ -19,6 +19,8 @@ pub struct PredictedStep {
     pub planned: PlannedThunk,
     /// True if the memo has the result.
     pub is_known: bool,
+    /// Name under which other members would have it.
+    pub shared_name: ThunkName,
     /// Reason why other copies of the project could not use the result.
     pub path_bound: Option<String>,
 }
@@ -42,7 +44,8 @@ pub fn predict(
     let relocation = project::relocation(root);
     let settings = Settings { relocation: relocation.clone(), map_paths, ..Settings::default() };
     let frontends = Frontends::new(settings);
-    let planned = match frontends.plan(call, &StoreFiles::new(store.clone())) {
+    let files = StoreFiles::new(store.clone()).with_mapped_root(map_paths.then_some(root));
+    let planned = match frontends.plan(call, &files) {
         Plan::Thunk(planned) => *planned,
         Plan::Local(reason) => {
             let is_watched = known::is_known(&call.program) && known::is_steady(call, &reason);
@@ -61,5 +64,7 @@ pub fn predict(
     let known = find_result(store, variant.as_deref(), name, &planned.thunk)?;
     let path_bound = project::path_dependence(relocation.is_some(), &planned);
     let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
-    Ok(Ok(PredictedStep { name, planned, is_known: known.is_some(), path_bound }))
+    let relocated = variant.and_then(|it| it.thunk(&planned.thunk)?.encode().ok());
+    let shared_name = relocated.map_or(name, |(name, _)| name);
+    Ok(Ok(PredictedStep { name, planned, is_known: known.is_some(), shared_name, path_bound }))
 }

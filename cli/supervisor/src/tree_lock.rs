@@ -97,7 +97,7 @@ fn is_common(directory: &Path) -> bool {
 }
 
 /// Returns the directory in which a command builds: the current one, or the one that its options name.
-pub(crate) fn directory_of(command: &[OsString]) -> PathBuf {
+pub fn directory_of(command: &[OsString]) -> PathBuf {
     let mut directory = PathBuf::from(".");
     let mut words = command.iter().map(|word| word.to_str().unwrap_or_default());
     let program = words.next().and_then(|it| Path::new(it).file_name()?.to_str()).unwrap_or("");

@@ -5,19 +5,20 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::tree::Tree;
-use mesh_protocol::wire::records::{Fact, Record, RecordKey};
+use mesh_protocol::wire::records::RecordKey;
 
 use super::ObjectLocations;
 use crate::in_place::in_place;
 use crate::node::Node;
 use crate::outcome;
+use crate::records::Acceptance;
 
 /// Finds the members that have an object, and the reduction of a thunk.
 pub(super) async fn find(node: &Node, key: RecordKey) -> ObjectLocations {
     let digest = key.digest();
     let reduction = async {
         match key {
-            RecordKey::Reduction(thunk) => node.records().search_reduction(thunk).await,
+            RecordKey::Reduction(thunk) => node.records().search_result(thunk).await,
             RecordKey::Provider(_) => None,
         }
     };
@@ -27,22 +28,14 @@ pub(super) async fn find(node: &Node, key: RecordKey) -> ObjectLocations {
     ObjectLocations {
         is_here: in_place(|| node.store().contains(digest)),
         providers: providers.into_iter().filter(|peer| *peer != own).map(named).collect(),
-        reduction: reduction.and_then(known),
+        reduction: reduction.map(|(reduction, holder)| (Box::new(reduction), holder)),
     }
 }
 
 /// Fetches the results that trusted members share under a name.
 pub(super) async fn results(node: &Node, name: ThunkName) -> Vec<(PeerId, String, Digest)> {
-    let found = node.records().find_results(name, node.leasing().trusted().await.as_ref()).await;
-    let name_of = |peer: PeerId| node.swarm().name_of(peer).unwrap_or_else(|| peer.to_string());
-    found.into_iter().map(|(peer, object)| (peer, name_of(peer), object)).collect()
-}
-
-fn known(record: Record) -> Option<(Box<mesh_protocol::thunk::Reduction>, PeerId)> {
-    match record.statement.fact {
-        Fact::Reduced(reduction) => Some((reduction, record.statement.publisher)),
-        Fact::Provides(_) => None,
-    }
+    let rule = Acceptance { audience: None, proven: node.leasing().trusted().await };
+    node.records().find_results(name, &rule).await
 }
 
 /// Fetches an object into the store, a tree with everything in it.

@@ -79,7 +79,8 @@ fn requests() -> [Request; 19] {
         Request::FindResults(_) | Request::FetchFrom(..) | Request::PublishResults { .. } => {}
         Request::PauseFor(_) | Request::Rest | Request::Credit => {}
         Request::BuildFor(_) | Request::Watch | Request::WidthFor(_) => {}
-        Request::Uploads(_) => {}
+        Request::Uploads(_) | Request::BuildSharing(..) | Request::ShareResults(..) => {}
+        Request::WithdrawResults(_) | Request::HandOver(_) => {}
     }
     [
         Request::Peers,
@@ -261,7 +262,7 @@ fn to_node() -> [ToNode; 7] {
         | ToNode::Prefer(_)
         | ToNode::Backlog(_) => {}
         // Added since; see `additions`.
-        ToNode::Outputs(_) | ToNode::Bring(_) => {}
+        ToNode::Outputs(_) | ToNode::Bring(_) | ToNode::Share(_) => {}
     }
     let level = Level { thunks: 2, run_time: Span::from_us(3) };
     [

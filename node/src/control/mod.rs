@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 
 pub use answerer::Answerer;
 use mesh_protocol::codec::{self, CodecError, Format};
-use mesh_protocol::disclosure::Audience;
+use mesh_protocol::disclosure::{Audience, Readers};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ThunkName};
 use mesh_protocol::peer::PeerId;
@@ -35,6 +35,7 @@ use mesh_protocol::sched::offload::Slots;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{MeshId, Roles, Ticket, TicketId};
+use mesh_protocol::wire::copies::RunMark;
 use mesh_protocol::wire::records::RecordKey;
 use mesh_protocol::wire::submission::SubmissionId;
 use mesh_store::files;
@@ -157,6 +158,16 @@ pub enum Request {
     /// Return the running [uploads](crate::submissions::UploadInfo) of a job, as [`Reply::Details`]. A node of release
     /// 0.2.0 refuses it.
     Uploads(SubmissionId),
+    /// Like [`Request::BuildFor`], with its [builders](Audience::builders), for a build whose results other members keep.
+    /// A node of release 0.2.0 refuses it, and the next three.
+    BuildSharing(Box<Audience>, Option<Vec<String>>),
+    /// Have these members keep the results that the memo has under a name.
+    ShareResults(ThunkName, Readers),
+    /// Withdraw the results of these runs from all members. At most [`limits::WITHDRAWN_KEPT`].
+    WithdrawResults(Vec<RunMark>),
+    /// Hand over the results that only this node has, within this time, because it is about to stop. Returns the
+    /// [`CopyCounts`](crate::records::CopyCounts), as [`Reply::Details`].
+    HandOver(Span),
 }
 
 /// Reply of a node.
@@ -214,7 +225,7 @@ impl Request {
     /// Returns the maximum time until the reply. Transfers end by themselves when they stall.
     fn patience(&self) -> Span {
         match self {
-            Self::Bring(_) | Self::FetchFrom(..) | Self::Submit(_) => Span::MAX,
+            Self::Bring(_) | Self::FetchFrom(..) | Self::Submit(_) | Self::HandOver(_) => Span::MAX,
             Self::Redeem(..) => PATIENCE.saturating_mul(3),
             _ => PATIENCE,
         }

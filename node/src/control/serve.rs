@@ -29,6 +29,7 @@ use super::{
     session, subscription,
 };
 use crate::activity::{self, Describe};
+use crate::in_place::in_place;
 use crate::leasing::JobEvent;
 use crate::listener::accept_with_retry;
 use crate::metrics::{self, Loopback};
@@ -178,7 +179,11 @@ pub async fn serve_describing(
         kept,
         home.join(crate::submissions::DIRECTORY),
         node,
-    )?;
+    );
+    let started = started.map_err(|error| match error {
+        NodeError::Store(error) => ServeError::Store(error),
+        other => other.into(),
+    })?;
     let listener = UnixListener::bind(&socket).map_err(at)?;
     std::fs::set_permissions(&socket, PermissionsExt::from_mode(0o600)).map_err(at)?;
     let mut tasks = JoinSet::new();
@@ -186,6 +191,10 @@ pub async fn serve_describing(
     tasks.spawn(answer(listener, started.node.clone(), at, stop));
     tasks.spawn(activity::sample_on_demand(started.node.clone(), describe));
     tasks.spawn(store_renewal::serve(started.node.clone()));
+    tasks.spawn(records::copies::serve(
+        started.node.records().clone(),
+        started.node.leasing().clone(),
+    ));
     if let Some((_, listener)) = metrics {
         tasks.spawn(metrics::serve(listener, started.node.clone()));
     }
@@ -418,6 +427,13 @@ async fn serve_connection(
     let (is_build, audience) = match &request {
         Request::Build | Request::BuildKeeping => (true, None),
         Request::BuildFor(audience) => (true, Some((**audience).clone())),
+        Request::BuildSharing(audience, builders) => {
+            let is_choosy = audience.has_lists() || audience.has_volunteers || builders.is_some();
+            (
+                true,
+                is_choosy.then(|| Audience { builders: builders.clone(), ..(**audience).clone() }),
+            )
+        }
         _ => (false, None),
     };
     let session = is_build.then(|| sessions.try_acquire_owned().ok()).flatten();
@@ -511,6 +527,15 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             node.records().publish_results(name, is_urgent).await;
             Reply::Done
         }
+        Request::ShareResults(name, readers) => {
+            node.records().expect(name, readers);
+            Reply::Done
+        }
+        Request::WithdrawResults(runs) => match in_place(|| node.records().withdraw(&runs)) {
+            Ok(()) => Reply::Done,
+            Err(error) => Reply::Failed(error.to_string()),
+        },
+        Request::HandOver(time) => details(&node.hand_over(time).await),
         Request::Stored(names) => {
             node.records().publish_put(names).await;
             Reply::Done
@@ -533,6 +558,7 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
         | Request::Build
         | Request::BuildKeeping
         | Request::BuildFor(_)
+        | Request::BuildSharing(..)
         | Request::Watch
         | Request::Stop => Reply::Done,
     }
@@ -549,6 +575,7 @@ async fn membership_details(node: &Node) -> Details {
     details.warnings.extend(withdrawals.iter().map(ToString::to_string).chain(differences));
     (details.withdrawals, details.disputes) = (withdrawals, disputes);
     details.checks_results = node.leasing().trusted().await.is_some();
+    details.copies = node.records().copy_counts();
     details
 }
 

@@ -72,6 +72,8 @@ pub(super) enum ToNode {
     /// Only after [`Request::BuildKeeping`].
     Outputs(OutputPolicy),
     Bring(Vec<ValueName>),
+    /// Only after [`Request::BuildSharing`].
+    Share(ThunkName),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -99,29 +101,37 @@ impl BuildSession {
     /// Opens a session with the node of a home; `None` if none is running. Must be called in a
     /// tokio runtime.
     pub async fn open(home: &Path) -> Result<Option<Self>, AskError> {
-        match connect(home, &Request::BuildKeeping).await {
-            Ok(stream) => Ok(stream.map(|stream| Self::over(stream, true))),
-            Err(OpenError::UnknownRequest) => {
-                Ok(connect(home, &Request::Build).await?.map(|stream| Self::over(stream, false)))
-            }
-            Err(OpenError::Failed(error)) => Err(error),
-        }
+        Self::open_for(home, &Audience::default()).await
     }
 
     /// Like [`BuildSession::open`], for a build that chooses its workers.
     pub async fn open_for(home: &Path, audience: &Audience) -> Result<Option<Self>, AskError> {
-        if !audience.has_lists() && !audience.has_volunteers {
-            return Self::open(home).await;
-        }
-        match connect(home, &Request::BuildFor(Box::new(audience.clone()))).await {
-            Ok(stream) => Ok(stream.map(|stream| Self::over(stream, true))),
-            // A node of release 0.1.0 has no volunteers, but it would ignore the lists.
-            Err(OpenError::UnknownRequest) if audience.has_lists() => {
-                Err(io::Error::other("it is too old for workers.allow and workers.deny").into())
+        let chosen = || Box::new(audience.clone());
+        let is_choosy = audience.has_lists() || audience.has_volunteers;
+        // The latest request first.
+        let requests = [
+            Request::BuildSharing(chosen(), audience.builders.clone()),
+            if is_choosy { Request::BuildFor(chosen()) } else { Request::BuildKeeping },
+            Request::Build,
+        ];
+        for request in requests {
+            // An older node has no volunteers, but it would ignore the lists.
+            let too_old = match request {
+                Request::BuildSharing(..) => None,
+                _ if audience.builders.is_some() => Some("workers.results-from"),
+                Request::Build if audience.has_lists() => Some("workers.allow and workers.deny"),
+                _ => None,
+            };
+            if let Some(setting) = too_old {
+                return Err(io::Error::other(format!("it is too old for {setting}")).into());
             }
-            Err(OpenError::UnknownRequest) => Self::open(home).await,
-            Err(OpenError::Failed(error)) => Err(error),
+            match connect(home, &request).await {
+                Ok(stream) => return Ok(stream.map(|stream| Self::over(stream, &request))),
+                Err(OpenError::UnknownRequest) => {}
+                Err(OpenError::Failed(error)) => return Err(error),
+            }
         }
+        Err(AskError::Version)
     }
 
     /// Leases the thunks to this member first, whenever it has a free slot.
@@ -146,7 +156,9 @@ impl BuildSession {
         }
     }
 
-    fn over(stream: UnixStream, can_keep: bool) -> Self {
+    fn over(stream: UnixStream, request: &Request) -> Self {
+        let can_keep = *request != Request::Build;
+        let can_share = matches!(request, Request::BuildSharing(..));
         let (read, write) = stream.into_split();
         let (event_sender, events) = mpsc::channel(BURST);
         let (request_sender, requests) = mpsc::channel(BURST);
@@ -160,7 +172,7 @@ impl BuildSession {
         let _ = request_sender.try_send(LeasingRequest::Levels(Vec::new()));
         tokio::spawn(send_to_node(write, requests));
         let requests = LeasingSender::Remote(request_sender);
-        Self { client: Client { events, requests, load, can_keep } }
+        Self { client: Client { events, requests, load, can_keep, can_share } }
     }
 }
 
@@ -235,6 +247,7 @@ fn encode_for_node(request: LeasingRequest) -> Result<Vec<u8>, CodecError> {
         LeasingRequest::Backlog(backlog) => ToNode::Backlog(backlog),
         LeasingRequest::Outputs(policy) => ToNode::Outputs(policy),
         LeasingRequest::Bring(names) => ToNode::Bring(names),
+        LeasingRequest::Share(name) => ToNode::Share(name),
         // Closing the socket has the same effect.
         LeasingRequest::Leave => ToNode::Slots(0),
     };
@@ -286,6 +299,7 @@ async fn receive_from_build(
             ToNode::Backlog(backlog) => LeasingRequest::Backlog(backlog),
             ToNode::Outputs(policy) => LeasingRequest::Outputs(policy),
             ToNode::Bring(names) => LeasingRequest::Bring(names),
+            ToNode::Share(name) => LeasingRequest::Share(name),
         };
         let Some(permit) = requests.reserve().await else { return Ok(()) };
         permit.send(request);

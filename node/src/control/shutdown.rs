@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::{NodeNotice, ServeError};
 use crate::deadline::sleep_until;
 use crate::node::Node;
+use crate::records::CopyCounts;
 
 /// Maximum interval at which a node that ends when idle checks whether it is. It misses work that
 /// starts and ends between two checks, so it checks often.
@@ -116,7 +117,7 @@ impl Shutdown {
         }
     }
 
-    /// Finishes the running thunks of others within the grace, and hands back the rest. Ctrl-C or a request ends the
+    /// Finishes the running thunks of others and hands over results within the grace, and hands back the rest. Ctrl-C or a request ends the
     /// grace. SIGTERM does not, because batch systems send it more than once.
     pub(super) async fn drain(
         &mut self,
@@ -133,8 +134,18 @@ impl Shutdown {
         if has_jobs && grace > Span::ZERO {
             notify(NodeNotice::Draining);
         }
+        let finish = async {
+            tokio::join!(node.drain(grace), node.hand_over(grace));
+            // The thunks that have just ended may have added results.
+            node.hand_over(deadline.saturating_duration_since(Instant::now()).into()).await
+        };
         tokio::select! {
-            () = node.drain(grace) => {}
+            CopyCounts { waiting, alone, .. } = finish => {
+                if waiting > 0 && alone.is_none() && grace > Span::ZERO {
+                    let text = format!("--grace is over; results that other members may lack: {waiting}");
+                    notify(NodeNotice::Warning(text));
+                }
+            }
             _ = self.interrupt.recv() => return node.drain(Span::ZERO).await,
             Some(()) = self.requests.recv() => return node.drain(Span::ZERO).await,
         }

@@ -242,7 +242,11 @@ impl DriverLoop {
                 });
             }
             Effect::Start { run, name, thunk, level, .. } => {
-                self.executors.start(run, (name, thunk), level, self.commands.get(&name).copied());
+                let command = self.commands.get(&name).copied();
+                if command.is_none() && self.executor != Reduction::PRIVATE {
+                    self.executors.send(LeasingRequest::Share(name));
+                }
+                self.executors.start(run, (name, thunk), level, command);
             }
             Effect::Levels(levels) => self.executors.send(LeasingRequest::Levels(levels)),
             Effect::Stop(run) => self.executors.settle(run),

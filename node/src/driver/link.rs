@@ -28,7 +28,12 @@ impl NodeLink {
     }
 
     pub(super) fn send(&mut self, request: LeasingRequest) {
-        if self.client.can_keep || !matches!(request, LeasingRequest::Outputs(_)) {
+        let is_known = match request {
+            LeasingRequest::Outputs(_) => self.client.can_keep,
+            LeasingRequest::Share(_) => self.client.can_share,
+            _ => true,
+        };
+        if is_known {
             self.outbox.push_back(request);
         }
     }

@@ -73,6 +73,7 @@ impl World {
             requests: LeasingSender::Remote(request_sender),
             load: load_seen,
             can_keep: false,
+            can_share: false,
         };
         let progress = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&progress);

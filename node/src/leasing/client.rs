@@ -46,6 +46,8 @@ pub(crate) enum LeasingRequest {
     Outputs(OutputPolicy),
     /// Fetches kept outputs.
     Bring(Vec<ValueName>),
+    /// Says that a thunk starts whose result other members may keep.
+    Share(ThunkName),
     /// The driver ended.
     Leave,
 }
@@ -78,6 +80,8 @@ pub(crate) struct Client {
     pub(crate) load: watch::Receiver<Load>,
     /// False if the task does not know [`LeasingRequest::Outputs`].
     pub(crate) can_keep: bool,
+    /// True if the task knows [`LeasingRequest::Share`], and the members that may get the driver's results.
+    pub(crate) can_share: bool,
 }
 
 /// Channel from a driver to a leasing task.
@@ -117,7 +121,7 @@ impl Client {
         let event_sender = Some(event_sender);
         let requests =
             LeasingSender::Local(LocalSender { id, guest, is_final: false, inbox, event_sender });
-        Self { events, requests, load, can_keep: true }
+        Self { events, requests, load, can_keep: true, can_share: false }
     }
 
     /// Says that the driver cannot repeat a thunk that fails, so that the node has to confirm the failure.

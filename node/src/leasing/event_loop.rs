@@ -387,6 +387,7 @@ impl LeasingLoop {
             }
             LeasingRequest::Backlog(backlog) => drop(self.backlogs.insert(client, backlog)),
             LeasingRequest::LookUp(name, first) => self.look_up(client, name, first),
+            LeasingRequest::Share(name) => self.share(client, name),
             LeasingRequest::Outputs(it) => self.requester.runs.set_output_policy(client, it),
             LeasingRequest::Bring(names) => self.lease(lease::Input::Bring(names)),
             LeasingRequest::Leave => self.on_leave(client),

@@ -208,6 +208,11 @@ impl ThunkExecutor {
         let kept = keep_above.map(|bytes| kept::choose(&self.store, &reduction, bytes));
         let (kept, (mut files, trees)) = (kept.unwrap_or_default(), results(&reduction));
         files.retain(|name| !kept.contains_key(name));
+        if let (Some(records), Some(requester)) = (&self.records, self.requester)
+            && !kept.is_empty()
+        {
+            records.hold_for(reduction.thunk, requester);
+        }
         let objects = inline(&self.store, files.clone(), limits::CLAIM_INLINE_BYTES as u64);
         files.retain(|name| objects.iter().all(|object| object.name != *name));
         let in_trees = self.store.reachable_objects(trees.iter().map(|it| it.digest()).collect());

@@ -23,6 +23,7 @@ use super::client::{ClientId, LeasingEvent};
 use super::event_loop::LeasingLoop;
 use super::sign;
 use super::tasks::TaskResult;
+use crate::records::Records;
 
 /// Number of thunks in a row that may wait in vain in any build.
 const MISSES_MAX: u32 = 8;
@@ -137,10 +138,17 @@ impl ResultLookups {
 
 impl LeasingLoop {
     pub(super) fn look_up(&mut self, client: ClientId, name: ThunkName, first: Option<PeerId>) {
-        if self.has_others() && self.keeper_of(client, name).is_none() {
+        let has_copies = || self.executor.records.as_ref().is_some_and(Records::has_copies);
+        if (self.has_others() || has_copies()) && self.keeper_of(client, name).is_none() {
             self.lookups.push(client, name, first);
             self.start_next();
         }
+    }
+
+    /// Notes that a driver starts a thunk, whose result other members should keep.
+    pub(super) fn share(&self, client: ClientId, name: ThunkName) {
+        let readers = self.overseer.audience(client).map(|it| it.readers()).unwrap_or_default();
+        self.executor.records.iter().for_each(|records| records.expect(name, readers.clone()));
     }
 
     /// Passes a ready thunk on to the lease machine, now or after its look-up.
@@ -191,23 +199,17 @@ impl LeasingLoop {
         let Some(records) = self.executor.records.clone() else { return };
         while let Some((client, name)) = self.lookups.next() {
             let records = records.clone();
-            // If results are audited, only those of proven peers are accepted without a run.
-            let from = self.overseer.proven();
             let (keepers, now) = (self.keepers_for(client), self.now());
             self.lookups.held.entry((client, name)).and_modify(|it| it.since = Some(now));
             let held = self.lookups.held.get(&(client, name));
             let first = held.and_then(|lookup| lookup.first);
             let is_found = held.map(|lookup| Arc::clone(&lookup.is_found)).unwrap_or_default();
-            let admits = self.overseer.admission(client);
+            let rule = self.overseer.acceptance(client);
             self.tasks.spawn(TaskResult::LookedUp(client, name, Found::Nothing), async move {
-                let Some((reduction, publisher)) =
-                    records.find_reduction(name, first, from.as_ref()).await
+                let Some((reduction, publisher)) = records.find_reduction(name, first, &rule).await
                 else {
                     return TaskResult::LookedUp(client, name, Found::Nothing);
                 };
-                if !sign::peer_of(&reduction.executor).into_iter().chain([publisher]).all(admits) {
-                    return TaskResult::LookedUp(client, name, Found::Nothing);
-                }
                 if keepers.contains(&publisher)
                     && sign::peer_of(&reduction.executor) == Some(publisher)
                 {

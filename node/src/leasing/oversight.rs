@@ -31,6 +31,7 @@ use crate::net::Topic;
 use crate::net::membership::{StandingFile, now_s};
 use crate::net::swarm::SwarmHandle;
 use crate::owner::credit::Credit;
+use crate::records::Acceptance;
 
 /// Maximum length of a command in a warning, in characters.
 const COMMAND_CHARS: usize = 80;
@@ -145,17 +146,9 @@ impl Overseer {
         self.audiences.get(&client).map(|(audience, _)| audience)
     }
 
-    /// Returns a function that is true for the trusted members whose published results a driver uses.
-    pub(super) fn admission(&self, client: ClientId) -> impl Fn(PeerId) -> bool + use<> {
-        let lists = self.audience(client).filter(|it| it.has_lists()).cloned();
-        let swarm = self.oversight.as_ref().map(|it| it.swarm.clone());
-        move |peer| {
-            lists.as_ref().is_none_or(|lists| {
-                // Without its name, a denied member could not be recognised.
-                let name = swarm.as_ref().and_then(|swarm| swarm.name_of(peer));
-                name.is_some_and(|name| lists.admits(peer, &name, false))
-            })
-        }
+    /// Returns the rule for the stored results that a driver uses. With audits, only those of proven peers count.
+    pub(super) fn acceptance(&self, client: ClientId) -> Acceptance {
+        Acceptance { audience: self.audience(client).cloned(), proven: self.proven() }
     }
 
     /// Forgets a driver. It may have derived more from withdrawn results since the last sweep.

@@ -63,6 +63,8 @@ pub enum Service {
     Activity,
     /// The standing of volunteers ([`mesh_protocol::wire::standing`]). Releases 0.1.0 and 0.2.0 do not have it.
     Standing,
+    /// Copies of results, and look-ups that find them ([`mesh_protocol::wire::copies`]). Nor do they have this one.
+    Copies,
 }
 
 /// Topic of gossip: soft state that may be lost.

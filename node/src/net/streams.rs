@@ -69,14 +69,16 @@ impl Channel {
     /// Returns the way in which the end that opened such a stream uses its connection.
     fn tenancy(self) -> Tenancy {
         match self {
-            Self::Service(Service::Transfer | Service::Relay | Service::Records) => Tenancy::Pooled,
+            Self::Service(
+                Service::Transfer | Service::Relay | Service::Records | Service::Copies,
+            ) => Tenancy::Pooled,
             Self::Probe => Tenancy::Watching,
             _ => Tenancy::Lasting,
         }
     }
 }
 
-const CHANNELS: [(Channel, &str); 14] = [
+const CHANNELS: [(Channel, &str); 15] = [
     (Channel::Service(Service::Claim), "claim"),
     (Channel::Service(Service::Transfer), "transfer"),
     (Channel::Service(Service::Records), "records"),
@@ -86,6 +88,7 @@ const CHANNELS: [(Channel, &str); 14] = [
     (Channel::Service(Service::Relay), "relay"),
     (Channel::Service(Service::Activity), "activity"),
     (Channel::Service(Service::Standing), "standing"),
+    (Channel::Service(Service::Copies), "copies"),
     (Channel::Roster, "roster"),
     (Channel::Probe, "probe"),
     (Channel::Reach, "reach"),

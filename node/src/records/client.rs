@@ -1,6 +1,6 @@
-//! Streams on which this node sends records and queries to other members.
+//! Streams on which this node sends records, copies and queries to other members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 
@@ -8,13 +8,12 @@ use mesh_protocol::codec::Message;
 use mesh_protocol::limits;
 use mesh_protocol::peer::PeerId;
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::records::{RecordRequest, RecordResponse};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
 use crate::frame;
 use crate::net::kept_streams::KeptStreams;
-use crate::net::{BoxStream, Network, Service};
+use crate::net::{BoxStream, Network, NetworkError, Service};
 
 /// Maximum number of streams to one peer: half of the number that it serves, because after a
 /// reconnection it may still count the old ones.
@@ -22,19 +21,29 @@ const STREAMS: usize = limits::RECORDS_SERVED_PER_PEER / 2;
 
 pub(super) struct RecordsClient {
     network: Arc<dyn Network>,
+    service: Service,
+    /// Members whose release lacks the service.
+    refusers: Mutex<BTreeSet<PeerId>>,
     /// Permits for the streams to each peer.
     permits: Mutex<BTreeMap<PeerId, Arc<Semaphore>>>,
     idle: KeptStreams<PeerId>,
 }
 
 impl RecordsClient {
-    pub(super) fn new(network: Arc<dyn Network>) -> Self {
-        Self { network, permits: Mutex::default(), idle: KeptStreams::new(STREAMS) }
+    pub(super) fn new(network: Arc<dyn Network>, service: Service) -> Self {
+        let (refusers, permits) = Default::default();
+        Self { network, service, refusers, permits, idle: KeptStreams::new(STREAMS) }
     }
 
     pub(super) fn forget(&self, peer: PeerId) {
         self.permits.lock().remove(&peer);
+        self.refusers.lock().remove(&peer);
         self.idle.forget(&peer);
+    }
+
+    /// Returns true if a member has turned out to lack the service.
+    pub(super) fn is_refused_by(&self, peer: PeerId) -> bool {
+        self.refusers.lock().contains(&peer)
     }
 
     fn permits_of(&self, peer: PeerId) -> Arc<Semaphore> {
@@ -43,12 +52,12 @@ impl RecordsClient {
     }
 
     /// Sends a request, and returns the response. Fails after `patience`.
-    pub(super) async fn ask(
+    pub(super) async fn ask<Response: Message>(
         &self,
         peer: PeerId,
-        request: &RecordRequest,
+        request: &impl Message,
         patience: Span,
-    ) -> io::Result<RecordResponse> {
+    ) -> io::Result<Response> {
         let bytes = request.encode().map_err(io::Error::other)?;
         let mut buffer = Vec::with_capacity(bytes.len() + 4);
         frame::append(&mut buffer, &bytes);
@@ -57,12 +66,12 @@ impl RecordsClient {
         response.unwrap_or(Err(io::ErrorKind::TimedOut.into()))
     }
 
-    async fn ask_bytes(
+    async fn ask_bytes<Response: Message>(
         &self,
         peer: PeerId,
         bytes: &[u8],
         patience: Span,
-    ) -> io::Result<RecordResponse> {
+    ) -> io::Result<Response> {
         let _permit = self.permits_of(peer).acquire_owned().await.map_err(io::Error::other)?;
         // The peer closes idle streams, so a failure on an old stream does not mean that it is
         // gone.
@@ -72,21 +81,24 @@ impl RecordsClient {
                 return Ok(response);
             }
         }
-        let mut stream =
-            self.network.open(peer, Service::Records).await.map_err(io::Error::other)?;
+        let opened = self.network.open(peer, self.service).await;
+        if matches!(opened, Err(NetworkError::Refused(..))) {
+            self.refusers.lock().insert(peer);
+        }
+        let mut stream = opened.map_err(io::Error::other)?;
         let response = exchange(&mut stream, bytes, patience).await?;
         self.idle.keep(peer, stream);
         Ok(response)
     }
 }
 
-async fn exchange(
+async fn exchange<Response: Message>(
     stream: &mut BoxStream,
     bytes: &[u8],
     patience: Span,
-) -> io::Result<RecordResponse> {
+) -> io::Result<Response> {
     frame::write(stream, bytes, patience).await?;
-    let response = frame::read(stream, limits::RECORDS_MESSAGE_BYTES, patience).await?;
+    let response = frame::read(stream, Response::FORMAT.bytes_max, patience).await?;
     let response = response.ok_or(io::ErrorKind::UnexpectedEof)?;
-    RecordResponse::decode(&response).map_err(io::Error::other)
+    Response::decode(&response).map_err(io::Error::other)
 }

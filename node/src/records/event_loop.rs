@@ -2,6 +2,7 @@
 //! effects.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::sync::Arc;
 
 use mesh_protocol::limits;
@@ -10,12 +11,13 @@ use mesh_protocol::records::lookup::{self, Lookups, QuestionId};
 use mesh_protocol::records::publish::{self, Publisher};
 use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::time::{Span, Time};
+use mesh_protocol::wire::copies::{Attestation, CopyRequest, CopyResponse};
 use mesh_protocol::wire::records::{Record, RecordKey, RecordRequest, RecordResponse};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::{Neighbours, RecordsState, Request};
+use super::{Known, Neighbours, RecordsState, Request};
 use crate::deadline::sleep_until;
 use crate::net::membership::now_s;
 
@@ -26,8 +28,8 @@ pub(super) struct RecordsLoop {
     shared: Arc<RecordsState>,
     start: Instant,
     publisher: Publisher,
-    lookups: Lookups<Record>,
-    waiting: BTreeMap<RecordKey, Vec<oneshot::Sender<Vec<Record>>>>,
+    lookups: Lookups<Known>,
+    waiting: BTreeMap<RecordKey, Vec<oneshot::Sender<Vec<Known>>>>,
     tasks: JoinSet<QueryResult>,
 }
 
@@ -38,7 +40,7 @@ enum QueryResult {
     /// Keys that the store no longer has, and the number of keys that the peer has processed, if it
     /// answered.
     Sent(PeerId, Vec<RecordKey>, Option<u32>),
-    Answered(QuestionId, Vec<(RecordKey, Record)>),
+    Answered(QuestionId, Vec<(RecordKey, Known)>),
 }
 
 impl RecordsLoop {
@@ -97,11 +99,15 @@ impl RecordsLoop {
             }
             Request::AskedBy(peer) => self.look_up(lookup::Input::AskedBy(peer)),
             Request::Joined(others) => self.publish(publish::Input::Joined(others)),
-            Request::LookUp(key, sender) => {
+            Request::Keepers(peers) => self.look_up(lookup::Input::Keepers(peers)),
+            Request::LookUp(key, further, sender) => {
                 let waiting = self.waiting.entry(key).or_default();
                 waiting.retain(|sender| !sender.is_closed());
                 waiting.push(sender);
-                self.look_up(lookup::Input::Look(key));
+                self.look_up(match further {
+                    Some(peers) => lookup::Input::LookFurther(key, peers),
+                    None => lookup::Input::Look(key),
+                });
             }
             Request::Counts(sender) => {
                 // The caller may have stopped waiting.
@@ -130,7 +136,7 @@ impl RecordsLoop {
         self.perform_publish(effects);
     }
 
-    fn look_up(&mut self, input: lookup::Input<Record>) {
+    fn look_up(&mut self, input: lookup::Input<Known>) {
         let mut effects = Vec::new();
         self.lookups.handle(self.now(), input, &mut effects);
         self.perform_lookups(effects);
@@ -151,7 +157,7 @@ impl RecordsLoop {
         }
     }
 
-    fn perform_lookups(&mut self, effects: Vec<lookup::Effect<Record>>) {
+    fn perform_lookups(&mut self, effects: Vec<lookup::Effect<Known>>) {
         for effect in effects {
             match effect {
                 lookup::Effect::FindClosest(target) => {
@@ -161,6 +167,9 @@ impl RecordsLoop {
                 lookup::Effect::Ask(question, peer, keys) => {
                     let shared = Arc::clone(&self.shared);
                     self.tasks.spawn(async move {
+                        if shared.silent.lock().contains(&peer) {
+                            return QueryResult::Answered(question, Vec::new());
+                        }
                         QueryResult::Answered(question, ask(&shared, peer, keys).await)
                     });
                 }
@@ -213,19 +222,58 @@ async fn send(shared: Arc<RecordsState>, peer: PeerId, keys: Vec<RecordKey>) -> 
     QueryResult::Sent(peer, gone, kept.and_then(|kept| u32::try_from(kept).ok()))
 }
 
-/// Queries a peer, and returns the valid records.
+/// Sends a query by the protocol that has copies, unless the peer is too old for it.
+async fn query(
+    shared: &RecordsState,
+    peer: PeerId,
+    keys: BTreeSet<RecordKey>,
+) -> io::Result<(Vec<Record>, Vec<Attestation>)> {
+    let (patience, unfit) = (limits::LOOKUP_TIMEOUT, || io::Error::other("an unexpected answer"));
+    if let Some(client) = shared.copies.get().map(|copies| copies.client())
+        && !client.is_refused_by(peer)
+    {
+        match client.ask(peer, &CopyRequest::Ask(keys.clone()), patience).await {
+            Ok(CopyResponse::Found(records, copies)) => return Ok((records, copies)),
+            Ok(_) => return Err(unfit()),
+            Err(_) if client.is_refused_by(peer) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    match shared.client.ask(peer, &RecordRequest::Ask(keys), patience).await? {
+        RecordResponse::Found(records) => Ok((records, Vec::new())),
+        RecordResponse::Kept(_) => Err(unfit()),
+    }
+}
+
+/// Counts a peer as silent for as long as queries to it time out. A suspended laptop stays connected for a while.
+async fn wait_for_sign_of_life(shared: Arc<RecordsState>, peer: PeerId, key: RecordKey) {
+    /// Number of queries after which a look-up tries again.
+    const QUERIES: usize = 60;
+    for _ in 0..QUERIES {
+        let answer = query(&shared, peer, [key].into()).await;
+        let has_timed_out = answer.is_err_and(|it| it.kind() == io::ErrorKind::TimedOut);
+        if !has_timed_out || !shared.silent.lock().contains(&peer) {
+            break;
+        }
+    }
+    shared.silent.lock().remove(&peer);
+}
+
+/// Queries a peer, and returns the valid records, and the copies.
 pub(super) async fn ask(
     shared: &Arc<RecordsState>,
     peer: PeerId,
     keys: BTreeSet<RecordKey>,
-) -> Vec<(RecordKey, Record)> {
-    let answer =
-        shared.client.ask(peer, &RecordRequest::Ask(keys.clone()), limits::LOOKUP_TIMEOUT).await;
-    let records = match answer {
-        Ok(RecordResponse::Found(records)) => records,
-        Ok(RecordResponse::Kept(_)) => return Vec::new(),
+) -> Vec<(RecordKey, Known)> {
+    let (records, copies) = match query(shared, peer, keys.clone()).await {
+        Ok(found) => found,
         Err(error) => {
             tracing::debug!(%peer, %error, "a peer does not answer a query for records");
+            if let Some(key) = keys.first().filter(|_| error.kind() == io::ErrorKind::TimedOut)
+                && shared.silent.lock().insert(peer)
+            {
+                tokio::spawn(wait_for_sign_of_life(Arc::clone(shared), peer, *key));
+            }
             return Vec::new();
         }
     };
@@ -239,7 +287,11 @@ pub(super) async fn ask(
             }
             error.is_none() && keys.contains(&record.statement.key())
         });
-        valid.map(|record| (record.statement.key(), record)).collect()
+        let copies = copies.into_iter().map(|copy| {
+            (RecordKey::Reduction(copy.reduction.thunk), Known::Copy(peer, Arc::new(copy)))
+        });
+        let records = valid.map(|record| (record.statement.key(), Known::Record(record)));
+        records.chain(copies.filter(|(key, _)| keys.contains(key))).collect()
     });
     checked.await.unwrap_or_default()
 }

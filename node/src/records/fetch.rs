@@ -5,11 +5,15 @@ use std::sync::Arc;
 
 use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::records::copies::window;
+use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::thunk::Reduction;
-use mesh_protocol::wire::records::{Fact, RecordKey};
+use mesh_protocol::wire::admission::Roles;
+use mesh_protocol::wire::records::RecordKey;
 
-use super::Records;
 use super::event_loop::ask;
+use super::{Acceptance, Known, Records};
+use crate::in_place::in_place;
 use crate::leasing::{peer_of, results};
 use crate::transfer::{FetchError, Sources};
 
@@ -28,33 +32,82 @@ impl Records {
     pub async fn fetch_reduction(&self, thunk: ThunkName) -> Option<FetchedReduction> {
         // In this node's memo, the results of another member would count as its own.
         (!mesh_protocol::records::is_name_of_results(thunk)).then_some(())?;
-        let statement = self.search_reduction(thunk).await?.statement;
-        let Fact::Reduced(reduction) = statement.fact else { return None };
-        self.adopt_reduction(*reduction, statement.publisher).await
+        let (reduction, holder) = self.search_result(thunk).await?;
+        self.adopt_reduction(reduction, holder).await
     }
 
-    /// Looks a thunk up, and returns its reduction with the publisher. With `first`, searches only if that member does
-    /// not answer with one. With `from`, accepts only reductions that these peers ran and published.
+    /// Returns the result of a thunk, and a member that has said so. The search is thorough.
+    pub(crate) async fn search_result(&self, thunk: ThunkName) -> Option<(Reduction, PeerId)> {
+        if let Some(found) = self.find_reduction(thunk, None, &Acceptance::default()).await {
+            return Some(found);
+        }
+        let known = Known::Record(self.search_reduction(thunk).await?);
+        let is_accepted = self.shared.accepts(&known, &Acceptance::default());
+        Some((known.reduction().filter(|_| is_accepted)?.clone(), known.holder()))
+    }
+
+    /// Looks a thunk up, and returns an accepted result with a present member that has its outputs. With `first`, searches
+    /// only if that member does not answer with one.
     pub(crate) async fn find_reduction(
         &self,
         thunk: ThunkName,
         first: Option<PeerId>,
-        from: Option<&BTreeSet<PeerId>>,
+        rule: &Acceptance,
     ) -> Option<(Reduction, PeerId)> {
-        let mut answer = Vec::new();
+        let key = RecordKey::Reduction(thunk);
+        let mut answers = in_place(|| self.shared.own_copies(thunk));
         if let Some(peer) = first {
-            answer = ask(&self.shared, peer, [RecordKey::Reduction(thunk)].into()).await;
+            answers.extend(ask(&self.shared, peer, [key].into()).await.into_iter().map(|it| it.1));
         }
-        let record = match answer.pop() {
-            Some((_, record)) => record,
-            None => self.reduction(thunk).await?,
-        };
-        let publisher = record.statement.publisher;
-        let Fact::Reduced(reduction) = record.statement.fact else { return None };
-        let is_of = |peer: &PeerId| from.is_none_or(|peers| peers.contains(peer));
-        let is_accepted =
-            is_of(&publisher) && peer_of(&reduction.executor).is_none_or(|peer| is_of(&peer));
-        is_accepted.then_some((*reduction, publisher))
+        if let Some(found) = self.first_usable(&answers, rule).await {
+            return Some(found);
+        }
+        if rule.lists().is_none() {
+            let answers = self.look_up_at(key, None).await;
+            let found = self.first_usable(&answers, rule).await;
+            if found.is_some() || answers.is_empty() {
+                return found;
+            }
+        }
+        let answers =
+            self.look_up_at(key, Some(self.keepers_among_readers(thunk, rule).await)).await;
+        self.first_usable(&answers, rule).await
+    }
+
+    async fn first_usable(
+        &self,
+        answers: &[Known],
+        rule: &Acceptance,
+    ) -> Option<(Reduction, PeerId)> {
+        for known in answers {
+            // The keeper of a copy has just answered.
+            let is_present =
+                matches!(known, Known::Copy(..)) || self.is_present(known.holder()).await;
+            if is_present && self.shared.accepts(known, rule) {
+                return Some((known.reduction()?.clone(), known.holder()));
+            }
+        }
+        None
+    }
+
+    /// Returns false if a fetch from a member would only wait.
+    pub(super) async fn is_present(&self, peer: PeerId) -> bool {
+        let shared = &self.shared;
+        if peer == shared.own || shared.connected.lock().contains(&peer) {
+            return !shared.silent.lock().contains(&peer);
+        }
+        let is_listed = |all: Closest| !all.are_all || all.peers.contains(&peer);
+        !shared.is_disconnected(peer)
+            && is_listed(shared.neighbours.closest_known(Target(peer.0)).await)
+    }
+
+    /// Returns the members that keep the copies of a project which not all may read.
+    async fn keepers_among_readers(&self, thunk: ThunkName, rule: &Acceptance) -> Vec<PeerId> {
+        let lists = rule.lists().filter(|it| it.has_lists());
+        let Some((lists, copies)) = lists.zip(self.shared.copies.get()) else { return Vec::new() };
+        let members = copies.swarm().peers().await.into_iter();
+        let readers = members.filter(|it| it.is_available() && it.roles != Roles::VOLUNTEER);
+        window(thunk, readers.filter(|it| lists.admits(it.peer, &it.name, false)).map(|it| it.peer))
     }
 
     /// Fetches the outputs of a reduction that was found, and records it in the memo.
@@ -68,12 +121,16 @@ impl Records {
             tracing::debug!(%thunk, %publisher, %error, "cannot fetch the outputs of a reduction");
             return None;
         }
-        let store = self.shared.store.clone();
-        let written = tokio::task::spawn_blocking(move || match store.find_reduction(thunk)? {
-            // This machine has recorded a result in the meantime.
-            Some(own) => Ok(own),
-            None => store.record(&reduction).map(|()| Arc::new(reduction)),
-        });
+        let shared = Arc::clone(&self.shared);
+        let written =
+            tokio::task::spawn_blocking(move || match shared.store.find_reduction(thunk)? {
+                // This machine has recorded a result in the meantime.
+                Some(own) => Ok(own),
+                None => {
+                    shared.copies.get().inspect(|copies| copies.on_adopted(thunk));
+                    shared.store.record(&reduction).map(|()| Arc::new(reduction))
+                }
+            });
         match written.await.ok()? {
             Ok(reduction) => {
                 // This node now has the outputs, too.
@@ -95,8 +152,14 @@ impl Records {
         reduction: &Reduction,
     ) -> Result<(), FetchError> {
         let (files, trees) = results(reduction);
-        let hints = peer_of(&reduction.executor).filter(|peer| self.may_query(*peer, publisher));
-        let sources = Sources { origin: Some(publisher), hints: hints.into_iter().collect() };
+        let mut hints = Vec::new();
+        if let Some(peer) = peer_of(&reduction.executor).filter(|it| self.may_query(*it, publisher))
+            && self.is_present(peer).await
+        {
+            hints.push(peer);
+        }
+        let sources =
+            Sources { origin: Some(publisher).filter(|it| *it != self.shared.own), hints };
         let transfers = &self.shared.transfers;
         let first = transfers.fetch_both(files.clone(), trees.clone(), &sources).await;
         let Err(FetchError::Nowhere { name, .. }) = first else { return first };

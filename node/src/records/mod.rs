@@ -15,11 +15,14 @@
 //!   streams of others ─▶ serve ─▶ stored records, and this node's own store
 //! ```
 //!
-//! A node also answers queries about its own objects and reductions that it has not published yet.
+//! A node also answers queries about its own objects and reductions that it has not published yet, and keeps
+//! [`copies`].
 
 mod client;
+pub(crate) mod copies;
 mod event_loop;
 mod fetch;
+mod known;
 mod neighbours;
 mod own_records;
 mod results;
@@ -32,7 +35,7 @@ use std::collections::BTreeSet;
 use std::future::Future;
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
@@ -40,18 +43,21 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::publish::PublishCounters;
 use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::thunk::Reduction;
-use mesh_protocol::wire::records::{MemberRegistry, Record, RecordKey};
+use mesh_protocol::wire::records::{MemberRegistry, RecordKey};
 use mesh_store::record_store::{RecordLimits, RecordStore};
 use mesh_store::{Store, StoreError};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
+pub use self::copies::{COPIES_FILE, CopyCounts, has_copies_of_others};
 pub use self::fetch::FetchedReduction;
+pub(crate) use self::known::Acceptance;
+use self::known::Known;
 pub use self::neighbours::{MembersAndKademlia, SwarmRegistry};
 use crate::leasing::Signer;
 use crate::net::membership::now_s;
 use crate::net::served_streams::ServedStreams;
-use crate::net::{BoxStream, Network};
+use crate::net::{BoxStream, Network, Service};
 use crate::transfer::Transfers;
 
 /// Maximum number of queued requests. Further publications are dropped.
@@ -125,9 +131,14 @@ struct RecordsState {
     signer: Arc<dyn Signer>,
     registry: Arc<dyn MemberRegistry + Send + Sync>,
     own: PeerId,
+    connected: Mutex<BTreeSet<PeerId>>,
     /// Members that disconnected.
     disconnected: Mutex<BTreeSet<PeerId>>,
+    /// Members that have not answered a query in time. Look-ups do not wait for them.
+    silent: Mutex<BTreeSet<PeerId>>,
     client: client::RecordsClient,
+    /// Set in a whole node.
+    copies: OnceLock<Arc<copies::Copies>>,
     neighbours: Arc<dyn Neighbours>,
     served_streams: ServedStreams,
     /// Weak, so that the task ends with the last handle.
@@ -137,7 +148,9 @@ struct RecordsState {
 /// Request to the task.
 enum Request {
     Publish(Vec<RecordKey>),
-    LookUp(RecordKey, oneshot::Sender<Vec<Record>>),
+    /// With peers, the search also asks those, and waits for all answers.
+    LookUp(RecordKey, Option<Vec<PeerId>>, oneshot::Sender<Vec<Known>>),
+    Keepers(Vec<PeerId>),
     AskedBy(PeerId),
     Joined(usize),
     Counts(oneshot::Sender<PublishCounters>),
@@ -155,8 +168,11 @@ impl Records {
             signer: parts.signer,
             registry: parts.registry,
             own,
+            connected: Mutex::default(),
             disconnected: Mutex::default(),
-            client: client::RecordsClient::new(parts.network),
+            silent: Mutex::default(),
+            client: client::RecordsClient::new(parts.network, Service::Records),
+            copies: OnceLock::new(),
             neighbours: parts.neighbours,
             served_streams: ServedStreams::new(
                 limits::RECORDS_SERVED_PER_PEER,
@@ -224,6 +240,8 @@ impl Records {
     /// Records that a member connected. `others` is the number of members that are connected now.
     pub fn connected(&self, peer: PeerId, others: usize) {
         self.shared.disconnected.lock().remove(&peer);
+        self.shared.connected.lock().insert(peer);
+        self.shared.copies.get().inspect(|copies| copies.on_connected(peer));
         // If the queue is full, the member receives records in the next round.
         let _ = self.requests.try_send(Request::Joined(others));
     }
@@ -231,7 +249,10 @@ impl Records {
     /// Records that a member disconnected, so that it no longer counts as a provider.
     pub fn disconnected(&self, peer: PeerId) {
         self.shared.disconnected.lock().insert(peer);
+        self.shared.connected.lock().remove(&peer);
         self.shared.client.forget(peer);
+        self.shared.silent.lock().remove(&peer);
+        self.shared.copies.get().inspect(|copies| copies.on_disconnected(peer));
     }
 
     /// Returns the counters of publication.
@@ -250,5 +271,10 @@ impl Records {
 impl RecordsState {
     fn is_disconnected(&self, peer: PeerId) -> bool {
         self.disconnected.lock().contains(&peer)
+    }
+
+    /// Passes a hint to the task. If its queue is full, look-ups only ask other members than they could.
+    fn tell_lookups(&self, request: Request) {
+        let _ = self.requests.upgrade().map(|it| it.try_send(request));
     }
 }

@@ -54,19 +54,22 @@ pub(super) fn has(store: &Store, digest: Digest) -> bool {
 }
 
 impl RecordsState {
+    /// Returns the result of a thunk in the memo, as other members may see it.
+    pub(super) fn own_reduction(&self, thunk: ThunkName) -> Option<Reduction> {
+        let mut reduction = (*shared_reduction(&self.store, thunk).ok()??).clone();
+        if reduction.executor == Reduction::LOCAL {
+            // The thunk ran before this node was a member, or in another process.
+            reduction.executor = self.own.to_string();
+        }
+        Some(reduction)
+    }
+
     /// Returns a signed record for a key of this node. Returns `None` if the store does not have
     /// it, if the record would be too large, or if this node's role does not allow it.
     pub(super) fn own_record(&self, key: RecordKey) -> Option<Record> {
         self.registry.may_publish(self.own, &key).ok()?;
         let fact = match key {
-            RecordKey::Reduction(thunk) => {
-                let mut reduction = (*shared_reduction(&self.store, thunk).ok()??).clone();
-                if reduction.executor == Reduction::LOCAL {
-                    // The thunk ran before this node was a member, or in another process.
-                    reduction.executor = self.own.to_string();
-                }
-                Fact::Reduced(Box::new(reduction))
-            }
+            RecordKey::Reduction(thunk) => Fact::Reduced(Box::new(self.own_reduction(thunk)?)),
             RecordKey::Provider(digest) => Fact::Provides(digest),
         };
         if matches!(fact, Fact::Provides(digest) if !has(&self.store, digest)) {

@@ -4,7 +4,7 @@
 //! Its outputs are opaque here. Unlike that of a thunk, such a reduction changes, and differs between members. It
 //! therefore never enters the memo of another member, who only fetches its objects.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::future::Future;
 
 use libp2p::futures::future::join_all;
@@ -14,42 +14,50 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::{KEPT_RESULT, Target, is_name_of_results};
 use mesh_protocol::thunk::{OutputObject, Reduction};
 use mesh_protocol::time::Span;
-use mesh_protocol::wire::records::{Fact, Record, RecordKey, RecordRequest};
+use mesh_protocol::wire::records::{Fact, Record, RecordKey, RecordRequest, RecordResponse};
 
-use super::{Records, RecordsState};
+use super::{Acceptance, Known, Records, RecordsState};
+use crate::in_place::in_place;
 use crate::transfer::Sources;
 
 impl Records {
-    /// Fetches the results that other members have published under a name, and returns them with their publishers, the
-    /// latest first. With `from`, accepts only those of these members.
+    /// Fetches the results that other members have published under a name, and returns each after the id and the name of
+    /// its publisher, the latest first.
     pub(crate) async fn find_results(
         &self,
         name: ThunkName,
-        from: Option<&BTreeSet<PeerId>>,
-    ) -> Vec<(PeerId, Digest)> {
-        let key = RecordKey::Reduction(name);
-        let mut records = self.look_up(key).await;
-        records.extend(crate::in_place::in_place(|| self.shared.kept_records(key)));
-        records.sort_by_key(|record| std::cmp::Reverse(record.statement.made_s));
-        let mut latest = BTreeMap::new();
-        for (rank, record) in records.iter().enumerate() {
-            let publisher = record.statement.publisher;
-            if publisher != self.shared.own && from.is_none_or(|peers| peers.contains(&publisher)) {
-                latest.entry(publisher).or_insert((rank, results_in(record, "")));
-            }
-        }
-        let mut latest = Vec::from_iter(latest);
-        latest.sort_by_key(|(_, (rank, _))| *rank);
-        latest.truncate(limits::PROVIDERS);
-        let keepers = &self.shared.keepers(key).await;
-        let all = latest.into_iter().flat_map(|(publisher, (_, objects))| {
+        rule: &Acceptance,
+    ) -> Vec<(PeerId, String, Digest)> {
+        let (key, shared) = (RecordKey::Reduction(name), &self.shared);
+        let mut answers = self.look_up_at(key, None).await;
+        answers.extend(in_place(|| shared.kept_records(key)).into_iter().map(Known::Record));
+        answers.extend(in_place(|| shared.own_copies(name)));
+        // A record is signed anew for each answer, so that the result itself has to show its age.
+        let age = |it: &Known| (it.reduction().map(|it| it.finished_at_s), it.made_s());
+        answers.sort_by_key(|known| std::cmp::Reverse(age(known)));
+        let mut publishers = BTreeSet::from([shared.own]);
+        let is_new = |known: &&Known| {
+            !publishers.contains(&known.signer())
+                && shared.accepts(known, rule)
+                && publishers.insert(known.signer())
+        };
+        let latest = Vec::from_iter(answers.iter().filter(is_new).take(limits::PROVIDERS));
+        let mut keepers = shared.keepers(key).await;
+        let copies = answers.iter().filter(|it| matches!(it, Known::Copy(..)));
+        keepers.splice(..0, BTreeSet::from_iter(copies.map(Known::holder)));
+        let keepers = &keepers;
+        let all = latest.into_iter().flat_map(|known| {
+            let objects = known.reduction().map(|it| results_in(it, "")).unwrap_or_default();
             objects.into_iter().map(move |object| async move {
-                let origin = Some(publisher).filter(|peer| !self.shared.is_disconnected(*peer));
-                let hints = keepers.iter().copied().filter(|peer| *peer != publisher).collect();
-                let (names, sources) = ([object].into(), Sources { origin, hints });
-                let fetched = self.shared.transfers.fetch(names, &sources);
+                let (holder, publisher) = (known.holder(), known.signer());
+                let is_source = holder != shared.own && self.is_present(holder).await;
+                let hints = keepers.iter().copied().filter(|it| ![holder, shared.own].contains(it));
+                let sources =
+                    Sources { origin: is_source.then_some(holder), hints: hints.collect() };
+                let fetched = shared.transfers.fetch([object].into(), &sources);
                 within(limits::RESULTS_TIMEOUT, fetched).await?.ok()?;
-                Some((publisher, object.digest()))
+                let member = shared.name_of_signer(known).unwrap_or_else(|| publisher.to_string());
+                Some((publisher, member, object.digest()))
             })
         });
         join_all(all).await.into_iter().flatten().collect()
@@ -60,10 +68,12 @@ impl Records {
     pub(crate) async fn publish_results(&self, name: ThunkName, is_urgent: bool) {
         let key = RecordKey::Reduction(name);
         self.publish(vec![key]);
-        let own = || crate::in_place::in_place(|| self.shared.own_record(key));
+        let own = || in_place(|| self.shared.own_record(key));
         let Some(record) = is_urgent.then(own).flatten() else { return };
         let request = RecordRequest::Publish(vec![record]);
-        let send = |peer| self.shared.client.ask(peer, &request, limits::RESULTS_TIMEOUT);
+        let send = |peer| {
+            self.shared.client.ask::<RecordResponse>(peer, &request, limits::RESULTS_TIMEOUT)
+        };
         // The usual rounds repeat it for a member that has not answered.
         join_all(self.shared.keepers(key).await.into_iter().map(send)).await;
     }
@@ -93,13 +103,15 @@ impl RecordsState {
 
 /// Returns the objects of which the keeper of a record makes a copy.
 pub(super) fn to_copy(record: &Record) -> Vec<ValueName> {
-    results_in(record, KEPT_RESULT)
+    match &record.statement.fact {
+        Fact::Reduced(reduction) => results_in(reduction, KEPT_RESULT),
+        Fact::Provides(_) => Vec::new(),
+    }
 }
 
-/// Returns the results in a record whose tags have this beginning, within the limits.
-fn results_in(record: &Record, start: &str) -> Vec<ValueName> {
-    let Fact::Reduced(reduction) = &record.statement.fact else { return Vec::new() };
-    let Reduction { thunk, outputs, .. } = &**reduction;
+/// Returns the results in a reduction whose tags have this beginning, within the limits.
+fn results_in(reduction: &Reduction, start: &str) -> Vec<ValueName> {
+    let Reduction { thunk, outputs, .. } = reduction;
     let objects = outputs.iter().filter_map(|(tag, output)| match output {
         OutputObject::File { name, .. } if tag.as_str().starts_with(start) => Some(*name),
         _ => None,

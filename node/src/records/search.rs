@@ -13,7 +13,7 @@ use mesh_protocol::wire::records::{Record, RecordKey};
 use tokio::sync::oneshot;
 
 use super::event_loop::ask;
-use super::{Records, Request};
+use super::{Known, Records, Request};
 
 impl Records {
     /// Returns members that published that they have an object, except those that this node has
@@ -49,9 +49,18 @@ impl Records {
     }
 
     pub(super) async fn look_up(&self, key: RecordKey) -> Vec<Record> {
+        self.look_up_at(key, None).await.into_iter().filter_map(Known::into_record).collect()
+    }
+
+    /// Returns the first answers for a key. With `further`, asks those members too, and returns all answers.
+    pub(super) async fn look_up_at(
+        &self,
+        key: RecordKey,
+        further: Option<Vec<PeerId>>,
+    ) -> Vec<Known> {
         let (sender, found) = oneshot::channel();
         // If the task has ended, nothing is found.
-        let _ = self.requests.send(Request::LookUp(key, sender)).await;
+        let _ = self.requests.send(Request::LookUp(key, further, sender)).await;
         found.await.unwrap_or_default()
     }
 
@@ -74,7 +83,7 @@ impl Records {
         let question = |peer| async move { (peer, ask(&self.shared, peer, [key].into()).await) };
         let mut answers: FuturesUnordered<_> = peers.into_iter().map(question).collect();
         while let Some((from, records)) = answers.next().await {
-            let records = records.into_iter().map(|(_, record)| record);
+            let records = records.into_iter().filter_map(|(_, known)| known.into_record());
             let wanted: Vec<Record> =
                 records.filter(|record| is_wanted(from, record)).take(limits::PROVIDERS).collect();
             if !wanted.is_empty() {

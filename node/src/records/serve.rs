@@ -81,14 +81,18 @@ impl RecordsState {
                 RecordResponse::Kept(kept)
             }
             RecordRequest::Ask(keys) => {
-                if keys.iter().any(|key| matches!(key, RecordKey::Reduction(_))) {
-                    // If the queue is full, look-ups only ask one member less.
-                    let _ = self.requests.upgrade().map(|it| it.try_send(Request::AskedBy(peer)));
-                }
+                self.note_question(peer, &keys);
                 RecordResponse::Found(self.find(&keys))
             }
         };
         Ok((answer.encode().map_err(io::Error::other)?, to_copy))
+    }
+
+    /// Notes a member that searches for results, and so probably builds.
+    pub(super) fn note_question(&self, peer: PeerId, keys: &BTreeSet<RecordKey>) {
+        if keys.iter().any(|key| matches!(key, RecordKey::Reduction(_))) {
+            self.tell_lookups(Request::AskedBy(peer));
+        }
     }
 
     /// Stores a peer's records until one is refused, and returns their number. Fails if a record is
@@ -120,7 +124,7 @@ impl RecordsState {
     }
 
     /// Returns the records for these keys that fit into an answer.
-    fn find(&self, keys: &BTreeSet<RecordKey>) -> Vec<Record> {
+    pub(super) fn find(&self, keys: &BTreeSet<RecordKey>) -> Vec<Record> {
         let mut space = limits::RECORDS_MESSAGE_BYTES as usize - ENVELOPE_BYTES;
         let mut found = Vec::new();
         for key in keys {

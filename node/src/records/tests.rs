@@ -8,7 +8,7 @@ use mesh_protocol::name::{ThunkName, ValueName};
 use mesh_protocol::thunk::{OutputObject, Usage};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Signature, Verifier};
-use mesh_protocol::wire::records::{Fact, RecordRequest, RecordResponse, Statement};
+use mesh_protocol::wire::records::{Fact, Record, RecordRequest, RecordResponse, Statement};
 use mesh_store::StoreOptions;
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
@@ -200,7 +200,8 @@ async fn a_member_that_is_asked_first_prevails_over_a_publisher_that_has_left() 
     // The search of the follower does not reach the leader.
     follower.sees(2).await;
     follower.connected.0.lock().remove(&leader.peer);
-    let find = async |first| follower.records.find_reduction(reduction.thunk, first, None).await;
+    let all = Acceptance::default();
+    let find = async |first| follower.records.find_reduction(reduction.thunk, first, &all).await;
     assert_eq!(find(None).await.unwrap().1, gone);
     assert_eq!(find(Some(leader.peer)).await.unwrap().1, leader.peer);
     assert_eq!(find(Some(gone)).await.unwrap().1, gone, "the search follows");

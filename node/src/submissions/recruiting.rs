@@ -1,7 +1,6 @@
 //! Finds the keepers of a job: the first ones for its owner, and later those that replace them.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
@@ -10,7 +9,6 @@ use mesh_protocol::sched::failover::{Group, Lineup, Steadiness};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::submission::{Charter, KeeperReply, KeeperRequest, SubmissionId};
-use rustix::time::{ClockId, clock_gettime};
 use tokio::task::JoinSet;
 
 use super::{SubmissionError, Submissions, links, variables};
@@ -183,11 +181,7 @@ impl Submissions {
 
     /// Returns the evidence that this machine stays on.
     pub(super) fn steadiness(&self) -> Steadiness {
-        let read = |clock| Duration::try_from(clock_gettime(clock)).unwrap_or_default();
-        // Only the first of these clocks runs during a suspend.
-        let suspended = read(ClockId::Boottime).saturating_sub(read(ClockId::Monotonic));
-        let sleeps = has_battery() || suspended > Duration::from_secs(10);
-        Steadiness { sleeps, uptime: self.started.elapsed().into() }
+        crate::steadiness::since(self.started)
     }
 
     /// Returns true if this node is not cut off: it is connected to two lasting members, or to half of them. Most
@@ -198,13 +192,4 @@ impl Submissions {
         let connected = members.iter().filter(|member| member.is_connected).count();
         connected >= 2 || connected == 1 && members.len() <= 2
     }
-}
-
-/// Returns true if this machine has a battery. Those of mice and pens have the scope `Device`.
-fn has_battery() -> bool {
-    let mut supplies = std::fs::read_dir("/sys/class/power_supply").into_iter().flatten().flatten();
-    supplies.any(|supply| {
-        let read = |file| std::fs::read_to_string(supply.path().join(file)).unwrap_or_default();
-        read("type").trim() == "Battery" && read("scope").trim() != "Device"
-    })
 }

@@ -1,4 +1,4 @@
-//! The members that may run the work of a project.
+//! The members that may run the work of a project, keep its results, and supply them.
 
 use std::path::{Path, PathBuf};
 
@@ -9,6 +9,7 @@ use crate::limits;
 use crate::peer::PeerId;
 use crate::relocation::COMMON_ROOT;
 use crate::thunk::Thunk;
+use crate::wire::admission::Cohort;
 
 /// Choice of workers by a project. The default admits all trusted members and no volunteer.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -25,6 +26,36 @@ pub struct Audience {
     pub project: PathBuf,
     /// Directories in which a thunk must run to go to a volunteer; `None` for any.
     pub directories: Option<Vec<PathBuf>>,
+    /// Names, ids or tickets of the only members whose stored results count; `None` for all that get work. The released
+    /// encoding has no place for them.
+    #[serde(skip)]
+    pub builders: Option<Vec<String>>,
+}
+
+/// The trusted members that may get the inputs and outputs of a project. The default admits all.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct Readers {
+    /// Names or ids of the only ones; `None` for all.
+    pub allowed: Option<Vec<String>>,
+    /// Names or ids of those that get nothing.
+    pub denied: Vec<String>,
+}
+
+impl Readers {
+    /// Returns the readers that are only this member.
+    pub fn only(peer: PeerId) -> Self {
+        Self { allowed: Some(vec![peer.to_string()]), denied: Vec::new() }
+    }
+
+    /// Returns true if a trusted member is one of them.
+    pub fn admits(&self, peer: PeerId, name: &str) -> bool {
+        !is_in(&self.denied, peer, name)
+            && self.allowed.as_ref().is_none_or(|it| is_in(it, peer, name))
+    }
+}
+
+fn is_in(list: &[String], peer: PeerId, name: &str) -> bool {
+    list.iter().any(|it| names_member(it, peer, name))
 }
 
 /// Returns true if a text is the name of a member, or the beginning of its id.
@@ -50,12 +81,23 @@ impl Audience {
 
     /// Returns true if a member may get work.
     pub fn admits(&self, peer: PeerId, name: &str, is_volunteer: bool) -> bool {
-        let is_in = |list: &Vec<String>| list.iter().any(|it| names_member(it, peer, name));
-        !is_in(&self.denied)
+        !is_in(&self.denied, peer, name)
             && match is_volunteer {
                 true => self.has_volunteers,
-                false => self.allowed.as_ref().is_none_or(is_in),
+                false => self.allowed.as_ref().is_none_or(|list| is_in(list, peer, name)),
             }
+    }
+
+    /// Returns the trusted members that may get work, and so copies of results.
+    pub fn readers(&self) -> Readers {
+        Readers { allowed: self.allowed.clone(), denied: self.denied.clone() }
+    }
+
+    /// Returns true if the project uses the stored results of a trusted member.
+    pub fn accepts_results_of(&self, peer: PeerId, name: &str) -> bool {
+        let Some(builders) = &self.builders else { return self.admits(peer, name, false) };
+        let has_ticket = builders.iter().any(|ticket| Cohort::is_in_name(ticket, name));
+        !is_in(&self.denied, peer, name) && (has_ticket || is_in(builders, peer, name))
     }
 
     /// Returns true if a volunteer may see a thunk, and another run can confirm its result.
@@ -98,6 +140,20 @@ mod tests {
         assert!(!open.admits(lab, "lab", false) && !open.admits(lab, "x", true));
         assert!(open.admits(other, "x", true));
         assert!(!names_member("abab", lab, "lab"), "too few digits");
+    }
+
+    #[test]
+    fn named_builders_replace_the_workers_as_the_source_of_results() {
+        let peer = PeerId([1; 32]);
+        let list = |texts: &[&str]| Some(texts.iter().map(|it| (*it).to_owned()).collect());
+        let workers = Audience { allowed: list(&["lab"]), ..Audience::default() };
+        assert!(workers.accepts_results_of(peer, "lab") && !workers.accepts_results_of(peer, "ci"));
+        let named = Audience { builders: list(&["ci", "1f0c9a3e77"]), ..workers };
+        for (name, is_accepted) in
+            [("ci", true), ("job@1f0c9a3e", true), ("lab", false), ("ci@00000000", false)]
+        {
+            assert_eq!(named.accepts_results_of(peer, name), is_accepted, "{name}");
+        }
     }
 
     #[test]

@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
-pub use self::audience::{Audience, names_member};
+pub use self::audience::{Audience, Readers, names_member};
 pub use self::files::{
     assignments, has_credentials, is_closed, is_private, is_secret_name, may_have_credentials,
 };

@@ -6,6 +6,7 @@
 mod activity;
 mod admission;
 mod claim;
+mod copies;
 mod forwarding;
 mod lease;
 mod link;
@@ -26,6 +27,7 @@ mod volunteer;
 pub use self::activity::*;
 pub use self::admission::*;
 pub use self::claim::*;
+pub use self::copies::*;
 pub use self::forwarding::*;
 pub use self::lease::*;
 pub use self::link::*;

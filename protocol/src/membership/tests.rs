@@ -234,6 +234,20 @@ proptest! {
 }
 
 #[test]
+fn a_name_can_show_only_the_ticket_that_has_admitted_it() {
+    let mut founder = founder();
+    let names = ["ci@", "ci@00000000", "ci@0000\u{200b}0000", "me@home"];
+    for (key, requested) in (1..).zip(names) {
+        let ticket = ticket(&mut founder, Roles::MEMBER, day(0));
+        let id = ticket.secret.id().to_string();
+        let mut new = Registry::invited(TestKey(key), ticket, requested, None);
+        redeem(&mut new, &mut founder, day(0));
+        let wanted = if key < 4 { format!("ci@{}", &id[..8]) } else { requested.to_owned() };
+        assert_eq!(new.name(), wanted);
+    }
+}
+
+#[test]
 fn a_conviction_of_a_trusted_member_excludes_only_a_volunteer() {
     let mut founder = founder();
     let roles =

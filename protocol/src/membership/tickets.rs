@@ -130,7 +130,8 @@ impl<K: SigningKey> Registry<K> {
         let uses_left = issued.uses_left.checked_sub(1).ok_or(Refusal::TicketUsedUp)?;
         let life = lifetime
             .map_or(life(issued.roles), |it| (it + limits::CLOCK_SKEW).min(limits::EPHEMERAL_LIFE));
-        let name = if is_volunteer { Cohort::name(ticket, name) } else { name.to_owned() };
+        let shows_ticket = is_volunteer || Cohort::is_requested(name);
+        let name = if shows_ticket { Cohort::name(ticket, name) } else { name.to_owned() };
         let mut grant = self.grant(peer, issued.roles, &name, now_s, life);
         // Must be later than the farewell, even within the same second.
         grant.issued_s = grant.issued_s.max(left.map_or(0, |farewell| farewell.at_s + 1));

@@ -6,7 +6,8 @@
 //! answers (the driver passes on only those that it believes), and caching them.
 //!
 //! A reduction is published seconds after its run. Until then, only its worker and its requester know it. The peers that
-//! have last searched for reductions are probably such requesters, and are therefore queried too.
+//! have last searched for reductions are probably such requesters, and are therefore queried too. So are the members that
+//! may keep [copies](super::copies).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -25,6 +26,10 @@ pub struct QuestionId(pub u64);
 pub enum Input<T> {
     /// Search for this key.
     Look(RecordKey),
+    /// Search for this key at these peers too, and wait for all answers, because the first one may not do.
+    LookFurther(RecordKey, Vec<PeerId>),
+    /// From now on, query these members for all reductions, and the whole window of each name.
+    Keepers(Vec<PeerId>),
     /// The answer to [`Effect::FindClosest`], without peers if none could be found.
     Closest(Closest),
     /// The answer to [`Effect::Ask`], empty if the peer knows nothing or cannot be queried.
@@ -51,16 +56,21 @@ struct Search<T> {
     open: Option<usize>,
     /// The first query of this search. Answers to earlier ones belong to a previous search.
     first: QuestionId,
+    /// Number of records that end it.
+    enough: usize,
+    /// Further peers to query.
+    further: Vec<PeerId>,
     found: Vec<T>,
 }
+
+/// Number of records that end a search for all answers.
+const ALL: usize = limits::PROVIDERS * limits::PROVIDERS;
 
 /// Returns the number of records that end a search.
 fn enough(key: RecordKey) -> usize {
     match key {
         // Each keeper answers with the records of the same publishers.
-        RecordKey::Reduction(name) if is_name_of_results(name) => {
-            limits::PROVIDERS * limits::RECORD_REPLICAS
-        }
+        RecordKey::Reduction(name) if is_name_of_results(name) => ALL,
         RecordKey::Reduction(_) => 1,
         RecordKey::Provider(_) => limits::PROVIDERS,
     }
@@ -83,6 +93,8 @@ pub struct Lookups<T> {
     next_question: u64,
     /// Peers of the last [`Input::AskedBy`], the latest first.
     requesters: VecDeque<PeerId>,
+    /// Members of the last [`Input::Keepers`].
+    keepers: Option<Vec<PeerId>>,
 }
 
 impl<T> Default for Lookups<T> {
@@ -98,6 +110,7 @@ impl<T> Default for Lookups<T> {
             questions: BTreeMap::new(),
             next_question: 0,
             requesters: VecDeque::new(),
+            keepers: None,
         }
     }
 }
@@ -117,6 +130,13 @@ impl<T> Lookups<T> {
     pub fn handle(&mut self, now: Time, input: Input<T>, effects: &mut Vec<Effect<T>>) {
         match input {
             Input::Look(key) => self.on_look(now, key, effects),
+            Input::LookFurther(key, peers) => {
+                self.on_look(now, key, effects);
+                if let Some(search) = self.searches.get_mut(&key) {
+                    (search.enough, search.further) = (ALL, peers);
+                }
+            }
+            Input::Keepers(peers) => self.keepers = Some(peers),
             Input::Closest(closest) => self.on_closest(now, &closest, effects),
             Input::Answered(question, found) => self.on_answered(question, found, effects),
             Input::AskedBy(peer) => {
@@ -155,7 +175,8 @@ impl<T> Lookups<T> {
         }
         let deadline = now + limits::LOOKUP_TIMEOUT;
         let first = QuestionId(u64::MAX);
-        self.searches.insert(key, Search { deadline, open: None, first, found: Vec::new() });
+        let (enough, further, found) = (enough(key), Vec::new(), Vec::new());
+        self.searches.insert(key, Search { deadline, open: None, first, enough, further, found });
         self.deadlines.insert((deadline, key));
         self.unplaced.insert(unplaced(key));
         if self.asked.is_none() {
@@ -181,21 +202,23 @@ impl<T> Lookups<T> {
         }
         self.asked = None;
         let mut questions: BTreeMap<PeerId, BTreeSet<RecordKey>> = BTreeMap::new();
-        let mut placed = closest.place(&mut self.unplaced);
+        let window = if self.keepers.is_some() { limits::COPY_WINDOW } else { 0 };
+        let mut placed = closest.place_wide(&mut self.unplaced, window);
         if closest.peers.is_empty() {
             let rest = std::mem::take(&mut self.unplaced);
             placed.extend(rest.into_iter().map(|(_, key)| (key, Vec::new())));
         }
         self.placed += placed.len() as u64;
         let is_reachable = |peer: &PeerId| !closest.are_all || closest.peers.contains(peer);
-        let requesters: Vec<PeerId> =
-            self.requesters.iter().copied().filter(is_reachable).collect();
+        let always = self.requesters.iter().chain(self.keepers.iter().flatten());
+        let always = Vec::from_iter(always.copied().filter(is_reachable));
         for (key, peers) in placed {
             let mut peers = BTreeSet::from_iter(peers);
             if matches!(key, RecordKey::Reduction(_)) {
-                peers.extend(&requesters);
+                peers.extend(&always);
             }
             let Some(search) = self.searches.get_mut(&key) else { continue };
+            peers.extend(search.further.iter().copied().filter(is_reachable));
             (search.open, search.first) = (Some(peers.len()), QuestionId(self.next_question));
             if peers.is_empty() {
                 self.end(key, effects);
@@ -241,7 +264,7 @@ impl<T> Lookups<T> {
             if let Some(search) = self.searches.get_mut(&key)
                 && asked
                 && search.first <= question
-                && search.found.len() < limits::PROVIDERS.max(enough(key))
+                && search.found.len() < limits::PROVIDERS.max(search.enough)
             {
                 search.found.push(what);
             }
@@ -250,7 +273,7 @@ impl<T> Lookups<T> {
             let search = self.searches.get_mut(&key).filter(|search| search.first <= question);
             let Some(search) = search else { continue };
             search.open = search.open.map(|open| open.saturating_sub(1));
-            if search.found.len() >= enough(key) || search.open == Some(0) {
+            if search.found.len() >= search.enough || search.open == Some(0) {
                 self.end(key, effects);
             }
         }

@@ -18,6 +18,7 @@
 //! Keys and peers have the positions that libp2p's Kademlia gives them (SHA-256 of the key, and of
 //! the peer id), so that its routing table can be queried.
 
+pub mod copies;
 pub mod lookup;
 pub mod publish;
 #[cfg(test)]
@@ -129,6 +130,11 @@ impl Closest {
     /// Removes the keys from `keys` whose closest peers are certainly among these, and returns them
     /// with those peers: at most [`Self::replicas`], the closest first.
     fn place(&self, keys: &mut Unplaced) -> Vec<(RecordKey, Vec<PeerId>)> {
+        self.place_wide(keys, 0)
+    }
+
+    /// Like [`Self::place`], but with at least `window` peers for a reduction.
+    fn place_wide(&self, keys: &mut Unplaced, window: usize) -> Vec<(RecordKey, Vec<PeerId>)> {
         let target = Position::of_target(self.target);
         let peers: Vec<(Position, PeerId)> =
             self.peers.iter().map(|peer| (Position::of_peer(*peer), *peer)).collect();
@@ -140,7 +146,8 @@ impl Closest {
         let placed: Vec<_> = keys.iter().filter(|(at, _)| is_placed(at)).copied().collect();
         let place = |(at, key): (Position, RecordKey)| {
             keys.remove(&(at, key));
-            (key, nearest(&at, &peers, self.replicas()))
+            let least = if matches!(key, RecordKey::Reduction(_)) { window } else { 0 };
+            (key, nearest(&at, &peers, self.replicas().max(least)))
         };
         placed.into_iter().map(place).collect()
     }

@@ -16,6 +16,7 @@ use super::admission::{
 };
 use super::card::{Announcement, Card, CardFace, RosterMessage};
 use super::claim::{FromRequester, FromWorker};
+use super::copies::{CopyRequest, CopyResponse};
 use super::forwarding::{self, Ask, Notice, Referral};
 use super::offer::Offer;
 use super::reach::{Introduction, ReachMessage, Sighting};
@@ -68,6 +69,8 @@ const KINDS: &[Kind] = &[
     kind::<RecordRequest>("record request"),
     kind::<RecordResponse>("record response"),
     kind::<Record>("record"),
+    kind::<CopyRequest>("copy request"),
+    kind::<CopyResponse>("copy response"),
     kind::<Roster>("roster"),
     kind::<RosterMessage>("roster message"),
     kind::<Announcement>("announcement"),

@@ -8,6 +8,7 @@ pub mod activity;
 pub mod admission;
 pub mod card;
 pub mod claim;
+pub mod copies;
 pub mod forwarding;
 pub mod offer;
 pub mod outboard;

@@ -17,7 +17,8 @@ enum From {
 }
 
 impl ObjectReader {
-    pub(crate) fn held(bytes: Vec<u8>) -> Self {
+    /// Returns a reader of bytes in memory.
+    pub fn held(bytes: Vec<u8>) -> Self {
         Self { length: bytes.len() as u64, from: From::Memory(Cursor::new(bytes)) }
     }
 

@@ -102,6 +102,10 @@ impl Store {
         let mut total: u64 = candidates.iter().map(|candidate| candidate.bytes).sum();
         let missing = self.missing_bytes();
         let bytes_max = options.quota_bytes.min(total.saturating_sub(missing));
+        if total > bytes_max {
+            let worth = self.worth()?;
+            candidates.sort_by_cached_key(|it| worth.last_use(it.digest, it.used));
+        }
         let mut report = GcReport::default();
         for candidate in candidates {
             let held = candidate.used >= live.oldest
@@ -158,10 +162,12 @@ impl Store {
         self.free_space().map_or(0, |space| space.missing_bytes(next_bytes))
     }
 
-    /// Removes the caches of hashes that are out of proportion to the quota. Each grows to 16 MiB.
+    /// Removes the caches that are out of proportion to the quota. Each grows to 16 MiB.
     /// A process that has one open continues with its own copy.
     fn remove_large_caches(&self, quota_bytes: u64) -> Result<(), StoreError> {
-        for path in ["stat-cache", "checksums"].map(|name| self.inner().layout.path(name)) {
+        for path in ["stat-cache", "checksums", "worth", "origins"]
+            .map(|name| self.inner().layout.path(name))
+        {
             // They are sparse, so their length says nothing.
             if fs::symlink_metadata(&path).is_ok_and(|it| it.blocks() * 512 > quota_bytes / 4) {
                 sys::remove(&path)?;

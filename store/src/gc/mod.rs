@@ -1,5 +1,5 @@
 //! Garbage collection: reduces the store to its quota, or further if the file system is nearly full. Removes
-//! the least recently used objects first.
+//! first the objects that have been unused longest, in proportion to their [`worth`].
 //!
 //! Never collected:
 //! - pinned objects, and everything reachable from them (see [`reachability`]);
@@ -10,7 +10,7 @@
 //! it is shared by all processes, and survives whatever the object survives.
 //!
 //! 1. Mark: list all objects, and those reachable from pins.
-//! 2. Sort by last use. An object that is linked into a materialised tree is as recent as the tree.
+//! 2. Sort by last use and worth. An object that is linked into a materialised tree is as recent as the tree.
 //! 3. Sweep: move an object away, and check it again. If it was used meanwhile, it is moved back,
 //!    so that a process that found it there finds it again.
 //! 4. Compact the log, because reductions without their values are void.
@@ -21,6 +21,7 @@ pub(crate) mod quota;
 pub(crate) mod reachability;
 pub(crate) mod session;
 pub(crate) mod tree_size;
+pub(crate) mod worth;
 
 pub use eviction::{GcOptions, GcReport, QUOTA_BYTES_DEFAULT};
 pub use quota::RELEASE_TIMEOUT;

@@ -2,8 +2,8 @@
 //!
 //! Every process counts the bytes that it adds, and adds them to the total in the file `usage` from
 //! time to time, and when it ends. If the total exceeds the quota, the process collects garbage
-//! down to nine tenths of it, in a background thread while it works. The least recently used
-//! objects are removed first, and never those that are pinned or that a live session uses (see
+//! down to nine tenths of it, in a background thread while it works. It
+//! never removes objects that are pinned or that a live session uses (see
 //! [`crate::gc`]). Only one process collects at a time, and the others continue.
 //!
 //! So a store exceeds its quota by the objects that live sessions use, and by the bytes that each

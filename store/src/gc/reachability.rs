@@ -106,7 +106,7 @@ impl Store {
     }
 
     /// Returns true if all values of the reduction are in the store, and marks them as used.
-    pub(crate) fn is_complete(&self, reduction: &Reduction) -> bool {
+    pub fn is_complete(&self, reduction: &Reduction) -> bool {
         if !reduction.values().all(|value| self.contains(value.digest())) {
             return false;
         }

@@ -23,11 +23,13 @@ const BUCKETS: u16 = 16 * 1024;
 
 type Objects = Table<DIGEST_BYTES, 16>;
 
-/// Results by the keys of their commands, and descriptions of commands by the files that they have made.
+/// Results by the keys of their commands, descriptions of commands by the files that they have made, and outputs by the
+/// files that builds have derived from them.
 #[derive(Debug)]
 pub(crate) struct Recorded {
     results: Objects,
     makers: Objects,
+    origins: Objects,
 }
 
 impl Recorded {
@@ -35,6 +37,7 @@ impl Recorded {
         Self {
             results: Table::at(layout.path("results")),
             makers: Table::at(layout.path("makers")),
+            origins: Table::at(layout.path("origins")),
         }
     }
 
@@ -45,7 +48,7 @@ impl Recorded {
 
     /// Removes the entries whose objects `keep` refuses.
     pub(crate) fn retain(&self, keep: impl Fn(Digest) -> bool) {
-        for table in [&self.results, &self.makers] {
+        for table in [&self.results, &self.makers, &self.origins] {
             table.retain(|value| digest_from(value).is_some_and(&keep));
         }
     }
@@ -102,6 +105,18 @@ impl Store {
     pub fn set_maker(&self, file: &Path, maker: Digest) {
         let table = &self.inner().recorded.makers;
         with_key(&subject_of(file), 0, |key| table.set(key, &digest_bytes(maker)));
+    }
+
+    /// Returns the object that a file with this content stands for, if the store has it.
+    pub fn origin(&self, content: Digest) -> Option<Digest> {
+        let found = with_key(&content, 0, |key| self.inner().recorded.origins.get(key))?;
+        digest_from(&found).filter(|origin| self.contains(*origin))
+    }
+
+    /// Records that a file with this content stands for an object, from which it differs only in the path of a project.
+    pub fn set_origin(&self, content: Digest, origin: Digest) {
+        let table = &self.inner().recorded.origins;
+        with_key(&content, 0, |key| table.set(key, &digest_bytes(origin)));
     }
 }
 

@@ -28,6 +28,7 @@ use crate::durability::recovery;
 use crate::gc::quota::{self, Growth};
 use crate::gc::reachability::CompleteTrees;
 use crate::gc::session::StoreSession;
+use crate::gc::worth::WorthTable;
 use crate::memo::Memo;
 use crate::memo::log::record::Kind;
 use crate::memo::recorded::Recorded;
@@ -44,6 +45,7 @@ pub(crate) struct StoreInner {
     pub(crate) blobs: Arc<Blobs>,
     pub(crate) memo: Arc<Memo>,
     pub(crate) recorded: Recorded,
+    pub(crate) worth: WorthTable,
     pub(crate) committer: Arc<Committer>,
     pub(crate) complete_trees: CompleteTrees,
     pub(crate) notices: Arc<Notices>,
@@ -96,6 +98,7 @@ impl Store {
         }));
         Ok(Self(Arc::new(StoreInner {
             recorded: Recorded::open(&layout),
+            worth: WorthTable::at(layout.path("worth")),
             layout,
             blobs,
             memo,
@@ -300,6 +303,14 @@ impl Store {
         let mut thunks = Vec::new();
         self.0.memo.for_each_thunk(&mut |thunk| thunks.push(thunk))?;
         Ok(thunks)
+    }
+
+    /// Calls `take` with every reduction, even if it is unconfirmed or lacks values.
+    pub fn for_each_reduction(&self, take: &mut dyn FnMut(Reduction)) -> Result<(), StoreError> {
+        for thunk in self.reduced_thunks()? {
+            self.0.memo.reduction(thunk)?.into_iter().for_each(&mut *take);
+        }
+        Ok(())
     }
 
     /// Records a reduction. All processes see it at once, and it survives the end of this process.

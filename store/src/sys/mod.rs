@@ -410,7 +410,7 @@ pub(crate) fn open_lock_file(path: &Path) -> Result<File, StoreError> {
 
 /// Returns an id that changes whenever the machine is started. Empty if the system has none; then
 /// no data counts as written since the start.
-pub(crate) fn boot_id() -> String {
+pub fn boot_id() -> String {
     let id = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
     id.trim().to_owned()
 }

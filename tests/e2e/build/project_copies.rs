@@ -94,8 +94,8 @@ fn share(compiler: &str) {
     let report = build_two(compiler, None);
     assert_eq!(report.executed, names.count() as u64, "{}", report.json);
     let report = build_two(compiler, Some("--map-paths"));
-    // The path is still in a macro, in the text of a source, and in the run path of a program.
-    assert_eq!(report.executed, 4, "{}", report.json);
+    // The path is still in a macro, and in the text of a source. One step reads a file outside of the root.
+    assert_eq!(report.executed, 3, "{}", report.json);
 }
 
 #[test]
@@ -331,7 +331,7 @@ fn copies_share_link_time_optimisation_with_map_paths() {
 	cd src && $(CC) -O2 -g -flto -Werror -c main.c
 	$(CC) -O2 -g -flto -Werror src/main.o named.o -o named && ./named
 	$(CC) -O2 -g -flto -Werror src/main.o string.o -o string && ./string
-	! grep -l -e mesh-common-root -e $(CURDIR) named
+	! grep -l mesh-common-root named
 ";
     let files = [
         ("Makefile", MAKEFILE),

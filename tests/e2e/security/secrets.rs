@@ -135,6 +135,36 @@ fn no_marked_value_is_stored_by_another_member() {
 }
 
 #[test]
+fn no_marked_value_is_in_a_copy_or_an_archive() {
+    let team = Team::new();
+    team.members.home(1).ok(["pause"]);
+    let compile = |text: &str, options: &str| {
+        format!("echo 'char t[] = \"{text}\";' > t.c; mesh build {options} -- cc -c t.c")
+    };
+    let secret = r#"echo 'char t[] = T;' > t.c; T_KEY=canary-argument mesh build \
+        -- sh -c 'cc -DT=\"$T_KEY\" -c t.c && ar rc t.a t.o'"#;
+    for line in [
+        &compile("open-result", ""),
+        &compile("canary-local", "--local"),
+        secret,
+        "mesh run -- cat data/key; mesh run -- sh -c 'echo $PLAIN'",
+        &format!(
+            "printf '[workers]\\ndeny = [\"n1\"]' > .mesh.toml; {}",
+            compile("denied-result", "")
+        ),
+    ] {
+        team.shell(line).ok();
+    }
+    crate::cache::wait_until_copied(team.members.home(0));
+    team.shell("mesh stop; mesh store save archive").ok();
+    assert_ne!(team.stored("open-result"), "");
+    assert_eq!(team.stored(MARK) + &team.stored("denied-result") + &team.stored("char t"), "");
+    let archive = zstd::decode_all(File::open(team.project.path().join("archive")).unwrap());
+    let archive = String::from_utf8_lossy(&archive.unwrap()).into_owned();
+    assert!(archive.contains("open-result") && !archive.contains(MARK));
+}
+
+#[test]
 fn no_marked_value_of_python_reaches_another_member() {
     let mut team = Team::new();
     team.shell("printf '[send]\\nenv = []\\n' > .mesh.toml").ok();

@@ -24,9 +24,18 @@ fn prefix_of<'p>(called: &'p Path, real: &'p Path) -> Option<&'p Path> {
 }
 
 impl Context<'_> {
-    /// Lets the installation of the program move, and this directory of packages. Call it before any input is added.
-    pub(crate) fn move_installations(&mut self, packages: Option<PathBuf>) {
+    /// Returns the directory in which Cargo keeps the sources of dependencies, if Cargo or a build script makes the call.
+    fn cargo_home(&self) -> Option<PathBuf> {
+        self.variable("CARGO_MANIFEST_DIR")?;
+        let usual = || Some(Path::new(self.variable("HOME")?).join(".cargo"));
+        let home = self.variable("CARGO_HOME").map(PathBuf::from).or_else(usual)?;
+        home.is_absolute().then(|| home.canonicalize().ok())?
+    }
+
+    /// Lets the installation of the program move, and the packages of Cargo. Call it before any input is added.
+    pub(crate) fn move_installations(&mut self) {
         let Some(root) = self.view.root().filter(|_| self.map_paths) else { return };
+        let packages = self.cargo_home();
         let real = self.program.canonicalize().unwrap_or_default();
         let found = [
             (Installation::Tools, prefix_of(&self.program, &real)),

@@ -25,6 +25,7 @@ use crate::disk_cache::DiskCache;
 use crate::lex::tokens::Symbols;
 use crate::link::crates::ContentCache;
 use crate::overwrite::{self, OutputKind, OverwriteMode};
+use crate::own_paths::NEUTRAL_ROOT;
 use crate::path_binding::{PathBinding, PathUse};
 use crate::plan::{Call, FileSource, Files, PlannedOutput, PlannedThunk, Settings};
 use crate::reason::{LocalReason, PlanResult, check_process_file, is_of_sandbox};
@@ -130,6 +131,9 @@ pub(crate) struct Context<'a> {
     path_dependence: PathUse,
     /// True if a source is beside the root of the project.
     pub(crate) has_source_beside_root: bool,
+    /// Directories of the project in which a link finds libraries through the run path of another one. The library in the
+    /// sandbox may have the neutral path, so that the linker needs an option.
+    pub(crate) run_path_directories: Vec<String>,
     map_paths: bool,
     rule: &'a Rule,
 }
@@ -188,21 +192,21 @@ impl<'a> Context<'a> {
             use_of_names: None,
             path_dependence: PathUse::No,
             has_source_beside_root: false,
+            run_path_directories: Vec::new(),
             map_paths: settings.map_paths,
             rule: &settings.rule,
         })
     }
 
-    /// Returns the options that replace the path of the project in the output, if that is wanted. A
-    /// debugger that is started in the root of the project finds the sources through
-    /// `/proc/self/cwd`. gfortran warns about the option for macros.
+    /// Returns the options that replace the path of the project in the output, if that is wanted.
+    /// gfortran warns about the option for macros.
     pub(crate) fn path_maps(&self, has_fortran: bool) -> Vec<String> {
         let options = |kind: &'static str, for_root| {
             let maps = self.mapped_directories(for_root).into_iter();
             maps.map(move |(old, new)| format!("-f{kind}-prefix-map={old}={new}"))
         };
         let of_macros = options("macro", ".").filter(|_| !has_fortran);
-        of_macros.chain(options("debug", "/proc/self/cwd")).collect()
+        of_macros.chain(options("debug", NEUTRAL_ROOT)).collect()
     }
 
     /// Returns true if the user accepts other paths in debug information.
@@ -442,6 +446,11 @@ impl<'a> Context<'a> {
         }
         if let Some(path) = self.view.inaccessible.get() {
             return Err(LocalReason::Inaccessible(path.to_string()).into());
+        }
+        if !self.run_path_directories.is_empty() {
+            return Err(
+                LocalReason::Unclear("a library that only a mapped run path leads to").into()
+            );
         }
         secrets::check(&self, &draft.arguments)?;
         projects::check_inputs(&self)?;

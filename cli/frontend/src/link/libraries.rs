@@ -7,6 +7,7 @@ use std::path::Path;
 use super::ldargs::{Item, LinkLine};
 use super::{ldscript, thin_archive};
 use crate::context::Context;
+use crate::own_paths::NEUTRAL_ROOT;
 use crate::path_binding::PathBinding;
 use crate::plan::FileSource;
 use crate::reason::{FrontendError, LocalReason, PlanResult};
@@ -89,6 +90,7 @@ impl<'c, 'a> Libraries<'c, 'a> {
     fn add_needed_directories(&mut self, line: &LinkLine, defaults: &[String]) {
         // The order is that of ld(1), `-rpath-link`.
         let mut given = [&line.needed_directories[..], &line.run_path].concat();
+        given.retain(|directory| !directory.starts_with(NEUTRAL_ROOT));
         for name in given.is_empty().then_some("LD_RUN_PATH").into_iter().chain(["LD_LIBRARY_PATH"])
         {
             let value = self.context.variable(name).unwrap_or_default();
@@ -197,14 +199,26 @@ impl<'c, 'a> Libraries<'c, 'a> {
         // The linker does not follow a link to the library.
         let origin = self.context.view.path_of(resolved.includer);
         let [given, defaults] = &self.needed_directories;
-        let directories = given.iter().chain(&needs.search).chain(defaults);
+        let own = needs.search.iter().filter(|directory| !directory.starts_with(NEUTRAL_ROOT));
+        let directories = given.iter().chain(own).chain(defaults);
         let directories =
             Vec::from_iter(directories.map(|it| expand(it, &origin, needs.machine.1)));
-        needs
-            .search
-            .iter()
-            .for_each(|path| self.context.view.note_fixed_path(path, PathBinding::RunPath));
+        let unnamed = Vec::from_iter(needs.search.iter().filter(|it| !given.contains(it)));
+        if !self.context.maps_paths() {
+            let view = &self.context.view;
+            needs.search.iter().for_each(|path| view.note_fixed_path(path, PathBinding::RunPath));
+        }
         for library in &needs.libraries {
+            let has_it =
+                |directory: &&String| self.regular(&format!("{directory}/{library}")).is_some();
+            if self.context.maps_paths()
+                && let Some(first) = directories.iter().find(has_it)
+                && unnamed.contains(&first)
+                && self.context.view.names_root(first)
+                && !self.context.run_path_directories.contains(first)
+            {
+                self.context.run_path_directories.push(first.clone());
+            }
             self.needed_library(library, &directories)?;
         }
         Ok(())

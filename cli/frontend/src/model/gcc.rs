@@ -77,14 +77,15 @@ fn plan_with(
 ) -> PlanResult<PlannedThunk> {
     let mut call = options::parse(given, is_cxx)?;
     check_sources(&context, &call)?;
-    if context.maps_paths()
-        && let Some(words) = run_paths::relative(&context, &call, given)
+    if let Some(root) =
+        context.view.root().filter(|_| context.maps_paths() && call.mode == Mode::Link)
+        && let Some(words) = run_paths::neutral(given, root)
     {
         return plan_with(context, &words, is_cxx, link_time);
     }
     configuration::place_queries(&mut context, &call);
     skip_launchers(&mut context)?;
-    context.move_installations(None);
+    context.move_installations();
     let mut compiler = ToolBinary::at(&context.program)?;
     let kind = CompilerKind::of(&context, &compiler)?;
     let Configured { words: configured, has_specs } =
@@ -123,7 +124,8 @@ fn plan_with(
     }
     let SpelledOut { mut words, specs } =
         native::spell_out(&context.prober(), &compiler, given, &call)?;
-    if !call.sources.is_empty() || call.link_time {
+    // A step for coverage stays at its path anyway, and clang would map the names in its notes.
+    if (!call.sources.is_empty() || call.link_time) && !call.coverage_notes {
         // Options of the call come later, and take precedence.
         words.splice(..0, context.path_maps(call.has_fortran_source()));
     }
@@ -150,6 +152,8 @@ fn plan_with(
         let inaccessible = context.view.inaccessible.clone();
         words.splice(..0, link(&mut context, &compiler, kind, &call)?.map(str::to_owned));
         context.view.inaccessible = inaccessible;
+        words
+            .extend(context.run_path_directories.drain(..).map(|it| run_paths::search_option(&it)));
         if !call.link_time && intermediate_code::is_in_view(&context)? {
             return plan_with(context, given, is_cxx, true);
         }

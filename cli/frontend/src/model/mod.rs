@@ -38,7 +38,7 @@ pub(crate) fn plan(tool: Tool, mut context: Context<'_>) -> PlanResult<PlannedTh
         return rustc::plan(context, words.to_vec());
     }
     let words = response::expand(&context, words)?;
-    context.move_installations(None);
+    context.move_installations();
     match tool {
         _ if version::is_asked(tool, &words) => version::plan(context, words),
         Tool::CompilerC => gcc::plan(context, &words, false),

@@ -97,8 +97,10 @@ const VALUES: &[&str] = &[
     "--weaken-symbol",
 ];
 
+const DEBUG_LINK: &str = "--add-gnu-debuglink";
+
 /// Options whose value is a file, or a section and a file.
-const FILES: &[&str] = &["--add-gnu-debuglink", "--add-section", "--update-section"];
+const FILES: &[&str] = &[DEBUG_LINK, "--add-section", "--update-section"];
 
 fn parse(words: &[String]) -> PlanResult<Arguments> {
     let mut found = Arguments::default();
@@ -143,6 +145,10 @@ fn parse(words: &[String]) -> PlanResult<Arguments> {
 
 pub(super) fn plan(mut context: Context<'_>, words: Vec<String>) -> PlanResult<PlannedThunk> {
     let arguments = parse(&words)?;
+    // The link has a checksum of the file, which differs between the copies of a project.
+    if context.maps_paths() && words.iter().any(|word| word.starts_with(DEBUG_LINK)) {
+        return Err(LocalReason::Option(DEBUG_LINK.to_owned()).into());
+    }
     for file in &arguments.inputs {
         context.input(file)?;
     }

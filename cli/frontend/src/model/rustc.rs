@@ -79,8 +79,7 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
         return Err(LocalReason::Toolchain("rustup selects the compiler".to_owned()).into());
     }
     context.variable(PACKAGE).ok_or(LocalReason::Unclear("not a call by Cargo"))?;
-    let packages = cargo_home(&context);
-    context.move_installations(packages);
+    context.move_installations();
     native::spell_out(&context, &arguments, &mut words)?;
     let links = arguments.links();
     crates::add(&mut context, &arguments.externs, &arguments.dependencies, arguments.bundles())?;
@@ -96,8 +95,7 @@ pub(super) fn plan(mut context: Context<'_>, mut words: Vec<String>) -> PlanResu
     path_dependence(&mut context, &arguments, &environment);
     let mut all = vec![context.program.to_string_lossy().into_owned()];
     all.extend(words);
-    // A debugger that is started in the root of the project finds the sources.
-    let maps = context.mapped_directories("/proc/self/cwd").into_iter();
+    let maps = context.mapped_directories(crate::own_paths::NEUTRAL_ROOT).into_iter();
     all.extend(maps.map(|(old, new)| format!("--remap-path-prefix={old}={new}")));
     let description = format!("rustc {}", arguments.crate_name);
     let mut planned = context.finish(Draft {
@@ -127,13 +125,6 @@ fn remove_width(words: &mut Vec<String>) -> Option<u16> {
 /// Returns the argument with which rustc fits its messages into a terminal, if these messages depend on it.
 pub fn width_argument(width: u16, messages: &[u8]) -> Option<String> {
     memchr::memmem::find(messages, br#""spans":[{"#).map(|_| format!("{WIDTH}{width}"))
-}
-
-/// Returns the directory in which Cargo keeps the sources of dependencies.
-fn cargo_home(context: &Context<'_>) -> Option<PathBuf> {
-    let usual = || Some(Path::new(context.variable("HOME")?).join(".cargo"));
-    let home = context.variable("CARGO_HOME").map(PathBuf::from).or_else(usual)?;
-    home.is_absolute().then(|| home.canonicalize().ok())?
 }
 
 fn outputs(context: &mut Context<'_>, arguments: &Arguments) -> PlanResult<()> {

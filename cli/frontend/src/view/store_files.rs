@@ -3,7 +3,7 @@
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use foldhash::HashMap;
@@ -23,12 +23,19 @@ use crate::plan::{FileSource, Files, ReadError};
 pub struct StoreFiles {
     store: Store,
     names: RwLock<HashMap<Inode, (FileStamp, ValueName)>>,
+    /// Root of a project whose outputs have [their own paths](crate::own_paths).
+    mapped_root: Option<PathBuf>,
 }
 
 impl StoreFiles {
     /// Creates an instance with an empty cache.
     pub fn new(store: Store) -> Self {
-        Self { store, names: RwLock::default() }
+        Self { store, names: RwLock::default(), mapped_root: None }
+    }
+
+    /// Lets the files below a root stand for the shared outputs of which earlier builds have made them.
+    pub fn with_mapped_root(self, root: Option<&Path>) -> Self {
+        Self { mapped_root: root.map(Path::to_owned), ..self }
     }
 
     /// Returns the content of the file at `path`, which has this metadata.
@@ -48,11 +55,19 @@ impl StoreFiles {
 
     fn name(&self, path: &Path, stamp: &FileStamp) -> io::Result<ValueName> {
         let settled = stamp.is_settled();
-        let named = self.store.name_file(path).map_err(into_io)?;
+        let name = match self.origin_of(path) {
+            Some(origin) => origin,
+            None => self.store.name_file(path).map_err(into_io)?.name,
+        };
         if settled {
-            self.cache_name(*stamp, named.name);
+            self.cache_name(*stamp, name);
         }
-        Ok(named.name)
+        Ok(name)
+    }
+
+    fn origin_of(&self, path: &Path) -> Option<ValueName> {
+        self.mapped_root.as_ref().filter(|root| path.starts_with(root))?;
+        self.store.origin(self.store.hash_file(path).ok()?.name.digest()).map(ValueName)
     }
 
     /// Records the content of a file with this metadata, without reading it. The caller has just

@@ -34,6 +34,9 @@ pub(super) const VIEW: &str = "view";
 /// Directory of the report and of changed files.
 pub(super) const RESULT: &str = "/.mesh/result";
 
+/// Tag of [`RESULT`], the only output.
+pub const REPORT_TAG: &str = "result";
+
 /// Name of the report.
 pub(super) const REPORT: &str = "report";
 

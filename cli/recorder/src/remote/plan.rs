@@ -23,7 +23,7 @@ use super::command::RemoteCommand;
 use super::describe::Describer;
 use super::installation::{Installation, put_files};
 use super::layout::{
-    BLOCK, OBJECTS, OCCURRENCE, PROGRAM, REQUESTER, RESULT, SETTINGS, Settings, VIEW,
+    BLOCK, OBJECTS, OCCURRENCE, PROGRAM, REPORT_TAG, REQUESTER, RESULT, SETTINGS, Settings, VIEW,
 };
 use super::prediction::{Common, Prediction};
 use super::requester::{Requester, Variables};
@@ -117,7 +117,7 @@ impl RemotePlanner {
         for (name, content) in self.files_of(&own)? {
             spec.inputs.insert(parse(&format!("{}/{name}", OBJECTS[0]))?, Input::file(content));
         }
-        let tag: Tag = parse("result")?;
+        let tag: Tag = parse(REPORT_TAG)?;
         spec.outputs.insert(tag.clone(), Output::required(parse(RESULT)?));
         let thunk = Arc::new(Thunk::try_from(spec).map_err(OnlyHere::of_error)?);
         let (name, bytes) = thunk.encode().map_err(OnlyHere::of_error)?;

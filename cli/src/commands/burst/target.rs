@@ -8,9 +8,8 @@ use super::invocation::{self, Credentials};
 use super::{kubernetes, slurm};
 use crate::args::{BurstArgs, Target};
 use crate::commands::ephemeral;
+pub(super) use crate::commands::visit::TICKET_VARIABLE;
 use crate::commands::xargs::line_of;
-
-pub(super) const TICKET_VARIABLE: &str = "MESH_TICKET";
 
 /// Memory that a worker requests from a scheduler for each of its cores, in bytes: enough for most compiles of C++.
 pub(super) const MEMORY_PER_SLOT: u64 = 2 << 30;

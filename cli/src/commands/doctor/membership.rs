@@ -29,7 +29,8 @@ fn check(name: &str, status: Status, detail: String, hint: &'static str) -> Chec
 }
 
 fn membership(details: &Details) -> Check {
-    let problems = status::revocation_warning().into_iter().chain(details.warnings.iter().cloned());
+    let revoked = status::saved_membership().as_ref().and_then(status::revocation_warning);
+    let problems = revoked.into_iter().chain(details.warnings.iter().cloned());
     let problems = problems.collect::<Vec<_>>().join(". Also, ");
     let (status, detail) = match details.expires_s {
         None => {

@@ -11,7 +11,7 @@ use mesh_supervisor::placeholder;
 use serde_json::{Map, Value, json};
 
 use super::{ForceContext, ForceFailure};
-use crate::commands::{print_line, resolve};
+use crate::commands::{explain, print_line, resolve};
 use crate::error::CliError;
 use crate::{exit, history};
 
@@ -80,7 +80,10 @@ pub(crate) fn fill_placeholder(
     output: &OutputRef,
     object: &OutputObject,
 ) -> Result<(), CliError> {
-    let mut content = store.open_checked(value_of(object)?.digest())?;
+    let file = explain::absolute(path)?;
+    let around = mesh_recorder::root_of(file.parent().unwrap_or(&file));
+    let root = history::root_of(&file).unwrap_or(&around);
+    let (mut content, _) = placeholder::open_output(store, value_of(object)?, root.to_str())?;
     let executable = matches!(object, OutputObject::File { executable: true, .. });
     placeholder::fill_at(path, output.clone(), &mut content, executable).map_err(CliError::io(path))
 }

@@ -40,6 +40,10 @@ pub(crate) fn run(store: &Store, args: &SubmitArgs) -> Result<u8, CliError> {
         let text = "the project has workers.allow or workers.deny, but any member may keep and run a submitted job";
         return Err(CliError::new(exit::USAGE, text).hint("run the command without `mesh submit`"));
     }
+    if settings.send.audience().builders.is_some() {
+        let text = "the project has workers.results-from, but a submitted job uses the results of any member";
+        return Err(CliError::new(exit::USAGE, text).hint("run the command without `mesh submit`"));
+    }
     let mut variables = None;
     let now: Span = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().into();
     let (targets, continuation) = if deferred::is_own_command(&args.command) {

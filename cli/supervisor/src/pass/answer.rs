@@ -350,8 +350,7 @@ impl Answerer<'_> {
         let path_bound = self.pass.context.path_dependence(&planned);
         let path_bound = path_bound.or_else(|| project::other_obstacle(&planned));
         if let Some(reason) = &path_bound {
-            let remedy = planned.path_remedy().filter(|_| self.pass.context.relocation.is_some());
-            let advice = remedy.map(|it| it.to_string());
+            let advice = self.pass.context.path_remedy(&planned).map(|it| it.to_string());
             events.emit(&Event::PathBound { reason: reason.clone(), advice });
         }
         self.pass.context.record_step(FinishedStep {

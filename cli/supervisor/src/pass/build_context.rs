@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mesh_events::{Event, Events};
-use mesh_frontend::{Frontends, Inode, PlannedThunk, Settings};
+use mesh_frontend::{Frontends, Inode, PathBinding, PathRemedy, PlannedThunk, Settings};
 use mesh_node::driver::Offload;
-use mesh_protocol::name::{ThunkName, ValueName};
+use mesh_protocol::name::{Digest, ThunkName, ValueName};
 use mesh_protocol::relocation::Relocation;
 use mesh_protocol::sched::force::ForcePolicy;
 use mesh_protocol::thunk::Thunk;
@@ -17,7 +17,7 @@ use mesh_protocol::time::Span;
 use mesh_recorder::{BuildError, ErrorKind};
 use mesh_runner::{OffloadPolicy, Reach, Session, SessionOptions};
 use mesh_sandbox::BestEngine;
-use mesh_store::Store;
+use mesh_store::{ObjectReader, Store};
 use parking_lot::Mutex;
 
 use super::local_calls::LocalCalls;
@@ -52,6 +52,7 @@ pub(crate) struct BuildContext {
     pub(crate) root: PathBuf,
     /// Relocation of the project, so that its path does not matter.
     pub(crate) relocation: Option<Arc<Relocation>>,
+    maps_paths: bool,
     pub(crate) console: Arc<dyn Presenter>,
     pub(crate) tools: InterposedTools,
     /// Open files that the build inherits beside its standard streams, by their descriptors.
@@ -131,6 +132,7 @@ impl BuildContext {
             events,
             root,
             relocation,
+            maps_paths: options.map_paths,
             console,
             tools,
             inherited: super::stdin::inherited(),
@@ -169,6 +171,29 @@ impl BuildContext {
     /// Returns the relocation for a call whose result may be independent of the project's path.
     pub(crate) fn relocation_of(&self, planned: &PlannedThunk) -> Option<Arc<Relocation>> {
         project::relocation_of(self.relocation.as_ref(), planned)
+    }
+
+    /// Returns the root, if outputs have the neutral one in its place.
+    pub(crate) fn mapped_root(&self) -> Option<&str> {
+        self.relocation.as_ref().filter(|_| self.maps_paths).map(|it| it.root().as_str())
+    }
+
+    /// Returns the bytes of the file for an output, and their digest.
+    pub(crate) fn open_output(
+        &self,
+        name: ValueName,
+    ) -> Result<(ObjectReader, Digest), BuildError> {
+        Ok(crate::placeholder::open_output(&self.store, name, self.mapped_root())?)
+    }
+
+    /// Returns the change with which other copies of the project could use the result of a call.
+    pub(crate) fn path_remedy(&self, planned: &PlannedThunk) -> Option<PathRemedy> {
+        match planned.path_remedy().filter(|_| self.relocation.is_some())? {
+            PathRemedy::MapPaths if self.maps_paths => {
+                (planned.path_binding == Some(PathBinding::RunPath)).then_some(PathRemedy::Origin)
+            }
+            remedy => Some(remedy),
+        }
     }
 
     /// Returns the reason why a call has to run at the path of its project.

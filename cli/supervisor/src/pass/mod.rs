@@ -190,7 +190,11 @@ impl Pass {
             Placeholders::new(Some(Arc::clone(&parts.journal))).reporting_to(parts.undo.clone());
         let state = PassState { occurrences: parts.earlier_calls.clone(), ..PassState::default() };
         Arc::new(Self {
-            files: BuildFiles::new(parts.context.store.clone(), placeholders),
+            files: BuildFiles::new(
+                parts.context.store.clone(),
+                parts.context.mapped_root(),
+                placeholders,
+            ),
             context: parts.context,
             slot_manager,
             exits,
@@ -470,9 +474,9 @@ impl Pass {
     fn fill(&self, inode: Inode, object: &OutputObject) -> Result<(), BuildError> {
         let _writing = self.writing()?;
         let (name, executable) = file_of(object)?;
-        let mut bytes = self.context.store.open_checked(name.digest())?;
+        let (mut bytes, content) = self.context.open_output(name)?;
         let path = self.files.placeholders.path(inode).unwrap_or_default();
-        let filled = self.files.placeholders.fill(inode, (&mut bytes, name.digest()), executable);
+        let filled = self.files.placeholders.fill(inode, (&mut bytes, content), executable);
         match filled.map_err(BuildError::io(&path))? {
             Fill::Done(filled) => {
                 self.files.stored.record(&filled.metadata, name);

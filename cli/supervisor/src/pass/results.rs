@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use mesh_frontend::manual_links::{self};
-use mesh_frontend::{OverwriteMode, PlannedOutput};
+use mesh_frontend::{OverwriteMode, PlannedOutput, own_paths};
 use mesh_node::ansi::strip_ansi;
 use mesh_protocol::limits;
-use mesh_protocol::name::ValueName;
+use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::thunk::{Reduction, is_cut};
 use mesh_recorder::{BuildError, ErrorKind};
 use mesh_store::{ObjectReader, Store};
@@ -57,7 +57,7 @@ impl Results<'_> {
             if may_stay(output) && is_there() {
                 continue;
             }
-            let bytes = self.pass.context.store.open_checked(name.digest())?;
+            let (bytes, content) = self.pass.context.open_output(name)?;
             // Decided before the old file is saved, which creates another link to it.
             let mode = materialise::mode_for(output, executable, umask);
             let (path, overwrite) = (output.path.clone(), self.overwrite_mode(output));
@@ -65,6 +65,7 @@ impl Results<'_> {
                 file: OutputFile { path, name, mode, overwrite },
                 executable,
                 bytes,
+                content,
             });
         }
         let (stdout, stderr) = self.tool_output(reduction, rules)?;
@@ -88,10 +89,10 @@ impl Results<'_> {
         for PlannedOutput { path, .. } in &result.removed {
             std::fs::remove_file(path).map_err(BuildError::io(path))?;
         }
-        for ResultFile { file, executable, mut bytes } in result.files {
+        for ResultFile { file, executable, mut bytes, content } in result.files {
             let written = materialise::write(&file, &mut bytes)?;
             if let Some(transaction) = saving {
-                let noted = transaction.undo.wrote(&file.path, &written, file.name.digest());
+                let noted = transaction.undo.wrote(&file.path, &written, content);
                 noted.map_err(BuildError::io("the undo log"))?;
             }
             self.pass.files.stored.record(&written, file.name);
@@ -171,6 +172,9 @@ impl Results<'_> {
         };
         let (stdout, stderr) = (read(reduction.stdout)?, read(reduction.stderr)?);
         let stderr = self.at_width(reduction.thunk, stderr, rules.width)?;
+        // Linkers take the places in their messages from debug information.
+        let root = self.pass.context.mapped_root();
+        let stderr = root.and_then(|root| own_paths::in_text(&stderr, root)).unwrap_or(stderr);
         if rules.is_merged && !stdout.is_empty() && !stderr.is_empty() {
             let text = "it prints to both streams, whose order is not recorded";
             return Err(BuildError::new(ErrorKind::Data, text));
@@ -213,4 +217,5 @@ struct ResultFile {
     file: OutputFile,
     executable: bool,
     bytes: ObjectReader,
+    content: Digest,
 }

@@ -19,8 +19,9 @@ pub(crate) struct BuildFiles {
 
 impl BuildFiles {
     /// Creates a view that copies the content of files to this store.
-    pub(crate) fn new(store: Store, placeholders: Placeholders) -> Self {
-        Self { stored: StoreFiles::new(store), placeholders }
+    pub(crate) fn new(store: Store, mapped_root: Option<&str>, placeholders: Placeholders) -> Self {
+        let stored = StoreFiles::new(store).with_mapped_root(mapped_root.map(Path::new));
+        Self { stored, placeholders }
     }
 
     /// Returns the output that the placeholder at `path` stands for, whichever build created it.

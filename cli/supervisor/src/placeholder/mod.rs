@@ -6,6 +6,7 @@
 //! is written into this inode, and all its names have it. It gets the time at which the placeholder
 //! was written ([`times`]), so that `make` sees the order in which its commands ran.
 
+mod content;
 pub(crate) mod files;
 pub(crate) mod materialise;
 mod times;
@@ -26,6 +27,7 @@ use mesh_protocol::name::{Digest, OutputRef};
 use mesh_store::ObjectReader;
 use parking_lot::Mutex;
 
+pub use self::content::open_output;
 use crate::undo::journal::Journal;
 use crate::undo::{Intent, Lease, UndoLog};
 

@@ -33,6 +33,8 @@ pub struct Details {
     pub disputes: Vec<crate::leasing::Withdrawal>,
     /// True if the node verifies results of trusted members.
     pub checks_results: bool,
+    /// State of the results that members keep for each other.
+    pub copies: crate::records::CopyCounts,
 }
 
 /// Details of another member.
@@ -204,6 +206,7 @@ impl Details {
             withdrawals: Vec::new(),
             disputes: Vec::new(),
             checks_results: false,
+            copies: Default::default(),
         }
     }
 }

@@ -44,7 +44,8 @@ use mesh_protocol::peer::PeerId;
 use mesh_protocol::records::{Closest, Target};
 use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{
-    Grant, MeshId, PeerRegistry as _, Refusal, Revocation, Roles, Secret, Ticket, TicketId,
+    Certificate, Grant, MeshId, PeerRegistry as _, Refusal, Revocation, Roles, Secret, Ticket,
+    TicketId,
 };
 use mesh_protocol::wire::roster::Profile;
 use serde::{Deserialize, Serialize};
@@ -543,6 +544,16 @@ impl SwarmHandle {
     pub(crate) fn is_excluded(&self, volunteer: PeerId) -> bool {
         let membership = self.membership.lock();
         membership.is_convicted(volunteer) || membership.is_revoked(volunteer)
+    }
+
+    /// Returns the certificate of this node.
+    pub(crate) fn certificate(&self) -> Option<Certificate> {
+        self.membership.lock().certificate().cloned()
+    }
+
+    /// Returns true if a revocation ends this certificate, or that of its admin.
+    pub(crate) fn excludes(&self, certificate: &Certificate) -> bool {
+        self.membership.lock().excludes(certificate)
     }
 
     /// Returns a channel that changes with each conviction and revocation.

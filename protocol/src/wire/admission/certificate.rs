@@ -108,6 +108,7 @@ pub struct UnknownRole;
 
 /// The volunteers of one ticket, which count as one. The issuer writes it at the end of their names, as in
 /// `attic@1f0c9a3e`: a grant has no other place for it, and no volunteer can then take the name of a trusted member.
+/// A trusted member gets such a name if it [asks for one](Cohort::is_requested).
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Cohort(pub u32);
 
@@ -120,6 +121,20 @@ impl Cohort {
             name.pop();
         }
         name + &suffix
+    }
+
+    /// Returns true if a name ends in `@`, or as if it had a ticket. The issuer then writes the real one.
+    pub fn is_requested(name: &str) -> bool {
+        let is_ticket = |end: &str| {
+            end.len() == limits::ID_DIGITS_MIN && end.bytes().all(|it| it.is_ascii_hexdigit())
+        };
+        clean_name(name).rsplit_once('@').is_some_and(|(_, end)| end.is_empty() || is_ticket(end))
+    }
+
+    /// Returns true if the name of a member has the ticket whose id begins with this text.
+    pub fn is_in_name(ticket: &str, name: &str) -> bool {
+        let end = name.rsplit_once('@').map(|(_, end)| end);
+        Self::is_requested(name) && end.is_some() && ticket.get(..limits::ID_DIGITS_MIN) == end
     }
 }
 

@@ -74,18 +74,27 @@ pub(crate) fn path_dependence(
         let sanitizes = words.iter().any(|word| word.starts_with("-fsanitize"));
         is_mapped(DEBUG_MAPS) && is_mapped(MACRO_MAPS) && !sanitizes
     };
+    let mut named = call.sources.iter().map(|source| &source.path).chain(&call.forced);
+    let is_absolute = uses.has_absolute_headers || named.any(|path| relocation.is_in(path));
+    let is_deriving = |word: &&String| DERIVING.iter().any(|name| word.starts_with(name));
+    let deriving = words.iter().find(is_deriving).filter(|_| is_absolute).cloned();
     let recording = words.iter().find(|word| is_recording(word)).cloned();
+    // The reasons that no map removes come first, so that the advice to map paths holds.
     let recording = match call {
-        _ if debugs(call, words) && !is_mapped(DEBUG_MAPS) => Some(PathBinding::DebugInformation),
-        // Intermediate code is compressed, so that no search would find the path in it.
-        _ if call.link_time && !is_mapped_everywhere() => Some(PathBinding::IntermediateCode),
         _ if call.coverage_notes => Some(PathBinding::Coverage),
         _ if call.precompiles && words.iter().any(|it| relocation.is_in(it)) => {
             Some(PathBinding::PrecompiledHeader)
         }
-        _ if has_run_path(call, relocation) => Some(PathBinding::RunPath),
         _ => recording.or_else(|| recorded_word(words, relocation)).map(PathBinding::Argument),
     };
+    let recording = recording.or_else(|| match call {
+        _ if debugs(call, words) && !is_mapped(DEBUG_MAPS) => {
+            Some(deriving.clone().map_or(PathBinding::DebugInformation, PathBinding::Argument))
+        }
+        // Intermediate code is compressed, so that no search would find the path in it.
+        _ if call.link_time && !is_mapped_everywhere() => Some(PathBinding::IntermediateCode),
+        _ => has_run_path(call, relocation).then_some(PathBinding::RunPath),
+    });
     if let Some(reason) = recording {
         return Found::Dependence(reason);
     }
@@ -103,11 +112,8 @@ pub(crate) fn path_dependence(
     if writes_paths && !is_mapped(MACRO_MAPS) {
         return Found::Dependence(PathBinding::Preprocessing);
     }
-    let mut named = call.sources.iter().map(|source| &source.path).chain(&call.forced);
-    let is_absolute = uses.has_absolute_headers || named.any(|path| relocation.is_in(path));
-    let is_deriving = |word: &&String| DERIVING.iter().any(|name| word.starts_with(name));
-    if is_absolute && let Some(option) = words.iter().find(is_deriving) {
-        return Found::Dependence(PathBinding::Argument(option.clone()));
+    if let Some(option) = deriving {
+        return Found::Dependence(PathBinding::Argument(option));
     }
     // Maps do not apply to the names of types.
     if is_absolute && uses.is_in_types {
@@ -274,6 +280,8 @@ mod tests {
             ),
             ("-fsanitize=address -c a.c", none, Found::Nothing),
             ("-fsanitize=address -c /home/p/a.c", none, argument("-fsanitize=address")),
+            ("-g -fsanitize=address -c /home/p/a.c", none, argument("-fsanitize=address")),
+            ("-g --coverage -c a.c", none, yes(PathBinding::Coverage)),
             ("--coverage -c a.c", none, yes(PathBinding::Coverage)),
             ("-fprofile-generate -c a.c", none, argument("-fprofile-generate")),
             ("-DDATA=\"/home/p/data\" -c a.c", none, argument("-DDATA=\"/home/p/data\"")),

@@ -1,52 +1,76 @@
-//! Makes the run paths of libtool relative, for `--map-paths`.
-//!
-//! Until they are installed, libtool keeps libraries in directories named `.libs`, and links their users with the
-//! absolute paths of these directories. It never moves such a file, but links it again to install it. A path from `$ORIGIN`
-//! (ld.so(8)) therefore finds the same libraries. Other builds may copy their programs, or check the run path as CMake does.
+//! Gives the run paths of a link the [neutral root](crate::own_paths), so that copies of a project share it.
 
-use std::path::Path;
-use std::rc::Rc;
+use crate::own_paths::{NEUTRAL_ROOT, shortened};
 
-use crate::call::options::{Invocation, Mode};
-use crate::context::Context;
+const OPTION: &str = "-Wl,";
 
-const DIRECTORY: &str = "/.libs";
+/// Returns the words of a link with neutral run paths, or `None` if they stay as they are.
+pub(super) fn neutral(words: &[String], root: &str) -> Option<Vec<String>> {
+    let (mut mapped, mut searched) = (Vec::new(), Vec::new());
+    let mut is_value = false;
+    for word in words {
+        let Some(parts) = word.strip_prefix(OPTION) else {
+            mapped.push(word.clone());
+            continue;
+        };
+        let parts = parts.split(',').map(|part| {
+            let (name, value) = match std::mem::take(&mut is_value) {
+                true => ("", part),
+                false => {
+                    part.split_inclusive('=').next().map_or(("", ""), |it| part.split_at(it.len()))
+                }
+            };
+            if !["", "-rpath=", "--rpath="].contains(&name) {
+                is_value = ["-rpath", "--rpath"].contains(&name);
+                return Some(part.to_owned());
+            }
+            searched.push(value);
+            Some(format!("{name}{}", neutral_list(value, root)?))
+        });
+        mapped.push(format!("{OPTION}{}", parts.collect::<Option<Vec<_>>>()?.join(",")));
+    }
+    (mapped != words).then_some(())?;
+    // The linker searches run paths too, in their order.
+    mapped.extend(searched.iter().filter(|it| !it.is_empty()).map(|it| search_option(it)));
+    Some(mapped)
+}
 
-/// Returns the words of a link with relative run paths, or `None` if they stay as they are.
-pub(super) fn relative(
-    context: &Context<'_>,
-    call: &Invocation,
-    words: &[String],
-) -> Option<Vec<String>> {
-    let output = call.output.as_ref().filter(|_| call.mode == Mode::Link)?;
-    let origin = in_project(context, output.rfind('/').map_or(".", |at| &output[..=at]))?;
-    let mut mapped = words.to_vec();
-    let mut for_linker = Vec::new();
-    for (at, pair) in words.windows(2).enumerate().filter(|(_, pair)| pair[0] == "-Wl,-rpath") {
-        let path = pair[1].strip_prefix("-Wl,").filter(|path| !path.contains([',', ':']))?;
-        // The linker searches run paths too, in their order, but has another `$ORIGIN`.
-        for_linker.push(format!("-Wl,-rpath-link,{path}"));
-        if path.starts_with('/')
-            && path.ends_with(DIRECTORY)
-            && let Some(directory) = in_project(context, path)
-        {
-            mapped[at + 1] = format!("-Wl,{}", from_origin(&origin, &directory));
-            mapped.append(&mut for_linker);
+/// Returns the option with which the linker searches directories for the libraries that other ones need.
+pub(super) fn search_option(directories: &str) -> String {
+    format!("{OPTION}-rpath-link,{directories}")
+}
+
+/// Returns `None` if a build could not turn the list back into the given one.
+fn neutral_list(list: &str, root: &str) -> Option<String> {
+    let entries = list.split(':').map(|entry| match entry.strip_prefix(root) {
+        Some(rest) if rest.is_empty() || rest.starts_with('/') => format!("{NEUTRAL_ROOT}{rest}"),
+        _ => entry.to_owned(),
+    });
+    let neutral = Vec::from_iter(entries).join(":");
+    (neutral == list || shortened(neutral.as_bytes(), root).is_some()).then_some(neutral)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn run_paths_in_the_project_become_neutral_in_every_spelling() {
+        let map = |line: &str| {
+            let words = Vec::from_iter(line.split(' ').map(str::to_owned));
+            Some(neutral(&words, "/p")?.join(" ").replace(NEUTRAL_ROOT, "@"))
+        };
+        for (line, wanted) in [
+            (
+                "a.o -Wl,-rpath,/p/b:/usr:",
+                Some("a.o -Wl,-rpath,@/b:/usr: -Wl,-rpath-link,/p/b:/usr:"),
+            ),
+            ("-Wl,-rpath -Wl,/p/.libs", Some("-Wl,-rpath -Wl,@/.libs -Wl,-rpath-link,/p/.libs")),
+            ("-Wl,-z,now,-rpath=/p,/p/x.o", Some("-Wl,-z,now,-rpath=@,/p/x.o -Wl,-rpath-link,/p")),
+            ("-Wl,-rpath,/pq -Wl,-rpath-link,/p/b", None),
+            (&format!("-Wl,-rpath,/p/{}", "x".repeat(200)), None),
+        ] {
+            assert_eq!(map(line).as_deref(), wanted, "{line}");
         }
     }
-    (mapped != words).then_some(mapped)
-}
-
-/// Returns the real path of a directory, if it is in the project and a run path can name it.
-fn in_project(context: &Context<'_>, path: &str) -> Option<Rc<str>> {
-    let real = context.view.resolve(context.cwd, path)?.real;
-    let is_plain = !real.contains([',', ':', '$']);
-    (is_plain && Path::new(&*real).starts_with(context.view.root()?)).then_some(real)
-}
-
-fn from_origin(origin: &str, directory: &str) -> String {
-    let common = origin.split('/').zip(directory.split('/')).take_while(|(a, b)| a == b).count();
-    let up = origin.split('/').skip(common).map(|_| "..");
-    let parts = ["$ORIGIN"].into_iter().chain(up).chain(directory.split('/').skip(common));
-    Vec::from_iter(parts).join("/")
 }

@@ -1,5 +1,8 @@
 //! `mesh explain`: why a step ran, or would run.
 
+mod fingerprints;
+mod team;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::fmt::Display;
@@ -13,12 +16,14 @@ use mesh_protocol::tree::TreeEntry;
 use mesh_recorder::{Maker, Recorder, Standing};
 use mesh_store::Store;
 
+use self::team::Colleague;
+pub(crate) use self::team::Misses;
 use super::resolve::thunk;
 use super::{explain_watched, print_line};
 use crate::args::ExplainArgs;
-use crate::config::{BuildFlags, BuildSettings, Config, home};
+use crate::config::{self, BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
-use crate::history::{History, Origin};
+use crate::history::{self, History, Origin};
 use crate::record::summary::{LocalCall, WatchedCall};
 use crate::{exit, tool_call};
 
@@ -53,9 +58,13 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
         .ok()
         .filter(|_| !origin.is_repeated)
         .and_then(|new| nearest(store, &history, file, (origin.thunk, &new)));
+    let colleague = history::root_of(file)
+        .filter(|_| !origin.reused)
+        .and_then(|root| team::compare(store, root, &thunk(store, origin.thunk).ok()?));
     if json {
         return print_line(serde_json::json!({
             "file": file, "thunk": origin.thunk, "reused": origin.reused,
+            "member": colleague.as_ref().map(json_of),
             "previous": nearest.as_ref().map(|nearest| nearest.thunk),
             "path_bound": origin.path_bound, "at_s": origin.at_s,
             "differences": nearest.map(|nearest| nearest.differences),
@@ -76,7 +85,31 @@ fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> 
             print_line(format_args!("{what}: no earlier build in this home has made the file."))?;
         }
     }
+    colleague.iter().try_for_each(print_colleague)?;
     print_path_dependence(origin.path_bound.as_deref())
+}
+
+fn json_of(colleague: &Colleague) -> serde_json::Value {
+    serde_json::json!({ "name": colleague.member, "differences": colleague.lines() })
+}
+
+fn print_colleague(colleague: &Colleague) -> Result<(), CliError> {
+    let (member, lines) = (&colleague.member, colleague.lines());
+    if lines.is_empty() {
+        return print_line(format_args!("The step of {member} has the same arguments and inputs."));
+    }
+    print_line(format_args!("Differences from the step of {member}:"))?;
+    print_some(&lines)
+}
+
+fn print_some(differences: &[String]) -> Result<(), CliError> {
+    for line in differences.iter().take(SHOWN) {
+        print_line(format_args!("  {line}"))?;
+    }
+    match differences.len().saturating_sub(SHOWN) {
+        0 => Ok(()),
+        more => print_line(format_args!("  and {more} more (see --json)")),
+    }
 }
 
 fn print_path_dependence(reason: Option<&str>) -> Result<(), CliError> {
@@ -102,8 +135,13 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
     let mut environment: BTreeMap<String, String> = variables.collect();
     environment.insert("PATH".to_owned(), path.to_string_lossy().into_owned());
-    let settings = BuildSettings::of(&Config::of_home()?, BuildFlags::default());
-    let root = settings.root.value.unwrap_or_else(|| mesh_recorder::root_of(&directory));
+    let settings = BuildSettings::of(&Config::of_project()?, BuildFlags::default());
+    let around_both = || settings.map_paths.value.then(|| config::common_root(&directory))?;
+    let root = settings
+        .root
+        .value
+        .or_else(around_both)
+        .unwrap_or_else(|| mesh_recorder::root_of(&directory));
     let arguments = words.to_vec();
     let call = Call { program, arguments, working_directory: directory, environment, input: None };
     let step = match mesh_supervisor::predict(store, &root, settings.map_paths.value, &call)? {
@@ -132,14 +170,26 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
         true => None,
         false => nearest(store, &history, &made, (step.name, &step.planned.thunk)),
     };
+    let asks = !step.is_known && !settings.local.value && !store.is_forgotten(step.name)?;
+    let holder = asks.then(|| team::holder_of(step.shared_name)).flatten();
+    let colleague = (asks && holder.is_none())
+        .then(|| team::compare(store, &root, &step.planned.thunk))
+        .flatten();
     if json {
         return print_line(serde_json::json!({
-            "outcome": if step.is_known { "reuse" } else { "run" },
+            "outcome": if step.is_known || holder.is_some() { "reuse" } else { "run" },
+            "holder": holder,
+            "member": colleague.as_ref().map(json_of),
             "thunk": step.name,
             "previous": nearest.as_ref().map(|nearest| nearest.thunk),
             "path_bound": step.path_bound,
             "differences": nearest.map(|nearest| nearest.differences),
         }));
+    }
+    if let Some(holder) = holder {
+        return print_line(format_args!(
+            "The member {holder} has the result, so the call would run nothing."
+        ));
     }
     match &nearest {
         _ if step.is_known => {
@@ -149,6 +199,7 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
         Some(nearest) => nearest.print("The call would run", &made)?,
         None => print_line("The call would run: no earlier build in this home has made its file.")?,
     }
+    colleague.iter().try_for_each(print_colleague)?;
     print_path_dependence(step.path_bound.as_deref())
 }
 
@@ -176,13 +227,7 @@ impl Nearest {
                 self.file.display()
             ))?,
         }
-        for line in self.differences.iter().take(SHOWN) {
-            print_line(format_args!("  {line}"))?;
-        }
-        match self.differences.len().saturating_sub(SHOWN) {
-            0 => Ok(()),
-            more => print_line(format_args!("  and {more} more (see --json)")),
-        }
+        print_some(&self.differences)
     }
 }
 

@@ -1,0 +1,162 @@
+//! The neutral path that stands for the root of a project in shared outputs, and its replacement by the real one.
+//!
+//! With [`Settings::map_paths`](crate::Settings::map_paths), debug information and run paths name [`NEUTRAL_ROOT`]. The store
+//! keeps such an output as it is, and each build writes its own root into the file that it makes of it. No offset in the
+//! file changes, because the neutral path is longer than the real one.
+
+use std::ops::Range;
+
+use memchr::memmem;
+use object::read::archive::ArchiveFile;
+use object::read::elf::{FileHeader, SectionHeader as _};
+use object::{Endianness, elf};
+
+/// A long spelling of the working directory that no tool shortens. Where it cannot be replaced, as in compressed sections,
+/// a debugger that starts in the root still finds the sources.
+pub const NEUTRAL_ROOT: &str = "/proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/root\
+                                /proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/root/proc/self/cwd";
+
+/// Number of bytes at the end of the neutral path that stay as they are, with all that follows. Linkers let a string
+/// share the end of a longer one.
+const SHARED_END: usize = 16;
+
+/// Returns true for the first bytes of a file that may have paths to replace.
+pub fn may_have_paths(head: &[u8]) -> bool {
+    head.starts_with(&elf::ELFMAG) || head.starts_with(b"!<arch>\n")
+}
+
+/// Replaces the neutral path in a text by the root. Returns `None` if the text has none.
+pub fn in_text(text: &[u8], root: &str) -> Option<Vec<u8>> {
+    let (mut own, mut done) = (Vec::new(), 0);
+    for at in memmem::find_iter(text, NEUTRAL_ROOT) {
+        own.extend_from_slice(&text[done..at]);
+        own.extend_from_slice(root.as_bytes());
+        done = at + NEUTRAL_ROOT.len();
+    }
+    (done > 0).then(|| [&own, &text[done..]].concat())
+}
+
+/// Returns what replaces the beginning of a string in a table, if the string can become as short as it should.
+pub(crate) fn shortened(string: &[u8], root: &str) -> Option<Vec<u8>> {
+    let room = memmem::rfind(string, NEUTRAL_ROOT.as_bytes())? + NEUTRAL_ROOT.len() - SHARED_END;
+    let mut own = in_text(string, root).filter(|own| own.len() < room)?;
+    own.resize(room, 0);
+    Some(own)
+}
+
+/// Writes the root into an ELF file, or into those of an archive. Returns true if that has changed anything.
+pub fn in_file(bytes: &mut [u8], root: &str) -> bool {
+    if root.len() > NEUTRAL_ROOT.len() || memmem::find(bytes, NEUTRAL_ROOT.as_bytes()).is_none() {
+        return false;
+    }
+    let mut has_changed = false;
+    for member in members(bytes) {
+        let Some(file) = bytes.get_mut(member) else { continue };
+        let all = sections::<elf::FileHeader64<Endianness>>(file)
+            .or_else(|| sections::<elf::FileHeader32<Endianness>>(file));
+        for (range, is_table) in all.unwrap_or_default() {
+            has_changed |= file.get_mut(range).is_some_and(|it| in_section(it, is_table, root));
+        }
+    }
+    has_changed
+}
+
+fn range((start, length): (u64, u64)) -> Option<Range<usize>> {
+    Some(usize::try_from(start).ok()?..usize::try_from(start.checked_add(length)?).ok()?)
+}
+
+/// Returns the members of an archive, or else the whole file.
+fn members(bytes: &[u8]) -> Vec<Range<usize>> {
+    match ArchiveFile::parse(bytes) {
+        Ok(archive) => archive.members().map_while(|it| range(it.ok()?.file_range())).collect(),
+        Err(_) => Vec::from_iter(std::iter::once(0..bytes.len())),
+    }
+}
+
+/// Returns the sections with paths, each with true if it is a table of strings that others refer to by their offsets.
+fn sections<H: FileHeader<Endian = Endianness>>(file: &[u8]) -> Option<Vec<(Range<usize>, bool)>> {
+    let header = H::parse(file).ok()?;
+    let endian = header.endian().ok()?;
+    let table = header.sections(endian, file).ok()?;
+    let with_paths = table.iter().filter_map(|section| {
+        let name = std::str::from_utf8(table.section_name(endian, section).ok()?).ok()?;
+        let is_table = match name.trim_start_matches(".gnu.debuglto_").trim_end_matches(".dwo") {
+            ".dynstr" | ".debug_str" | ".debug_line_str" => true,
+            // rustc has one option for debug information and for the places of panics.
+            name if name.starts_with(".debug_") || name.starts_with(".rodata") => false,
+            _ => return None,
+        };
+        let is_plain = section.compression(endian, file).is_ok_and(|it| it.is_none());
+        Some((range(section.file_range(endian).filter(|_| is_plain)?)?, is_table))
+    });
+    Some(with_paths.collect())
+}
+
+fn in_section(section: &mut [u8], is_table: bool, root: &str) -> bool {
+    let (finder, mut from, mut has_changed) = (memmem::Finder::new(NEUTRAL_ROOT), 0, false);
+    while let Some(at) = finder.find(&section[from..]).map(|at| at + from) {
+        from = at + NEUTRAL_ROOT.len();
+        let end =
+            is_table.then(|| memchr::memchr(0, &section[from..])).flatten().map(|it| it + from);
+        if let Some(own) = end.and_then(|end| shortened(&section[at..end], root)) {
+            section[at..at + own.len()].copy_from_slice(&own);
+        } else if end == Some(from) {
+            // The names `d` and `cwd` may share its end.
+            continue;
+        } else {
+            let (padding, own) = section[at..from].split_at_mut(NEUTRAL_ROOT.len() - root.len());
+            padding.fill(b'/');
+            own.copy_from_slice(root.as_bytes());
+        }
+        has_changed = true;
+    }
+    has_changed
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh_tests::Fuzz;
+
+    use super::*;
+
+    fn replaced(text: &str, is_table: bool, root: &str) -> String {
+        let mut section = text.replace('@', NEUTRAL_ROOT).into_bytes();
+        in_section(&mut section, is_table, root);
+        String::from_utf8(section).unwrap()
+    }
+
+    #[test]
+    fn a_string_of_a_table_ends_early_and_leaves_its_end_to_others() {
+        let table = replaced("@/a:@/build:\0@\0", true, "/p");
+        let strings = Vec::from_iter(table.split('\0').filter(|it| !it.is_empty()));
+        assert_eq!(
+            strings,
+            ["/p/a:/p/build:", "ot/proc/self/cwd/build:", "/p", "ot/proc/self/cwd"]
+        );
+        assert_eq!(table.len(), 3 * NEUTRAL_ROOT.len() + 12);
+    }
+
+    #[test]
+    fn other_strings_keep_their_length() {
+        let long = format!("/{}", "x".repeat(150));
+        for (is_table, root) in [(false, "/p"), (true, &long)] {
+            let padded = format!("{root:/>0$}/src\0", NEUTRAL_ROOT.len());
+            assert_eq!(replaced("@/src\0", is_table, root), padded);
+        }
+        assert_eq!(replaced("@\0", true, &long), format!("{NEUTRAL_ROOT}\0"));
+    }
+
+    #[test]
+    fn the_neutral_path_leads_to_the_working_directory() {
+        assert_eq!(std::fs::canonicalize(NEUTRAL_ROOT).unwrap(), std::env::current_dir().unwrap());
+    }
+
+    #[test]
+    fn damaged_files() {
+        Fuzz::new("elf").run(|bytes| {
+            let mut file = [bytes, NEUTRAL_ROOT.as_bytes()].concat();
+            in_file(&mut file, "/p");
+            sections::<elf::FileHeader64<Endianness>>(&file).is_some()
+        });
+    }
+}

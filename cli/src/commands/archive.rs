@@ -1,0 +1,185 @@
+//! `mesh store save` and `mesh store restore`: results in one file, for a machine that reaches no member.
+//!
+//! The file is a tar archive, compressed by zstd. Each entry is named after the hash of its content, and a result follows
+//! its objects, so that a damaged archive only lacks results. It has no keys, thunks or inputs.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::unix::fs::MetadataExt as _;
+
+use mesh_protocol::codec::Message as _;
+use mesh_protocol::limits;
+use mesh_protocol::name::{Digest, ValueName};
+use mesh_protocol::records::is_name_of_results;
+use mesh_protocol::thunk::Reduction;
+use mesh_store::Store;
+
+use super::{counted, output_file, size};
+use crate::args::{RestoreArgs, SaveArgs};
+use crate::error::CliError;
+use crate::ui::stderr;
+
+/// Name of the first entry, which is empty.
+const FORMAT: &str = "mesh-archive-1";
+
+const OBJECTS: &str = "objects/";
+const RESULTS: &str = "results/";
+
+/// Upper bound of the bytes that tar and zstd add to an entry.
+const ENTRY_BYTES: u64 = 1536;
+
+/// A result to save.
+struct Saved {
+    reduction: Vec<u8>,
+    /// Its objects that no earlier one has.
+    objects: Vec<Digest>,
+}
+
+pub(crate) fn save(store: &Store, args: &SaveArgs) -> Result<(), CliError> {
+    let (chosen, left_out) = choose(store, args.size)?;
+    output_file::write(&args.file, |file| write(store, &chosen, file))?;
+    let mut line = format!("mesh: saved {}", counted(chosen.len(), "result"));
+    if left_out > 0 {
+        line += &format!("; {left_out} more did not fit into {}", size(args.size));
+    }
+    stderr::write_line(line);
+    Ok(())
+}
+
+/// Returns the results that fit, the last used first, and the number of the others.
+fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, usize), CliError> {
+    let mut all = Vec::new();
+    store.for_each_reduction(&mut |it| {
+        let is_shared = it.executor != Reduction::PRIVATE && it.unconfirmed_by().is_none();
+        let used = it.values().map(|name| last_use(store, name.digest())).min().flatten();
+        let is_of_thunk = !is_name_of_results(it.thunk) && !is_of_command(&it);
+        all.extend(used.filter(|_| is_shared && is_of_thunk).map(|used| (used, it)));
+    })?;
+    all.sort_by_key(|(used, _)| std::cmp::Reverse(*used));
+    let (mut chosen, mut known, mut left_out) = (Vec::new(), BTreeSet::new(), 0);
+    let mut room = bytes_max.saturating_sub(2 * ENTRY_BYTES);
+    for (_, result) in all {
+        let mut objects = store.reachable_objects(result.values().map(Digest::from).collect())?;
+        objects.retain(|object| !known.contains(object));
+        let Ok(reduction) = result.encode() else { continue };
+        let lengths = objects.iter().map(|it| it.length).chain([reduction.len() as u64]);
+        // zstd lengthens what it cannot compress by less than a hundredth.
+        match room.checked_sub(lengths.map(|length| length + length / 100 + ENTRY_BYTES).sum()) {
+            Some(left) if objects.iter().all(|it| store.open_checked(*it).is_ok()) => {
+                room = left;
+                known.extend(objects.iter().copied());
+                chosen.push(Saved { reduction, objects });
+            }
+            Some(_) => {}
+            None => left_out += 1,
+        }
+    }
+    Ok((chosen, left_out))
+}
+
+/// Returns true for the result of a watched command that has run on a member. It may have used any variable.
+fn is_of_command(reduction: &Reduction) -> bool {
+    reduction.outputs.keys().any(|tag| tag.as_str() == mesh_recorder::REPORT_TAG)
+}
+
+/// Returns `None` if the store lacks the object.
+fn last_use(store: &Store, object: Digest) -> Option<(i64, i64)> {
+    let found = store.root().join(Store::relative_blob_path(object)).metadata().ok()?;
+    Some((found.atime(), found.atime_nsec()))
+}
+
+fn write(store: &Store, chosen: &[Saved], file: &mut dyn Write) -> io::Result<()> {
+    let mut compressed = zstd::Encoder::new(file, 0)?;
+    compressed.include_checksum(true)?;
+    let mut archive = tar::Builder::new(compressed);
+    let mut append = |path: &str, length: u64, content: &mut dyn Read| {
+        let mut header = tar::Header::new_ustar();
+        header.set_size(length);
+        header.set_mode(0o600);
+        archive.append_data(&mut header, path, content)
+    };
+    append(FORMAT, 0, &mut io::empty())?;
+    for Saved { reduction, objects } in chosen {
+        for object in objects {
+            let mut content = store.open_checked(*object).map_err(io::Error::other)?;
+            append(&format!("{OBJECTS}{}", ValueName(*object)), object.length, &mut content)?;
+        }
+        let path = format!("{RESULTS}{}", ValueName::of(reduction));
+        append(&path, reduction.len() as u64, &mut reduction.as_slice())?;
+    }
+    archive.into_inner()?.finish().map(drop)
+}
+
+/// An archive that is missing or damaged is no error, because a build then only runs its steps.
+pub(crate) fn restore(store: &Store, args: &RestoreArgs) -> Result<(), CliError> {
+    let mut count = 0;
+    let read = match crate::args::is_stream(&args.file) {
+        true => read(store, io::stdin().lock(), &mut count),
+        false => File::open(&args.file).and_then(|file| read(store, file, &mut count)),
+    };
+    let (file, results) = (args.file.display(), counted(count, "result"));
+    match read {
+        Ok(()) => stderr::write_line(format_args!("mesh: restored {results}")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            stderr::write_line(format_args!("mesh: {file} does not exist; restored nothing"));
+        }
+        Err(error) => stderr::write_line(format_args!(
+            "mesh: warning: cannot read all of {file} ({}); restored {results}, and other steps run again",
+            super::one_line(&error.to_string())
+        )),
+    }
+    Ok(())
+}
+
+fn read(store: &Store, file: impl Read, count: &mut u64) -> io::Result<()> {
+    let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
+    let mut archive = tar::Archive::new(zstd::Decoder::new(file)?);
+    // Raw entries, because tar would read a long name of any length into memory.
+    let mut entries = archive.entries()?.raw(true);
+    if entries.next().transpose()?.is_none_or(|first| *first.path_bytes() != *FORMAT.as_bytes()) {
+        return Err(damaged("it is no archive of this version of mesh"));
+    }
+    let mut room = store.quota_bytes();
+    for entry in entries {
+        let mut entry = entry?;
+        let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+        let name = path.strip_prefix(OBJECTS).or_else(|| path.strip_prefix(RESULTS));
+        let name = name.and_then(|it| it.parse::<ValueName>().ok());
+        let name = name.filter(|it| it.digest().length == entry.size());
+        let digest = name.ok_or_else(|| damaged("an entry has a wrong name"))?.digest();
+        room = room.checked_sub(digest.length).ok_or_else(|| damaged("it exceeds store.quota"))?;
+        if path.starts_with(OBJECTS) {
+            let stored = put(store, digest, &mut entry)?;
+            (stored == digest).then_some(()).ok_or_else(|| damaged("an object is damaged"))?;
+            continue;
+        }
+        let mut bytes = Vec::new();
+        entry.take(limits::REDUCTION_BYTES).read_to_end(&mut bytes)?;
+        let reduction = Reduction::decode(&bytes).ok().filter(|_| Digest::of(&bytes) == digest);
+        let reduction =
+            reduction.filter(|it| store.is_complete(it) && !is_name_of_results(it.thunk));
+        let reduction = reduction.ok_or_else(|| damaged("a result is damaged"))?;
+        let is_known = store.find_reduction(reduction.thunk).map_err(io::Error::other)?.is_some();
+        if !is_known && !store.is_forgotten(reduction.thunk).map_err(io::Error::other)? {
+            store.record(&reduction).map_err(io::Error::other)?;
+        }
+        *count += 1;
+    }
+    // Only the end of the stream shows that nothing was cut off.
+    io::copy(&mut archive.into_inner().take(limits::REDUCTION_BYTES), &mut io::sink()).map(drop)
+}
+
+/// Stores the content of an entry, and returns its digest.
+fn put(store: &Store, wanted: Digest, content: &mut impl Read) -> io::Result<Digest> {
+    let stored = if wanted.length <= limits::TRANSFER_HELD_BYTES {
+        let mut bytes = Vec::new();
+        content.read_to_end(&mut bytes)?;
+        store.put_bytes(&bytes)
+    } else {
+        let mut file = tempfile::tempfile_in(store.root())?;
+        io::copy(content, &mut file)?;
+        store.put_file(&file)
+    };
+    stored.map_err(io::Error::other)
+}

@@ -1,0 +1,188 @@
+//! Serves other members: keeps the results that they offer, and answers their look-ups.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::{Arc, Weak};
+
+use mesh_protocol::codec::Message;
+use mesh_protocol::limits;
+use mesh_protocol::peer::PeerId;
+use mesh_protocol::wire::admission::Roles;
+use mesh_protocol::wire::copies::{Attestation, CopyId, CopyRequest, CopyResponse, Room};
+use mesh_protocol::wire::records::RecordKey;
+use mesh_store::Store;
+
+use super::Copies;
+use crate::frame;
+use crate::leasing::{Leasing, results};
+use crate::net::BoxStream;
+use crate::net::membership::now_s;
+use crate::records::{Records, RecordsState};
+use crate::transfer::Sources;
+
+/// Share of the quota up to which a store takes results that are not [fresh](limits::COPY_FRESH), in percent.
+const ROOMY_PERCENT: u64 = 80;
+
+/// Number of parts of the quota of which one result may take one.
+const PARTS: u64 = 8;
+
+impl Records {
+    /// Serves a trusted member's stream of [`Service::Copies`](crate::net::Service::Copies).
+    pub(crate) fn serve_copies(&self, peer: PeerId, stream: BoxStream, leasing: Leasing) {
+        let slot = self.shared.copies.get().and_then(|it| it.served_streams.acquire(peer));
+        let Some(slot) = slot else { return };
+        // Serving must not keep the node alive.
+        let shared = Arc::downgrade(&self.shared);
+        tokio::spawn(async move {
+            let _slot = slot;
+            if let Err(error) = serve(&shared, peer, stream, &leasing).await {
+                shared
+                    .upgrade()
+                    .iter()
+                    .for_each(|it| it.transfers.record_stream_error(peer, &error));
+                tracing::debug!(%peer, %error, "a stream for copies failed");
+            }
+        });
+    }
+}
+
+async fn serve(
+    shared: &Weak<RecordsState>,
+    peer: PeerId,
+    mut stream: BoxStream,
+    leasing: &Leasing,
+) -> io::Result<()> {
+    while let Some(bytes) =
+        frame::read(&mut stream, limits::COPIES_MESSAGE_BYTES, limits::RECORDS_IDLE).await?
+    {
+        let Some(shared) = shared.upgrade() else { return Ok(()) };
+        let Some(copies) = shared.copies.get().cloned() else { return Ok(()) };
+        let keeper = Keeper { shared, copies, peer };
+        let response = match CopyRequest::decode(&bytes).map_err(io::Error::other)? {
+            CopyRequest::Greet(greeting) => {
+                let greet = move |Keeper { shared, copies, peer }: &Keeper| {
+                    copies.on_greeting(&shared.store, *peer, greeting);
+                    CopyResponse::Greeting(copies.greeting())
+                };
+                keeper.blocking(greet).await?
+            }
+            CopyRequest::Check(ids) => {
+                let check = move |it: &Keeper| ids.into_iter().map(|id| it.has(id)).collect();
+                CopyResponse::Kept(keeper.blocking(check).await?)
+            }
+            CopyRequest::Offer(_, false) if !leasing.status().await.is_idle() => {
+                CopyResponse::Later
+            }
+            CopyRequest::Offer(all, _) => CopyResponse::Kept(keeper.keep(all).await?),
+            CopyRequest::Ask(keys) => keeper.blocking(move |it| it.find(&keys)).await?,
+        };
+        drop(keeper);
+        let response = response.encode().map_err(io::Error::other)?;
+        frame::send(&mut stream, &response, limits::RECORDS_IDLE).await?;
+    }
+    Ok(())
+}
+
+/// The server of one request.
+#[derive(Clone)]
+struct Keeper {
+    shared: Arc<RecordsState>,
+    copies: Arc<Copies>,
+    peer: PeerId,
+}
+
+impl Keeper {
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> io::Result<T> {
+        let keeper = self.clone();
+        tokio::task::spawn_blocking(move || work(&keeper)).await.map_err(io::Error::other)
+    }
+
+    fn has(&self, id: CopyId) -> bool {
+        let all = self.copies.find(&self.shared.store, id.thunk);
+        all.iter().any(|it| it.builder.peer() == id.builder && it.made_s >= id.made_s)
+    }
+
+    fn find(&self, keys: &BTreeSet<RecordKey>) -> CopyResponse {
+        self.shared.note_question(self.peer, keys);
+        let mut space = limits::COPIES_BATCH as u64 * limits::RECORD_BYTES;
+        let thunks = keys.iter().filter_map(|key| match key {
+            RecordKey::Reduction(thunk) => Some(*thunk),
+            RecordKey::Provider(_) => None,
+        });
+        let all = thunks.flat_map(|thunk| self.copies.find(&self.shared.store, thunk));
+        let fitting = all.take_while(|copy| {
+            let length = copy.encode().map_or(u64::MAX, |bytes| bytes.len() as u64);
+            space = space.saturating_sub(length);
+            space > 0
+        });
+        let copies = fitting.collect();
+        CopyResponse::Found(self.shared.find(keys), copies)
+    }
+
+    /// Fetches the outputs of the acceptable results, and returns for each whether it is here now.
+    async fn keep(&self, all: Vec<Attestation>) -> io::Result<Vec<bool>> {
+        let ids = Vec::from_iter(all.iter().map(Attestation::id));
+        let wanted = self.blocking(|it| it.select(all)).await?;
+        let (mut files, mut trees) = (BTreeSet::new(), BTreeSet::new());
+        for (more_files, more_trees) in wanted.iter().map(|it| results(&it.reduction)) {
+            files.extend(more_files);
+            trees.extend(more_trees);
+        }
+        let sources = Sources::only(self.peer);
+        let fetched = self.shared.transfers.fetch_both(files, trees, &sources).await;
+        if let Err(error) = fetched {
+            tracing::debug!(peer = %self.peer, %error, "cannot fetch the outputs of a copy");
+        }
+        self.blocking(move |keeper| {
+            let store = &keeper.shared.store;
+            for copy in wanted.iter().filter(|it| store.is_complete(&it.reduction)) {
+                if !keeper.has(copy.id()) && keeper.copies.hold(copy) {
+                    store.note_worth(&copy.reduction);
+                }
+            }
+            ids.into_iter().map(|id| keeper.has(id)).collect()
+        })
+        .await
+    }
+
+    /// Returns the results that this node may keep and has room for.
+    fn select(&self, mut all: Vec<Attestation>) -> Vec<Attestation> {
+        let (store, swarm) = (&self.shared.store, &self.copies.swarm);
+        let is_open = self.copies.greeting().terms.room != Room::None
+            && swarm.has_roles(self.peer, Roles::WORKER);
+        let (own, name) = (swarm.own(), swarm.name());
+        all.retain(|copy| {
+            is_open
+                && copy.readers.admits(own, &name)
+                && bytes_of(copy) <= store.quota_bytes() / PARTS
+                && self.copies.is_valid(copy)
+        });
+        let fits = |all: &[Attestation], percent| {
+            let bytes = all.iter().map(bytes_of).sum::<u64>();
+            let used = store.used_bytes().ok().flatten();
+            used.is_some_and(|used| used + bytes <= store.quota_bytes() / 100 * percent)
+        };
+        if all.is_empty() || count(store) && fits(&all, ROOMY_PERCENT) {
+            return all;
+        }
+        all.retain(|copy| now_s().saturating_sub(copy.made_s) < limits::COPY_FRESH.s());
+        let left = store.quota_bytes().checked_sub(all.iter().map(bytes_of).sum());
+        let make_room = || left.is_some_and(|left| store.reduce_to(left).unwrap_or(false));
+        if all.is_empty() || fits(&all, 100) || make_room() { all } else { Vec::new() }
+    }
+}
+
+/// Lists a store whose size is unknown. Returns false if that fails.
+fn count(store: &Store) -> bool {
+    store.used_bytes().is_ok_and(|used| used.is_some())
+        || store.reduce_to(store.quota_bytes()).is_ok()
+}
+
+/// Returns the size of the outputs, whatever the builder says of it.
+fn bytes_of(copy: &Attestation) -> u64 {
+    let lengths = copy.reduction.values().map(|it| it.digest().length);
+    lengths.fold(0, u64::saturating_add).max(copy.bytes)
+}

@@ -1,0 +1,67 @@
+//! Limits of the copies of results that members keep for each other.
+
+use super::records::{RECORD_BYTES, RECORDS_MESSAGE_BYTES};
+use crate::time::Span;
+
+/// Number of present members that keep a result. Any two of them may fail at once.
+pub const COPIES: usize = 3;
+
+/// Number of the members closest to a name among which its keepers are chosen. A look-up asks them all.
+pub const COPY_WINDOW: usize = 2 * COPIES;
+
+/// Maximum number of results that a node keeps copies of, or has attested: about 30 MB of memory.
+pub const COPIES_KEPT: usize = 100_000;
+
+/// Maximum total size of their attestations, in bytes.
+pub const COPIES_KEPT_BYTES: u64 = 128 * 1024 * 1024;
+
+/// Time after which members no longer keep or use a copy.
+pub const COPY_LIFE: Span = Span::from_s(90 * 24 * 60 * 60);
+
+/// Age up to which a copy may displace other objects. Older ones would displace each other in every repair.
+pub const COPY_FRESH: Span = Span::from_s(24 * 60 * 60);
+
+/// Maximum number of results in one message.
+pub const COPIES_BATCH: usize = 128;
+
+/// Maximum size of a message about copies, in bytes.
+pub const COPIES_MESSAGE_BYTES: u64 = COPIES_BATCH as u64 * RECORD_BYTES + RECORDS_MESSAGE_BYTES;
+
+/// Size of the outputs at which a batch is full. A build that starts meanwhile shares the line with it.
+pub const COPIES_BATCH_BYTES: u64 = 1024 * 1024;
+
+/// The same for a member behind a slow line: a fifth of a second at ten megabits per second.
+pub const COPIES_BATCH_FAR_BYTES: u64 = 256 * 1024;
+
+/// Maximum number of results whose keepers are chosen in one round.
+pub const COPIES_ROUND: usize = 1024;
+
+/// Maximum number of members to which batches travel at once.
+pub const COPIES_SENDING: usize = 2;
+
+/// The same while the node leaves.
+pub const COPIES_SENDING_LEAVING: usize = 8;
+
+/// Time without a build, and without a change of the members, before copying begins.
+pub const COPIES_GATHER: Span = Span::from_s(1);
+
+/// Time after which results are copied although the machines are busy.
+pub const COPIES_OVERDUE: Span = Span::from_s(10 * 60);
+
+/// Time after which a busy member is asked again.
+pub const COPIES_RETRY: Span = Span::from_s(5);
+
+/// Time after which a member that has not answered is asked again.
+pub const COPIES_REST: Span = Span::from_s(30);
+
+/// Round trip from which a member counts as behind a slow line.
+pub const FAR_ROUND_TRIP: Span = Span::from_ms(25);
+
+/// Time that other keepers get to send a copy to such a member, because their lines may be better.
+pub const COPIES_FAR_DELAY: Span = Span::from_s(20);
+
+/// Interval at which a node asks whether the keepers still have their copies.
+pub const COPIES_RECHECK: Span = Span::from_s(6 * 60 * 60);
+
+/// Number of the latest withdrawals of results that members pass on: 26 kB.
+pub const WITHDRAWN_KEPT: usize = 1024;

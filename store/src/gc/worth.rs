@@ -1,0 +1,126 @@
+//! Worth of objects: how much longer than others an object stays, because it is expensive to make again.
+//!
+//! An input is only read again, but an output costs the run of its thunk. The time since the last use of an output is
+//! therefore divided by a factor that grows with the CPU time per byte of its result.
+
+use std::collections::HashMap;
+use std::time::SystemTime;
+
+use mesh_protocol::name::Digest;
+use mesh_protocol::thunk::Reduction;
+
+use crate::Store;
+use crate::blob::table::{Key, Table};
+use crate::store::error::StoreError;
+
+/// Rate at which an object that costs no run comes back, in bytes per microsecond.
+const RELOAD_RATE: u64 = 100;
+
+/// Maximum factor. A result that is unused for a month then goes before what was used yesterday.
+const FACTOR_MAX: u64 = 30;
+
+/// Factors of the outputs of results that are not in the memo.
+pub(crate) type WorthTable = Table<1>;
+
+/// Returns the factor of a result. The square root keeps the last use decisive among similar results.
+fn factor(reduction: &Reduction) -> u8 {
+    let bytes = reduction.values().fold(1_u64, |sum, it| sum.saturating_add(it.digest().length));
+    let ratio = reduction.usage.cpu_time.us().saturating_mul(RELOAD_RATE) / bytes;
+    ratio.isqrt().clamp(1, FACTOR_MAX) as u8
+}
+
+fn key(object: &Digest) -> Key<'_> {
+    let [first, second, ..] = object.sha256;
+    Key { bucket: u16::from_le_bytes([first, second]), subject: &object.sha256, version: &[] }
+}
+
+/// The factors of all outputs.
+pub(super) struct Worth<'a> {
+    of_memo: HashMap<Digest, u8>,
+    of_others: Option<&'a WorthTable>,
+    now: SystemTime,
+}
+
+impl Worth<'_> {
+    /// Returns the time at which an object counts as last used.
+    pub(super) fn last_use(&self, object: Option<Digest>, used: SystemTime) -> SystemTime {
+        let noted = |object| Some(self.of_others?.get(&key(&object))?[0]);
+        let factor = object.and_then(|it| self.of_memo.get(&it).copied().or_else(|| noted(it)));
+        match (factor, self.now.duration_since(used)) {
+            (Some(factor @ 2..), Ok(idle)) => self.now - idle / factor.into(),
+            _ => used,
+        }
+    }
+}
+
+impl Store {
+    /// Notes what the outputs of a result have cost, although the result does not enter the memo.
+    pub fn note_worth(&self, reduction: &Reduction) {
+        let factor = factor(reduction);
+        for output in reduction.values().filter(|it| factor > 1 && it.digest().length > 0) {
+            self.inner().worth.set(&key(&output.digest()), &[factor]);
+        }
+    }
+
+    pub(super) fn worth(&self) -> Result<Worth<'_>, StoreError> {
+        let mut of_memo = HashMap::new();
+        self.for_each_reduction(&mut |reduction| {
+            for output in reduction.values() {
+                let known = of_memo.entry(output.digest()).or_insert(1);
+                *known = factor(&reduction).max(*known);
+            }
+        })?;
+        let of_others = Some(&self.inner().worth).filter(|table| table.path().exists());
+        Ok(Worth { of_memo, of_others, now: SystemTime::now() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use mesh_protocol::name::{ThunkName, ValueName};
+    use mesh_protocol::thunk::Usage;
+    use mesh_protocol::time::Span;
+
+    use super::*;
+    use crate::gc::GcOptions;
+    use crate::{StoreOptions, sys};
+
+    const BYTES: usize = 64 * 1024;
+
+    #[test]
+    fn expensive_outputs_outlast_cheap_ones_that_were_used_later() {
+        let home = tempfile::tempdir().unwrap();
+        let open = || Store::open(StoreOptions::new(home.path())).unwrap();
+        let store = open();
+        // Days since the last use, CPU time in milliseconds, and true for a copy.
+        let results = [(5, 900, false), (5, 900, true), (1, 0, false), (99, 900, false)];
+        let objects =
+            Vec::from_iter(results.iter().zip(0..).map(|((days, ms, is_copy), number)| {
+                let object = store.put_bytes(&[number; BYTES]).unwrap();
+                let reduction = Reduction {
+                    thunk: ThunkName::of(&[number]),
+                    outputs: [].into(),
+                    stdout: ValueName(object),
+                    stderr: ValueName(object),
+                    usage: Usage { cpu_time: Span::from_ms(*ms), ..Usage::default() },
+                    executor: Reduction::LOCAL.to_owned(),
+                    finished_at_s: 0,
+                };
+                if *is_copy {
+                    store.note_worth(&reduction)
+                } else {
+                    store.record(&reduction).unwrap()
+                }
+                let used = SystemTime::now() - Duration::from_secs(days * 24 * 60 * 60);
+                sys::set_access_time(&store.inner().layout.blob(object), used).unwrap();
+                object
+            }));
+        drop(store);
+        let store = open();
+        store.gc(&GcOptions { quota_bytes: 2 * BYTES as u64 + 8192, dry_run: false }).unwrap();
+        let stay = Vec::from_iter(objects.iter().map(|object| store.contains(*object)));
+        assert_eq!(stay, [true, true, false, false]);
+    }
+}

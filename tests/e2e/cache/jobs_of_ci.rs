@@ -1,0 +1,117 @@
+//! Jobs that are members for one command.
+
+use std::os::unix::fs::chown;
+
+use mesh_tests::{MeshHome, NodeProcess, Report, binary, finished, skip};
+
+use super::{Checkouts, MAKE, ON_LOOPBACK, idle_members, on_loopback};
+
+/// Builds a new checkout in a new home with a ticket, and returns the numbers of steps that ran and were reused.
+fn job(checkouts: &Checkouts, ticket: &str, name: &str, count: usize) -> (u64, u64) {
+    checkouts.units(name, count);
+    checkouts.counts(&on_loopback(), name, &format!("MESH_TICKET={ticket} {MAKE}"))
+}
+
+#[test]
+fn one_command_joins_builds_hands_over_and_leaves() {
+    let (mut members, checkouts, runner) = (idle_members(1), Checkouts::new(), on_loopback());
+    let ticket = members.home(0).ok(["invite"]);
+    checkouts.units("first", 3);
+    let line = format!(
+        "MESH_TICKET={ticket} mesh build -- sh -c 'make -s; echo \"[$MESH_TICKET]\"; exit 7'"
+    );
+    let done = checkouts.shell(&runner, "first", &line);
+    assert_eq!((done.code, &*done.stdout), (Some(7), "[]\n"), "{done:?}");
+    assert!(done.stderr.contains("handed over"), "{done:?}");
+    assert_eq!(runner.run(["status"]).code, Some(69));
+    members.wait_until(0, "the end of the member", |it| it.seen_by(0).is_empty());
+    assert_eq!(checkouts.build_units(members.home(0), "second", 3), (0, 3));
+}
+
+#[test]
+fn a_job_that_reaches_no_member_builds_alone_and_a_wrong_ticket_is_an_error() {
+    let (mut members, checkouts) = (idle_members(1), Checkouts::new());
+    let ticket = members.home(0).ok(["invite"]);
+    members.take(0).kill();
+    checkouts.units("first", 2);
+    let said =
+        checkouts.said(&on_loopback(), "first", &format!("MESH_TICKET={ticket} mesh make -s"));
+    assert!(said.contains("so this runs alone") && said.contains("2 run"), "{said}");
+    let cut = format!("MESH_TICKET={} mesh make -s", &ticket[..40]);
+    assert_eq!(checkouts.shell(&on_loopback(), "first", &cut).code, Some(65));
+}
+
+#[test]
+fn a_job_of_a_stranger_reads_without_writing() {
+    let (members, checkouts) = (idle_members(1), Checkouts::new());
+    checkouts.build_units(members.home(0), "first", 2);
+    let ticket = members.home(0).ok(["invite", "--role", "submitter"]);
+    assert_eq!(job(&checkouts, &ticket, "second", 3), (1, 2));
+    assert_eq!(checkouts.build_units(members.home(0), "third", 3), (1, 2));
+}
+
+#[test]
+fn a_project_accepts_results_only_from_the_members_and_tickets_that_it_names() {
+    let (members, checkouts) = (idle_members(3), Checkouts::new());
+    let (admin, user) = (members.home(0), members.home(2));
+    let named = admin.ok(["invite", "--uses", "9"]);
+    let id = checkouts.said(
+        admin,
+        ".",
+        "mesh tickets --json | jq -r '.[] | select(.uses_left == 9) | .ticket'",
+    );
+    assert_eq!(job(&checkouts, &named, "first", 1), (1, 0));
+    assert_eq!(job(&checkouts, &admin.ok(["invite"]), "second", 2), (1, 1));
+    assert_eq!(checkouts.build_units(members.home(1), "third", 3), (1, 2));
+    assert_eq!(checkouts.build_units(admin, "fourth", 4), (1, 3));
+    checkouts
+        .write("own", [(".mesh.toml", format!("[workers]\nresults-from = [\"{id}\", \"n1\"]\n"))]);
+    assert_eq!(checkouts.build_units(user, "own", 4), (2, 2));
+}
+
+#[test]
+fn another_user_debugs_what_a_destroyed_container_has_built() {
+    let (Some(runner), Some(user)) = (MeshHome::contained(), MeshHome::ordinary()) else { return };
+    if !skip::has_program("gdb") {
+        return;
+    }
+    let (members, checkouts) = (idle_members(1), Checkouts::new());
+    for name in ["job", "of/a/colleague"] {
+        checkouts.write(name, super::debugging::PACKAGE);
+    }
+    let line = format!(
+        "cd {}; cmake -B out -DCMAKE_BUILD_TYPE=Debug; MESH_TICKET={} {} build -- cmake --build out",
+        checkouts.path("job").display(),
+        members.home(0).ok(["invite"]),
+        binary().display()
+    );
+    std::fs::write(runner.home().join("config.toml"), ON_LOOPBACK).unwrap();
+    finished(runner.shell_in_container(&line).output().unwrap()).ok();
+    drop(runner);
+    std::fs::remove_dir_all(checkouts.path("job")).unwrap();
+
+    let mut node = NodeProcess::join(&user, &[&members.home(0).ok(["invite"]), "--name", "user"]);
+    node.wait_for_line("n0 connected");
+    let own = checkouts.path("of/a/colleague");
+    checkouts.said(&user, ".", "chmod 755 .");
+    chown(&own, Some(65534), Some(65534)).unwrap();
+    let run = |line: &str| {
+        let mut command =
+            user.command(["build", "--quiet", "--report", "report", "--", "sh", "-ec", line]);
+        finished(command.current_dir(&own).output().unwrap()).ok()
+    };
+    checkouts.said(
+        &user,
+        "of/a/colleague",
+        "setpriv --reuid 65534 --regid 65534 --clear-groups cmake -B out -DCMAKE_BUILD_TYPE=Debug",
+    );
+    run("cmake --build out");
+    let report = Report::read(&own.join("report"));
+    assert_eq!((report.executed, report.reused, report.local.len()), (0, 4, 0), "{}", report.json);
+    let shown = checkouts.said(
+        &user,
+        ".",
+        &format!("cd /; {} {}/out/program", super::debugging::GDB, own.display()),
+    );
+    assert!(shown.contains("return *place + 1;"), "{shown}");
+}

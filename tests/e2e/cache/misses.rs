@@ -1,0 +1,26 @@
+//! Why the result of another member does not fit.
+
+use super::{Checkouts, idle_members};
+
+#[test]
+fn a_build_and_explain_name_the_difference_from_a_member_that_has_left() {
+    let (members, checkouts) = (idle_members(2), Checkouts::new());
+    checkouts.units("first", 3);
+    checkouts.write("first", [("secret.c", "int secret;\n")]);
+    checkouts.said(members.home(1), "first", "mesh make -s; mesh stop");
+    let user = members.home(0);
+    checkouts.units("second", 3);
+    let said = checkouts.said(user, "second", "mesh explain -- cc -c -o u0.o u0.c");
+    assert!(said.contains("has the result, so the call would run nothing"), "{said}");
+    checkouts.write("second", [("common.h", "#define VALUE 2\n")]);
+    let said = checkouts.said(user, "second", "mesh make -s");
+    assert!(said.contains("3 misses: common.h differs from that of n1"), "{said}");
+    let said = checkouts.said(user, "second", "mesh explain u1.o");
+    assert!(
+        said.contains("common.h differs from that of n1") && !said.contains("secret"),
+        "{said}"
+    );
+    checkouts.units("third", 3);
+    let said = checkouts.said(user, "third", "mesh make -s CFLAGS=-O1");
+    assert!(said.contains("3 misses: n1 has built without the argument -O1"), "{said}");
+}
