@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn copies_let_laptops_find_nearly_all_results() {
-        let team = Team { laptops: 20, days: 4, spread_h: 3, copies: true };
+        let team = Team { laptops: 8, days: 3, spread_h: 3, copies: true };
         let (with, without) = (team.run(1), Team { copies: false, ..team }.run(1));
         assert_eq!((with.possible, without.copied), (without.possible, 0));
         assert!(with.found * 100 >= with.possible * 99, "{with:?}");

@@ -13,6 +13,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, ValueName};
 use mesh_protocol::records::is_name_of_results;
 use mesh_protocol::thunk::Reduction;
+use mesh_protocol::wire::copies::RunMark;
 use mesh_store::Store;
 
 use super::{counted, output_file, size};
@@ -32,6 +33,7 @@ const ENTRY_BYTES: u64 = 1536;
 /// A result to save.
 struct Saved {
     reduction: Vec<u8>,
+    run: Option<RunMark>,
     /// Its objects that no earlier one has.
     objects: Vec<Digest>,
 }
@@ -39,7 +41,10 @@ struct Saved {
 pub(crate) fn save(store: &Store, args: &SaveArgs) -> Result<(), CliError> {
     let (chosen, left_out) = choose(store, args.size)?;
     output_file::write(&args.file, |file| write(store, &chosen, file))?;
-    let mut line = format!("mesh: saved {}", counted(chosen.len(), "result"));
+    // The memo has the result of a step under a name for this checkout, and under one for all.
+    let saved = BTreeSet::from_iter(chosen.iter().filter_map(|it| it.run));
+    let left_out = left_out.difference(&saved).count();
+    let mut line = format!("mesh: saved {}", counted(saved.len(), "result"));
     if left_out > 0 {
         line += &format!("; {left_out} more did not fit into {}", size(args.size));
     }
@@ -47,8 +52,8 @@ pub(crate) fn save(store: &Store, args: &SaveArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Returns the results that fit, the last used first, and the number of the others.
-fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, usize), CliError> {
+/// Returns the results that fit, the last used first, and the runs of the others.
+fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, BTreeSet<RunMark>), CliError> {
     let mut all = Vec::new();
     store.for_each_reduction(&mut |it| {
         let is_shared = it.executor != Reduction::PRIVATE && it.unconfirmed_by().is_none();
@@ -57,7 +62,7 @@ fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, usize), CliError
         all.extend(used.filter(|_| is_shared && is_of_thunk).map(|used| (used, it)));
     })?;
     all.sort_by_key(|(used, _)| std::cmp::Reverse(*used));
-    let (mut chosen, mut known, mut left_out) = (Vec::new(), BTreeSet::new(), 0);
+    let (mut chosen, mut known, mut left_out) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
     let mut room = bytes_max.saturating_sub(2 * ENTRY_BYTES);
     for (_, result) in all {
         let mut objects = store.reachable_objects(result.values().map(Digest::from).collect())?;
@@ -69,10 +74,10 @@ fn choose(store: &Store, bytes_max: u64) -> Result<(Vec<Saved>, usize), CliError
             Some(left) if objects.iter().all(|it| store.open_checked(*it).is_ok()) => {
                 room = left;
                 known.extend(objects.iter().copied());
-                chosen.push(Saved { reduction, objects });
+                chosen.push(Saved { reduction, run: RunMark::of(&result), objects });
             }
             Some(_) => {}
-            None => left_out += 1,
+            None => left_out.extend(RunMark::of(&result)),
         }
     }
     Ok((chosen, left_out))
@@ -100,7 +105,7 @@ fn write(store: &Store, chosen: &[Saved], file: &mut dyn Write) -> io::Result<()
         archive.append_data(&mut header, path, content)
     };
     append(FORMAT, 0, &mut io::empty())?;
-    for Saved { reduction, objects } in chosen {
+    for Saved { reduction, objects, .. } in chosen {
         for object in objects {
             let mut content = store.open_checked(*object).map_err(io::Error::other)?;
             append(&format!("{OBJECTS}{}", ValueName(*object)), object.length, &mut content)?;
@@ -113,12 +118,12 @@ fn write(store: &Store, chosen: &[Saved], file: &mut dyn Write) -> io::Result<()
 
 /// An archive that is missing or damaged is no error, because a build then only runs its steps.
 pub(crate) fn restore(store: &Store, args: &RestoreArgs) -> Result<(), CliError> {
-    let mut count = 0;
+    let mut runs = BTreeSet::new();
     let read = match crate::args::is_stream(&args.file) {
-        true => read(store, io::stdin().lock(), &mut count),
-        false => File::open(&args.file).and_then(|file| read(store, file, &mut count)),
+        true => read(store, io::stdin().lock(), &mut runs),
+        false => File::open(&args.file).and_then(|file| read(store, file, &mut runs)),
     };
-    let (file, results) = (args.file.display(), counted(count, "result"));
+    let (file, results) = (args.file.display(), counted(runs.len(), "result"));
     match read {
         Ok(()) => stderr::write_line(format_args!("mesh: restored {results}")),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -132,7 +137,7 @@ pub(crate) fn restore(store: &Store, args: &RestoreArgs) -> Result<(), CliError>
     Ok(())
 }
 
-fn read(store: &Store, file: impl Read, count: &mut u64) -> io::Result<()> {
+fn read(store: &Store, file: impl Read, runs: &mut BTreeSet<RunMark>) -> io::Result<()> {
     let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
     let mut archive = tar::Archive::new(zstd::Decoder::new(file)?);
     // Raw entries, because tar would read a long name of any length into memory.
@@ -164,7 +169,7 @@ fn read(store: &Store, file: impl Read, count: &mut u64) -> io::Result<()> {
         if !is_known && !store.is_forgotten(reduction.thunk).map_err(io::Error::other)? {
             store.record(&reduction).map_err(io::Error::other)?;
         }
-        *count += 1;
+        runs.extend(RunMark::of(&reduction));
     }
     // Only the end of the stream shows that nothing was cut off.
     io::copy(&mut archive.into_inner().take(limits::REDUCTION_BYTES), &mut io::sink()).map(drop)

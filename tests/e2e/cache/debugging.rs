@@ -73,7 +73,8 @@ fn sanitizers_and_coverage_name_the_sources_of_each_copy() {
             &format!("mesh build --report $REPORT -- sh -c '{steps}'"),
         )
     };
-    assert_eq!(build("-g -fsanitize=address"), (0, 3));
+    // Sanitizers may keep an absolute name of a source, whatever the maps say.
+    assert_eq!(build("-g -fsanitize=address"), (1, 2));
     let said = checkouts.said(&user, ".", "! second/program beyond");
     assert!(said.contains(&format!("in next {own}/src/part.c:2")), "{said}");
     build("-g --coverage");
@@ -144,8 +145,10 @@ fn users_share_a_crate_of_a_registry_with_the_c_inside_it() {
             ("src/main.rs", "fn main() { assert_eq!(unsafe { z_sys::z(1) }, 7) }"),
         ]);
         let rustup = crates::variables().swap_remove(0).1;
-        let line = format!("RUSTUP_HOME={rustup} CARGO_HOME={} mesh build --report $REPORT -- cargo run -q --offline", own.display());
-        checkouts.counts(&user, name, &line)
+        let line = format!("CARGO_INCREMENTAL=0 RUSTUP_HOME={rustup} CARGO_HOME={} mesh build --report $REPORT -- cargo run -q --offline", own.display());
+        let counts = checkouts.counts(&user, name, &line);
+        assert_eq!(checkouts.said(&user, ".", "jq -c .path_bound report"), "{}");
+        counts
     });
     assert_eq!(counts, [(5, 0), (0, 5)]);
 }

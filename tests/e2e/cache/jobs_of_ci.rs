@@ -22,7 +22,7 @@ fn one_command_joins_builds_hands_over_and_leaves() {
     );
     let done = checkouts.shell(&runner, "first", &line);
     assert_eq!((done.code, &*done.stdout), (Some(7), "[]\n"), "{done:?}");
-    assert!(done.stderr.contains("handed over"), "{done:?}");
+    assert!(done.stderr.contains("handed over 3 results"), "{done:?}");
     assert_eq!(runner.run(["status"]).code, Some(69));
     members.wait_until(0, "the end of the member", |it| it.seen_by(0).is_empty());
     assert_eq!(checkouts.build_units(members.home(0), "second", 3), (0, 3));

@@ -173,10 +173,11 @@ impl<'a> View<'a> {
         self.root.as_ref().is_some_and(|root| root.relocation.is_in(text))
     }
 
-    /// Returns true if a real path is outside of the project, but a root other than `/` would contain both.
+    /// Returns true if a real path is outside of the project and of what moves with it, but a root other than `/` would contain both.
     pub(crate) fn is_beside_root(&self, path: &str) -> bool {
         let top = |path| Path::new(path).iter().nth(1);
-        self.root().is_some_and(|root| !is_below(path, root) && top(root) == top(path))
+        let moves = self.installations().directories().any(|(it, _)| is_below(path, it));
+        !moves && self.root().is_some_and(|root| !is_below(path, root) && top(root) == top(path))
     }
 
     /// Returns the relocation of the project, if all paths so far allow it.

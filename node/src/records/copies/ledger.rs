@@ -7,6 +7,7 @@ use mesh_protocol::codec::Message as _;
 use mesh_protocol::limits;
 use mesh_protocol::name::ThunkName;
 use mesh_protocol::peer::PeerId;
+use mesh_protocol::records::is_name_of_results;
 use mesh_protocol::thunk::Reduction;
 use mesh_protocol::wire::copies::{Attestation, CopyId, RunMark};
 use mesh_protocol::wire::records::RecordKey;
@@ -34,8 +35,15 @@ pub(super) struct Ledger {
     withdrawn: BTreeMap<RunMark, u64>,
 }
 
+/// Beginning of the keys of entries that are no results of steps, such as the fingerprints of a build.
+const OF_NO_STEP: [u8; 8] = [0xff; 8];
+
 fn key_of(thunk: ThunkName) -> Key {
-    store_key(&RecordKey::Reduction(thunk))
+    let mut key = store_key(&RecordKey::Reduction(thunk));
+    if is_name_of_results(thunk) {
+        key[..OF_NO_STEP.len()].copy_from_slice(&OF_NO_STEP);
+    }
+    key
 }
 
 fn key_of_run(run: RunMark) -> Key {
@@ -56,6 +64,12 @@ impl Ledger {
     /// Returns the number of attestations.
     pub(super) fn len(&self) -> usize {
         self.file.size().0.saturating_sub(self.withdrawn.len())
+    }
+
+    /// Returns the number of those that are results of steps.
+    pub(super) fn steps(&self) -> usize {
+        let all = self.file.by_expiry().filter(|(.., publisher)| *publisher != WITHDRAWALS);
+        all.filter(|(_, key, _)| !key.starts_with(&OF_NO_STEP)).count()
     }
 
     /// Returns the keys of all attestations, for [`Self::read`].

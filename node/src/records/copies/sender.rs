@@ -26,6 +26,9 @@ use crate::records::{Records, RecordsState, Request};
 /// Interval at which the task looks whether the node is busy, while results wait.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
+/// Interval at which it looks whether members that seem far have had a shorter round trip.
+const MEASURE_EVERY: Duration = Duration::from_secs(2);
+
 /// Time in which a member has to say which results it has. It bounds the delay of `mesh stop` by a suspended member.
 const CHECK_PATIENCE: Span = Span::from_s(4);
 
@@ -45,6 +48,8 @@ pub(crate) async fn serve(records: Records, leasing: Leasing) {
         readers: BTreeSet::new(),
         attested: Instant::now(),
         are_members_stale: true,
+        round_trips: BTreeMap::new(),
+        measured: Instant::now(),
         is_leaving: false,
     };
     sender.records.shared.tell_lookups(Request::Keepers(Vec::new()));
@@ -71,6 +76,10 @@ struct Sender {
     /// Last time at which no result waited to be attested.
     attested: Instant,
     are_members_stale: bool,
+    /// Shortest round trip to each present member. A single one is also long if either machine is busy.
+    round_trips: BTreeMap<PeerId, Span>,
+    /// Last time at which they were updated.
+    measured: Instant,
     is_leaving: bool,
 }
 
@@ -196,7 +205,9 @@ impl Sender {
                 std::mem::take(withdrawn),
             )
         };
-        self.are_members_stale |= has_changed;
+        let has_far = self.round_trips.values().any(|time| *time >= limits::FAR_ROUND_TRIP);
+        let may_be_near = has_far && self.measured.elapsed() >= MEASURE_EVERY;
+        self.are_members_stale |= has_changed || may_be_near && !self.machine.is_settled();
         let places = self.are_members_stale && !self.machine.is_empty();
         if !places && !has_changed && !has_withdrawals {
             return;
@@ -216,6 +227,7 @@ impl Sender {
             join_all(members.iter().filter(is_due).map(|it| self.greet(it.peer, &request))).await;
             if places {
                 self.are_members_stale = false;
+                self.note_round_trips(&members);
                 let present = self.candidates(members, own);
                 self.apply(Input::Members(present));
             }
@@ -240,6 +252,14 @@ impl Sender {
         }
     }
 
+    fn note_round_trips(&mut self, members: &[MemberInfo]) {
+        let shortest = members.iter().filter_map(|it| {
+            let known = self.round_trips.get(&it.peer).copied();
+            Some((it.peer, it.round_trip.into_iter().chain(known).min()?))
+        });
+        (self.round_trips, self.measured) = (shortest.collect(), Instant::now());
+    }
+
     /// Returns the members that look-ups ask, and this node.
     fn candidates(&self, members: Vec<MemberInfo>, own: Terms) -> Vec<Candidate> {
         let known: BTreeMap<PeerId, Terms> = self.copies.terms.lock().clone();
@@ -250,7 +270,7 @@ impl Sender {
                 true => known.get(&it.peer).copied().unwrap_or(Terms::of(Room::Share)),
                 false => Terms::of(Room::None),
             },
-            is_far: it.round_trip.is_some_and(|time| time >= limits::FAR_ROUND_TRIP),
+            is_far: self.round_trips.get(&it.peer).is_some_and(|it| *it >= limits::FAR_ROUND_TRIP),
             name: it.name,
         });
         let swarm = &self.copies.swarm;

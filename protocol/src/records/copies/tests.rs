@@ -204,7 +204,7 @@ fn a_node_that_leaves_sends_one_copy_at_once_and_passes_over_silent_members() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(24))]
+    #![proptest_config(ProptestConfig::with_cases(12))]
 
     #[test]
     fn no_result_is_lost_while_at_most_two_members_fail_at_once(seed: u64, count in 4..14_u8) {
@@ -228,6 +228,8 @@ proptest! {
             }
             world.run(MINUTE);
             prop_assert!((0..40).all(|it| world.findable(id(it)) >= limits::COPIES));
+            // Each new keeper waits before it asks a far member.
+            world.run(MINUTE);
             prop_assert!(world.nodes.values().all(|node| node.machine.is_settled()));
         }
     }

@@ -294,7 +294,7 @@ impl Offloader {
             Input::Tried(id) => self.posted.on_tried(self.now, id),
             Input::Failed(id, class) => self.posted.on_failed(id, class, effects),
             Input::Fetched(id) => self.posted.on_fetched(id),
-            Input::Settled(id) => self.posted.on_settled(id),
+            Input::Settled(id) => self.posted.on_settled(self.now, id),
             Input::Alone => {
                 self.is_alone = true;
                 self.policy.reach = Reach::Here;

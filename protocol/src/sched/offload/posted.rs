@@ -64,7 +64,7 @@ pub(super) struct Posted {
     fetching: BTreeSet<WorkId>,
     waiting: VecDeque<WorkId>,
     running: BTreeSet<WorkId>,
-    /// Last time that work was leased, started or stopped, or that the first was posted.
+    /// Last time that work was leased, started, stopped or settled without a run, or that the first was posted.
     progressed: Time,
 }
 
@@ -142,7 +142,11 @@ impl Posted {
         }
     }
 
-    pub(super) fn on_settled(&mut self, id: WorkId) {
+    pub(super) fn on_settled(&mut self, now: Time, id: WorkId) {
+        // A build that only reuses the results of other members starts nothing, and is not stuck.
+        if self.at_node.contains_key(&id) && !self.started.contains(&id) {
+            self.progressed = now;
+        }
         if self.take(id).is_none() && !self.running.remove(&id) && !self.fetching.remove(&id) {
             self.waiting.retain(|waiting| *waiting != id);
         }

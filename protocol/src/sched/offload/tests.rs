@@ -302,6 +302,18 @@ fn thunks_and_commands_that_nobody_claims_come_back_at_the_same_time() {
 }
 
 #[test]
+fn thunks_stay_at_the_node_while_it_finds_the_results_of_others() {
+    let mut machine = Offloader::new(REST).with_thunks(OwnPart::Cores);
+    let ([found, waiting], due) = ([0, 1].map(WorkId), limits::LOCAL_FALLBACK.ms());
+    effects_of(&mut machine, 0, Input::Submit(found, THUNK));
+    effects_of(&mut machine, 0, Input::Submit(waiting, THUNK));
+    effects_of(&mut machine, 1, Input::Settled(found));
+    assert_eq!(effects_of(&mut machine, due, Input::Tick), []);
+    let recalled = [Effect::Recall(waiting, Recall::Unclaimed)];
+    assert_eq!(effects_of(&mut machine, due + 1, Input::Tick), recalled);
+}
+
+#[test]
 fn each_thunk_ends_once_whatever_workers_do() {
     for seed in 0..300 {
         let mut random = Random::new(seed);
