@@ -13,6 +13,7 @@ use mesh_recorder::Recorder;
 use mesh_runner::test;
 use mesh_store::Store;
 
+use super::visit::TICKET_VARIABLE;
 use super::{counted, explain, members, request_node, status};
 use crate::args::ForgetArgs;
 use crate::config::home;
@@ -106,13 +107,17 @@ fn forget_steps(
 /// Removes the results of these runs from the other members too, or says that they keep them.
 fn withdraw(runs: Vec<RunMark>) -> Result<(), CliError> {
     let home = home::directory()?;
-    let is_done = runs.is_empty()
-        || matches!(ask(&home, &Request::WithdrawResults(runs)), Ok(Some(Reply::Done)));
-    if !is_done && status::saved_membership().is_some_and(|it| it.members().next().is_some()) {
-        stderr::write_line(
-            "mesh: warning: other members keep the result, because no node of this version runs here",
-        );
-    }
+    let has_team = || {
+        std::env::var_os(TICKET_VARIABLE).is_some_and(|it| !it.is_empty())
+            || status::saved_membership().is_some_and(|it| it.members().next().is_some())
+    };
+    let reason = match (!runs.is_empty()).then(|| ask(&home, &Request::WithdrawResults(runs))) {
+        Some(Ok(Some(Reply::Failed(reason)))) => reason,
+        None | Some(Ok(Some(Reply::Done))) => return Ok(()),
+        Some(_) if has_team() => "no node of this version runs here".to_owned(),
+        Some(_) => return Ok(()),
+    };
+    stderr::write_line(format_args!("mesh: warning: other members keep the result: {reason}"));
     Ok(())
 }
 

@@ -48,7 +48,10 @@ pub(super) fn open(path: &Path, options: &OpenOptions) -> io::Result<File> {
 fn replace(path: &Path, fill: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> io::Result<()> {
     let mut builder = tempfile::Builder::new();
     builder.permissions(Permissions::from_mode(0o666));
-    let mut file = builder.tempfile_in(path.with_file_name("."))?;
+    let directory = path.with_file_name(".");
+    // Otherwise, the error would name the temporary file.
+    directory.metadata()?;
+    let mut file = builder.tempfile_in(directory)?;
     fill(file.as_file_mut())?;
     file.persist(path).map(drop).map_err(|failed| failed.error)
 }

@@ -16,7 +16,7 @@ use mesh_protocol::time::Span;
 use mesh_protocol::wire::admission::{Roles, Ticket};
 
 use super::{counted, detach, members, stop};
-use crate::args::WorkArgs;
+use crate::args::{WorkArgs, spelling};
 use crate::config::{self, BuildSettings, Config, Origin, home};
 use crate::error::CliError;
 use crate::exit;
@@ -58,7 +58,8 @@ pub(crate) fn run(work: &WorkArgs, start: &Path) -> Result<Option<u8>, CliError>
     let is_free = with_home_locked(&home, || Ok(())).is_ok();
     let has_joined = is_free && join(&home, &config, start);
     let own = std::env::current_exe().map_err(CliError::io("/proc/self/exe"))?;
-    let words = std::env::args_os().skip(1).filter(|word| word != WITH_PARENT);
+    let words = spelling::expanded(&Vec::from_iter(std::env::args_os()));
+    let words = words.into_iter().skip(1).skip_while(|word| word == WITH_PARENT);
     let mut command = Command::new(&own);
     command.arg0("mesh").arg(WITH_PARENT).args(words).current_dir(start);
     let ended = command.env_remove(TICKET_VARIABLE).status().map_err(CliError::io(&own));

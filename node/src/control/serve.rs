@@ -13,6 +13,7 @@ use mesh_protocol::limits;
 use mesh_protocol::name::ValueName;
 use mesh_protocol::sched::sharing::SharingLimit;
 use mesh_protocol::time::Span;
+use mesh_protocol::wire::admission::Roles;
 use mesh_protocol::wire::roster::Profile;
 use mesh_store::{Store, StoreError, StoreOptions, files};
 use rustix::fs::{FlockOperation, flock};
@@ -532,6 +533,9 @@ async fn reply(request: Request, node: &Node, metrics: Option<SocketAddr>) -> Re
             Reply::Done
         }
         Request::WithdrawResults(runs) => match in_place(|| node.records().withdraw(&runs)) {
+            Ok(()) if !node.swarm().has_roles(node.swarm().own(), Roles::WORKER) => {
+                Reply::Failed("the role of this machine lets it remove none".to_owned())
+            }
             Ok(()) => Reply::Done,
             Err(error) => Reply::Failed(error.to_string()),
         },

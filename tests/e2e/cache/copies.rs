@@ -113,6 +113,9 @@ fn volunteers_and_members_that_only_send_work_get_no_copies() {
         .write("first", [("common.h", "#define VALUE 1\nchar mark[] = \"canary\" \"-object\";\n")]);
     checkouts.counts(members.home(0), "first", MAKE);
     wait_until_copied(members.home(0));
+    checkouts.build_units(&submitter.home, "second", 1);
+    let said = checkouts.said(&submitter.home, "second", "mesh forget u0.o");
+    assert!(said.contains("other members keep the result: the role"), "{said}");
     members.home(0).ok(["stop"]);
     let has_mark =
         |user| checkouts.shell(user, ".", "grep -rq -D skip canary-object $MESH_HOME").code;

@@ -59,6 +59,22 @@ fn debuggers_find_the_sources_of_a_shared_build_from_any_directory() {
 }
 
 #[test]
+fn compressed_debug_information_has_the_real_path() {
+    let (checkouts, user) = (Checkouts::new(), MeshHome::new());
+    checkouts.write("own", PACKAGE);
+    let steps =
+        "cc -g -gz -c src/main.c; cc -g -c src/part.c; cc *.o -Wl,--compress-debug-sections=zlib";
+    let line = format!(
+        "mesh build -- sh -ec '{steps}'; nm a.out | sed -n 's/ T \\(next\\|main\\)//p' | addr2line"
+    );
+    let own = checkouts.path("own").display().to_string();
+    assert_eq!(
+        checkouts.shell(&user, "own", &line).ok(),
+        format!("{own}/src/main.c:2\n{own}/src/part.c:1")
+    );
+}
+
+#[test]
 fn sanitizers_and_coverage_name_the_sources_of_each_copy() {
     let (checkouts, user) = (Checkouts::new(), MeshHome::new());
     let own = checkouts.path("second").display().to_string();

@@ -29,6 +29,16 @@ fn one_command_joins_builds_hands_over_and_leaves() {
 }
 
 #[test]
+fn a_job_passes_its_command_line_on_as_it_is() {
+    let (members, checkouts) = (idle_members(1), Checkouts::new());
+    let ticket = members.home(0).ok(["invite"]);
+    let line = format!("MESH_TICKET={ticket} mesh -C . cmake -E echo --with-parent");
+    if skip::has_program("cmake") {
+        assert_eq!(checkouts.shell(&on_loopback(), ".", &line).ok(), "--with-parent");
+    }
+}
+
+#[test]
 fn a_job_that_reaches_no_member_builds_alone_and_a_wrong_ticket_is_an_error() {
     let (mut members, checkouts) = (idle_members(1), Checkouts::new());
     let ticket = members.home(0).ok(["invite"]);
@@ -67,6 +77,8 @@ fn a_project_accepts_results_only_from_the_members_and_tickets_that_it_names() {
     checkouts
         .write("own", [(".mesh.toml", format!("[workers]\nresults-from = [\"{id}\", \"n1\"]\n"))]);
     assert_eq!(checkouts.build_units(user, "own", 4), (2, 2));
+    let said = checkouts.said(user, "own", "mesh explain u3.o");
+    assert!(said.contains("n0 has built the same, but is not in workers.results-from"), "{said}");
 }
 
 #[test]

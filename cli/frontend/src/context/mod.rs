@@ -214,6 +214,11 @@ impl<'a> Context<'a> {
         self.map_paths
     }
 
+    /// Lets the output have the real paths, as without `map-paths`.
+    pub(crate) fn keep_paths(&mut self) {
+        self.map_paths = false;
+    }
+
     /// Records that the output depends on the path of the project, or may do so.
     pub(crate) fn depend_on_path(&mut self, dependence: PathUse) {
         if !matches!(self.path_dependence, PathUse::Bound(_)) {

@@ -17,6 +17,7 @@ mod strip;
 mod version;
 
 use crate::call::environment::{ToolClass, environment};
+use crate::call::location::compresses;
 use crate::call::response;
 use crate::context::{Context, Draft};
 use crate::plan::PlannedThunk;
@@ -38,6 +39,13 @@ pub(crate) fn plan(tool: Tool, mut context: Context<'_>) -> PlanResult<PlannedTh
         return rustc::plan(context, words.to_vec());
     }
     let words = response::expand(&context, words)?;
+    // No build could write its own root into compressed data, and other tools than compilers get it from their inputs.
+    if let Some(option) = words.iter().find(|word| context.maps_paths() && compresses(word)) {
+        match words.iter().any(|word| word == "-c") {
+            true => context.keep_paths(),
+            false => return Err(LocalReason::Option(option.clone()).into()),
+        }
+    }
     context.move_installations();
     match tool {
         _ if version::is_asked(tool, &words) => version::plan(context, words),

@@ -75,6 +75,8 @@ pub(super) enum Difference {
     FurtherWords,
     /// No step of the other member has read this file.
     Unread(String),
+    /// The steps are the same, but the project does not accept the results of the other member.
+    Unlisted,
 }
 
 impl Difference {
@@ -85,6 +87,9 @@ impl Difference {
             Self::Content(path) => format!("{path} differs from that of {member}"),
             Self::FurtherWords => format!("{member} has built with further arguments or variables"),
             Self::Unread(path) => format!("{member} has built without {path}"),
+            Self::Unlisted => {
+                format!("{member} has built the same, but is not in workers.results-from")
+            }
         }
     }
 }

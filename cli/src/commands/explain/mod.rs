@@ -171,10 +171,10 @@ fn explain_command(store: &Store, words: &[String], json: bool) -> Result<(), Cl
         false => nearest(store, &history, &made, (step.name, &step.planned.thunk)),
     };
     let asks = !step.is_known && !settings.local.value && !store.is_forgotten(step.name)?;
-    let holder = asks.then(|| team::holder_of(step.shared_name)).flatten();
-    let colleague = (asks && holder.is_none())
-        .then(|| team::compare(store, &root, &step.planned.thunk))
-        .flatten();
+    let colleague = asks.then(|| team::compare(store, &root, &step.planned.thunk)).flatten();
+    let may_count = asks && !colleague.as_ref().is_some_and(Colleague::is_unlisted);
+    let holder = may_count.then(|| team::holder_of(step.shared_name)).flatten();
+    let colleague = colleague.filter(|_| holder.is_none());
     if json {
         return print_line(serde_json::json!({
             "outcome": if step.is_known || holder.is_some() { "reuse" } else { "run" },

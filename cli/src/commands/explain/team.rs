@@ -36,8 +36,15 @@ const PATIENCE: Duration = Duration::from_millis(200);
 /// Minimum number of misses that a build explains.
 const MISSES_MIN: u64 = 2;
 
-/// Names of members, each with the object that has its fingerprints.
-type Published = Vec<(String, Digest)>;
+/// A member that has shared its fingerprints.
+struct Builder {
+    name: String,
+    /// True if the project uses its results.
+    is_accepted: bool,
+}
+
+/// Members, each with the object that has its fingerprints.
+type Published = Vec<(Builder, Digest)>;
 
 /// The step of another member that differs least from one of this machine.
 pub(super) struct Colleague {
@@ -46,6 +53,11 @@ pub(super) struct Colleague {
 }
 
 impl Colleague {
+    /// Returns true if the member has the result, and the project does not use it.
+    pub(super) fn is_unlisted(&self) -> bool {
+        self.differences == [Difference::Unlisted]
+    }
+
     pub(super) fn lines(&self) -> Vec<String> {
         self.differences.iter().map(|it| it.text(&self.member)).collect()
     }
@@ -61,21 +73,31 @@ fn look_up(home: &Path, name: ThunkName, audience: &Audience) -> Published {
     let Ok(Some(Reply::Results(mut all))) = ask(home, &Request::FindResults(name)) else {
         return Vec::new();
     };
-    all.retain(|(peer, member, _)| audience.accepts_results_of(*peer, member));
-    all.into_iter().map(|(_, member, object)| (member, object)).collect()
+    all.retain(|(peer, name, _)| {
+        audience.accepts_results_of(*peer, name) || audience.admits(*peer, name, false)
+    });
+    let builder = |peer, name: String| Builder {
+        is_accepted: audience.accepts_results_of(peer, &name),
+        name,
+    };
+    all.into_iter().map(|(peer, name, object)| (builder(peer, name), object)).collect()
 }
 
 fn read(store: &Store, object: Digest) -> Option<Fingerprints> {
     Fingerprints::decode(&store.read(object, limits::SHARED_RESULT_BYTES).ok()?).ok()
 }
 
-fn read_all(store: &Store, published: Published) -> Vec<(String, Fingerprints)> {
+fn read_all(store: &Store, published: Published) -> Vec<(Builder, Fingerprints)> {
     published.into_iter().filter_map(|(member, it)| Some((member, read(store, it)?))).collect()
 }
 
-fn nearest(others: &[(String, Fingerprints)], step: &Step) -> Option<Colleague> {
+fn nearest(others: &[(Builder, Fingerprints)], step: &Step) -> Option<Colleague> {
     let compared = others.iter().filter_map(|(member, theirs)| {
-        Some(Colleague { member: member.clone(), differences: theirs.compare(step)? })
+        let differences = match theirs.compare(step)? {
+            all if member.is_accepted => all,
+            all => all.is_empty().then(|| vec![Difference::Unlisted])?,
+        };
+        Some(Colleague { member: member.name.clone(), differences })
     });
     compared.min_by_key(|it| it.differences.len())
 }
@@ -167,7 +189,7 @@ impl Misses {
             Difference::Content(path) | Difference::Unread(path) => {
                 self.is_first || path.starts_with('/')
             }
-            Difference::Word(_) | Difference::FurtherWords => true,
+            Difference::Word(_) | Difference::FurtherWords | Difference::Unlisted => true,
         }
     }
 

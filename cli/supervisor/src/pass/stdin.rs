@@ -18,9 +18,10 @@ use rustix::pipe::{SpliceFlags, tee};
 /// Maximum size of a source on standard input: half of what a pipe holds (pipe(7)).
 const PEEK_BYTES: usize = 32 * 1024;
 
-/// Length and number of the intervals in which the writer of such a source has to finish.
+/// Length and number of the intervals in which the writer of such a source has to finish. A compiler would wait for it
+/// too, and on a busy machine even a preprocessor can take seconds.
 const PEEK_INTERVAL: Duration = Duration::from_millis(10);
-const PEEK_INTERVALS: u32 = 100;
+const PEEK_INTERVALS: u32 = 1000;
 
 /// Position in the build's input, if that is a file.
 #[derive(Debug)]

@@ -54,6 +54,7 @@ trials! {
     pipe_counted: Trial::recipe("gcc -c bad.c 2>&1 | wc -l > out");
     pipe_searched: Trial::recipe("gcc -c bad.c 2>&1 | grep -q error && echo failed > out");
     pipe_of_preprocessed: Trial::recipe("gcc -E bad.c | gcc -c -x c - -o out");
+    pipe_of_slow_writer: Trial::recipe("(sleep 1.5; cat ok.c) | gcc -c -x c - -o out");
     pipe_after_failure: Trial::recipe("-gcc -c bad.c\ngcc -c ok.c 2>&1 | cat\ntouch out");
     pipe_after_ignored_errors: Trial::recipe("gcc -c bad.c; gcc -c ok.c 2>&1 | cat > out");
     pipe_that_must_succeed: Trial::makefile("
