@@ -146,7 +146,8 @@ fn every_flag_of_join_is_remembered_and_can_be_forgotten() {
          --relay-rate 1MB/s --view 9 --slots 1 --only-when-idle --check 100 --memory 1G --files 2G \
          --idle-exit 1h --grace 7s --engine sandbox --min-isolation bare --metrics 127.0.0.1:0 \
          --placement fifo --speculation late --volunteer --hours 0-24 --freeze-grace 9s \
-         --guest-priority normal --download-rate 1MB/s --upload-rate 2MB/s --disk 3G --fair-share"
+         --guest-priority normal --download-rate 1MB/s --upload-rate 2MB/s --disk 3G --fair-share \
+         --keep-all"
     );
     let others = "--name --detach --ephemeral --json --max-lifetime --forget";
     let help = mesh.ok(["join", "-h"]);
