@@ -56,7 +56,7 @@ pub(crate) struct BuildArgs {
     /// Replace the path of the project in debug information, __FILE__ and run paths
     ///
     /// Such results can then be reused in other directories, and by other members. A project turns
-    /// this on with map-paths = true in the section [build] of its .mesh.toml.
+    /// this on with map-paths = true in the section `[build]` of its .mesh.toml.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) map_paths: Option<bool>,
     /// Remember the results of this tool, such as perl or javac, and let other members run it
