@@ -157,8 +157,8 @@ impl IdleSlots {
         }
         let runs = LateRuns::new(schedule, &*self.speculation);
         let all = runs.overview(now, self.batch_thunks);
-        let mut stuck = runs.stuck_leases(now);
         let mut late = runs.late_leases(now, &all);
+        let mut stuck = runs.stuck_leases(now, is_budgeted && !late.is_empty());
         let mut copies = self.speculation.copies_max(&all).saturating_sub(all.copies);
         let (mut passed, share) = (BTreeSet::new(), allowance / (late.len() as u64 + 1));
         while !(stuck.is_empty() && late.is_empty()) {

@@ -59,14 +59,16 @@ impl<'a> LateRuns<'a> {
 
     /// Returns the single leases that wait for a slot and will wait for long, the oldest first. (If
     /// a claimant has slots for all its leases, a waiting one waits for its inputs, and would do so
-    /// elsewhere, too.)
-    pub(super) fn stuck_leases(&self, now: Time) -> VecDeque<LeaseId> {
+    /// elsewhere, too.) With `has_rivals`, any wait counts: second copies would take the idle slots meanwhile.
+    pub(super) fn stuck_leases(&self, now: Time, has_rivals: bool) -> VecDeque<LeaseId> {
         let is_stuck = |granted: &ActiveLease| {
             let is_waiting = granted.started.is_none() && granted.pending.is_none();
             let is_held_up = |holder: &Claimant| {
                 let is_old = granted.at + limits::LEASE_STALE <= now;
                 holder.cores > holder.window.slots
-                    && (is_old || self.time_until_free(now, holder) >= limits::LEASE_STALE)
+                    && (has_rivals
+                        || is_old
+                        || self.time_until_free(now, holder) >= limits::LEASE_STALE)
             };
             is_waiting
                 && self.table.is_single(granted)

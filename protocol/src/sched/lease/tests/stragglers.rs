@@ -162,6 +162,18 @@ fn a_queued_lease_moves_to_an_idle_slot() {
     assert_eq!(bench.granted_leases(), [], "and does not move again");
 }
 
+#[test]
+fn a_queued_lease_gets_an_idle_slot_before_the_copy_of_a_late_run() {
+    let mut bench = after_compiles();
+    bench.receive(1, FromWorker::Window(Window { slots: 1, prefetch: 1 })).ready("late.o");
+    let (late, _) = bench.one();
+    bench.receive(1, FromWorker::Started(late)).pass(limits::LATE_RUN_TIME_MIN).ready("waits.o");
+    let (_, waiting) = bench.one();
+    bench.open(2, 1, 0).pass(limits::LEASE_STALE / 2);
+    assert_eq!(bench.one().1, waiting);
+    assert_eq!(bench.leases.counts().speculated, 0);
+}
+
 /// Returns true if a lease that waits behind a run of `usual` is moved after `waited`.
 fn is_moved(usual: Span, remembered: bool, waited: Span) -> bool {
     let mut bench = Bench::new();
