@@ -113,8 +113,11 @@ impl Config {
         };
         let mut kept = values_of(&chosen);
         kept.retain(|key, _| !forgotten.contains(key) && !is_changed(*key));
-        self.keys.add_remembered(&chosen, &|key| kept.contains_key(key));
-        self.keys.join.add_remembered(&chosen.join, &|key| kept.contains_key(key));
+        // A value that the configuration file has too is shown with its line there.
+        let overrides =
+            |key: &str| kept.get(key).is_some_and(|it| self.written.get(key) != Some(it));
+        self.keys.add_remembered(&chosen, &overrides);
+        self.keys.join.add_remembered(&chosen.join, &overrides);
         self.remembered = kept;
         Ok(self)
     }
