@@ -193,6 +193,8 @@ struct Offered {
     cores: usize,
     /// Time since which no worker runs it; none while one does.
     idle_since: Option<Time>,
+    /// Its caller has made the thunk, so that workers can know of it.
+    was_posted: bool,
     was_sent: bool,
     was_started: bool,
     is_withdrawn: bool,
@@ -206,7 +208,8 @@ impl Offered {
     /// Returns the time at which a wide command is taken back.
     fn due(&self) -> Option<Time> {
         let patience = if self.was_sent { FETCH_PATIENCE } else { WIDE_PATIENCE };
-        Some(self.idle_since.filter(|_| self.cores > 1 && !self.is_withdrawn)? + patience)
+        let waits = self.cores > 1 && self.was_posted && !self.is_withdrawn;
+        Some(self.idle_since.filter(|_| waits)? + patience)
     }
 }
 
@@ -321,6 +324,9 @@ impl Offloader {
         if self.is_alone || self.offered.get(&id).is_none_or(|it| it.is_withdrawn) {
             return effects.push(Effect::Withdraw(id));
         }
+        self.offered.entry(id).and_modify(|it| {
+            (it.was_posted, it.idle_since) = (true, it.idle_since.and(Some(self.now)));
+        });
         self.posted.post(self.now, id, Kind::Command);
     }
 
@@ -487,7 +493,14 @@ impl Offloader {
         let idle_since = Some(self.now);
         self.offered.insert(
             id,
-            Offered { cores, idle_since, was_sent: false, was_started: false, is_withdrawn: false },
+            Offered {
+                cores,
+                idle_since,
+                was_posted: false,
+                was_sent: false,
+                was_started: false,
+                is_withdrawn: false,
+            },
         );
         effects.push(Effect::Offer(id));
     }

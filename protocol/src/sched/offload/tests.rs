@@ -253,6 +253,10 @@ fn a_wide_command_without_a_worker_is_dropped_and_counts_against_nobody() {
     for id in [a, b] {
         effects_of(&mut machine, 0, Input::Submit(id, Need::Wide(4)));
     }
+    assert_eq!(machine.next_deadline(), None, "the time to make a thunk does not count");
+    for id in [a, b] {
+        effects_of(&mut machine, 0, Input::Posted(id));
+    }
     effects_of(&mut machine, 5, Input::Sent(a));
     assert_eq!(machine.next_deadline(), Some(Time::ZERO + WIDE_PATIENCE));
     assert_eq!(effects_of(&mut machine, 2000, Input::Tick), [Effect::Withdraw(b)]);
