@@ -212,7 +212,7 @@ fn a_relay_keeps_the_limits_of_its_owner() {
     assert!(diagnosis(&members, 1).contains("behind NAT at 10.77.0.2, and no member relays"));
     assert_eq!(circuits(&members, 1), 0);
     members.take(0).kill();
-    members.pass(&["--relay-members", "1", "--relay-rate", "8 MB/s"]);
+    members.pass(&["--forget", "relay", "--relay-members", "1", "--relay-rate", "8 MB/s"]);
     members.start(0);
     wait_for_route(&mut members, 1, 2, "relayed");
     assert!(bytes_through_relay(&mut members, 1) > OBJECT_BYTES);
