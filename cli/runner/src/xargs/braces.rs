@@ -9,6 +9,9 @@ use crate::item::Part;
 /// words, such as `{host}`, are missing: they are text there too, unless `--plus` is given.
 const UNKNOWN: &str = "% # ## +/ +. +.. +... .. ... /.. /... choose_k sshlogin hgrp agrp";
 
+/// Statements of awk and sed that consist of one word.
+const STATEMENTS: [&str; 7] = ["d", "exit", "getline", "next", "p", "print", "q"];
+
 /// Meaning of a pair of braces.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Meaning {
@@ -85,6 +88,7 @@ impl<'a> Braces<'a> {
             (Some(_), None) if part_of(name.trim_ascii_start()).is_some() => LACKING,
             _ if UNKNOWN.split(' ').any(|it| it.as_bytes() == name) => LACKING,
             _ if self.is_in_path() && edits_item(name) => LACKING,
+            _ if self.looks_like_column(names) => Meaning::Refused("is no column of the header"),
             _ => Meaning::Text,
         }
     }
@@ -106,6 +110,21 @@ impl<'a> Braces<'a> {
             false if follows_class || follows_group => Meaning::Text,
             false => NO_ITEM,
         }
+    }
+
+    /// Returns true if the braces are probably meant for a column, in a command whose header has these `names`.
+    fn looks_like_column(&self, names: &[OsString]) -> bool {
+        let length = self.inner.iter().take_while(|byte| !b"./".contains(byte)).count();
+        let (name, part) = self.inner.split_at(length);
+        let is_word = name
+            .iter()
+            .all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_' || !byte.is_ascii());
+        let is_statement = STATEMENTS.iter().any(|it| it.as_bytes() == name);
+        !names.is_empty()
+            && !name.is_empty()
+            && part_of(part).is_some()
+            && (is_word && !is_statement
+                || names.iter().any(|it| it.as_bytes().eq_ignore_ascii_case(name)))
     }
 
     /// Returns true if the braces are part of a file name, and not of a program in another language.

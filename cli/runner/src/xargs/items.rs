@@ -12,14 +12,14 @@ use rustix::process::{Resource, getrlimit};
 
 use super::spool::Spool;
 use super::template::Template;
-use super::{Stream, refused};
+use super::{Stream, refused, table};
 use crate::item::Items;
 
 /// Maximum size of an item with quotes. Linux allows no longer argument.
 const ITEM_BYTES_MAX: usize = 128 * 1024;
 
 /// Maximum size of a line, of which a command may use only a part.
-const LINE_BYTES_MAX: u64 = 4 << 20;
+pub(super) const LINE_BYTES_MAX: u64 = 4 << 20;
 
 /// Maximum size of a command that is filled with items. The text for a shell is a single argument.
 const COMMAND_BYTES_MAX: usize = 120 << 10;
@@ -125,6 +125,15 @@ impl Lists {
         let items: Box<dyn Iterator<Item = _> + Send> = match content {
             ListContent::Words(words) => Box::new(words.into_iter().map(Ok)),
             ListContent::Text(stream) | ListContent::Bytes(stream) => {
+                let is_table = self.has_header
+                    || stream.name.extension().is_some_and(|it| it.eq_ignore_ascii_case("csv"));
+                let separator =
+                    self.separator.as_ref().and_then(|it| table::separator_in(it.as_str()));
+                if let Some(separator) =
+                    separator.filter(|_| is_table && self.delimiter.is_none() && !self.unquotes)
+                {
+                    return table::rows(stream, separator);
+                }
                 let mut lines = pieces(stream, self.delimiter.unwrap_or(b'\n'), is_text);
                 match self.unquotes && self.delimiter.is_none() {
                     true => Box::new(from_fn(move || unquoted(&mut lines).transpose())),
