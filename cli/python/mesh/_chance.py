@@ -1,16 +1,16 @@
-"""Runs in the sandbox: notices that a call draws random numbers, and keeps calls from drawing the same ones.
+"""Part of the probe: notices that a call uses chance or the clock, and keeps calls from drawing the same numbers.
 
 A call depends on chance if it asks the system for random bytes, or advances a generator that it has not seeded itself.
-Randomness that installed modules draw while they are imported, and that in the names of temporary files, is part of the
-start of Python.
+What installed modules do while they are imported is part of the start of Python. For `mesh run`, which uses this file
+without the rest of the package, the whole program is one call.
 """
 
 from __future__ import annotations
 
-import _pickle as pickle
 import os
 import posix
 import sys
+import time
 from importlib.machinery import PathFinder
 
 TYPE_CHECKING = False
@@ -24,15 +24,57 @@ if TYPE_CHECKING:
 
 DEVICES = ("/dev/random", "/dev/urandom", b"/dev/random", b"/dev/urandom")
 
+#: Functions of the module `time` that tell the date if they get at most this number of arguments.
+DATES = {"time": 0, "time_ns": 0, "asctime": 0, "ctime": 0, "gmtime": 0, "localtime": 0, "strftime": 1}
+
+#: Those that measure durations.
+TIMERS = ("clock_gettime", "monotonic", "perf_counter", "process_time", "thread_time")
+
+#: Audit events after which code runs that the probe does not see.
+ESCAPES = ("os.fork", "os.forkpty", "sqlite3.connect", "ctypes.dlsym")
+
+#: Those that start another program.
+STARTS = ("os.exec", "os.posix_spawn", "os.system", "subprocess.Popen")
+
+#: Packages whose machine code has no generator but those that the probe watches.
+WATCHED = ("numpy",)
+
+
+def _is_installed(file: str) -> bool:
+    return file.startswith(("<frozen", "/mesh/site/")) or "/lib/python" in file or "/lib64/python" in file
+
+
+class _Watched:
+    """A built-in function that first calls `before`. Unlike a function of Python, it becomes no method in a class."""
+
+    def __init__(self, function: Any, before: Callable[[tuple[Any, ...]], None]) -> None:
+        self._function, self._before = function, before
+        _named(self, function)
+
+    def __call__(self, *arguments: Any, **named: Any) -> Any:
+        self._before(arguments)
+        return self._function(*arguments, **named)
+
+    def __reduce__(self) -> str:
+        return str(self._function.__name__)
+
+    def __repr__(self) -> str:
+        return repr(self._function)
+
 
 class Chance:
     """Watches the sources of randomness. It has to exist before any module that uses them is imported."""
 
-    def __init__(self, root: str, project: str) -> None:
-        """All modules are below `root`, and those of the project below `project`."""
-        self.root, self.project = root, project
+    def __init__(self) -> None:
         self.is_in_call = False
         self.is_drawn = False
+        #: The code of the user has asked for the date.
+        self.has_date = False
+        #: Something may have used chance or the clock, with or without an effect.
+        self.is_in_doubt = False
+        self.has_temporary_names = False
+        #: The probe does not see what another program does.
+        self.has_started_program = False
         #: Generators behind functions such as `random.random`, by id. They get a new seed for each call.
         self.implicit: dict[int, Generator] = {}
         #: Other generators that exist before the calls, each of which would find them in the same state.
@@ -40,17 +82,26 @@ class Chance:
         #: States at the start of the call, of the generators that it has not seeded.
         self.states: dict[int, Any] = {}
         self.hooks = {"random": self._on_random, "numpy.random": self._on_numpy, "ssl": self._on_ssl}
+        self.hooks["datetime"] = self._on_datetime
         for name in ("urandom", "getrandom"):
             # Python may have been built without `getrandom`.
             if hasattr(posix, name):
                 setattr(posix, name, self._drawing(getattr(posix, name)))
                 setattr(os, name, getattr(posix, name))
+        for name, most in DATES.items():
+            setattr(time, name, self._dating(getattr(time, name), most))
+        for name in (*TIMERS, *(f"{name}_ns" for name in TIMERS)):
+            setattr(time, name, _Watched(getattr(time, name), lambda _: self._doubt()))
+        for name, hook in self.hooks.items():
+            # A file of `site-packages` may have imported it.
+            if name in sys.modules:
+                hook(sys.modules[name])
         sys.meta_path.insert(0, self)
 
     def find_spec(self, name: str, path: Any = None, target: Any = None) -> Any:
         """Finds the modules that have generators, and has their hooks run after their code."""
         spec: Any = PathFinder.find_spec(name, path) if name in self.hooks else None
-        if spec is None or not spec.origin or spec.origin.startswith(self.project):
+        if spec is None or not spec.origin or not _is_installed(spec.origin):
             return None
         execute = spec.loader.exec_module
 
@@ -66,9 +117,12 @@ class Chance:
 
         def watched(generator: Any, a: Any = None, version: int = 2) -> None:
             self._on_seed(id(generator))
+            seed(generator, a, version)
             if a is None:
                 self._draw()
-            seed(generator, a, version)
+                if self.is_in_call and not self.is_drawn and not self.has_temporary_names:
+                    # An installed module has made it, and the call may use it later.
+                    self._add_implicit(id(generator), (generator.getstate, lambda: None))
 
         random.Random.seed = _named(watched, seed)
         random.seed = random._inst.seed
@@ -83,10 +137,42 @@ class Chance:
             seed(*arguments, **named)
 
         random.seed = _named(watched, seed)
-        self._add_implicit(id(bits), (lambda: pickle.dumps(bits.state), seed))
+        self._add_implicit(id(bits), (lambda: _state_of(bits), seed))
 
     def _on_ssl(self, ssl: Any) -> None:
         ssl.RAND_bytes = sys.modules["_ssl"].RAND_bytes = self._drawing(ssl.RAND_bytes)  # type: ignore[attr-defined]
+
+    def _on_datetime(self, datetime: Any) -> None:
+        import gc
+
+        for kind, name in ((datetime.date, "today"), (datetime.datetime, "now"), (datetime.datetime, "utcnow")):
+            # The classes are written in C, and only the collector has a way to their attributes.
+            attributes = gc.get_referents(vars(kind))[0]
+            attributes[name] = classmethod(self._dating_method(attributes[name]))
+
+    def _dating_method(self, method: Any) -> Any:
+        def watched(kind: type, *arguments: Any, **named: Any) -> Any:
+            self._date(sys._getframe(1))
+            return method.__get__(None, kind)(*arguments, **named)
+
+        return _named(watched, method)
+
+    def _dating(self, function: Callable[..., Any], most: int) -> Any:
+        def before(arguments: tuple[Any, ...]) -> None:
+            if len(arguments) <= most or arguments[-1] is None:
+                self._date(sys._getframe(1).f_back)
+
+        return _Watched(function, before)
+
+    def _date(self, caller: FrameType | None) -> None:
+        # Libraries take the time for their logs and deadlines.
+        if caller is None or _is_installed(caller.f_code.co_filename):
+            self._doubt()
+        else:
+            self.has_date = True
+
+    def _doubt(self) -> None:
+        self.is_in_doubt = self.is_in_doubt or self._counts()
 
     def _add_implicit(self, key: int, generator: Generator) -> None:
         self.implicit[key] = generator
@@ -102,29 +188,32 @@ class Chance:
         return bool((self.implicit.get(key) or self.shared[key])[0]() != self.states[key])
 
     def _drawing(self, function: Callable[..., Any]) -> Any:
-        def watched(*arguments: Any, **named: Any) -> Any:
-            self._draw()
-            return function(*arguments, **named)
-
-        return _named(watched, function)
+        return _Watched(function, lambda _: self._draw())
 
     def _draw(self) -> None:
-        frame: FrameType | None = None if self.is_drawn else sys._getframe()
+        self.is_drawn = self.is_drawn or self._counts()
+
+    def _counts(self) -> bool:
+        """Returns true if the running code is that of a call or of an import of the user's module."""
+        frame: FrameType | None = sys._getframe()
         while frame is not None:
             file = frame.f_code.co_filename
             if file.endswith("/tempfile.py"):
-                return
-            if frame.f_code.co_name == "<module>" and file.startswith(self.root):
-                self.is_drawn = file.startswith(self.project)
-                return
+                self.has_temporary_names = True
+                return False
+            if frame.f_code.co_name == "<module>" and frame.f_globals.get("__name__") != "__main__":
+                return not _is_installed(file)
             frame = frame.f_back
-        self.is_drawn |= self.is_in_call
+        return self.is_in_call
 
     def on_event(self, event: str, arguments: tuple[Any, ...]) -> None:
         """Handles an audit event."""
-        # A forked process has generators of its own, which this one cannot see.
-        if event == "os.fork" or (event == "open" and str(arguments[0]) in map(str, DEVICES)):
+        if event == "open" and str(arguments[0]) in map(str, DEVICES):
             self._draw()
+        elif event in ESCAPES:
+            self._doubt()
+        elif event in STARTS and self._counts():
+            self.has_started_program = True
 
     def find_shared(self, objects: Sequence[Any]) -> None:
         """Finds the generators among the objects that exist before the calls."""
@@ -153,20 +242,38 @@ class Chance:
         self.is_in_call = True
 
     def end(self) -> str:
-        """Returns "shared" if the call drew from a shared generator, "drawn" for other randomness, or an empty text."""
+        """Returns "shared" if the call drew from a shared generator, "drawn" for other randomness, "clock" if it asked
+        for the date, "unknown" if the probe cannot tell, or else an empty text."""
         self.is_in_call = False
         advanced = [key for key in self.states if self._has_advanced(key)]
         if any(key in self.shared for key in advanced):
             return "shared"
-        return "drawn" if advanced or self.is_drawn else ""
+        if advanced or self.is_drawn:
+            return "drawn"
+        return "clock" if self.has_date else "unknown" if self.is_in_doubt or has_unwatched_code() else ""
+
+
+def has_unwatched_code() -> bool:
+    """Returns true if a package has loaded machine code, which may ask the system for random bytes or for the time."""
+    for name, module in list(sys.modules.items()):
+        # A lazy module would load itself for a missing attribute.
+        file = object.__getattribute__(module, "__dict__").get("__file__") if isinstance(module, type(sys)) else None
+        is_native = isinstance(file, str) and file.endswith(".so") and "/lib-dynload/" not in file
+        if is_native and name.partition(".")[0] not in WATCHED:
+            return True
+    return False
 
 
 def _of_python(generator: Any) -> Generator:
     return generator.getstate, generator.seed
 
 
+def _state_of(bits: Any) -> Any:
+    return __import__("_pickle").dumps(bits.state)
+
+
 def _of_numpy(bits: Any) -> Generator:
-    return lambda: pickle.dumps(bits.state), lambda: setattr(bits, "state", type(bits)().state)
+    return lambda: _state_of(bits), lambda: setattr(bits, "state", type(bits)().state)
 
 
 def _of_sequence(sequence: Any) -> Generator:

@@ -12,8 +12,8 @@
 //! ```
 //!
 //! Goals: a repeated result is the one that the command would have now, and an unknown command behaves exactly as
-//! without mesh. Non-goals: commands that depend on the time, on random numbers or on extended attributes, if
-//! neither their system calls nor their scripts show it.
+//! without mesh. Reuse needs a [`Ground`]. Non-goals: commands that depend on extended attributes, or so rarely on
+//! chance or on the time that two runs agree.
 //!
 //! A layer imports only from earlier rows, and no files import each other in a ring. The tidy test reads this table.
 //!
@@ -44,6 +44,7 @@ pub use model::block::InputBlock;
 pub use model::command::RecordedCommand;
 pub use model::fact::{Evidence, HostDependency};
 pub use model::footprint::{Footprint, Use};
+pub use model::ground::Ground;
 pub use model::nondeterminism::{Code, Nondeterminism};
 pub use model::only_here::OnlyHere;
 pub use model::system::is_time_zone;
@@ -51,6 +52,7 @@ pub use model::uncacheable::{SandboxLimit, Uncacheable};
 pub use model::unshared::{Difference, Refusal, Unshareable, Unshared};
 pub use observe::host;
 pub use observe::options::{ItemStreams, RecordOptions, Role};
+pub use observe::probe::VARIABLE_PROBE;
 pub use os::descriptors::descriptors_of;
 pub use os::project::root_of;
 pub use os::timer::sleep;
@@ -66,6 +68,6 @@ pub use remote::plan::RemotePlanner;
 pub use remote::prediction::Prediction;
 pub use remote::summary::summarize;
 pub use replay::end::RecordedEnd;
-pub use replay::inputs::{ChangedInput, InputChecker, Inputs, SectionInputs};
+pub use replay::inputs::{ChangedInput, InputChecker, Inputs, SectionInputs, Traces};
 pub use replay::maker::{Maker, Source, Standing};
 pub use trust::private_files;

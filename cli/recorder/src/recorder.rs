@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::io::{self, Seek, Write};
 use std::os::fd::BorrowedFd;
 use std::os::unix::process::ExitStatusExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -22,7 +22,9 @@ use tokio::time::Instant;
 use crate::formats::report::Report;
 use crate::model::command::RecordedCommand;
 use crate::model::footprint::Footprint;
+use crate::model::ground::{Finding, Ground};
 use crate::model::manifest::Manifest;
+use crate::model::nondeterminism::Nondeterminism;
 use crate::model::only_here::OnlyHere;
 use crate::model::uncacheable::Uncacheable;
 use crate::model::unshared::{Unshareable, Unshared};
@@ -30,6 +32,7 @@ use crate::observe::changes::collect_changes;
 use crate::observe::host::{Host, input_of};
 use crate::observe::options::{RecordOptions, RecordingPlan, Role};
 use crate::observe::output::{Kept, print};
+use crate::observe::probe::Probe;
 use crate::observe::recording::{Recording, why_not_kept};
 use crate::observe::trace::Trace;
 use crate::observe::waiting::{Exit, run_until};
@@ -38,12 +41,15 @@ use crate::os::descriptors::{Input, foreign_descriptors, uncacheable_by_streams}
 use crate::remote::command::{RemoteCommand, RemoteResult};
 use crate::replay::changes::repeat_changes;
 use crate::replay::end::RecordedEnd;
+use crate::replay::grounds::{Call, Evidence};
 use crate::replay::inputs::Inputs;
 use crate::replay::maker::{Maker, Source, Standing};
 use crate::replay::memo::Manifests;
 use crate::team::commands::SharedCommand;
 use crate::team::exchange::Exchange;
 use crate::team::results::Team;
+use crate::trust::changes::check_changes;
+use crate::trust::sharing::Sharing;
 
 /// Maximum number of open files from the caller whose use can be watched.
 const FOREIGN_MAX: usize = 100;
@@ -56,6 +62,10 @@ const NOT_ITS_OWN: u8 = 124;
 pub struct Recorder {
     store: Store,
     manifests: Manifests,
+    evidence: Arc<Evidence>,
+    /// Directory of mesh, which has the probe.
+    home: PathBuf,
+
     /// True once all commands have to end.
     is_stopped: Arc<watch::Sender<bool>>,
     host: Option<Arc<dyn Host>>,
@@ -66,6 +76,7 @@ pub struct Recorder {
 struct Lookup<'a> {
     command: &'a RecordedCommand,
     key: Digest,
+    options: RecordOptions,
     /// Its form for the team, or the reason why it has none. Not set without a team.
     shared: Option<Result<SharedCommand<'a>, Unshareable>>,
 }
@@ -82,6 +93,8 @@ impl Recorder {
         Self {
             store,
             manifests: Manifests::new(home),
+            evidence: Arc::default(),
+            home: home.to_owned(),
             is_stopped: Arc::default(),
             host: None,
             team: None,
@@ -108,7 +121,11 @@ impl Recorder {
         let shared = team.map(|team| {
             SharedCommand::new(team, command, &options.plan(&self.store), self.input())
         });
-        Lookup { command, key, shared }
+        Lookup { command, key, options, shared }
+    }
+
+    fn call<'a>(&'a self, lookup: &Lookup<'a>) -> Call<'a> {
+        Call { store: &self.store, command: lookup.command, options: lookup.options }
     }
 
     /// Returns a recorder for one call of a build, which can be stopped by itself.
@@ -164,9 +181,15 @@ impl Recorder {
         }
         let (started, begin) = (SystemTime::now(), Instant::now());
         let plan = RecordingPlan { is_watched, ..plan };
+        let is_probed = is_watched
+            && !is_test
+            && self.host.is_none()
+            && Probe::suits(&command.words, &command.directory, &command.environment);
+        // Without the probe, Python is a program like any other.
+        let probe = is_probed.then(|| Probe::install(&self.home).ok()).flatten();
         let signals = Signals::listen()?;
         let (recording, child) =
-            Recording::start(&self.store, self.host.as_ref(), &command, plan, foreign)?;
+            Recording::start(&self.store, self.host.as_ref(), &command, (plan, probe), foreign)?;
         let stopped = self.is_stopped.subscribe();
         let Exit { status, was_signalled, cpu_time } =
             run_until(child, signals, options.timeout, plan, stopped).await?;
@@ -242,9 +265,23 @@ impl Recorder {
         }
         let found = self.manifests.find(&self.store, lookup.key);
         let found = found.filter(|manifest| manifest.code == 0 || options.remembers_failure);
+        let is_known = found.is_some();
+        let found = found.and_then(|mut manifest| {
+            let facts = manifest.observed.facts.len();
+            self.evidence.admits(self.call(lookup), &mut manifest).then_some(())?;
+            if manifest.observed.facts.len() > facts {
+                // It has gained a ground. The result is the same whether the memo and the team learn that or not.
+                let _ = self.manifests.add(&self.store, lookup.key, &mut manifest);
+                lookup.shared().filter(|_| manifest.code == 0).map(|it| it.share(&manifest));
+            }
+            Some(manifest)
+        });
         let of_team = || {
+            // The runs of this machine count more.
+            (!is_known).then_some(())?;
             let (mut manifest, member) =
                 lookup.shared()?.fetch(|| self.manifests.changed_by(&self.store, lookup.key))?;
+            manifest.conclude(Some(Finding::Has(Ground::Team)));
             self.manifests.add(&self.store, lookup.key, &mut manifest).ok()?;
             Some((manifest, Source::Team(member)))
         };
@@ -309,29 +346,47 @@ impl Recorder {
             end.usage,
         )
         .map_err(failed)?;
-        match trace.nondeterminism.finish() {
-            Some(source) => end.uncacheable = Some(source.into()),
-            None => end.not_shared = self.keep(lookup, &mut manifest).map_err(failed)?,
-        }
+        self.keep(lookup, &mut manifest, trace.nondeterminism.finish(), end).map_err(failed)?;
         Ok(manifest)
     }
 
-    /// Adds a new result to the memo, and shares it. Returns the reason for [`RecordedEnd::not_shared`].
+    /// Adds a new result to the memo, and shares it if it has a ground. `end` gets the reasons against either.
     fn keep(
         &self,
         lookup: &Lookup<'_>,
         manifest: &mut Manifest,
-    ) -> Result<Option<Unshared>, BuildError> {
+        nondeterminism: Option<Nondeterminism>,
+        end: &mut RecordedEnd,
+    ) -> Result<(), BuildError> {
+        let mut is_shared = manifest.code == 0;
+        match nondeterminism {
+            Some(_) if lookup.options.is_repeatable => {
+                manifest.conclude(Some(Finding::Nondeterministic));
+                is_shared = false;
+            }
+            Some(source) => {
+                end.uncacheable = Some(source.into());
+                return Ok(());
+            }
+            None => {
+                let earlier = self.manifests.all(&self.store, lookup.key);
+                end.uncacheable = self.evidence.judge(self.call(lookup), manifest, earlier).err();
+                is_shared &= end.uncacheable.is_none();
+            }
+        }
         self.manifests.add(&self.store, lookup.key, manifest)?;
-        let withheld = match lookup.shared.as_ref().filter(|_| manifest.code == 0) {
+        let withheld = match lookup.shared.as_ref().filter(|_| is_shared) {
             Some(Ok(shared)) => shared.share(manifest).err(),
             Some(Err(reason)) => Some(reason.clone()),
             None => None,
         };
         let refusal = lookup.shared().and_then(SharedCommand::take_refusal);
-        let unshared = withheld.map(Unshared::Unpublished).or(refusal);
-        self.note_maker(lookup, manifest, Source::Ran(unshared.as_ref().map(Unshared::to_string)))?;
-        Ok(unshared)
+        end.not_shared = withheld.map(Unshared::Unpublished).or(refusal);
+        self.note_maker(
+            lookup,
+            manifest,
+            Source::Ran(end.not_shared.as_ref().map(Unshared::to_string)),
+        )
     }
 
     fn note_maker(
@@ -351,7 +406,12 @@ impl Recorder {
 
     /// Compares the results of the command that has made a file.
     pub fn standing(&self, maker: &Maker, file: &Path) -> Standing {
-        maker.standing(&self.store, &self.manifests, file)
+        self.standing_with(maker, file, &[])
+    }
+
+    /// Does the same for a user who has named further repeatable programs.
+    pub fn standing_with(&self, maker: &Maker, file: &Path, repeatable: &[String]) -> Standing {
+        maker.standing(&self.store, &self.manifests, file, repeatable)
     }
 
     /// Removes the results of a command, so that its next call runs, whatever other members know. Returns their number.
@@ -372,6 +432,21 @@ impl Recorder {
             None => report.check_cacheable()?,
         }
         Ok(RecordedEnd::of(ExitStatus::from_raw(report.status)).code)
+    }
+
+    /// Checks that this machine would accept the changes in the report of a submitted command, which was expected to
+    /// change the paths in `written`.
+    pub fn check_changes_in(
+        &self,
+        report: &OutputObject,
+        (command, is_test): (&RecordedCommand, bool),
+        written: &[std::ffi::OsString],
+    ) -> Result<(), OnlyHere> {
+        let sharing =
+            Sharing::new(&command.directory, &[], Arc::default()).for_command(command, is_test);
+        let writable = written.iter().map(PathBuf::from).collect();
+        check_changes(Report::read(&self.store, report)?.changes, &sharing, &writable, is_test)
+            .map(drop)
     }
 
     /// Returns true if a result comes from the memo, and depends on files that its thunk does not name.
@@ -418,22 +493,19 @@ impl Recorder {
             return Ok(Err(OnlyHere::of_error(error)));
         }
         // The recorder of release 0.1.0, which may have run a submitted job, did not detect nondeterminism.
-        let section = report.sections.into_iter().next();
-        if section.as_ref().is_some_and(|section| section.nondeterminism.is_none()) {
-            self.keep(&self.lookup(source, command.key, *options), &mut manifest)?;
-        }
-        let footprint = Some(manifest.footprint(&self.store));
-        let uncacheable = section.and_then(|it| it.nondeterminism).map(Uncacheable::from);
-        let end = RecordedEnd {
+        let mut end = RecordedEnd {
             is_reused,
-            uncacheable,
             queries: command.queries,
             remote_time,
             usage,
             output,
-            footprint,
+            footprint: Some(manifest.footprint(&self.store)),
             ..RecordedEnd::default()
         };
+        if let Some(section) = report.sections.into_iter().next() {
+            let lookup = self.lookup(source, command.key, *options);
+            self.keep(&lookup, &mut manifest, section.nondeterminism, &mut end)?;
+        }
         Ok(Ok(end.with_texts()))
     }
 

@@ -63,6 +63,9 @@ pub(crate) struct RunArgs {
     /// Also remember and repeat the result if the command exits with an error, such as grep without a match
     #[arg(long, conflicts_with_all = PLANNED)]
     pub(crate) remember_failures: bool,
+    /// Reuse the result from the second call on, whatever the command does with chance and the clock
+    #[arg(long, conflicts_with = "network", conflicts_with_all = PLANNED)]
+    pub(crate) repeatable: bool,
     /// The command uses the network: run it on this machine, and do not remember its result
     #[arg(long, conflicts_with = "remote_only", conflicts_with_all = PLANNED)]
     pub(crate) network: bool,

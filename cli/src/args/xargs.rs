@@ -105,6 +105,9 @@ pub(crate) struct XargsArgs {
     /// Run every command, even if its result is known
     #[arg(long)]
     pub(crate) no_memo: bool,
+    /// Reuse results from the second call on, whatever the commands do with chance and the clock
+    #[arg(long, conflicts_with = "network")]
+    pub(crate) repeatable: bool,
     /// Run commands again if an input has another modification time
     #[arg(long)]
     pub(crate) times: bool,

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use mesh_recorder::{Maker, Source, Standing};
+use mesh_recorder::{Ground, Maker, Source, Standing};
 use serde_json::{Value, json};
 
 use super::print_line;
@@ -22,6 +22,7 @@ pub(super) fn json_of(maker: &Maker, standing: &Standing) -> Value {
         "unshared": if let Source::Ran(reason) = &maker.source { reason.as_ref() } else { None },
         "differences": standing.differences.as_deref().map(texts),
         "current": standing.is_current,
+        "ground": standing.ground.map(Ground::name),
         "changed": texts(&standing.changed),
     })
 }
@@ -52,8 +53,12 @@ pub(super) fn print_reasons(
     if let Source::Ran(Some(reason)) = &maker.source {
         print_line(format_args!("In the team, {reason}."))?;
     }
-    if standing.is_current {
-        print_line("The next call would reuse its result.")
+    if let Some(ground) = standing.ground {
+        print_line(format_args!(
+            "The next call would reuse its result. The ground is that {ground}."
+        ))
+    } else if standing.has_same_inputs {
+        print_line("The next call would run: no two runs have agreed, and it has no --repeatable.")
     } else if standing.changed.is_empty() {
         print_line(format_args!(
             "The next call would run: the memo no longer has {}.",

@@ -5,24 +5,34 @@ use std::hash::Hash;
 use std::path::Path;
 use std::sync::Arc;
 
-use mesh_protocol::disclosure::{Environment, Rule};
+use mesh_protocol::disclosure::Rule;
+use mesh_recorder::RecordedCommand;
 use mesh_runner::{OffloadPolicy, Reach, SessionOptions};
 
 use super::members;
 use crate::args::{Jobs, PoolArgs};
-use crate::config::{BuildSettings, Config, home};
+use crate::config::{BuildFlags, BuildSettings, Config, home};
 use crate::error::CliError;
 use crate::exit;
 use crate::record::{Setting, Unit};
-use crate::ui::{news_of, stderr};
+use crate::ui::{escaped, news_of, stderr};
 use crate::views::Account;
 
 /// Explanation for a user whose variables may be missing.
 pub(super) const FIXED_ENVIRONMENT: &str =
     "[team] in .mesh.toml fixes the environment; team.env and --env NAME pass a variable on";
 
-/// Makes an environment that of a command. Warns if its words use a variable that the project withholds.
-pub(super) fn prepare(rule: &Rule, environment: &mut Environment, words: &[OsString]) {
+/// Maximum number of variables that a message names.
+const NAMES_SHOWN: usize = 12;
+
+/// Gives a command its environment and the user's repeatable tools. Warns if `words` use a variable that the project
+/// withholds.
+pub(super) fn prepare(
+    rule: &Rule,
+    command: &mut RecordedCommand,
+    words: &[OsString],
+) -> Result<(), CliError> {
+    let environment = &mut command.environment;
     let names = Vec::from_iter(environment.keys().filter(|_| rule.team.is_some()).cloned());
     rule.prepare(environment);
     let used = words.iter().filter_map(|word| word.to_str()).flat_map(|it| it.split('$').skip(1));
@@ -36,6 +46,31 @@ pub(super) fn prepare(rule: &Rule, environment: &mut Environment, words: &[OsStr
     if let Some(name) = used.find(is_withheld) {
         stderr::write_line(format_args!("mesh: the command gets no {name}: {FIXED_ENVIRONMENT}"));
     }
+    let named = environment.keys().filter(|name| rule.is_named(name));
+    command.named_variables = named.map(|name| name.to_string_lossy().into_owned()).collect();
+    command.repeatable = repeatable_tools()?;
+    Ok(())
+}
+
+/// Returns the programs that the settings add to the table of repeatable tools.
+pub(super) fn repeatable_tools() -> Result<Vec<String>, CliError> {
+    Ok(BuildSettings::of(&Config::of_project()?, BuildFlags::default()).repeatable.value)
+}
+
+/// Returns a note that names the variables of this process which the project withholds from its commands.
+pub(super) fn withheld_note(rule: &Rule) -> Option<String> {
+    let mut environment = std::env::vars_os().collect();
+    rule.prepare(&mut environment);
+    let withheld = rule.withheld_by_team(&environment).into_keys();
+    let names = listed(withheld.map(|name| name.to_string_lossy().into_owned()).collect())?;
+    Some(format!("[team] in .mesh.toml withholds {names}; --env NAME passes a variable on"))
+}
+
+/// Returns names for a message, if there are any.
+pub(super) fn listed(mut names: Vec<String>) -> Option<String> {
+    let more = names.split_off(names.len().min(NAMES_SHOWN)).len();
+    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
+    (!names.is_empty()).then(|| escaped(&(names.join(", ") + &more)))
 }
 
 /// Returns the options of a session for commands in `directory`, and the account that receives its events. All commands

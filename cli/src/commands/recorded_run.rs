@@ -26,9 +26,11 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
         true => settings.send.rule(&args.variables())?,
         false => settings.send.watched_rule(&args.variables(), settings.local.value)?,
     });
-    pool::prepare(&rule, &mut command.environment, &command.words);
+    pool::prepare(&rule, &mut command, &args.command)?;
+    let withheld = pool::withheld_note(&rule);
     let options = RecordOptions {
         is_new: args.no_memo,
+        is_repeatable: args.repeatable,
         has_network: args.network,
         remembers_failure: args.remember_failures,
         timeout: args.declared.timeout.map(Duration::from),
@@ -57,8 +59,14 @@ pub(crate) fn run(store: &Store, args: &RunArgs) -> Result<u8, CliError> {
     let (end, member) = ran?;
     let summary = summary?;
     if !settings.quiet.value {
-        // The reason why the next call runs it again names a signal.
-        pool::note_all(Summary { disturbed: 0, ..summary.clone() }.notes());
+        // The reason why the next call runs it again follows.
+        let uncacheable = Default::default();
+        pool::note_all(
+            Summary { disturbed: 0, uncacheable, ..summary.clone() }
+                .notes()
+                .into_iter()
+                .chain(withheld),
+        );
         let counts = match member {
             _ if end.is_reused => "0 run, 1 reused".to_owned(),
             Some(member) => format!(

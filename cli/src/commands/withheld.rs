@@ -1,6 +1,7 @@
 //! Applies the rule for what leaves this machine to sandboxes, and as `mesh withheld` for the Python package.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use mesh_frontend::{PlannedCommand, other_project_at_or_below};
@@ -93,11 +94,17 @@ pub(crate) fn run(args: &WithheldArgs) -> Result<(), CliError> {
     texts.retain(|text, _| text.len() >= TEXT_CHARS_MIN);
     let texts = texts.into_iter().map(|(text, source)| json!({ "text": text, "source": source }));
     let foreign = args.paths.iter().map(|path| Some(of_other_project(path, &rule)?.to_string()));
+    let names = |selects: &dyn Fn(&OsStr, &OsStr) -> bool| {
+        let selected = std::env::vars_os().filter(|(name, value)| selects(name, value));
+        Vec::from_iter(selected.map(|(name, _)| name.to_string_lossy().into_owned()))
+    };
     print_line(json!({
         "local": settings.local.value,
         "volunteers": rule.audience.has_volunteers,
         "foreign": Vec::from_iter(foreign),
         "texts": Vec::from_iter(texts),
+        "withheld": names(&|name, value| rule.check(name, value).is_err()),
+        "session": names(&|name, _| disclosure::is_of_session(&name.to_string_lossy()) && !rule.is_named(name)),
         "files": Vec::from_iter(private.iter().map(|path| path.to_string_lossy())),
     }))
 }

@@ -67,7 +67,8 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     }
     let log = args.joblog.as_deref().map(|path| job_log(path, args, is_resumed)).transpose()?;
     let mut model = RecordedCommand::new(Vec::new(), directory);
-    super::pool::prepare(&options.rule, &mut model.environment, &args.command);
+    super::pool::prepare(&options.rule, &mut model, &args.command)?;
+    let withheld = super::pool::withheld_note(&options.rule);
     let runtime = runtime::start()?;
     let mut runner = runtime.block_on(Runner::open(store, options))?;
     let verbosity = if args.quiet && !args.bar { Verbosity::Quiet } else { Verbosity::Normal };
@@ -85,7 +86,7 @@ fn run_all(store: &Store, args: &XargsArgs, stage: &mut Stage) -> Result<u8, Cli
     if !args.quiet && code.is_ok() {
         let seconds = summary.elapsed.as_secs_f64();
         stderr::write_line(format_args!("mesh: {}, {seconds:.1} s", Totals(summary.steps())));
-        super::pool::note_all(summary.notes());
+        super::pool::note_all(summary.notes().into_iter().chain(withheld));
     }
     code
 }
@@ -142,6 +143,9 @@ fn options_of(args: &XargsArgs, is_resumed: bool) -> Result<XargsOptions, CliErr
         record: RecordOptions {
             has_network: args.pool.network,
             is_new: args.no_memo,
+            is_repeatable: args.repeatable,
+            // Without a template, each item is a command of its own.
+            is_sampled: !command.is_empty(),
             timeout: args.timeout.map(Duration::from),
             remembers_failure: args.remember_failures,
             ..RecordOptions::default()

@@ -17,7 +17,7 @@ use crate::error::CliError;
 use crate::exit;
 
 /// Keys of the section `[build]` that a project may have.
-const OF_PROJECTS: [&str; 4] = ["map-paths", "eager", "bind", "watch"];
+const OF_PROJECTS: [&str; 5] = ["map-paths", "eager", "bind", "watch", "repeatable"];
 
 /// Returns the nearest file of a project. Above the root of version control, ignores that of another user, who may
 /// have put it into `/tmp`. A build directory without one has that of its sources.
@@ -107,6 +107,7 @@ impl BuildKeys {
         self.eager = project.eager.or(self.eager.take());
         self.bind = project.bind.or(self.bind.take());
         self.watch = project.watch.or(self.watch.take());
+        self.repeatable = project.repeatable.or(self.repeatable.take());
     }
 }
 

@@ -299,6 +299,14 @@ section! {
             r#"`["auto"]`"#,
         ],
     }
+    "repeatable" => repeatable: Tools {
+        default: Vec::new(),
+        page: [
+            "`--repeatable` stands for all programs of a command",
+            "array of names of further [repeatable tools](run.md#grounds-for-reuse)",
+            "`[]`",
+        ],
+    }
     "prefer" => prefer: OptionalMember {
         given: variables::text(PREFER),
         default: None,

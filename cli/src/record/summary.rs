@@ -260,6 +260,16 @@ impl Summary {
                 counted(*count, "command")
             )));
         }
+        let unconfirmed =
+            self.uncacheable.iter().filter(|(reason, _)| reason.contains("--repeatable"));
+        for (reason, count) in
+            unconfirmed.filter(|_| self.unit == Unit::Commands).take(REASONS_SHOWN)
+        {
+            notes.push(escaped(&format!(
+                "{} cannot be reused: {reason}",
+                counted(*count, "result")
+            )));
+        }
         if self.unit == Unit::Commands && self.disturbed > 0 {
             let commands = counted(self.disturbed, "command");
             notes.push(format!("a signal may have interrupted a system call in {commands}; --network runs commands unwatched"));

@@ -101,6 +101,8 @@ pub enum Event {
     SuiteSummary { text: String, is_in_result: bool },
     /// Other members do not get the verdicts of a suite, although the project has a team.
     SuiteUnshared { suite: String, text: String },
+    /// Something about a suite that the user has to know, and that no verdict shows.
+    SuiteNote { suite: String, text: String },
     /// This many commands run tests.
     ShardsRunning(usize),
     /// A test does not run again.

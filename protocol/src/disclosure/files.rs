@@ -10,6 +10,7 @@ const SECRET_NAMES: &[&str] = &[
     ".aws",
     ".azure",
     ".boto",
+    ".condarc",
     ".dockercfg",
     ".env*",
     ".git-credentials*",

@@ -7,7 +7,7 @@
 //! | named by the user | travels |
 //! | inherited, and outside of the user's exact list | the command does not get it |
 //! | a likely secret of a terminal or an editor | stays behind, unless the command names it |
-//! | any other likely secret | keeps the command on this machine |
+//! | any other likely secret | keeps the command on this machine, unless it can be seen not to read it |
 //! | a likely secret whose value is in an argument | keeps the command on this machine, even without the variable |
 //! | everything else | travels |
 //!
@@ -16,6 +16,7 @@
 mod audience;
 mod files;
 mod secrets;
+mod session;
 mod team;
 #[cfg(test)]
 mod tests;
@@ -32,7 +33,8 @@ pub use self::files::{
     assignments, has_credentials, is_closed, is_private, is_secret_name, may_have_credentials,
 };
 use self::secrets::is_distinctive;
-pub use self::secrets::{is_of_session, is_secret};
+pub use self::secrets::is_secret;
+pub use self::session::{is_of_session, leads_to_service};
 pub use self::team::{LOCATING_VARIABLES, ROOT_VARIABLE, TeamRule};
 
 /// Variables by name.
@@ -58,6 +60,11 @@ impl Names {
 /// Returns true if a name is equal to a pattern, or begins with one that ends in `*`.
 pub fn matches(pattern: &str, name: &str) -> bool {
     pattern.strip_suffix('*').map_or(pattern == name, |start| name.starts_with(start))
+}
+
+/// Returns true if a word of a command contains the name of a variable.
+pub fn is_mentioned(name: &str, words: &[OsString]) -> bool {
+    words.iter().any(|word| word.to_string_lossy().contains(name))
 }
 
 /// Reason why a command stays on this machine.
@@ -161,15 +168,40 @@ impl Rule {
         let mut outgoing = Environment::new();
         for (name, value) in environment {
             let text = name.to_string_lossy();
-            let is_used = || words.iter().any(|word| word.to_string_lossy().contains(&*text));
+
             match self.check(name, value) {
                 Ok(()) => drop(outgoing.insert(name.clone(), value.clone())),
-                Err(Withheld::Secret(_)) if is_of_session(&text) && !is_used() => {}
+                Err(Withheld::Secret(_)) if is_of_session(&text) && !is_mentioned(&text, words) => {
+                }
                 Err(reason) => return Err(reason),
             }
         }
         self.secrets([]).check_arguments(words)?;
         Ok(outgoing)
+    }
+
+    /// Removes the likely secrets that would keep a command here although its words do not name them. Returns their names.
+    pub fn remove_secrets(&self, environment: &mut Environment, words: &[OsString]) -> Vec<String> {
+        let mut names = Vec::new();
+        environment.retain(|name, value| match self.check(name, value) {
+            Err(Withheld::Secret(name)) if !is_of_session(&name) && !is_mentioned(&name, words) => {
+                names.push(name);
+                false
+            }
+            _ => true,
+        });
+        names
+    }
+
+    /// Returns the inherited variables that a command lacks because its team fixes the environment, except for those of
+    /// the session and those that describe the user.
+    pub fn withheld_by_team(&self, environment: &Environment) -> Environment {
+        let inherited = self.inherited.iter().flatten().filter(|_| self.team.is_some());
+        let withheld = inherited.filter(|(name, _)| {
+            !environment.contains_key(*name)
+                && !team::is_left_out_on_purpose(&name.to_string_lossy())
+        });
+        withheld.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
     /// Returns the likely secrets among these variables and the inherited ones that can be recognised in other data.

@@ -107,57 +107,6 @@ const VALUE_BYTES_MIN: usize = 8;
 /// The same for a value of small letters alone, such as `postgres`.
 const WORD_BYTES_MIN: usize = 16;
 
-/// Variables of terminals, shells, prompts, editors and desktops.
-const OF_SESSIONS: &[&str] = &[
-    "ALACRITTY_*",
-    "ATUIN_*",
-    "BASH_IT*",
-    "CURSOR_*",
-    "DESKTOP_*",
-    "DIRENV_*",
-    "EZA_COLORS",
-    "FZF_*",
-    "GHOSTTY_*",
-    "GNOME_*",
-    "HYPRLAND_*",
-    "INSIDE_EMACS",
-    "INTELLIJ_*",
-    "ITERM_*",
-    "JETBRAINS_*",
-    "KDE_*",
-    "KITTY_*",
-    "KONSOLE_*",
-    "LS_COLORS",
-    "MCFLY_*",
-    "NVIM*",
-    "P9K_*",
-    "POSH_*",
-    "PROMPT_COMMAND",
-    "PS1",
-    "SHELL_SESSION_*",
-    "STARSHIP_*",
-    "TERMINAL_*",
-    "TERMINATOR_*",
-    "TILIX_*",
-    "VSCODE_*",
-    "WARP_*",
-    "WAVETERM_*",
-    "WEZTERM_*",
-    "WT_*",
-    "XDG_*",
-    "ZED_*",
-    "ZELLIJ*",
-    "ZSH_*",
-    "_P9K_*",
-    "__MISE_*",
-];
-
-/// Returns true for a variable of a terminal, a prompt, an editor or a desktop. Its keys and tokens serve only to
-/// reach that program on this machine.
-pub fn is_of_session(name: &str) -> bool {
-    OF_SESSIONS.iter().any(|pattern| matches(pattern, name))
-}
-
 /// Returns true if a variable probably contains a secret.
 pub fn is_secret(name: &str, value: &str) -> bool {
     let words = words_of(name);

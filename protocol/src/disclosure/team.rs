@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::path::PathBuf;
 
-use super::{Environment, Names};
+use super::{Environment, Names, is_of_session, matches};
 
 /// Variables with directories that differ between members. Commands get them, and their values are no part of a shared
 /// key: the files that a command finds there are compared instead.
@@ -17,6 +17,15 @@ const HASH_SEED: &str = "PYTHONHASHSEED";
 
 /// Values of variables that the project neither sets nor passes. Without `SHELL`, bash looks the user up.
 const DEFAULTS: [(&str, &str); 3] = [("LANG", "C.UTF-8"), ("SHELL", "/bin/sh"), ("TZ", "UTC")];
+
+/// Variables that describe the user, the shell, an active environment or mesh. Members always differ in them.
+const OF_USERS: &str = "_ _CE_* COLORTERM CONDA_* HOSTNAME LANGUAGE LC_* LESS* LOGNAME LS_COLORS MAIL MESH MESH_* \
+    OLDPWD PWD SHLVL TERM TMPDIR USER USERNAME VIRTUAL_ENV* XDG_*";
+
+/// Returns true for a variable that a fixed environment lacks even for a program that looks for it.
+pub(super) fn is_left_out_on_purpose(name: &str) -> bool {
+    is_of_session(name) || OF_USERS.split(' ').any(|pattern| matches(pattern, name))
+}
 
 /// Section `[team]` of a project's settings.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -160,7 +160,8 @@ impl Bench {
     /// Compares a run on this machine, and returns true if mesh repeated a result.
     fn run(&self, mesh: &MeshHome) -> bool {
         let stderr = self.compare(&mut mesh.command(["run", "--", "sh", "-c", &self.line]));
-        assert!(!stderr.contains("runs it again"), "{}: {stderr}", self.line);
+        let awaits_second_run = stderr.contains("once a second run agrees");
+        assert!(awaits_second_run || !stderr.contains("runs it again"), "{}: {stderr}", self.line);
         stderr.contains(", 1 reused")
     }
 
@@ -180,7 +181,8 @@ fn everyday_commands_run_once_until_something_changes() {
         assert!(!bench.run(&mesh), "{line}: nothing is known yet");
         // A program that looks at its old output sees it for the first time now.
         bench.run(&mesh);
-        assert!(bench.run(&mesh), "{line}: the same again");
+        // An unknown program must first have given the same outputs twice.
+        assert!(bench.run(&mesh) || bench.run(&mesh), "{line}: the same again");
         bench.change("echo unrelated >> ../elsewhere");
         assert!(bench.run(&mesh), "{line}: an unrelated file");
         bench.change(EDIT);

@@ -35,8 +35,7 @@ fn only_requests_about_files_keep_a_result_from_being_remembered() {
     if user.run("gcc submit.c -o submit; ./submit 0 nop").stdout != "done\n" {
         return skip::unable("this system does not allow io_uring");
     }
-    user.run("../mesh run -- ./submit 0 nop");
-    let again = user.run("../mesh run -- ./submit 0 nop");
+    let [_, _, again] = [(); 3].map(|()| user.run("../mesh run -- ./submit 0 nop"));
     assert!(again.stdout == "done\n" && again.stderr.contains("1 reused"), "{again:#?}");
     // With the flag 2, a thread of the kernel takes the requests.
     for flags in [0, 2] {

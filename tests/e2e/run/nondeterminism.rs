@@ -1,4 +1,4 @@
-//! A result that depends on chance or on the time is never repeated, while ordinary programs stay remembered.
+//! Reuse needs a ground, and a result that depends on chance or on the time has none.
 
 use std::fs;
 use std::path::Path;
@@ -56,8 +56,6 @@ fn a_command_that_draws_random_bytes_runs_again() {
         "python3 -c 'import os; print(os.urandom(4))'",
         "python3 -c 'import uuid; print(uuid.uuid4())'",
         "python3 -c 'import secrets; print(secrets.token_hex())'",
-        "python3 -c 'import tempfile; print(tempfile.mkdtemp(dir=\".\"))'",
-        "python3 -c 'import random; random.seed(1); print(random.Random().random())'",
         "python3 dice.py",
         "python3 -m compileall -q dice.py; python3 -c 'import dice'",
     ];
@@ -76,19 +74,117 @@ fn a_command_that_asks_for_the_age_of_files_runs_again() {
     check_reuse(&lines, false);
 }
 
+/// Returns the number of the first of four calls that is reused.
+fn first_reuse(mesh: &MeshHome, directory: &Path, words: &[&str]) -> Option<usize> {
+    (1..=4).find(|_| {
+        mesh_in(mesh, directory, &[&["run"], words].concat()).stderr.contains(" 1 reused")
+    })
+}
+
 #[test]
-fn the_start_of_a_program_is_no_chance() {
-    let lines = [
-        "cc a.c",
-        "clang -c a.c -o a.o",
-        "sort lines",
-        "find . -name lines -newermt 2020-01-01",
-        "openssl sha256 lines",
-        "perl -MFile::Temp=tempfile -e 'tempfile(UNLINK => 1); print 1'",
-        "python3 -c 'import multiprocessing, tempfile, uuid; tempfile.TemporaryFile()'",
-        "python3 seeded.py",
-    ];
+fn repeatable_tools_are_reused_at_once() {
+    let lines =
+        ["cc a.c", "clang -c a.c -o a.o", "sort lines", "find . -name lines -newermt 2020-01-01"];
     check_reuse(&lines, true);
+}
+
+#[test]
+fn another_program_is_reused_only_after_two_runs_have_agreed() {
+    let (mesh, place) = (MeshHome::new(), project());
+    let key =
+        "#include <stdio.h>\nint main() { long key; getentropy(&key, 8); printf(\"%ld\", key); }";
+    fs::write(place.path().join("key.c"), key).unwrap();
+    mesh_in(
+        &mesh,
+        place.path(),
+        &["run", "--", "cc", "-w", "-include", "unistd.h", "key.c", "-o", "sort"],
+    );
+    for (line, expected) in [
+        ("perl -MFile::Temp=tempfile -e 'tempfile(UNLINK => 1); print 1'", Some(3)),
+        ("bash -c 'wc lines > counted'", Some(3)),
+        ("python3 seeded.py", Some(3)),
+        ("./sort", None),
+        ("bash -c 'r=RANDOM; echo ${!r} ${!r} ${!r}'", None),
+        ("python3 -c 'import tempfile; print(tempfile.mkdtemp(dir=\".\"))'", None),
+        ("python3 -c 'import random; random.seed(1); print(random.Random().random())'", None),
+    ] {
+        assert_eq!(first_reuse(&mesh, place.path(), &["--", "sh", "-c", line]), expected, "{line}");
+    }
+    let explained = mesh_in(&mesh, place.path(), &["explain", "counted"]).stdout;
+    assert!(explained.contains("a second run gave the same outputs"), "{explained}");
+    assert_eq!(first_reuse(&mesh, place.path(), &["--repeatable", "--", "./sort", "a"]), Some(2));
+    assert_eq!(first_reuse(&mesh, place.path(), &["--", "./sort", "a"]), None);
+    fs::write(place.path().join(".mesh.toml"), "[build]\nrepeatable = ['awk']\n").unwrap();
+    assert_eq!(first_reuse(&mesh, place.path(), &["--", "awk", "1", "lines"]), Some(2));
+}
+
+#[test]
+fn the_probe_sees_what_python_does_with_chance_and_time() {
+    let (mesh, place) = (MeshHome::new(), project());
+    for (code, expected) in [
+        ("import multiprocessing, random, uuid; print(1)", Some(2)),
+        (
+            "import os, random, sys; random.seed(1); print(random.random(), os.getenv('PYTHONPATH'), sys.path)",
+            Some(2),
+        ),
+        ("import tempfile, time; tempfile.TemporaryFile(); time.monotonic()", Some(3)),
+        ("import random\nif 0: random.seed(1)\nrandom.random()", None),
+        ("from time import time as t; t()", None),
+        ("from datetime import date as d; getattr(d, 'to' + 'day')()", None),
+    ] {
+        assert_eq!(
+            first_reuse(&mesh, place.path(), &["--", "python3", "-c", code]),
+            expected,
+            "{code}"
+        );
+    }
+    let code = "import os, sys; print(os.getenv('PYTHONPATH'), sys.path)";
+    let [probed, plain] = [&["run", "--"][..], &["run", "--", "env"]].map(|words| {
+        mesh_in(&mesh, place.path(), &[words, &["python3", "-c", code]].concat()).stdout
+    });
+    assert_eq!(probed, plain);
+}
+
+#[test]
+fn second_runs_of_a_sample_speak_for_a_batch() {
+    let (mesh, place) = (MeshHome::new(), project());
+    let items = Vec::from_iter((1..=12).map(|it| it.to_string()));
+    let batch = |code| {
+        let words = ["xargs", "-j1", "bash", "-c", code, "bash", ":::"]
+            .into_iter()
+            .chain(items.iter().map(|it| &**it));
+        let words = Vec::from_iter(words);
+        [(); 3].map(|()| mesh_in(&mesh, place.path(), &words).stderr)
+    };
+    let said = batch("echo $1");
+    assert!(
+        said[0].contains("12 results cannot be reused: bash may")
+            && said[0].contains("--repeatable"),
+        "{said:?}"
+    );
+    assert!(said[1].contains(" 7 reused") && said[2].contains(" 12 reused"), "{said:?}");
+    let said = batch("r=RANDOM; echo ${!r} ${!r} ${!r}");
+    assert!(said[2].contains(" 0 reused"), "{said:?}");
+}
+
+#[test]
+fn results_and_verdicts_outlast_a_new_terminal() {
+    let (mesh, place) = (MeshHome::new(), project());
+    fs::write(place.path().join("list"), "cat lines\n").unwrap();
+    for (words, reused) in
+        [(["run", "--", "ls"], " 1 reused"), (["test", "lines", "list"], " 1 cached")]
+    {
+        let [_, second] = ["KITTY_PID", "VSCODE_IPC_HOOK_CLI"].map(|name| {
+            finished(
+                mesh.command_with_parent(words)
+                    .current_dir(&place)
+                    .env(name, "7")
+                    .output()
+                    .unwrap(),
+            )
+        });
+        assert!(second.stderr.contains(reused), "{second:?}");
+    }
 }
 
 #[test]
@@ -118,10 +214,10 @@ fn another_member_draws_anew_for_each_call_and_makes_no_keys() {
 }
 
 #[test]
-fn a_test_that_draws_random_bytes_runs_again_and_others_do_not() {
+fn a_passed_test_is_reused_although_it_drew_random_bytes() {
     let (mesh, place) = (MeshHome::new(), project());
     fs::write(place.path().join("list"), "cat lines\nod -N 1 /dev/urandom\n").unwrap();
     let words = ["test", "--explain", "lines", "list"];
     let [_, second] = [(); 2].map(|()| mesh_in(&mesh, place.path(), &words));
-    assert!(second.stderr.contains("running 1 test of list: od drew random numbers"), "{second:?}");
+    assert!(second.stderr.contains("0 run, 2 cached"), "{second:?}");
 }

@@ -181,8 +181,8 @@ fn a_test_does_not_fail_because_it_is_watched() {
 fn a_watchdog_that_does_not_expire_is_no_reason_to_run_again() {
     let (mesh, place) = (MeshHome::new(), tempfile::tempdir().unwrap());
     let words = ["run", "--", "perl", "-e", "$SIG{ALRM} = sub { die }; alarm 600; print -e '.'"];
-    let [_, second] = [(); 2].map(|()| mesh_in(&mesh, place.path(), &words));
-    assert!(second.stderr.contains(" 1 reused"), "{second:?}");
+    let [_, _, third] = [(); 3].map(|()| mesh_in(&mesh, place.path(), &words));
+    assert!(third.stderr.contains(" 1 reused"), "{third:?}");
 }
 
 #[test]

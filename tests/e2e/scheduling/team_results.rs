@@ -199,7 +199,10 @@ fn a_program_that_counts_processors_runs_again_where_there_are_fewer() {
     for member in [&alice, &robert] {
         member.shell("cc -s count.c -o count");
     }
-    assert_ne!(alice.run("./count").1.stdout, "1");
+    // The second run is the ground for reuse.
+    for _ in 0..2 {
+        assert_ne!(alice.run("./count").1.stdout, "1");
+    }
     // Processes inherit the processors of the thread that starts them.
     let mut one = rustix::thread::CpuSet::new();
     one.set(rustix::thread::sched_getcpu());

@@ -106,8 +106,9 @@ fn no_marked_value_is_stored_by_another_member() {
     let make = r#"echo 'const char *t = T;' > t.c; T_KEY=canary-argument mesh build --slots 0 --report - \
         -- sh -c 'cc -DT=\"$T_KEY\" -c t.c && ar rc t.a t.o'"#;
     for (line, said) in [
-        ("DB_PW=canary-name mesh xargs --remote-only cat ::: data/a", secret),
-        ("URL=a://b:canary-value@c mesh run --remote-only -- cat data/a", "URL may be a secret"),
+        ("DB_PW=canary-name mesh xargs --remote-only awk 1 ::: data/a", secret),
+        ("URL=a://b:canary-value@c mesh run --remote-only -- awk 1 data/a", "URL may be a secret"),
+        ("DB_PW=canary-unread mesh run --remote-only -- cat data/a", "run by n1"),
         ("DB_PW=canary-allowed mesh run --remote-only --env DB_PW -- tac data/a", "run by n1"),
         ("mesh run --remote-only -- sh -c 'cat data/k* | wc'", "data/key, which mesh does not"),
         ("mesh run --remote-only -- sh -c 'cat data/*/a | wc'", "closed/a, which mesh does not"),

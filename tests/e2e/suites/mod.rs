@@ -5,3 +5,4 @@ mod inputs;
 mod real_suites;
 mod reports;
 mod runner_compatibility;
+mod surroundings;

@@ -65,7 +65,7 @@ fn tests_see_the_session_here_and_on_other_members() {
     let in_window = |id| {
         test_with(&project, members.home(0), "--local -f DISPLAY lines list", &[("WINDOWID", id)])
     };
-    assert_eq!(["1", "2"].map(|id| in_window(id).ran().len()), [2, 0]);
+    assert_eq!(["1", "2"].map(|id| in_window(id).ran().len()), [0, 0]);
 }
 
 /// Returns a project in which each of two files of tests covers a part of `lib.py`.

@@ -270,5 +270,5 @@ def test_crashes():
     test(&project, members.home(0), "--remote-only lines list").0.ok();
     let done = test(&project, members.home(0), "--remote-only");
     assert_eq!((done.failed(), done.names("runs", 1).len()), (vec!["test_a.py::test_crashes"], 4));
-    assert_eq!(done.names("worker", "n1").len(), 4);
+    assert_eq!(done.names("worker", "n1").len(), 3, "a failure is confirmed here");
 }

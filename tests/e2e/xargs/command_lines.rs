@@ -98,7 +98,7 @@ fn equal_commands_have_executions_of_their_own() {
         // mesh does not know this way to read the clock.
         let line = |count| {
             format!(
-                "seq {count} | mesh xargs {options} -I{{}} perl -MTime::HiRes=gettimeofday -le 'print scalar gettimeofday' -- {options}"
+                "seq {count} | mesh xargs {options} --repeatable -I{{}} perl -MTime::HiRes=gettimeofday -le 'print scalar gettimeofday' -- {options}"
             )
         };
         let first = bash(&project, members.home(0), &line(3));

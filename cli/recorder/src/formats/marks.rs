@@ -6,6 +6,7 @@
 //! | below `/.mesh/` | meaning | in |
 //! |---|---|---|
 //! | `section`, `reporting`, `time/INODE`, `setup/INODE`, `modules/INODE` | a [`DriverMessage`] | system calls |
+//! | `chance/none`, `chance/drawn`, `chance/clock` | a [`Verdict`] of the probe | system calls |
 //! | `team/KIND`, a line with a test function or nothing, and one with a text | a [`Fact`] | system calls, observations, sections |
 //! | the same with the kind `usage` | a [`Usage`] | manifests, shared results, the first section of a report |
 //! | `narrow/`, a digest or nothing, and a path | a [`Narrowing`] | sections |
@@ -20,6 +21,7 @@ use mesh_protocol::thunk::Usage;
 use mesh_protocol::time::Span;
 
 use crate::model::fact::{Evidence, Fact, HostDependency};
+use crate::model::ground::Finding;
 use crate::model::listing::Names;
 use crate::model::observation::{Observation, Observations};
 use crate::model::observed::{Narrowing, Observed};
@@ -74,6 +76,26 @@ impl DriverMessage {
     }
 }
 
+/// Use of chance and time by a process of Python, which its probe reports in the end. Without one, it is not known.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Verdict {
+    Neither,
+    Drawn,
+    Clock,
+}
+
+impl Verdict {
+    /// Returns the verdict that an access to this path reports.
+    pub(crate) fn decode(path: &Path) -> Option<Self> {
+        match path.to_str()?.strip_prefix("/.mesh/chance/")? {
+            "none" => Some(Self::Neither),
+            "drawn" => Some(Self::Drawn),
+            "clock" => Some(Self::Clock),
+            _ => None,
+        }
+    }
+}
+
 /// Returns true for the mark of a fact, whether its kind is known or not.
 pub(crate) fn is_fact(path: &OsStr) -> bool {
     path.as_bytes().starts_with(FACT.as_bytes())
@@ -84,7 +106,7 @@ pub(crate) fn sends_facts(script: &OsStr) -> bool {
     memchr::memmem::find(script.as_bytes(), FACT.as_bytes()).is_some()
 }
 
-pub(super) fn encode_fact(fact: &Fact) -> OsString {
+pub(crate) fn encode_fact(fact: &Fact) -> OsString {
     let (kind, scope, text): (&str, &str, OsString) = match fact {
         Fact::Depends(dependency, scope, evidence) => {
             (DEPENDENCIES[*dependency as usize].1, scope, evidence.to_string().into())
@@ -94,6 +116,12 @@ pub(super) fn encode_fact(fact: &Fact) -> OsString {
         Fact::Wanted(path) => ("wanted", "", path.into()),
         Fact::Word(path) => ("word", "", path.into()),
         Fact::Python => ("python", "", OsString::new()),
+        Fact::Ran(path) => ("ran", "", path.into()),
+        Fact::Probed => ("probed", "", OsString::new()),
+        Fact::Script(path) => ("script", "", path.into()),
+        Fact::Variable(name) => ("variable", "", name.into()),
+        Fact::Wrote(path) => ("wrote", "", path.into()),
+        Fact::Finding(finding) => ("finding", "", finding.name().into()),
     };
     let mut mark = OsString::from(format!("{FACT}{kind}\n{scope}\n"));
     mark.push(text);
@@ -113,6 +141,14 @@ pub(crate) fn decode_fact(mark: &OsStr) -> Option<Fact> {
         b"wanted" => Fact::Wanted(path()),
         b"word" => Fact::Word(path()),
         b"python" => Fact::Python,
+        b"ran" => Fact::Ran(path()),
+        b"probed" => Fact::Probed,
+        b"script" => Fact::Script(path()),
+        b"variable" => Fact::Variable(string(text)),
+        b"wrote" => Fact::Wrote(path()),
+        b"finding" => {
+            Fact::Finding(Finding::ALL.into_iter().find(|it| it.name().as_bytes() == text)?)
+        }
         _ => {
             let (dependency, _) = DEPENDENCIES.iter().find(|it| it.1.as_bytes() == kind)?;
             Fact::Depends(*dependency, string(scope), Evidence::Reported(string(text)))

@@ -14,6 +14,8 @@ use crate::model::uncacheable::{SandboxLimit, Uncacheable};
 type Variant<T> = fn(&str) -> T;
 
 const UNCACHEABLE: &[Variant<Uncacheable>] = &[
+    |it| Uncacheable::Unconfirmed(it.into()),
+    |_| Uncacheable::Varying,
     |_| Uncacheable::NotStarted,
     |_| Uncacheable::Network,
     |_| Uncacheable::AlreadyTraced,

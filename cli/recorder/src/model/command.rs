@@ -8,33 +8,13 @@ use mesh_protocol::disclosure::{self, ROOT_VARIABLE};
 use serde::Serialize;
 
 use super::block::InputBlock;
+use super::text::has_word;
 
 /// Umask of commands with a fixed environment.
 const UMASK: u32 = 0o022;
 
 /// Variables that no command gets: the books of the caller's shell, and the secrets of mesh.
 const DROPPED_VARIABLES: &[&str] = &["_", "MESH_FUNCTION_TOKEN", "MESH_TICKET", "OLDPWD", "SHLVL"];
-
-/// Variables that describe a terminal, a login or a desktop. Only tests get them, which would skip themselves
-/// otherwise. A name that ends in `*` stands for all that begin with it.
-const SESSION_VARIABLES: &[&str] = &[
-    "COLUMNS",
-    "DBUS_SESSION_BUS_ADDRESS",
-    "DISPLAY",
-    "INVOCATION_ID",
-    "JOURNAL_STREAM",
-    "LINES",
-    "SSH_*",
-    "STY",
-    "TERM_PROGRAM*",
-    "TERM_SESSION_ID",
-    "TMUX*",
-    "VTE_VERSION",
-    "WAYLAND_DISPLAY",
-    "WINDOWID",
-    "XAUTHORITY",
-    "XDG_SESSION_*",
-];
 
 /// A command as the user gave it.
 #[derive(Clone, Debug, Serialize)]
@@ -53,6 +33,12 @@ pub struct RecordedCommand {
     /// Its standard input, if it is one of many. Without one, its encoding is that of release 0.1.0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<InputBlock>,
+    /// Variables of the session that it gets, because the user has named them.
+    #[serde(skip)]
+    pub named_variables: Vec<String>,
+    /// Names of further programs whose results depend only on their files and variables.
+    #[serde(skip)]
+    pub repeatable: Vec<String>,
 }
 
 impl RecordedCommand {
@@ -66,6 +52,8 @@ impl RecordedCommand {
             compares_times: false,
             listed: Vec::new(),
             input: None,
+            named_variables: Vec::new(),
+            repeatable: Vec::new(),
         }
     }
 
@@ -74,12 +62,17 @@ impl RecordedCommand {
         self.environment.contains_key(OsStr::new(ROOT_VARIABLE)).then_some(UMASK)
     }
 
-    /// Removes the variables that the command does not get.
+    /// Removes the variables that the command does not get. Tests get those of the session, because they may skip
+    /// themselves otherwise.
     pub fn without_dropped_variables(mut self, is_test: bool) -> Self {
-        let of_session = if is_test { &[] } else { SESSION_VARIABLES };
         self.environment.retain(|name, _| {
             let name = name.to_string_lossy();
-            !DROPPED_VARIABLES.iter().chain(of_session).any(|it| disclosure::matches(it, &name))
+            let is_wanted = || {
+                self.named_variables.iter().any(|it| disclosure::matches(it, &name))
+                    || self.words.iter().any(|word| has_word(&word.to_string_lossy(), &name))
+            };
+            !DROPPED_VARIABLES.contains(&&*name)
+                && (is_test || !disclosure::is_of_session(&name) || is_wanted())
         });
         self
     }

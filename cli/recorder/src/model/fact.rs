@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use super::ground::Finding;
 use super::nondeterminism::Code;
 
 /// Property that a member must have in common with the one that ran a command. The order is part of released formats.
@@ -128,6 +129,18 @@ pub(crate) enum Fact {
     Word(PathBuf),
     /// Python has run.
     Python,
+    /// A program or a script was executed, and nobody has watched its use of chance and time.
+    Ran(PathBuf),
+    /// The probe has watched a process of Python to its end, and has seen neither.
+    Probed,
+    /// An interpreter has read a script of the user.
+    Script(PathBuf),
+    /// Python has looked for this variable in vain, or with `*`, at all variables.
+    Variable(String),
+    /// A test has created or replaced this file.
+    Wrote(PathBuf),
+    /// A conclusion about the repetition of the result.
+    Finding(Finding),
 }
 
 /// The facts about one run, or about a section of it.

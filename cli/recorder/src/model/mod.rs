@@ -5,6 +5,7 @@ pub(crate) mod change;
 pub(crate) mod command;
 pub(crate) mod fact;
 pub(crate) mod footprint;
+pub(crate) mod ground;
 pub(crate) mod listing;
 pub(crate) mod manifest;
 pub(crate) mod nondeterminism;

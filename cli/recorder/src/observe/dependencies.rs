@@ -20,6 +20,7 @@ use crate::model::nondeterminism::Code;
 use crate::model::observation::Status;
 use crate::model::places::{Places, leaves};
 use crate::model::system::{self, is_package, source_of};
+use crate::model::text::has_word;
 use crate::os::paths::absolute;
 use crate::programs::content::Loaded;
 use crate::programs::heuristics;
@@ -293,7 +294,7 @@ impl DependencyFinder {
         {
             self.depend_on(dependency, Evidence::Uses(code.clone(), word.into()));
         }
-        self.search_variables(|name| heuristics::has_word(text, name), code);
+        self.search_variables(|name| has_word(text, name), code);
     }
 
     fn search_variables(&mut self, is_used: impl Fn(&str) -> bool, code: &Code) {

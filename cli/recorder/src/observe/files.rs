@@ -17,8 +17,8 @@ use super::own::Own;
 use super::replacing::Replaced;
 use super::supply::Supply;
 use crate::model::fact::{Fact, Facts};
-use crate::model::listing::{Entries, FILE, Names, digest_of, entries_of};
-use crate::model::nondeterminism::Nondeterminism;
+use crate::model::listing::{DIRECTORY, Entries, FILE, Names, digest_of, entries_of};
+
 use crate::model::observation::{Access, Contents, Observation, Status};
 use crate::model::observed::{Observed, Section};
 use crate::model::system::{self, Effect};
@@ -209,6 +209,9 @@ impl<S: Supply> FileTrace<S> {
         self.observe(&place, Access::Kind, profile);
         if is_first_use {
             self.replaced.add(&place, profile.replacer);
+        }
+        if !self.sections.is_empty() && !system::is_python_cache(&place) {
+            self.add_fact(Fact::Wrote(place.clone()));
         }
         self.claim(place, is_entry);
     }
@@ -434,6 +437,11 @@ impl<S: Supply> FileTrace<S> {
         })
     }
 
+    /// Returns true for a directory that was there before the command, and that it has not touched.
+    pub(super) fn is_lasting_directory(&self, place: &Path) -> bool {
+        !self.own.contains_key(place) && Status::at(place).is_some_and(|it| it.kind == DIRECTORY)
+    }
+
     /// Records that the command may change a path next.
     pub(super) fn claim(&mut self, place: PathBuf, is_entry: bool) {
         let first = PathBuf::from_iter(&place).into_os_string();
@@ -470,10 +478,9 @@ impl<S: Supply> FileTrace<S> {
     }
 
     /// Ends the current section, if there is one.
-    pub(super) fn end_section(&mut self, nondeterminism: Option<Nondeterminism>) {
+    pub(super) fn end_section(&mut self) {
         if let Some(last) = self.sections.last_mut() {
             last.uncacheable = self.uncacheable.take();
-            last.nondeterminism = nondeterminism;
         }
     }
 
@@ -499,6 +506,10 @@ impl<S: Supply> FileTrace<S> {
         self.seen.retain(|path, _| is_kept(path));
         self.own.retain(|path, _| is_kept(path));
         self.refused.retain(|path| is_kept(path));
+        let lasts =
+            |fact: &Fact| !matches!(fact, Fact::Wrote(path) if !is_kept(path) || !path.is_file());
+        self.facts.retain(lasts);
+        self.sections.iter_mut().for_each(|section| section.facts.retain(lasts));
         // The files of a test are not repeated.
         self.appended.clear();
         // Each section leaves out what only the others need.
@@ -556,10 +567,10 @@ mod tests {
         files.begin_section();
         files.forbid_reuse(Uncacheable::Lock);
         files.forbid_reuse(Uncacheable::Connection);
-        files.end_section(None);
+        files.end_section();
         files.begin_section();
         files.add_fact(Fact::Python);
-        files.end_section(None);
+        files.end_section();
         let first = Section { uncacheable: Some(Uncacheable::Lock), ..Section::default() };
         let second = Section { facts: [Fact::Python].into(), ..Section::default() };
         assert_eq!(files.end_test(directory.path(), None), [first, second]);

@@ -11,6 +11,7 @@ pub(crate) mod options;
 pub(crate) mod output;
 pub(crate) mod overlap;
 mod own;
+pub(crate) mod probe;
 mod profiles;
 mod python;
 pub(crate) mod recording;

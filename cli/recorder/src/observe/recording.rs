@@ -21,6 +21,7 @@ use super::copier::Copier;
 use super::host::{Host, input_of};
 use super::options::RecordingPlan;
 use super::output::Kept;
+use super::probe::Probe;
 use super::trace::Trace;
 use crate::model::command::RecordedCommand;
 use crate::model::uncacheable::Uncacheable;
@@ -42,7 +43,7 @@ impl Recording {
         store: &Store,
         host: Option<&Arc<dyn Host>>,
         recorded: &RecordedCommand,
-        plan: RecordingPlan,
+        (plan, probe): (RecordingPlan, Option<Probe>),
         mut foreign: Vec<u32>,
     ) -> Result<(Self, Child), BuildError> {
         let mut command = Command::new(&recorded.words[0]);
@@ -51,6 +52,7 @@ impl Recording {
             .current_dir(&recorded.directory)
             .env_clear()
             .envs(&recorded.environment);
+        probe.iter().for_each(|it| it.add_to(&mut command, &recorded.environment));
         if plan.is_detached {
             command.stdin(Stdio::null()).process_group(0);
         }
@@ -114,6 +116,7 @@ impl Recording {
             foreign.extend(INPUT_AND_SAVED);
         }
         own.inherit(files);
+        own.set_probe(probe);
         let listening = Arc::clone(&channel);
         let build = host.cloned();
         let serve = move |listener: Listener| {

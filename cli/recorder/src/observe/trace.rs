@@ -21,10 +21,12 @@ use super::dependencies::DependencyFinder;
 use super::files::FileTrace;
 use super::nondeterminism::NondeterminismFinder;
 use super::overlap::Claims;
+use super::probe::Probe;
 use super::profiles::Profiles;
 use super::python::{self, Imports};
 use super::supply::{NoSupplier, Supply};
-use crate::formats::marks::{DriverMessage, is_fact};
+use crate::formats::marks::{DriverMessage, Verdict, decode_fact, is_fact};
+use crate::model::fact::Fact;
 use crate::model::observation::{Access, Contents};
 use crate::model::observed::Section;
 use crate::model::system::{self, Effect};
@@ -46,6 +48,9 @@ pub(crate) struct Trace<S = NoSupplier> {
     dependencies: Option<DependencyFinder>,
     profiles: Profiles,
     imports: Imports,
+    /// Set if the command starts with the probe of Python.
+    probe: Option<Probe>,
+
     /// Value of `TZ`.
     time_zone: Option<OsString>,
     /// Files that the caller of mesh opened.
@@ -71,6 +76,7 @@ impl<S: Supply> Trace<S> {
             dependencies: DependencyFinder::of(environment, is_test),
             profiles: Profiles::new(compares_times),
             imports: Imports::default(),
+            probe: None,
             time_zone: environment.get(OsStr::new("TZ")).cloned(),
             foreign: BTreeMap::new(),
             unique: BTreeMap::new(),
@@ -86,6 +92,11 @@ impl<S: Supply> Trace<S> {
     /// Sets the files that the caller of mesh opened, by device and inode, each with the consequence of its use.
     pub(super) fn inherit(&mut self, files: BTreeMap<(u64, u64), Uncacheable>) {
         self.foreign = files;
+    }
+
+    /// Sets the probe with which the command starts. Its files are no inputs.
+    pub(crate) fn set_probe(&mut self, probe: Option<Probe>) {
+        self.probe = probe;
     }
 
     /// Returns true if it also needs the calls that ask for the user and the working directory.
@@ -106,16 +117,29 @@ impl<S: Supply> Trace<S> {
         {
             return self.receive(pid, message);
         }
+        if self.probe.as_ref().is_some_and(|probe| probe.explains(call)) {
+            return;
+        }
+        if let SystemCall::Stat(path) = call
+            && let Some(verdict) = Verdict::decode(path)
+        {
+            return self.nondeterminism.conclude(pid, verdict);
+        }
         // Its changes concern other commands even if its own result is uncacheable.
         self.claims.add_call(call);
         if !self.files.is_cacheable() {
             return;
         }
-        self.nondeterminism.call(pid, call);
+
         match call {
             SystemCall::Open { path, flags } => self.open(pid, path, *flags),
             SystemCall::Execute { path, arguments } => self.execute(pid, path, *arguments),
-            SystemCall::Stat(path) if is_fact(path.as_ref()) => {}
+            SystemCall::Stat(path) if is_fact(path.as_ref()) => {
+                if let Some(fact @ Fact::Variable(_)) = decode_fact(path.as_ref()) {
+                    self.files.add_fact(fact);
+                }
+            }
+            SystemCall::Random(bytes, _) if !self.is_test => self.nondeterminism.draw(pid, *bytes),
             SystemCall::Stat(path) => self.access(pid, path, Access::Metadata),
             SystemCall::List { path, .. } => self.access(pid, path, Access::Content),
             SystemCall::Change(change) => self.change(pid, change),
@@ -166,20 +190,20 @@ impl<S: Supply> Trace<S> {
     }
 
     fn begin_section(&mut self) {
-        self.files.end_section(self.nondeterminism.end_section());
+        self.files.end_section();
         self.files.begin_section();
     }
 
     /// Ends the trace of a command that runs no tests.
     pub(crate) fn end(&mut self) {
+        self.nondeterminism.take_facts().into_iter().for_each(|fact| self.files.add_fact(fact));
         self.check_unique_names();
         self.files.check();
     }
 
     /// Ends the trace of a test that ran in `directory`, and returns its sections.
     pub(crate) fn end_test(&mut self, directory: &Path, tmpdir: Option<&OsString>) -> Vec<Section> {
-        self.files.end_section(self.nondeterminism.end_section());
-        self.check_unique_names();
+        self.files.end_section();
         self.files.end_test(directory, tmpdir)
     }
 
@@ -252,6 +276,7 @@ impl<S: Supply> Trace<S> {
             Effect::None if self.files.supplier().is_some() && system::is_about_machine(&place) => {
                 return self.files.forbid_reuse(SandboxLimit::MachineFile(place));
             }
+            Effect::None if self.is_test => return,
             Effect::None => return self.nondeterminism.open_device(pid, &place),
             // bash only looks whether it has a terminal.
             Effect::Volatile if place == Path::new(TERMINAL) && has(libc::O_NONBLOCK) => return,
@@ -294,11 +319,11 @@ impl<S: Supply> Trace<S> {
             Ok(kind) if kind.is_file() => {
                 self.files.observe(&place, Access::Content, profile);
                 // Python reads the compiled form of a module, and only looks at its source.
-                let source = self
-                    .nondeterminism
-                    .source_of(&place)
+                let source = NondeterminismFinder::source_of(&place)
                     .and_then(|it| self.files.read_for(pid, &it));
-                self.nondeterminism.read(pid, source.as_deref().unwrap_or(&place));
+                if !self.is_test {
+                    self.nondeterminism.read(pid, source.as_deref().unwrap_or(&place));
+                }
                 if profile.is_shell && is_script_that_compares(&place) {
                     self.profiles.set(pid, Profile { times: Times::OfAll, ..profile });
                 }
@@ -325,7 +350,9 @@ impl<S: Supply> Trace<S> {
         let first = self.profiles.of(pid).replacer.unwrap_or(pid);
         let mut profile = Profile::of(&name, &words, first);
         let named = interpreter::named_by(&program);
-        self.nondeterminism.execute(pid, &path, named.as_deref(), &words);
+        if !self.is_test {
+            self.nondeterminism.execute(pid, (&path, &program), named.as_deref(), &words);
+        }
         self.imports.execute(pid, &path, named.as_deref(), &words);
         let mut file = program;
         for _ in 0..interpreter::DEPTH_MAX {
@@ -366,7 +393,7 @@ impl<S: Supply> Trace<S> {
         if name == "mktemp" {
             self.unique.insert(pid, None);
         }
-        if kinds::is_volatile(&name) {
+        if kinds::is_volatile(&name) && !(self.is_test && kinds::is_random(&name)) {
             self.files.forbid_reuse(Uncacheable::VolatileProgram(name));
         } else if randomness::compares_with_clock(&name, &words) {
             self.files.forbid_reuse(Uncacheable::RelativeDate(name));
@@ -380,7 +407,10 @@ impl<S: Supply> Trace<S> {
             Change::Make(path) | Change::Remove(path) => {
                 let Some(place) = self.files.place(path, false, profile) else { return };
                 self.files.observe(&place, Access::Kind, profile);
-                self.files.claim(place, true);
+                // CMake and `mkdir -p` try to make each directory of a path, also one that nobody may change.
+                if !(matches!(change, Change::Make(_)) && self.files.is_lasting_directory(&place)) {
+                    self.files.claim(place, true);
+                }
             }
             Change::RemoveDirectory(path) => {
                 let Some(place) = self.files.place(path, false, profile) else { return };

@@ -5,6 +5,7 @@
 
 use super::scripts::Language;
 use crate::model::fact::HostDependency;
+use crate::model::text::has_word;
 
 type Heuristics = &'static [(HostDependency, &'static [&'static str])];
 
@@ -91,15 +92,6 @@ pub(crate) fn dependencies_in(
             .map(|word| (dependency, word.trim_end_matches('(')))
     };
     all.filter_map(found).collect()
-}
-
-/// Returns true if a text has a word, other than as a part of a longer name.
-pub(crate) fn has_word(text: &str, word: &str) -> bool {
-    let is_of_name = |it: char| it.is_ascii_alphanumeric() || it == '_';
-    text.match_indices(word).any(|(at, _)| {
-        !(word.starts_with(is_of_name) && text[..at].ends_with(is_of_name)
-            || word.ends_with(is_of_name) && text[at + word.len()..].starts_with(is_of_name))
-    })
 }
 
 #[cfg(test)]

@@ -59,6 +59,11 @@ pub(crate) fn is_volatile(program: &str) -> bool {
     VOLATILE_PROGRAMS.contains(&program)
 }
 
+/// Returns true if that is so only because it draws random numbers.
+pub(crate) fn is_random(program: &str) -> bool {
+    matches!(program, "shuf" | "uuidgen")
+}
+
 /// Returns true for a program that expands `__DATE__` and `__TIMESTAMP__`.
 pub(crate) fn is_compiler_proper(program: &str) -> bool {
     program.starts_with("cc1") || program.starts_with("clang")

@@ -8,3 +8,4 @@ mod outputs;
 pub(crate) mod profile;
 pub(crate) mod randomness;
 pub(crate) mod scripts;
+pub(crate) mod table;

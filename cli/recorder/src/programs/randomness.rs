@@ -1,43 +1,17 @@
-//! Programs and their use of random bytes and of the clock. The requests are those that strace(1) shows on Debian 12.
+//! Signs that a program uses random bytes or the clock. They only ever forbid reuse.
 
 use std::path::Path;
 
-use libc::{GRND_INSECURE, GRND_NONBLOCK};
+/// Programs that open a random device in every start, for hash tables or the names of temporary files.
+const OPEN_DEVICES: &str = "bun clang cmake convert ctest deno ffmpeg ffprobe git identify java ld lld llvm magick \
+    mogrify mold node nodejs perl php pypy python ruby rustc sqlite";
 
-use super::scripts::Language;
-
-/// Request for random bytes.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Draw {
-    /// getrandom(2), with the size and the flags.
-    Call(u64, u32),
-    /// An open of `/dev/random` or `/dev/urandom`.
-    Device,
-}
-
-/// glibc's key against double frees, and its draw for the name of a temporary file.
-const GLIBC: Draw = Draw::Call(8, GRND_NONBLOCK);
-
-/// The seed of one of Python's generators. The module `random` draws one when it is imported, and after each fork.
-pub(crate) const PYTHON_SEED: Draw = Draw::Call(2496, GRND_NONBLOCK);
-
-/// Python's `uuid4`, and the seed of one of NumPy's generators.
-pub(crate) const UUID: Draw = Draw::Call(16, 0);
-
-/// Draws that each process may make once, also without a new program: the third is Python's key for hashes, and the last
-/// that of the allocator mimalloc.
-pub(crate) const OF_PROCESS: [Draw; 4] =
-    [GLIBC, PYTHON_SEED, Draw::Call(24, GRND_NONBLOCK), Draw::Call(32, GRND_NONBLOCK)];
-
-/// Programs that draw only for the names of temporary files, for hash tables, and for identifiers that mean nothing.
-/// Node.js seeds all its generators at the start, so that only its scripts show whether they are used.
-const INDIFFERENT: &[&str] = &[
-    "clang", "cmake", "convert", "ctest", "ffmpeg", "ffprobe", "git", "ld", "lld", "llvm",
-    "magick", "mold", "node", "nodejs", "rust", "wasm",
-];
+/// Minimum number of random bytes for a key.
+const KEY_BYTES_MIN: u64 = 16;
 
 /// Words that ask such a program for noise.
-const NOISE: &[&str] = &["anoisesrc", "random(", "+noise", "plasma:"];
+const NOISE: &[&str] =
+    &["anoisesrc", "random", "rand(", "+noise", "plasma:", "-spread", "localtime", "gmtime"];
 
 /// Programs whose random bytes may become a secret.
 const KEY_MAKERS: &[&str] = &[
@@ -72,76 +46,34 @@ const TELLING_NAMES: &[&str] = &[
     "RANDOM",
 ];
 
-/// Returns the draws of a program's start, besides [`OF_PROCESS`].
-pub(crate) fn draws_at_start(program: &str, words: &[&[u8]]) -> &'static [Draw] {
-    match (Language::of(program), program) {
-        (Some(Language::Perl), _) => &[Draw::Device, Draw::Device],
-        (Some(Language::Ruby), _) => &[Draw::Call(24, 0)],
-        // SQLite seeds one generator for its journals and for `random()`.
-        (_, "sqlite3") if is_all_deterministic_sql(words) => &[Draw::Device],
-        (_, "jq") => &[Draw::Call(4, 0)],
-        _ if program.starts_with("php") => &[Draw::Call(16, 0), Draw::Call(16, 0)],
-        _ => &[],
-    }
+/// Returns true if it means nothing that a program opens a random device.
+pub(crate) fn opens_device_at_start(program: &str) -> bool {
+    let family = program.split(|it: char| !it.is_ascii_alphabetic()).next();
+    OPEN_DEVICES.split(' ').any(|it| Some(it) == family)
 }
 
-/// Returns true if the words of sqlite3(1) are a new database and all statements for it, none of which is random.
-fn is_all_deterministic_sql(words: &[&[u8]]) -> bool {
-    let is_open = |word: &&[u8]| {
-        let word = String::from_utf8_lossy(word).to_lowercase();
-        ["random", ".read", "-init", ".open", "attach"].iter().any(|it| word.contains(it))
-    };
-    // A view or a trigger in an existing database may call `random()`.
-    let mut rest = words.iter().skip_while(|word| **word != b":memory:").skip(1);
-    rest.any(|word| !word.starts_with(b"-")) && !words.iter().any(is_open)
-}
-
-/// Returns the draw that a library makes when it is loaded from this file, and whether it makes it again and again.
-pub(crate) fn draw_of_library(file: &Path) -> Option<(Draw, bool)> {
-    let name = file.file_name()?.to_str()?;
-    match name.split('.').next()? {
-        // The global generator of NumPy.
-        "mtrand" => Some((UUID, false)),
-        // The key with which the processes of one program know each other.
-        "process" if file.iter().any(|step| step == "multiprocessing") => {
-            Some((Draw::Call(32, 0), false))
+/// Returns true if these words ask a program for noise, or for a random order.
+pub(crate) fn asks_for_noise(program: &str, words: &[&[u8]]) -> bool {
+    let mut words = words.iter().map(|word| String::from_utf8_lossy(word));
+    match program {
+        "ffmpeg" | "convert" | "magick" | "mogrify" => {
+            words.any(|word| NOISE.iter().any(|it| word.contains(it)))
         }
-        // The salt of each parser's hash tables.
-        "libexpat" => Some((Draw::Call(8, 0), true)),
-        _ => None,
-    }
-}
-
-/// Returns true if a draw tells nothing about the result, however often it is made.
-pub(crate) fn is_idle(program: &str, draw: Draw) -> bool {
-    let family = program.split(['-', '.', '+']).next().unwrap_or(program);
-    match draw {
-        // Probes for the system call, as those of GnuTLS, and the keys of Rust's hash tables, one for each thread.
-        Draw::Call(0, _) | Draw::Call(1, GRND_NONBLOCK) | Draw::Call(16, GRND_INSECURE) => true,
-        _ => INDIFFERENT.contains(&family),
-    }
-}
-
-/// Returns true if libraries make such a draw for the name of a temporary file.
-pub(crate) fn may_be_name(program: &str, draw: Draw) -> bool {
-    match (draw, Language::of(program)) {
-        (GLIBC | PYTHON_SEED, _) | (Draw::Device, Some(Language::Perl)) => true,
-        (UUID, Some(Language::Python)) => true,
-        // arc4random(3), which LLVM uses.
-        (Draw::Call(4, 0), None) => true,
+        // A key has the letter after a number.
+        "sort" => words.any(|word| match word.strip_prefix("--") {
+            Some(long) => long.contains('R') || long.starts_with("ra") || long.contains("=r"),
+            None => {
+                word.starts_with(|it: char| it == '-' || it.is_ascii_digit()) && word.contains('R')
+            }
+        }),
+        "make" => words.any(|word| word.starts_with("--shuffle")),
         _ => false,
     }
 }
 
-/// Returns true if these words ask a program for noise.
-pub(crate) fn asks_for_noise(program: &str, words: &[&[u8]]) -> bool {
-    let is_noise = |word: &&[u8]| NOISE.iter().any(|it| String::from_utf8_lossy(word).contains(it));
-    matches!(program, "ffmpeg" | "convert" | "magick") && words.iter().any(is_noise)
-}
-
-/// Returns true if the random bytes of a program may become a secret.
-pub(crate) fn makes_keys(program: &str) -> bool {
-    KEY_MAKERS.contains(&program)
+/// Returns true if so many random bytes of a program may become a secret.
+pub(crate) fn makes_keys(program: &str, bytes: u64) -> bool {
+    bytes >= KEY_BYTES_MIN && KEY_MAKERS.contains(&program)
 }
 
 /// Returns true if a command line shows by itself that its result depends on random numbers or on the time.

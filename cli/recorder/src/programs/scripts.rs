@@ -32,8 +32,7 @@ pub(crate) enum Language {
 pub(crate) struct Matches {
     /// It uses a generator without a seed of its own.
     pub(crate) is_random: bool,
-    /// It uses one of Python's generators, and gives it a seed.
-    pub(crate) has_seed: bool,
+
     pub(crate) has_clock: bool,
 }
 
@@ -81,26 +80,28 @@ impl Language {
                 ],
                 &["Date.now", "Date()"],
             ),
-            Self::Perl => {
-                (&[], &["time()", "time)", "time;", "print time", "scalar localtime", "-M "])
-            }
+            Self::Perl => (
+                &["rand(", "rand ", "rand;", "print rand", "shuffle"],
+                &["time()", "time)", "time;", "print time", "scalar localtime", "-M "],
+            ),
             Self::Python => (
-                &[],
+                &["urandom(", "uuid4(", "secrets.", "SystemRandom"],
                 &[".now(", ".utcnow(", ".today(", "time.time(", "time.time_ns(", "time.strftime("],
             ),
-            Self::Ruby => (&[], &["Time.now", "Date.today"]),
+            Self::Ruby => {
+                (&["rand(", "SecureRandom", ".shuffle", ".sample"], &["Time.now", "Date.today"])
+            }
             Self::Shell => (
-                &["$RANDOM", "{RANDOM", "(RANDOM", "( RANDOM"],
+                &["$RANDOM", "{RANDOM", "(RANDOM", " RANDOM ", "SRANDOM"],
                 &["$EPOCH", "{EPOCH", "$SECONDS", ")T"],
             ),
         };
         let has_any = |words: &[&str]| words.iter().any(|word| text.contains(word));
         // A shell script may have a Python program in a here-document.
         let has_generator = matches!(self, Self::Python | Self::Shell) && uses_generator(text);
-        let has_seed = has_generator && sets_seed(text);
+
         Matches {
-            is_random: has_any(random) || has_generator && !has_seed,
-            has_seed,
+            is_random: has_any(random) || has_generator && !sets_seed(text),
             has_clock: has_any(clock),
         }
     }

@@ -13,6 +13,7 @@ use mesh_store::Store;
 
 use super::describe::Describer;
 use super::prediction::Common;
+use super::secrets::LeftBehind;
 use super::view::Query;
 use crate::formats::report::Report;
 use crate::model::command::RecordedCommand;
@@ -58,6 +59,7 @@ pub struct RemoteCommand {
     /// Its encoded variables, and their names.
     pub(super) environment: Vec<u8>,
     pub(super) variables: Vec<OsString>,
+    pub(super) left_behind: LeftBehind,
     /// Files that it has in common with other commands, and the others whose contents it has received.
     pub(super) common: Arc<Common>,
     pub(super) files: BTreeSet<OsString>,
@@ -127,6 +129,8 @@ impl RemoteCommand {
                 None => return Err(OnlyHere::OtherInput(path.into())),
             }
         }
+        // After the comparison, so that only files are searched that this machine has.
+        self.left_behind.check(&self.source.0.words, &report.observed, self.is_test)?;
         Ok(report)
     }
 }

@@ -23,7 +23,7 @@ use rustix::fs::Mode;
 use rustix::process::{Resource, getrlimit};
 
 use super::layout::{
-    BLOCK, NAME, OBJECTS, OWN, REPORT, REQUESTER, RESULT, SETTINGS, Settings, VIEW,
+    BLOCK, NAME, OBJECTS, OWN, PROBED, REPORT, REQUESTER, RESULT, SETTINGS, Settings, VIEW,
 };
 use super::listing::Listings;
 use super::pauses::Pauses;
@@ -38,6 +38,7 @@ use crate::model::observed::Section;
 use crate::model::system;
 use crate::model::uncacheable::{SandboxLimit, Uncacheable};
 use crate::observe::changes::collect_changes;
+use crate::observe::probe::Probe;
 use crate::observe::supply::Supply;
 use crate::observe::trace::Trace;
 use crate::os::cpu_time::wait_with_cpu_time;
@@ -78,6 +79,10 @@ fn run() -> io::Result<ExitCode> {
     }
     let supplier = Some(Supplier::new(view, user, pipes));
     let mut trace = Trace::new(Box::new(Results), supplier, &environment, compares_times, is_test);
+    // The files of the requester are not here yet, so it has decided.
+    let is_probed = std::env::var_os(PROBED).is_some();
+    let probe = is_probed.then(|| Probe::install(OWN.as_ref()).ok()).flatten();
+    trace.set_probe(probe.clone());
     let started = SystemTime::now();
     let (sender, traces) = mpsc::channel();
     let file_systems = file_systems()?;
@@ -94,6 +99,7 @@ fn run() -> io::Result<ExitCode> {
     let options = SpawnOptions { inherited, foreign, mounts: None, open_files };
     let mut command = Command::new(program);
     command.args(arguments).env_clear().envs(&environment);
+    probe.iter().for_each(|it| it.add_to(&mut command, &environment));
     if is_test || is_joined {
         command.stderr(io::stdout());
     }
@@ -155,10 +161,10 @@ fn run() -> io::Result<ExitCode> {
         }
     } else {
         trace.end();
-        let nondeterminism = trace.nondeterminism.finish();
-        if nondeterminism.is_some() && nonce.is_none() {
+        if trace.nondeterminism.is_in_doubt() && nonce.is_none() {
             trace.files.forbid_reuse(SandboxLimit::NeedsOwnRun);
         }
+        let nondeterminism = trace.nondeterminism.finish();
         sections.push(Section { nondeterminism, ..Section::default() });
     }
     let report = report(&mut trace, started).map(|it| Report {
@@ -332,7 +338,7 @@ fn listen(
         trace.note_interruption(listener.take_interruption());
         if let Some(program) = trace.nondeterminism.key_maker().filter(|_| !is_test) {
             trace.files.forbid_reuse(SandboxLimit::SecretKey(program));
-        } else if trace.nondeterminism.is_known() && !is_unique {
+        } else if trace.nondeterminism.is_in_doubt() && !is_unique {
             trace.files.forbid_reuse(SandboxLimit::NeedsOwnRun);
         }
         let Some(supplier) = trace.files.supplier().filter(|_| trace.files.is_cacheable()) else {

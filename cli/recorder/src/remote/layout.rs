@@ -28,6 +28,9 @@ pub(super) const OBJECTS: [&str; 2] = ["/.mesh/own", "/.mesh/common"];
 /// Variable of the recorder that tells the thunks of equal commands apart. The command does not get it.
 pub(super) const OCCURRENCE: &str = "MESH_OCCURRENCE";
 
+/// Variable of the recorder that asks for the probe of Python.
+pub(super) const PROBED: &str = "MESH_PROBED";
+
 /// Name of a view.
 pub(super) const VIEW: &str = "view";
 

@@ -48,7 +48,8 @@ impl Listings {
             // With one entry, there is only one order.
             let is_unknown =
                 new > 0 && entries.iter().filter(|it| !is_link_up(&it.name)).count() > 1;
-            if is_unknown && !directory.starts_with("/proc") && !sorts_names(pid) {
+            let is_of_user = !directory.starts_with("/proc") && !directory.starts_with(OWN);
+            if is_unknown && is_of_user && !sorts_names(pid) {
                 self.unknown.get_or_insert_with(|| directory.clone());
             }
             supplier.listing(&directory)?;

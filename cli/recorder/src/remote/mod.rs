@@ -36,6 +36,7 @@ pub(crate) mod prediction;
 mod released_tests;
 mod report;
 mod requester;
+mod secrets;
 pub(crate) mod summary;
 mod supply;
 #[cfg(test)]

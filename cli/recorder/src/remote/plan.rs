@@ -23,15 +23,19 @@ use super::command::RemoteCommand;
 use super::describe::Describer;
 use super::installation::{Installation, put_files};
 use super::layout::{
-    BLOCK, OBJECTS, OCCURRENCE, PROGRAM, REPORT_TAG, REQUESTER, RESULT, SETTINGS, Settings, VIEW,
+    BLOCK, OBJECTS, OCCURRENCE, PROBED, PROGRAM, REPORT_TAG, REQUESTER, RESULT, SETTINGS, Settings,
+    VIEW,
 };
 use super::prediction::{Common, Prediction};
 use super::requester::{Requester, Variables};
+use super::secrets::Secrets;
 use super::view::View;
 use crate::model::command::RecordedCommand;
 use crate::model::footprint::{Footprint, Use};
 use crate::model::only_here::OnlyHere;
-use crate::observe::options::RecordOptions;
+use crate::observe::options::{RecordOptions, Role};
+use crate::observe::probe::Probe;
+use crate::programs::table;
 use crate::trust::sharing::Sharing;
 
 /// Size from which a predicted file is an input at its own path, so that it is mounted instead of copied.
@@ -43,6 +47,7 @@ pub struct RemotePlanner {
     store: Store,
     sharing: Sharing,
     installation: Installation,
+    secrets: Arc<Secrets>,
     /// Files that commands have in common, for the last footprint.
     common: Arc<Mutex<Option<Arc<Common>>>>,
 }
@@ -59,7 +64,7 @@ impl RemotePlanner {
     ) -> Result<Self, OnlyHere> {
         let sharing = Sharing::new(directory, shared, rule);
         let installation = Installation::of_this_program(home, &store)?;
-        Ok(Self { store, sharing, installation, common: Arc::default() })
+        Ok(Self { store, sharing, installation, secrets: Arc::default(), common: Arc::default() })
     }
 
     /// Plans a command, and stores its thunk.
@@ -67,11 +72,26 @@ impl RemotePlanner {
         &self,
         command: RecordedCommand,
         prediction: &Prediction,
-        options: RecordOptions,
+        mut options: RecordOptions,
     ) -> Result<RemoteCommand, OnlyHere> {
         let command = command.without_dropped_variables(options.is_test());
         let key = command.key_of_many(&self.store, options).map_err(OnlyHere::of_error)?;
-        let variables = self.sharing.rule.outgoing(&command.environment, &command.words);
+        let path = command.environment.get(OsStr::new("PATH")).map(|it| it.as_os_str());
+        let first =
+            command.words.first().and_then(|it| table::find(it.as_ref(), &command.directory, path));
+        let is_tool = first.is_some_and(|it| table::is_repeatable(&it, &[]));
+        // The memo of thunks knows nothing about grounds.
+        options.is_new |= !is_tool;
+        let is_probed = !is_tool
+            && !options.is_test()
+            && !matches!(options.role, Role::Hosted(_))
+            && Probe::suits(&command.words, &command.directory, &command.environment);
+        let mut sent = command.environment.clone();
+        // Nobody could run the command of a job again.
+        let is_visible = !prediction.is_final && (is_tool || is_probed || options.is_test());
+        let left_behind =
+            self.secrets.leave_behind(&self.sharing.rule, &mut sent, &command.words, is_visible);
+        let variables = self.sharing.rule.outgoing(&sent, &command.words);
         let variables = Variables(variables.map_err(OnlyHere::Withheld)?);
         let environment = variables.encode().map_err(OnlyHere::of_error)?;
         let mut spec = self.spec(&command, options)?;
@@ -81,6 +101,9 @@ impl RemotePlanner {
         if let Some(block) = &command.input {
             let content = ValueName(block.put(&self.store).map_err(OnlyHere::of_error)?);
             spec.inputs.insert(parse(BLOCK)?, Input::file(content));
+        }
+        if is_probed {
+            spec.function.environment.insert(PROBED.to_owned(), String::new());
         }
         if options.occurrence > 0 {
             spec.function.environment.insert(OCCURRENCE.to_owned(), options.occurrence.to_string());
@@ -138,6 +161,7 @@ impl RemotePlanner {
             is_test,
             environment,
             variables: variables.0.into_keys().collect(),
+            left_behind,
             common,
             files: own.contents.into_keys().collect(),
         })

@@ -86,6 +86,8 @@ impl Bench {
             compares_times: false,
             listed: Vec::new(),
             input: None,
+            named_variables: Vec::new(),
+            repeatable: Vec::new(),
         };
         let own = [(directory.join("in"), Use::Read), (directory.join("out"), Use::Written)];
         let prediction = Prediction { common: Arc::new(own.into()), ..Prediction::default() };

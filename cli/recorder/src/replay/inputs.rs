@@ -4,7 +4,7 @@
 //! [`SECTION_MARK`](crate::SECTION_MARK) before each group. A group depends on its own *section* of the trace, and on the
 //! section before the first mark.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::formats::objects::{put_observed, read_observed};
+use crate::model::fact::Fact;
 use crate::model::footprint::Footprint;
 use crate::model::listing::{digest_of, entries_of};
 use crate::model::observation::{Observation, Observations};
@@ -54,12 +55,40 @@ impl Inputs {
         self.0
     }
 
+    /// Returns the variables for which the test has looked in vain, and the files that its own section has written.
+    pub fn traces(&self, store: &Store) -> Traces {
+        let mut traces = Traces::default();
+        for (at, observed) in
+            self.0.iter().filter_map(|part| read_observed(store, *part)).enumerate()
+        {
+            for fact in observed.facts {
+                match fact {
+                    Fact::Variable(name) => _ = traces.missed.insert(name),
+                    Fact::Wrote(file) if at > 0 || self.0[0] == self.0[1] => {
+                        _ = traces.written.insert(file)
+                    }
+                    _ => {}
+                }
+            }
+        }
+        traces
+    }
+
     /// Returns the paths that another member needs to run the test.
     pub fn footprint(&self, store: &Store) -> Footprint {
         let seen =
             self.0.iter().filter_map(|part| read_observed(store, *part)).flat_map(|it| it.seen);
         seen.map(|(path, seen)| (path.into(), seen.use_made())).collect()
     }
+}
+
+/// Effects of a test besides its verdict.
+#[derive(Clone, Debug, Default)]
+pub struct Traces {
+    /// Names of the variables for which it has looked in vain.
+    pub missed: BTreeSet<String>,
+    /// Files that it has created or replaced, except for temporary ones.
+    pub written: BTreeSet<PathBuf>,
 }
 
 /// Reason why the inputs of a test no longer hold.

@@ -12,6 +12,7 @@ use super::memo::Manifests;
 use crate::formats::objects::{internal, read_object};
 use crate::model::change::Change;
 use crate::model::command::RecordedCommand;
+use crate::model::ground::Ground;
 use crate::model::manifest::Manifest;
 use crate::model::observation::{Contents, Observation};
 use crate::model::system;
@@ -53,6 +54,10 @@ pub struct Standing {
     pub has_made_content: bool,
     /// True if the next call would reuse one.
     pub is_current: bool,
+    /// Ground on which it would. Without one, a result whose inputs hold waits for a second run, or has varied.
+    pub ground: Option<Ground>,
+    /// True if the inputs of one hold.
+    pub has_same_inputs: bool,
     /// Inputs of the latest result that are different now.
     pub changed: Vec<PathBuf>,
     /// Inputs in which the latest result differs from the one before, if there is one.
@@ -87,7 +92,13 @@ impl Maker {
     }
 
     /// Compares its results with each other, and with a file that it has made.
-    pub(crate) fn standing(&self, store: &Store, manifests: &Manifests, file: &Path) -> Standing {
+    pub(crate) fn standing(
+        &self,
+        store: &Store,
+        manifests: &Manifests,
+        file: &Path,
+        repeatable: &[String],
+    ) -> Standing {
         let all = Vec::from_iter(manifests.all(store, self.key));
         let inputs = |at: usize| {
             let mut seen = all.get(at)?.all_observed(store)?.seen;
@@ -104,9 +115,13 @@ impl Maker {
         });
         let now = file.is_file().then(|| Contents::digest(store, file)).flatten();
         let mut made = all.iter().filter_map(|it| it.changes.get(file.as_os_str()));
+        let holding = all.iter().find(|manifest| manifest.holds(store));
+        let ground = holding.and_then(|it| it.last_ground(store, repeatable));
         Standing {
             has_made_content: made.any(|change| change.content() == now),
-            is_current: all.iter().any(|manifest| manifest.holds(store)),
+            is_current: ground.is_some(),
+            ground,
+            has_same_inputs: holding.is_some(),
             changed: changed.map(|(path, _)| path.into()).collect(),
             differences,
         }

@@ -2,6 +2,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod end;
+pub(crate) mod grounds;
 pub(crate) mod inputs;
 mod key;
 pub(crate) mod maker;

@@ -20,7 +20,7 @@ use mesh_store::times::StatTime;
 use serde::{Deserialize, Serialize};
 
 use super::results::Team;
-use crate::formats::marks::{decode_usage, encode_usage};
+use crate::formats::marks::{decode_usage, encode_fact, encode_usage};
 use crate::model::change::{Change, Changes};
 use crate::model::fact::{Evidence, Fact, HostDependency};
 use crate::model::listing::{DIRECTORY, Names, digest_of, entries_of};
@@ -260,6 +260,18 @@ impl Context<'_> {
                 Fact::Read(file) => drop(facts.read.insert(file)),
                 Fact::Wanted(path) => drop(facts.wanted.insert(path)),
                 Fact::Python => part.ignores_caches = true,
+                // The other member may have it. Each release finds its mark absent.
+                Fact::Variable(_) => {
+                    part.seen.insert(
+                        encode_fact(&fact).into_encoded_bytes(),
+                        Seen::Same(Observation::Absent),
+                    );
+                }
+                Fact::Ran(_)
+                | Fact::Probed
+                | Fact::Script(_)
+                | Fact::Wrote(_)
+                | Fact::Finding(_) => {}
                 Fact::Word(path) => {
                     let real = path.canonicalize().unwrap_or_else(|_| path.clone());
                     if !all

@@ -1,5 +1,6 @@
 //! The files of this machine that other members may read and change.
 
 pub(crate) mod changes;
+mod permissions;
 pub mod private_files;
 pub(crate) mod sharing;

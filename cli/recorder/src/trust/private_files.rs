@@ -8,11 +8,10 @@ use mesh_protocol::disclosure::{self, Rule};
 use mesh_protocol::limits;
 use mesh_store::files;
 
+use super::permissions::{VIRTUAL_ENVIRONMENT, is_closed_on_purpose};
+
 /// Maximum size of a file that is searched for credentials. Keys and settings have a few kilobytes.
 const CREDENTIALS_BYTES_MAX: u64 = 1 << 20;
-
-/// File that marks a virtual environment of Python.
-const VIRTUAL_ENVIRONMENT: &str = "pyvenv.cfg";
 
 /// Returns true if the name of a file or directory shows that it is private.
 pub(crate) fn has_secret_name(place: &Path) -> bool {
@@ -44,7 +43,7 @@ pub fn below(directory: &Path, rule: &Rule) -> io::Result<Vec<PathBuf>> {
             if metadata.is_symlink() {
                 continue;
             }
-            let is_closed = disclosure::is_closed(metadata.mode()) && !rule.is_public(&place);
+            let is_closed = is_closed_on_purpose(&place, metadata.mode(), rule);
             if is_closed || has_secret_name(&place) || has_credentials(&place) {
                 found.push(directory.join(path));
             } else if metadata.is_dir() && path.iter().count() <= limits::TREE_DEPTH {

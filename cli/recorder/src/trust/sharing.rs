@@ -7,13 +7,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mesh_protocol::disclosure::{self, Rule};
+use mesh_protocol::disclosure::Rule;
 
+use super::permissions::is_closed_on_purpose;
 use super::private_files::{has_credentials, has_secret_name};
 use crate::model::command::RecordedCommand;
 use crate::model::only_here::OnlyHere;
 use crate::model::system;
 use crate::os::project::root_of;
+use crate::programs::table::CONDA_RECORDS;
 
 /// Characters that separate paths in a line of a shell, or in an option.
 const SEPARATORS: &[u8] = b" \t\n'\"<>|;&()=,";
@@ -34,6 +36,9 @@ const LIBRARY_VARIABLES: [&str; 7] = [
 
 /// Names beside the directory of a program that belong to its installation.
 const INSTALLATION: &[&str] = &["lib", "lib64", "libexec", "include", "pyvenv.cfg"];
+
+/// Further parts of an environment of conda. The rest of `etc` and its records may have variables of the user.
+const OF_CONDA: &str = "compiler_compat etc/fonts fonts plugins sbin share ssl aarch64-conda-linux-gnu x86_64-conda-linux-gnu";
 
 /// Directory with the programs of a version manager, such as pyenv. It has everything else beside it.
 const SHIMS: &str = "shims";
@@ -141,6 +146,9 @@ impl Sharing {
         } else if programs.ends_with("bin") {
             self.software.extend(INSTALLATION.iter().map(|name| prefix.join(name)));
             self.software.push(programs.clone());
+            if prefix.join(CONDA_RECORDS).is_dir() {
+                self.software.extend(OF_CONDA.split(' ').map(|name| prefix.join(name)));
+            }
             editable_packages(prefix).iter().for_each(|it| self.add_library(it));
             if programs.join("rustup").exists() {
                 self.add_library(&prefix.with_file_name(".rustup"));
@@ -176,8 +184,8 @@ impl Sharing {
     /// Checks that the bytes of a file, or the names in a directory, may be sent.
     pub(crate) fn check_content(&self, place: &Path) -> Result<(), OnlyHere> {
         let is_private = |at: &Path| {
-            let is_closed = at.symlink_metadata().is_ok_and(|it| disclosure::is_closed(it.mode()));
-            is_closed && !self.rule.is_public(at) || has_secret_name(at)
+            at.symlink_metadata().is_ok_and(|it| is_closed_on_purpose(at, it.mode(), &self.rule))
+                || has_secret_name(at)
         };
         let is_open = |root: &PathBuf| {
             let mut inside = place.ancestors().take_while(|at| at != root);

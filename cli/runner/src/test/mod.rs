@@ -24,6 +24,7 @@ mod shards;
 mod starting;
 mod submitted;
 mod team;
+mod traces;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
@@ -49,6 +50,7 @@ use self::rerun::Rerun;
 use self::seats::Seats;
 use self::shards::Shards;
 use self::starting::{Shard, Waiting, Way};
+use self::traces::WithheldVariables;
 use crate::{Finished, Need, Runner, SessionOptions, Stage};
 
 /// Maximum size of the output of one test that is kept. The middle of a longer one is left out.
@@ -70,6 +72,7 @@ struct SuiteRun {
     piece: Option<Piece>,
     /// Tests that have run and will run again, by position.
     attempts: BTreeMap<usize, Attempts>,
+    withheld: WithheldVariables,
 }
 
 /// Runs of one test in this call.
@@ -116,6 +119,10 @@ pub async fn execute(
 ) -> Result<u8, TestError> {
     let suites = kind::suites(options, &places)?.into_iter().map(|mut suite| {
         places.rule.prepare(&mut suite.listing.environment);
+        let named = suite.listing.environment.keys().filter(|name| places.rule.is_named(name));
+        suite.listing.named_variables =
+            named.map(|name| name.to_string_lossy().into_owned()).collect();
+        let withheld = WithheldVariables::of(&places.rule, &suite.listing.environment);
         let record = Record::of(store, &places.home, &suite.listing)?;
         let (shards, attempts) = Default::default();
         Ok(SuiteRun {
@@ -126,6 +133,7 @@ pub async fn execute(
             limit: None,
             piece: None,
             attempts,
+            withheld,
         })
     });
     let suites = suites.collect::<Result<_, BuildError>>()?;
@@ -205,14 +213,17 @@ impl Run<'_> {
             return Ok(());
         }
         self.run_shards(true).await?;
+        self.note_traces()?;
         self.events.emit(Event::TestsEnded)
     }
 
     /// Lists the tests of the suites whose lists may have changed.
     async fn list(&mut self) -> Result<(), TestError> {
         let mut checker = InputChecker::new(self.store.clone());
-        for (at, SuiteRun { suite, record, .. }) in self.suites.iter_mut().enumerate() {
-            match (!self.options.no_memo).then(|| record.recall_listing(&mut checker)).flatten() {
+        for (at, SuiteRun { suite, record, withheld, .. }) in self.suites.iter_mut().enumerate() {
+            let known =
+                (!self.options.no_memo).then(|| record.recall_listing(&mut checker)).flatten();
+            match known.filter(|inputs| !withheld.are_missed(self.store, inputs)) {
                 Some(inputs) => self.pool.expect(|| inputs.footprint(self.store)),
                 None => self.pool.submit(
                     Shard::new(at, Vec::new()).task(suite.listing.clone(), self.options),
@@ -224,6 +235,14 @@ impl Run<'_> {
             let finished = self.pool.next(true).await?.filter(|_| !self.pool.is_halted());
             let Some(Finished { task, end, time, .. }) = finished else { continue };
             let (run, mut end) = (&mut self.suites[task.tag.suite], end?);
+            if !task.tag.has_withheld && run.withheld.are_missed_by(self.store, &end) {
+                let again = Shard { has_withheld: true, ..task.tag };
+                self.pool.submit(
+                    run.task(again, run.suite.listing.words.clone(), self.options),
+                    Need::Here,
+                );
+                continue;
+            }
             let output = output_of(&mut end)?;
             run.record.one_piece = run.suite.kind.reason_for_one_piece(&output);
             let mut tests = match (end.code, run.suite.kind.without_list()) {
@@ -245,7 +264,11 @@ impl Run<'_> {
             let is_serial = run.suite.kind.limit(&run.suite.listing.environment) == Some(1);
             tests.iter_mut().for_each(|test| test.is_tied |= is_serial && test.file.is_none());
             run.record.set_tests(tests);
-            run.record.listing = end.sections.pop().and_then(Result::ok).filter(|_| end.code == 0);
+            run.record.listing = end
+                .sections
+                .pop()
+                .and_then(Result::ok)
+                .filter(|_| end.code == 0 && !task.tag.has_withheld);
             run.record.listing_time = time;
         }
         Ok(())
@@ -277,6 +300,12 @@ impl Run<'_> {
         let is_complete = self.selects_all();
         let (options, run) = (self.options, &mut self.suites[suite]);
         let (record, tests) = (&run.record, &run.record.tests);
+        let mut misses_variable = |test: &Test| {
+            let inputs = record.runs.get(&test.name)?.inputs.as_ref().ok()?;
+            run.withheld
+                .are_missed(self.store, inputs)
+                .then(|| Reason::Doubt(Rerun::Withheld.to_string()))
+        };
         // A test that is not part of a job has had its run when the job was submitted.
         let submitted = match stage {
             Stage::Resume(commands, _) => Some(BTreeSet::from_iter(
@@ -298,7 +327,8 @@ impl Run<'_> {
             true => Some(Reason::Asked),
             false => record
                 .reason_to_run(&tests[*at], is_remembered(&tests[*at]), checker)
-                .or_else(|| beside_failure(&tests[*at])),
+                .or_else(|| beside_failure(&tests[*at]))
+                .or_else(|| misses_variable(&tests[*at])),
         };
         let (mut known, mut due, mut reasons) =
             (Vec::new(), Vec::new(), BTreeMap::<_, Vec<_>>::new());
@@ -372,7 +402,15 @@ impl Run<'_> {
             self.enqueue(task.tag, Way::Unwatched);
             return Ok(());
         }
+        if run.piece.is_some()
+            && !task.tag.has_withheld
+            && run.withheld.are_missed_by(self.store, &end)
+        {
+            self.enqueue(Shard { has_withheld: true, ..task.tag }, Way::Here);
+            return Ok(());
+        }
         if let Some(piece) = run.piece.take() {
+            end.sections.retain(|_| !task.tag.has_withheld);
             return self.on_end_of_piece(suite, piece, end, time);
         }
         let output = output_of(&mut end)?;
@@ -388,6 +426,10 @@ impl Run<'_> {
     ) -> Result<(), TestError> {
         let (suite, run) = (shard.suite, &mut self.suites[shard.suite]);
         run.shards.end(&shard.tests);
+        if !shard.has_withheld && run.withheld.are_missed_by(self.store, end) {
+            self.enqueue(Shard { has_withheld: true, ..shard }, Way::Here);
+            return Ok(());
+        }
         let mut blame = run.blame(&shard.tests, end, output);
         let has_failed = |verdict: Option<Verdict>| verdict.is_none_or(|it| it == Verdict::Failed);
         if blame.ended.iter().any(|(_, case)| has_failed(case.verdict)) {
@@ -415,6 +457,7 @@ impl Run<'_> {
         for (at, case) in blame.ended {
             let inputs = match end.sections.get(case.section) {
                 _ if case.verdict.is_none() => Err(Rerun::Unfinished),
+                _ if shard.has_withheld => Err(Rerun::Withheld),
                 Some(inputs) => inputs.clone().map_err(Rerun::Uncacheable),
                 None => Err(Rerun::without_section(end)),
             };

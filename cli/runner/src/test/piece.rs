@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::Task;
 use mesh_events::Event;
-use mesh_recorder::{RecordedCommand, RecordedEnd};
+use mesh_recorder::RecordedEnd;
 
 use super::blame::noted;
 use super::kind::{Case, SUCCESS, Test, Transcript, Verdict, for_people};
@@ -46,7 +46,7 @@ impl Piece {
         let words =
             run.suite.kind.run_in_one_piece(&run.tests(&shard.tests), self.is_complete, options);
         let count = u32::try_from(shard.tests.len()).unwrap_or(u32::MAX).saturating_add(1);
-        let mut task = shard.task(RecordedCommand { words, ..run.suite.listing.clone() }, options);
+        let mut task = run.task(shard, words, options);
         task.options.timeout =
             options.timeout.map(|each| each.saturating_mul(count).min(TIMEOUT_MAX));
         // Nobody needs to follow the system calls of a command whose verdicts are not remembered.

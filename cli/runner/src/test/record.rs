@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;
 
+use mesh_protocol::disclosure::{is_of_session, leads_to_service};
 use mesh_protocol::name::Digest;
 use mesh_recorder::{InputChecker, Inputs, RecordOptions, RecordedCommand, Role, Unshared};
 use mesh_store::{BuildError, Store, files};
@@ -24,21 +25,6 @@ const SUITES: &[u8] = b"suites of mesh test";
 
 /// Maximum length of that list.
 const SUITES_MAX: usize = 4096;
-
-/// Variables that number a window or a login. A verdict depends on whether they are set, and not on their values.
-const SERIAL_NUMBERS: [&str; 11] = [
-    "INVOCATION_ID",
-    "JOURNAL_STREAM",
-    "SSH_CLIENT",
-    "SSH_CONNECTION",
-    "SSH_TTY",
-    "STY",
-    "TERM_SESSION_ID",
-    "TMUX",
-    "TMUX_PANE",
-    "WINDOWID",
-    "XDG_SESSION_ID",
-];
 
 /// Everything that is known about one suite.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -104,9 +90,15 @@ impl Record {
         record =
             Self { key: Some(name), earlier, before: Some(Box::new(record.clone())), ..record };
         let mut command = listing.clone();
-        for name in SERIAL_NUMBERS {
-            command.environment.entry(name.into()).and_modify(|value| value.clear());
-        }
+        // A verdict holds in each window. It depends only on whether the services of a session are there.
+        command.environment.retain(|name, value| {
+            let name = name.to_string_lossy();
+            if !is_of_session(&name) || listing.named_variables.iter().any(|it| *it == name) {
+                return true;
+            }
+            value.clear();
+            leads_to_service(&name)
+        });
         let options = RecordOptions { role: Role::Test, ..RecordOptions::default() };
         let surroundings = command.key_of_many(store, options)?;
         if record.surroundings.replace(surroundings) != Some(surroundings) {

@@ -29,6 +29,9 @@ pub(super) enum Rerun {
     /// The trace has no section for it.
     #[serde(rename = "its inputs are not known")]
     UnknownInputs,
+    /// It has run with variables that its suite lacks.
+    #[serde(rename = "it reads a variable that [team] withholds")]
+    Withheld,
     /// The recorder has found this reason.
     #[serde(untagged)]
     Uncacheable(Uncacheable),

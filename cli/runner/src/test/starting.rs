@@ -1,6 +1,7 @@
 //! Turns waiting tests into commands of the runner, as soon as they have [seats](super::seats).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 
 use mesh_recorder::{RecordOptions, RecordedCommand, Role};
 
@@ -22,6 +23,8 @@ pub(super) struct Shard {
     pub(super) lanes: Vec<Self>,
     /// True if a job has run it, whose leader has confirmed a failure on a second machine.
     pub(super) is_submitted: bool,
+    /// True if it gets the variables that the project withholds, because it reads one. It then runs here.
+    pub(super) has_withheld: bool,
 }
 
 /// Way in which a shard runs.
@@ -118,11 +121,26 @@ impl Run<'_> {
             return piece.task(run, shard, self.options);
         }
         let words = run.suite.kind.run_at(&run.with_needs(&shard.tests), shard.seat);
-        shard.task(RecordedCommand { words, ..run.suite.listing.clone() }, self.options)
+        run.task(shard, words, self.options)
     }
 }
 
 impl SuiteRun {
+    /// Returns the command of a shard, which has these words.
+    pub(super) fn task(
+        &self,
+        shard: Shard,
+        words: Vec<OsString>,
+        options: &TestOptions,
+    ) -> Task<Shard> {
+        let mut command = RecordedCommand { words, ..self.suite.listing.clone() };
+        // Nobody sees what a suite in one piece reads, and its verdicts are not shared.
+        if shard.has_withheld || self.record.one_piece.is_some() && !shard.tests.is_empty() {
+            command.environment.extend(self.withheld.all.clone());
+        }
+        shard.task(command, options)
+    }
+
     /// Returns the tests at these positions, and those that they need.
     pub(super) fn with_needs(&self, positions: &[usize]) -> Vec<&Test> {
         self.tests(&with_needs(&self.record.tests, positions))

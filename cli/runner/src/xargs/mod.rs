@@ -16,6 +16,7 @@ mod released;
 mod run;
 mod shell;
 mod spool;
+mod table;
 mod template;
 mod waiting;
 

@@ -45,7 +45,10 @@ pub(crate) fn run(store: &Store, args: &ExplainArgs) -> Result<(), CliError> {
 fn explain_file(store: &Store, file: &Path, json: bool) -> Result<(), CliError> {
     let history = History::of(file)?.unwrap_or_default();
     let recorder = Recorder::new(store.clone(), &home::directory()?);
-    let made = recorder.maker_of(file).map(|maker| (recorder.standing(&maker, file), maker));
+    let repeatable = super::pool::repeatable_tools()?;
+    let made = recorder
+        .maker_of(file)
+        .map(|maker| (recorder.standing_with(&maker, file, &repeatable), maker));
     // Builds do not know that `mesh run` has replaced one of their files since.
     let is_replaced = |origin: &Origin| {
         made.as_ref().is_some_and(|(standing, _)| standing.has_made_content)

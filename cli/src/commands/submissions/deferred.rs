@@ -18,7 +18,7 @@ use mesh_protocol::codec::{Format, Message};
 use mesh_protocol::limits;
 use mesh_protocol::name::{Digest, OutputRef};
 use mesh_protocol::wire::submission::{Submission, SubmissionId};
-use mesh_recorder::{RecordedCommand, Recorder, RemoteResult};
+use mesh_recorder::{OnlyHere, RecordedCommand, Recorder, RemoteResult, command_of};
 use mesh_runner::{Deferred, Stage};
 use mesh_store::Store;
 use serde::{Deserialize, Serialize};
@@ -56,6 +56,10 @@ pub(super) fn is_own_command(words: &[OsString]) -> bool {
     words.first().is_some_and(|program| Path::new(program).ends_with("mesh"))
 }
 
+fn is_test(words: &[OsString]) -> bool {
+    Args::try_parse_from(words).is_ok_and(|it| matches!(it.command, Command::Test(_)))
+}
+
 /// Outputs that are left to force, the encoded continuation, and the variables.
 type Rest = (Vec<OutputRef>, Vec<u8>, JobVariables);
 
@@ -74,8 +78,7 @@ pub(super) fn begin(store: &Store, words: &[OsString]) -> Result<ControlFlow<u8,
             return Ok(ControlFlow::Break(code));
         }
     };
-    let is_test =
-        Args::try_parse_from(words).is_ok_and(|it| matches!(it.command, Command::Test(_)));
+    let is_test = is_test(words);
     let printed = match code {
         _ if !is_test => printed,
         Ok(exit::SUCCESS) => Vec::new(),
@@ -135,13 +138,27 @@ pub(super) fn shortfall(
     result: &SubmissionResult,
     is_own: bool,
 ) -> Result<Option<String>, CliError> {
-    let Continuation { printed, .. } =
+    let Continuation { words, commands, printed, .. } =
         Continuation::decode(&submission.continuation).map_err(invalid)?;
+    let is_test = is_test(&words);
     let recorder = Recorder::new(store.clone(), &home::directory()?);
     let submitted = is_own.then(|| UNIX_EPOCH + Duration::from_micros(submission.submitted_us));
     let (mut reasons, mut failed) = (Vec::new(), usize::from(printed == FAILED_HERE));
-    for report in &result.outputs {
-        match report.as_ref().map(|report| recorder.code_in(report, submitted)) {
+    let code_in = |report, command: &Deferred| {
+        let code = recorder.code_in(report, submitted)?;
+        // Only the machine of the submission knows which changes it accepts.
+        if let Some(thunk) = is_own.then(|| store.read_thunk(command.output.thunk).ok()).flatten() {
+            let words = command_of(&thunk).iter().map(OsString::from).collect();
+            let recorded = RecordedCommand::new(
+                words,
+                thunk.spec().function.working_directory.as_str().into(),
+            );
+            recorder.check_changes_in(report, (&recorded, is_test), &command.written)?;
+        }
+        Ok::<_, OnlyHere>(code)
+    };
+    for (report, command) in result.outputs.iter().zip(&commands) {
+        match report.as_ref().map(|report| code_in(report, command)) {
             Some(Ok(exit::SUCCESS | mesh_runner::test::SKIPPED)) => {}
             Some(Ok(_)) => failed += 1,
             Some(Err(reason)) => reasons.push(reason.to_string()),

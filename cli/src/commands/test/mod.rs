@@ -48,10 +48,15 @@ fn run_suites(
     account.list_in(places.home.clone());
     let (options, mut printed) = (options_of(args), Ok(()));
     let (is_fixed, mut have_passed) = (places.rule.team.is_some(), true);
+    let withheld = super::pool::withheld_note(&places.rule);
+    let (mut environment, mut ran_elsewhere) = (std::env::vars_os().collect(), false);
+    places.rule.prepare(&mut environment);
+    let secrets = super::pool::listed(places.rule.remove_secrets(&mut environment, &[]));
     let ended =
         runtime::start()?.block_on(test::execute(store, &options, places, stage, &mut |event| {
             if let Event::TestConcluded(result) = &event {
                 have_passed &= result.verdict == test::Verdict::Passed;
+                ran_elsewhere |= result.worker.is_some();
             }
             printed = report.render(event);
             if printed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -59,7 +64,10 @@ fn run_suites(
     let summary = account.close(Some(store), &directory);
     if report.is_closed && !args.quiet {
         report.print_end(&summary);
-        super::pool::note_all(summary.notes());
+        let secrets = secrets.filter(|_| ran_elsewhere).map(|names| {
+            format!("other members ran tests without {names}; --env NAME sends a variable")
+        });
+        super::pool::note_all(summary.notes().into_iter().chain(withheld).chain(secrets));
         // A test may have been skipped, or have failed, for lack of a variable.
         if is_fixed && !have_passed {
             stderr::write_line(format_args!("mesh: {}", super::pool::FIXED_ENVIRONMENT));

@@ -95,6 +95,9 @@ impl<'a> Report<'a> {
             Event::TestsDue { suite, reason, tests } if explain => {
                 self.explain(&suite, &reason, &tests)
             }
+            Event::SuiteNote { suite, text } => {
+                stderr::write_line(crate::ui::escaped(&format!("mesh: {suite}: {text}")));
+            }
             Event::SuiteUnshared { suite, text: reason } if !quiet => {
                 stderr::write_line(format_args!(
                     "mesh: the verdicts of {suite} are not shared: {reason}"

@@ -244,6 +244,8 @@ impl Answerer<'_> {
             environment,
             listed: Vec::new(),
             input: None,
+            named_variables: Vec::new(),
+            repeatable: Vec::new(),
             compares_times: false,
         }
     }

@@ -19,13 +19,17 @@ use crate::test::TestOptions;
 /// File with the tests of a build directory.
 pub(super) const TEST_FILE: &str = "CTestTestfile.cmake";
 
+/// Maximum depth to which files of tests include each other.
+const FILES_DEPTH_MAX: usize = 32;
+
 /// Exit status after a failure.
 const FAILED: u8 = 8;
 
-/// Script whose arguments are the number of cores, a time limit, and the definitions.
-const SCRIPT: &str = r#"cores=$1 limit=$2; shift 2; place=$(mktemp -d) || exit
+/// Script whose arguments are the number of cores, a time limit, a configuration, and the definitions.
+const SCRIPT: &str = r#"cores=$1 limit=$2 config=$3; shift 3; place=$(mktemp -d) || exit
 printf '%s\n' "$@" > "$place/CTestTestfile.cmake"
-ctest --test-dir "$place" --output-on-failure --parallel "$cores" ${limit:+--timeout "$limit"}
+for file in CTestCustom.cmake CTestCustom.ctest; do [ ! -f $file ] || cat $file > "$place/$file"; done
+ctest --test-dir "$place" --output-on-failure --parallel "$cores" ${limit:+--timeout "$limit"} ${config:+-C "$config"}
 status=$?; rm -r "$place"; exit $status"#;
 
 /// Options with a value that only select tests, which the listing does.
@@ -77,7 +81,7 @@ impl Listed {
     }
 
     /// Returns its definition as two lines of CMake, or the reason why the listing does not suffice for that.
-    fn definition(&self, time_limit: Option<&str>) -> Result<String, String> {
+    fn definition(&self, directory: &Path, time_limit: Option<&str>) -> Result<String, String> {
         let never_run = (self.get("DISABLED") == true).then(|| vec!["true".to_owned()]);
         let command = self.command.clone().or(never_run);
         let command = command.ok_or_else(|| format!("the program of {} is missing", self.name))?;
@@ -88,6 +92,12 @@ impl Listed {
         {
             let text = text_of(value).filter(|_| !name.contains("RESOURCE_SPEC"));
             let text = text.ok_or_else(|| format!("{} has the property {name}", self.name))?;
+            // CTest starts in the build directory.
+            let text = if name == "WORKING_DIRECTORY" {
+                directory.join(text).display().to_string()
+            } else {
+                text
+            };
             properties.insert(name, quoted(&text));
         }
         let properties = properties.iter().map(|(name, text)| format!(" {} {text}", quoted(name)));
@@ -136,6 +146,7 @@ struct Ctest {
     /// CTest with the arguments that matter.
     words: Vec<OsString>,
     time_limit: OsString,
+    configuration: OsString,
     jobs: Option<OsString>,
     fails_fast: bool,
     needs_tests: bool,
@@ -169,6 +180,7 @@ pub(super) fn suite(name: &Path, directory: &Path, arguments: &[OsString]) -> Su
             _ if is_jobs => ctest.jobs = value,
             "--timeout" => ctest.time_limit = value.unwrap_or_default(),
             "--stop-on-failure" => ctest.fails_fast = true,
+            "-C" | "--build-config" => ctest.configuration = value.unwrap_or_default(),
             "--no-tests" => ctest.needs_tests = own == Some("error"),
             _ if has_value => {}
             _ => drop(ctest.foreign.get_or_insert_with(|| option.to_owned())),
@@ -192,8 +204,24 @@ impl Ctest {
         let settings = self.settings(["CTestConfiguration.ini", "DartConfiguration.tcl"]);
         let limit = settings.lines().find_map(|line| line.strip_prefix("TimeOut:")).map(str::trim);
         let limit = limit.filter(|it| !it.is_empty() && self.time_limit.is_empty());
-        listing.tests.iter().map(|test| test.definition(limit)).collect()
+        listing.tests.iter().map(|test| test.definition(&self.directory, limit)).collect()
     }
+}
+
+/// Returns a file that sets a variable, among a file of tests and those that it includes. No listing shows that.
+fn setting_variables(file: &Path, depth: usize) -> Option<PathBuf> {
+    let (text, depth) = (std::fs::read_to_string(file).ok()?, depth.checked_sub(1)?);
+    text.lines().map(str::trim).find_map(|line| {
+        let (command, rest) = line.split_once('(')?;
+        let path =
+            || file.with_file_name("").join(rest.trim_end_matches(')').trim().trim_matches('"'));
+        match &*command.trim().to_lowercase() {
+            "set" | "unset" => rest.trim_start().starts_with("ENV{").then(|| file.to_owned()),
+            "include" => setting_variables(&path(), depth),
+            "subdirs" | "add_subdirectory" => setting_variables(&path().join(TEST_FILE), depth),
+            _ => None,
+        }
+    })
 }
 
 /// Returns the nodes that can be reached from one, in ascending order.
@@ -271,7 +299,7 @@ impl Kind for Ctest {
     fn run_at(&self, tests: &[&Test], seat: Seat) -> Vec<OsString> {
         let start = ["sh", "-c", SCRIPT, "sh", &seat.cores.max(1).to_string()].map(OsString::from);
         let own = tests.iter().flat_map(|test| test.file.iter().flat_map(|it| it.lines().take(2)));
-        followed_by(&followed_by(&start, [&self.time_limit]), own)
+        followed_by(&followed_by(&start, [&self.time_limit, &self.configuration]), own)
     }
 
     fn transcript(&self, _: &[&Test], output: &str, code: Option<u8>) -> Transcript {
@@ -317,6 +345,15 @@ impl Kind for Ctest {
             Some(format!("only CTest itself knows {option}"))
         } else if ["PRE_TEST", "POST_TEST"].iter().any(|it| custom.contains(it)) {
             Some("CTestCustom has commands before or after all tests".to_owned())
+        } else if ["include(", "CMAKE_CURRENT_", "file(", "execute_process("]
+            .iter()
+            .any(|it| custom.contains(it))
+        {
+            Some("CTestCustom may depend on its directory".to_owned())
+        } else if let Some(file) =
+            setting_variables(&self.directory.join(TEST_FILE), FILES_DEPTH_MAX)
+        {
+            Some(format!("{} sets a variable for the tests", file.display()))
         } else if let Some(twice) = listing.tests.iter().find(|it| !names.insert(&it.name)) {
             Some(format!("several tests are named {}", twice.name))
         } else {

@@ -83,6 +83,10 @@ class Plugin:
     def __init__(self, scratch):
         self.scratch = scratch
 
+    def pytest_addoption(self, parser):
+        # mesh sets it, also if the plugin that declares it is off.
+        parser.addini("cache_dir", "directory of the cache")
+
     @pytest.hookimpl(hookwrapper=True)
     def pytest_cmdline_main(self, config):
         # The usual directories are shared with other runs, which would change the inputs of this one.
@@ -280,6 +284,8 @@ class Reporter(Plugin):
         self.worker = {"workercount": int(width), "testrunuid": run, "mainargv": sys.argv}
         # Tests replace the clocks of the module `time`.
         self.clock, self.patience = posix.times, float(seconds)
+        # By function: the tests that it no longer has; the reports of their stand-ins, and the number of those to come.
+        self.renamed, self.stand_ins = {}, {}
         self.has_begun = self.has_returned = self.collects_all = self.needs_others = False
 
     @pytest.hookimpl(hookwrapper=True, tryfirst=True)
@@ -393,7 +399,7 @@ class Reporter(Plugin):
         # Each further command would need the time of the collection again.
         if not self.has_begun:
             self.began = self.clock().elapsed
-        may_return = not self.names.get(item.nodeid) and not self.collects_all
+        may_return = not self.names.get(item.nodeid) and not self.collects_all and not self.renamed
         self.has_returned = self.has_returned or may_return and self.should_return()
         self.has_begun, self.left = True, self.left - 1
         return self.has_returned or None
@@ -432,19 +438,41 @@ class Reporter(Plugin):
 
     @pytest.hookimpl(trylast=True)
     def pytest_collection_modifyitems(self, items):
-        items[:] = [item for item in items if item.nodeid in self.names]
+        # A parameter may have the time in its id. All other cases of its function then stand for that test.
+        found = {item.nodeid for item in items}
+        for name in self.names:
+            if name not in found:
+                self.renamed.setdefault(function_of(name), []).append(name)
+        items[:] = [item for item in items if item.nodeid in self.names or function_of(item.nodeid) in self.renamed]
+        for item in items:
+            if item.nodeid not in self.names:
+                self.stand_ins.setdefault(function_of(item.nodeid), [[], 0])[1] += 1
+        self.left += sum(count for _, count in self.stand_ins.values())
         if not items:
-            print("mesh: the file no longer has these tests; their ids must be the same in every process", file=EVENTS)
+            print("mesh: the file no longer has these tests; the names of their functions must be the same in every process", file=EVENTS)
 
     def pytest_runtest_logstart(self, nodeid):
         self.reports = []
-        emit("begin", nodeid)
+        if nodeid in self.names:
+            emit("begin", nodeid)
 
     def pytest_runtest_logreport(self, report):
         self.reports.append(report)
 
-    def pytest_runtest_logfinish(self):
-        emit_end(self.reports)
+    def pytest_runtest_logfinish(self, nodeid):
+        if nodeid in self.names:
+            return emit_end(self.reports)
+        group = self.stand_ins[function_of(nodeid)]
+        group[:] = [group[0] + self.reports, group[1] - 1]
+        for name in () if group[1] else self.renamed[function_of(nodeid)]:
+            emit("begin", name)
+            emit_end(group[0])
+
+
+def function_of(name):
+    """Returns the id of a test without its parameters."""
+    file, _, rest = name.partition("::")
+    return file, rest.partition("[")[0]
 
 
 def lacks_import(error):

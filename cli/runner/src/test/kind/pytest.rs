@@ -4,22 +4,29 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
+use std::sync::LazyLock;
 use std::time::Duration;
 
-use mesh_recorder::SECTION_MARK;
+use mesh_recorder::{SECTION_MARK, VARIABLE_PROBE};
 use serde::Deserialize;
 
 use super::{Case, Kind, Lanes, Seat, Suite, Test, Transcript, Verdict, followed_by, for_people};
 use crate::test::TestOptions;
 
-/// The program for `python3 -c`. `ties.py` gets a namespace of its own.
-const DRIVER: &str = concat!(
-    include_str!("pytest_inputs.py"),
-    "if b'MESH_PROJECT_ROOT' in posix.environ: exec(r'''",
-    include_str!("ties.py"),
-    "''', {})\n",
-    include_str!("pytest.py")
-);
+/// The program for `python3 -c`. The probe and `ties.py` get namespaces of their own.
+static DRIVER: LazyLock<String> = LazyLock::new(|| {
+    let parts = [
+        include_str!("pytest_inputs.py"),
+        "exec(r'''",
+        VARIABLE_PROBE,
+        "\nreport_to_recorder()''', {})\n",
+        "if b'MESH_PROJECT_ROOT' in posix.environ: exec(r'''",
+        include_str!("ties.py"),
+        "''', {})\n",
+        include_str!("pytest.py"),
+    ];
+    parts.concat()
+});
 
 /// Position of the first argument of the driver in its command.
 const MARK_AT: usize = 3;
@@ -186,7 +193,7 @@ impl Lanes for Pytest {
                 pairs.extend([file, &test.name]);
             }
         }
-        let start = ["python3", "-c", DRIVER, SECTION_MARK, &seat, &(pairs.len() / 2).to_string()];
+        let start = ["python3", "-c", &DRIVER, SECTION_MARK, &seat, &(pairs.len() / 2).to_string()];
         followed_by(&followed_by(&start.map(OsString::from), pairs), &self.0)
     }
 

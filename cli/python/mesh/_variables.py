@@ -1,0 +1,78 @@
+"""Part of the probe: notices the environment variables for which Python code looks in vain.
+
+The variables that a process has are part of the name of its result. Those that it misses may have been withheld.
+`mesh run` and `mesh test` use this file too, so it imports nothing of the package.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+
+TYPE_CHECKING = False
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from typing import Any
+
+#: Name that stands for all variables.
+ALL = "*"
+
+#: Variables that the interpreter reads before any code runs, and that change what the code does.
+OF_INTERPRETER = ("PYTHONDEVMODE", "PYTHONOPTIMIZE", "PYTHONPATH", "PYTHONSAFEPATH", "PYTHONUTF8", "PYTHONWARNINGS")
+
+#: Packages that read variables for the looks of their own output.
+RUNNERS = ("_pytest", "pluggy")
+
+
+def _reader(frame: Any) -> Any:
+    """Returns the frame on whose behalf the standard library reads a variable."""
+    while frame.f_back is not None:
+        file = frame.f_code.co_filename
+        if not (file.startswith("<frozen") or ("/lib/python" in file and "-packages/" not in file)):
+            break
+        frame = frame.f_back
+    return frame
+
+
+def watch(report: Callable[[str], object]) -> None:
+    """Reports each missing variable once, and `ALL` if code goes through all variables after its imports."""
+    kind: Any = type(os.environ)
+    get, iterate, frame_at = kind.__getitem__, kind.__iter__, sys._getframe
+    reported: set[str] = set()
+
+    def note(name: str, frame: Any) -> None:
+        if name in reported:
+            return
+        reader = _reader(frame)
+        is_runner = str(reader.f_globals.get("__name__")).startswith(RUNNERS)
+        is_import = reader.f_code.co_name == "<module>" and "/site" in reader.f_code.co_filename
+        if not (is_runner and not name.startswith("PYTEST_")) and not (name == ALL and is_import):
+            reported.add(name)
+            report(name)
+
+    def watched_get(self: Any, key: Any) -> Any:
+        try:
+            return get(self, key)
+        except KeyError:
+            note(os.fsdecode(key), frame_at(1))
+            raise
+
+    def watched_iterate(self: Any) -> Any:
+        note(ALL, frame_at(1))
+        return iterate(self)
+
+    kind.__getitem__, kind.__iter__ = watched_get, watched_iterate
+
+
+def report_to_recorder() -> None:
+    """Tells the recorder of mesh, which sees each path at which this process looks."""
+    look_at = os.access
+
+    def report(name: str) -> None:
+        if name.isprintable() and len(name) < 200 and "/" not in name:
+            look_at("/.mesh/team/variable\n\n" + name, 0)
+
+    for name in OF_INTERPRETER:
+        if name not in os.environ:
+            report(name)
+    watch(report)

@@ -1,0 +1,61 @@
+//! Tells files that their owner has closed to other users from those that a umask has closed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use mesh_protocol::disclosure::{self, Rule};
+use parking_lot::Mutex;
+
+use crate::model::system::{PYTHON_CACHE, source_of};
+use crate::programs::table::CONDA_RECORDS;
+
+/// File that marks a virtual environment of Python.
+pub(super) const VIRTUAL_ENVIRONMENT: &str = "pyvenv.cfg";
+
+/// Returns true if the permissions of a path without links, which has this mode, make it private.
+pub(super) fn is_closed_on_purpose(place: &Path, mode: u32, rule: &Rule) -> bool {
+    disclosure::is_closed(mode)
+        && !rule.is_public(place)
+        && !place.ancestors().any(|root| explains(root, place, mode))
+}
+
+/// Returns true if a directory is a checkout or an environment that has a path, and whose umask gives it this mode.
+fn explains(root: &Path, place: &Path, mode: u32) -> bool {
+    // The program that has made these has used the same umask.
+    let has_umask = |mark: &str| {
+        root.join(mark)
+            .symlink_metadata()
+            .is_ok_and(|it| disclosure::is_closed(it.mode()) && it.mode() & 0o040 == mode & 0o040)
+    };
+    has_umask(VIRTUAL_ENVIRONMENT)
+        || has_umask(CONDA_RECORDS)
+        || has_umask(".git") && is_tracked(root, place)
+}
+
+/// Returns true for a file of a checkout that git tracks, for its compiled form, and for the directories of both.
+fn is_tracked(root: &Path, place: &Path) -> bool {
+    static TRACKED: Mutex<BTreeMap<PathBuf, BTreeSet<PathBuf>>> = Mutex::new(BTreeMap::new());
+    let source = source_of(place);
+    let place = source
+        .as_deref()
+        .or(place.parent().filter(|_| place.ends_with(PYTHON_CACHE)))
+        .unwrap_or(place);
+    let mut all = TRACKED.lock();
+    let tracked = all.entry(root.to_owned()).or_insert_with(|| tracked_in(root));
+    tracked.range(place.to_owned()..).next().is_some_and(|file| file.starts_with(place))
+}
+
+fn tracked_in(root: &Path) -> BTreeSet<PathBuf> {
+    let mut git = Command::new("git");
+    git.args(["-c", "core.fsmonitor=false", "ls-files", "-z"])
+        .current_dir(root)
+        .stdin(Stdio::null());
+    // Without git, the files stay private.
+    let names = git.output().map(|done| done.stdout).unwrap_or_default();
+    let names = names.split(|byte| *byte == 0).filter(|name| !name.is_empty());
+    names.map(|name| root.join(OsStr::from_bytes(name))).collect()
+}

@@ -1,0 +1,197 @@
+//! Tests and commands get what they would get without mesh, and a token, a umask or conda keeps none at home.
+
+use std::fs;
+use std::process::Command;
+
+use mesh_tests::{Finished, MeshHome, TestMesh, finished, skip, target};
+
+use super::basics::has_pytest;
+
+/// A directory in which scripts call mesh.
+struct Place(tempfile::TempDir);
+
+impl Place {
+    fn with(files: &[(&str, &str)]) -> Self {
+        let place = tempfile::tempdir().unwrap();
+        files.iter().for_each(|(name, text)| fs::write(place.path().join(name), text).unwrap());
+        Self(place)
+    }
+
+    fn shell(&self, script: &str) {
+        let done = finished(
+            Command::new("sh").args(["-ec", script]).current_dir(&self.0).output().unwrap(),
+        );
+        assert_eq!(done.code, Some(0), "{done:?}");
+    }
+
+    /// Runs mesh with these further variables.
+    fn mesh(&self, home: &MeshHome, variables: &[(&str, &str)], words: &[&str]) -> Finished {
+        let mut command = home.command_with_parent(words);
+        let path = format!("{}/python/bin:{}", target().display(), std::env::var("PATH").unwrap());
+        command.current_dir(&self.0).env("PATH", path);
+        finished(command.envs(variables.iter().copied()).output().unwrap())
+    }
+}
+
+const TOKEN: (&str, &str) = ("API_TOKEN", "a1b2c3d4e5f6a7b8");
+
+#[test]
+fn a_token_keeps_only_the_commands_at_home_that_may_read_it() {
+    let members = TestMesh::on_loopback(2);
+    members.home(0).ok(["pause"]);
+    let place = Place::with(&[("data", "b\na\n"), ("uses.sh", "echo ${#API_TOKEN}")]);
+    let reads = "import os; print(len(os.getenv('API_' + 'TOKEN', '')))";
+    for (words, is_elsewhere, printed) in [
+        (&["sort", "data"][..], true, "a\nb\n"),
+        (&["/usr/bin/python3", "-c", "print(1)"], true, "1\n"),
+        (&["/usr/bin/python3", "-c", reads], false, "16\n"),
+        (&["sh", "uses.sh"], false, "16\n"),
+        (&["sh", "-c", "env | grep -c ^API_; :"], false, "1\n"),
+        (&["sh", "-c", "perl -e 'print length $ENV{API_.TOKEN}'"], false, "16"),
+    ] {
+        let done = place.mesh(
+            members.home(0),
+            &[TOKEN],
+            &[&["run", "--remote-only", "--"], words].concat(),
+        );
+        assert_eq!(
+            (done.stderr.contains("run by n1"), &*done.stdout),
+            (is_elsewhere, printed),
+            "{done:?}"
+        );
+        assert_eq!(done.stderr.contains("API_TOKEN"), !is_elsewhere, "{done:?}");
+    }
+}
+
+#[test]
+fn a_umask_closes_no_tracked_file_and_no_environment() {
+    let members = TestMesh::on_loopback(2);
+    members.home(0).ok(["pause"]);
+    let place = Place::with(&[]);
+    place.shell(
+        "umask 027; mkdir -p p/src env/bin env/conda-meta env/share; echo a > env/share/data
+         printf '#!/bin/sh\ncat \"${0%%/*}/../share/data\" src/$1.txt' > env/bin/tool; chmod +x env/bin/tool
+         cd p; git init -q; for name in tracked closed new; do echo b > src/$name.txt; done
+         git add src/tracked.txt src/closed.txt; chmod 600 src/closed.txt",
+    );
+    let path = format!("{}/env/bin:/usr/bin:/bin", place.0.path().display());
+    for name in ["tracked", "closed", "new"] {
+        let words = ["run", "-C", "p", "--remote-only", "--", "tool", name];
+        let done = place.mesh(members.home(0), &[("PATH", &path)], &words);
+        assert_eq!(
+            (done.stderr.contains("run by n1"), &*done.stdout),
+            (name == "tracked", "a\nb\n"),
+            "{done:?}"
+        );
+    }
+}
+
+#[test]
+fn a_test_that_reads_a_withheld_variable_gets_it() {
+    if !has_pytest() {
+        return;
+    }
+    let test = "import os, warnings\ndef test_a():\n assert os.getenv('BACKEND') != 'postgres'\n warnings.warn('old')";
+    let place = Place::with(&[
+        (".mesh.toml", "[team]\nproject = 'p'"),
+        ("test_a.py", test),
+        ("test_b.py", "def test_b(): pass"),
+    ]);
+    let home = MeshHome::new();
+    let run = |variable| place.mesh(&home, &[variable], &["test"]);
+    assert_eq!(run(("AAA", "1")).code, Some(0));
+    let unread = run(("AAA", "2"));
+    assert!(
+        unread.stderr.contains("2 cached") && unread.stderr.contains("withholds AAA"),
+        "{unread:?}"
+    );
+    for variable in [("BACKEND", "postgres"), ("PYTEST_ADDOPTS", "-Werror")] {
+        let done = run(variable);
+        assert!(
+            done.code == Some(1) && done.stderr.contains(&format!("read {}", variable.0)),
+            "{done:?}"
+        );
+    }
+}
+
+#[test]
+fn pytest_keeps_its_verdicts_and_loses_no_file_in_silence() {
+    if !has_pytest() {
+        return;
+    }
+    let fixture = "import pytest\n@pytest.fixture(scope='session', autouse=True)\ndef report(): open('report.txt', 'w').close()";
+    let timed = "import pytest, time\n@pytest.mark.parametrize('at', [0, time.time_ns()])\n\
+                 def test_good(at): pass\n@pytest.mark.parametrize('at', [0, time.time_ns()])\ndef test_bad(at): assert not at";
+    let database = "import sqlite3\ndef test_a(tmp_path): sqlite3.connect(tmp_path / 'a').execute('create table t(a)')";
+    let strict = "[pytest]\naddopts = --strict-config";
+    let place = Place::with(&[
+        ("conftest.py", fixture),
+        ("test_a.py", timed),
+        ("test_b.py", database),
+        ("pytest.ini", strict),
+    ]);
+    let home = MeshHome::new();
+    let [first, second] =
+        [(); 2].map(|()| place.mesh(&home, &[], &["test", "--", "-p", "no:cacheprovider"]));
+    assert!(first.stderr.contains("5 tests, 4 passed, 1 failed"), "{first:?}");
+    assert!(first.stderr.contains("report.txt has only the part"), "{first:?}");
+    assert!(second.stderr.contains(" 1 cached"), "{second:?}");
+}
+
+#[test]
+fn ctest_has_its_directory_its_variables_and_its_configuration() {
+    if !skip::has_program("cmake") {
+        return;
+    }
+    let project = r#"cmake_minimum_required(VERSION 3.20)
+        project(p NONE)
+        enable_testing()
+        file(WRITE ${CMAKE_BINARY_DIR}/data/input "")
+        file(WRITE ${CMAKE_BINARY_DIR}/CTestCustom.cmake "set(ENV{CUSTOM} 1)\n")
+        add_test(NAME relative COMMAND cat input WORKING_DIRECTORY data)
+        add_test(NAME custom COMMAND printenv CUSTOM)
+        add_test(NAME configuration COMMAND printenv CMAKE_CONFIG_TYPE)"#;
+    let (place, home) = (Place::with(&[("CMakeLists.txt", project)]), MeshHome::new());
+    place.shell("cmake -B build > /dev/null");
+    let run = || place.mesh(&home, &[], &["test", "build", "--", "-C", "Debug"]);
+    let split = run();
+    assert!(
+        split.stderr.contains("3 tests, 3 passed") && !split.stderr.contains("one piece"),
+        "{split:?}"
+    );
+    place.shell(
+        "echo 'set(ENV{MORE} 1)\nadd_test(more printenv MORE)' >> build/CTestTestfile.cmake",
+    );
+    let whole = run();
+    assert!(
+        whole.stderr.contains("4 tests, 4 passed") && whole.stderr.contains("sets a variable"),
+        "{whole:?}"
+    );
+}
+
+#[test]
+fn making_a_directory_that_exists_changes_nothing() {
+    let members = TestMesh::on_loopback(2);
+    members.home(0).ok(["pause"]);
+    let words =
+        ["run", "--remote-only", "--", "perl", "-e", "print mkdir($_) + 0 for qw(/tmp /usr)"];
+    let done = Place::with(&[]).mesh(members.home(0), &[], &words);
+    assert!(done.stdout == "00" && done.stderr.contains("run by n1"), "{done:?}");
+}
+
+#[test]
+fn xargs_reads_a_table_as_spreadsheets_save_it() {
+    let run = |text| {
+        let words =
+            ["xargs", "--colsep", ",", "--header", ":", "echo", "{city}/{year}", "::::", "runs"];
+        Place::with(&[("runs", text)]).mesh(&MeshHome::new(), &[], &words)
+    };
+    assert_eq!(
+        run("\u{feff}\"city\",\"year\"\r\n\"Paris, TX\",2020\r\n").stdout,
+        "Paris, TX/2020\n"
+    );
+    for text in ["City,Year\nParis,2020\n", "city;year\nParis;2020\n", "city,years\nParis,2020\n"] {
+        let done = run(text);
+        assert!(done.code == Some(64) && done.stderr.contains("is no column"), "{done:?}");
+    }
+}
