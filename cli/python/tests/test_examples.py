@@ -1,5 +1,6 @@
-"""The examples in `docs/examples` give the results of a serial run, on a real clip and with a real model."""
+"""`mesh-encode`, `mesh-label` and the examples in `docs/examples` give the results of a serial run, on a real clip and with a real model."""
 
+import csv
 import importlib.util
 import json
 import os
@@ -14,6 +15,7 @@ from pathlib import Path
 import pytest
 
 import mesh
+from mesh import labels, video
 from mesh._program import program
 
 EXAMPLES = Path(__file__).parents[3] / "docs/examples"
@@ -38,19 +40,22 @@ def serially(function, items, **options):
     return map(function, items)
 
 
-def frames(ffmpeg, video):
-    command = [ffmpeg, "-loglevel", "error", "-i", video, "-map", "0:v", "-f", "framehash", "-"]
+def frames(ffmpeg, film):
+    command = [ffmpeg, "-loglevel", "error", "-i", film, "-map", "0:v", "-f", "framehash", "-"]
     return [line for line in subprocess.check_output(command, text=True).splitlines() if line[0] != "#"]
 
 
-def one_by_one(line, pieces, **options):
+def encode(*words):
+    return video.main(["--preset=veryfast", *map(str, words)])
+
+
+def one_by_one(line, pieces, memo, progress, **options):
     for piece in pieces:
         subprocess.run(line.replace("{.}", Path(piece).stem).replace("{}", piece), shell=True, **options)
 
 
 def test_video(anywhere, clip, ffmpeg, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    main = runpy.run_path(str(EXAMPLES / "video/encode.py"))["main"]
     # This part of Big Buck Bunny has a single key frame.
     subprocess.run([ffmpeg, "-i", clip.with_name("bigbuckbunny.mp4"), "-frames:v", "18", "-c", "copy", "bunny.mp4"], check=True)
     # This one begins with frames that players skip.
@@ -60,31 +65,53 @@ def test_video(anywhere, clip, ffmpeg, tmp_path, monkeypatch):
         ("cut.mp4", 90, []),
         ("bunny.mp4", 18, ["--encoder=vpxenc", "--frames=6"]),
     ]:
-        main(source, "parallel.mkv", *options)
+        assert encode(source, "parallel.mkv", *options) == 0
         with monkeypatch.context() as patch:
             patch.setattr(mesh, "xargs", one_by_one)
-            main(source, "serial.mkv", *options)
+            assert encode(source, "serial.mkv", *options) == 0
         assert Path("parallel.mkv").read_bytes() == Path("serial.mkv").read_bytes()
         assert len(frames(ffmpeg, "parallel.mkv")) == count
 
 
 def test_each_frame_keeps_its_time_and_its_shape(clip, ffmpeg, tmp_path, monkeypatch):
-    def shown(video):
-        said = subprocess.run([ffmpeg, "-i", video, "-vf", "showinfo", "-f", "null", "-"], capture_output=True, text=True).stderr
+    def shown(film):
+        said = subprocess.run([ffmpeg, "-i", film, "-vf", "showinfo", "-f", "null", "-"], capture_output=True, text=True).stderr
         return [float(part) for parts in re.findall(r"pts_time:(\S+).* s:(\d+)x", said) for part in parts]
 
     monkeypatch.chdir(tmp_path)
-    main = runpy.run_path(str(EXAMPLES / "video/encode.py"))["main"]
     for before, after in [
         ([], ["-x264-params", "open-gop=1:keyint=10:b-adapt=0"]),
         ([], ["-vf", "select='lt(n,30)+not(mod(n,10))'", "-fps_mode", "vfr", "-g", "5"]),
         (["-display_rotation", "90"], ["-c", "copy"]),
     ]:
         subprocess.run([ffmpeg, "-y", *before, "-i", clip.with_name("carphone_distorted.mp4"), *after, "in.mp4"], check=True)
-        main("in.mp4", "out.mkv")
+        assert encode("in.mp4", "out.mkv") == 0
         assert shown("out.mkv") == pytest.approx(shown("in.mp4"), abs=0.002) != []
-    with pytest.raises(SystemExit):
-        main("out.mkv", "./out.mkv")
+    assert encode("out.mkv", "./out.mkv") == 1
+
+
+@pytest.mark.parametrize("target", ["out.mkv", "out.mp4"])
+def test_a_film_keeps_its_sound_and_subtitles_and_resumes(target, clip, ffmpeg, tmp_path, monkeypatch, capfd):
+    def track(film, kind, *how):
+        return subprocess.check_output([ffmpeg, "-loglevel", "error", "-i", film, "-map", f"0:{kind}", *how, "-"])
+
+    monkeypatch.chdir(tmp_path)
+    Path("text.srt").write_text("1\n00:00:01,000 --> 00:00:02,000\nhello\n")
+    inputs = ["-itsoffset", "0.5", "-i", clip.with_name("carphone_distorted.mp4"), "-f", "lavfi", "-i", "sine=d=4", "-i", "text.srt"]
+    subprocess.run([ffmpeg, *inputs, "-c:v", "copy", "-c:a", "flac", "in.mkv"], check=True)
+    sizes = []
+    for quality in 40, 20:
+        assert encode("in.mkv", target, "--quality", quality) == 0
+        sizes.append(os.path.getsize(target))
+    assert sizes[0] < sizes[1] and "100%" in capfd.readouterr().err.replace(" %", "%")
+    assert track(target, "a", "-f", "s16le") == track("in.mkv", "a", "-f", "s16le")
+    assert b"00:00:01,000 --> 00:00:02,000\nhello" in track(target, "s", "-f", "srt")
+    shown = subprocess.run([ffmpeg, "-i", target, "-vf", "showinfo", "-f", "null", "-"], capture_output=True, text=True).stderr
+    assert float(re.search(r"pts_time:(\S+)", shown)[1]) == pytest.approx(0.5, abs=0.002)
+    monkeypatch.setattr(mesh._commands, "_flags", lambda *_: ["--report", str(tmp_path / "report")])
+    assert encode("in.mkv", target, "--quality", 20) == 0
+    totals = json.loads(Path("report").read_text())
+    assert os.path.getsize(target) == sizes[1] and totals["reused"] > 0 and totals["executed"] == 0, totals
 
 
 @mesh.thunk
@@ -104,7 +131,7 @@ def test_thunks_that_return_thunks(anywhere, capfd):
 
 def test_submitted_calls_run_before_anybody_waits(members, monkeypatch):
     def stamp(number):
-        return 1 / number, time.time()
+        return 1 / number, os.stat("/proc/self").st_mtime
 
     monkeypatch.setenv("MESH_HOME", members.homes[0])
     job = mesh.submit(stamp, [1, 2, 0], chunksize=3)
@@ -117,38 +144,37 @@ def test_submitted_calls_run_before_anybody_waits(members, monkeypatch):
 
 
 @pytest.fixture(scope="module")
-def models(tmp_path_factory):
-    place = tmp_path_factory.mktemp("models")
-    fetch = runpy.run_path(str(EXAMPLES / "recognition/fetch_model.py"))["main"]
+def models():
+    from mesh._models import directory_of
+
     try:
-        for kind in "classifier", "detector":
-            fetch(kind, place / kind)
+        found = [directory_of(name) for name in ("timm/resnet18.a1_in1k", "facebook/detr-resnet-50")]
     except OSError as error:
         pytest.skip(f"the models cannot be downloaded: {error}")
-    yield place
-    shutil.rmtree(place)
+    yield found
+    shutil.rmtree(found[0].parents[1])
 
 
-def test_recognition(models, anywhere, clip, ffmpeg, tmp_path, monkeypatch, capfd):
-    bunny = clip.with_name("bigbuckbunny.mp4")
-    subprocess.run([ffmpeg, "-loglevel", "error", "-i", bunny, "-frames:v", "3", tmp_path / "%d.png"], check=True)
+def test_recognition(models, anywhere, clip, tmp_path, monkeypatch, capfd):
     data = Path(importlib.util.find_spec("skimage").origin).parent / "data"
-    photos = [data / "chelsea.png", data / "coffee.png"]
-    main = runpy.run_path(str(EXAMPLES / "recognition/recognise.py"))["main"]
-    # Six files make two batches, and five make one.
-    main.__globals__["BATCH"] = 4
-    for kind, files, words in [
-        ("classifier", [*photos, *tmp_path.glob("*.png")], [" cat ", ": espresso "]),
-        ("detector", photos, [": cat ", " cup "]),
-    ]:
-        assert main(models / kind, bunny, *files)
+    (tmp_path / "below").mkdir()
+    shutil.copy(data / "chelsea.png", tmp_path / "below")
+    shutil.copy(data / "coffee.png", tmp_path)
+    (tmp_path / "z.jpg").write_text("broken")
+    monkeypatch.setattr(labels, "BATCH_MIN", 4)
+    for model, films, words in zip(models, [[clip.with_name("bigbuckbunny.mp4")], []], [["cat", "espresso"], ["cat", "cup"]]):
+        command = list(map(str, ["--model", model, "--every", 2, tmp_path, *films]))
+        assert labels.main(command) == 1
         parallel = capfd.readouterr()
         with monkeypatch.context() as patch:
             patch.setattr(mesh, "map", serially)
-            assert not main(models / kind, *files)
-        assert parallel.out == capfd.readouterr().out and f"{bunny}: not a complete image" in parallel.err
-        lines = parallel.out.splitlines()
-        assert len(lines) == len(files) and all(word in line for word, line in zip(words, lines))
+            labels.main(command)
+        assert parallel.out == capfd.readouterr().out and "z.jpg' is no complete image" in parallel.err
+        rows = list(csv.DictReader(parallel.out.splitlines()))
+        for name, word in zip(["chelsea.png", "coffee.png"], words):
+            assert any(row["file"].endswith(name) and word in row["label"] for row in rows), rows
+        assert [row["seconds"] for row in rows if row["seconds"]] == ["0", "2", "4"] * len(films)
+        assert all(bool(row["right"]) != bool(films) for row in rows)
 
 
 def test_a_worker_receives_a_model_once(members, tmp_path, monkeypatch):
@@ -169,3 +195,14 @@ def test_a_worker_receives_a_model_once(members, tmp_path, monkeypatch):
     # Python itself may travel too, but is smaller.
     counts = [count - before.get(peer, 0) for peer, count in sent().items()]
     assert size <= sum(counts) and max(counts) < 2 * size
+
+
+def test_joblib_and_dask_learn_the_width_of_the_mesh(members, monkeypatch):
+    joblib = pytest.importorskip("joblib")
+    import mesh.joblib
+
+    monkeypatch.setenv("MESH_HOME", members.homes[0])
+    assert mesh.width() >= 4 and mesh.Executor()._max_workers >= mesh.width()
+    with joblib.parallel_config("mesh"):
+        assert joblib.effective_n_jobs() == mesh.width()
+        assert joblib.Parallel()(joblib.delayed(pow)(it, 2) for it in range(9)) == [it**2 for it in range(9)]
