@@ -13,16 +13,16 @@ import importlib
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from . import sim as sim
-    from ._calls import Executor, force, map
+    from ._calls import Executor, force, map, width
     from ._commands import run, xargs
     from ._jobs import submit
     from ._thunk import Thunk, thunk
     from ._values import Error, File, RemoteTraceback
 
-__all__ = ["Error", "Executor", "File", "RemoteTraceback", "Thunk", "force", "map", "run", "submit", "thunk", "xargs"]
+__all__ = ["Error", "Executor", "File", "RemoteTraceback", "Thunk", "force", "map", "run", "submit", "thunk", "width", "xargs"]
 
 _PLACES = {
-    "_calls": ("Executor", "force", "map"),
+    "_calls": ("Executor", "force", "map", "width"),
     "_commands": ("run", "xargs"),
     "_jobs": ("submit",),
     "_thunk": ("Thunk", "thunk"),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import concurrent.futures
 import functools
-import os
 import queue
 import threading
 import time
@@ -40,8 +39,8 @@ def map(
     - `packages`: names of modules that the function imports in a way that mesh cannot see
     - `memory`: limit of each process, in bytes
     - `timeout`: limit of each process, in seconds
-    - `variables`: environment variables for the function, which has no others
-    - `memo`: `True` remembers the results of calls that draw no random numbers, `"always"` all, and `False` none
+    - `variables`: environment variables for the function, besides those of this process that its Python code reads
+    - `memo`: `True` reuses the results of calls that use neither chance nor the clock, `"always"` all, and `False` none
     - `local`: run the calls on this machine, and send nothing to others
 
     If a call raises an exception, so does the iterator when it arrives at this item. The cause of the exception has
@@ -99,8 +98,11 @@ class Executor(concurrent.futures.Executor):
         self._lock = threading.Lock()
         self._open: Set["concurrent.futures.Future[Any]"] = set()
         self._is_shut_down = False
-        # Dask keeps as many calls running as this says.
-        self._max_workers = 4 * (os.cpu_count() or 1)
+
+    @property
+    def _max_workers(self) -> int:
+        """Dask keeps as many calls running as this says. With several for each slot, short ones share a sandbox."""
+        return 4 * width()
 
     def _submit(self, function: Callable[..., Any], calls: Any) -> List[Call]:
         with self._lock:
@@ -150,6 +152,11 @@ class Executor(concurrent.futures.Executor):
         # After Ctrl-C, nobody wants the results.
         is_interrupted = kind is not None and issubclass(kind, KeyboardInterrupt)
         self.shutdown(wait=not is_interrupted, cancel_futures=is_interrupted)
+
+
+def width() -> int:
+    """Returns the number of calls that can run at the same time, on this machine and on other members."""
+    return engine().current_width()
 
 
 def force(*thunks: Any) -> List[Any]:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import base64
+import io
 import json
-from typing import Dict, Sequence
+import pickle
+from typing import Any, Dict, Optional, Sequence
 
 from . import _program, _worker
 from ._encoding import dumps
@@ -13,6 +15,29 @@ from ._values import Error
 
 #: Content up to this size is part of the line of JSON, in bytes.
 INLINE_BYTES = 4 << 20
+
+
+#: Size from which bytes in an item are an input of their own, so that calls can share them.
+PART_BYTES = 64 << 10
+
+
+class _Splitter(pickle.Pickler):
+    """Writes items as `dumps` does, but only the names of their large parts."""
+
+    def __init__(self, file: Any) -> None:
+        super().__init__(file, protocol=4)
+        self.fast = True
+        self.parts: Dict[str, bytes] = {}
+
+    def persistent_id(self, item: Any) -> Optional[str]:
+        if type(item) is not bytes or len(item) < PART_BYTES:
+            return None
+        name = _program.name_of(item)
+        # A thunk has a limited number of inputs.
+        if name not in self.parts and len(self.parts) >= 64:
+            return None
+        self.parts[name] = item
+        return name
 
 
 class ChunkWriter:
@@ -30,8 +55,16 @@ class ChunkWriter:
         self._store_files(files)
         modules = sorted({name for item in items for name in item.modules})
         # With the occurrences, chunks of equal items are different thunks.
-        content = dumps((modules, [item.node for item in items], [item.occurrence for item in items]))
+        chunk = (modules, [item.node for item in items], [item.occurrence for item in items])
+        content = dumps(chunk)
         inputs = dict(function.environment.inputs)
+        if len(content) >= PART_BYTES:
+            splitter = _Splitter(buffer := io.BytesIO())
+            splitter.dump(chunk)
+            content = buffer.getvalue()
+            inputs.update({f"{_worker.PARTS}/{name}": {"source": self._source(it)} for name, it in splitter.parts.items()})
+        if function.options.memo == "always":
+            inputs[_worker.DECLARED] = {"source": {"text": ""}}
         inputs[_worker.FUNCTION] = {"source": self._source(function.content)}
         inputs[_worker.ITEMS] = {"source": self._source(content)}
         if unique:

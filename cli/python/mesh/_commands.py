@@ -11,7 +11,7 @@ from . import _program
 Path = Union[str, "os.PathLike[str]"]
 
 
-def _flags(memo: bool, local: bool) -> List[str]:
+def _flags(memo: Union[bool, str], local: bool) -> List[str]:
     return ["--no-memo"] * (not memo) + ["--local"] * bool(local)
 
 
@@ -20,20 +20,22 @@ def run(
     *,
     inputs: Iterable[Path] = (),
     outputs: Iterable[Path] = (),
-    memo: bool = True,
+    memo: Union[bool, str] = True,
     local: bool = False,
     **options: Any,
 ) -> "subprocess.CompletedProcess[Any]":
     """Runs a command with `mesh run`, which remembers its result. Other options are those of `subprocess.run`.
 
     Without inputs and outputs, the command runs on this machine. With them, any member can run it, unless `local` is
-    true. With `memo=False`, it runs even if its result is known.
+    true. With `memo=False`, it runs even if its result is known; `memo="always"` is `--repeatable`.
     """
     arguments: List[Path] = [*_flags(memo, local)]
     for path in inputs:
         arguments += ["--input", path]
     for path in outputs:
         arguments += ["--output", path]
+    # Inputs and outputs say the same.
+    arguments += ["--repeatable"] * (memo == "always" and not {"--input", "--output"}.intersection(arguments))
     return subprocess.run([_program.program(), "run", "--quiet", *arguments, "--", *command], **options)
 
 
@@ -42,15 +44,17 @@ def xargs(
     items: Iterable[Path],
     *,
     jobs: Optional[int] = None,
-    memo: bool = True,
+    memo: Union[bool, str] = True,
     local: bool = False,
+    progress: bool = False,
     **options: Any,
 ) -> "subprocess.CompletedProcess[Any]":
     """Runs a command for each item with `mesh xargs`: `{}` stands for the item. Other options are those of
     `subprocess.run`. The exit status is the number of commands that failed, and 101 if there were more than 100.
-    `memo` and `local` are as in `mesh.run`."""
+    `memo` and `local` are as in `mesh.run`. With `progress`, standard error shows a bar."""
     words = [command] if isinstance(command, str) else list(command)
     arguments = _flags(memo, local) + (["--jobs", str(jobs)] if jobs else [])
+    arguments += ["--repeatable"] * (memo == "always") + ["--bar"] * progress
     separated = b"".join(os.fsencode(item) + b"\0" for item in items)
     if options.get("text") or options.get("encoding") or options.get("universal_newlines"):
         separated = separated.decode()  # type: ignore[assignment]

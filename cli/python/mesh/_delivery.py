@@ -10,11 +10,10 @@ import contextlib
 import hashlib
 import os
 import tempfile
-import warnings
 from collections.abc import Sequence
 from typing import Any
 
-from ._effects import HOME, OUT, WORK, is_below
+from ._effects import HOME, OUT, WORK, is_below, matches
 from ._notes import notes
 
 #: Number of problems that an error lists.
@@ -60,9 +59,18 @@ class Delivery:
             raise Conflict("was to be removed or changed, but the function does not see it; do that in your program")
 
     def _sought(self, path: str) -> None:
-        if os.path.isfile(path):
-            text = f"a function looked for {path}, which is not in its sandbox; pass it as a mesh.File"
-            warnings.warn(text, stacklevel=1)
+        if os.path.exists(path) and not self._is_of_calls(path) and not is_below(self.directory, path):
+            raise Conflict("exists here, but the function looked for it in vain; pass files as mesh.File")
+
+    def _listed(self, path: str, pattern: str, seen: Sequence[str]) -> None:
+        for name in sorted(set(matches(path, pattern)).difference(seen)):
+            if not self._is_of_calls(os.path.normpath(os.path.join(path, name))):
+                advice = "list the files in your program, and pass them as mesh.File"
+                raise Conflict(f"has {name}, which the function missed in its listing; {advice}")
+
+    def _is_of_calls(self, path: str) -> bool:
+        """Returns true for what other calls of the same map have made. They might have run later."""
+        return path in self.written or os.path.isdir(path) and any(is_below(it, path) for it in self.written)
 
     def _changed(self, path: str) -> None:
         raise Conflict("was written by the import of a module, and the call changed it; open it in the function")
@@ -73,7 +81,9 @@ class Delivery:
             file.write(content)
 
     def _directory(self, path: str, mode: int) -> None:
-        os.makedirs(path, mode, exist_ok=True)
+        if not os.path.isdir(path):
+            os.makedirs(path, mode, exist_ok=True)
+            self.written.add(path)
 
     def _link(self, path: str, target: str) -> None:
         target = self._place(target)

@@ -34,6 +34,9 @@ class Rule(NamedTuple):
     texts: tuple[tuple[bytes, str], ...] = ()
     #: True if the project sends work to volunteers.
     has_volunteers: bool = False
+    #: Names of the variables that must stay, and of those that describe a terminal or a login.
+    withheld: tuple[str, ...] = ()
+    of_session: tuple[str, ...] = ()
 
     def foreign_among(self, paths: Iterable[str], answers: dict[Any, Any]) -> str:
         """Describes a file of another project, which volunteers must not get, or returns an empty text."""
@@ -96,7 +99,9 @@ def rule(sources: Iterable[str], answers: dict[Any, Any]) -> Rule:
         answer = _ask(list(files.values()))
         texts = ((it["text"].encode(), it["source"]) for it in answer["texts"])
         secrets = tuple(it for it in texts if it[0] not in _vocabulary())
-        answers[key] = Rule(answer["local"], secrets, answer["volunteers"])
+        # A program of release 0.2.0 does not tell, so that no variable leaves.
+        names = (tuple(answer.get("withheld", os.environ)), tuple(answer.get("session", ())))
+        answers[key] = Rule(answer["local"], secrets, answer["volunteers"], *names)
     known: Rule = answers[key]
     return known
 

@@ -33,12 +33,20 @@ CACHES = f"{HOME}/.cache"
 CHANGES = {"os.remove": 1, "os.rmdir": 1, "shutil.rmtree": 1, "os.rename": 2, "os.chmod": 2, "os.utime": 3}
 
 _BELOW_WRITABLE = tuple(f"{directory}/" for directory in WRITABLE)
+_OF_SYSTEM = tuple(f"/{name}/" for name in "bin dev etc lib lib64 mesh proc run sbin sys usr var/lib var/run".split())
 _WRITERS = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
 
 
 def is_below(path: str, directory: str) -> bool:
     """Returns true if a path is the directory or lies in it."""
     return f"{path}/".startswith(f"{directory}/")
+
+
+def is_of_system(path: str) -> bool:
+    """Returns true for a place in which libraries look for optional settings, and that has no data of the user."""
+    if is_below(path, HOME):
+        return path[len(HOME) + 1 :].startswith(".")
+    return not is_below(path, OUT) and path.startswith(_OF_SYSTEM)
 
 
 def flush(objects: Iterable[Any]) -> None:
@@ -82,6 +90,8 @@ class Accesses:
         #: Paths that the call tried to remove or change, although the sandbox does not have them.
         self.missed: dict[str, None] = {}
         self.listed: set[str] = set()
+        #: Directories that the call has searched, each with a pattern of `glob`, or with none for all its names.
+        self.patterns: dict[tuple[str, str], None] = {}
         self.has_written = False
         self._lstat = os.lstat
 
@@ -118,7 +128,18 @@ class Accesses:
             else:
                 self._use(path, "sought")
         elif event in ("os.listdir", "os.scandir"):
-            self.listed.add(_absolute(arguments[0] or "."))
+            path, caller = _absolute(arguments[0] or "."), sys._getframe(2).f_code
+            self.listed.add(path)
+            is_of_pattern = (
+                "glob" in caller.co_filename or "pathlib" in caller.co_filename
+            ) and caller.co_name != "iterdir"
+            # The importer lists the directories of its search.
+            if path and not (is_of_pattern and self.patterns or caller.co_filename.startswith("<frozen importlib")):
+                self.patterns.setdefault((path, ""))
+        elif event == "glob.glob/2" or event == "glob.glob" and sys.version_info < (3, 10):
+            self.patterns.setdefault((_absolute(arguments[2:3] and arguments[2] or "."), os.fsdecode(arguments[0])))
+        elif event in ("pathlib.Path.glob", "pathlib.Path.rglob"):
+            self.patterns.setdefault((_absolute(arguments[0]), "**/" * event.endswith("rglob") + str(arguments[1])))
         elif event in CHANGES:
             is_relative_to_cwd = arguments[CHANGES[event] :][:1] in ((), (None,), (-1,))
             path = _absolute(arguments[0]) if is_relative_to_cwd else ""
@@ -129,7 +150,9 @@ class Accesses:
 
     def _use(self, given: Any, use: str) -> None:
         path = _absolute(given)
-        if path.startswith(_BELOW_WRITABLE) and (use != "sought" or self._is_missing(path)):
+        if use == "sought" and path and not is_of_system(path) and self._is_missing(path) and not _is_incidental():
+            self.uses.setdefault(path, use)
+        elif use != "sought" and path.startswith(_BELOW_WRITABLE):
             is_chosen_by_listing = use == "replaced" and os.path.dirname(path) in self.listed
             self.uses.setdefault(path, "created" if is_chosen_by_listing else use)
 
@@ -139,6 +162,31 @@ class Accesses:
         except (OSError, ValueError):
             return True
         return False
+
+
+def _is_incidental() -> bool:
+    """Returns true if Python looks for a file only to show a source, or to resolve links."""
+    frame: Any = sys._getframe(2)
+    for _ in range(8):
+        module, function = str(frame.f_globals.get("__name__")), frame.f_code.co_name
+        resolves = "realpath" in function or (module.startswith("pathlib") and "resolve" in function)
+        if resolves or module in ("linecache", "inspect"):
+            return True
+        frame = frame.f_back or frame
+    return False
+
+
+def matches(directory: str, pattern: str) -> list[str]:
+    """Returns the paths, relative to a directory, that a pattern matches; without one, its names."""
+    try:
+        if not pattern:
+            return sorted(os.listdir(directory))
+        import glob
+
+        found = glob.glob(os.path.join(glob.escape(directory), pattern), recursive=True)
+        return sorted(path if os.path.isabs(pattern) else os.path.relpath(path, directory) for path in found)
+    except (OSError, ValueError):
+        return []
 
 
 def _absolute(path: Any) -> str:
@@ -174,14 +222,15 @@ class LoadedFiles:
             # The buffers of C, for extension modules that print.
             sys.modules["ctypes"].CDLL(None).fflush(None)
 
-    def take(self, uses: dict[str, str], missed: Iterable[str]) -> list[Effect]:
+    def take(self, uses: dict[str, str], missed: Iterable[str], patterns: Iterable[tuple[str, str]]) -> list[Effect]:
         """Returns the effects of the call that has just ended, and restores files and positions."""
         now = _scan()
         effects: list[Effect] = [("missed", path) for path in missed if path not in now or stat.S_ISDIR(now[path][0])]
+        effects += [("sought", path) for path, use in uses.items() if use == "sought" and path not in now]
         effects += [
-            ("sought", path)
-            for path, use in uses.items()
-            if use == "sought" and path not in now and is_below(path, WORK)
+            ("listed", path, pattern, matches(path, pattern))
+            for path, pattern in patterns
+            if path and not is_of_system(os.path.join(path, pattern)) and (pattern or path not in WRITABLE)
         ]
         if now != self.loaded:
             effects += [("changed", path) for path in self.loaded if path not in now]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import atexit
 import base64
+import concurrent.futures
 import contextlib
 import json
 import math
@@ -23,10 +24,11 @@ from concurrent.futures import Future, wait
 from typing import Any, Deque, Dict, Iterable, List, Optional, Sequence, Set, Tuple
 from collections import deque
 
-from . import _packages, _program, _worker
+from . import _program, _worker
 from ._chunks import ChunkWriter
 from ._delivery import Delivery
 from ._disclosure import with_advice
+from ._evidence import Sample, unconfirmed
 from ._function import Item, Memo, TravelFunction
 from ._jobs import of_jobs
 from ._notes import notes
@@ -43,6 +45,9 @@ PATIENCE_SECONDS = 2
 
 #: Time after which mesh is asked again how many chunks can run at once, in seconds.
 WIDTH_SECONDS = 1
+
+#: Time for which a caller waits for that answer, in seconds.
+WIDTH_PATIENCE_SECONDS = 5
 
 #: Time for which the program waits for mesh when it ends, in seconds.
 END_SECONDS = 2
@@ -122,6 +127,8 @@ class Group:
         self.running = 0
         #: True if the calls draw random numbers, or are likely to.
         self.draws = False
+        #: Calls whose earlier results have no ground yet.
+        self.sample = Sample()
 
     def pace(self) -> Tuple[int, bool]:
         """Returns the size of the next chunk, and whether it is based on knowledge of the time that a call takes."""
@@ -172,6 +179,8 @@ class Engine:
         self.slots = len(os.sched_getaffinity(0))
         #: Number of chunks that can run at once, also on other members, and the time of the last question for it.
         self.width, self.asked = 0, -math.inf
+        #: Callers that wait for that number, by the line of their question.
+        self.questions: Dict[int, "Future[int]"] = {}
         threading.Thread(target=self._run, name="mesh", daemon=True).start()
         atexit.register(self._end)
         with contextlib.suppress(RuntimeError):
@@ -190,6 +199,18 @@ class Engine:
             call.future.add_done_callback(self.open.pop)
         self.events.put(("submit", function, list(calls)))
         return calls
+
+    def current_width(self) -> int:
+        """Returns the number of calls that can run at once, here and on other members."""
+        answer: "Future[int]" = Future()
+        self.events.put(("width", answer))
+        with contextlib.suppress(TimeoutError, concurrent.futures.TimeoutError):
+            return answer.result(WIDTH_PATIENCE_SECONDS)
+        return max(self.slots, self.width)
+
+    def _on_width(self, answer: "Future[int]") -> None:
+        self._write_line('"width"')
+        self.questions[self.lines] = answer
 
     def abandon(self) -> None:
         """Ends running calls if all remaining ones are cancelled."""
@@ -248,7 +269,7 @@ class Engine:
     def _fail_all(self, error: BaseException) -> None:
         calls = [call for _, some, _ in self.chunks.values() for call in some]
         for group in self.groups.values():
-            calls += [*group.waiting, *group.alone]
+            calls += [*group.waiting, *group.alone, *group.sample.give_up()]
         self.chunks.clear()
         self.groups.clear()
         self._kill()
@@ -264,7 +285,7 @@ class Engine:
         for group in self.groups.values():
             group.waiting = deque(call for call in group.waiting if not call.future.cancelled())
             group.alone = deque(call for call in group.alone if not call.future.cancelled())
-        waits = any(group.waiting or group.alone for group in self.groups.values())
+        waits = any(group.waiting or group.alone or group.sample.has_waiting() for group in self.groups.values())
         if not waits and all(call.future.cancelled() for _, calls, _ in self.chunks.values() for call in calls):
             self.chunks.clear()
             self.groups.clear()
@@ -296,25 +317,29 @@ class Engine:
         keys = [call.item.key for call in calls]
         of_job, known = notes().take_results(of_jobs(function), keys), notes().results(function.key, keys)
         are_of_job = [of_job.pop(key, None) for key in keys]
-        places = [it or (known.get(call.item.key) if call.memo else None) for call, it in zip(calls, are_of_job)]
+        first = notes().results(unconfirmed(function.key), keys)
+        places = [
+            it or (known.get(key) or first.get(key) if call.memo else None) for call, key, it in zip(calls, keys, are_of_job)
+        ]
         contents = _program.read([place[0] for place in places if place])
         results: Dict[str, Any] = {}
         for name, content in contents.items():
             missing, outcomes = pickle.loads(content)
-            # A package that was missing may be installed by now.
+            # A package or a variable that was missing may be there by now.
             if not _importable(missing, function):
                 results[name] = outcomes
         found = []
         kept: Dict[str, List[Optional[bytes]]] = {}
         for call, place, is_of_job in zip(calls, places, are_of_job):
             outcome = results[place[0]][place[1]] if place and place[0] in results else _worker.AGAIN
-            is_remembered = _is_remembered(call, outcome)
+            is_confirmed = call.item.key in known and not is_of_job
+            is_remembered = _is_remembered(call, outcome, is_confirmed)
             if place and is_of_job and is_remembered:
                 kept.setdefault(place[0], [None] * len(results[place[0]]))[place[1]] = call.item.key
             # The result of a job may also contain exceptions.
             if is_remembered or is_of_job and outcome[0][0] == "value":
                 found.append((call, outcome))
-            else:
+            elif not (place and _is_remembered(call, outcome, True) and group.sample.holds_back(call, place, outcome)):
                 group.waiting.append(call)
         for name, items in kept.items():
             notes().note_results(function.key, name, items)
@@ -341,6 +366,9 @@ class Engine:
             calls = [call for call in calls if not call.future.cancelled()]
             if calls:
                 self._try_chunk(group, calls)
+        if not group.running and (rest := group.sample.give_up()):
+            group.waiting.extend(rest)
+            return self._send(group)
         if not group.running:
             self.groups.pop(group.function.key, None)
 
@@ -439,6 +467,8 @@ class Engine:
     def _on_line(self, process: "subprocess.Popen[bytes]", line: Dict[str, Any]) -> None:
         # Release 0.1.0 answers the question with an error.
         self.width = line.get("width", self.width)
+        if process is self.process and line["line"] in self.questions:
+            self.questions.pop(line["line"]).set_result(max(self.slots, self.width))
         if process is not self.process or line["line"] not in self.chunks:
             return
         group, calls, repairs = self.chunks.pop(line["line"])
@@ -478,11 +508,16 @@ class Engine:
         if "again" in kinds and not group.draws:
             group.draws = True
             notes().note(f"draws {key}", True)
-        keys = [call.item.key if _is_remembered(call, outcome) else None for call, outcome in zip(calls, results)]
+        pairs = list(zip(calls, results))
+        agreed = [kind not in ("again", "aside") and group.sample.agrees(key, *pair) for pair, kind in zip(pairs, kinds)]
+        keys = [call.item.key if _is_remembered(call, outcome, it) else None for (call, outcome), it in zip(pairs, agreed)]
+        firsts = [call.item.key if not it and _is_remembered(call, outcome, True) else None for (call, outcome), it in zip(pairs, keys)]
         self.has_unconfirmed |= "unconfirmed" in line
         # A note would outlast the withdrawal of the result.
         if succeeded and any(keys) and "unconfirmed" not in line:
             notes().note_results(key, name, keys)
+        if succeeded and any(firsts) and "unconfirmed" not in line:
+            notes().note_results(unconfirmed(key), name, firsts)
         needy = []
         for call, outcome, kind in zip(calls, results, kinds):
             if kind == "again":
@@ -493,15 +528,19 @@ class Engine:
                 needy.append(call)
             else:
                 self._settle_result(group, call, outcome)
+        for call, outcome in group.sample.take_vouched(key):
+            self._settle_result(group, call, outcome)
         if needy:
             self._start(group.function, needy)
 
     def _prepare_again(self, group: Group, calls: List[Call], modules: Iterable[str]) -> None:
         """Continues with a function that has more modules, or whose environment is stored again."""
         function = group.function.again(modules)
+        if function.secret and not (group.function.secret or function.options.local or function.rule.is_local):
+            _warn_of(function.secret)
         # The next process begins with these modules.
         notes().note(f"modules {group.function.key}", sorted(modules))
-        waiting = [*calls, *group.waiting]
+        waiting = [*calls, *group.waiting, *group.sample.give_up()]
         group.waiting.clear()
         self._start(function, waiting)
 
@@ -529,10 +568,10 @@ class Engine:
         if call.future.cancelled():
             return
         result, call.streams, effects, drawn = found
-        call.has_drawn = bool(drawn)
+        call.has_drawn = drawn not in ("", "unknown")
         try:
             problems = Delivery(call.directory, call.batch.written).deliver(effects) if effects else ""
-            failure = f"not all files of {call.item.label} have arrived:\n{problems}"
+            failure = f"the files of {call.item.label} do not fit those of this machine:\n{problems}"
             if problems and (call.batch.is_awaited or result[0] != "value"):
                 # Nobody may ask for the result, or it is another error.
                 call.streams = (call.streams[0], call.streams[1] + os.fsencode(f"mesh: {failure}\n"))
@@ -571,10 +610,11 @@ def _exit_finally(status: int) -> None:
     library.__cxa_atexit(library._exit, ctypes.c_void_p(status), None)
 
 
-def _is_remembered(call: Call, outcome: Any) -> bool:
-    """Returns whether an outcome may also answer a later call."""
+def _is_remembered(call: Call, outcome: Any, is_confirmed: bool) -> bool:
+    """Returns whether an outcome may also answer a later call. `is_confirmed` says that second runs have agreed."""
     result, _, _, drawn = outcome
-    return result[0] == "value" and bool(call.memo) and (not drawn or call.memo == "always")
+    has_ground = not drawn or call.memo == "always" or (drawn == "unknown" and is_confirmed)
+    return result[0] == "value" and bool(call.memo) and has_ground
 
 
 def _warn_of(secret: str) -> None:
@@ -583,7 +623,7 @@ def _warn_of(secret: str) -> None:
 
 def _importable(missing: Iterable[str], function: TravelFunction) -> List[str]:
     """Returns those modules that a function looked for in vain, although this machine has them."""
-    return [name for name in missing if name not in function.modules and _packages.find_spec(name) is not None]
+    return [name for name in missing if name not in function.modules and function.can_provide(name)]
 
 
 _engine: Optional[Engine] = None

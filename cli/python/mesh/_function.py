@@ -15,7 +15,7 @@ import types
 import warnings
 from typing import Any, Dict, Iterable, List, Mapping, NamedTuple, Optional, Sequence, Set, Tuple, Union
 
-from . import _changes, _disclosure, _effects, _environment, _packages, _program, _worker
+from . import _changes, _disclosure, _effects, _environment, _packages, _program, _surroundings, _worker
 from ._encoding import Decoder, Encoder, Policy, UnknownDefinition, dumps, line_at
 from ._notes import notes
 from ._thunk import written
@@ -122,6 +122,10 @@ class TravelFunction:
         changes: List[Tuple[str, Any]] = []
         variables: Dict[int, Tuple[str, str]] = {}
         first = _packages.first_imports(function)
+        modules = set(modules)
+        # Variables that the function has missed are learned in the same way as modules.
+        read = {name for name in modules if name.startswith(_worker.VARIABLE)}
+        modules -= read
         environments = {} if environments is None else environments
         secrets = _disclosure.SecretValues(_disclosure.Rule())
         while True:
@@ -148,7 +152,7 @@ class TravelFunction:
                 changed = _changes.changes(name, module.path, secrets)
                 changes += [(f"{name}:{variable}", value) for variable, value in changed.items()]
                 variables.update(_changes.variables(name, module.path, changed))
-        self.modules = wanted
+        self.modules = wanted | read
         self.policy, self.objects, self.codes = policy, encoder.objects, encoder.codes
         self.content = dumps(node)
         self.environments = environments
@@ -162,8 +166,14 @@ class TravelFunction:
         self.secret = self.rule.secret_of(getattr(function, "__qualname__", "the function"), self.content, sources)
         self.secret = self.secret or _disclosure.private_module(sources, origins, environments)
         self.secret = self.secret or self.rule.foreign_among([*sources, *origins, *policy.files.values()], environments)
+        around = _surroundings.of(read - {_worker.VARIABLE + name for name, _ in options.variables}, self.rule.withheld, self.rule.of_session)
+        if around.left_out and not (options.local or self.rule.is_local):
+            warnings.warn(f"a function goes through all variables, and mesh withholds {', '.join(around.left_out)}")
+        elif around.left_out:
+            around.variables.update({name: os.environ[name] for name in around.left_out})
+        self.secret = self.secret or around.secret
         self.is_local = options.local or self.rule.is_local or bool(self.secret)
-        self.is_likely_chance = bool(LIKELY_CHANCE.search(self.content))
+        self.is_likely_chance = bool(LIKELY_CHANCE.search(self.content) or options.programs and options.memo != "always")
         place = (frozenset(wanted | others), tuple(sorted(local)), options.programs)
         environment = environments.get(place)
         if environment is None:
@@ -171,7 +181,7 @@ class TravelFunction:
             for path in environment.left_out:
                 warnings.warn(f"mesh does not send {path}, which is private; a function that needs it can get a mesh.File")
         environments[place] = environment
-        self.environment = environment
+        self.environment = environment._replace(inputs={**environment.inputs, **around.inputs})
         self.files = dict(policy.files)
         limits: Dict[str, Any] = {}
         if options.memory:
@@ -183,7 +193,7 @@ class TravelFunction:
             "function": {
                 "executable": f"{_environment.PYTHON}/bin/python",
                 "arguments": command,
-                "environment": {"HOME": _effects.HOME, **self.environment.variables, **dict(options.variables)},
+                "environment": {"HOME": _effects.HOME, **self.environment.variables, **around.variables, **dict(options.variables)},
                 "working_directory": "/tmp",
             },
             "outputs": {"result": _worker.RESULT},
@@ -199,6 +209,12 @@ class TravelFunction:
             self.environments.clear()
         new = TravelFunction(self.function, self.options, self.definitions, {*self.modules, *modules}, self.environments)
         return new.whole() if self.has_aside else new
+
+    def can_provide(self, name: str) -> bool:
+        """Returns true if this machine has a module or a variable that the function has missed."""
+        if name.startswith(_worker.VARIABLE):
+            return _surroundings.has(name[1:], self.rule.of_session)
+        return _packages.find_spec(name) is not None
 
     def whole(self) -> "TravelFunction":
         """Returns the function with the values that were set aside. It runs on this machine only."""
@@ -309,7 +325,7 @@ def travel(
         prepared = prepared.again(modules)
     learned = notes().known(f"modules {prepared.key}")
     if learned:
-        prepared = prepared.again(name for name in learned if _packages.find_spec(name) is not None)
+        prepared = prepared.again(filter(prepared.can_provide, learned))
     return prepared, items
 
 

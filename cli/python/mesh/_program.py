@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import hashlib
 import os
 import shutil
@@ -41,6 +42,11 @@ def home() -> str:
 def name_of(content: bytes) -> str:
     """Returns the name that mesh gives to this content."""
     return f"V{hashlib.sha256(content).hexdigest()}-{len(content)}"
+
+
+def base64_of(content: bytes) -> str:
+    """Returns content as a thunk in JSON has it."""
+    return base64.b64encode(content).decode()
 
 
 def call(arguments: Sequence[str], text: str = "") -> "subprocess.CompletedProcess[bytes]":

@@ -26,8 +26,8 @@ import os
 import types
 from _signal import SIGKILL  # `signal` would import `enum` for each chunk.
 
-from mesh import _effects, _stand_in
-from mesh._chance import Chance
+from mesh import _effects, _stand_in, _variables
+from mesh._chance import Chance, has_unwatched_code
 
 TYPE_CHECKING = False
 if TYPE_CHECKING:
@@ -48,6 +48,13 @@ NOT_LOADED = 4
 UNIQUE = f"{ROOT}/unique"
 #: File with the values of modules that do not travel. It exists only in runs on the machine of the caller.
 ASIDE = f"{ROOT}/aside"
+
+#: File that says that the caller needs no evidence for the reuse of results.
+DECLARED = f"{ROOT}/declared"
+#: Directory of large parts of items, which several calls may share.
+PARTS = f"{ROOT}/parts"
+#: Beginning of the name of a missing variable among those of missing modules.
+VARIABLE = "$"
 
 #: Size of results up to which standard output is certain to have space for them, in bytes.
 STDOUT_BYTES = 15 << 20
@@ -101,6 +108,20 @@ class Streams:
             if size:
                 os.ftruncate(file, 0)
         return taken[0], taken[1], taken[2]
+
+
+class Items(pickle.Unpickler):
+    """Reads the items of a chunk, whose large parts are files of their own."""
+
+    def __init__(self, source: Any) -> None:
+        super().__init__(source)
+        self.parts: Dict[str, bytes] = {}
+
+    def persistent_load(self, name: str) -> bytes:
+        if name not in self.parts:
+            with open(f"{PARTS}/{name}", "rb") as file:
+                self.parts[name] = file.read()
+        return self.parts[name]
 
 
 def end_others() -> None:
@@ -186,7 +207,9 @@ def main() -> None:
     """Runs the items, and ends the process."""
     streams = Streams()
     missing = MissingModules()
-    chance, is_unique = Chance(ROOT, MODULES), os.path.exists(UNIQUE)
+    chance, is_unique = Chance(), os.path.exists(UNIQUE)
+    is_declared = os.path.exists(DECLARED)
+    _variables.watch(lambda name: missing.names.setdefault(VARIABLE + name))
     os.mkdir(_effects.HOME)
     os.mkdir(_effects.WORK)
     os.chdir(_effects.WORK)
@@ -217,7 +240,7 @@ def main() -> None:
         os._exit(status)
 
     with open(ITEMS, "rb") as source:
-        modules, items, _occurrences = pickle.load(source)
+        modules, items, _occurrences = Items(source).load()
     stand_ins: List[int] = []
 
     def aside(number: int) -> Any:
@@ -297,12 +320,12 @@ def main() -> None:
         result = call(item, seeds_shared)
         if os.getpid() != own:
             return
-        drawn = chance.end()
+        drawn = chance.end() or ("unknown" if chance.has_started_program else "")
         files.flush(accesses)
         # Functions of C that reject a stand-in only name its type.
         is_rejected = result[0] == "error" and _stand_in.MeshStandIn.__name__ in repr(result[2])
         needed = _stand_in.used or (stand_ins if is_rejected else [])
-        report = (result, accesses.uses, list(accesses.missed), drawn, needed)
+        report = (result, accesses.uses, (list(accesses.missed), list(accesses.patterns)), drawn, needed)
         streams.write_result(dumps((sorted(missing.names), "cloudpickle" in sys.modules, report)))
 
     def run(item: Any, seeds_shared: bool) -> Any:
@@ -319,7 +342,7 @@ def main() -> None:
         # First ends processes that could still print.
         end_others()
         *printed, content = streams.take()
-        uses, missed, drawn, needed = {}, [], "", []
+        uses, missed, drawn, needed = {}, ([], []), "", []
         if status == 0 and content:
             names, needs_cloudpickle, (result, uses, missed, drawn, needed) = pickle.loads(content)
             if needs_cloudpickle:
@@ -330,12 +353,14 @@ def main() -> None:
             result = ("end", f"signal {os.WTERMSIG(status)} ended its process")
         else:
             result = ("end", f"its process exited with status {os.WEXITSTATUS(status)}, without a result")
-        effects = files.take(uses, missed)
+        effects = files.take(uses, *missed)
         if needed:
             return needing(needed)
         # The files of a process that died may be incomplete.
         return (result, tuple(printed), [] if result[0] == "end" else effects, "shared" if seeds_shared else drawn)
 
+    if not (is_unique or is_declared) and has_unwatched_code():
+        end(0, [AGAIN] * len(items))
     end_others()
     objects = gc.get_objects()
     chance.find_shared(objects)
@@ -348,7 +373,7 @@ def main() -> None:
     seeds_shared = False
     for item in items:
         outcome = run(item, seeds_shared)
-        if outcome[3] and not is_unique:
+        if outcome[3] and not is_unique and not (is_declared and outcome[3] == "unknown"):
             results += [AGAIN] * (len(items) - len(results))
             break
         if outcome[3] == "shared" and not seeds_shared:

@@ -33,8 +33,8 @@ class Job:
 
 
 def identity(item):
-    """Returns what differs in each run."""
-    return item, time.time_ns()
+    """Returns what differs in each run, unseen by the probe."""
+    return item, (os.stat("/proc/self").st_mtime_ns, os.getpid())
 
 
 def test_results_have_the_order_of_the_items_and_are_remembered():

@@ -1,7 +1,9 @@
 """Each occurrence of a call is a trial of its own, and results that depend on chance are not remembered."""
 
+import datetime
 import os
 import random
+import subprocess
 import tempfile
 import time
 import uuid
@@ -9,12 +11,16 @@ from random import random as imported
 
 import mesh
 import pytest
+from mesh._engine import Engine
 
 SHARED = random.Random(1)
 
 
-def stamp(_):
-    return time.time_ns()
+def stamp(_=None):
+    """Returns what differs in each run, unseen by the probe."""
+    # The time of a file advances in steps of some milliseconds; the status has random addresses too.
+    with open("/proc/self/stat") as status:
+        return os.stat("/proc/self").st_mtime_ns, status.read()
 
 
 def twice(function, **options):
@@ -58,7 +64,7 @@ def test_numpy_trials_differ_unless_they_are_seeded():
     def trial(kind):
         if kind == "seeded":
             numpy.random.seed(1)
-            return rand() + numpy.random.default_rng(1).random(), time.time_ns()
+            return rand() + numpy.random.default_rng(1).random(), stamp()
         return {"implicit": rand, "new": lambda: numpy.random.default_rng().random(), "shared": shared.random}[kind]()
 
     assert next(mesh.map(trial, ["seeded"])) == next(mesh.map(trial, ["seeded"]))
@@ -71,7 +77,7 @@ def test_seeded_calls_and_temporary_files_are_remembered():
     def seeded(seed):
         random.seed(seed)
         with tempfile.TemporaryDirectory():
-            return random.random() + random.Random(seed).random(), time.time_ns()
+            return random.random() + random.Random(seed).random(), stamp()
 
     first, second = twice(seeded)
     assert first == second and len(set(first)) == 3
@@ -114,3 +120,32 @@ def test_equal_thunks_share_only_repeatable_results():
     assert len(set(mesh.force(timed(3), timed(3)))) == 1
     timed = mesh.thunk(memo=False)(stamp)
     assert len(set(mesh.force(timed(3), timed(3)))) == 2
+
+
+def key(_):
+    return subprocess.check_output(["od", "-N8", "/dev/urandom"])
+
+
+@pytest.mark.parametrize(
+    "function", [lambda _: time.time_ns(), lambda _: datetime.datetime.now(), lambda _: time.perf_counter_ns(), key]
+)
+def test_the_clock_and_other_programs_are_not_repeated(function):
+    runs = [value for _ in range(3) for value in mesh.map(function, [1, 2], programs=["od"])]
+    assert len(set(runs)) == 6
+
+
+def test_second_runs_of_a_sample_speak_for_calls_that_the_probe_cannot_see(monkeypatch):
+    def slow(number):
+        time.monotonic()
+        return number * 2
+
+    sent, send = [], Engine._send_chunk
+    monkeypatch.setattr(
+        Engine, "_send_chunk", lambda self, group, calls: (sent.extend(calls), send(self, group, calls))
+    )
+    counts = []
+    for _ in range(3):
+        sent.clear()
+        assert list(mesh.map(slow, range(20))) == list(range(0, 40, 2))
+        counts.append(len(set(sent)))
+    assert counts == [20, 5, 0]

@@ -88,8 +88,9 @@ def test_a_change_of_a_file_that_the_function_cannot_see_is_an_error(function):
 
 def test_a_file_that_a_function_misses_is_named():
     Path("input").touch()
-    with pytest.warns(match="looked for .*project/input"):
-        assert not next(mesh.map(lambda name: os.path.exists(name), ["input"]))
+    for name in "input", os.path.abspath("input"):
+        with pytest.raises(mesh.Error, match="project/input exists here"):
+            next(mesh.map(lambda name: os.path.exists(name), [name]))
 
 
 def test_a_log_that_a_module_has_opened_gets_the_lines_of_all_calls(monkeypatch):

@@ -15,11 +15,12 @@ def read(name):
 URL = read(".env").get("DATABASE_URL")
 LOGIN = urllib.parse.unquote(urllib.parse.urlsplit(URL or "").password or "")
 OPTIONS = dict(read(".env.local"), scale=3)
-PASSWORDS = [os.environ.get("DB_PW")]
+PASSWORDS = []
 """
 
 PROGRAM = """
 import os, random, mesh, settings, installed
+settings.PASSWORDS.append(os.environ["DB_PW"])
 def closure(secret):
     return lambda x: len(secret)
 def default(x, secret=os.environ["DB_PW"]):
@@ -30,6 +31,7 @@ one(lambda x: settings.OPTIONS["scale"] + installed.SIZE + len("TRAVELS"), "TRAV
 one(lambda x: len("".join([settings.URL])))
 one(lambda x: len(settings.OPTIONS["API_TOKEN"]) + len(settings.PASSWORDS[0]))
 one(closure(settings.URL))
+one(lambda x: __import__("early").HAS_LOGIN, packages=["early"])
 one(default)
 one(len, os.environ["DB_PW"])
 one(len, "CANARY-local", local=True)
@@ -78,6 +80,7 @@ def test_no_secret_reaches_another_member(pair, tmp_path):
     project, site = tmp_path / "project", tmp_path / "site-packages"
     write(project, {"main.py": (0o644, PROGRAM), "settings.py": (0o644, SETTINGS)})
     write(project, {".env": (0o644, f"DATABASE_URL={URL}\n"), ".env.local": (0o600, f"API_TOKEN={TOKEN}\n")})
+    write(project, {"early.py": (0o644, "import os\nHAS_LOGIN = 'DB_PW' in os.environ\n")})
     write(project, {"hidden.py": (0o600, "WORD = 'CANARY-module'\n")})
     write(site, {"installed/__init__.py": (0o644, "SIZE = 10\n"), "installed/.env": (0o644, "A=CANARY-package\n")})
     write(site, {"installed/login.py": (0o600, "WORD = 'CANARY-source'\n")})
@@ -86,9 +89,9 @@ def test_no_secret_reaches_another_member(pair, tmp_path):
     done = subprocess.run(
         [sys.executable, "main.py"], cwd=project, env=variables, capture_output=True, text=True, check=False
     )
-    lengths = [20, len(URL), len(TOKEN + PASSWORD), len(URL), len(PASSWORD), len(PASSWORD), 12, 13]
+    lengths = [20, len(URL), len(TOKEN + PASSWORD), len(URL), True, len(PASSWORD), len(PASSWORD), 12, 13]
     assert done.stdout.split() == [*map(str, lengths), "True", "6"], done.stderr
-    for named in ("settings.URL", "the variable DB_PW", "hidden.py is private", "installed/login.py"):
+    for named in ("settings.URL", "reads the variable DB_PW", "hidden.py is private", "installed/login.py"):
         assert named in done.stderr
     assert "CANARY" not in done.stderr
     assert has(pair[1], "TRAVELS") and not has(pair[1], "CANARY")

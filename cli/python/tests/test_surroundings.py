@@ -1,0 +1,82 @@
+"""A function sees the variables, the time zone and the files of its caller, or the caller gets an error."""
+
+import datetime
+import glob
+import os
+import subprocess
+import time
+import warnings
+from pathlib import Path
+
+import mesh
+import pytest
+
+
+def scale(_):
+    return os.environ.get("SCALE", "1")
+
+
+def test_a_variable_counts_when_it_is_read(monkeypatch):
+    assert next(mesh.map(scale, [0])) == "1"
+    for value in "7", "8":
+        monkeypatch.setenv("SCALE", value)
+        assert next(mesh.map(scale, [0])) == value
+    monkeypatch.delenv("SCALE")
+    assert next(mesh.map(scale, [0])) == "1"
+
+
+def test_a_secret_that_is_read_keeps_the_call_here(monkeypatch):
+    monkeypatch.setenv("API_TOKEN", "a1b2c3d4e5f6")
+    with pytest.warns(match="only on this machine, because a function reads the variable API_TOKEN"):
+        assert next(mesh.map(lambda _: len(os.environ["API_TOKEN"]), [0])) == 12
+    with pytest.warns(match="mesh withholds .*API_TOKEN"):
+        assert "API_TOKEN" not in next(mesh.map(lambda _: list(os.environ), [0]))
+
+
+@pytest.mark.parametrize("zone", ["CET-1", "Asia/Tokyo"])
+def test_local_time_is_that_of_the_caller(zone):
+    def local(seconds):
+        return str(datetime.datetime.fromtimestamp(seconds))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("TZ", zone)
+        time.tzset()
+        results = next(mesh.map(local, [1700003000])), local(1700003000)
+    time.tzset()
+    assert results[0] == results[1]
+
+
+@pytest.mark.parametrize(
+    "search", [lambda it: glob.glob(f"{it}/*.csv"), lambda it: list(Path().rglob("*.csv")), lambda it: os.listdir()]
+)
+def test_a_listing_that_misses_a_file_is_an_error(search, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    assert next(mesh.map(search, ["data"])) == []
+    Path("data").mkdir()
+    Path("data/a.csv").touch()
+    with pytest.raises(mesh.Error, match="missed in its listing|exists here"):
+        next(mesh.map(search, ["data"]))
+
+
+def test_looks_that_change_nothing_are_no_error(tmp_path, monkeypatch):
+    def look(name):
+        warnings.warn("Python looks for the source of this line", stacklevel=1)
+        return glob.glob("*.png"), Path(name).resolve().name
+
+    monkeypatch.chdir(tmp_path)
+    Path("notes").touch()
+    assert next(mesh.map(look, [str(tmp_path / "notes")])) == ([], "notes")
+
+
+def test_an_argument_that_calls_share_is_stored_once():
+    def size():
+        return int(subprocess.check_output(["du", "-sm", os.environ["MESH_HOME"]]).split()[0])
+
+    def pick(data, at):
+        return data[at]
+
+    next(mesh.map(pick, [b"a"], [0]))
+    data, before = os.urandom(5 << 20), size()
+    with mesh.Executor() as executor:
+        assert [executor.submit(pick, data, at).result() for at in range(6)] == list(data[:6])
+    assert size() - before < 15
