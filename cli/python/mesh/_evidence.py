@@ -65,7 +65,7 @@ class Sample:
         return [(call, outcome) for call, _, outcome in vouched]
 
     def has_waiting(self) -> bool:
-        """Returns true if somebody wants the result of a waiting call."""
+        """Returns true if a caller wants the result of a waiting call."""
         return any(not call.future.cancelled() for call, _, _ in self.waiting)
 
     def give_up(self) -> list[Call]:

@@ -379,6 +379,19 @@ fn a_missing_output_is_an_error_and_a_failed_command_keeps_its_outputs() {
 }
 
 #[test]
+fn a_notice_names_a_file_beside_the_outputs() {
+    let site = Site::new();
+    site.write("in", "a\nb\n");
+    // Also if the result is reused.
+    for _ in 0..2 {
+        let run = site.run(&["-i", "in", "-o", "xaa", "--", "split", "-l", "1", "in"]);
+        assert!(run.code == 0 && run.stderr.contains("/xab is no output, so"), "{run:?}");
+    }
+    let run = site.run(&["-i", "in", "-o", "xaa", "-o", "xab", "--", "split", "-l", "1", "in"]);
+    assert!(run.code == 0 && !run.stderr.contains("is no output"), "{run:?}");
+}
+
+#[test]
 fn a_command_sees_only_its_inputs_and_hints_name_the_others() {
     let site = Site::new();
     site.write("given", "1\n");

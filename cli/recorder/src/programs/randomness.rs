@@ -71,7 +71,7 @@ pub(crate) fn asks_for_noise(program: &str, words: &[&[u8]]) -> bool {
     }
 }
 
-/// Returns true if so many random bytes of a program may become a secret.
+/// Returns true if this number of random bytes of a program may become a secret.
 pub(crate) fn makes_keys(program: &str, bytes: u64) -> bool {
     bytes >= KEY_BYTES_MIN && KEY_MAKERS.contains(&program)
 }

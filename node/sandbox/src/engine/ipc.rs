@@ -119,6 +119,8 @@ pub(super) enum SandboxEvent {
     Excess(Excess),
     /// The job has left this file although it may leave only outputs, and none will be sent.
     Undeclared(String),
+    /// The job has left this file beside its outputs, which follow.
+    Dropped(String),
     /// Outputs, by index. The message includes their descriptors in the same order.
     Outputs {
         found: Vec<u32>,
@@ -149,6 +151,17 @@ pub(super) enum OomCause {
     BelowItsBound,
 }
 
+/// What happens if a job succeeds, but leaves files that are no outputs.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum OtherFiles {
+    /// The job fails.
+    Forbidden,
+    /// They are dropped, and a notice names one that is beside an output.
+    Named,
+    /// They are dropped. The thunk has optional or dynamic outputs, so that its program decides what it returns.
+    Ignored,
+}
+
 /// Description of a sandbox and its program, for the init process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct SandboxSpec {
@@ -159,7 +172,7 @@ pub(super) struct SandboxSpec {
     pub(super) environment: Vec<String>,
     pub(super) working_directory: String,
     pub(super) outputs: Vec<String>,
-    pub(super) only_outputs: bool,
+    pub(super) other_files: OtherFiles,
     /// Standard input of the program: a path in the store.
     pub(super) stdin: Option<String>,
     /// Memory limit of the thunk.

@@ -29,7 +29,9 @@ use self::program::Program;
 use super::cgroup::JobCgroup;
 use super::container::broker::Broker;
 use super::filter::JobFilter;
-use super::ipc::{self, OomCause, Order, ProgramExit, SandboxEvent, SandboxSpec, Step, StepError};
+use super::ipc::{
+    self, OomCause, Order, OtherFiles, ProgramExit, SandboxEvent, SandboxSpec, Step, StepError,
+};
 use super::launcher::namespaces;
 use super::process::{self, SingleThreaded};
 
@@ -229,10 +231,13 @@ impl<'a> Init<'a> {
         if let Some(Err(what)) = self.broker.as_ref().map(Broker::on_end) {
             return ipc::send(socket, &SandboxEvent::Declined(what), &[]);
         }
-        let is_checked = spec.only_outputs && exit.status == 0;
+        let is_checked = spec.other_files != OtherFiles::Ignored && exit.status == 0;
         ipc::send(socket, &SandboxEvent::Ended(exit), &[])?;
         if is_checked && let Some(path) = undeclared::find(spec) {
-            return ipc::send(socket, &SandboxEvent::Undeclared(path), &[]);
+            if spec.other_files == OtherFiles::Forbidden {
+                return ipc::send(socket, &SandboxEvent::Undeclared(path), &[]);
+            }
+            ipc::send(socket, &SandboxEvent::Dropped(path), &[])?;
         }
         match outputs::measure(spec) {
             Ok(()) => outputs::send_outputs(socket, spec),

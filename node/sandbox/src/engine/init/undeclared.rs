@@ -12,25 +12,33 @@ use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 
 use super::outputs;
 use crate::collect::ignored_in;
-use crate::engine::ipc::SandboxSpec;
+use crate::engine::ipc::{OtherFiles, SandboxSpec};
 
 const DIRECTORY: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 
 /// Maximum number of characters of a reported path, which has to fit into a message.
 const PATH_CHARS: usize = 500;
 
-/// Devices and inode numbers of the outputs, and of the directories that were searched. Paths may lead through links.
-struct Known(BTreeSet<(u64, u64)>);
+struct Known {
+    /// Devices and inode numbers of the outputs, and of the directories that were searched. Paths may lead through links.
+    files: BTreeSet<(u64, u64)>,
+    /// Names that nobody misses.
+    harmless: &'static [&'static str],
+}
 
-/// Returns the path of one such file, in or below the working directory or the directory of an output.
+/// Returns the path of one such file, in or below the directory of an output. If other files are forbidden, searches the
+/// working directory too.
 pub(super) fn find(spec: &SandboxSpec) -> Option<String> {
-    let mut known = Known(BTreeSet::new());
+    let is_strict = spec.other_files == OtherFiles::Forbidden;
+    let harmless: &[&str] = if is_strict { &[] } else { &["__pycache__"] };
+    let mut known = Known { files: BTreeSet::new(), harmless };
     for output in spec.outputs.iter().filter_map(|path| outputs::open(path, OFlags::PATH)) {
         known.insert(&rustix::fs::fstat(output).ok()?);
     }
     let directories = spec.outputs.iter().filter_map(|path| Path::new(path).parent()?.to_str());
     let found = directories
-        .chain([&*spec.working_directory])
+        .filter(|path| is_strict || *path != "/")
+        .chain(is_strict.then_some(&*spec.working_directory))
         .find_map(|path| known.search(outputs::open(path, DIRECTORY)?, path, limits::TREE_DEPTH))?;
     Some(found.chars().take(PATH_CHARS).collect())
 }
@@ -42,7 +50,7 @@ fn is_written(found: &Stat) -> bool {
 impl Known {
     /// Returns true if the file is new.
     fn insert(&mut self, found: &Stat) -> bool {
-        self.0.insert((found.st_dev, found.st_ino))
+        self.files.insert((found.st_dev, found.st_ino))
     }
 
     fn search(&mut self, directory: OwnedFd, path: &str, depth: usize) -> Option<String> {
@@ -50,7 +58,8 @@ impl Known {
         let mut entries = Dir::new(directory).ok()?;
         while let Some(Ok(entry)) = entries.read() {
             let (directory, name) = (entries.fd().ok()?, entry.file_name().to_string_lossy());
-            if matches!(&*name, "." | "..") || ignored_in(path).contains(&&*name) {
+            let ignored = [&[".", ".."], ignored_in(path), self.harmless];
+            if ignored.iter().any(|names| names.contains(&&*name)) {
                 continue;
             }
             let inner = || format!("{}/{name}", path.trim_end_matches('/'));

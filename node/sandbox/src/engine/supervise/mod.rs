@@ -108,6 +108,8 @@ pub(super) struct Running {
     program_exit: Option<(ProgramExit, Duration)>,
     outputs: BTreeMap<Tag, OutputObject>,
     excess: Option<Excess>,
+    /// A file that the job has left beside its outputs.
+    dropped: Option<String>,
     complete: bool,
 }
 
@@ -159,6 +161,7 @@ impl Running {
             program_exit: None,
             outputs: BTreeMap::new(),
             excess: None,
+            dropped: None,
             complete: false,
         })
     }
@@ -293,6 +296,7 @@ impl Running {
                 self.excess = Some(Excess::Undeclared);
                 self.complete = true;
             }
+            SandboxEvent::Dropped(path) => self.dropped = Some(path),
             SandboxEvent::Outputs { found, last } => {
                 for (index, fd) in found.into_iter().zip(fds) {
                     let Some((tag, output)) = outputs.get(index as usize) else { continue };
@@ -384,6 +388,10 @@ impl Running {
         let missing = outputs.iter().filter(|(tag, o)| o.required && !found.contains_key(*tag));
         let missing = missing.map(|(tag, _)| (*tag).clone()).collect();
         let exit = self.exit(&program_exit)?;
+        // Only now, so that it follows all that the job has printed.
+        if let Some(path) = self.dropped.take() {
+            self.stderr.add_notice(&format!("{path} is no output, so it was dropped"));
+        }
         let stream = |stream: &mut Stream| std::mem::replace(stream, Stream::closed());
         Ok(Outcome {
             exit,

@@ -11,7 +11,7 @@ use mesh_protocol::thunk::{Platform, Thunk};
 use super::cache::{CachedStore, SmallFiles};
 use crate::devices::DeviceEdits;
 use crate::engine::SandboxOptions;
-use crate::engine::ipc::{self, EntrySpec, LayerSpec, MountSpec, SandboxSpec};
+use crate::engine::ipc::{self, EntrySpec, LayerSpec, MountSpec, OtherFiles, SandboxSpec};
 use crate::plan::{COPY_FILE_BYTES, Entry, ExecPlan, Layer, MountKind, PlanError};
 use crate::{BoxError, EngineError};
 
@@ -46,6 +46,12 @@ pub(crate) fn prepare(
         let bytes = builder.copied_bytes;
         return Err(PlanError::Copies { bytes, bytes_max: files_bytes }.into());
     }
+    let is_exact = thunk.spec().outputs.values().all(|it| it.required && !it.dynamic);
+    let other_files = match (limits.only_outputs, is_exact) {
+        (true, _) => OtherFiles::Forbidden,
+        (false, true) => OtherFiles::Named,
+        (false, false) => OtherFiles::Ignored,
+    };
     let spec = SandboxSpec {
         layers,
         mounts,
@@ -54,7 +60,7 @@ pub(crate) fn prepare(
         environment: plan.environment,
         working_directory: plan.working_directory.into(),
         outputs: plan.outputs.iter().map(AbsPath::to_string).collect(),
-        only_outputs: limits.only_outputs,
+        other_files,
         stdin,
         memory_bytes,
         watched_bytes,
