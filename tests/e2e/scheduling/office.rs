@@ -67,6 +67,8 @@ fn a_step_leaves_a_worker_whose_owner_needs_the_core() {
     let mut owner = on_core(&core).args(["sh", "-c", "while :; do :; done"]).spawn().unwrap();
     members.home(1).ok(["resume"]);
     members.node(1).wait_for_line("running for");
+    // Polling would keep the second core busy, so that the other worker starves too.
+    busy.wait_for_line("it was stopped before it ended");
     wait_until("the busy worker to return the step", || {
         descendants_named(busy.pid(), "sleep") == 0
     });

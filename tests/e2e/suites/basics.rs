@@ -319,5 +319,5 @@ fn a_suite_on_five_members_survives_the_death_of_one() {
         (child.wait().unwrap().code(), count, failed.len(), has_killed),
         (Some(1), 60, 1, true)
     );
-    assert!(failed[0]["worker"].is_string(), "the failure was repeated here: {failed:?}");
+    assert!(failed[0]["worker"].is_null(), "a failure is confirmed here: {failed:?}");
 }
