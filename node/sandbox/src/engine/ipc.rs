@@ -151,7 +151,7 @@ pub(super) enum OomCause {
     BelowItsBound,
 }
 
-/// What happens if a job succeeds, but leaves files that are no outputs.
+/// Treatment of the files that a successful job leaves besides its outputs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) enum OtherFiles {
     /// The job fails.
