@@ -3,7 +3,6 @@
 use std::fmt::Display;
 use std::os::fd::AsFd;
 
-use rustix::fs::{Mode, OFlags};
 use rustix::process::Signal;
 
 use crate::Pid;
@@ -15,6 +14,8 @@ pub struct Status(String);
 /// One of the sets of signals in a [`Status`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SignalSet {
+    /// Signals that the first thread blocks.
+    Blocked,
     /// Signals with a handler.
     Caught,
     /// Signals that the process ignores.
@@ -31,9 +32,7 @@ impl Status {
 
     /// Reads it through an open `/proc`, for a caller whose root has changed.
     pub fn below(proc: impl AsFd, pid: Pid) -> Option<Self> {
-        let file =
-            rustix::fs::openat(proc, format!("{pid}/status"), OFlags::CLOEXEC, Mode::empty());
-        super::text_of(file.ok()?.into()).map(Self)
+        super::read_below(proc, pid, "status").map(Self)
     }
 
     /// Returns the text of a field.
@@ -54,6 +53,7 @@ impl Status {
     /// Returns true if a set contains a signal.
     pub fn has_signal(&self, set: SignalSet, signal: Signal) -> bool {
         let name = match set {
+            SignalSet::Blocked => "SigBlk",
             SignalSet::Caught => "SigCgt",
             SignalSet::Ignored => "SigIgn",
             SignalSet::Pending => "ShdPnd",

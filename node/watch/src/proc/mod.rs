@@ -10,15 +10,22 @@ mod stat;
 use std::fmt::Display;
 use std::fs::File;
 use std::io::Read as _;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 pub use cores::{CoreTicks, idle_time};
 pub use fields::{MemoryInfo, SignalSet, Status};
+use rustix::fs::{Mode, OFlags};
 pub use stat::Stat;
 
 /// Returns the text of `/proc/PROCESS/FILE`; `None` if the process has ended.
 pub(crate) fn read(process: impl Display, file: &str) -> Option<String> {
     read_path(&format!("/proc/{process}/{file}"))
+}
+
+fn read_below(proc: impl AsFd, pid: crate::Pid, file: &str) -> Option<String> {
+    let file = rustix::fs::openat(proc, format!("{pid}/{file}"), OFlags::CLOEXEC, Mode::empty());
+    text_of(file.ok()?.into())
 }
 
 fn read_path(path: &str) -> Option<String> {

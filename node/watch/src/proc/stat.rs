@@ -1,6 +1,7 @@
 //! The state and the times of a process or thread: proc_pid_stat(5).
 
 use std::fmt::Display;
+use std::os::fd::AsFd;
 
 use crate::Pid;
 
@@ -31,6 +32,11 @@ impl Stat {
     /// Reads the file of a process, which is an id or `self`. Returns `None` if it is gone.
     pub fn of(process: impl Display) -> Option<Self> {
         Self::parse(&super::read(process, "stat")?)
+    }
+
+    /// Reads it through an open `/proc`, for a caller whose root has changed.
+    pub fn below(proc: impl AsFd, pid: Pid) -> Option<Self> {
+        Self::parse(&super::read_below(proc, pid, "stat")?)
     }
 
     /// Reads the file at a path, such as that of a single thread.

@@ -17,11 +17,14 @@ use rustix::process::{
 };
 
 use super::ancestors::{parent_of, status_of};
-use super::state::has_ended;
+use super::state::{has_ended, is_about_to_handle};
 use crate::Pid;
 
 /// Maximum time to wait until killed processes are gone.
 const PATIENCE: Duration = Duration::from_secs(5);
+
+/// Maximum time to wait until processes have taken a signal. One that waits for a disk or a debugger may take longer.
+const DELIVERY: Duration = Duration::from_secs(1);
 
 /// Interval between searches for remaining processes. Most are not our children, so that there is
 /// nothing to wait for.
@@ -76,11 +79,17 @@ impl Processes {
     }
 
     /// Sends a signal to the processes in our process group, as a terminal does.
+    ///
+    /// Parents come first, and enter their handlers before the next process gets it. A `make` that reaps a dead child just
+    /// before its handler waits for that child again, and exits with 2 instead of dying by the signal.
     pub fn signal(&self, signal: Signal) {
-        self.alive()
-            .into_iter()
-            .filter(|pid| is_in_own_group(*pid))
-            .for_each(|pid| send(pid, signal));
+        let begin = Instant::now();
+        for pid in self.alive().into_iter().filter(|pid| is_in_own_group(*pid)) {
+            send(pid, signal);
+            while is_about_to_handle(pid, signal) && begin.elapsed() < DELIVERY {
+                std::thread::sleep(Duration::from_millis(1));
+            }
+        }
     }
 
     /// Returns true if this process belongs to the build.

@@ -41,6 +41,14 @@ pub fn ignores(pid: Pid, signal: Signal) -> bool {
     Status::of(pid).is_some_and(|status| status.has_signal(SignalSet::Ignored, signal))
 }
 
+/// Returns true if a process has a handler for a signal that it has received, and will enter it as soon as it runs.
+pub(super) fn is_about_to_handle(pid: Pid, signal: Signal) -> bool {
+    Status::of(pid).is_some_and(|status| {
+        let is = |set| status.has_signal(set, signal);
+        is(SignalSet::Caught) && is(SignalSet::Pending) && !is(SignalSet::Blocked)
+    })
+}
+
 /// Returns true if a process that has received `SIGTSTP` may still run a handler before it stops.
 pub fn is_about_to_stop(pid: Pid) -> bool {
     Status::of(pid).is_some_and(|status| status.is_about_to_stop())
