@@ -123,7 +123,7 @@ impl ProcessTree {
             })
         };
         while left() {
-            std::thread::yield_now();
+            std::thread::sleep(std::time::Duration::from_millis(2));
         }
     }
 }
@@ -132,7 +132,7 @@ impl ProcessTree {
 /// [`ProcessTree`], this includes processes that start later. Only root sees processes of other users.
 pub fn wait_env_processes(variable: &str) {
     while !commands_with_env(variable).is_empty() {
-        std::thread::yield_now();
+        std::thread::sleep(std::time::Duration::from_millis(2));
     }
 }
 
@@ -144,7 +144,7 @@ pub fn end_env_processes(variable: &str) {
             // It may have ended meanwhile.
             let _ = kill_process(pid, Signal::TERM);
         }
-        std::thread::yield_now();
+        std::thread::sleep(std::time::Duration::from_millis(2));
     }
 }
 
